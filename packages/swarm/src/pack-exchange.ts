@@ -5,6 +5,7 @@ import { createInventory } from './inventory/inventory.ts';
 import type { Inventory } from './inventory/inventory.ts';
 import { createLookAgain } from './inventory/have-survey.ts';
 import { createMemberGossip } from './membership/member-gossip.ts';
+import type { MemberGossip } from './membership/member-gossip.ts';
 import { createMembership } from './membership/membership.ts';
 import type { Membership, MembershipEvents } from './membership/membership.ts';
 import { isOtherZone } from './membership/neighbours.ts';
@@ -23,14 +24,13 @@ import { createFetcher } from './transfer/fetcher.ts';
 import type { Fetcher } from './transfer/fetcher.ts';
 import { createHolderChecks } from './transfer/judge-answer.ts';
 import type { HolderChecks } from './transfer/judge-answer.ts';
-import type { LookupDeps } from './transfer/lookup.ts';
+import { peersOf } from './membership/lookup.ts';
+import type { LookupDeps } from './membership/lookup.ts';
 import { createPeerNews } from './transfer/peer-news.ts';
+import type { PeerNews } from './transfer/peer-news.ts';
 import { createReceiving } from './transfer/pacing.ts';
 import { createTrafficCounts } from './transfer/accounts.ts';
 import type { TrafficCounts } from './transfer/accounts.ts';
-import { peersOf } from './transfer/lookup.ts';
-import type { PeerNews } from './transfer/peer-news.ts';
-import type { MemberGossip } from './membership/member-gossip.ts';
 
 /** Exchanges packs with the other members: knows who has what, fetches what this node needs, and serves what it has. */
 export interface PackExchange {
@@ -87,7 +87,10 @@ export function createPackExchange(
     isOtherZone: (peer) => isOtherZone(options.zone, membership.find(peer)?.record.zone),
     now: () => clock.now(),
   });
-  const origin = createOriginAccess({ ...deps, membership, fetcher: () => fetcher }, options);
+  const origin = createOriginAccess(
+    { ...deps, membership, tellFetcher: (allowance) => fetcher.say({ kind: 'originAllowance', ...allowance }) },
+    options,
+  );
   const pace = createLinkPace(options);
   const servers = createServers({ ...deps, traffic, pace, originBudget: origin.budget }, options);
   // Not shared with the servers: otherwise two nodes that send to each other could both run out of memory for receiving.

@@ -6,8 +6,8 @@ import type { OrderKeeper } from './orders/order-keeper.ts';
 import type { QuarrySwarm } from './quarry-swarm.ts';
 import { askHoldings } from './inventory/have-survey.ts';
 import type { BlobFinder } from './transfer/find-blob.ts';
-import { findRecords, listRecords } from './transfer/lookup.ts';
-import type { LookupDeps } from './transfer/lookup.ts';
+import { findRecords, listRecords } from './images/public-records.ts';
+import type { LookupDeps } from './membership/lookup.ts';
 
 /** Begins a call from outside: throws SWARM_CLOSED unless the swarm is running, and joins the caller's signal with its end. */
 export type BeginCall = (signal: AbortSignal | undefined) => {

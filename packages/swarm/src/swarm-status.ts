@@ -9,6 +9,7 @@ import type { OriginBudgetStatus } from './budget/origin-budget-keeper.ts';
 import type { TrafficView } from './transfer/accounts.ts';
 import type { PrivateImages } from './images/private-images.ts';
 import type { PackExchange } from './pack-exchange.ts';
+import type { ImageFigures } from './images/image-news.ts';
 
 /** The figures that the status and the metrics share. */
 interface CommonFigures {
@@ -39,14 +40,6 @@ export interface SwarmStatus extends CommonFigures {
   readonly fetches: readonly FetchView[];
   readonly bytes: Omit<TrafficView, 'peers'>;
   readonly rates: SwarmRates;
-}
-
-/** Number of known announcements about private images. */
-export interface ImageFigures {
-  /** "I issue tickets for this image." */
-  readonly here: number;
-  /** "This image was deleted." */
-  readonly gone: number;
 }
 
 /** Buffers of pieces in flight. */

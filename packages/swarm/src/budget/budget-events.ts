@@ -1,48 +1,6 @@
 import type { PeerId } from '../ports/network.ts';
-
-/** The limit of the whole cluster on reads from the origin, or a part of it. Infinity: no limit. */
-export interface OriginBudget {
-  readonly bytesPerSecond: number;
-  /** Maximum number of simultaneous reads. An integer. */
-  readonly reads: number;
-}
-
-/** A request for a lease. Each one replaces all earlier requests of the same holder, to any grantor. */
-export interface BudgetAsk {
-  /** Grows with each request, also after a restart. A request that arrives after a later one is ignored. */
-  readonly sequence: number;
-  /** The token of the last answer from this grantor, or 0. The holder has stopped using earlier answers. */
-  readonly token: number;
-  /**
-   * The holder lends its share of the budget (budget / members), until `promiseMs` after it received `token`. False: it
-   * lends nothing here any more.
-   */
-  readonly lends: boolean;
-  /** Number of simultaneous reads that the holder wants. 0: none. */
-  readonly wantsReads: number;
-  /** Number of reads that are running. */
-  readonly heldReads: number;
-  /** Whether it sends pieces over the link of the image store. True for seeders. */
-  readonly sends: boolean;
-  /** Maximum rate that it can use. Infinity: unknown. */
-  readonly wantsBytesPerSecond: number;
-}
-
-/** A lease. `leaseMs` begins when the holder sent its request, and `promiseMs` when it receives this answer. */
-export interface BudgetAnswer {
-  /** Never 0. */
-  readonly token: number;
-  readonly leaseMs: number;
-  /** Time for which the holder lends its share if it returns the token. */
-  readonly promiseMs: number;
-  readonly bytesPerSecond: number;
-  /** The holder may start a read while fewer than this number are running. */
-  readonly reads: number;
-  /** Number of running reads that may continue. At least `reads`. */
-  readonly keepReads: number;
-  /** The whole budget, from the configuration of the grantor. It overrides that of the holder. */
-  readonly budget: OriginBudget;
-}
+import type { BudgetAnswer, BudgetAsk, OriginBudget } from '../protocol/origin-budget.ts';
+import type { OriginAllowance } from '../scheduler/fetch-events.ts';
 
 export type BudgetHolderEvent =
   /** The configuration of this node. */
@@ -72,25 +30,10 @@ export type BudgetHolderAction =
   /** The current allowance. It replaces the last one. Before the first one nothing is allowed. */
   | ({ readonly kind: 'allow' } & Allowance);
 
-/** The current limits on reads from the origin. */
-export interface Allowance {
-  /** 0: nothing now. The reader must stop at `untilMs`, even if no new allowance has arrived. */
-  readonly bytesPerSecond: number;
-  /** A read may start while fewer than this number are running. */
-  readonly reads: number;
-  /** Further running reads are cancelled. */
-  readonly keepReads: number;
+/** The current limits on reads from the origin. The reader must stop at `untilMs`, even if no new allowance has arrived. */
+export interface Allowance extends OriginAllowance {
   readonly untilMs: number;
 }
-
-/** The allowance for starting reads. The rate is enforced where bytes are read. */
-export type OriginAllowance = Omit<Allowance, 'untilMs'>;
-
-export const unlimitedAllowance: OriginAllowance = Object.freeze({
-  bytesPerSecond: Infinity,
-  reads: Infinity,
-  keepReads: Infinity,
-});
 
 export const budgetDefaults = {
   /** Validity of a lease. Short, because the unused part is lost for this time. */

@@ -1,25 +1,19 @@
-import { createBudgetGrantor } from './budget-grantor.ts';
-import type { GrantorStatus } from './budget-grantor.ts';
-import type {
-  Allowance,
-  BudgetAnswer,
-  BudgetAsk,
-  BudgetHolderEvent,
-  BudgetOptions,
-  OriginBudget,
-} from './budget-events.ts';
-import { createBudgetHolder } from './budget-holder.ts';
-import type { HolderStatus } from './budget-holder.ts';
-import { GRANTOR_TURN_MS, rankGrantors } from './grantor-choice.ts';
-import type { PeerId } from '../ports/network.ts';
 import { decodeBudgetAnswer, decodeBudgetAsk, encodeBudgetAnswer, encodeBudgetAsk } from '../protocol/origin-budget.ts';
+import type { BudgetAnswer, BudgetAsk, OriginBudget } from '../protocol/origin-budget.ts';
+import type { PeerId } from '../ports/network.ts';
 import { protocolLimits } from '../protocol/protocol-limits.ts';
 import { protocols } from '../protocol/protocol-names.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
 import { SwarmError } from '../swarm-error.ts';
-import { requestFrom } from '../transfer/lookup.ts';
-import type { OriginBudgetDeps } from './origin-budget-keeper.ts';
+import { requestFrom } from '../membership/lookup.ts';
+import { createBudgetGrantor } from './budget-grantor.ts';
+import type { GrantorStatus } from './budget-grantor.ts';
+import type { Allowance, BudgetHolderEvent, BudgetOptions } from './budget-events.ts';
+import { createBudgetHolder } from './budget-holder.ts';
+import type { HolderStatus } from './budget-holder.ts';
+import { GRANTOR_TURN_MS, rankGrantors } from './grantor-choice.ts';
 import type { MemberRoll } from './grantor-choice.ts';
+import type { OriginBudgetDeps } from './origin-budget-keeper.ts';
 
 /** This node's part in the exchange of leases: it asks for leases, and may grant them. Only used while there is a budget. */
 export interface BudgetExchange {

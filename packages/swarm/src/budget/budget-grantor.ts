@@ -1,6 +1,7 @@
 import type { PeerId } from '../ports/network.ts';
+import type { BudgetAnswer, BudgetAsk, OriginBudget } from '../protocol/origin-budget.ts';
 import { budgetDefaults, isDemand, promiseMsFor } from './budget-events.ts';
-import type { BudgetAnswer, BudgetAsk, BudgetOptions, OriginBudget } from './budget-events.ts';
+import type { BudgetOptions } from './budget-events.ts';
 import { shareBytes, shareReads } from './share-out.ts';
 import type { Claim, Portion } from './share-out.ts';
 

@@ -1,14 +1,7 @@
 import type { PeerId } from '../ports/network.ts';
+import type { BudgetAnswer, BudgetAsk, OriginBudget } from '../protocol/origin-budget.ts';
 import { budgetDefaults, isDemand, promiseMsFor, withinBudget } from './budget-events.ts';
-import type {
-  Allowance,
-  BudgetAnswer,
-  BudgetAsk,
-  BudgetHolderAction,
-  BudgetHolderEvent,
-  BudgetOptions,
-  OriginBudget,
-} from './budget-events.ts';
+import type { Allowance, BudgetHolderAction, BudgetHolderEvent, BudgetOptions } from './budget-events.ts';
 import { createGrantorChoice } from './grantor-choice.ts';
 import { createHeldLease, nothingAllowed, createLingeringDemand, noDemand } from './holder-state.ts';
 

@@ -1,5 +1,6 @@
-import type { Allowance, BudgetAnswer, OriginBudget, BudgetAsk } from './budget-events.ts';
+import type { BudgetAnswer, OriginBudget, BudgetAsk } from '../protocol/origin-budget.ts';
 import { isDemand } from './budget-events.ts';
+import type { Allowance } from './budget-events.ts';
 
 /** The allowance of a node, from the answers of its grantors. */
 export interface HeldLease {

@@ -1,13 +1,13 @@
 import type { OriginRead } from '@quarry/content';
 import type { Clock, Logger, Random } from '@quarry/runtime';
-import { unlimitedAllowance, budgetDefaults } from './budget-events.ts';
-import type { OriginAllowance } from './budget-events.ts';
-import type { OriginBudgetKeeper } from './origin-budget-keeper.ts';
+import { unlimitedAllowance } from '../scheduler/fetch-events.ts';
+import type { OriginAllowance, Role } from '../scheduler/fetch-events.ts';
 import type { Membership } from '../membership/membership.ts';
-import type { SwarmOptions } from '../options.ts';
 import type { Network } from '../ports/network.ts';
-import type { Fetcher } from '../transfer/fetcher.ts';
+import { budgetDefaults } from './budget-events.ts';
+import type { BudgetOptions } from './budget-events.ts';
 import { createOriginBudgetKeeper } from './origin-budget-keeper.ts';
+import type { OriginBudgetKeeper } from './origin-budget-keeper.ts';
 
 /**
  * Divides the reads from the origin that this node may make between its fetches and passing downloads. Passing
@@ -199,11 +199,16 @@ export function createOriginAccess(
     readonly random: Random;
     readonly logger: Logger;
     readonly membership: Membership;
-    readonly fetcher: () => Fetcher;
+    readonly tellFetcher: (allowance: OriginAllowance) => void;
     /** Aborts when the swarm closes. */
     readonly closing: AbortSignal;
   },
-  options: Pick<SwarmOptions, 'role' | 'originBytesPerSecond' | 'originReads' | 'budget'>,
+  options: {
+    readonly role: Role;
+    readonly originBytesPerSecond: number;
+    readonly originReads: number;
+    readonly budget: Partial<BudgetOptions>;
+  },
 ): OriginAccess {
   const { membership } = deps;
   const budget = createOriginBudgetKeeper(
@@ -220,11 +225,6 @@ export function createOriginAccess(
       uses: { ...budgetDefaults, ...options.budget },
     },
   );
-  const reads = createOriginReads({
-    clock: deps.clock,
-    keeper: () => budget,
-    tellFetcher: (allowance) => deps.fetcher().say({ kind: 'originAllowance', ...allowance }),
-    closing: deps.closing,
-  });
+  const reads = createOriginReads({ ...deps, keeper: () => budget });
   return { budget, reads };
 }

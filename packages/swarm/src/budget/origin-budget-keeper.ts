@@ -1,13 +1,14 @@
 import type { Clock, Logger, Random } from '@quarry/runtime';
+import { unlimitedAllowance } from '../scheduler/fetch-events.ts';
+import type { OriginAllowance, Role } from '../scheduler/fetch-events.ts';
+import type { OriginBudget } from '../protocol/origin-budget.ts';
+import type { Network, PeerId } from '../ports/network.ts';
+import { SwarmError } from '../swarm-error.ts';
 import type { GrantorStatus } from './budget-grantor.ts';
-import { unlimitedAllowance } from './budget-events.ts';
-import type { Allowance, BudgetOptions, OriginAllowance, OriginBudget } from './budget-events.ts';
+import type { Allowance, BudgetOptions } from './budget-events.ts';
 import type { HolderStatus } from './budget-holder.ts';
 import { createMemberRoll } from './grantor-choice.ts';
 import { createByteTakers } from './purse.ts';
-import type { Network, PeerId } from '../ports/network.ts';
-import type { Role } from '../scheduler/fetch-events.ts';
-import { SwarmError } from '../swarm-error.ts';
 import { createBudgetExchange } from './budget-exchange.ts';
 import type { BudgetExchange } from './budget-exchange.ts';
 

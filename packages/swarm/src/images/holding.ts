@@ -16,7 +16,7 @@ import type { HoldAnswer, HoldMessage, HoldReply, HoldState, SteerMessage } from
 import { protocolLimits } from '../protocol/protocol-limits.ts';
 import { protocols } from '../protocol/protocol-names.ts';
 import { SwarmError } from '../swarm-error.ts';
-import { requestFrom } from '../transfer/lookup.ts';
+import { requestFrom } from '../membership/lookup.ts';
 
 /**
  * Another member asks this node to fetch and keep the image. The record is signed and fits the manifest. Whether its

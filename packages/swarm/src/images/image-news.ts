@@ -8,12 +8,19 @@ import { subscribeTo } from '../protocol/message.ts';
 import { protocolLimits } from '../protocol/protocol-limits.ts';
 import { topics } from '../protocol/protocol-names.ts';
 import { SwarmError } from '../swarm-error.ts';
-import type { ImageFigures } from '../swarm-status.ts';
 import { createAuthoredTable, createWithdrawals } from './withdrawals.ts';
+import type { WithdrawnRecord } from './withdrawals.ts';
 import { createEarlierNews } from './earlier-news.ts';
 import type { ImagesOptions } from './images-options.ts';
 import type { IndexedImage, RecordIndex } from './record-index.ts';
-import type { WithdrawnRecord } from './withdrawals.ts';
+
+/** Number of known announcements about private images. */
+export interface ImageFigures {
+  /** "I issue tickets for this image." */
+  readonly here: number;
+  /** "This image was deleted." */
+  readonly gone: number;
+}
 
 /** Maximum number of members to remember per image and kind of announcement. */
 const MAX_PER_IMAGE = 8;

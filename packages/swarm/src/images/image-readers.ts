@@ -12,10 +12,10 @@ import {
   MAX_READER_ASK_BYTES,
 } from '../protocol/reader-messages.ts';
 import type { ReaderAnswer, ReaderAsk } from '../protocol/reader-messages.ts';
-import { askPeer, isReachable } from '../transfer/lookup.ts';
-import type { LookupDeps } from '../transfer/lookup.ts';
-import { createReaderChoice, rankDeciders } from './reader-choice.ts';
+import { askPeer, isReachable } from '../membership/lookup.ts';
+import type { LookupDeps } from '../membership/lookup.ts';
 import { protocolLimits } from '../protocol/protocol-limits.ts';
+import { createReaderChoice, rankDeciders } from './reader-choice.ts';
 
 export interface ImageReadersDeps {
   readonly lookups: LookupDeps;

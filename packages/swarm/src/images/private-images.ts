@@ -1,12 +1,11 @@
 import { imageKeyOf, imageLocator, imageSecret, publicDomain } from '@quarry/content';
-import type { ImageCatalog, ImageKey, ImageRecord, ManifestId, PackStore, Signer } from '@quarry/content';
+import type { ImageCatalog, ImageKey, ImageRecord, ManifestId, PackStore, Signer, ImageRef } from '@quarry/content';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import { peerOfPublicKey } from '../network/addresses.ts';
 import { createRequestLimit } from '../network/request-limit.ts';
 import type { Network, PeerId } from '../ports/network.ts';
-import type { SwarmHandlers } from '../options.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
-import type { LookupDeps } from '../transfer/lookup.ts';
+import type { LookupDeps } from '../membership/lookup.ts';
 import { createHolding } from './holding.ts';
 import type { Holding, HoldingOptions } from './holding.ts';
 import { createImageFinder } from './image-finder.ts';
@@ -15,10 +14,10 @@ import { createImageNews } from './image-news.ts';
 import type { ImageNewsKeeper } from './image-news.ts';
 import type { ImagesOptions } from './images-options.ts';
 import { createManifestRights, serveTickets, createTicketBox } from './tickets.ts';
-import type { ManifestRights, KeptTicket } from './tickets.ts';
+import type { ManifestRights, KeptTicket, MayIssue } from './tickets.ts';
 import { createRecordIndex, isSameKey, locatorOf } from './record-index.ts';
 import { createSealedImages } from './sealed-images.ts';
-import type { SealedImages } from './sealed-images.ts';
+import type { SealedImages, SealedStore } from './sealed-images.ts';
 
 export interface PrivateImagesDeps {
   readonly network: Network;
@@ -38,8 +37,27 @@ export interface PrivateImagesDeps {
   readonly onAnnounced: () => void;
 }
 
-export type PrivateImagesHandlers = HoldingOptions &
-  Pick<SwarmHandlers, 'mayIssue' | 'trustsSeeder' | 'onWithdrawn' | 'onDoubted' | 'sealed'>;
+export interface PrivateImagesHandlers extends HoldingOptions {
+  /**
+   * Decides whether this node issues a ticket for a private image to a node that knows the key of the image.
+   * A seeder can ask Glance. Default: yes.
+   */
+  readonly mayIssue: MayIssue;
+  /**
+   * Whether this node treats a peer that claims to be a seeder as one. Every node can do so, and a seeder may grant the
+   * origin budget and issue tickets. Otherwise the peer is an ordinary node.
+   */
+  readonly trustsSeeder: (peer: PeerId) => boolean;
+  /** Records of an image were withdrawn, here or on another node: delete those of these publishers. Must not throw. */
+  readonly onWithdrawn: (ref: ImageRef, key: ImageKey, publishers: readonly Uint8Array[]) => void;
+  /**
+   * A node that this one does not trust says that an image was deleted. It knows the key of the image, and the records of
+   * this node are by other publishers. Nothing was deleted: ask Glance. Must not throw.
+   */
+  readonly onDoubted: (ref: ImageRef, key: ImageKey) => void;
+  /** Keeps the sealed parts of private images for other nodes. Undefined: this node refuses them. */
+  readonly sealed: SealedStore | undefined;
+}
 
 /** Handles private images: issues tickets for those of this node, and finds those of others with their keys. */
 export interface PrivateImages {

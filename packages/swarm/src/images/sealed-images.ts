@@ -5,8 +5,8 @@ import { protocolLimits } from '../protocol/protocol-limits.ts';
 import { protocols } from '../protocol/protocol-names.ts';
 import { decodeSealedAsk, encodeSealedAsk, MAX_SEALED_ASK_BYTES, SEALED_KEPT } from '../protocol/reader-messages.ts';
 import type { SealedAsk } from '../protocol/reader-messages.ts';
-import { askPeer, firstOf, isReachable } from '../transfer/lookup.ts';
-import type { LookupDeps } from '../transfer/lookup.ts';
+import { askPeer, firstOf, isReachable } from '../membership/lookup.ts';
+import type { LookupDeps } from '../membership/lookup.ts';
 import { rankDeciders } from './reader-choice.ts';
 
 /** Keeps sealed parts of private images for other nodes. This node cannot read them. */

@@ -1,19 +1,19 @@
+import { addPieceMask, createChunkSet } from '@quarry/content';
 import type { PackId, PackStore, ChunkSet } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
-import { addPieceMask, createChunkSet } from '@quarry/content';
 import type { Network, PeerId } from '../ports/network.ts';
 import { decodeHavesAnswer, encodeGetHaves, decodeNeedsAnswer, encodeGetNeeds } from '../protocol/get-haves.ts';
 import type { HavesAnswer } from '../protocol/get-haves.ts';
 import { emptyPieceSet, masksFrom } from '../protocol/piece-set.ts';
+import type { PieceSet } from '../protocol/piece-set.ts';
 import { protocolLimits } from '../protocol/protocol-limits.ts';
 import { protocols } from '../protocol/protocol-names.ts';
 import type { LinkPace } from '../scheduler/link-pace.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { bitCount, masksOf, shapeFor } from '../scheduler/piece-masks.ts';
-import type { Inventory } from './inventory.ts';
-import type { PieceSet } from '../protocol/piece-set.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
-import { requestFrom } from '../transfer/lookup.ts';
+import { requestFrom } from '../membership/lookup.ts';
+import type { Inventory } from './inventory.ts';
 
 /** Asks connected peers what they have of some packs. From then on they report changes of these packs. */
 export interface HaveSurvey {

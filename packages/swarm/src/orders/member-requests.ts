@@ -5,7 +5,7 @@ import { protocolLimits } from '../protocol/protocol-limits.ts';
 import { protocols } from '../protocol/protocol-names.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { decodeView, decodeViewAsk, encodeView, encodeViewAsk, MAX_VIEW_ASK_BYTES } from '../protocol/view-message.ts';
-import { requestFrom } from '../transfer/lookup.ts';
+import { requestFrom } from '../membership/lookup.ts';
 
 /** Carries requests of operators to other nodes. The daemon defines their content. */
 export interface MemberRequests {

@@ -1,7 +1,7 @@
 import { ByteWriter, isSignedBy } from '@quarry/content';
 import type { ByteReader, Signer } from '@quarry/content';
-import type { OriginBudget } from '../budget/budget-events.ts';
 import type { PeerId } from '../ports/network.ts';
+import type { OriginBudget } from './origin-budget.ts';
 import { parseMessage, readList, readPeerId, readText } from './message.ts';
 import { protocolLimits } from './protocol-limits.ts';
 

@@ -1,5 +1,4 @@
 import type { PackDescriptor, PackId } from '@quarry/content';
-import type { OriginAllowance } from '../budget/budget-events.ts';
 import type { PeerId } from '../ports/network.ts';
 import type { RunPiece } from './flight.ts';
 import type { PieceMasks } from './piece-masks.ts';
@@ -193,3 +192,19 @@ export type FetchAction =
       readonly missingChunks: number;
       readonly missing: readonly GivenPiece[];
     };
+
+/** The allowance for starting reads. The rate is enforced where bytes are read. */
+export interface OriginAllowance {
+  /** 0: nothing now. */
+  readonly bytesPerSecond: number;
+  /** A read may start while fewer than this number are running. */
+  readonly reads: number;
+  /** Further running reads are cancelled. */
+  readonly keepReads: number;
+}
+
+export const unlimitedAllowance: OriginAllowance = Object.freeze({
+  bytesPerSecond: Infinity,
+  reads: Infinity,
+  keepReads: Infinity,
+});

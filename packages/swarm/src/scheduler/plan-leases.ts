@@ -2,7 +2,7 @@ import { isFirstOfAll, isOurTurn, rankOf } from './lease-turns.ts';
 import { watchFrom } from './scheduler-state.ts';
 import type { PackState, SchedulerState } from './scheduler-state.ts';
 import { isResponsive, seededMask } from './standing-asks.ts';
-import type { OriginAllowance } from '../budget/budget-events.ts';
+import type { OriginAllowance } from './fetch-events.ts';
 import { breakOffRun } from './watch-flights.ts';
 
 /** Pause after a check that found nothing to read. */

@@ -1,20 +1,19 @@
 import type { PackId } from '@quarry/content';
 import type { Random } from '@quarry/runtime';
-import { unlimitedAllowance } from '../budget/budget-events.ts';
-import type { OriginAllowance } from '../budget/budget-events.ts';
 import type { PeerId } from '../ports/network.ts';
+import { unlimitedAllowance } from './fetch-events.ts';
+import type { OriginAllowance, FetchAction, FetchEvent, FetchWant } from './fetch-events.ts';
 import type { SourceComparison } from './compare-sources.ts';
 import type { CrossingState } from './plan-crossings.ts';
-import type { FetchAction, FetchEvent, FetchWant } from './fetch-events.ts';
 import { createFlightTable } from './flight.ts';
 import type { FlightTable } from './flight.ts';
 import type { LeaseState } from './lease-turns.ts';
+import { createSmoothed } from './link-pace.ts';
 import type { LinkPace, Smoothed } from './link-pace.ts';
 import type { PieceMasks } from './piece-masks.ts';
 import type { SchedulerOptions } from './scheduler-options.ts';
 import type { SchedulerPeer } from './scheduler-peer.ts';
 import type { Patience } from './standing-asks.ts';
-import { createSmoothed } from './link-pace.ts';
 import type { PackTotals, WantedPack } from './wanted-pack.ts';
 
 export interface FetchState {

@@ -4,8 +4,8 @@ import type { Manifest, ManifestId, PackDescriptor, PackId, PackStore, Swarm } f
 import type { PeerId } from '../ports/network.ts';
 import { decodeBlobAnswer, encodeGetBlob } from '../protocol/record-messages.ts';
 import type { BlobAnswer } from '../protocol/record-messages.ts';
-import { askPeer, firstOf, isReachable, peersOf } from './lookup.ts';
-import type { LookupDeps } from './lookup.ts';
+import { askPeer, firstOf, isReachable, peersOf } from '../membership/lookup.ts';
+import type { LookupDeps } from '../membership/lookup.ts';
 import type { KeptTicket } from '../images/tickets.ts';
 import { protocols } from '../protocol/protocol-names.ts';
 import { SwarmError } from '../swarm-error.ts';

@@ -5,11 +5,10 @@ import type { HaveNews } from '../inventory/have-table.ts';
 import type { Inventory } from '../inventory/inventory.ts';
 import type { Membership } from '../membership/membership.ts';
 import { isSameZone } from '../membership/neighbours.ts';
-import type { SwarmOptions } from '../options.ts';
 import type { PeerId } from '../ports/network.ts';
 import type { KnownOfPack, PackChange, Role } from '../scheduler/fetch-events.ts';
-import type { Fetcher } from './fetcher.ts';
 import { announceMs } from '../inventory/gossip-reports.ts';
+import type { Fetcher } from './fetcher.ts';
 
 export interface PeerNewsDeps {
   readonly clock: Clock;
@@ -49,7 +48,7 @@ export interface PeerNews {
 /** An unreachable node does not count as a holder for this time. */
 const UNREACHABLE_MS = 60_000;
 
-export function createPeerNews(deps: PeerNewsDeps, options: Pick<SwarmOptions, 'zone'>): PeerNews {
+export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: string }): PeerNews {
   const { clock, random, logger, membership, inventory, fetcher } = deps;
   const unreachableUntilMs = new Map<PeerId, number>();
   const staleElsewhere = new Set<PackId>();

@@ -1,26 +1,18 @@
-import { encodeManifest, encodePackDescriptor, manifestIdFrom, packIdFrom, publicDomain } from '@quarry/content';
+import { encodeManifest, encodePackDescriptor, manifestIdFrom, packIdFrom } from '@quarry/content';
+import type { PackId, PackStore } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
-import type { ImageCatalog, ImageRecord, PackId, PackStore } from '@quarry/content';
 import type { Answer, PeerId, Request, Network } from '../ports/network.ts';
 import type { ManifestRights } from '../images/tickets.ts';
-import {
-  decodeGetBlob,
-  encodeBlobHead,
-  encodeBlobRefusal,
-  GET_BLOB_BYTES,
-  decodeFindRecords,
-  decodeListRecords,
-  encodeRecordsAnswer,
-} from '../protocol/record-messages.ts';
+import { decodeGetBlob, encodeBlobHead, encodeBlobRefusal, GET_BLOB_BYTES } from '../protocol/record-messages.ts';
 import type { GetBlob } from '../protocol/record-messages.ts';
 import { protocols } from '../protocol/protocol-names.ts';
-import type { ServeDeps } from './serve-pieces.ts';
 import { protocolLimits } from '../protocol/protocol-limits.ts';
 import type { AskedPack } from '../protocol/piece-messages.ts';
 import { decodeGetNeeds, encodeNeedsAnswer } from '../protocol/get-haves.ts';
 import { emptyPieceSet, isEmptyPieceSet, pieceSetOf } from '../protocol/piece-set.ts';
 import { masksOf, shapeFor } from '../scheduler/piece-masks.ts';
+import type { ServeDeps } from './serve-pieces.ts';
 import type { FetcherNeed } from './running-fetches.ts';
 
 /** Smaller ones are sent at once, because naming other holders costs as much. */
@@ -85,47 +77,6 @@ export function serveBlobs(
   return () => {
     for (const stop of stops) stop();
   };
-}
-
-/** Maximum number of records in an answer about one reference. Usually there is one. */
-const MAX_RECORDS_PER_REF = 16;
-
-/** Sends records of public images. Private ones need a ticket: images/tickets.ts. */
-export function serveRecords(deps: {
-  readonly network: Network;
-  readonly catalog: ImageCatalog;
-  /** Whether this node trusts the publisher. Other hosts can publish any number of records, with any date. */
-  readonly isTrusted: (publisher: Uint8Array) => boolean;
-}): () => void {
-  const { network, catalog } = deps;
-  const stops = [
-    network.handle(protocols.findRecords, { maxRequestBytes: 512 }, async ({ bytes, signal }) => {
-      const records = (await catalog.findRecords(decodeFindRecords(bytes), { signal })).filter(isPublic);
-      const trusted = records.filter(({ publisher }) => deps.isTrusted(publisher));
-      const others = records.filter((record) => !trusted.includes(record));
-      return encodeRecordsAnswer([...trusted, ...others].slice(0, MAX_RECORDS_PER_REF));
-    }),
-    network.handle(protocols.listRecords, { maxRequestBytes: 512 }, async ({ bytes, signal }) => {
-      const { after, limit } = decodeListRecords(bytes);
-      const records: ImageRecord[] = [];
-      for await (const record of catalog.listRecords({ signal })) {
-        if (!isPublic(record)) continue;
-        if (after !== undefined && Buffer.compare(Buffer.from(record.ref), Buffer.from(after)) <= 0) continue;
-        // A page ends between two references, or the rest of one reference's records would be lost.
-        if (records.length >= limit && records.at(-1)?.ref !== record.ref) break;
-        records.push(record);
-        if (records.length >= protocolLimits.maxRecords) break;
-      }
-      return encodeRecordsAnswer(records);
-    }),
-  ];
-  return () => {
-    for (const stop of stops) stop();
-  };
-}
-
-function isPublic(record: ImageRecord): boolean {
-  return record.domain === publicDomain;
 }
 
 /** Tells seeders that want to leave what this node still needs, and what it has of what others need. */
