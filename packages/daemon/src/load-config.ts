@@ -1,11 +1,11 @@
 import { readFileSync, statfsSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
-import { parse } from 'smol-toml';
 import { formatBytes } from '@quarry/runtime';
+import { parse } from 'smol-toml';
+import { configKeys, settingOf } from './catalogue.ts';
 import { ConfigError } from './config/config-error.ts';
 import { isReadable, layersOf } from './config/config-files.ts';
 import type { Config, ConfigKey } from './config/config.ts';
-import { configKeys, settingOf } from './catalogue.ts';
 
 interface ConfigSources {
   /** TOML file. Settings in `dropInsOf` it win over it, and flags over both. */
@@ -177,7 +177,8 @@ function finish(config: Config): Config {
     origin: { ...config.origin, url },
     gateway: { ...config.gateway, glance },
     control: { ...config.control, socket: config.control.socket || join(dataDirectory, 'control.sock') },
-    exports: { ...config.exports, directory: config.exports.directory || join(dataDirectory, 'exports') },
+    // Nova receives paths in this directory, and has another working directory.
+    exports: { ...config.exports, directory: resolve(config.exports.directory || join(dataDirectory, 'exports')) },
   };
 }
 

@@ -2,9 +2,9 @@ import { mkdirSync, mkdtempSync, rmSync, statfsSync, writeFileSync } from 'node:
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
+import { configKeys, settingOf } from '../src/catalogue.ts';
 import { changedSettings, withSettings } from '../src/config/compare-configs.ts';
 import { loadConfig } from '../src/load-config.ts';
-import { configKeys, settingOf } from '../src/catalogue.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'quarry-config-'));
 afterAll(() => rmSync(directory, { recursive: true }));
@@ -172,4 +172,8 @@ describe('configuration', () => {
     const flags = configKeys.map((key) => settingOf(key).flag);
     expect(new Set(flags).size).toBe(flags.length);
   });
+});
+
+test('the directory for exports becomes absolute, because Nova receives paths in it', () => {
+  expect(loadConfig({ flags: { 'exports.directory': 'files' } }).exports.directory).toBe(join(process.cwd(), 'files'));
 });

@@ -1,18 +1,20 @@
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
+import { resolve } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { CliError } from '../../cli/cli-error.ts';
-import type { Session } from '../../cli/feature-cli.ts';
+import type { GivenSettings, Session } from '../../cli/feature-cli.ts';
 import { explainConnection } from '../../cluster/explain-connection.ts';
 import { parseJoinToken, tryToConnect } from '../../cluster/open-network.ts';
 import type { JoinToken } from '../../cluster/open-network.ts';
 import { packagedConfig } from '../../config/config-files.ts';
+import type { Config } from '../../config/config.ts';
 import { showStatus } from '../../control/control-api.ts';
 import type { DaemonStatus } from '../../daemon.ts';
 import { codesOf } from '../../error-codes.ts';
-import { findClusterKey, joinFileOf, joinedSettings, readJoinedSettings, writeNodeConfig } from './node-config.ts';
+import { findClusterKey, joinedSettings, joinFileOf, readJoinedSettings, writeNodeConfig } from './node-config.ts';
 
 export interface JoinOptions {
   readonly config?: string;
@@ -53,9 +55,12 @@ export async function joinCluster(session: Session, word: string | undefined, op
 
   const { bootstrap } = before.network;
   const known = key === undefined ? { bootstrap: [], publishers: [] } : { bootstrap, ...before.trust };
-  const flags = session.flags();
-  const gateway = flags['gateway.glance'] === undefined ? {} : { 'gateway.listen': DEFAULT_GATEWAY };
-  const settings = joinedSettings(token, known, { ...gateway, ...flags }, await readJoinedSettings(file));
+  const settings = joinedSettings(
+    token,
+    known,
+    chosenSettings(session.flags(), before),
+    await readJoinedSettings(file),
+  );
   const isChanged = await writeNodeConfig(file, before, { clusterKey: token.clusterKey, settings });
   const written = joinFileOf(file);
   terminal.note(isChanged ? `The configuration is written to ${written}.` : `${written} was up to date.`);
@@ -65,6 +70,16 @@ export async function joinCluster(session: Session, word: string | undefined, op
       return `To use it, start the daemon, or restart it if it runs: ${command}`;
     });
   await start(session, { file, isChanged });
+}
+
+/** The settings from the command line. Paths become absolute, because the daemon has another working directory. */
+function chosenSettings(flags: GivenSettings, { node, control, gateway }: Config): GivenSettings {
+  return {
+    ...flags,
+    ...('node.dataDirectory' in flags && { 'node.dataDirectory': node.dataDirectory }),
+    ...('control.socket' in flags && { 'control.socket': resolve(control.socket) }),
+    ...('gateway.glance' in flags && gateway.listen === '' && { 'gateway.listen': DEFAULT_GATEWAY }),
+  };
 }
 
 /** Starts the daemon: as a service if systemd runs, else in this process until it is stopped. */

@@ -1,13 +1,14 @@
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, relative } from 'node:path';
 import { createVirtualClock, systemRandom } from '@quarry/runtime';
 import { createIdentity, encodeJoinToken, generateClusterKey } from '@quarry/swarm';
 import { expect, onTestFinished, test } from 'vitest';
 import { createTerminal } from '../../../src/cli/terminal.ts';
 import { createProgram } from '../../../src/commands/run-cli.ts';
+import { readJoinedSettings } from '../../../src/features/join/node-config.ts';
 
-test('a join without a start names the file that it wrote, and the command that uses it', async () => {
+async function createHost() {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-join-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const clock = createVirtualClock();
@@ -15,16 +16,40 @@ test('a join without a start names the file that it wrote, and the command that 
   const screen = { write: (part: string) => void (text += part) };
   const terminal = createTerminal({ out: screen, err: screen }, clock, { isJson: false });
   const { signal } = new AbortController();
-  const program = createProgram({ clock, signal, stopLater: () => {}, terminal: () => terminal });
   const { peerId: seeder } = await createIdentity(systemRandom);
   const clusterKey = generateClusterKey(systemRandom);
   const token = encodeJoinToken({ clusterKey, seeder, addresses: ['/ip4/10.0.0.1/tcp/4747'] });
   const file = join(directory, 'node.toml');
 
-  const words = ['join', token, '--no-start', '-c', file, '--data', join(directory, 'data')];
-  await program.parseAsync(words, { from: 'user' });
+  /** Resolves to the output. */
+  const joinWith = async (...flags: string[]): Promise<string> => {
+    const program = createProgram({ clock, signal, stopLater: () => {}, terminal: () => terminal });
+    await program.parseAsync(['join', token, '--no-start', '-c', file, ...flags], { from: 'user' });
+    return text;
+  };
+  return { data: join(directory, 'data'), file, seeder, joinWith };
+}
 
+test('a join without a start names the file that it wrote, and the command that uses it', async () => {
+  const { data, file, seeder, joinWith } = await createHost();
+  const text = await joinWith('--data', data);
   const written = /written to (.+)\.\n/.exec(text)?.[1] ?? '';
   expect(await readFile(written, 'utf8')).toContain(seeder);
   expect(text).toContain(`quarry node -c ${file}\n`);
+});
+
+test('relative paths are written as absolute paths', async () => {
+  const { data, file, joinWith } = await createHost();
+  const socket = join(data, 'other.sock');
+  await joinWith('--data', relative('.', data), '--socket', relative('.', socket));
+  expect(await readJoinedSettings(file)).toMatchObject({ node: { dataDirectory: data }, control: { socket } });
+});
+
+test('--glance turns the gateway on, but keeps an address that was chosen before', async () => {
+  const { data, file, joinWith } = await createHost();
+  await joinWith('--data', data, '--glance', 'http://old:9292');
+  expect((await readJoinedSettings(file)).gateway?.listen).toBe('127.0.0.1:9292');
+  await joinWith('--gateway', '127.0.0.1:9393');
+  await joinWith('--glance', 'http://new:9292');
+  expect((await readJoinedSettings(file)).gateway).toEqual({ listen: '127.0.0.1:9393', glance: 'http://new:9292' });
 });
