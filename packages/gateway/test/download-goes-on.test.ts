@@ -373,7 +373,9 @@ describe('a download from Quarry that has begun', () => {
     const answer = await answered;
     expect(answer.isWhole).toBe(false);
     expect(bytes.subarray(0, 131_072).equals(answer.body)).toBe(true);
-    expect(gateway.served).toMatchObject([{ served: 'cut', reason: 'GATEWAY_STALLED' }]);
+    expect(gateway.served).toMatchObject([
+      { served: 'cut', reason: 'GATEWAY_STALLED', message: expect.stringContaining(' ') },
+    ]);
     expect(rangesOf(glance)).toEqual([]);
   });
 

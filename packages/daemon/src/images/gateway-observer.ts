@@ -1,7 +1,7 @@
 import type { AuditEntry, GatewayObserver } from '@quarry/gateway';
 import type { Logger } from '@quarry/runtime';
-import type { Metrics } from '../metrics/metrics.ts';
 import type { FetchLog } from '../fetch-log.ts';
+import type { Metrics } from '../metrics/metrics.ts';
 
 /** Codes of errors, of which there are some: each is a time series. */
 const MAX_REASONS = 40;
@@ -40,6 +40,7 @@ export function createGatewayObserver({
         durationMs,
         isOk: served !== 'cut',
         reason,
+        message: entry.message,
         bytesBySource,
         readerMs,
         traceparent,

@@ -32,6 +32,8 @@ export interface AuditEntry {
   readonly readerMs?: number | undefined;
   /** Why it was passed on, or cut: an error's code. */
   readonly reason: string | undefined;
+  /** Message of the error that cut the download. */
+  readonly message?: string | undefined;
 }
 
 /** Hears of what the gateway has done; must not throw. */

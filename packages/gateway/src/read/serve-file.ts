@@ -43,6 +43,7 @@ export function createServeFile(deps: HandlerDeps, hiddenHashes: HiddenHashes): 
       else seeded = await serveAllowed(deps, exchange, allowed, tally);
     } catch (error) {
       tally.reason = errorCode(error) ?? 'unknown';
+      tally.message = error instanceof Error ? error.message : String(error);
       tally.served = 'cut';
       throw error;
     } finally {

@@ -9,6 +9,7 @@ export interface Tally {
   sentBytes: number;
   firstByteAtMs: number | undefined;
   reason: string | undefined;
+  message?: string;
   /** The client took no more. */
   readerMs: number;
   readonly sources: ByteSource[];
@@ -57,6 +58,7 @@ export function tell({ clock, observer }: HandlerDeps, exchange: Exchange, tally
     durationMs: clock.now() - startedAtMs,
     readerMs: tally.readerMs,
     reason: tally.reason,
+    message: tally.message,
   };
   observer.served(entry, caller.headers.traceparent);
 }

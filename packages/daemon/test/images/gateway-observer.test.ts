@@ -1,0 +1,20 @@
+import type { AuditEntry } from '@quarry/gateway';
+import { silentLogger } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import type { FetchEnd } from '../../src/fetch-log.ts';
+import { createGatewayObserver } from '../../src/images/gateway-observer.ts';
+import { createMetrics } from '../../src/metrics/metrics.ts';
+
+function recorded(entry: Partial<AuditEntry>): readonly FetchEnd[] {
+  const ends: FetchEnd[] = [];
+  const fetchLog = { fetchBegan() {}, fetchEnded: (end: FetchEnd) => void ends.push(end) };
+  const observer = createGatewayObserver({ metrics: createMetrics(), logger: silentLogger, fetchLog });
+  const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: 0 };
+  observer.served({ image: 'image', durationMs: 1000, bytesBySource, ...entry } as AuditEntry);
+  return ends;
+}
+
+test('a download that was cut is recorded with the message of its error', () => {
+  const failure = { reason: 'GATEWAY_STALLED', message: 'no data arrived for 300 s' };
+  expect(recorded({ served: 'cut', ...failure })).toMatchObject([{ isOk: false, ...failure }]);
+});
