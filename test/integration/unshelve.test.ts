@@ -1,7 +1,7 @@
 // Disks of unshelved instances: Nova's own code, a real Glance, daemons and the placer.
 import { createHash, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
-import { mkdir, mkdtemp, readdir, readFile, realpath, rm, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, readFile, realpath, rm, stat, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { runToEnd, startProcess } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
@@ -10,6 +10,7 @@ import { makeGuestDisks } from '../../benchmarks/unshelve/guest-disks.ts';
 import type { GuestDisks } from '../../benchmarks/unshelve/guest-disks.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { createPlacerClient } from '../../packages/daemon/src/features/unshelve/placer-client.ts';
+import { listFetches } from '../../packages/daemon/src/fetch-records/api.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import type { Identity } from '../openstack/keystone-client.ts';
@@ -103,6 +104,11 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     await runToEnd(['qemu-img', 'compare', path, other], { signal });
     await runToEnd(['qemu-img', 'check', path], { signal });
   };
+  /** `quarry explain` lists the download once, with the size of the snapshot. */
+  const expectExplained = async (snapshot: string): Promise<void> => {
+    const downloads = (await hosts()[1].client.call(listFetches, {})).filter(({ image }) => image === snapshot);
+    expect(downloads).toMatchObject([{ via: 'unshelve', isOk: true, imageBytes: (await stat(disks.snapshot)).size }]);
+  };
   const nameInBase = (image: string): string => createHash('sha1').update(image).digest('hex');
 
   beforeAll(async () => {
@@ -144,6 +150,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     const shelved = await Promise.all(Array.from({ length: number }, shelve));
     const ready = await Promise.all(shelved.map((each) => here.unshelveDisk({ ...each, base, diskBytes })));
     expect(await count()).toEqual({ ...counted, prepared: counted.prepared + number });
+    for (const { snapshot } of shelved) await expectExplained(snapshot);
     for (const { path } of ready) await isSame(path, disks.snapshot);
     const requests = await readAccessLog(cloud.glance);
     expect(shelved.flatMap(({ snapshot }) => readsOfImageData(requests, snapshot))).toEqual([]);
@@ -163,6 +170,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     const shelved = await shelve();
     const { path, calls } = await here.unshelveDisk({ ...shelved, base, diskBytes });
     expect(await count()).toEqual({ ...counted, prepared: counted.prepared + 1 });
+    await expectExplained(shelved.snapshot);
     await isSame(path, disks.snapshot);
     expect(calls).not.toContain('write snapshot.part');
     expect(readsOfImageData(await readAccessLog(cloud.glance), shelved.snapshot)).toEqual([]);

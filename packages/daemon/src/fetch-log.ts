@@ -2,9 +2,9 @@ import type { BytesBySource } from '@quarry/console';
 
 /**
  * `gateway`: a download by Nova; `file`: by the command line; `export`: for an export; `prefetch`: because another node
- * asked this one to store the image.
+ * asked this one to store the image; `unshelve`: to prepare the disk of an instance.
  */
-export type FetchVia = 'gateway' | 'file' | 'export' | 'prefetch';
+export type FetchVia = 'gateway' | 'file' | 'export' | 'prefetch' | 'unshelve';
 
 /** Receives the start and the end of each download. */
 export interface FetchLog {

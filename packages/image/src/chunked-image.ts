@@ -24,6 +24,8 @@ export interface ChunkedImage {
    * signal's reason
    */
   read(chunks: Uint32Array): AsyncGenerator<Uint8Array, void, undefined>;
+  /** Bytes that finished reads have fetched from other hosts. */
+  readonly fetched: Readonly<Record<'peer' | 'seeder', number>>;
 }
 
 /**
@@ -48,15 +50,24 @@ export async function openChunkedImage(
   const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
   await rangeNeeds(manifest, descriptorOf, { from: 0, to: manifest.imageBytes }); // checks that they fit together
   await noteParts(deps, { record, manifest }, descriptors, { signal });
+  const fetched = { peer: 0, seeder: 0 };
   return {
+    fetched,
     digests: digestsOf(manifest, descriptorOf),
     async *read(chunks) {
       if (chunks.length === 0) return;
       const selection = selectChunks(manifest, chunks);
       const range = { from: 0, to: selection.imageBytes };
       const unused = { source: undefined, onProgress: undefined };
-      yield* streamImage(deps, { record, manifest }, { selection, range, patienceMs, stallMs, signal, ...unused })
-        .bytes;
+      const stream = streamImage(
+        deps,
+        { record, manifest },
+        { selection, range, patienceMs, stallMs, signal, ...unused },
+      );
+      yield* stream.bytes;
+      const { peer, seeder } = stream.report();
+      fetched.peer += peer;
+      fetched.seeder += seeder;
     },
   };
 }

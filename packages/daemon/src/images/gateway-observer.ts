@@ -34,6 +34,7 @@ export function createGatewayObserver({
       metrics.count('quarry_fetches_total', 1, ended);
       metrics.observe('quarry_fetch_seconds', durationMs / 1000, ended);
       if (reason !== undefined) metrics.count('quarry_gateway_troubles_total', 1, { served, reason: reasonOf(reason) });
+      if (served === 'prepared') return; // the preparer records this download: it knows the sources
       fetchLog?.fetchEnded({
         image,
         via: 'gateway',

@@ -18,3 +18,7 @@ test('a download that was cut is recorded with the message of its error', () => 
   const failure = { reason: 'GATEWAY_STALLED', message: 'no data arrived for 300 s' };
   expect(recorded({ served: 'cut', ...failure })).toMatchObject([{ isOk: false, ...failure }]);
 });
+
+test('the empty answer for a prepared disk is not recorded as a download of 0 bytes', () => {
+  expect(recorded({ served: 'prepared' })).toEqual([]);
+});

@@ -1,3 +1,4 @@
+import type { BytesBySource } from '@quarry/console';
 import type { ImageRecord } from '@quarry/content';
 import { openChunkedImage } from '@quarry/image';
 import type { ChunkedImage, StreamDeps } from '@quarry/image';
@@ -25,6 +26,8 @@ export interface MadeDisk {
   readonly fileBytes: number;
   /** Bytes of the disk that differ from the original image and are not zeros. */
   readonly changedBytes: number;
+  /** Sources of the snapshot, after `bytes` was read. Data that the original image has counts as local. */
+  bytesBySource(): BytesBySource;
 }
 
 export interface DiskMaker {
@@ -48,7 +51,15 @@ export function createDiskMaker(deps: DiskMakerDeps): DiskMaker {
       const { data, chunks, zeroed } = planDisk(map, snapshot.digests, original);
       const { virtualBytes } = map;
       const { head, fileBytes } = encodeDisk({ virtualBytes, backingFile, backingFormat: 'raw', data, zeroed });
-      return { bytes: diskBytes(head, fileBytes, snapshot, chunks), fileBytes, changedBytes: fileBytes - head.length };
+      return {
+        bytes: diskBytes(head, fileBytes, snapshot, chunks),
+        fileBytes,
+        changedBytes: fileBytes - head.length,
+        bytesBySource() {
+          const { peer, seeder } = snapshot.fetched;
+          return { local: Math.max(0, record.imageBytes - peer - seeder), peer, seeder, origin: 0 };
+        },
+      };
     },
   };
 }

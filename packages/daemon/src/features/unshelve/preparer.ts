@@ -2,12 +2,13 @@ import type { ImageCatalog, ImageRecord, ImageRef, Swarm } from '@quarry/content
 import type { Caller, GlanceImage, PreparedDisks, ReadableImage } from '@quarry/gateway';
 import { createSingleFlight, errorCode } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
+import type { FetchLog } from '../../fetch-log.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import { within } from '../../within.ts';
 import type { metrics } from './api.ts';
 import { chooseProof, findObstacle, isSnapshot, withoutUnchecked } from './decide.ts';
 import type { Publishers, Snapshot } from './decide.ts';
-import type { DiskMaker } from './disk-maker.ts';
+import type { DiskMaker, MadeDisk } from './disk-maker.ts';
 import type { NovaApi } from './nova-api.ts';
 import { PlacerError } from './placer/placer-error.ts';
 import type { Placer } from './placer/placer.ts';
@@ -21,6 +22,7 @@ export interface PreparerDeps extends Publishers {
   readonly placer: Placer;
   readonly nova: Pick<NovaApi, 'imageOf'>;
   readonly metrics: Pick<Metrics<keyof typeof metrics>, 'count' | 'observe'>;
+  readonly fetchLog: FetchLog;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -51,7 +53,7 @@ const MAX_REMEMBERED = 1024;
  * log has the reason.
  */
 export function createPreparer({ catalog, swarm, placer, nova, ...deps }: PreparerDeps): PreparedDisks {
-  const { maker, metrics, clock, logger } = deps;
+  const { maker, metrics, fetchLog, clock, logger } = deps;
   const adding = createSingleFlight<{ readonly basePath: string }>();
   const skipped = new Set<ImageRef>();
   /** Found when Nova asked for the metadata. Nova asks for the data right afterwards. */
@@ -90,7 +92,6 @@ export function createPreparer({ catalog, swarm, placer, nova, ...deps }: Prepar
     return basePath;
   }
 
-  /** Resolves to the size of the data that differs from the original image. */
   async function writeDisk(
     { snapshot, record, basePath: knownPath }: Plan,
     {
@@ -99,7 +100,7 @@ export function createPreparer({ catalog, swarm, placer, nova, ...deps }: Prepar
       sending,
     }: Pick<PrepareOptions, 'openImage' | 'startedAtMs'> & { readonly sending: { isComplete: boolean } },
     waiting: Waiting,
-  ): Promise<number> {
+  ): Promise<MadeDisk> {
     const { ref, instance, baseImage } = snapshot;
     const basePath = knownPath ?? (await addBase(baseImage, await openImage(baseImage), waiting));
     const disk = await maker.make({ record, basePath, backingFile: basePath }, waiting);
@@ -109,7 +110,7 @@ export function createPreparer({ catalog, swarm, placer, nova, ...deps }: Prepar
     };
     const startedMs = clock.wallMs() - (clock.now() - startedAtMs);
     await placer.place({ snapshot: ref, instance, startedMs }, bytes(), waiting);
-    return disk.changedBytes;
+    return disk;
   }
 
   function skip({ ref, instance }: GlanceImage, error: unknown): false {
@@ -138,7 +139,8 @@ export function createPreparer({ catalog, swarm, placer, nova, ...deps }: Prepar
       try {
         const plan = await within(clock, PLAN_MS, signal, (waiting) => findPlan(image, caller, waiting));
         if (!plan) return false;
-        const changedBytes = await within(clock, PREPARE_MS, signal, (waiting) =>
+        fetchLog.fetchBegan(image.ref, 'unshelve');
+        const disk = await within(clock, PREPARE_MS, signal, (waiting) =>
           writeDisk(plan, { openImage, startedAtMs, sending }, waiting),
         );
         const { ref, instance } = plan.snapshot;
@@ -147,8 +149,15 @@ export function createPreparer({ catalog, swarm, placer, nova, ...deps }: Prepar
           audit: true,
           image: ref,
           instance,
-          changedBytes,
+          changedBytes: disk.changedBytes,
           durationMs,
+        });
+        fetchLog.fetchEnded({
+          image: ref,
+          via: 'unshelve',
+          durationMs,
+          isOk: true,
+          bytesBySource: disk.bytesBySource(),
         });
         metrics.count('quarry_unshelve_disks_total', 1, { result: 'prepared' });
         metrics.observe('quarry_unshelve_seconds', durationMs / 1000);

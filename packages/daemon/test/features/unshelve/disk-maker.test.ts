@@ -6,12 +6,12 @@ import { join } from 'node:path';
 import { createCompute } from '@quarry/image';
 import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { describeWith } from '../../../../../test/setup/describe-with.ts';
 import { noise } from '../../../../image/test/support/any-image.ts';
 import { createFetchNode } from '../../../../image/test/support/fetch-node.ts';
 import type { FetchNode } from '../../../../image/test/support/fetch-node.ts';
 import { collect } from '../../../../image/test/support/streams.ts';
 import { createTestNode, ingestBytes } from '../../../../image/test/support/test-node.ts';
-import { describeWith } from '../../../../../test/setup/describe-with.ts';
 import { createBaseDigests } from '../../../src/features/unshelve/base-digests.ts';
 import { createDiskMaker } from '../../../src/features/unshelve/disk-maker.ts';
 import type { MadeDisk } from '../../../src/features/unshelve/disk-maker.ts';
@@ -94,6 +94,9 @@ describeWith(['qemu-utils'], 'a prepared disk', () => {
 
     // Beside what differs, only header and tables of the snapshot came here.
     expect(node.store.usage().presentBytes).toBeLessThanOrEqual(made.changedBytes + 3 * CLUSTER);
+    const { local, peer } = made.bytesBySource();
+    expect(peer).toBe(node.store.usage().presentBytes);
+    expect(local + peer).toBe(statSync(pathOf('snapshot.qcow2')).size);
   });
 
   test('of an unused guest has no data', async () => {
