@@ -3,11 +3,11 @@
  * is computed from its slices when it ends. Nothing is kept for each piece, and no decision depends on it.
  */
 import { performance } from 'node:perf_hooks';
-import type { ReceivedPiece, TransferEvent, TransferObserver } from '@quarry/swarm';
 import type { Clock } from '@quarry/runtime';
+import type { ReceivedPiece, TransferEvent, TransferObserver } from '@quarry/swarm';
+import type { FetchEnd, FetchLog } from '../fetch-log.ts';
 import { attributeSlice, attributeTime, causes, createTimeTape } from './attribute-time.ts';
 import type { Cause, TapeSlice, TimeByCause } from './attribute-time.ts';
-import type { FetchEnd, FetchLog } from '../fetch-log.ts';
 import type { FetchRecord, LastPiece, PeerUse } from './record-file.ts';
 
 interface FetchRecorder extends FetchLog {
@@ -20,6 +20,8 @@ const COARSE = { widthMs: 1000, count: 1800 };
 /** More peers than that are not told apart. */
 const MAX_PEERS = 512;
 const MAX_RUNNING = 256;
+/** Callers measure the duration a moment before they report the end. */
+const START_TOLERANCE_MS = 1000;
 const MAX_PARTS = 40;
 const KEPT_PEERS = 6;
 /** An event loop that is busy for more of the time keeps what arrives waiting. */
@@ -32,27 +34,23 @@ export function createFetchRecorder(
   onRecord: (record: FetchRecord, end: FetchEnd) => void,
 ): FetchRecorder {
   const pieces = createPieceTotals(clock);
-  /** What the peers had sent when a fetch began, by fetch. */
-  const begun = new Map<string, ReadonlyMap<string, Totals>[]>();
+  /** What the peers had sent when a download began. The gateway may report a start several times, or never. */
+  const starts: { readonly key: string; readonly atMs: number; readonly peers: ReadonlyMap<string, Totals> }[] = [];
   const ended: { readonly beganMs: number; readonly endedMs: number }[] = [];
   let made = 0;
   return {
     observe: pieces.observe,
     fetchBegan(image, via) {
-      const key = `${via} ${image}`;
       const snapshot = new Map([...pieces.peers].map(([peer, totals]) => [peer, { ...totals }]));
-      begun.set(key, [...(begun.get(key) ?? []), snapshot].slice(-MAX_RUNNING));
-      for (const oldest of begun.keys()) {
-        if (begun.size <= MAX_RUNNING) break;
-        begun.delete(oldest);
-      }
+      starts.push({ key: `${via} ${image}`, atMs: clock.now(), peers: snapshot });
+      if (starts.length > MAX_RUNNING) starts.shift();
     },
     fetchEnded(end) {
       const endedMs = clock.now();
       const beganMs = endedMs - end.durationMs;
       const key = `${end.via} ${end.image}`;
-      const before = begun.get(key)?.shift();
-      if (begun.get(key)?.length === 0) begun.delete(key);
+      const start = starts.find((one) => one.key === key && one.atMs >= beganMs - START_TOLERANCE_MS);
+      if (start) starts.splice(starts.indexOf(start), 1);
       const beside = ended.filter((one) => one.endedMs > beganMs).length;
       ended.push({ beganMs, endedMs });
       if (ended.length > MAX_RUNNING) ended.shift();
@@ -70,7 +68,7 @@ export function createFetchRecorder(
         ...(end.message !== undefined && { message: end.message }),
         bytesBySource: end.bytesBySource ?? { local: 0, peer: 0, seeder: 0, origin: 0 },
         ...waitsOf(end, pieces.slices(beganMs, endedMs), { beganMs, linkBytesPerSecond }),
-        peers: usesSince(before, pieces.peers),
+        peers: start ? usesSince(start.peers, pieces.peers) : [],
         last: last && last.presentAtMs >= beganMs ? lastOf(last, beganMs) : null,
         beside,
       };
@@ -175,10 +173,10 @@ function waitsOf(
 }
 
 /** The data that each peer has sent since a fetch began. */
-function usesSince(before: ReadonlyMap<string, Totals> | undefined, peers: ReadonlyMap<string, Totals>): PeerUse[] {
+function usesSince(before: ReadonlyMap<string, Totals>, peers: ReadonlyMap<string, Totals>): PeerUse[] {
   return [...peers]
     .map(([peer, now]) => {
-      const then = before?.get(peer);
+      const then = before.get(peer);
       return {
         peer,
         bytes: now.bytes - (then?.bytes ?? 0),

@@ -1,13 +1,13 @@
-import { createVirtualClock, silentLogger } from '@quarry/runtime';
-import type { PeerId, TransferEvent } from '@quarry/swarm';
 import { appendFile, mkdtemp, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { createVirtualClock, silentLogger } from '@quarry/runtime';
+import type { PeerId, TransferEvent } from '@quarry/swarm';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { explainFetch } from '../../src/fetch-records/explain-fetch.ts';
-import type { FetchRecord } from '../../src/fetch-records/record-file.ts';
 import { createFetchRecorder } from '../../src/fetch-records/fetch-recorder.ts';
 import { openFetchRecords } from '../../src/fetch-records/record-file.ts';
+import type { FetchRecord } from '../../src/fetch-records/record-file.ts';
 import { parseSaidFetch, parseSaidFetches } from '../../src/fetch-records/said-fetches.ts';
 
 const MIB = 2 ** 20;
@@ -141,3 +141,19 @@ test('what another node says is held to its shape, and its text obeys no termina
   expect(() => parseSaidFetches({})).toThrow('cannot read the list of downloads');
   expect(parseSaidFetches([told, 5, { fetch: 'x' }])).toHaveLength(1);
 });
+
+test.for([0, 1])(
+  'wrong data from before a download is not its cause, with %i reports of its start',
+  async (reports) => {
+    const clock = createVirtualClock();
+    const made: FetchRecord[] = [];
+    const recorder = createFetchRecorder({ clock, linkBytesPerSecond: undefined }, (record) => made.push(record));
+    recorder.fetchBegan('image', 'gateway'); // its end is never reported
+    recorder.observe({ kind: 'refused', reason: 'bad', source: 'peer', from: 'liar' as PeerId, askedAtMs: 0, atMs: 0 });
+    await clock.advance(60_000);
+    if (reports > 0) recorder.fetchBegan('image', 'gateway');
+    await clock.advance(2000);
+    recorder.fetchEnded({ image: 'image', via: 'gateway', durationMs: 2000, isOk: true });
+    expect(made).toMatchObject([{ peers: [] }]);
+  },
+);
