@@ -5,14 +5,13 @@
 import { imageRef } from '@quarry/content';
 import type { ManifestId } from '@quarry/content';
 import type { Clock, Logger, Random } from '@quarry/runtime';
-import { errorCode } from '@quarry/runtime';
-import type { Cancellable } from '../../daemon.ts';
 import { DaemonError } from '../../daemon-error.ts';
+import type { Cancellable } from '../../daemon.ts';
 import { chooseTargets } from '../../images/choose-holders.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
-import type { PlanFiles, PlanTask, StoredPlan } from './plan-file.ts';
 import { coverageOf } from './api.ts';
 import type { metrics, PlanState, PrefetchReport, PrefetchRequest, PrefetchSummary } from './api.ts';
+import type { PlanFiles, PlanTask, StoredPlan } from './plan-file.ts';
 import { isOpenTask, releaseTasks, runPlan } from './run-plan.ts';
 import type { PlanImage, RunDeps } from './run-plan.ts';
 
@@ -265,7 +264,7 @@ async function findImages(deps: PrefetchDeps, plan: Plan, signal: AbortSignal): 
           continue;
         }
         logger.warn('an image of a prefetch does not exist any more', { plan: plan.id, image, error });
-        const reason = errorCode(error) ?? 'the image does not exist any more';
+        const reason = error instanceof Error ? error.message : String(error);
         for (const [index, task] of plan.tasks.entries())
           if (task.image === image && isOpenTask(task)) plan.tasks[index] = { ...task, state: 'failed', reason };
         break;

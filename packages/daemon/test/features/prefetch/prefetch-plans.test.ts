@@ -6,14 +6,14 @@ import { imageRef, manifestId } from '@quarry/content';
 import type { ImageRecord, Manifest, ManifestId } from '@quarry/content';
 import { CodedError, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { VirtualClock } from '@quarry/runtime';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import type { HoldAnswer, HoldState } from '@quarry/swarm';
-import { createMetrics } from '../../../src/metrics/metrics.ts';
+import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { coverageOf } from '../../../src/features/prefetch/api.ts';
+import type { PrefetchedNode, PrefetchReport } from '../../../src/features/prefetch/api.ts';
 import { createPlanFiles } from '../../../src/features/prefetch/plan-file.ts';
 import { createPrefetchPlans } from '../../../src/features/prefetch/prefetch-plans.ts';
 import type { PrefetchPlans } from '../../../src/features/prefetch/prefetch-plans.ts';
-import { coverageOf } from '../../../src/features/prefetch/api.ts';
-import type { PrefetchedNode, PrefetchReport } from '../../../src/features/prefetch/api.ts';
+import { createMetrics } from '../../../src/metrics/metrics.ts';
 
 let directory: string;
 beforeEach(async () => {
@@ -56,7 +56,7 @@ interface Subject {
   run<T>(work: Promise<T>): Promise<T>;
 }
 
-function subject(members: Readonly<Record<string, TestMember>>): Subject {
+function subject(members: Readonly<Record<string, TestMember>>, find = async (name: string) => imageOf(name)): Subject {
   const clock = createVirtualClock();
   const said: Said[] = [];
   const steer = (peer: string, of: Omit<Said, 'peer'>): boolean => {
@@ -70,7 +70,7 @@ function subject(members: Readonly<Record<string, TestMember>>): Subject {
     logger: silentLogger,
     metrics: createMetrics(),
     files: createPlanFiles({ logger: silentLogger }, directory),
-    find: async (name) => imageOf(name),
+    find,
     holding: {
       members: () => Object.keys(members).map((peer) => ({ peer, zone: peer.slice(0, 1), role: 'node' as const })),
       async askToHold(peer, { manifest }, { signal }) {
@@ -350,4 +350,15 @@ test('coverage by the nodes’ word is by bytes, all together and by zone; nothi
   expect(coverageOf([node('1', 'a', 10, 100), node('2', 'a', 30, 300), node('3', 'b', 0, 0)])).toEqual([
     { image: 'i', all: 0.1, zones: { a: 0.1, b: 1 } },
   ]);
+});
+
+test('a plan whose image is gone after a restart shows the message of the error', async () => {
+  const members = { a1: { states: [fetching] } };
+  const before = subject(members);
+  const id = await before.plans.start(everywhere, {});
+  await before.plans.close();
+  const after = subject(members, () => Promise.reject(new TestError('DAEMON_IMAGE_NOT_FOUND', 'no host has it')));
+  await after.plans.open();
+  const { nodes } = await after.run(after.plans.watch(id, {}));
+  expect(nodes).toMatchObject([{ state: 'failed', reason: 'no host has it' }]);
 });
