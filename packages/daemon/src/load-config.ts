@@ -6,6 +6,7 @@ import { configKeys, settingOf } from './catalogue.ts';
 import { ConfigError } from './config/config-error.ts';
 import { isReadable, layersOf } from './config/config-files.ts';
 import type { Config, ConfigKey } from './config/config.ts';
+import { parseHostAndPort } from './config/value-kind.ts';
 
 interface ConfigSources {
   /** TOML file. Settings in `dropInsOf` it win over it, and flags over both. */
@@ -113,7 +114,7 @@ function finish(config: Config): Config {
     throw incomplete('origin.kind', 'origin.path or origin.url is set');
   const glance = withoutVersion(config.gateway.glance) || (kind === 'glance' || kind === 'glance-store' ? url : '');
   if (config.gateway.listen !== '') checkUrl('gateway.glance', glance, 'gateway.listen is set');
-  if (config.gateway.listen !== '' && !isHostAndPort(config.gateway.listen)) {
+  if (config.gateway.listen !== '' && !parseHostAndPort(config.gateway.listen)) {
     throw new ConfigError(
       'CONFIG_BAD_VALUE',
       `gateway.listen is ${JSON.stringify(config.gateway.listen)}, but must be host:port, such as "127.0.0.1:9292"`,
@@ -123,7 +124,7 @@ function finish(config: Config): Config {
   if (config.exports.socket !== '')
     checkUrl('gateway.glance', glance, 'exports.socket is set, and Glance decides who may read an image');
   const { listen, certFile, keyFile } = config.control;
-  if (listen !== '' && !isHostAndPort(listen)) {
+  if (listen !== '' && !parseHostAndPort(listen)) {
     throw new ConfigError(
       'CONFIG_BAD_VALUE',
       `control.listen is ${JSON.stringify(listen)}, but must be host:port, such as "0.0.0.0:4749"`,
@@ -213,10 +214,6 @@ function incomplete(key: ConfigKey, because: string): ConfigError {
       details: { key },
     },
   );
-}
-
-function isHostAndPort(text: string): boolean {
-  return /^[^/@?#]+:\d{1,5}$/.test(text) && URL.canParse(`http://${text}`);
 }
 
 /** Service catalogs name Glance as `http://controller:9292/v2` or `…/v2/`; requests to Glance have the version in their path. */

@@ -5,10 +5,11 @@ import type { GatewayObserver, ImageService, PreparedDisks } from '@quarry/gatew
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
 import type { Config } from './config/config.ts';
+import { parseHostAndPort } from './config/value-kind.ts';
+import type { FetchLog } from './fetch-log.ts';
 import { createGatewayObserver } from './images/gateway-observer.ts';
 import { findInheritedSocket, parseListenFds } from './listen-fds.ts';
 import type { Metrics } from './metrics/metrics.ts';
-import type { FetchLog } from './fetch-log.ts';
 
 /** The parts of the node that the gateway uses when the node is up. */
 interface GatewayParts {
@@ -101,8 +102,7 @@ export async function openGateway(
     },
     { glance: { url: glance, ...(caFile === '' ? {} : { caFile }) }, stallMs },
   );
-  const url = URL.parse(`http://${listen}`);
-  const configured = { host: (url?.hostname ?? '').replace(/^\[|\]$/g, ''), port: Number(url?.port) };
+  const configured = parseHostAndPort(listen) ?? { host: '', port: 0 };
   const at = await gateway.listen(fd === undefined ? configured : { fd });
   logger.info('the gateway listens', { ...at, glance, isInherited: fd !== undefined });
   if (fd !== undefined && listen !== '' && (at.host !== configured.host || at.port !== configured.port))

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
 import { configKeys, settingOf } from '../src/catalogue.ts';
 import { changedSettings, withSettings } from '../src/config/compare-configs.ts';
+import { parseHostAndPort } from '../src/config/value-kind.ts';
 import { loadConfig } from '../src/load-config.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'quarry-config-'));
@@ -176,4 +177,14 @@ describe('configuration', () => {
 
 test('the directory for exports becomes absolute, because Nova receives paths in it', () => {
   expect(loadConfig({ flags: { 'exports.directory': 'files' } }).exports.directory).toBe(join(process.cwd(), 'files'));
+});
+
+test.for([
+  ['127.0.0.1:80', { host: '127.0.0.1', port: 80 }],
+  ['[::1]:9292', { host: '::1', port: 9292 }],
+  ['localhost', undefined],
+  ['localhost:65536', undefined],
+  ['http://localhost:9292', undefined],
+] as const)('the listen address %s is parsed as %o', ([text, address]) => {
+  expect(parseHostAndPort(text)).toEqual(address);
 });

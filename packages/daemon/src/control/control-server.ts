@@ -3,11 +3,12 @@ import type { IncomingMessage, Server } from 'node:http';
 import { connect } from 'node:net';
 import process from 'node:process';
 import type { Lifecycle } from '@quarry/runtime';
+import { parseHostAndPort } from '../config/value-kind.ts';
 import { answerControl } from './answer-control.ts';
 import type { Door } from './answer-control.ts';
 import { showMetrics } from './control-api.ts';
-import { ControlError } from './control-error.ts';
 import type { ControlAnswer, ControlRoute } from './control-call.ts';
+import { ControlError } from './control-error.ts';
 import { http } from './node-http.ts';
 import type { RouteTable } from './route-table.ts';
 
@@ -81,7 +82,7 @@ export async function serveMetrics(
   hostAndPort: string,
   lifecycle: Lifecycle,
 ): Promise<void> {
-  const { host, port } = parseHostAndPort(hostAndPort, 'control.metricsListen');
+  const { host, port } = listenAddress(hostAndPort, 'control.metricsListen');
   const server = http.createServer((request, response) => {
     if (request.url === showMetrics.path && request.method === 'GET')
       return void metrics.text().then(
@@ -99,12 +100,10 @@ export async function serveMetrics(
 }
 
 /** @throws ControlError CONTROL_BAD_SOCKET */
-export function parseHostAndPort(text: string, setting: string): { readonly host: string; readonly port: number } {
-  const found = /^(.+):(\d{1,5})$/.exec(text);
-  const url = found && URL.parse(`http://${text}`);
-  if (!url || Number(found?.[2]) > 65_535)
-    throw new ControlError('CONTROL_BAD_SOCKET', `${setting} must be host:port, not ${JSON.stringify(text)}`);
-  return { host: url.hostname.replace(/^\[|\]$/g, ''), port: Number(found?.[2]) };
+export function listenAddress(text: string, setting: string): { readonly host: string; readonly port: number } {
+  const address = parseHostAndPort(text);
+  if (address) return address;
+  throw new ControlError('CONTROL_BAD_SOCKET', `${setting} must be host:port, not ${JSON.stringify(text)}`);
 }
 
 export async function claimSocket(path: string): Promise<void> {

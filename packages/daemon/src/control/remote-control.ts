@@ -3,10 +3,10 @@ import type * as NodeHttps from 'node:https';
 import process from 'node:process';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
-import type { AuditLog } from './audit-log.ts';
 import { answerControl } from './answer-control.ts';
+import type { AuditLog } from './audit-log.ts';
 import { ControlError } from './control-error.ts';
-import { closeServer, listenOn, parseHostAndPort } from './control-server.ts';
+import { closeServer, listenAddress, listenOn } from './control-server.ts';
 import { createHttpsDoor } from './https-door.ts';
 import type { RouteTable } from './route-table.ts';
 import type { TokenBook } from './token-book.ts';
@@ -39,7 +39,7 @@ export async function serveRemoteControl(
   options: RemoteControlOptions,
   lifecycle: Lifecycle,
 ): Promise<string> {
-  const { host, port } = parseHostAndPort(options.listen, 'control.listen');
+  const { host, port } = listenAddress(options.listen, 'control.listen');
   const door = createHttpsDoor(deps);
   const answering = { routes: deps.routes, door, closing: lifecycle.signal };
   // not imported: see node-http.ts

@@ -9,6 +9,7 @@ import { errorCode, formatBytes } from '@quarry/runtime';
 import { knock, tcpOf } from '../../../cluster/explain-connection.ts';
 import type { TcpAddress } from '../../../cluster/explain-connection.ts';
 import { findLinkSpeed } from '../../../cluster/link-speed.ts';
+import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { openFileLimit } from '../../../metrics/open-metrics.ts';
 import { findingsOf } from '../patient.ts';
 import type { Patient } from '../patient.ts';
@@ -172,8 +173,8 @@ function portsOf({ network, gateway, control }: Patient['config']): Port[] {
       return tcp ? [{ ...tcp, setting }] : [];
     });
   const plain = (setting: string, text: string): Port[] => {
-    const url = text === '' ? null : URL.parse(`http://${text}`);
-    return url ? [{ host: url.hostname.replace(/^\[|\]$/g, ''), port: Number(url.port || 80), setting }] : [];
+    const address = parseHostAndPort(text);
+    return address ? [{ ...address, setting }] : [];
   };
   return [
     ...multiaddrs('network.listen', network.listen),
