@@ -1,15 +1,16 @@
+import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
-import { domain } from '@quarry/content';
-import type { ImageRecord, ImageRef } from '@quarry/content';
-import type { Lifecycle } from '@quarry/runtime';
-import { pausableOrigin } from '../operator/pause-gate.ts';
-import type { OperatorState } from '../operator/open-live-control.ts';
-import { decideEncoding } from '../images/decide-encoding.ts';
-import { openImageDemand } from '../images/image-demand.ts';
-import { openImageLabels } from '../images/image-labels.ts';
+import { chooseEncoding, domain, measureEncoding, TYPICAL_RATIO, UNKNOWN_LINK_BYTES_PER_SECOND } from '@quarry/content';
+import type { EncodingChoice, ImageRecord, ImageRef } from '@quarry/content';
+import { formatRate } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { explainConnection } from '../cluster/explain-connection.ts';
+import { findLinkSpeed } from '../cluster/link-speed.ts';
+import type { Config } from '../config/config.ts';
 import { openOrigin, seedSources, whatGlanceSays } from '../image-sources.ts';
 import { createHeldImages } from '../images/held-images.ts';
+import { openImageDemand } from '../images/image-demand.ts';
+import { openImageLabels } from '../images/image-labels.ts';
 import { createImageNames } from '../images/image-names.ts';
 import { createNodeImages, isOfImage } from '../images/node-images.ts';
 import type { OriginReads } from '../images/read-image.ts';
@@ -18,8 +19,10 @@ import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
 import { createWatchedGlance } from '../images/sweep-images.ts';
-import type { Base, Disk } from './open-disk.ts';
+import type { OperatorState } from '../operator/open-live-control.ts';
+import { pausableOrigin } from '../operator/pause-gate.ts';
 import type { Cluster } from './open-cluster.ts';
+import type { Base, Disk } from './open-disk.ts';
 
 /** Maximum size of the sealed parts that this node keeps for others: about a thousandth of the images. */
 const MAX_SEALED_BYTES = 2 ** 30;
@@ -37,7 +40,7 @@ export async function openImages(
   const skipped = createSkippedItems((item, place) =>
     logger.warn('skipped a file or image that cannot be used', { ...item, place }),
   );
-  const encoding = await decideEncoding(deps, config);
+  const encoding = await selectEncoding(deps, config);
   const readRoom = (): Promise<DiskRoom> => readDiskRoom(deps.storeDirectory);
   const storeBudget = createStoreBudget({ ...deps, readRoom }, config.store);
   lifecycle.onClose('the store budget', () => storeBudget.close());
@@ -122,4 +125,34 @@ export async function openImages(
     peers: () => swarm.figures().peers,
     fetchLog: history,
   };
+}
+
+/** Resolves `store.encoding = "auto"` by measuring this machine, and logs the choice. */
+async function selectEncoding(
+  deps: { readonly clock: Clock; readonly logger: Logger },
+  config: Pick<Config, 'store' | 'network'>,
+): Promise<EncodingChoice> {
+  const { encoding: configured } = config.store;
+  if (configured !== 'auto') {
+    deps.logger.info('selected the compression of stored images', {
+      encoding: configured,
+      why: 'store.encoding is set',
+    });
+    return configured;
+  }
+  const { linkBytesPerSecond: given } = config.network;
+  const link = given === Infinity ? await findLinkSpeed() : given;
+  const linkBytesPerSecond = link ?? UNKNOWN_LINK_BYTES_PER_SECOND;
+  const speed = measureEncoding(deps.clock);
+  const cores = availableParallelism();
+  // The ratio is that of disk images: what the sample has is its own.
+  const { encoding, why } = chooseEncoding({ ...speed, ratio: TYPICAL_RATIO, cores, linkBytesPerSecond });
+  deps.logger.info('selected the compression of stored images', {
+    encoding,
+    why,
+    link: `${formatRate(linkBytesPerSecond)}${link === undefined ? ', assumed: set network.linkBytesPerSecond' : ''}`,
+    encodes: `${formatRate(speed.encodeBytesPerSecond)} on each of ${cores} cores`,
+    decodes: formatRate(speed.decodeBytesPerSecond),
+  });
+  return encoding;
 }
