@@ -3,12 +3,13 @@
 #
 #   nginx, curl, openssl   HTTPS from a server to a client
 #   aria2                  BitTorrent
+#   qemu-utils             qemu-img, which makes the disks of instances
 #   iproute2, e2fsprogs    network namespaces and traffic control; a file system for the disk image
 #
 # Needs root. No service is started: the programs start their own nginx on a loopback port.
 set -euo pipefail
 
-packages=(nginx-light curl openssl aria2 iproute2 e2fsprogs)
+packages=(nginx-light curl openssl aria2 iproute2 e2fsprogs qemu-utils)
 
 is_installed() { [ "$(dpkg-query -W -f '${db:Status-Status}' "$1" 2>/dev/null)" = installed ]; }
 

@@ -3,7 +3,7 @@ import { execFileSync, spawn } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { expect, test } from 'vitest';
-import { daemonEnvironment, daemonFlags } from '../packages/storm/src/toolkit/daemon-settings.ts';
+import { daemonEnvironment, daemonFlags } from '../packages/storm/src/toolkit/start-daemon.ts';
 import { missingEntries, unpinnedPackages } from '../tools/complete-lock.ts';
 
 const root = resolve(import.meta.dirname, '..');

@@ -2,9 +2,8 @@ import { spawn } from 'node:child_process';
 import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { countWrongBytes } from '../../packages/storm/src/toolkit/count-wrong-bytes.ts';
-import { makeImages } from '../../packages/storm/src/toolkit/make-images.ts';
-import type { MadeImage } from '../../packages/storm/src/toolkit/make-images.ts';
+import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
+import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
 import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 

@@ -3,18 +3,20 @@ import { generateKeyPairSync, sign } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { imageRef, publicDomain, type Signer } from '@quarry/content';
+import { imageRef, publicDomain } from '@quarry/content';
+import type { Signer } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
-import { type IngestReport, ingestImage } from '@quarry/image';
+import { ingestImage } from '@quarry/image';
+import type { IngestReport } from '@quarry/image';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { countWrongBytes } from '../../packages/storm/src/toolkit/count-wrong-bytes.ts';
+import { fetchImage } from '../../packages/daemon/src/control/control-api.ts';
+import { countWrongBytes } from '../../packages/storm/src/toolkit/images.ts';
 import { makeCorpus } from '../corpus/make-corpus.ts';
 import { uniqueBytes } from '../dedup/unique-chunks.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { fetchImage } from '../../packages/daemon/src/control/control-api.ts';
 
 /** A fetch of whole pieces instead of the missing chunks would exceed this. */
 const TOLERANCE = 0.02;

@@ -2,16 +2,15 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { countWrongBytes } from '../../packages/storm/src/toolkit/count-wrong-bytes.ts';
-import { makeImages } from '../../packages/storm/src/toolkit/make-images.ts';
-import type { MadeImage } from '../../packages/storm/src/toolkit/make-images.ts';
+import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import type { FetchImageReport } from '../../packages/daemon/src/daemon.ts';
+import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
+import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import type { FetchImageReport } from '../../packages/daemon/src/daemon.ts';
-import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 describeWithGlance('nodes before a real Glance', () => {
   let cluster: Cluster;

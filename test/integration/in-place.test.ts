@@ -2,16 +2,15 @@
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { countWrongBytes } from '../../packages/storm/src/toolkit/count-wrong-bytes.ts';
-import { makeImages } from '../../packages/storm/src/toolkit/make-images.ts';
-import type { MadeImage } from '../../packages/storm/src/toolkit/make-images.ts';
+import { fetchImage, purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { listNow, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
+import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
+import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { listNow, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
-import { fetchImage, purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 describeWithGlance('a seeder without a second copy', () => {
   let cluster: Cluster;

@@ -5,11 +5,10 @@ import { join } from 'node:path';
 import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtime';
 import { encodeJoinToken, parseJoinToken } from '@quarry/swarm';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { createStormNetwork } from '../../packages/storm/src/network/create-storm-network.ts';
-import { runToEnd } from '../../packages/storm/src/toolkit/run-to-end.ts';
-import { startProcess } from '../../packages/storm/src/toolkit/start-process.ts';
-import type { RunningProcess } from '../../packages/storm/src/toolkit/start-process.ts';
-import type { Place, StormNetwork } from '../../packages/storm/src/storm-network.ts';
+import { createStormNetwork } from '../../packages/storm/src/network/storm-network.ts';
+import type { Place, StormNetwork } from '../../packages/storm/src/network/storm-network.ts';
+import { runToEnd, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
+import type { RunningProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { stormOf } from '../../packages/storm/test/network/storm-of.ts';
 import { daemonScript } from './support/cluster.ts';
@@ -35,11 +34,9 @@ describeWithNetwork('a storage host and two compute hosts', () => {
 
   /** Runs a command until it is stopped. Resolves when its daemon is ready. */
   const start = async ({ name, prefix }: Place, ...words: readonly string[]): Promise<RunningProcess> => {
-    const ready = Promise.withResolvers<void>();
-    const onLine = (line: string): void => (line.startsWith('ready') ? ready.resolve() : undefined);
-    const daemon = startProcess(name, [...bareHost, ...quarry, ...words], { signal, prefix, onLine });
+    const daemon = startProcess(name, [...bareHost, ...quarry, ...words], { signal, prefix });
     lifecycle.onClose(name, () => daemon.stop());
-    await Promise.race([ready.promise, daemon.fails]);
+    await daemon.findLine((line) => line.startsWith('ready'));
     return daemon;
   };
   /** Runs a command on the host of a daemon to its end. */

@@ -3,12 +3,11 @@ import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { countWrongBytes } from '../../packages/storm/src/toolkit/count-wrong-bytes.ts';
-import { makeImages } from '../../packages/storm/src/toolkit/make-images.ts';
+import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { uniqueBytes as countUniqueBytes } from '../dedup/unique-chunks.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const KILLS = 2;
 /** The image takes two seconds at this rate. */

@@ -1,12 +1,11 @@
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { countWrongBytes } from '../../packages/storm/src/toolkit/count-wrong-bytes.ts';
-import { makeImages } from '../../packages/storm/src/toolkit/make-images.ts';
+import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import type { DaemonStatus, FetchImageReport } from '../../packages/daemon/src/daemon.ts';
+import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 describe('a seeder that gets SIGTERM while nodes fetch', () => {
   let cluster: Cluster;

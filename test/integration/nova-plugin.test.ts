@@ -4,16 +4,16 @@ import { existsSync, statSync } from 'node:fs';
 import { chmod, chown, mkdir, mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import process from 'node:process';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { makeImages } from '../../packages/storm/src/toolkit/make-images.ts';
+import { makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
 import { installNovaPlugin } from '../openstack/install-nova-plugin.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
+import process from 'node:process';
 
 const run = promisify(execFile);
 const python = '/usr/bin/python3';

@@ -1,14 +1,14 @@
 // What a daemon takes over from its configuration file while it runs, and how it says whether it is ready.
-import { request } from 'node:http';
 import { readFile, writeFile } from 'node:fs/promises';
+import { request } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { changeLimits, drain } from '../../packages/daemon/src/control/control-api.ts';
+import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
+import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 import { startDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
-import { nodeCommand } from '../../packages/storm/src/toolkit/start-process.ts';
-import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import { createCluster, daemonScript } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
 

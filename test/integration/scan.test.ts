@@ -1,14 +1,14 @@
 // `quarry scan` as an operator runs it: without a daemon, a key or a data directory.
+import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { makeImages } from '../../packages/storm/src/toolkit/make-images.ts';
-import type { MadeImage } from '../../packages/storm/src/toolkit/make-images.ts';
 import type { StormEstimate } from '../../packages/daemon/src/scan/estimate-storm.ts';
 import type { ScanReport } from '../../packages/daemon/src/scan/scan-tally.ts';
+import { makeImages } from '../../packages/storm/src/toolkit/images.ts';
+import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
 import { uniqueBytes } from '../dedup/unique-chunks.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';

@@ -3,13 +3,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { expandScenario, scenarioFrom } from '@quarry/scenario';
+import { findCommand } from '@quarry/storm';
 import { afterEach, describe, expect, it } from 'vitest';
 import { createAria2 } from '../../packages/storm/src/contestants/aria2.ts';
 import { createDirect } from '../../packages/storm/src/contestants/direct.ts';
-import { makeSourceImages } from '../../packages/storm/src/images/source-images.ts';
 import { startStormGlance } from '../../packages/storm/src/glance/storm-glance.ts';
-import { createStormNetwork } from '../../packages/storm/src/network/create-storm-network.ts';
 import { whyNoStormNetwork } from '../../packages/storm/src/network/namespaces.ts';
+import { createStormNetwork } from '../../packages/storm/src/network/storm-network.ts';
+import { makeSourceImages } from '../../packages/storm/src/source-images.ts';
 
 const storm = expandScenario(
   scenarioFrom(
@@ -30,7 +31,7 @@ images = "image"
 const { signal } = new AbortController();
 const why = whyNoStormNetwork();
 const contestants = [createDirect(), createAria2()];
-const missing = await Promise.all(contestants.map((contestant) => contestant.whyNot({ signal })));
+const missing = contestants.map(({ needs }) => needs.find((command) => findCommand(command) === undefined));
 
 describe('contestants', () => {
   const lifecycles: ReturnType<typeof createLifecycle>[] = [];
@@ -66,6 +67,7 @@ describe('contestants', () => {
         clock: systemClock,
         lifecycle: running,
         note: () => {},
+        progress: () => {},
       };
       const attempt = await contestant.prepare({ ...stage, glance: await startStormGlance(stage) });
       await network.shape({ signal });

@@ -1,8 +1,8 @@
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
 import { afterEach, expect, it } from 'vitest';
-import { createStormNetwork } from '../../packages/storm/src/network/create-storm-network.ts';
-import type { Place, StormNetwork } from '../../packages/storm/src/storm-network.ts';
+import { createStormNetwork } from '../../packages/storm/src/network/storm-network.ts';
+import type { Place, StormNetwork } from '../../packages/storm/src/network/storm-network.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { canReach, sendWithoutEnd, transfer } from '../../packages/storm/test/network/in-place.ts';
 import { MBIT, stormOf } from '../../packages/storm/test/network/storm-of.ts';

@@ -10,10 +10,10 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest
 import type { Attempt } from '../../packages/storm/src/contestant.ts';
 import { createQuarry } from '../../packages/storm/src/contestants/quarry.ts';
 import { startStormGlance } from '../../packages/storm/src/glance/storm-glance.ts';
-import { makeSourceImages } from '../../packages/storm/src/images/source-images.ts';
-import { createStormNetwork } from '../../packages/storm/src/network/create-storm-network.ts';
-import type { SourceImages } from '../../packages/storm/src/images/source-images.ts';
-import type { StormNetwork } from '../../packages/storm/src/storm-network.ts';
+import { createStormNetwork } from '../../packages/storm/src/network/storm-network.ts';
+import type { StormNetwork } from '../../packages/storm/src/network/storm-network.ts';
+import { makeSourceImages } from '../../packages/storm/src/source-images.ts';
+import type { SourceImages } from '../../packages/storm/src/source-images.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { daemonScript as bundle } from './support/cluster.ts';
 
@@ -62,10 +62,11 @@ describeWithNetwork('Quarry in a storm', () => {
       clock: systemClock,
       directory: join(directory, 'c'),
       note: () => {},
+      progress: () => {},
     };
     await mkdir(stage.directory);
     const glance = await startStormGlance(stage);
-    const attempt = await createQuarry({ bundle }).prepare({ ...stage, glance });
+    const attempt = await createQuarry(bundle).prepare({ ...stage, glance });
     await network.shape({ signal });
     let files = 0;
     const unshelve = async (host: number, image = 0): Promise<number> => {

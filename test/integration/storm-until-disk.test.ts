@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { stormCli } from '../../packages/storm/src/cli/storm-cli.ts';
+import { stormCli } from '../../packages/storm/src/main.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { isInstalled } from '../setup/describe-with.ts';
 

@@ -1,8 +1,6 @@
-import type { Clock, Lifecycle } from '@quarry/runtime';
-import type { Storm, StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
-import type { SourceImages } from './images/source-images.ts';
+import type { StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
 import type { StormGlance } from './glance/storm-glance.ts';
-import type { StormNetwork } from './storm-network.ts';
+import type { Site } from './site.ts';
 import type { Waiting } from './toolkit/waiting.ts';
 
 /** One way to get images to hosts. All contestants do the same work on the same network, one after the other. */
@@ -11,8 +9,8 @@ export interface Contestant {
   readonly name: string;
   /** Programs and settings, in one line. */
   readonly about: string;
-  /** Why it cannot run on this machine; undefined if it can. */
-  whyNot(options: Waiting): Promise<string | undefined>;
+  /** Commands that must be installed. */
+  readonly needs: readonly string[];
   /**
    * Starts servers, seeds and daemons, and gives hosts the data that they have at the start. The links have no limit
    * yet. `stage.lifecycle` stops everything that this method starts.
@@ -26,16 +24,16 @@ export interface Attempt {
   unshelve(unshelve: StormUnshelve, file: string, options: Waiting): Promise<void>;
   /** Uploads the image from the host, as Nova does. Resolves when Glance has it. */
   shelve(shelve: StormShelve, options: Waiting): Promise<void>;
-  /**
-   * Applies the fault to the processes of this contestant; the harness itself changes links and Glance.
-   * Returns false if this fault cannot be applied to it.
-   */
-  fault(fault: StormFault, options: Waiting): Promise<boolean>;
+  /** Returns false if the fault cannot be applied to the processes of this contestant. */
+  fault(fault: ProcessFault, options: Waiting): Promise<boolean>;
   /** Processes that run now and for long. */
   processes(): readonly WatchedProcess[];
   /** Called after the storm, before everything is stopped. */
   account(options: Waiting): Promise<AttemptAccount>;
 }
+
+/** A fault of processes. The harness itself changes links and Glance. */
+export type ProcessFault = Exclude<StormFault, { readonly kind: 'slowLink' | 'partition' | 'originFails' }>;
 
 export interface WatchedProcess {
   readonly pid: number;
@@ -55,19 +53,9 @@ export interface AttemptAccount {
 /** Bytes of images. `local`: the disk of the host had them. */
 export type HostSources = Readonly<Record<'local' | 'peer' | 'seeder' | 'origin', number>>;
 
-/** What a contestant works with. */
-export interface Stage {
-  readonly storm: Storm;
-  readonly network: StormNetwork;
+/** What a contestant works with: the site, with a directory, a lifecycle and a Glance of its own. */
+export interface Stage extends Site {
   readonly glance: StormGlance;
-  readonly images: SourceImages;
-  /** An empty directory, removed after the run. Its path has at most 60 bytes, so that unix sockets fit. */
-  readonly directory: string;
-  readonly clock: Clock;
-  readonly lifecycle: Lifecycle;
-  readonly signal: AbortSignal;
-  /** Prints a line. */
-  readonly note: (line: string) => void;
   /** More arguments for the daemon of a host. `script` is the program. */
   readonly nodeFlags?: (host: number, script: string) => readonly string[];
 }

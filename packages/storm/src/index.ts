@@ -1,10 +1,7 @@
 /** The laboratory: tools for tests and benchmarks with real processes, links of limited speed and test images. */
-export { daemonEnvironment, daemonFlags } from './toolkit/daemon-settings.ts';
-export { findCommand } from './toolkit/find-command.ts';
-export { makeDaemonBundle } from './toolkit/make-bundle.ts';
 export { memoryOf, usageOfTree } from './toolkit/process-usage.ts';
-export { runToEnd } from './toolkit/run-to-end.ts';
-export { startDaemon } from './toolkit/start-daemon.ts';
+export { findCommand, nodeCommand, runToEnd, startProcess } from './toolkit/processes.ts';
+export type { RunningProcess } from './toolkit/processes.ts';
+export { daemonEnvironment, daemonFlags, makeDaemonBundle, startDaemon } from './toolkit/start-daemon.ts';
 export type { RunningDaemon } from './toolkit/start-daemon.ts';
-export { nodeCommand, startProcess } from './toolkit/start-process.ts';
-export type { RunningProcess } from './toolkit/start-process.ts';
+export { pollUntilSolved } from './toolkit/waiting.ts';

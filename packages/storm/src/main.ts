@@ -1,9 +1,185 @@
-#!/usr/bin/env node
-/** `npm run storm`. If it is killed, the next run removes what is left. */
-import { systemClock } from '@quarry/runtime';
-import { runProgram } from '@quarry/scenario';
-import { stormCli } from './cli/storm-cli.ts';
+import { mkdir, writeFile } from 'node:fs/promises';
+import { resolve } from 'node:path';
+import { parseDuration, systemClock } from '@quarry/runtime';
+import {
+  createProgressLine,
+  exitCodes,
+  expandScenario,
+  imageScale,
+  linkRate,
+  loadScenario,
+  reportError,
+  runProgram,
+  scenarioList,
+  seedNumber,
+  wholeNumber,
+} from '@quarry/scenario';
+import type { CommandContext } from '@quarry/scenario';
+import { Command, Option } from 'commander';
+import type { Contestant } from './contestant.ts';
+import { createAria2 } from './contestants/aria2.ts';
+import { createDirect } from './contestants/direct.ts';
+import { createQuarry } from './contestants/quarry.ts';
+import { untilDisk } from './contestants/until-disk.ts';
+import { htmlReport, textReport } from './run/reports.ts';
+import { runStorm } from './run/run-storm.ts';
+import { isGood } from './run/storm-result.ts';
+import { onSite } from './site.ts';
+import { runSoak, soakStorm, soakText } from './soak/run-soak.ts';
+import { messageOf, StormError } from './storm-error.ts';
 
-await runProgram((signal) =>
-  stormCli(process.argv.slice(2), { out: process.stdout, err: process.stderr, clock: systemClock, signal }),
-);
+interface StormOptions {
+  readonly scenario?: string;
+  readonly hosts?: number;
+  readonly seed: number;
+  /** Bytes per second. Undefined: as in the scenario. */
+  readonly link: number | undefined;
+  readonly scale: number;
+  readonly against: readonly Contestant[];
+  /** When an unshelve ends: with the last byte of the image, or when the instance's disk is ready. */
+  readonly until: 'image' | 'disk';
+  readonly json?: boolean | string;
+  readonly report?: string;
+  readonly logs?: string;
+  readonly list?: boolean;
+  /** Milliseconds. */
+  readonly soak?: number;
+}
+
+/** For `--against`. Quarry always runs. */
+export const otherContestants: readonly Contestant[] = [createAria2(), createDirect()];
+const otherNames = `${otherContestants.map(({ name }) => name).join(', ')}, or all`;
+
+const LINK = '20Mbit/s';
+const SCALE = '1/32';
+const SOAK_HOSTS = 8;
+
+const text = `
+Everything runs on this machine: each host is a network namespace with a link of limited speed and a real daemon. At the end,
+each image is compared with its source, byte by byte. All hosts share the processors of this machine, so links and images are
+small: ${LINK} and ${SCALE} of the size by default. The bound T* shrinks in the same way. If the last column of the table shows
+that the processors were the limit, use a slower --link.
+
+Examples:
+  npm run storm -- --list
+  npm run storm -- --scenario same-image --hosts 20 --against all
+  npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2,direct
+  npm run storm -- --scenario morning --scale 1/128 --against direct --json
+  npm run storm -- --scenario my-storm.toml --link file --scale 1
+  npm run storm -- --soak 2h --hosts 8
+
+Exit codes: ${Object.values(exitCodes)
+  .map(({ code, doc }) => `${code} ${doc}`)
+  .join('; ')}.
+docs/simulator-and-storm.md explains the results, and how to write a scenario.`;
+
+function stormCommand(): Command {
+  return new Command('storm')
+    .description('Plays a storm with real daemons on links of limited speed. Needs Linux and root.')
+    .option('--scenario <name|file>', 'a name from --list, or a TOML file (docs/simulator-and-storm.md)')
+    .option('--hosts <n>', 'number of hosts. Default: as in the scenario', wholeNumber(1, 250))
+    .option('--against <names>', `compare with ${otherNames}`, against, [])
+    .option('--seed <n>', 'start value of the random numbers', seedNumber, 1)
+    .option(
+      '--link <rate>',
+      'link of each host. Other links change in the same way. "file": as in the scenario',
+      (rate: string) => (rate === 'file' ? undefined : linkRate(rate)),
+      linkRate(LINK),
+    )
+    .option('--scale <part>', 'reduce images to this part of their size', imageScale, imageScale(SCALE))
+    .addOption(
+      new Option(
+        '--until <what>',
+        'measure the time until the image is complete, or until the instance’s disk is ready',
+      )
+        .choices(['image', 'disk'])
+        .default('image'),
+    )
+    .option('--json [file]', 'print the result as JSON, or write it to this file')
+    .option('--report <file>', 'write the result with a chart as an HTML page, to show it to others')
+    .option('--logs <dir>', 'write the logs of all processes to this directory')
+    .option(
+      '--soak <time>',
+      'shelve, unshelve, delete and restart for this time, e.g. 2h, and report what grows',
+      soakTime,
+    )
+    .option('--list', 'list the scenarios')
+    .addHelpText('after', text)
+    .showHelpAfterError('Run "npm run storm -- --help" for a list of options.')
+    .allowExcessArguments(false)
+    .exitOverride();
+}
+
+/** Runs `npm run storm` with these arguments, and returns the exit code. */
+export async function stormCli(words: readonly string[], context: CommandContext): Promise<number> {
+  const { out, err } = context;
+  const program = stormCommand().configureOutput({
+    writeOut: (written) => void out.write(written),
+    writeErr: (written) => void err.write(written),
+  });
+  try {
+    program.parse(words, { from: 'user' });
+    return await run(program.opts<StormOptions>(), context);
+  } catch (error) {
+    return reportError('storm', error, context, ['STORM_PART_FAILED']);
+  }
+}
+
+async function run(options: StormOptions, context: CommandContext): Promise<number> {
+  const { scenario, hosts, seed, link, scale, json, report, logs, soak } = options;
+  if (options.list) {
+    context.out.write(scenarioList(json === true));
+    return exitCodes.ok.code;
+  }
+  if ((scenario === undefined) === (soak === undefined))
+    throw new StormError('STORM_BAD_ARGUMENT', 'name a scenario with --scenario (see --list), or a time with --soak');
+  if (soak !== undefined && report !== undefined)
+    throw new StormError('STORM_BAD_ARGUMENT', '--report needs --scenario: --soak has no chart');
+  const deps = { ...context, line: createProgressLine(context) };
+  const print = async (result: object, toText: string, hasSucceeded: boolean): Promise<number> => {
+    if (typeof json === 'string')
+      await writeFile(json, `${JSON.stringify(result, undefined, 2)}\n`).catch(cannotWrite(json));
+    context.out.write(json === true ? `${JSON.stringify(result)}\n` : `${toText}\n`);
+    return (hasSucceeded ? exitCodes.ok : exitCodes.broken).code;
+  };
+  if (soak !== undefined) {
+    const storm = soakStorm({ hosts: hosts ?? SOAK_HOSTS, link: link ?? linkRate(LINK), seed });
+    const result = await onSite(storm, deps, (site) => runSoak(site, soak));
+    return await print(result, soakText(result), result.isGood);
+  }
+  const storm = expandScenario(loadScenario(scenario ?? ''), { seed, nodes: hosts, link, scale });
+  const chosen = [createQuarry(), ...options.against];
+  const contestants = options.until === 'disk' ? chosen.map(untilDisk) : chosen;
+  if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
+  const result = await onSite(storm, deps, (site) => runStorm(site, { contestants, logs: logs && resolve(logs) }));
+  const code = await print(result, textReport(result), isGood(result));
+  if (report !== undefined) await writeFile(report, htmlReport(result)).catch(cannotWrite(report));
+  return code;
+}
+
+function cannotWrite(path: string): (cause: unknown) => never {
+  return (cause) => {
+    throw new StormError('STORM_FILE', `cannot write to ${path}: ${messageOf(cause)}`, { details: { path }, cause });
+  };
+}
+
+function against(value: string): readonly Contestant[] {
+  if (value === 'all') return otherContestants;
+  return [...new Set(value.split(',').map((name) => name.trim()))].map((wanted) => {
+    const found = otherContestants.find(({ name }) => name === wanted);
+    if (found) return found;
+    throw new StormError('STORM_BAD_ARGUMENT', `there is no contestant "${wanted}": ${otherNames}. Quarry always runs`);
+  });
+}
+
+function soakTime(value: string): number {
+  const ms = parseDuration(value);
+  if (ms !== undefined && ms >= 1000 && ms < Infinity) return ms;
+  throw new StormError('STORM_BAD_ARGUMENT', '--soak must be a time of a second or more, such as 30min or 2h');
+}
+
+// If this program is killed, the next run removes what is left.
+if (import.meta.main)
+  await runProgram((signal) =>
+    stormCli(process.argv.slice(2), { out: process.stdout, err: process.stderr, clock: systemClock, signal }),
+  );

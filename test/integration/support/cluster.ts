@@ -5,10 +5,10 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import type { ControlClient } from '../../../packages/daemon/src/control/control-client.ts';
+import { nodeCommand } from '../../../packages/storm/src/toolkit/processes.ts';
+import type { RunningProcess } from '../../../packages/storm/src/toolkit/processes.ts';
 import { startDaemon } from '../../../packages/storm/src/toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../../../packages/storm/src/toolkit/start-daemon.ts';
-import { nodeCommand } from '../../../packages/storm/src/toolkit/start-process.ts';
-import type { RunningProcess } from '../../../packages/storm/src/toolkit/start-process.ts';
 
 /** Real daemons in processes of their own, on loopback. */
 export interface Cluster {

@@ -1,14 +1,12 @@
-import { chmod, writeFile } from 'node:fs/promises';
+import { writeFile } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import type { Attempt, Contestant, Stage, WatchedProcess } from '../contestant.ts';
+import { placeOf } from '../network/storm-network.ts';
 import { StormError } from '../storm-error.ts';
-import { findCommand } from '../toolkit/find-command.ts';
-import { startProcess } from '../toolkit/start-process.ts';
-import type { RunningProcess } from '../toolkit/start-process.ts';
-import { unlessAborted } from '../toolkit/waiting.ts';
-import { startTracker } from '../torrent/tracker.ts';
-import { writeTorrent } from '../torrent/write-torrent.ts';
+import { nodeCommand, startProcess } from '../toolkit/processes.ts';
+import type { RunningProcess } from '../toolkit/processes.ts';
 import { createHostClients, faultOnHosts, shelveFromHost } from './host-clients.ts';
+import { writeTorrent } from './torrent.ts';
 
 const SEED_PORT = 6881;
 const FIRST_LEECH_PORT = 20_000;
@@ -20,10 +18,7 @@ export function createAria2(): Contestant {
     name: 'aria2',
     about:
       'BitTorrent by aria2c, a seed beside Glance and a tracker; small pieces, no limit on the number of peers, and hosts continue to seed',
-    whyNot: async () =>
-      findCommand('aria2c') === undefined
-        ? 'aria2c is not installed; benchmarks/install-peers.sh installs it'
-        : undefined,
+    needs: ['aria2c'],
     prepare,
   };
 }
@@ -39,16 +34,18 @@ async function prepare(stage: Stage): Promise<Attempt> {
   const seeds: RunningProcess[] = [];
   const torrents = new Map<number, string>();
   const hook = join(directory, 'complete');
-  await writeFile(hook, `#!/bin/sh\necho ${COMPLETE}\n`);
-  await chmod(hook, 0o755);
+  await writeFile(hook, `#!/bin/sh\necho ${COMPLETE}\n`, { mode: 0o755 });
   // All hosts together send at most four requests per second, because the tracker shares the link of Glance.
   const intervalSeconds = Math.max(5, Math.ceil(storm.hosts.length / 4));
-  const tracker = await startTracker(network.origin, { signal, intervalSeconds });
-  lifecycle.onClose('the tracker', () => tracker.process.kill());
+  const script = join(import.meta.dirname, 'torrent.ts');
+  const command = nodeCommand(script, network.origin.address, String(intervalSeconds));
+  const tracker = startProcess('the tracker', command, { signal, prefix: network.origin.prefix });
+  lifecycle.onClose('the tracker', () => tracker.kill());
+  const announceUrl = await tracker.findLine(() => true, { signal });
   const startSeed = async (seeded: readonly number[]): Promise<RunningProcess> => {
     for (const image of seeded) {
       const torrent = join(directory, `${image}.torrent`);
-      await writeTorrent(images.files[image]?.path ?? '', torrent, tracker.announceUrl);
+      await writeTorrent(images.files[image]?.path ?? '', torrent, announceUrl);
       torrents.set(image, torrent);
     }
     const words = seedWords({
@@ -64,14 +61,14 @@ async function prepare(stage: Stage): Promise<Attempt> {
   const present = [...storm.images.keys()].filter((image) => glance.id(image) !== undefined);
   if (present.length > 0) {
     const seed = await startSeed(present);
-    await Promise.race([tracker.seeded(present.length, { signal }), seed.fails]);
+    // After its address, the tracker prints a line for each complete torrent.
+    await Promise.race([tracker.findLine((_, index) => index === present.length, { signal }), seed.fails]);
   }
   return {
     async unshelve({ host, image }, file, waiting) {
       const torrent = torrents.get(image);
       if (!torrent) throw new StormError('STORM_PART_FAILED', `no seed has ${storm.images[image]?.name ?? image} yet`);
       const leech = async (): Promise<void> => {
-        const complete = Promise.withResolvers<void>();
         const words = leechWords({
           port: FIRST_LEECH_PORT + watched.length,
           file,
@@ -81,14 +78,13 @@ async function prepare(stage: Stage): Promise<Attempt> {
         });
         const peer = startProcess(`aria2c on host ${host}`, ['aria2c', ...words], {
           signal,
-          prefix: network.hosts[host]?.prefix ?? [],
-          onLine: (line) => line === COMPLETE && complete.resolve(),
+          prefix: placeOf(network, host).prefix,
         });
         lifecycle.onClose(peer.name, () => peer.kill());
         clients.add(host, peer);
         watched.push({ pid: peer.pid, host });
         try {
-          await unlessAborted(Promise.race([complete.promise, peer.fails]), waiting);
+          await peer.findLine((line) => line === COMPLETE, waiting);
         } catch (error) {
           await peer.kill();
           throw error;

@@ -1,7 +1,5 @@
 import type { Contestant } from '../contestant.ts';
 import { curlArguments, unshelveRequests } from '../glance/nova-requests.ts';
-import { StormError } from '../storm-error.ts';
-import { findCommand } from '../toolkit/find-command.ts';
 import { createHostClients, faultOnHosts, shelveFromHost } from './host-clients.ts';
 
 /** What Nova does without Quarry. Chunks that a host already has do not help: it reads whole images. */
@@ -9,16 +7,13 @@ export function createDirect(): Contestant {
   return {
     name: 'direct',
     about: 'every host reads the whole image from Glance over HTTP, as Nova does today',
-    whyNot: async () =>
-      findCommand('curl') === undefined ? 'curl is not installed; benchmarks/install-peers.sh installs it' : undefined,
+    needs: ['curl'],
     async prepare(stage) {
-      const { glance, network, storm } = stage;
+      const { glance, network } = stage;
       const clients = createHostClients(network.hosts);
       return {
         async unshelve({ host, image }, file, waiting) {
-          const id = glance.id(image);
-          if (id === undefined)
-            throw new StormError('STORM_PART_FAILED', `Glance does not have ${storm.images[image]?.name ?? image} yet`);
+          const id = glance.requireId(image);
           // Nova retries three times if Glance is busy ([glance] num_retries).
           const words = curlArguments(unshelveRequests(id), { url: glance.url, token: glance.token, file, retries: 3 });
           await clients.bring({ host, image, file }, () => clients.run(host, ['curl', ...words], waiting), waiting);

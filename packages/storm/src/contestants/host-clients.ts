@@ -1,11 +1,11 @@
 import { constants } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
-import type { StormFault, StormShelve } from '@quarry/scenario';
-import type { Stage } from '../contestant.ts';
+import type { StormShelve } from '@quarry/scenario';
+import type { ProcessFault, Stage } from '../contestant.ts';
 import { shelveSnapshot } from '../glance/nova-requests.ts';
-import type { Place } from '../storm-network.ts';
-import { runToEnd } from '../toolkit/run-to-end.ts';
-import type { RunningProcess } from '../toolkit/start-process.ts';
+import type { Place } from '../network/storm-network.ts';
+import { runToEnd } from '../toolkit/processes.ts';
+import type { RunningProcess } from '../toolkit/processes.ts';
 import { unlessAborted } from '../toolkit/waiting.ts';
 import type { Waiting } from '../toolkit/waiting.ts';
 
@@ -106,7 +106,7 @@ export function createHostClients(places: readonly Place[]): HostClients {
 export async function faultOnHosts(
   { clock, lifecycle }: Pick<Stage, 'clock' | 'lifecycle'>,
   clients: HostClients,
-  fault: StormFault,
+  fault: ProcessFault,
 ): Promise<boolean> {
   switch (fault.kind) {
     case 'kill':
@@ -119,10 +119,6 @@ export async function faultOnHosts(
         lifecycle.onClose('a stall', clock.after(fault.untilMs - fault.atMs, resume));
       }
       return true;
-    case 'slowLink':
-    case 'partition':
-    case 'originFails':
-      return true; // the harness itself changes links and Glance
     case 'restart':
     case 'lie':
     case 'seedersLeave':

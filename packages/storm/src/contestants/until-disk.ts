@@ -6,10 +6,9 @@ import { createControlClient } from '@quarry/daemon';
 import type { ControlClient } from '@quarry/daemon';
 import type { StormUnshelve } from '@quarry/scenario';
 import type { Contestant, Stage } from '../contestant.ts';
+import { placeOf } from '../network/storm-network.ts';
 import { baseOf, isKnown } from '../quarry/bring-holdings.ts';
-import { findCommand } from '../toolkit/find-command.ts';
-import { runToEnd } from '../toolkit/run-to-end.ts';
-import { startProcess } from '../toolkit/start-process.ts';
+import { runToEnd, startProcess } from '../toolkit/processes.ts';
 import type { Waiting } from '../toolkit/waiting.ts';
 
 /**
@@ -21,10 +20,7 @@ export function untilDisk(contestant: Contestant): Contestant {
   return {
     ...contestant,
     about: `${contestant.about}; until the disk of the instance is ready`,
-    async whyNot(options) {
-      if (findCommand('qemu-img') === undefined) return 'qemu-img is not installed (Debian: qemu-utils)';
-      return await contestant.whyNot(options);
-    },
+    needs: [...contestant.needs, 'qemu-img'],
     async prepare(stage) {
       const { storm, network, glance, note, signal } = stage;
       const files = [...stage.images.files];
@@ -61,7 +57,7 @@ export function untilDisk(contestant: Contestant): Contestant {
           await attempt.unshelve(unshelve, file, waiting);
           if (existsSync(nova.disk)) prepared += 1;
           else await rename(file, `${nova.base}.part`);
-          await makeDisk(nova, { ...waiting, prefix: network.hosts[unshelve.host]?.prefix ?? [] });
+          await makeDisk(nova, { ...waiting, prefix: placeOf(network, unshelve.host).prefix });
           disks.set(file, nova.disk);
         },
         async account(waiting) {

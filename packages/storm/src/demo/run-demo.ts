@@ -8,20 +8,19 @@ import { availableParallelism, freemem, loadavg } from 'node:os';
 import { basename, join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { fetchImage, showStatus } from '@quarry/daemon';
-import { formatBytes } from '@quarry/runtime';
+import { createLifecycle, formatBytes } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
+import type { HostSources } from '../contestant.ts';
 import { StormError } from '../storm-error.ts';
-import { countWrongBytes } from '../toolkit/count-wrong-bytes.ts';
 import { findFreePort } from '../toolkit/free-port.ts';
-import { makeImages } from '../toolkit/make-images.ts';
-import type { MadeImage } from '../toolkit/make-images.ts';
-import { runToEnd } from '../toolkit/run-to-end.ts';
+import { countWrongBytes, makeImages } from '../toolkit/images.ts';
+import type { MadeImage } from '../toolkit/images.ts';
+import { nodeCommand, runToEnd } from '../toolkit/processes.ts';
 import { createShapedLink } from '../toolkit/shaped-link.ts';
 import type { ShapedLink } from '../toolkit/shaped-link.ts';
 import { startDaemon } from '../toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
-import { nodeCommand } from '../toolkit/start-process.ts';
-import type { RunningProcess } from '../toolkit/start-process.ts';
+import { pollUntilSolved } from '../toolkit/waiting.ts';
 import type { DemoDisplay, DemoReport, HostView, StormResult, StormView } from './demo-report.ts';
 
 /** `show` is called five times a second during the downloads, and once when they are complete. */
@@ -65,8 +64,8 @@ export async function runDemo(deps: DemoDeps, options: DemoOptions): Promise<Dem
   const { clock, note } = deps;
   const { script, baseBytes, linkBytesPerSecond, signal } = options;
   const root = await makeDirectory(baseBytes * ROOM);
-  const processes: RunningProcess[] = [];
-  const closers: (() => Promise<unknown>)[] = [];
+  const lifecycle = createLifecycle();
+  lifecycle.onClose('the files', () => rm(root, { recursive: true, force: true, maxRetries: 3 }));
   try {
     if ((loadavg()[0] ?? 0) > availableParallelism())
       note('This machine is busy, so the demo takes longer than a real cluster.');
@@ -74,15 +73,15 @@ export async function runDemo(deps: DemoDeps, options: DemoOptions): Promise<Dem
     const store = join(root, 'store');
     const made = await makeImages({ dir: store, seed: 1, baseBytes, snapshots: HOSTS * IMAGES_PER_HOST, signal });
     const server = await serveFiles(store);
-    closers.push(async () => server.close());
+    lifecycle.onClose('the store', () => void server.close());
     const ports = [portOf(server), await findFreePort(), await findFreePort()];
     const link = await createShapedLink({ clock }, { rateBytesPerSecond: linkBytesPerSecond, targets: ports });
-    closers.push(() => link.close());
+    lifecycle.onClose('the link', () => link.close());
     const keyFile = join(root, 'cluster.key');
     const start: Stage['start'] = (name, words) => {
       const common = [`--data=${join(root, name)}`, `--cluster-key-file=${keyFile}`, '--log-level=warn', '--json'];
       const command = nodeCommand(script, ...words, ...common, '--store-size=100GiB', '--min-free=0');
-      return startDaemon(name, command, { signal, onStart: (process) => processes.push(process) });
+      return startDaemon(name, command, { signal, onStart: (daemon) => lifecycle.onClose(name, () => daemon.kill()) });
     };
     await runToEnd(nodeCommand(script, 'key', keyFile), { signal });
     const stage: Stage = { ...deps, ...options, root, images: made.slice(1), link, start };
@@ -107,9 +106,7 @@ export async function runDemo(deps: DemoDeps, options: DemoOptions): Promise<Dem
       wrongBytes,
     };
   } finally {
-    await Promise.all(processes.map((process) => process.kill()));
-    for (const close of closers.reverse()) await close();
-    await rm(root, { recursive: true, force: true, maxRetries: 3 });
+    await lifecycle.close();
   }
 }
 
@@ -187,18 +184,13 @@ function quarryDownload(stage: Stage, hosts: readonly RunningDaemon[]): Download
   };
 }
 
-function viewOf({
-  local,
-  peer,
-  seeder,
-  origin,
-}: Readonly<Record<'local' | 'peer' | 'seeder' | 'origin', number>>): HostView {
+function viewOf({ local, peer, seeder, origin }: HostSources): HostView {
   return { disk: local, peers: peer, store: seeder + origin };
 }
 
 /** Starts a seeder behind the link and a node for each host. Resolves when each node knows all others. */
 async function startCluster(stage: Stage, seederPorts: readonly number[]): Promise<readonly RunningDaemon[]> {
-  const { clock, link, root, signal, start } = stage;
+  const { link, root, start } = stage;
   const address = (port: number | undefined): string => `/ip4/127.0.0.1/tcp/${port}`;
   const seeder = await start('seeder', [
     'seed',
@@ -214,13 +206,10 @@ async function startCluster(stage: Stage, seederPorts: readonly number[]): Promi
   const seederAddress = `${address(link.ports[1])}/p2p/${seeder.nodeId}`;
   const words = ['node', `--listen=${address(0)}`, `--bootstrap=${seederAddress}`, `--trust=${seeder.nodeId}`];
   const nodes = await Promise.all(Array.from({ length: HOSTS }, (_, i) => start(`host-${i + 1}`, words)));
-  for (const { client } of nodes) {
-    const untilMs = clock.now() + MEET_WITHIN_MS;
-    while ((await client.call(showStatus)).members <= HOSTS) {
-      if (clock.now() > untilMs) throw new StormError('STORM_PART_FAILED', 'The nodes did not find each other.');
-      await clock.sleep(50, { signal });
-    }
-  }
+  await pollUntilSolved(stage, { everyMs: 50, limitMs: MEET_WITHIN_MS }, async () => {
+    const statuses = await Promise.all(nodes.map(({ client }) => client.call(showStatus)));
+    return statuses.every(({ members }) => members > HOSTS) ? undefined : 'The nodes did not find each other.';
+  });
   return nodes;
 }
 

@@ -3,9 +3,10 @@ import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Storm } from '@quarry/scenario';
-import type { Stage } from '../contestant.ts';
-import { nodeCommand, startProcess } from '../toolkit/start-process.ts';
-import { unlessAborted, within } from '../toolkit/waiting.ts';
+import type { Site } from '../site.ts';
+import { StormError } from '../storm-error.ts';
+import { nodeCommand, startProcess } from '../toolkit/processes.ts';
+import { within } from '../toolkit/waiting.ts';
 import type { Waiting } from '../toolkit/waiting.ts';
 import type { GlanceFailure, GlancePlan } from './embedded-glance.ts';
 
@@ -21,6 +22,8 @@ export interface StormGlance {
   setFailing(how: GlanceFailure, options: Waiting): Promise<void>;
   /** Id of an image of the storm; undefined if Glance does not have it yet. */
   id(image: number): string | undefined;
+  /** Like `id`. @throws StormError STORM_PART_FAILED if Glance does not have the image yet */
+  requireId(image: number): string;
   /** Registers an image that was uploaded. */
   setId(image: number, id: string): void;
 }
@@ -33,7 +36,7 @@ const READY_WITHIN_MS = 60_000;
  * the storm. The lifecycle of the stage stops it. Its files are in `glance/` in the directory of the stage.
  * @throws StormError STORM_PART_FAILED with the last output of the process
  */
-export async function startStormGlance(stage: Omit<Stage, 'glance'>): Promise<StormGlance> {
+export async function startStormGlance(stage: Site): Promise<StormGlance> {
   const { storm, images, network, lifecycle, signal } = stage;
   const { address, prefix } = network.origin;
   const directory = join(stage.directory, 'glance');
@@ -56,30 +59,28 @@ export async function startStormGlance(stage: Omit<Stage, 'glance'>): Promise<St
   };
   const planFile = join(directory, 'plan.json');
   await writeFile(planFile, JSON.stringify(plan), { mode: 0o600 });
-  let next = Promise.withResolvers<void>();
   const script = fileURLToPath(new URL('embedded-glance.ts', import.meta.url));
-  const glance = startProcess('Glance', nodeCommand(script, planFile), {
-    signal,
-    prefix,
-    onLine() {
-      next.resolve();
-      next = Promise.withResolvers();
-    },
-  });
+  const glance = startProcess('Glance', nodeCommand(script, planFile), { signal, prefix });
   lifecycle.onClose('Glance', () => glance.stop());
-  const answered = (waiting: Waiting): Promise<void> =>
-    unlessAborted(Promise.race([next.promise, glance.fails]), waiting);
-  await within(READY_WITHIN_MS, 'Glance was not ready', stage, answered);
+  await within(READY_WITHIN_MS, 'Glance was not ready', stage, (late) =>
+    glance.findLine((line) => line === 'ready', late),
+  );
+  let orders = 0;
   return {
     url: `http://${address}:${PORT}`,
     token: plan.token,
     storeDirectory,
     async setFailing(how, waiting) {
-      const isSet = answered(waiting);
+      const order = (orders += 1);
       glance.write(how);
-      await isSet;
+      await glance.findLine((_, index) => index === order, waiting);
     },
     id: (image) => ids.get(image),
+    requireId(image) {
+      const id = ids.get(image);
+      if (id !== undefined) return id;
+      throw new StormError('STORM_PART_FAILED', `Glance does not have ${storm.images[image]?.name} yet`);
+    },
     setId: (image, id) => void ids.set(image, id),
   };
 }

@@ -1,10 +1,18 @@
 /** Creates and changes a network with `ip`, `tc` and `bridge`. */
-import { runToEnd } from '../toolkit/run-to-end.ts';
-import { forEachFew } from '../toolkit/waiting.ts';
+import { runToEnd } from '../toolkit/processes.ts';
 import type { Waiting } from '../toolkit/waiting.ts';
-import { FRAME_BYTES, largestSegmentRun, ownShapeFor, shapeFor, tbfWords, UNLIMITED } from './link-shape.ts';
 import { netOption } from './namespaces.ts';
-import { machinesOf, SPINE, SUBNET } from './network-plan.ts';
+import {
+  FRAME_BYTES,
+  largestSegmentRun,
+  machinesOf,
+  ownShapeFor,
+  shapeFor,
+  SPINE,
+  SUBNET,
+  tbfWords,
+  UNLIMITED,
+} from './network-plan.ts';
 import type { Machine, NetworkPlan } from './network-plan.ts';
 
 /** Lines for `ip -batch`, `tc -batch` or `bridge -batch`. */
@@ -208,3 +216,23 @@ const FABRIC_SETTINGS: Readonly<Record<string, string>> = {
   'net/bridge/bridge-nf-call-ip6tables': '0',
   'net/bridge/bridge-nf-call-arptables': '0',
 };
+
+/** What `tc`, `ip` and similar commands can do at the same time on two cores. */
+const AT_ONCE = 4;
+
+/**
+ * Runs `work` for each item, 4 at a time. Starts no more after a failure, and rejects with it when the others have
+ * ended.
+ */
+async function forEachFew<T>(items: readonly T[], work: (item: T) => Promise<unknown>): Promise<void> {
+  const left = items.values();
+  let failure: { readonly error: unknown } | undefined;
+  const worker = async (): Promise<void> => {
+    for (const item of left) {
+      if (failure) return;
+      await work(item).catch((error: unknown) => (failure ??= { error }));
+    }
+  };
+  await Promise.all(Array.from({ length: AT_ONCE }, worker));
+  if (failure) throw failure.error;
+}

@@ -4,9 +4,8 @@ import { join } from 'node:path';
 import { errorCode } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { StormError } from '../storm-error.ts';
-import { findCommand } from '../toolkit/find-command.ts';
 import { startTicksOf } from '../toolkit/process-usage.ts';
-import { runToEnd } from '../toolkit/run-to-end.ts';
+import { findCommand, runToEnd } from '../toolkit/processes.ts';
 
 const NAMESPACES = '/run/netns';
 let networks = 0;

@@ -1,13 +1,13 @@
-import { listImages, purgeImages, showStatus, startPrefetch } from '@quarry/daemon';
 import { limits } from '@quarry/content';
+import { listImages, purgeImages, showStatus, startPrefetch } from '@quarry/daemon';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Stage } from '../contestant.ts';
-import { curlArguments, shelveSnapshot } from '../glance/nova-requests.ts';
+import { curl, curlArguments, shelveSnapshot } from '../glance/nova-requests.ts';
 import type { NovaRequest } from '../glance/nova-requests.ts';
+import { placeOf } from '../network/storm-network.ts';
 import { StormError } from '../storm-error.ts';
-import type { Place } from '../storm-network.ts';
+import { pollUntilSolved } from '../toolkit/waiting.ts';
 import type { Waiting } from '../toolkit/waiting.ts';
-import { curl } from './curl.ts';
 import { gatewayUrl } from './node-flags.ts';
 import type { HoldingsPlan, PlannedRead, PlannedShelve } from './plan-holdings.ts';
 import type { Cluster, ClusterDaemon } from './start-cluster.ts';
@@ -25,11 +25,11 @@ const READ_TRIES = 20;
  * @throws StormError STORM_PART_FAILED if a host does not have it
  */
 export async function bringHoldings(stage: Stage, cluster: Cluster, plan: HoldingsPlan): Promise<void> {
-  const { storm, note, signal } = stage;
+  const { storm, glance, note, signal } = stage;
   const slots = createSemaphore(HOSTS_AT_ONCE);
   if (plan.prefetches.length > 0) note(`copying ${plan.prefetches.length} images to all hosts`);
   for (let from = 0; from < plan.prefetches.length; from += IMAGES_PER_PREFETCH) {
-    const images = plan.prefetches.slice(from, from + IMAGES_PER_PREFETCH).map((image) => idOf(stage, image));
+    const images = plan.prefetches.slice(from, from + IMAGES_PER_PREFETCH).map((image) => glance.requireId(image));
     await prefetch(seederOf(cluster), images, [], { signal });
   }
   if (plan.shelves.length > 0) note(`shelving ${plan.shelves.length} images`);
@@ -91,7 +91,7 @@ async function readAll(stage: Stage, node: ClusterDaemon, reads: readonly Planne
   const { network, glance, signal } = stage;
   for (let tries = 1; ; tries += 1) {
     for (const { host, image, ranges } of reads) {
-      const request: NovaRequest = { method: 'GET', path: `/v2/images/${idOf(stage, image)}/file` };
+      const request: NovaRequest = { method: 'GET', path: `/v2/images/${glance.requireId(image)}/file` };
       const options = { url: gatewayUrl, token: glance.token };
       const words = ranges.flatMap(({ offset, length }, i) => [
         ...(i > 0 ? ['--next'] : []),
@@ -106,7 +106,7 @@ async function readAll(stage: Stage, node: ClusterDaemon, reads: readonly Planne
     } catch (error) {
       if (tries === READ_TRIES || signal.aborted) throw error;
     }
-    for (const { image } of reads) await forgetImage(node, idOf(stage, image), { signal });
+    for (const { image } of reads) await forgetImage(node, glance.requireId(image), { signal });
   }
 }
 
@@ -116,12 +116,6 @@ async function forgetImage(node: ClusterDaemon, what: string, { signal }: Waitin
   } catch (error) {
     if (errorCode(error) !== 'CONTROL_REMOTE') throw error; // the node did not know the image
   }
-}
-
-function placeOf(network: Stage['network'], host: number): Place {
-  const place = network.hosts[host];
-  if (!place) throw new TypeError(`the storm has no host ${host}`);
-  return place;
 }
 
 async function prefetch(
@@ -145,29 +139,21 @@ export async function isKnown(
   node: Pick<ClusterDaemon, 'name' | 'client'>,
   id: string,
 ): Promise<void> {
-  const untilMs = clock.now() + KNOWN_WITHIN_MS;
-  while (!(await node.client.call(listImages, {}, { signal })).some(({ image }) => image === id)) {
-    if (clock.now() > untilMs)
-      throw new StormError('STORM_PART_FAILED', `${node.name} does not list image ${id}; see its daemon.log`);
-    await clock.sleep(POLL_MS, { signal });
-  }
+  await pollUntilSolved({ clock, signal }, { everyMs: POLL_MS, limitMs: KNOWN_WITHIN_MS }, async () => {
+    const isListed = (await node.client.call(listImages, {}, { signal })).some(({ image }) => image === id);
+    return isListed ? undefined : `${node.name} does not list image ${id}; see its daemon.log`;
+  });
 }
 
 /** A node stores chunks shortly after it has sent them to the client. */
 async function checkHeld({ storm, clock, signal }: Stage, node: ClusterDaemon, host: number): Promise<void> {
   const chunks = storm.holdings.reduce((sum, held) => (held.host === host ? sum + held.run.chunkCount : sum), 0);
   const wantedBytes = chunks * limits.fixedChunkBytes;
-  const untilMs = clock.now() + PRESENT_WITHIN_MS;
-  for (;;) {
+  await pollUntilSolved({ clock, signal }, { everyMs: POLL_MS, limitMs: PRESENT_WITHIN_MS }, async () => {
     const { presentBytes } = (await node.client.call(showStatus, {}, { signal })).store;
-    if (presentBytes === wantedBytes) return;
-    if (clock.now() > untilMs)
-      throw new StormError(
-        'STORM_PART_FAILED',
-        `${node.name} must have ${wantedBytes} bytes when the storm begins, but has ${presentBytes}`,
-      );
-    await clock.sleep(POLL_MS, { signal });
-  }
+    if (presentBytes === wantedBytes) return undefined;
+    return `${node.name} must have ${wantedBytes} bytes when the storm begins, but has ${presentBytes}`;
+  });
 }
 
 /** The image that a snapshot was made from: the first that shares chunks with it. */
@@ -175,12 +161,6 @@ export function baseOf({ images }: Stage['storm'], image: number): number | unde
   const packs = new Set(images[image]?.runs.map(({ pack }) => pack));
   const base = images.slice(0, image).findIndex(({ runs }) => runs.some(({ pack }) => packs.has(pack)));
   return base < 0 ? undefined : base;
-}
-
-function idOf({ storm, glance }: Pick<Stage, 'storm' | 'glance'>, image: number): string {
-  const id = glance.id(image);
-  if (id === undefined) throw new StormError('STORM_PART_FAILED', `Glance does not have ${storm.images[image]?.name}`);
-  return id;
 }
 
 function nodeOf({ nodes }: Cluster, host: number): ClusterDaemon {

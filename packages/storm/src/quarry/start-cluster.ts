@@ -1,14 +1,17 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { showStatus } from '@quarry/daemon';
+import type { DaemonStatus } from '@quarry/daemon';
 import { createSemaphore } from '@quarry/runtime';
 import type { Stage, WatchedProcess } from '../contestant.ts';
+import { placeOf } from '../network/storm-network.ts';
+import type { Place } from '../network/storm-network.ts';
 import { StormError } from '../storm-error.ts';
-import type { Place } from '../storm-network.ts';
-import { daemonEnvironment, daemonFlags } from '../toolkit/daemon-settings.ts';
-import { runToEnd } from '../toolkit/run-to-end.ts';
-import { startDaemon } from '../toolkit/start-daemon.ts';
+import { runToEnd } from '../toolkit/processes.ts';
+import type { RunningProcess } from '../toolkit/processes.ts';
+import { daemonEnvironment, daemonFlags, makeDaemonBundle, startDaemon } from '../toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
-import type { RunningProcess } from '../toolkit/start-process.ts';
+import { pollUntilSolved } from '../toolkit/waiting.ts';
 import type { Waiting } from '../toolkit/waiting.ts';
 import { nodeWords, seederWords } from './node-flags.ts';
 import type { ClusterPlan } from './node-flags.ts';
@@ -25,20 +28,14 @@ export interface Cluster {
   /** By host; undefined if it was killed. */
   readonly nodes: (ClusterDaemon | undefined)[];
   readonly seeders: ClusterDaemon[];
-  /** The last daemon of each host and seeder, also if it has ended. */
-  readonly members: ReadonlyMap<string, ClusterDaemon>;
   processes(): readonly WatchedProcess[];
   /** Starts the daemon of a host, also again: it keeps its data. Resolves when it is ready. */
   startNode(host: number, options: Waiting): Promise<ClusterDaemon>;
 }
 
-export interface ClusterOptions extends Waiting {
-  /** `quarry.mjs` of honest daemons. */
-  readonly script: string;
-  /** `quarry.mjs` of daemons that lie. */
-  readonly liarScript: string;
-  /** How hosts lie, by number. */
-  readonly lies: ReadonlyMap<number, string>;
+export interface ClusterOptions {
+  /** `quarry.mjs` of a finished bundle. Default: one is made. Liars always get their own. */
+  readonly bundle?: string | undefined;
   readonly seeders: number;
   /** Ids of the images that seeders read. */
   readonly seeded: readonly string[];
@@ -50,12 +47,17 @@ const STARTING_AT_ONCE = 4;
 const MEETING_POINTS = 2;
 
 /**
- * Starts seeders and a node on every host. Resolves when the nodes are ready and the seeders have read their images.
+ * Starts seeders and a node on every host. Resolves when they know each other and the seeders have read their images.
  * The lifecycle of the stage stops them.
  * @throws StormError STORM_PART_FAILED
  */
 export async function startCluster(stage: Stage, options: ClusterOptions): Promise<Cluster> {
-  const { storm, network, glance, directory } = stage;
+  const { storm, network, glance, directory, signal, note } = stage;
+  const lies = new Map(
+    storm.faults.flatMap((fault) => (fault.kind === 'lie' ? [[fault.host, fault.lie] as const] : [])),
+  );
+  const bundle = options.bundle ?? (await makeDaemonBundle(join(directory, 'bundle'), { signal }));
+  const liar = lies.size === 0 ? bundle : await makeDaemonBundle(join(directory, 'liar'), { isLiar: true, signal });
   const plan: ClusterPlan = {
     storm,
     glanceUrl: glance.url,
@@ -64,11 +66,10 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     tokenFile: join(directory, 'token'),
   };
   await writeFile(plan.tokenFile, glance.token, { mode: 0o600 });
-  await runToEnd([process.execPath, options.script, 'key', plan.keyFile], options);
+  await runToEnd([process.execPath, bundle, 'key', plan.keyFile], { signal });
 
   const nodes: (ClusterDaemon | undefined)[] = storm.hosts.map(() => undefined);
   const seeders: ClusterDaemon[] = [];
-  const members = new Map<string, ClusterDaemon>();
   const running = new Map<RunningProcess, WatchedProcess>();
   stage.lifecycle.onClose('the daemons', async () => {
     await Promise.all([...running.keys()].map((daemon) => daemon.kill()));
@@ -81,7 +82,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
   ): Promise<ClusterDaemon> => {
     const own = join(directory, name);
     await mkdir(own, { recursive: true, mode: 0o700 });
-    const script = lie === undefined ? options.script : options.liarScript;
+    const script = lie === undefined ? bundle : liar;
     const words = wordsIn({ directory: own, address: place.address });
     const daemon = await startDaemon(name, [process.execPath, ...daemonFlags, script, ...words], {
       signal,
@@ -93,9 +94,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
         void started.ended.catch(() => {}).then(() => running.delete(started));
       },
     });
-    const member = { ...daemon, directory: own, host };
-    members.set(name, member);
-    return member;
+    return { ...daemon, directory: own, host };
   };
   let isComplete = false;
   const bootstrap = (): readonly string[] => {
@@ -105,14 +104,13 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     return [...seeders, ...hosts].map(({ address }) => address);
   };
   const startNode: Cluster['startNode'] = async (host, waiting) => {
-    const place = network.hosts[host];
-    if (!place) throw new TypeError(`the storm has no host ${host}`);
+    const place = placeOf(network, host);
     const known = { bootstrap: bootstrap(), publishers: seeders.map(({ nodeId }) => nodeId) };
     const node = await start(
       { name: `n${host}`, place, host },
-      (at) => [...nodeWords(plan, { host, ...at, ...known }), ...(stage.nodeFlags?.(host, options.script) ?? [])],
+      (at) => [...nodeWords(plan, { host, ...at, ...known }), ...(stage.nodeFlags?.(host, bundle) ?? [])],
       waiting,
-      options.lies.get(host),
+      lies.get(host),
     );
     nodes[host] = node;
     return node;
@@ -122,42 +120,70 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     const seeder = await start(
       { name: `s${index}`, place: network.origin, host: undefined },
       (at) => seederWords(plan, { index, images: options.seeded, bootstrap: bootstrap(), ...at }),
-      options,
+      stage,
     );
     seeders.push(seeder);
   }
-  const seeding = Promise.all(seeders.map((seeder) => hasSeeded(seeder, options)));
+  const seeding = Promise.all(seeders.map((seeder) => hasSeeded(seeder, stage)));
   seeding.catch(() => {}); // awaited below
-  await startNodes(nodes, startNode, { ...options, hasSeeders: seeders.length > 0, note: stage.note });
+  const hosts = [...nodes.keys()];
+  for (const host of hosts.splice(0, seeders.length > 0 ? 0 : MEETING_POINTS)) await startNode(host, stage);
+  const slots = createSemaphore(STARTING_AT_ONCE);
+  await Promise.all(
+    hosts.map(async (host) => {
+      await slots.run(() => startNode(host, stage), stage);
+      const started = nodes.filter((node) => node !== undefined).length;
+      if (started % 20 === 0 || started === nodes.length) note(`${started} of ${nodes.length} nodes have started`);
+    }),
+  );
   await seeding;
   isComplete = true;
-  return { nodes, seeders, members, startNode, processes: () => [...running.values()] };
-}
-
-/** Starts a node on every host. If there are no seeders, first those that the others contact. */
-async function startNodes(
-  nodes: readonly (ClusterDaemon | undefined)[],
-  startNode: Cluster['startNode'],
-  options: Waiting & {
-    readonly hasSeeders: boolean;
-    readonly note: (line: string) => void;
-  },
-): Promise<void> {
-  const { hasSeeders, note } = options;
-  const hosts = [...nodes.keys()];
-  let started = 0;
-  const startOne = async (host: number): Promise<void> => {
-    await startNode(host, options);
-    started += 1;
-    if (started % 20 === 0 || started === nodes.length) note(`${started} of ${nodes.length} nodes have started`);
-  };
-  for (const host of hosts.splice(0, hasSeeders ? 0 : MEETING_POINTS)) await startOne(host);
-  const slots = createSemaphore(STARTING_AT_ONCE);
-  await Promise.all(hosts.map((host) => slots.run(() => startOne(host), options)));
+  await awaitCluster(stage, [...seeders, ...nodes.filter((node) => node !== undefined)]);
+  return { nodes, seeders, startNode, processes: () => [...running.values()] };
 }
 
 async function hasSeeded(seeder: ClusterDaemon, options: Waiting): Promise<void> {
   const { failures } = await seeder.report('images', options);
   if (Array.isArray(failures) && failures.length > 0)
     throw new StormError('STORM_PART_FAILED', `${seeder.name} could not seed: ${JSON.stringify(failures)}`);
+}
+
+const POLLS_AT_ONCE = 4;
+/** With this number of connections, gossip reaches all daemons. */
+const ENOUGH_PEERS = 8;
+/**
+ * A node gets a share of the origin budget after this time (see limits.originBytesPerSecond), plus a second for the
+ * lease.
+ */
+const BUDGET_AFTER_MS = 16_500;
+/** After this time a node has announced what it has. */
+const SETTLED_AFTER_MS = 3000;
+
+/** Whether a daemon knows all others and is connected to enough of them. */
+export function hasJoined(
+  { members, peers, uptimeMs, originBudget }: Pick<DaemonStatus, 'members' | 'peers' | 'uptimeMs' | 'originBudget'>,
+  daemons: number,
+): boolean {
+  if (members < daemons || peers < Math.min(daemons - 1, ENOUGH_PEERS)) return false;
+  return uptimeMs >= (originBudget ? BUDGET_AFTER_MS : SETTLED_AFTER_MS);
+}
+
+/** Resolves when all daemons have joined the cluster. @throws StormError STORM_PART_FAILED */
+async function awaitCluster(stage: Stage, daemons: readonly RunningDaemon[]): Promise<void> {
+  const { signal, note } = stage;
+  const connections = new Map<RunningDaemon, number>();
+  const slots = createSemaphore(POLLS_AT_ONCE);
+  const poll = async (daemon: RunningDaemon): Promise<string | undefined> => {
+    const status = await slots.run(() => daemon.client.call(showStatus, {}, { signal }));
+    if (hasJoined(status, daemons.length)) return void connections.set(daemon, status.peers);
+    return `${daemon.name} knows ${status.members} members and has ${status.peers} connections`;
+  };
+  // Hundreds of daemons that are polled every second have no time for each other.
+  const times = { everyMs: Math.max(1000, 50 * daemons.length), limitMs: 180_000 + 3000 * daemons.length };
+  await pollUntilSolved(stage, times, async () => {
+    const late = (await Promise.all(daemons.filter((daemon) => !connections.has(daemon)).map(poll))).filter(Boolean);
+    return late[0] && `${late.length} of ${daemons.length} daemons did not join the cluster in time; ${late[0]}`;
+  });
+  const [least, most] = [Math.min(...connections.values()), Math.max(...connections.values())];
+  note(`all ${daemons.length} daemons know each other, with ${least} to ${most} connections each`);
 }

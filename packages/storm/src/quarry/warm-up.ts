@@ -1,15 +1,12 @@
-import { open } from 'node:fs/promises';
 import { join } from 'node:path';
-import { limits } from '@quarry/content';
 import { evictPacks, showStatus } from '@quarry/daemon';
 import type { Storm } from '@quarry/scenario';
 import type { Stage } from '../contestant.ts';
-import { curlArguments, deleteRequest, unshelveRequests } from '../glance/nova-requests.ts';
+import { curl, curlArguments, deleteRequest, unshelveRequests } from '../glance/nova-requests.ts';
 import type { NovaRequest } from '../glance/nova-requests.ts';
-import { writeChunk } from '../images/source-images.ts';
-import { StormError } from '../storm-error.ts';
-import { MAX_PROMPT_HOSTS } from '../storm-network.ts';
-import { curl } from './curl.ts';
+import { MAX_PROMPT_HOSTS } from '../network/storm-network.ts';
+import { writeRuns } from '../source-images.ts';
+import { pollUntilSolved } from '../toolkit/waiting.ts';
 import { gatewayUrl } from './node-flags.ts';
 import type { Cluster } from './start-cluster.ts';
 
@@ -37,7 +34,8 @@ export async function makeWarmUpImages(stage: Stage): Promise<readonly string[]>
   const ids: string[] = [];
   for (let image = 0; image < imagesFor(storm); image += 1) {
     const file = join(directory, `warm-up-${image}.img`);
-    await writeImage(file, { pack: FIRST_PACK + image, chunks: chunksFor(storm) });
+    const run = { pack: FIRST_PACK + image, firstChunk: 0, chunkCount: chunksFor(storm) };
+    await writeRuns(file, [run], { seed: 0, signal });
     const json = { name: `warm-up-${image}`, disk_format: 'raw', container_format: 'bare', visibility: 'public' };
     const create: NovaRequest = { method: 'POST', path: '/v2/images', body: { type: 'application/json', json } };
     const options = { url: glance.url, token: glance.token, file, isLastShown: true };
@@ -70,31 +68,14 @@ export async function warmUp(stage: Stage, cluster: Cluster, ids: readonly strin
   if (!first) return;
   for (const id of ids) await curl(first, curlArguments([deleteRequest(id)], options), { signal });
   // A node that was still writing when the image was deleted may have kept some chunks.
-  const untilMs = clock.now() + emptyWithinMs(cluster.nodes.length);
   const holders = new Set(cluster.nodes.filter((node) => node !== undefined));
-  for (;;) {
+  await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: emptyWithinMs(holders.size) }, async () => {
     for (const node of holders) {
       if ((await node.client.call(showStatus, {}, { signal })).store.presentBytes === 0) holders.delete(node);
       else await node.client.call(evictPacks, { maxBytes: 0 }, { signal });
     }
-    if (holders.size === 0) break;
-    if (clock.now() > untilMs) {
-      const names = [...holders].map(({ name }) => name).join(', ');
-      throw new StormError('STORM_PART_FAILED', `these nodes still have chunks of a deleted image: ${names}`);
-    }
-    await clock.sleep(POLL_MS, { signal });
-  }
+    const names = [...holders].map(({ name }) => name).join(', ');
+    return holders.size === 0 ? undefined : `these nodes still have chunks of a deleted image: ${names}`;
+  });
   await clock.sleep(QUIET_MS_PER_HOST * cluster.nodes.length, { signal });
-}
-
-async function writeImage(
-  path: string,
-  { pack, chunks }: { readonly pack: number; readonly chunks: number },
-): Promise<void> {
-  const chunk = Buffer.alloc(limits.fixedChunkBytes);
-  await using file = await open(path, 'w');
-  for (let at = 0; at < chunks; at += 1) {
-    writeChunk(chunk, 0, { seed: 0, pack, chunk: at });
-    await file.writeFile(chunk);
-  }
 }

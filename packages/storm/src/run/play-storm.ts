@@ -1,10 +1,11 @@
 import type { Clock } from '@quarry/runtime';
 import type { Storm, StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
-import type { Attempt } from '../contestant.ts';
-import type { GlanceFailure } from '../glance/embedded-glance.ts';
+import type { Attempt, ProcessFault } from '../contestant.ts';
 import type { StormGlance } from '../glance/storm-glance.ts';
-import type { StormNetwork } from '../storm-network.ts';
+import type { StormNetwork } from '../network/storm-network.ts';
+import { messageOf } from '../storm-error.ts';
 import { unlessAborted } from '../toolkit/waiting.ts';
+import type { Waiting } from '../toolkit/waiting.ts';
 
 export interface PlayDeps {
   readonly clock: Clock;
@@ -42,7 +43,7 @@ export interface PlayedStorm {
  * @throws the signal's reason
  */
 export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptions): Promise<PlayedStorm> {
-  const { clock, network, glance, attempt } = deps;
+  const { clock, glance, attempt } = deps;
   const { signal } = options;
   const late = new AbortController();
   const running = AbortSignal.any([signal, late.signal]);
@@ -50,12 +51,12 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
     late.abort(new Error(`not complete after ${Math.round(options.limitMs / 1000)} s`)),
   );
   const deaths = new Map<number, AbortController>();
-  const dead = new Set<number>();
   const lifeOf = (host: number): AbortController => {
     const known = deaths.get(host) ?? new AbortController();
     deaths.set(host, known);
     return known;
   };
+  const isDead = (host: number): boolean => lifeOf(host).signal.aborted;
   const notes = new Set<string>();
   const startMs = clock.now();
   const sinceStart = (): number => clock.now() - startMs;
@@ -69,18 +70,18 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
   let finished = 0;
   let ended = 0;
 
-  const unshelve = async (event: Extract<StormEvent, { kind: 'unshelve' }>): Promise<void> => {
-    const { host, image } = event.unshelve;
-    let { atMs } = event.unshelve;
+  const unshelve = async (wanted: StormUnshelve, index: number): Promise<void> => {
+    const { host, image } = wanted;
+    let { atMs } = wanted;
     const end = (failure: string | undefined): void => {
       const endedMs = failure === undefined ? sinceStart() : undefined;
-      played[event.index] = { host, image, atMs, endedMs, failure };
+      played[index] = { host, image, atMs, endedMs, failure };
       if (failure === undefined) finished += 1;
       ended += 1;
       options.onEnded(finished);
       if (ended === storm.unshelves.length) over.abort();
     };
-    if (dead.has(host)) return end('its host is dead');
+    if (isDead(host)) return end('its host is dead');
     const life = AbortSignal.any([running, lifeOf(host).signal]);
     // An image that is still being shelved is unshelved when Glance has it.
     const shelving = glance.id(image) === undefined ? shelved.get(image) : undefined;
@@ -90,58 +91,44 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
         atMs = sinceStart();
         if (!hasImage) return end('it was not shelved');
       }
-      await attempt.unshelve(event.unshelve, options.fileOf(event.index), { signal: life });
+      await attempt.unshelve(wanted, options.fileOf(index), { signal: life });
       end(undefined);
     } catch (error) {
-      end(dead.has(host) || lifeOf(host).signal.aborted ? 'its host died' : messageOf(error));
+      end(isDead(host) ? 'its host died' : messageOf(error));
     }
   };
 
-  const happen = async (event: StormEvent): Promise<void> => {
-    switch (event.kind) {
-      case 'unshelve':
-        return await unshelve(event);
-      case 'shelve': {
-        const { host, image } = event.shelve;
-        let hasImage = false;
-        try {
-          if (dead.has(host)) notes.add(`nothing was shelved on ${nameOf(storm, host)}: it was dead`);
-          else {
-            await attempt.shelve(event.shelve, { signal: AbortSignal.any([running, lifeOf(host).signal]) });
-            hasImage = true;
-          }
-        } finally {
-          shelved.get(image)?.resolve(hasImage);
-        }
-        return;
-      }
-      case 'die':
-        dead.add(event.host);
-        lifeOf(event.host).abort(new Error('its host died'));
-        return;
-      case 'revive':
-        dead.delete(event.host);
-        deaths.delete(event.host);
-        return;
-      case 'linkFactor':
-        return await network.setLinkFactor(event.host, event.factor, { signal: running });
-      case 'cutOff':
-        return await network.setCutOff(event.hosts, event.isCutOff, { signal: running });
-      case 'glance':
-        return await glance.setFailing(event.how, { signal: running });
-      case 'fault':
-        if (!(await attempt.fault(event.fault, { signal: running })))
-          notes.add(`the fault "${event.fault.kind}" is not possible here`);
+  const shelve = async (wanted: StormShelve): Promise<void> => {
+    const { host, image } = wanted;
+    let hasImage = false;
+    try {
+      if (isDead(host)) return void notes.add(`nothing was shelved on ${storm.hosts[host]?.name}: it was dead`);
+      await attempt.shelve(wanted, { signal: AbortSignal.any([running, lifeOf(host).signal]) });
+      hasImage = true;
+    } finally {
+      shelved.get(image)?.resolve(hasImage);
     }
   };
 
+  const inflict = async (fault: ProcessFault): Promise<void> => {
+    if (fault.kind === 'kill') lifeOf(fault.host).abort(new Error('its host died'));
+    if (fault.kind === 'restart') deaths.delete(fault.host);
+    if (!(await attempt.fault(fault, { signal: running }))) notes.add(`the fault "${fault.kind}" is not possible here`);
+  };
+
+  // At the same time, faults come first.
+  const events: readonly StormEvent[] = [
+    ...storm.faults.flatMap((fault) => eventsOfFault(fault, { ...deps, inflict }, storm.limitMs, { signal: running })),
+    ...storm.shelves.map((each) => ({ kind: 'shelve', atMs: each.atMs, run: () => shelve(each) })),
+    ...storm.unshelves.map((each, index) => ({ kind: 'unshelve', atMs: each.atMs, run: () => unshelve(each, index) })),
+  ].toSorted((a, b) => a.atMs - b.atMs);
   const unshelves: Promise<void>[] = [];
   const others: Promise<void>[] = [];
   try {
-    for (const event of eventsOf(storm)) {
+    for (const event of events) {
       const waitMs = event.atMs - sinceStart();
       if (waitMs > 0) await clock.sleep(waitMs, { signal: AbortSignal.any([running, over.signal]) });
-      const under = happen(event).catch((error: unknown) => {
+      const under = event.run().catch((error: unknown) => {
         if (!running.aborted) notes.add(`${event.kind} at ${Math.round(event.atMs)} ms: ${messageOf(error)}`);
       });
       (event.kind === 'unshelve' ? unshelves : others).push(under);
@@ -159,61 +146,28 @@ export async function playStorm(storm: Storm, deps: PlayDeps, options: PlayOptio
   return { unshelves: played, notes: [...notes] };
 }
 
-function nameOf(storm: Storm, host: number): string {
-  return storm.hosts[host]?.name ?? `host ${host}`;
+interface StormEvent {
+  readonly kind: string;
+  readonly atMs: number;
+  run(): Promise<void>;
 }
 
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
-}
-
-/** An event of a storm, the same for all contestants. */
-type StormEvent =
-  | { readonly kind: 'unshelve'; readonly atMs: number; readonly index: number; readonly unshelve: StormUnshelve }
-  | { readonly kind: 'shelve'; readonly atMs: number; readonly shelve: StormShelve }
-  /** A host dies. A `fault` event for the contestant follows. */
-  | { readonly kind: 'die'; readonly atMs: number; readonly host: number }
-  | { readonly kind: 'revive'; readonly atMs: number; readonly host: number }
-  | { readonly kind: 'linkFactor'; readonly atMs: number; readonly host: number; readonly factor: number }
-  | { readonly kind: 'cutOff'; readonly atMs: number; readonly hosts: readonly number[]; readonly isCutOff: boolean }
-  | { readonly kind: 'glance'; readonly atMs: number; readonly how: GlanceFailure }
-  | { readonly kind: 'fault'; readonly atMs: number; readonly fault: StormFault };
-
-/** Returns all events in order. At the same time, faults come first. */
-function eventsOf(storm: Storm): readonly StormEvent[] {
-  const events: StormEvent[] = storm.faults.flatMap((fault) => eventsOfFault(fault, storm.limitMs));
-  for (const shelve of storm.shelves) events.push({ kind: 'shelve', atMs: shelve.atMs, shelve });
-  for (const [index, unshelve] of storm.unshelves.entries())
-    events.push({ kind: 'unshelve', atMs: unshelve.atMs, index, unshelve });
-  return events.toSorted((a, b) => a.atMs - b.atMs);
-}
-
-function eventsOfFault(fault: StormFault, limitMs: number): StormEvent[] {
-  const { atMs } = fault;
-  const own: StormEvent = { kind: 'fault', atMs, fault };
-  const both = (begin: StormEvent, end: StormEvent): StormEvent[] => (end.atMs < limitMs ? [begin, end] : [begin]);
-  switch (fault.kind) {
-    case 'kill':
-      return [{ kind: 'die', atMs, host: fault.host }, own];
-    case 'restart':
-      return [{ kind: 'revive', atMs, host: fault.host }, own];
-    case 'slowLink': {
-      const { host, factor, untilMs } = fault;
-      return both({ kind: 'linkFactor', atMs, host, factor }, { kind: 'linkFactor', atMs: untilMs, host, factor: 1 });
-    }
-    case 'partition': {
-      const { hosts, untilMs } = fault;
-      return both(
-        { kind: 'cutOff', atMs, hosts, isCutOff: true },
-        { kind: 'cutOff', atMs: untilMs, hosts, isCutOff: false },
-      );
-    }
-    case 'originFails':
-      return both({ kind: 'glance', atMs, how: fault.how }, { kind: 'glance', atMs: fault.untilMs, how: 'works' });
-    case 'stall':
-    case 'slowCpu':
-    case 'lie':
-    case 'seedersLeave':
-      return [own];
-  }
+/** The harness itself changes links and Glance, and restores them. `inflict` applies all other faults. */
+function eventsOfFault(
+  fault: StormFault,
+  { network, glance, inflict }: PlayDeps & { readonly inflict: (fault: ProcessFault) => Promise<void> },
+  limitMs: number,
+  waiting: Waiting,
+): StormEvent[] {
+  const { kind, atMs } = fault;
+  const until = (untilMs: number, set: (isOn: boolean) => Promise<void>): StormEvent[] => [
+    { kind, atMs, run: () => set(true) },
+    ...(untilMs < limitMs ? [{ kind, atMs: untilMs, run: () => set(false) }] : []),
+  ];
+  if (kind === 'slowLink')
+    return until(fault.untilMs, (isOn) => network.setLinkFactor(fault.host, isOn ? fault.factor : 1, waiting));
+  if (kind === 'partition') return until(fault.untilMs, (isOn) => network.setCutOff(fault.hosts, isOn, waiting));
+  if (kind === 'originFails')
+    return until(fault.untilMs, (isOn) => glance.setFailing(isOn ? fault.how : 'works', waiting));
+  return [{ kind, atMs, run: () => inflict(fault) }];
 }

@@ -1,15 +1,15 @@
 import { cp, mkdir, readdir, rm } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
-import { limits } from '@quarry/content';
 import { createLifecycle, errorCode } from '@quarry/runtime';
 import type { Bound, Storm } from '@quarry/scenario';
 import { expectedToFinish } from '@quarry/simulator';
 import type { AttemptAccount, Contestant, Stage } from '../contestant.ts';
 import { startStormGlance } from '../glance/storm-glance.ts';
+import type { Site } from '../site.ts';
+import { messageOf } from '../storm-error.ts';
 import { cpuSecondsOfChildren, readMachineTime, usageOfTree } from '../toolkit/process-usage.ts';
 import { playStorm } from './play-storm.ts';
 import type { PlayedUnshelve } from './play-storm.ts';
-import type { Site } from './run-storm.ts';
 import type { ContestantResult, UnshelveResult } from './storm-result.ts';
 
 /**
@@ -21,7 +21,7 @@ export async function runContestant(
   site: Site,
   { bound, logs }: { readonly bound: Bound; readonly logs: string | undefined },
 ): Promise<ContestantResult> {
-  const { storm, clock, network, signal, note } = site;
+  const { storm, images, clock, network, signal, note } = site;
   const lifecycle = createLifecycle();
   const directory = join(site.directory, 'c');
   const received = join(site.directory, 'received');
@@ -29,7 +29,7 @@ export async function runContestant(
   const fileOf = (index: number): string => join(received, String(index));
   try {
     await network.unshape({ signal });
-    const bare = { storm, network, images: site.images, directory, clock, lifecycle, signal, note };
+    const bare = { ...site, directory, lifecycle };
     const stage: Stage = { ...bare, glance: await startStormGlance(bare) };
     const attempt = await contestant.prepare(stage);
     await network.shape({ signal });
@@ -44,7 +44,7 @@ export async function runContestant(
       { clock, network, glance: stage.glance, attempt },
       {
         fileOf,
-        limitMs: limitOf(storm),
+        limitMs: limitOf(site),
         signal,
         onEnded: (count) => site.progress(`${contestant.name}: ${count} of ${storm.unshelves.length} unshelves`),
       },
@@ -56,7 +56,7 @@ export async function runContestant(
     const usages = await Promise.all(onHosts.map(({ pid }) => usageOfTree(pid)));
     const account = await attempt.account({ signal }).catch((error: unknown): AttemptAccount => {
       signal.throwIfAborted();
-      return { explanation: [`There is no explanation: ${error instanceof Error ? error.message : String(error)}`] };
+      return { explanation: [`There is no explanation: ${messageOf(error)}`] };
     });
     await lifecycle.close();
     note(`${contestant.name}: comparing the images with their sources, byte by byte`);
@@ -64,7 +64,7 @@ export async function runContestant(
     const wrongBytes = await countWrongBytes(site, played.unshelves, fileOf);
     const seconds = done.map(({ atMs, endedMs = 0 }) => (endedMs - atMs) / 1000).toSorted((a, b) => a - b);
     const makespanSeconds = Math.max(0, ...done.map(({ endedMs = 0 }) => endedMs / 1000));
-    const gb = done.reduce((sum, { image }) => sum + sizeOf(storm, image), 0) / 1e9;
+    const gb = done.reduce((sum, { image }) => sum + (images.files[image]?.sizeBytes ?? 0), 0) / 1e9;
     const busySeconds = machine.busySeconds - before.machine.busySeconds;
     const idleSeconds = machine.idleSeconds - before.machine.idleSeconds;
     const expected = expectedOf(storm, contestant.name);
@@ -119,8 +119,8 @@ const MIN_LIMIT_MS = 120_000;
  * Maximum duration: that of the scenario, but at least twice the time to send each image to each host over the link of
  * the origin, which is what most contestants do.
  */
-function limitOf(storm: Storm): number {
-  const bytes = storm.unshelves.reduce((sum, { image }) => sum + sizeOf(storm, image), 0);
+function limitOf({ storm, images }: Site): number {
+  const bytes = storm.unshelves.reduce((sum, { image }) => sum + (images.files[image]?.sizeBytes ?? 0), 0);
   const rate = Math.min(storm.origin.bytesPerSecond, storm.origin.budgetBytesPerSecond);
   const lastMs = Math.max(0, ...storm.unshelves.map(({ atMs }) => atMs));
   const directMs = rate < Infinity ? (bytes / rate) * 1000 : 0;
@@ -139,7 +139,7 @@ function expectedOf(storm: Storm, contestant: string): ReadonlySet<number> {
 }
 
 async function countWrongBytes(
-  { storm, images, signal }: Site,
+  { images, signal }: Site,
   unshelves: readonly PlayedUnshelve[],
   fileOf: (index: number) => string,
 ): Promise<number> {
@@ -147,7 +147,7 @@ async function countWrongBytes(
   for (const [index, { image, endedMs }] of unshelves.entries()) {
     if (endedMs === undefined) continue;
     wrong += await images.countWrongBytes(image, fileOf(index), { signal }).catch((error: unknown) => {
-      if (errorCode(error) === 'ENOENT') return sizeOf(storm, image); // a finished unshelve without a file
+      if (errorCode(error) === 'ENOENT') return images.files[image]?.sizeBytes ?? 0; // a finished unshelve without a file
       throw error;
     });
     await rm(fileOf(index), { force: true });
@@ -164,12 +164,6 @@ async function copyLogs(from: string, to: string): Promise<void> {
     await mkdir(dirname(target), { recursive: true });
     await cp(path, target);
   }
-}
-
-/** Size of an image in bytes. */
-function sizeOf(storm: Storm, image: number): number {
-  const chunks = (storm.images[image]?.runs ?? []).reduce((sum, { chunkCount }) => sum + chunkCount, 0);
-  return chunks * limits.fixedChunkBytes;
 }
 
 /** The smallest value that `part` of all values do not exceed; 0 if there are none. */

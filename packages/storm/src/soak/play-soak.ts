@@ -1,12 +1,23 @@
 import type { Clock, Random } from '@quarry/runtime';
-import type { SoakFailure, SoakReport } from './run-soak.ts';
+import { messageOf } from '../storm-error.ts';
+import type { Waiting } from '../toolkit/waiting.ts';
 
-export interface SoakHands {
-  /** Performs a step, and returns the number of compared and of wrong bytes. */
-  perform(step: SoakStep, options: { readonly signal: AbortSignal }): Promise<{ compared: number; wrong: number }>;
+/** Performs a step. Returns the number of compared and of wrong bytes if the step downloads an image. */
+export type PerformStep = (
+  step: SoakStep,
+  options: Waiting,
+) => Promise<{ compared: number; wrong: number } | undefined>;
+
+export interface PlayedSoak {
+  readonly seconds: number;
+  /** Number of successful steps. */
+  readonly done: Readonly<Record<SoakStep['kind'], number>>;
+  readonly kills: number;
+  /** Images of boots and unshelves, compared with their source. */
+  readonly comparedBytes: number;
+  readonly wrongBytes: number;
+  readonly failures: { readonly step: SoakStep; readonly atSeconds: number; readonly message: string }[];
 }
-
-export type PlayedSoak = Pick<SoakReport, 'done' | 'kills' | 'comparedBytes' | 'wrongBytes' | 'failures' | 'seconds'>;
 
 export interface PlaySoakOptions extends SoakPlanOptions {
   readonly durationMs: number;
@@ -21,15 +32,15 @@ const AFTER_FAILURE_MS = 1000;
 
 /** Performs steps until the time is over, and waits for the last ones. */
 export async function playSoak(
-  deps: { readonly clock: Clock; readonly random: Random; readonly hands: SoakHands },
+  deps: { readonly clock: Clock; readonly random: Random; readonly performStep: PerformStep },
   options: PlaySoakOptions,
 ): Promise<PlayedSoak> {
-  const { clock, hands } = deps;
+  const { clock, performStep } = deps;
   const { signal, durationMs } = options;
   const plan = createSoakPlan(deps.random, options);
   const startMs = clock.now();
   const done: Record<SoakStep['kind'], number> = { boot: 0, shelve: 0, unshelve: 0, delete: 0, restart: 0 };
-  const failures: SoakFailure[] = [];
+  const failures: PlayedSoak['failures'] = [];
   const sums = { kills: 0, comparedBytes: 0, wrongBytes: 0 };
   const played = (): PlayedSoak => ({ done, failures, seconds: (clock.now() - startMs) / 1000, ...sums });
   const underWay = new Set<Promise<void>>();
@@ -37,7 +48,7 @@ export async function playSoak(
   const perform = async (step: SoakStep): Promise<void> => {
     let isDone = false;
     try {
-      const { compared, wrong } = await hands.perform(step, { signal });
+      const { compared = 0, wrong = 0 } = (await performStep(step, { signal })) ?? {};
       isDone = wrong === 0;
       done[step.kind] += 1;
       sums.comparedBytes += compared;
@@ -45,8 +56,7 @@ export async function playSoak(
       if (step.kind === 'restart' && !step.isClean) sums.kills += 1;
     } catch (error) {
       if (signal.aborted) return;
-      const message = error instanceof Error ? error.message : String(error);
-      failures.push({ step, atSeconds: (clock.now() - startMs) / 1000, message });
+      failures.push({ step, atSeconds: (clock.now() - startMs) / 1000, message: messageOf(error) });
       await clock.sleep(AFTER_FAILURE_MS, { signal }).catch(() => {}); // the loop below sees the signal
     } finally {
       plan.end(step, isDone);

@@ -5,16 +5,14 @@ import { expandScenario, scenarioFrom } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
 import type { Stage } from '../contestant.ts';
 import { startStormGlance } from '../glance/storm-glance.ts';
-import { awaitCluster } from '../quarry/await-cluster.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
 import type { Cluster, ClusterDaemon } from '../quarry/start-cluster.ts';
-import type { Site } from '../run/run-storm.ts';
-import { makeDaemonBundle } from '../toolkit/make-bundle.ts';
+import type { Site } from '../site.ts';
 import { growthOf, hasGrown, soakLimits, watchDaemons } from './growth.ts';
 import type { Growth } from './growth.ts';
+import { createStepPerformer } from './perform-step.ts';
 import { playSoak } from './play-soak.ts';
-import { createSoakHands } from './soak-hands.ts';
-import type { SoakStep } from './play-soak.ts';
+import type { PlayedSoak, SoakStep } from './play-soak.ts';
 
 const INSTANCES_PER_HOST = 2;
 /** Maximum number of steps at the same time on two cores. */
@@ -44,13 +42,13 @@ images = "base"
  * @throws StormError if it cannot start; the signal's reason
  */
 export async function runSoak(site: Site, durationMs: number): Promise<SoakReport> {
-  const { storm, network, images, clock, note, signal } = site;
+  const { storm, network, clock, note, signal } = site;
   const lifecycle = createLifecycle();
   const directory = join(site.directory, 'soak');
   const disks = join(site.directory, 'disks');
   await Promise.all([mkdir(directory), mkdir(disks)]);
   try {
-    const bare = { storm, network, images, directory, clock, lifecycle, signal, note };
+    const bare = { ...site, directory, lifecycle };
     const stage: Stage = { ...bare, glance: await startStormGlance(bare) };
     const { cluster, expectEnd, deaths } = await startWatchedCluster(stage);
     await network.shape({ signal });
@@ -61,10 +59,10 @@ export async function runSoak(site: Site, durationMs: number): Promise<SoakRepor
     const watch = watchDaemons({ clock }, { daemons, everyMs: SAMPLE_MS });
     lifecycle.onClose('the measurement', async () => void (await watch.stop()));
     const random = createSeededRandom(storm.seed);
-    const hands = createSoakHands({ ...stage, cluster, directory: disks, seed: storm.seed, onEnding: expectEnd });
+    const performStep = createStepPerformer({ ...stage, directory: disks }, cluster, expectEnd);
     note(`the soak begins, for ${formatDuration(durationMs)}`);
     const played = await playSoak(
-      { clock, random, hands },
+      { clock, random, performStep },
       {
         hosts,
         instances: INSTANCES_PER_HOST * hosts,
@@ -96,18 +94,8 @@ async function startWatchedCluster(stage: Stage): Promise<{
   /** Grows during the soak. */
   readonly deaths: readonly string[];
 }> {
-  const { glance, directory, signal } = stage;
-  const script = await makeDaemonBundle(join(directory, 'bundle'), { isLiar: false, signal });
-  const cluster = await startCluster(stage, {
-    script,
-    liarScript: script,
-    lies: new Map(),
-    seeders: 1,
-    seeded: [glance.id(0)].filter((id) => id !== undefined),
-    signal,
-  });
+  const cluster = await startCluster(stage, { seeders: 1, seeded: [stage.glance.requireId(0)] });
   const daemons = [...cluster.seeders, ...cluster.nodes.filter((node) => node !== undefined)];
-  await awaitCluster(stage, daemons, { signal });
   const expected = new Set<number>();
   const deaths: string[] = [];
   const watch = (daemon: ClusterDaemon): ClusterDaemon => {
@@ -125,29 +113,15 @@ async function startWatchedCluster(stage: Stage): Promise<{
   };
 }
 
-export interface SoakReport {
+export interface SoakReport extends PlayedSoak {
   readonly hosts: number;
   readonly seed: number;
-  readonly seconds: number;
-  /** Number of successful steps. */
-  readonly done: Readonly<Record<SoakStep['kind'], number>>;
-  readonly kills: number;
-  /** Images of boots and unshelves, compared with their source. */
-  readonly comparedBytes: number;
-  readonly wrongBytes: number;
-  readonly failures: readonly SoakFailure[];
   /** Empty if the soak was too short. */
   readonly growth: readonly Growth[];
   /** Daemons that ended by themselves. */
   readonly deaths: readonly string[];
   /** No errors, no wrong bytes, no dead daemons, and nothing that grows. */
   readonly isGood: boolean;
-}
-
-export interface SoakFailure {
-  readonly step: SoakStep;
-  readonly atSeconds: number;
-  readonly message: string;
 }
 
 const MAX_FAILURES = 10;

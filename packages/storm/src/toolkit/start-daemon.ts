@@ -1,8 +1,11 @@
+import { symlink } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
 import { createControlClient } from '@quarry/daemon';
 import type { ControlClient } from '@quarry/daemon';
-import { startProcess } from './start-process.ts';
-import type { RunningProcess, StartOptions } from './start-process.ts';
-import { unlessAborted, within } from './waiting.ts';
+import { errorCode } from '@quarry/runtime';
+import { nodeCommand, runToEnd, startProcess } from './processes.ts';
+import type { RunningProcess, StartOptions } from './processes.ts';
+import { within } from './waiting.ts';
 import type { Waiting } from './waiting.ts';
 
 /** A node or seeder that is ready: it accepts peers, and its control socket answers. */
@@ -16,7 +19,7 @@ export interface RunningDaemon extends RunningProcess {
   report(key: string, options?: Waiting): Promise<Readonly<Record<string, unknown>>>;
 }
 
-export interface StartDaemonOptions extends Pick<StartOptions, 'signal' | 'env' | 'prefix' | 'logFile'> {
+export interface StartDaemonOptions extends StartOptions {
   /** Called as soon as the process runs, so that the caller can stop a daemon that is not ready yet. */
   readonly onStart?: (process: RunningProcess) => void;
 }
@@ -32,25 +35,11 @@ export async function startDaemon(
   command: readonly string[],
   { onStart = () => {}, ...options }: StartDaemonOptions = {},
 ): Promise<RunningDaemon> {
-  const reports: Readonly<Record<string, unknown>>[] = [];
-  let next = Promise.withResolvers<void>();
-  const daemon = startProcess(name, command, {
-    ...options,
-    onLine(line) {
-      if (line.startsWith('{')) reports.push(JSON.parse(line) as Readonly<Record<string, unknown>>);
-      next.resolve();
-      next = Promise.withResolvers();
-    },
-  });
+  const daemon = startProcess(name, command, options);
   onStart(daemon);
   const waiting = { signal: options.signal ?? new AbortController().signal };
-  const report: RunningDaemon['report'] = async (key, given = waiting) => {
-    for (;;) {
-      const found = reports.find((candidate) => key in candidate);
-      if (found) return found;
-      await unlessAborted(Promise.race([next.promise, daemon.fails]), given);
-    }
-  };
+  const report: RunningDaemon['report'] = async (key, given = waiting) =>
+    JSON.parse(await daemon.findLine((line) => line.startsWith('{') && key in JSON.parse(line), given));
   try {
     const ready = await within(READY_WITHIN_MS, `${name} was not ready`, waiting, (late) => report('nodeId', late));
     const { nodeId, socket, addresses = [] } = ready;
@@ -66,4 +55,46 @@ export async function startDaemon(
     await daemon.kill();
     throw error;
   }
+}
+
+/**
+ * Flags of Node.js for a daemon, as in deploy/systemd: a young generation of 1 MiB instead of 16, and a heap that is
+ * collected before it grows. Image data lies outside the heap.
+ */
+export const daemonFlags: readonly string[] = ['--max-semi-space-size=1', '--optimize-for-size'];
+
+/**
+ * Settings of glibc's allocator for a daemon, as in deploy/systemd: one arena for all threads, and free memory at its
+ * end is returned to the system.
+ */
+export const daemonEnvironment: Readonly<Record<string, string>> = {
+  MALLOC_ARENA_MAX: '1',
+  MALLOC_TRIM_THRESHOLD_: '131072',
+};
+
+const root = join(import.meta.dirname, '../../../..');
+const swarm = 'packages/swarm/src';
+const liar = 'packages/storm/src/quarry/liar';
+
+/** Modules of the product, and what replaces them in a daemon that lies. */
+const lies: readonly string[] = [
+  `${swarm}/transfer/read-for-sending.ts=${liar}/read-for-sending.ts`,
+  `${swarm}/protocol/haves-message.ts=${liar}/haves-message.ts`,
+];
+
+/**
+ * Bundles the daemon into `directory`, like `npm run bundle`, and returns the file to run. A liar lies after SIGUSR2;
+ * the environment variable QUARRY_LIE says how.
+ * @throws StormError STORM_PART_FAILED
+ */
+export async function makeDaemonBundle(
+  directory: string,
+  { isLiar = false, signal }: Waiting & { readonly isLiar?: boolean },
+): Promise<string> {
+  await runToEnd(nodeCommand(join(root, 'tools/bundle.ts'), directory, ...(isLiar ? lies : [])), { signal });
+  // The bundle looks for native modules in this directory.
+  await symlink(join(root, 'node_modules'), join(dirname(directory), 'node_modules')).catch((error: unknown) => {
+    if (errorCode(error) !== 'EEXIST') throw error;
+  });
+  return join(directory, 'quarry.mjs');
 }

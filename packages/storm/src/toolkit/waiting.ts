@@ -1,4 +1,5 @@
 import { systemClock } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
 import { StormError } from '../storm-error.ts';
 
 export interface Waiting {
@@ -6,7 +7,8 @@ export interface Waiting {
 }
 
 /** Settles like `work`, or rejects with the signal's reason if that comes first. */
-export async function unlessAborted<T>(work: Promise<T>, { signal }: Waiting): Promise<T> {
+export async function unlessAborted<T>(work: Promise<T>, { signal }: Partial<Waiting>): Promise<T> {
+  if (!signal) return await work;
   const aborted = Promise.withResolvers<never>();
   const onAbort = (): void => aborted.reject(signal.reason);
   if (signal.aborted) onAbort();
@@ -41,22 +43,18 @@ export async function within<T>(
   }
 }
 
-/** What `tc`, `ip` and similar commands can do at the same time on two cores. */
-const AT_ONCE = 4;
-
 /**
- * Runs `work` for each item, 4 at a time. Starts no more after a failure, and rejects with it when the others have
- * ended.
+ * Calls `findProblem` every `everyMs` until it returns undefined.
+ * @throws StormError STORM_PART_FAILED with the last problem after `limitMs`; the signal's reason
  */
-export async function forEachFew<T>(items: readonly T[], work: (item: T) => Promise<unknown>): Promise<void> {
-  const left = items.values();
-  let failure: { readonly error: unknown } | undefined;
-  const worker = async (): Promise<void> => {
-    for (const item of left) {
-      if (failure) return;
-      await work(item).catch((error: unknown) => (failure ??= { error }));
-    }
-  };
-  await Promise.all(Array.from({ length: AT_ONCE }, worker));
-  if (failure) throw failure.error;
+export async function pollUntilSolved(
+  { clock, signal }: Waiting & { readonly clock: Clock },
+  { everyMs, limitMs }: { readonly everyMs: number; readonly limitMs: number },
+  findProblem: () => Promise<string | undefined>,
+): Promise<void> {
+  const untilMs = clock.now() + limitMs;
+  for (let problem = await findProblem(); problem !== undefined; problem = await findProblem()) {
+    if (clock.now() > untilMs) throw new StormError('STORM_PART_FAILED', problem);
+    await clock.sleep(everyMs, { signal });
+  }
 }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { htmlReport } from '../../src/cli/html-report.ts';
+import { htmlReport } from '../../src/run/reports.ts';
 import { made, resultOf } from '../support/storm-results.ts';
 
 const unshelved = (...ends: readonly (number | undefined)[]): ReturnType<typeof made>['unshelves'] =>

@@ -2,8 +2,7 @@ import { readFile } from 'node:fs/promises';
 import { systemClock } from '@quarry/runtime';
 import { exitCodes } from '@quarry/scenario';
 import { expect, test } from 'vitest';
-import { stormCli } from '../../src/cli/storm-cli.ts';
-import { contestantOf, otherContestants } from '../../src/contestants/contestants.ts';
+import { otherContestants, stormCli } from '../../src/main.ts';
 
 async function storm(...words: string[]): Promise<{ code: number; out: string; err: string }> {
   let [out, err] = ['', ''];
@@ -44,8 +43,7 @@ test('--help and --list write to standard output', async () => {
 
 test('docs/simulator-and-storm.md has every contestant', async () => {
   const page = await readFile(new URL('../../../../docs/simulator-and-storm.md', import.meta.url), 'utf8');
-  for (const name of ['quarry', ...otherContestants]) {
-    expect(contestantOf(name).name).toBe(name);
+  for (const name of ['quarry', ...otherContestants.map((contestant) => contestant.name)]) {
     expect(page).toContain(`\`${name}\``);
   }
 });

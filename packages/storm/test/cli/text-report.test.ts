@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { textReport } from '../../src/cli/text-report.ts';
+import { textReport } from '../../src/run/reports.ts';
 import { isGood } from '../../src/run/storm-result.ts';
 import { made, resultOf } from '../support/storm-results.ts';
 

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { describeWith } from '../../../../test/setup/describe-with.ts';
 import { makeDisk } from '../../src/contestants/until-disk.ts';
-import { runToEnd } from '../../src/toolkit/run-to-end.ts';
+import { runToEnd } from '../../src/toolkit/processes.ts';
 
 const { signal } = new AbortController();
 const qemuImg = (...words: readonly string[]): Promise<{ readonly stdout: string }> =>

@@ -8,9 +8,9 @@ import type { Stage } from '../../src/contestant.ts';
 import { curlArguments, deleteRequest, unshelveRequests } from '../../src/glance/nova-requests.ts';
 import type { NovaRequest } from '../../src/glance/nova-requests.ts';
 import { startStormGlance } from '../../src/glance/storm-glance.ts';
-import { createStormNetwork } from '../../src/network/create-storm-network.ts';
-import { runToEnd } from '../../src/toolkit/run-to-end.ts';
 import type { StormGlance } from '../../src/glance/storm-glance.ts';
+import { createStormNetwork } from '../../src/network/storm-network.ts';
+import { runToEnd } from '../../src/toolkit/processes.ts';
 import { describeWithNetwork } from '../network/describe-with-network.ts';
 import { smallStorm } from '../support/small-storm.ts';
 
@@ -38,7 +38,7 @@ describeWithNetwork('the Glance of a storm', () => {
       }),
     );
     const images = { files, countWrongBytes: async () => 0 };
-    const tools = { clock: systemClock, note: () => {} };
+    const tools = { clock: systemClock, note: () => {}, progress: () => {} };
     stage = { ...tools, ...waiting, storm, network, images, directory, lifecycle };
     glance = await startStormGlance(stage);
   });

@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { chooseCutter, fixed64k } from '@quarry/content';
 import { expandScenario, scenarioFrom } from '@quarry/scenario';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { makeSourceImages } from '../../src/images/source-images.ts';
-import type { SourceImages } from '../../src/images/source-images.ts';
+import { makeSourceImages } from '../../src/source-images.ts';
+import type { SourceImages } from '../../src/source-images.ts';
 
 const CHUNK = 65_536;
 const toml =

@@ -1,8 +1,8 @@
 import { spawn } from 'node:child_process';
 import type { ChildProcessByStdio } from 'node:child_process';
-import type { Readable } from 'node:stream';
 import { once } from 'node:events';
-import type { Place } from '../../src/storm-network.ts';
+import type { Readable } from 'node:stream';
+import type { Place } from '../../src/network/storm-network.ts';
 
 /** Runs a line of JavaScript in a place. Its arguments start at `process.argv[1]`. */
 export function startInPlace(

@@ -5,8 +5,8 @@ import { mkdir, readdir, rmdir } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import { expect, it, vi } from 'vitest';
-import { createStormNetwork } from '../../src/network/create-storm-network.ts';
 import { harnessPrefix, removeStaleNetworks, stalePrefixes } from '../../src/network/namespaces.ts';
+import { createStormNetwork } from '../../src/network/storm-network.ts';
 import { describeWithNetwork } from './describe-with-network.ts';
 import { stormOf } from './storm-of.ts';
 

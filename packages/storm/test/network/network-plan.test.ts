@@ -3,11 +3,12 @@ import {
   FRAME_BYTES,
   FRAME_HEADER_BYTES,
   largestSegmentRun,
+  machinesOf,
   ownShapeFor,
+  planNetwork,
   shapeFor,
   UNLIMITED,
-} from '../../src/network/link-shape.ts';
-import { machinesOf, planNetwork } from '../../src/network/network-plan.ts';
+} from '../../src/network/network-plan.ts';
 import { MBIT, stormOf } from './storm-of.ts';
 
 describe('the plan of a network', () => {

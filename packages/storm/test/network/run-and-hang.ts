@@ -1,7 +1,7 @@
 /** A harness that a test kills: creates a network, starts processes in it, prints their ids, and waits. */
 import { spawn } from 'node:child_process';
 import { createLifecycle, systemClock } from '@quarry/runtime';
-import { createStormNetwork } from '../../src/network/create-storm-network.ts';
+import { createStormNetwork } from '../../src/network/storm-network.ts';
 import { stormOf } from './storm-of.ts';
 
 const lifecycle = createLifecycle();

@@ -1,6 +1,6 @@
 import { explainFetch } from '@quarry/daemon';
 import { expect, test } from 'vitest';
-import { accountOf } from '../../src/quarry/account-of.ts';
+import { accountOf } from '../../src/contestants/quarry.ts';
 import { smallStorm } from '../support/small-storm.ts';
 
 const place = (name: string): object => ({ name, address: `10.88.0.${name.slice(1)}` });

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { hasJoined } from '../../src/quarry/await-cluster.ts';
+import { hasJoined } from '../../src/quarry/start-cluster.ts';
 
 const budget = { grantor: undefined, budget: { bytesPerSecond: 1, reads: 1 } };
 const node = { members: 41, peers: 24, uptimeMs: 5000, originBudget: undefined };

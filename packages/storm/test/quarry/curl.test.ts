@@ -2,8 +2,7 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { curlArguments, unshelveRequests } from '../../src/glance/nova-requests.ts';
-import { startCurl } from '../../src/quarry/curl.ts';
+import { curlArguments, startCurl, unshelveRequests } from '../../src/glance/nova-requests.ts';
 import { ID, serveGlance, TOKEN } from '../glance/served-glance.ts';
 import type { ServedGlance } from '../glance/served-glance.ts';
 

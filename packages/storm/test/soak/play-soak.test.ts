@@ -1,21 +1,19 @@
 import { createSeededRandom, createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { playSoak } from '../../src/soak/play-soak.ts';
-import type { SoakHands } from '../../src/soak/play-soak.ts';
+import type { PerformStep } from '../../src/soak/play-soak.ts';
 
 const options = { hosts: 3, instances: 6, restartable: [2], concurrent: 3, durationMs: 600_000 };
 const fine = { compared: 1000, wrong: 0 };
 
 /** Each step takes ten virtual seconds. */
-async function play(perform: SoakHands['perform'], stop = new AbortController()): ReturnType<typeof playSoak> {
+async function play(perform: PerformStep, stop = new AbortController()): ReturnType<typeof playSoak> {
   const clock = createVirtualClock();
-  const hands: SoakHands = {
-    async perform(step, waiting) {
-      await clock.sleep(10_000, waiting);
-      return perform(step, waiting);
-    },
+  const performStep: PerformStep = async (step, waiting) => {
+    await clock.sleep(10_000, waiting);
+    return perform(step, waiting);
   };
-  const playing = playSoak({ clock, random: createSeededRandom(1), hands }, { ...options, signal: stop.signal });
+  const playing = playSoak({ clock, random: createSeededRandom(1), performStep }, { ...options, signal: stop.signal });
   let isOver = false;
   playing.then(
     () => (isOver = true),

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { constants, zstdCompressSync } from 'node:zlib';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { makeImages } from '../../src/toolkit/make-images.ts';
+import { makeImages } from '../../src/toolkit/images.ts';
 
 const MIB = 2 ** 20;
 const CLUSTER = Buffer.alloc(64 * 1024);

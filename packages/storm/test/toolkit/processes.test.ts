@@ -1,8 +1,5 @@
-import { once } from 'node:events';
 import { expect, it } from 'vitest';
-import { findCommand } from '../../src/toolkit/find-command.ts';
-import { runToEnd } from '../../src/toolkit/run-to-end.ts';
-import { startProcess } from '../../src/toolkit/start-process.ts';
+import { findCommand, runToEnd, startProcess } from '../../src/toolkit/processes.ts';
 
 it('runs a command to its end, also with another command in front', async ({ signal }) => {
   expect(await runToEnd(['echo', 'hello'], { signal })).toEqual({ stdout: 'hello\n', stderr: '' });
@@ -34,16 +31,13 @@ it('reports the last output of a process that ends by itself, but not if it was 
 });
 
 it('exchanges lines with a process', async ({ signal }) => {
-  const said = new EventTarget();
-  const cat = startProcess('cat', ['cat'], {
-    signal,
-    onLine: (line) => said.dispatchEvent(new CustomEvent('line', { detail: line })),
-  });
-  const heard = once(said, 'line', { signal });
-  cat.write('one line');
-  const [event] = (await heard) as [CustomEvent<string>];
-  expect(event.detail).toBe('one line');
+  const cat = startProcess('cat', ['cat'], { signal });
+  cat.write('first');
+  cat.write('second');
+  expect(await cat.findLine((_, index) => index === 1)).toBe('second');
+  expect(await cat.findLine((line) => line.startsWith('f'))).toBe('first');
   await cat.kill();
+  await expect(cat.findLine(() => false)).rejects.toThrow('cat has ended');
 });
 
 it('finds the path of a command', () => {

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { describeWith } from '../../../../test/setup/describe-with.ts';
-import { makeImages } from '../../src/toolkit/make-images.ts';
+import { makeImages } from '../../src/toolkit/images.ts';
 
 const family = { seed: 11, baseBytes: 3 * 1024 * 1024, snapshots: 3 };
 const names = ['base', 'vm-01', 'vm-02', 'vm-03'];

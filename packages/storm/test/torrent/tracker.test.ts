@@ -4,7 +4,7 @@ import type { IncomingMessage, Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { createTracker } from '../../src/torrent/tracker.ts';
+import { createTracker } from '../../src/contestants/torrent.ts';
 
 let completed: number;
 let tracker: Server;

@@ -3,7 +3,7 @@ import { link, mkdir, open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { limits } from '@quarry/content';
 import type { Storm, StormRun } from '@quarry/scenario';
-import { countWrongBytes } from '../toolkit/count-wrong-bytes.ts';
+import { countWrongBytes } from './toolkit/images.ts';
 
 /**
  * The images of a storm as files. Two images share exactly the chunks that the storm says: chunk `c` of pack `p` has
@@ -43,7 +43,7 @@ export async function makeSourceImages(storm: Storm, options: SourceImagesOption
   for (const { name, runs } of storm.images) {
     const path = join(options.directory, `${name}.img`);
     const same = made.get(JSON.stringify(runs));
-    const file = same ? { ...same, name, path } : { name, path, ...(await makeFile(path, runs, options)) };
+    const file = same ? { ...same, name, path } : { name, path, ...(await writeRuns(path, runs, options)) };
     if (same) await link(same.path, path);
     made.set(JSON.stringify(runs), file);
     files.push(file);
@@ -58,10 +58,11 @@ export async function makeSourceImages(storm: Storm, options: SourceImagesOption
   };
 }
 
-async function makeFile(
+/** Writes a new file with these chunks. */
+export async function writeRuns(
   path: string,
   runs: readonly StormRun[],
-  { seed, signal }: SourceImagesOptions,
+  { seed, signal }: Pick<SourceImagesOptions, 'seed' | 'signal'>,
 ): Promise<Pick<SourceImage, 'sizeBytes' | 'sha512'>> {
   const hash = createHash('sha512');
   const batch = Buffer.allocUnsafe(CHUNKS_PER_WRITE * CHUNK);
@@ -94,7 +95,7 @@ const ZEROS: Buffer = Buffer.alloc(CHUNK);
  * Writes the 64 KiB of one chunk, which depend only on seed, pack and chunk number: the keystream of AES-128-CTR. The
  * first chunk of a pack has the signature of a boot sector, so that Quarry recognizes a raw disk.
  */
-export function writeChunk(
+function writeChunk(
   target: Buffer,
   offset: number,
   { seed, pack, chunk }: { seed: number; pack: number; chunk: number },

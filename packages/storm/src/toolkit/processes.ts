@@ -1,10 +1,13 @@
 import { spawn } from 'node:child_process';
-import { closeSync, openSync, readFileSync } from 'node:fs';
+import { accessSync, closeSync, constants, openSync, readFileSync } from 'node:fs';
+import { delimiter, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { systemClock } from '@quarry/runtime';
 import { StormError } from '../storm-error.ts';
 import { usageOfTree } from './process-usage.ts';
 import type { Usage } from './process-usage.ts';
+import { unlessAborted } from './waiting.ts';
+import type { Waiting } from './waiting.ts';
 
 /** A process that runs until it is stopped: a server, a BitTorrent client, a daemon. */
 export interface RunningProcess {
@@ -12,8 +15,10 @@ export interface RunningProcess {
   readonly pid: number;
   /** CPU time and memory since its start, with its children. */
   usage(): Promise<Usage>;
-  /** Writes a line to standard input. Works only with `onLine`. */
+  /** Writes a line to standard input. */
   write(line: string): void;
+  /** Resolves with the first line of standard output that matches, also an earlier one. Rejects if the process ends. */
+  findLine(matches: (line: string, index: number) => boolean, options?: Partial<Waiting>): Promise<string>;
   /** Resolves when the process was stopped or ended with code 0. Otherwise rejects with its last output. */
   readonly ended: Promise<void>;
   /** Never resolves. Rejects when the process has ended for any reason: for Promise.race. */
@@ -29,8 +34,6 @@ export interface RunningProcess {
 export interface StartOptions {
   /** Stops the process. */
   readonly signal?: AbortSignal;
-  /** Receives the lines of standard output. Standard input stays open, because some programs end with it. */
-  readonly onLine?: (line: string) => void;
   /** The whole environment. Default: that of this process. */
   readonly env?: NodeJS.ProcessEnv;
   /** Written before the command, such as `ip netns exec NAME`. */
@@ -51,16 +54,23 @@ export function nodeCommand(script: string, ...args: readonly string[]): readonl
 export function startProcess(
   name: string,
   command: readonly string[],
-  { signal, onLine, env = process.env, prefix = [], logFile }: StartOptions = {},
+  { signal, env = process.env, prefix = [], logFile }: StartOptions = {},
 ): RunningProcess {
   const [file = '', ...args] = [...prefix, ...command];
   const log = logFile === undefined ? undefined : openSync(logFile, 'a');
-  const child = spawn(file, args, { stdio: [onLine ? 'pipe' : 'ignore', 'pipe', log ?? 'pipe'], env });
+  const child = spawn(file, args, { stdio: ['pipe', 'pipe', log ?? 'pipe'], env });
   if (log !== undefined) closeSync(log);
   let output = '';
   for (const stream of [child.stdout, child.stderr])
     stream?.on('data', (data: Buffer) => (output = (output + data.toString()).slice(-LAST_CHARACTERS)));
-  if (onLine && child.stdout) createInterface({ input: child.stdout }).on('line', onLine);
+  const lines: string[] = [];
+  let nextLine = Promise.withResolvers<void>();
+  if (child.stdout)
+    createInterface({ input: child.stdout }).on('line', (line) => {
+      lines.push(line);
+      nextLine.resolve();
+      nextLine = Promise.withResolvers();
+    });
   child.stdin?.on('error', () => {}); // the process has ended: its exit code counts
   let isStopping = false;
   let hasEnded = false;
@@ -100,6 +110,69 @@ export function startProcess(
     kill: () => end('SIGKILL'),
     signal: (by) => !hasEnded && child.kill(by),
     write: (line) => void child.stdin?.write(`${line}\n`),
+    async findLine(matches, waiting = {}) {
+      for (;;) {
+        const line = lines.find(matches);
+        if (line !== undefined) return line;
+        await unlessAborted(Promise.race([nextLine.promise, fails]), waiting);
+      }
+    },
     usage: () => usageOfTree(child.pid ?? -1),
   };
+}
+
+export interface RunOptions {
+  /** Kills the command with SIGKILL. */
+  readonly signal?: AbortSignal | undefined;
+  /** Exit codes that are no failure. Default: 0. */
+  readonly fine?: readonly number[];
+  /** Written before the command, such as `ip netns exec NAME`. */
+  readonly prefix?: readonly string[];
+  readonly onStart?: (pid: number) => void;
+  /** Standard input of the command. Default: empty. */
+  readonly input?: string | Promise<string>;
+}
+
+/**
+ * Runs a command until it ends.
+ * @throws StormError STORM_PART_FAILED with its output, unless its exit code is in `fine`; the signal's reason
+ */
+export function runToEnd(
+  command: readonly string[],
+  { signal, fine = [0], prefix = [], onStart = () => {}, input }: RunOptions = {},
+): Promise<{ readonly stdout: string; readonly stderr: string }> {
+  return new Promise((resolve, reject) => {
+    signal?.throwIfAborted();
+    const [file = '', ...args] = [...prefix, ...command];
+    const stdin = input === undefined ? 'ignore' : 'pipe';
+    const child = spawn(file, args, { stdio: [stdin, 'pipe', 'pipe'], signal, killSignal: 'SIGKILL' });
+    let [stdout, stderr] = ['', ''];
+    child.stdout?.setEncoding('utf8').on('data', (text: string) => (stdout += text));
+    child.stderr?.setEncoding('utf8').on('data', (text: string) => (stderr += text));
+    child.stdin?.on('error', () => {}); // the command has ended: its exit code counts
+    void Promise.resolve(input).then((text) => child.stdin?.end(text));
+    let failure: Error | undefined;
+    child.on('error', (error) => (failure = error));
+    child.on('close', (code, killedBy) => {
+      if (code !== null && fine.includes(code)) return resolve({ stdout, stderr });
+      const how = failure === undefined ? `ended with ${code ?? killedBy}` : `failed (${failure.message})`;
+      const output = stderr.trim() || stdout.trim().slice(-2000) || 'no output';
+      reject(signal?.aborted ? signal.reason : new StormError('STORM_PART_FAILED', `${command[0]} ${how}: ${output}`));
+    });
+    if (child.pid !== undefined) onStart(child.pid);
+  });
+}
+
+/** Path of a command in PATH or, for commands of root, in /usr/sbin and /sbin. */
+export function findCommand(name: string): string | undefined {
+  for (const directory of [...(process.env['PATH'] ?? '').split(delimiter), '/usr/sbin', '/sbin']) {
+    const path = join(directory, name);
+    try {
+      accessSync(path, constants.X_OK);
+      return path;
+    } catch {
+      // not in this directory
+    }
+  }
+  return undefined;
 }

@@ -3,31 +3,16 @@ import { copyFile, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
-import type { StormGlance } from '../glance/storm-glance.ts';
-import { curlArguments, deleteRequest, shelveSnapshot, unshelveRequests } from '../glance/nova-requests.ts';
-import type { SourceImages } from '../images/source-images.ts';
-import { curl } from '../quarry/curl.ts';
+import type { Stage } from '../contestant.ts';
+import { curl, curlArguments, deleteRequest, shelveSnapshot, unshelveRequests } from '../glance/nova-requests.ts';
+import { placeOf } from '../network/storm-network.ts';
 import { gatewayUrl } from '../quarry/node-flags.ts';
 import type { Cluster } from '../quarry/start-cluster.ts';
 import { StormError } from '../storm-error.ts';
-import type { Place, StormNetwork } from '../storm-network.ts';
-import { countWrongBytes } from '../toolkit/count-wrong-bytes.ts';
+import { countWrongBytes } from '../toolkit/images.ts';
 import { within } from '../toolkit/waiting.ts';
 import type { Waiting } from '../toolkit/waiting.ts';
-import type { SoakHands, SoakStep } from './play-soak.ts';
-
-export interface SoakHandsDeps {
-  readonly network: Pick<StormNetwork, 'hosts'>;
-  readonly glance: Pick<StormGlance, 'url' | 'token' | 'id'>;
-  readonly cluster: Pick<Cluster, 'nodes' | 'startNode'>;
-  /** Instances boot from image 0. */
-  readonly images: Pick<SourceImages, 'files'>;
-  /** For the disks of instances. */
-  readonly directory: string;
-  readonly seed: number;
-  /** Called before a daemon is stopped or killed. */
-  readonly onEnding: (pid: number) => void;
-}
+import type { PerformStep, SoakStep } from './play-soak.ts';
 
 /** Links need only seconds for an image. */
 const STEP_WITHIN_MS = 300_000;
@@ -39,28 +24,23 @@ interface Instance {
   readonly imageId?: string;
 }
 
-interface Compared {
-  readonly compared: number;
-  readonly wrong: number;
-}
-
-const nothing: Compared = { compared: 0, wrong: 0 };
-
-/** Performs steps like Nova and an operator: through the gateway of the host, and with signals. */
-export function createSoakHands(deps: SoakHandsDeps): SoakHands {
-  const { network, glance, cluster, directory } = deps;
+/**
+ * Performs steps like Nova and an operator: through the gateway of the host, and with signals. Instances boot from
+ * image 0. Calls `onEnding` before it stops or kills a daemon.
+ */
+export function createStepPerformer(stage: Stage, cluster: Cluster, onEnding: (pid: number) => void): PerformStep {
+  const { storm, network, glance, images, directory } = stage;
   const { token } = glance;
-  const base = deps.images.files[0] ?? missing('a base image');
+  const base = images.files[0] ?? missing('a base image');
   const instances = new Map<number, Instance>();
   let files = 0;
 
-  const placeOf = (host: number): Place => network.hosts[host] ?? missing(`host ${host}`);
   const instanceOf = (instance: number): Instance => instances.get(instance) ?? missing(`instance ${instance}`);
-  const download = async (host: number, imageId: string, source: string, waiting: Waiting): Promise<Compared> => {
+  const download = async (host: number, imageId: string, source: string, waiting: Waiting): ReturnType<PerformStep> => {
     const file = join(directory, `download-${(files += 1)}`);
     try {
       const words = curlArguments(unshelveRequests(imageId), { url: gatewayUrl, token, file });
-      await curl(placeOf(host), words, waiting);
+      await curl(placeOf(network, host), words, waiting);
       return { compared: base.sizeBytes, wrong: await countWrongBytes(source, file, waiting) };
     } finally {
       await rm(file, { force: true });
@@ -69,10 +49,10 @@ export function createSoakHands(deps: SoakHandsDeps): SoakHands {
   const remove = async ({ host, instance, isLast }: Extract<SoakStep, { kind: 'delete' }>, waiting: Waiting) => {
     const { disk, random, imageId = missing(`a snapshot of ${instance}`) } = instanceOf(instance);
     const options = { url: gatewayUrl, token };
-    await curl(placeOf(host), curlArguments([deleteRequest(imageId)], options), waiting);
+    await curl(placeOf(network, host), curlArguments([deleteRequest(imageId)], options), waiting);
     const url = `${gatewayUrl}/v2/images/${imageId}/file`;
     const words = ['--header', `X-Auth-Token: ${token}`, '--output', '/dev/null', '--write-out', '%{http_code}', url];
-    const status = await curl(placeOf(host), words, waiting);
+    const status = await curl(placeOf(network, host), words, waiting);
     if (status.trim() !== '404')
       throw new StormError('STORM_PART_FAILED', `image ${imageId} is deleted, but its data has status ${status}`);
     if (isLast) {
@@ -85,7 +65,7 @@ export function createSoakHands(deps: SoakHandsDeps): SoakHands {
   };
   const restart = async (host: number, isClean: boolean, waiting: Waiting): Promise<void> => {
     const node = cluster.nodes[host] ?? missing(`a daemon on host ${host}`);
-    deps.onEnding(node.pid);
+    onEnding(node.pid);
     if (isClean) {
       node.signal('SIGTERM');
       await node.ended;
@@ -93,12 +73,12 @@ export function createSoakHands(deps: SoakHandsDeps): SoakHands {
     cluster.nodes[host] = undefined;
     await cluster.startNode(host, waiting);
   };
-  const perform = async (step: SoakStep, waiting: Waiting): Promise<Compared> => {
+  const perform = async (step: SoakStep, waiting: Waiting): ReturnType<PerformStep> => {
     switch (step.kind) {
       case 'boot': {
-        const id = glance.id(0) ?? missing('the base image');
+        const id = glance.requireId(0);
         const disk = join(directory, `disk-${step.instance}`);
-        const random = createSeededRandom(deps.seed + step.instance);
+        const random = createSeededRandom(storm.seed + step.instance);
         await copyFile(base.path, disk, constants.COPYFILE_FICLONE);
         instances.set(step.instance, { disk, random });
         const compared = await download(step.host, id, base.path, waiting);
@@ -107,7 +87,7 @@ export function createSoakHands(deps: SoakHandsDeps): SoakHands {
       }
       case 'shelve': {
         const instance = instanceOf(step.instance);
-        const imageId = await shelveSnapshot((words) => curl(placeOf(step.host), words, waiting), {
+        const imageId = await shelveSnapshot((words) => curl(placeOf(network, step.host), words, waiting), {
           name: `instance-${step.instance}`,
           file: instance.disk,
           glanceUrl: glance.url,
@@ -116,23 +96,19 @@ export function createSoakHands(deps: SoakHandsDeps): SoakHands {
           baseId: glance.id(0),
         });
         instances.set(step.instance, { ...instance, imageId });
-        return nothing;
+        return undefined;
       }
       case 'unshelve': {
         const { disk, imageId = missing(`a snapshot of ${step.instance}`) } = instanceOf(step.instance);
         return await download(step.host, imageId, disk, waiting);
       }
       case 'delete':
-        await remove(step, waiting);
-        return nothing;
+        return void (await remove(step, waiting));
       case 'restart':
-        await restart(step.host, step.isClean, waiting);
-        return nothing;
+        return void (await restart(step.host, step.isClean, waiting));
     }
   };
-  return {
-    perform: (step, waiting) => within(STEP_WITHIN_MS, 'it did not finish', waiting, (late) => perform(step, late)),
-  };
+  return (step, waiting) => within(STEP_WITHIN_MS, 'it did not finish', waiting, (late) => perform(step, late));
 }
 
 const CHUNK_BYTES = 64 * 1024;

@@ -1,6 +1,131 @@
-import type { ContestantResult, StormResult } from '../run/storm-result.ts';
-import { isGood } from '../run/storm-result.ts';
-import { factLines, remarkLines, tableRows } from './text-report.ts';
+import { formatBytes } from '@quarry/runtime';
+import { isGood } from './storm-result.ts';
+import type { ContestantResult, StormResult } from './storm-result.ts';
+
+/** If less of the machine is idle, the processors may have been the limit instead of the network. */
+const IDLE_LIMIT_PERCENT = 15;
+
+export function textReport(result: StormResult): string {
+  return [...factLines(result), '', table(tableRows(result)), '', ...remarkLines(result)].join('\n').trimEnd();
+}
+
+/** What was played. */
+function factLines(result: StormResult): readonly string[] {
+  const { count, smallest, largest } = result.imageBytes;
+  const sizes = smallest === largest ? formatBytes(smallest) : `${formatBytes(smallest)} to ${formatBytes(largest)}`;
+  return [
+    `${result.scenario}, seed ${result.seed}: ${result.about}`,
+    `${result.hosts} hosts at ${linkText(result.linkBytesPerSecond)}, the origin at ${linkText(result.originBytesPerSecond)}; ${count} images of ${sizes}`,
+    `bound T* = ${seconds(result.boundSeconds)}, by ${result.boundBy}`,
+  ];
+}
+
+/** The headings, the simulator, and each contestant that ran. */
+function tableRows(result: StormResult): readonly (readonly string[])[] {
+  const ran = result.contestants.filter((contestant) => 'finished' in contestant);
+  return [headings, simulatedRow(result), ...ran.map(row)];
+}
+
+/** The explanation of the result. Each line begins with the name of a contestant. */
+function remarkLines({ contestants }: StormResult): readonly string[] {
+  const ran = contestants.filter((contestant) => 'finished' in contestant);
+  const skipped = contestants.filter((contestant) => 'whyNot' in contestant);
+  return [
+    ...ran.flatMap((contestant) => remarks(contestant).map((text) => `${contestant.name}: ${text}`)),
+    ...skipped.map(({ name, whyNot }) => `${name} did not run: ${whyNot}`),
+  ];
+}
+
+const headings = [
+  '',
+  'finished',
+  'makespan',
+  '/ T*',
+  'p50',
+  'p99',
+  'origin',
+  '× unique',
+  'wrong',
+  'CPU s/GB',
+  'RSS',
+  'idle',
+];
+
+function row(contestant: ContestantResult): string[] {
+  const { finished, expectedToFinish } = contestant;
+  return [
+    contestant.name,
+    finished === expectedToFinish ? String(finished) : `${finished} of ${expectedToFinish}`,
+    seconds(contestant.makespanSeconds),
+    contestant.ratio.toFixed(2),
+    seconds(contestant.p50Seconds),
+    seconds(contestant.p99Seconds),
+    formatBytes(contestant.originBytes),
+    contestant.originAmplification > 0 ? contestant.originAmplification.toFixed(2) : '–',
+    String(contestant.wrongBytes),
+    contestant.cpuSecondsPerGb.toFixed(1),
+    `${contestant.peakRssMiB.toFixed(0)} MiB`,
+    `${contestant.cpuIdlePercent.toFixed(0)} %`,
+  ];
+}
+
+function simulatedRow({ simulated, boundSeconds }: StormResult): string[] {
+  const { makespanSeconds, p50Seconds, p99Seconds, originBytes } = simulated;
+  return [
+    '(simulated)',
+    '',
+    seconds(makespanSeconds),
+    (makespanSeconds / boundSeconds).toFixed(2),
+    seconds(p50Seconds),
+    seconds(p99Seconds),
+    formatBytes(originBytes),
+  ];
+}
+
+function remarks({ about, failures, cpuIdlePercent, sources, explanation, notes }: ContestantResult): string[] {
+  const expected = failures.filter(({ isExpected }) => isExpected);
+  const [first] = expected;
+  const total = Object.values(sources ?? {}).reduce((sum, bytes) => sum + bytes, 0);
+  const part = (bytes: number): string => `${((100 * bytes) / total).toFixed(1)} %`;
+  return [
+    about,
+    ...(first
+      ? [`${expected.length} unshelves had to finish, but failed; the first, on host ${first.host}: ${first.failure}`]
+      : []),
+    ...(cpuIdlePercent < IDLE_LIMIT_PERCENT
+      ? [
+          `the machine was the limit (${cpuIdlePercent.toFixed(0)} % of its CPU idle). It may be faster with more cores.`,
+        ]
+      : []),
+    ...(sources && total > 0
+      ? [
+          `the data came from the disks of the hosts ${part(sources.local)}, peers ${part(sources.peer)}, seeders ${part(sources.seeder)}, Glance ${part(sources.origin)}`,
+        ]
+      : []),
+    ...explanation,
+    ...notes,
+  ];
+}
+
+function table(rows: readonly (readonly string[])[]): string {
+  const widths = headings.map((_, column) => Math.max(...rows.map((cells) => (cells[column] ?? '').length)));
+  return rows
+    .map((cells) =>
+      cells
+        .map((cell, i) => (i === 0 ? cell.padEnd(widths[i] ?? 0) : cell.padStart(widths[i] ?? 0)))
+        .join('  ')
+        .trimEnd(),
+    )
+    .join('\n');
+}
+
+function seconds(value: number): string {
+  return `${value.toFixed(value < 100 ? 2 : 0)} s`;
+}
+
+function linkText(bytesPerSecond: number): string {
+  return bytesPerSecond < Infinity ? `${Number(((bytesPerSecond * 8) / 1e6).toPrecision(4))} Mbit/s` : 'no limit';
+}
 
 /** Have a contrast of at least 3 on white and on dark grey. */
 const COLOURS = ['#2f86bd', '#c65d21', '#1a8f6c', '#b0539b'];

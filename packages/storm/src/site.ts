@@ -1,0 +1,81 @@
+import { mkdtemp, readdir, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createLifecycle } from '@quarry/runtime';
+import type { Clock, Lifecycle } from '@quarry/runtime';
+import type { ProgressLine, Storm } from '@quarry/scenario';
+import { harnessPrefix, stalePrefixes, whyNoStormNetwork } from './network/namespaces.ts';
+import { createStormNetwork } from './network/storm-network.ts';
+import type { StormNetwork } from './network/storm-network.ts';
+import { makeSourceImages } from './source-images.ts';
+import type { SourceImages } from './source-images.ts';
+import { StormError } from './storm-error.ts';
+
+/** The images and the network of a storm. */
+export interface Site {
+  readonly storm: Storm;
+  readonly images: SourceImages;
+  readonly network: StormNetwork;
+  /** For all files. The path is short, so that unix sockets fit. */
+  readonly directory: string;
+  readonly clock: Clock;
+  /** Stops what was started on the site. */
+  readonly lifecycle: Lifecycle;
+  readonly signal: AbortSignal;
+  /** Prints a line. */
+  readonly note: (text: string) => void;
+  /** Replaces the progress line. */
+  readonly progress: (text: string) => void;
+}
+
+/** Calls `play` with the site of a storm, and removes the site afterwards. @throws StormError */
+export async function onSite<T>(
+  storm: Storm,
+  deps: { readonly clock: Clock; readonly line: ProgressLine; readonly signal: AbortSignal },
+  play: (site: Site) => Promise<T>,
+): Promise<T> {
+  const { clock, line, signal } = deps;
+  const why = whyNoStormNetwork();
+  if (why !== undefined) throw new StormError('STORM_IMPOSSIBLE_HERE', why);
+  const startedMs = clock.now();
+  const note = (text: string): void =>
+    line.note(`${((clock.now() - startedMs) / 1000).toFixed(1).padStart(7)} s  ${text}`);
+  const lifecycle = createLifecycle();
+  const directory = await workDirectory(note);
+  lifecycle.onClose('the working directory', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
+  try {
+    note(`making ${storm.images.length} images and a network of ${storm.hosts.length} hosts`);
+    const images = await makeSourceImages(storm, { directory: join(directory, 'images'), seed: storm.seed, signal });
+    const network = await createStormNetwork({ clock, lifecycle, note }, { storm, signal });
+    return await play({
+      storm,
+      images,
+      network,
+      directory,
+      clock,
+      lifecycle,
+      signal,
+      note,
+      progress: (text) => line.draw(text),
+    });
+  } finally {
+    line.end();
+    await lifecycle.close();
+  }
+}
+
+/** Paths of unix sockets may have 107 bytes, and the harness needs about 60 of them. */
+const MAX_DIRECTORY_BYTES = 42;
+
+/** Creates a directory that other harnesses recognize, and removes those of killed ones. */
+async function workDirectory(note: (text: string) => void): Promise<string> {
+  const name = await harnessPrefix();
+  const parent = Buffer.byteLength(join(tmpdir(), `${name}XXXXXX`)) <= MAX_DIRECTORY_BYTES ? tmpdir() : '/tmp';
+  const entries = await readdir(parent);
+  const stale = await stalePrefixes(entries);
+  for (const entry of entries.filter((each) => stale.some((prefix) => each.startsWith(prefix))))
+    await rm(join(parent, entry), { recursive: true, force: true }).catch((error: Error) =>
+      note(`a killed storm left something: ${error.message}`),
+    );
+  return await mkdtemp(join(parent, name));
+}
