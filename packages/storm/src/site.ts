@@ -9,7 +9,7 @@ import { createStormNetwork } from './network/storm-network.ts';
 import type { StormNetwork } from './network/storm-network.ts';
 import { makeSourceImages } from './source-images.ts';
 import type { SourceImages } from './source-images.ts';
-import { StormError } from './storm-error.ts';
+import { messageOf, StormError } from './storm-error.ts';
 
 /** The images and the network of a storm. */
 export interface Site {
@@ -60,8 +60,15 @@ export async function onSite<T>(
     });
   } finally {
     line.end();
-    await lifecycle.close();
+    await cleanUp(lifecycle, note);
   }
+}
+
+/** Closes the lifecycle, and only prints failures: a process that does not die must not cost the result of a storm. */
+export async function cleanUp(lifecycle: Lifecycle, note: (text: string) => void): Promise<void> {
+  await lifecycle.close().catch(({ errors }: AggregateError) => {
+    for (const { message, cause } of errors as Error[]) note(`${message}: ${messageOf(cause)}`);
+  });
 }
 
 /** Paths of unix sockets may have 107 bytes, and the harness needs about 60 of them. */

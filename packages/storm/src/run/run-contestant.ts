@@ -5,6 +5,7 @@ import type { Bound, Storm } from '@quarry/scenario';
 import { expectedToFinish } from '@quarry/simulator';
 import type { AttemptAccount, Contestant, Stage } from '../contestant.ts';
 import { startStormGlance } from '../glance/storm-glance.ts';
+import { cleanUp } from '../site.ts';
 import type { Site } from '../site.ts';
 import { messageOf } from '../storm-error.ts';
 import { cpuSecondsOfChildren, readMachineTime, usageOfTree } from '../toolkit/process-usage.ts';
@@ -58,7 +59,7 @@ export async function runContestant(
       signal.throwIfAborted();
       return { explanation: [`There is no explanation: ${messageOf(error)}`] };
     });
-    await lifecycle.close();
+    await cleanUp(lifecycle, () => {}); // the call below reports failures
     note(`${contestant.name}: comparing the images with their sources, byte by byte`);
     const done = played.unshelves.filter(({ endedMs }) => endedMs !== undefined);
     const wrongBytes = await countWrongBytes(site, played.unshelves, fileOf);
@@ -92,7 +93,7 @@ export async function runContestant(
       notes: played.notes,
     };
   } finally {
-    await lifecycle.close();
+    await cleanUp(lifecycle, note);
     if (logs !== undefined) await copyLogs(directory, join(logs, contestant.name));
     await Promise.all([directory, received].map((path) => rm(path, { recursive: true, force: true, maxRetries: 3 })));
   }

@@ -7,6 +7,7 @@ import type { Stage } from '../contestant.ts';
 import { startStormGlance } from '../glance/storm-glance.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
 import type { Cluster, ClusterDaemon } from '../quarry/start-cluster.ts';
+import { cleanUp } from '../site.ts';
 import type { Site } from '../site.ts';
 import { growthOf, hasGrown, soakLimits, watchDaemons } from './growth.ts';
 import type { Growth } from './growth.ts';
@@ -82,7 +83,7 @@ export async function runSoak(site: Site, durationMs: number): Promise<SoakRepor
       played.failures.length === 0 && played.wrongBytes === 0 && deaths.length === 0 && !growth.some(hasGrown);
     return { hosts, seed: storm.seed, ...played, growth, deaths: [...deaths], isGood };
   } finally {
-    await lifecycle.close();
+    await cleanUp(lifecycle, note);
   }
 }
 

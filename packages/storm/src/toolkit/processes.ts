@@ -6,7 +6,7 @@ import { systemClock } from '@quarry/runtime';
 import { StormError } from '../storm-error.ts';
 import { usageOfTree } from './process-usage.ts';
 import type { Usage } from './process-usage.ts';
-import { unlessAborted } from './waiting.ts';
+import { unlessAborted, within } from './waiting.ts';
 import type { Waiting } from './waiting.ts';
 
 /** A process that runs until it is stopped: a server, a BitTorrent client, a daemon. */
@@ -23,9 +23,9 @@ export interface RunningProcess {
   readonly ended: Promise<void>;
   /** Never resolves. Rejects when the process has ended for any reason: for Promise.race. */
   readonly fails: Promise<never>;
-  /** Sends SIGTERM, and SIGKILL after 5 s. */
+  /** Sends SIGTERM, and SIGKILL after 5 s. Rejects if the process has not ended after a minute. */
   stop(): Promise<void>;
-  /** Sends SIGKILL. */
+  /** Sends SIGKILL. Rejects like `stop`. */
   kill(): Promise<void>;
   /** Returns false if the process has ended. */
   signal(name: NodeJS.Signals): boolean;
@@ -43,6 +43,8 @@ export interface StartOptions {
 }
 
 const KILL_AFTER_MS = 5000;
+/** A process survives SIGKILL while it waits for a disk that hangs. */
+const END_WITHIN_MS = 60_000;
 const LAST_CHARACTERS = 4000;
 
 /** The command that runs a TypeScript file or a bundle with this Node.js. */
@@ -95,10 +97,18 @@ export function startProcess(
     isStopping = true;
     if (!hasEnded) child.kill(by);
     const cancel = systemClock.after(KILL_AFTER_MS, () => child.kill('SIGKILL'));
-    await ended.catch(() => {});
-    cancel();
+    try {
+      await within(END_WITHIN_MS, `${name} (pid ${child.pid}) did not end`, new AbortController(), (late) =>
+        unlessAborted(closed, late),
+      );
+    } finally {
+      cancel();
+      // A process that does not end must not keep this one alive.
+      for (const stream of child.stdio) stream?.destroy();
+      child.unref();
+    }
   };
-  const onAbort = (): void => void end('SIGTERM');
+  const onAbort = (): void => void end('SIGTERM').catch(() => {}); // `stop` and `kill` report it
   signal?.addEventListener('abort', onAbort, { once: true });
   void closed.then(() => signal?.removeEventListener('abort', onAbort));
   return {

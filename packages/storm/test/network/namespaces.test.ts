@@ -7,6 +7,8 @@ import { createLifecycle, systemClock } from '@quarry/runtime';
 import { expect, it, vi } from 'vitest';
 import { harnessPrefix, removeStaleNetworks, stalePrefixes } from '../../src/network/namespaces.ts';
 import { createStormNetwork } from '../../src/network/storm-network.ts';
+import { onSite } from '../../src/site.ts';
+import { smallStorm } from '../support/small-storm.ts';
 import { describeWithNetwork } from './describe-with-network.ts';
 import { stormOf } from './storm-of.ts';
 
@@ -42,6 +44,18 @@ describeWithNetwork('cleaning up', () => {
       await lifecycle.close();
       await rmdir(`/run/netns/${stuck}`);
     }
+  });
+
+  it('a process that does not die is noted, and the storm keeps its result', async ({ signal }) => {
+    const notes: string[] = [];
+    const line = { note: (text: string) => void notes.push(text), draw() {}, end() {} };
+    const result = await onSite(smallStorm(), { clock: systemClock, line, signal }, async ({ lifecycle }) => {
+      lifecycle.onClose('the daemons', () => Promise.reject(new Error('n1 did not end')));
+      return 'the result';
+    });
+    expect(result).toBe('the result');
+    expect(notes.join()).toContain('could not close the daemons: n1 did not end');
+    expect(await namespacesOf(process.pid)).toEqual([]);
   });
 
   it('removes everything when it closes', async () => {

@@ -1,4 +1,4 @@
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import { findCommand, runToEnd, startProcess } from '../../src/toolkit/processes.ts';
 
 it('runs a command to its end, also with another command in front', async ({ signal }) => {
@@ -43,4 +43,19 @@ it('exchanges lines with a process', async ({ signal }) => {
 it('finds the path of a command', () => {
   expect(findCommand('sh')).toMatch(/\/sh$/);
   expect(findCommand('no-such-command-anywhere')).toBeUndefined();
+});
+
+it('does not wait for ever for a process that does not end', async () => {
+  // Its child survives, and keeps the output open.
+  const shell = startProcess('the shell', ['sh', '-c', 'sleep 1000 & echo $!; wait']);
+  const survivor = Number(await shell.findLine(() => true));
+  vi.useFakeTimers();
+  try {
+    const killing = shell.kill();
+    vi.advanceTimersByTime(60_000);
+    await expect(killing).rejects.toThrow('did not end within 60 s');
+  } finally {
+    vi.useRealTimers();
+    process.kill(survivor);
+  }
 });
