@@ -10,12 +10,8 @@ import { isGlanceInstalled, startGlance } from '../test/glance/start-glance.ts';
 import type { Glance } from '../test/glance/start-glance.ts';
 import { interleaved, median, ratiosOf, reportOf, resultsOf } from './bench.ts';
 import type { Bench, BenchOptions, Contestant, NotRun, Result, Sample } from './bench.ts';
-import { checkSame } from './check-same.ts';
-import { writeRandomDisk } from './contents.ts';
-import { prepareQuarry } from './daemons.ts';
-import { startNginx } from './nginx.ts';
-import { warmPages } from './page-cache.ts';
-import { runTimed } from './processes.ts';
+import { checkSame, warmPages, writeRandomDisk } from './files.ts';
+import { prepareQuarry, runTimed, startNginx } from './processes.ts';
 
 const partNames = ['first-download', 'download', 'upload', 'first-byte'] as const;
 

@@ -10,7 +10,7 @@ import { createDirectoryOrigin } from '@quarry/origin';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
 import type { DiskStore } from '@quarry/store';
-import { warm, warmAll } from './page-cache.ts';
+import { warm, warmAll } from './files.ts';
 
 export interface ImageOrder {
   readonly doing: 'ingest' | 'rebuild';

@@ -5,9 +5,8 @@ import { join } from 'node:path';
 import { nodeCommand, runToEnd } from '@quarry/storm';
 import { interleaved, merged, ratio, reportOf, resultsOf } from './bench.ts';
 import type { Bench, BenchOptions, Measurements, Sample } from './bench.ts';
-import { writeRandomDisk, writeZeroHeavyDisk } from './contents.ts';
+import { warm, writeRandomDisk, writeZeroHeavyDisk } from './files.ts';
 import type { ImageOrder } from './image-process.ts';
-import { warm } from './page-cache.ts';
 import { runTimed } from './processes.ts';
 
 const contents = { 'random-disk': writeRandomDisk, 'zero-heavy-disk': writeZeroHeavyDisk } as const;

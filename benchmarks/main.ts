@@ -4,11 +4,11 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { parseBytes } from '@quarry/runtime';
+import { errorCode, parseBytes } from '@quarry/runtime';
 import type { Bench } from './bench.ts';
 import { gateway } from './gateway.ts';
 import { ingest, rebuild } from './image.ts';
-import { memory } from './memory/memory.ts';
+import { memory } from './memory.ts';
 import { storms } from './storms.ts';
 import { transfer } from './transfer.ts';
 import { unshelve } from './unshelve/unshelve.ts';
@@ -58,45 +58,36 @@ interface Arguments {
   readonly changedPart: number;
 }
 
-function parse(args: readonly string[]): Arguments | 'help' {
-  let parsed: { values: Record<string, string | boolean | undefined>; positionals: string[] };
-  try {
-    parsed = parseArgs({
-      args: [...args],
-      allowPositionals: true,
-      options: {
-        size: { type: 'string' },
-        runs: { type: 'string', default: '5' },
-        dir: { type: 'string', default: tmpdir() },
-        only: { type: 'string', default: '' },
-        json: { type: 'string' },
-        rate: { type: 'string' },
-        changed: { type: 'string', default: '10' },
-        help: { type: 'boolean', short: 'h' },
-      },
-    });
-  } catch (error) {
-    throw new UsageError(error instanceof Error ? error.message : String(error));
-  }
-  const { values, positionals: names } = parsed;
-  if (values['help'] === true) return 'help';
+function parse(args: string[]): Arguments | 'help' {
+  const { values, positionals: names } = parseArgs({
+    args,
+    allowPositionals: true,
+    options: {
+      size: { type: 'string' },
+      runs: { type: 'string', default: '5' },
+      dir: { type: 'string', default: tmpdir() },
+      only: { type: 'string', default: '' },
+      json: { type: 'string' },
+      rate: { type: 'string' },
+      changed: { type: 'string', default: '10' },
+      help: { type: 'boolean', short: 'h' },
+    },
+  });
+  const { size, dir, json, rate } = values;
+  if (values.help === true) return 'help';
   const known = Object.keys(benches).join(', ');
   if (names.length === 0) throw new UsageError(`Which benchmark? There are: ${known}.`);
   for (const name of names)
     if (!Object.hasOwn(benches, name)) throw new UsageError(`There is no benchmark "${name}". There are: ${known}.`);
-  const size = values['size'];
-  const sizeBytes = size === undefined ? undefined : parseBytes(String(size));
+  const sizeBytes = size === undefined ? undefined : parseBytes(size);
   if (size !== undefined && !(Number(sizeBytes) >= 2 ** 22))
-    throw new UsageError(`--size takes a size from 4MiB, not "${String(size)}".`);
-  const runs = Number(values['runs']);
+    throw new UsageError(`--size takes a size from 4MiB, not "${size}".`);
+  const runs = Number(values.runs);
   if (!Number.isInteger(runs) || runs < 1)
-    throw new UsageError(`--runs takes a whole number from 1, not "${String(values['runs'])}".`);
-  const json = values['json'] === undefined ? undefined : String(values['json']);
-  const changedPart = Number(values['changed']) / 100;
+    throw new UsageError(`--runs takes a whole number from 1, not "${values.runs}".`);
+  const changedPart = Number(values.changed) / 100;
   if (!(changedPart >= 0 && changedPart <= 1)) throw new UsageError('--changed takes a percentage from 0 to 100.');
-  const only = String(values['only'])
-    .split(',')
-    .filter((part) => part !== '');
+  const only = values.only.split(',').filter((part) => part !== '');
   for (const name of names) {
     const { parts } = benches[name] as Bench;
     const unknown = parts && only.find((part) => !parts.includes(part));
@@ -105,16 +96,7 @@ function parse(args: readonly string[]): Arguments | 'help' {
       throw new UsageError(`${name} has no part "${unknown}". ${known}`);
     }
   }
-  return {
-    names,
-    sizeBytes,
-    runs,
-    dir: String(values['dir']),
-    only,
-    json,
-    rate: values['rate'] as string | undefined,
-    changedPart,
-  };
+  return { names, sizeBytes, runs, dir, only, json, rate, changedPart };
 }
 
 function commit(): string {
@@ -173,7 +155,7 @@ async function main(): Promise<number> {
 try {
   process.exitCode = await main();
 } catch (error) {
-  if (!(error instanceof UsageError)) throw error;
-  console.error(`${error.message}\n\n${usage}`);
+  if (!(error instanceof UsageError) && !errorCode(error)?.startsWith('ERR_PARSE_ARGS')) throw error;
+  console.error(`${(error as Error).message}\n\n${usage}`);
   process.exitCode = 2;
 }

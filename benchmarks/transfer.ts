@@ -9,12 +9,8 @@ import type { RunningProcess } from '@quarry/storm';
 import { findFreePort } from '../packages/storm/src/toolkit/free-port.ts';
 import { interleaved, ratio, reportOf, resultsOf, rounded } from './bench.ts';
 import type { Bench, BenchOptions, Contestant, Result, Sample } from './bench.ts';
-import { checkSame } from './check-same.ts';
-import { writeRandomDisk } from './contents.ts';
-import { prepareQuarry } from './daemons.ts';
-import { startNginx } from './nginx.ts';
-import { warm } from './page-cache.ts';
-import { runTimed } from './processes.ts';
+import { checkSame, warm, writeRandomDisk } from './files.ts';
+import { prepareQuarry, runTimed, startNginx } from './processes.ts';
 
 const ours = 'quarry fetch';
 const theirs = 'curl from nginx over TLS';

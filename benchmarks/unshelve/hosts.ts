@@ -9,11 +9,11 @@ import { startGlance } from '../../test/glance/start-glance.ts';
 import { createCluster } from '../../test/integration/support/cluster.ts';
 import { knows, startGatewayNode } from '../../test/integration/support/gateway-node.ts';
 import type { GatewayNode } from '../../test/integration/support/gateway-node.ts';
-import { startNovaApi } from '../../test/openstack/start-nova-api.ts';
 import { startNovaClient } from '../../test/openstack/nova-client.ts';
 import type { UnshelvedDisk } from '../../test/openstack/nova-client.ts';
+import { startNovaApi } from '../../test/openstack/start-nova-api.ts';
 import type { BenchOptions } from '../bench.ts';
-import { bundled } from '../memory/memory.ts';
+import { bundled } from '../processes.ts';
 import type { GuestDisks } from './guest-disks.ts';
 
 /** Nova reads the snapshot from Glance or through Quarry, or Quarry prepares the disk. */
@@ -52,7 +52,7 @@ export async function startHosts(
   lifecycle.onClose('Glance', () => glance.stop());
   const nova = await startNovaClient(root);
   lifecycle.onClose('Nova', () => nova.stop());
-  const command = await bundled(root);
+  const command = await bundled(root, signal);
   const cluster = await createCluster({ command, directory: root });
   lifecycle.onClose('the nodes', () => cluster.stop());
 

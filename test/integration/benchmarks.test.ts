@@ -5,7 +5,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { checkSame } from '../../benchmarks/check-same.ts';
+import { checkSame } from '../../benchmarks/files.ts';
 
 const main = resolve(import.meta.dirname, '../../benchmarks', 'main.ts');
 let directory = '';

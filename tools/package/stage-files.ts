@@ -21,8 +21,7 @@ import { completionScripts } from '../../packages/daemon/src/commands/completion
 import { createProgram } from '../../packages/daemon/src/commands/run-cli.ts';
 import { daemonEnvironment } from '../../packages/storm/src/toolkit/start-daemon.ts';
 import { makeBundle } from '../bundle.ts';
-import { copyright, licenceTexts } from './copyright.ts';
-import { installedModules } from './installed-modules.ts';
+import { copyright, installedModules, licenceTexts } from './copyright.ts';
 import { manPages } from './man-page.ts';
 
 export const root: string = resolve(import.meta.dirname, '../..');

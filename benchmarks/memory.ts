@@ -1,10 +1,10 @@
 // How much memory and CPU does an idle node take among others?
-import { join } from 'node:path';
-import { systemClock } from '@quarry/runtime';
-import { daemonEnvironment, daemonFlags, makeDaemonBundle, memoryOf, usageOfTree } from '@quarry/storm';
-import { createCluster } from '../../test/integration/support/cluster.ts';
-import { median } from '../bench.ts';
-import type { Bench } from '../bench.ts';
+import { createSemaphore, systemClock } from '@quarry/runtime';
+import { memoryOf, usageOfTree } from '@quarry/storm';
+import { createCluster } from '../test/integration/support/cluster.ts';
+import { median } from './bench.ts';
+import type { Bench } from './bench.ts';
+import { bundled } from './processes.ts';
 
 const NODES = 20;
 const STARTS_AT_ONCE = 4;
@@ -16,19 +16,15 @@ export const memory: Bench = {
   about: `memory and CPU time of an idle node in a cluster of ${NODES}`,
   parts: [],
   async run({ directory, tell, signal }) {
-    const cluster = await createCluster({ command: await bundled(directory), directory });
+    const cluster = await createCluster({ command: await bundled(directory, signal), directory });
     try {
       tell(`starting ${NODES} nodes`);
-      const nodes = [await cluster.startNode('node-1')];
-      const flags = ['--bootstrap', nodes[0]?.address ?? ''];
-      while (nodes.length < NODES) {
-        signal.throwIfAborted();
-        const names = Array.from(
-          { length: Math.min(STARTS_AT_ONCE, NODES - nodes.length) },
-          (_, i) => nodes.length + i + 1,
-        );
-        nodes.push(...(await Promise.all(names.map((name) => cluster.startNode(`node-${name}`, flags)))));
-      }
+      const first = await cluster.startNode('node-1');
+      const slots = createSemaphore(STARTS_AT_ONCE);
+      const others = Array.from({ length: NODES - 1 }, (_, i) =>
+        slots.run(() => cluster.startNode(`node-${i + 2}`, ['--bootstrap', first.address]), { signal }),
+      );
+      const nodes = [first, ...(await Promise.all(others))];
       tell(`idle for ${IDLE_MS / 1000} s`);
       const pids = nodes.map(({ process: { pid } }) => pid);
       const cpuSeconds = (): Promise<readonly number[]> =>
@@ -53,13 +49,3 @@ export const memory: Bench = {
     }
   },
 };
-
-/** The command line of a daemon as a host runs it, from a bundle in `directory`. Also sets its environment, for all later processes. */
-export async function bundled(directory: string): Promise<readonly string[]> {
-  const script = await makeDaemonBundle(join(directory, 'dist'), {
-    isLiar: false,
-    signal: new AbortController().signal,
-  });
-  Object.assign(process.env, daemonEnvironment);
-  return [...daemonFlags, script];
-}
