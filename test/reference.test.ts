@@ -4,14 +4,12 @@ import { join } from 'node:path';
 import { CodedError, createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { parse } from 'yaml';
+import { configDocs, metricDocs } from '../packages/daemon/src/catalogue.ts';
 import { exitCodeFor, exitCodes } from '../packages/daemon/src/cli/exit-codes.ts';
 import { createProgram } from '../packages/daemon/src/commands/run-cli.ts';
-import { configDocs } from '../packages/daemon/src/catalogue.ts';
-import { metricDocs } from '../packages/daemon/src/catalogue.ts';
-import { faults } from '../packages/scenario/src/format/fault-keys.ts';
-import { tables, topKeys } from '../packages/scenario/src/format/scenario-keys.ts';
-import type { Key } from '../packages/scenario/src/format/scenario-keys.ts';
 import { exitCodes as labExitCodes } from '../packages/scenario/src/command-line.ts';
+import { faults, tables, topKeys } from '../packages/scenario/src/format/scenario-keys.ts';
+import type { Key } from '../packages/scenario/src/format/scenario-keys.ts';
 
 type Command = ReturnType<typeof createProgram>;
 type ExitCodes = Readonly<Record<string, { readonly code: number; readonly doc: string }>>;

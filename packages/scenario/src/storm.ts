@@ -89,11 +89,7 @@ export interface StormUnshelve {
 }
 
 /** From this time on the host has the whole image. */
-export interface StormShelve {
-  readonly host: number;
-  readonly image: number;
-  readonly atMs: number;
-}
+export type StormShelve = StormUnshelve;
 
 export interface StormHolding {
   readonly host: number;

@@ -1,16 +1,236 @@
-#!/usr/bin/env node
-/** `npm run simulate` */
-import { systemClock } from '@quarry/runtime';
-import { runProgram } from '@quarry/scenario';
-import { simulateCli } from './cli/simulate-cli.ts';
+import { closeSync, openSync, writeFileSync } from 'node:fs';
+import { CodedError, errorCode, formatDuration, systemClock } from '@quarry/runtime';
+import {
+  boundOf,
+  createProgressLine,
+  exitCodes,
+  expandScenario,
+  imageScale,
+  linkRate,
+  loadScenario,
+  reportError,
+  runProgram,
+  scenarioList,
+  seedNumber,
+  wholeNumber,
+} from '@quarry/scenario';
+import type { CommandContext, Storm } from '@quarry/scenario';
+import { Command, Option } from 'commander';
+import { randomStorm } from './chaos/random-storm.ts';
+import { hasFailed, runChaos } from './chaos/run-chaos.ts';
+import { chaosFailureText, chaosText, jsonReport, replayOf, textReport } from './reports.ts';
+import type { Simulate } from './simulation.ts';
+import { createTraceWriter, tracePlaces } from './trace.ts';
+import type { TraceWriter } from './trace.ts';
 import { simulate } from './world/simulate.ts';
 
-await runProgram((signal) =>
-  simulateCli(process.argv.slice(2), {
-    out: process.stdout,
-    err: process.stderr,
-    clock: systemClock,
+/** Tests replace `simulate`. */
+export interface SimulateContext extends CommandContext {
+  readonly simulate: Simulate;
+}
+
+interface Flags {
+  readonly scenario?: string;
+  readonly seed?: number;
+  readonly nodes?: number;
+  readonly link?: number;
+  readonly scale?: number;
+  readonly json?: boolean | string | undefined;
+  readonly trace?: string;
+  readonly list?: boolean;
+  readonly chaos?: boolean;
+  readonly runs: number;
+  readonly from: number;
+  readonly maxFailures: number;
+}
+
+class SimulatorError extends CodedError<'SIMULATOR_BAD_ARGUMENT' | 'SIMULATOR_FILE'> {}
+
+const DEFAULT_SEED = 1;
+
+const examples = `
+Examples:
+  npm run simulate -- --list
+  npm run simulate -- --scenario same-image --nodes 1000 --link 10Gbit/s
+  npm run simulate -- --scenario killed --seed 7 --trace killed.json   # open it at ui.perfetto.dev
+  npm run simulate -- --scenario my-storm.toml --json
+  npm run simulate -- --chaos --runs 2000                              # search for bugs
+  npm run simulate -- --chaos --seed 1234 --trace 1234.json            # repeat one of these runs
+
+Exit codes: ${Object.values(exitCodes)
+  .map(({ code, doc }) => `${code} ${doc}`)
+  .join('; ')}.
+docs/simulator-and-storm.md explains the results, and how to write a scenario.`;
+
+function simulateCommand(): Command {
+  const count = wholeNumber(1, 1e9);
+  return new Command('simulate')
+    .description(
+      'Simulates many hosts that download images at once, with the real algorithms of the swarm. Compares the time with the lower bound.',
+    )
+    .addOption(
+      new Option('--scenario <name|file>', 'one of --list, or a TOML file (docs/simulator-and-storm.md)').conflicts([
+        'chaos',
+        'runs',
+        'from',
+        'maxFailures',
+      ]),
+    )
+    .option(
+      '--seed <n>',
+      `seed of all random choices. With --chaos: repeats this run (default ${DEFAULT_SEED})`,
+      seedNumber,
+    )
+    .option('--nodes <n>', 'number of hosts. Default: as in the scenario', count)
+    .option(
+      '--link <rate>',
+      'rate of each host’s link, e.g. 10Gbit/s. Other links change in proportion. Default: as in the scenario',
+      linkRate,
+    )
+    .option('--scale <part>', 'reduces the size of all images to this part, e.g. 1/32', imageScale)
+    .option('--json [file]', 'prints the result as one JSON object, or writes it to the file')
+    .option('--trace <file>', 'writes all events, for ui.perfetto.dev or chrome://tracing. About 200 bytes per piece')
+    .option('--list', 'lists the scenarios of Quarry')
+    .addOption(
+      new Option('--chaos', 'runs small random scenarios with random faults, to find one that breaks a rule').conflicts(
+        ['nodes', 'link', 'scale'],
+      ),
+    )
+    .option('--runs <n>', 'chaos: number of seeds', count, 200)
+    .option('--from <seed>', 'chaos: the first seed', seedNumber, 1)
+    .option('--max-failures <n>', 'chaos: stops after this number of failures', count, 5)
+    .addHelpText('after', examples)
+    .showHelpAfterError('(--help lists all options)')
+    .allowExcessArguments(false)
+    .exitOverride();
+}
+
+/** Runs `npm run simulate` with these arguments, and returns the exit code. */
+export async function simulateCli(words: readonly string[], context: SimulateContext): Promise<number> {
+  const { out, err } = context;
+  const program = simulateCommand().configureOutput({
+    writeOut: (text) => void out.write(text),
+    writeErr: (text) => void err.write(text),
+  });
+  try {
+    program.parse(words, { from: 'user' });
+    return await run(program.opts<Flags>(), context);
+  } catch (error) {
+    return reportError('simulate', error, context);
+  }
+}
+
+async function run(flags: Flags, context: SimulateContext): Promise<number> {
+  const { scenario, seed, nodes, link, scale, json, list, chaos, trace } = flags;
+  if (list) {
+    context.out.write(scenarioList(json === true));
+    return exitCodes.ok.code;
+  }
+  if (chaos && seed !== undefined) return await runOne(randomStorm(seed), flags, context);
+  if (chaos && trace === undefined) return await searchForErrors(flags, context);
+  if (scenario === undefined) {
+    const what = chaos ? '--trace needs one storm: add --seed' : 'name a scenario with --scenario (see --list)';
+    throw new SimulatorError('SIMULATOR_BAD_ARGUMENT', what);
+  }
+  const storm = expandScenario(loadScenario(scenario), { seed: seed ?? DEFAULT_SEED, nodes, link, scale });
+  return await runOne(storm, flags, context);
+}
+
+async function runOne(storm: Storm, { json, trace: traceFile }: Flags, context: SimulateContext): Promise<number> {
+  const { clock, signal } = context;
+  const line = createProgressLine(context);
+  const trace = traceFile === undefined ? undefined : openTraceFile(traceFile, tracePlaces(storm).names);
+  const startedAtMs = clock.now();
+  try {
+    const result = await context.simulate(storm, {
+      trace,
+      signal,
+      onProgress: (virtualMs, finished) =>
+        line.draw(`${storm.name}: ${finished} of ${storm.unshelves.length} finished at ${formatDuration(virtualMs)}`),
+    });
+    line.end();
+    const seconds = secondsSince(startedAtMs, context);
+    print(jsonReport(result, seconds), textReport(result, boundOf(storm), seconds), { json }, context);
+    const { invariantsBroken, finished, expectedToFinish } = result.report;
+    const isGood = result.broken.length === 0 && invariantsBroken === 0 && finished >= expectedToFinish;
+    return (isGood ? exitCodes.ok : exitCodes.broken).code;
+  } finally {
+    line.end();
+    trace?.close();
+  }
+}
+
+/** Runs random seeds, and prints each failure with the command that repeats it. */
+async function searchForErrors(
+  { from: fromSeed, runs, maxFailures, json }: Flags,
+  context: SimulateContext,
+): Promise<number> {
+  const { signal, clock, out } = context;
+  const line = createProgressLine(context);
+  const startedAtMs = clock.now();
+  const summary = await runChaos(context.simulate, {
+    fromSeed,
+    runs,
+    maxFailures,
     signal,
-    simulate,
-  }),
-);
+    onOutcome(outcome, soFar) {
+      line.draw(`chaos: ${soFar.runs} of ${runs} seeds, ${soFar.failures.length} failed`);
+      if (!hasFailed(outcome) || json === true) return;
+      line.end();
+      out.write(`${chaosFailureText(outcome)}\n`);
+    },
+  });
+  line.end();
+  const failures = summary.failures.map((outcome) => ({ ...outcome, replay: replayOf(outcome.seed) }));
+  const seconds = secondsSince(startedAtMs, context);
+  const report = { ...summary, failed: failures.length, realSeconds: seconds, failures };
+  print(report, chaosText(summary, runs, seconds), { json }, context);
+  if (signal.aborted) return exitCodes.interrupted.code;
+  return (failures.length === 0 ? exitCodes.ok : exitCodes.broken).code;
+}
+
+function secondsSince(startedAtMs: number, { clock }: SimulateContext): number {
+  return Math.round(clock.now() - startedAtMs) / 1000;
+}
+
+/** `json`: true: prints the object instead of the text. A file name: writes the object there. */
+function print(report: object, text: string, { json }: Pick<Flags, 'json'>, { out }: SimulateContext): void {
+  if (typeof json === 'string')
+    writing('the report', json, () => writeFileSync(json, `${JSON.stringify(report, undefined, 2)}\n`));
+  out.write(json === true ? `${JSON.stringify(report)}\n` : `${text}\n`);
+}
+
+/** Writes a trace to a file, and replaces an existing one. Throws SIMULATOR_FILE. */
+export function openTraceFile(path: string, places: readonly string[]): TraceWriter {
+  const file = writing('the trace', path, () => openSync(path, 'w'));
+  const writer = createTraceWriter(places, (text) => writing('the trace', path, () => writeFileSync(file, text)));
+  return {
+    ...writer,
+    close(atMs) {
+      writer.close(atMs);
+      closeSync(file);
+    },
+  };
+}
+
+function writing<T>(what: string, path: string, action: () => T): T {
+  try {
+    return action();
+  } catch (cause) {
+    throw new SimulatorError('SIMULATOR_FILE', `cannot write ${what} to ${path} (${errorCode(cause) ?? 'unknown'})`, {
+      details: { path },
+      cause,
+    });
+  }
+}
+
+if (import.meta.main)
+  await runProgram((signal) =>
+    simulateCli(process.argv.slice(2), {
+      out: process.stdout,
+      err: process.stderr,
+      clock: systemClock,
+      signal,
+      simulate,
+    }),
+  );

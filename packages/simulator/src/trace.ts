@@ -1,7 +1,4 @@
-import { closeSync, openSync, writeFileSync } from 'node:fs';
-import { errorCode } from '@quarry/runtime';
 import type { Storm } from '@quarry/scenario';
-import { SimulatorError } from './simulator-error.ts';
 
 /** The kinds of spans and marks. Each has its own lanes in the viewer, in this order. */
 export const traceKinds = ['unshelve', 'receive', 'originRead', 'send', 'fault', 'decision'] as const;
@@ -153,28 +150,4 @@ export function createTraceWriter(places: readonly string[], write: (text: strin
       write(isFirst ? '[]\n' : '\n]\n');
     },
   };
-}
-
-/** Writes a trace to a file, and replaces an existing one. Throws SIMULATOR_FILE. */
-export function openTraceFile(path: string, places: readonly string[]): TraceWriter {
-  const file = attempt(path, () => openSync(path, 'w'));
-  const writer = createTraceWriter(places, (text) => attempt(path, () => writeFileSync(file, text)));
-  return {
-    ...writer,
-    close(atMs) {
-      writer.close(atMs);
-      closeSync(file);
-    },
-  };
-}
-
-function attempt<T>(path: string, action: () => T): T {
-  try {
-    return action();
-  } catch (cause) {
-    throw new SimulatorError('SIMULATOR_FILE', `cannot write the trace to ${path} (${errorCode(cause) ?? 'unknown'})`, {
-      details: { path },
-      cause,
-    });
-  }
 }

@@ -1,7 +1,7 @@
 import { PURSE_BURST_BYTES } from '@quarry/swarm/scheduler';
 import { describe, expect, test } from 'vitest';
-import { createInvariants } from '../src/invariants.ts';
-import type { InvariantReport, Invariants } from '../src/invariants.ts';
+import { createInvariants } from '../src/world/invariants.ts';
+import type { InvariantReport, Invariants } from '../src/world/invariants.ts';
 import { SLICE_BYTES } from '../src/world/transfers.ts';
 import { tinyStorm } from './support/tiny-storm.ts';
 
@@ -129,8 +129,7 @@ describe('invariants', () => {
   test('a bad chunk is never accepted, and a flood of them stays readable', () => {
     const report = checked(tinyStorm(), (invariants) => {
       allEnd(invariants);
-      invariants.chunkAccepted(1, 0, 0, 3, true);
-      for (let i = 0; i < 100; i += 1) invariants.chunkAccepted(2, 1, 0, 7, false);
+      for (let i = 0; i < 100; i += 1) invariants.badChunkAccepted(2, 1, 0, 7);
     });
     expect(report.badChunksAccepted).toBe(100);
     expect(report.brokenCount).toBe(100);

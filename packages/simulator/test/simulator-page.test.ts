@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { promisedFields } from '../src/cli/reports.ts';
+import { promisedFields } from '../src/reports.ts';
 import { traceKinds } from '../src/trace.ts';
 
 const page = readFileSync(new URL('../../../docs/simulator-and-storm.md', import.meta.url), 'utf8');

@@ -1,8 +1,7 @@
 import { addPackSets, bytesOf, commonPackSets, minusPackSets, packSetsOf } from '../pack-sets.ts';
 import type { PackSets } from '../pack-sets.ts';
 import type { Storm, StormFault } from '../storm.ts';
-import { ownBounds } from './own-bounds.ts';
-import { demandOf, holdingsOf, originRateOf } from './storm-demand.ts';
+import { demandOf, holdingsOf, originRateOf, ownBounds } from './storm-demand.ts';
 import type { Demand } from './storm-demand.ts';
 
 /** Times in milliseconds from the start of the storm. Infinity if no one has the data. */

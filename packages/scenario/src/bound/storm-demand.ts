@@ -1,4 +1,4 @@
-import { addPackRun, addPackSets, minusPackSets, packSetsOf } from '../pack-sets.ts';
+import { addPackRun, addPackSets, bytesOf, commonPackSets, minusPackSets, packSetsOf } from '../pack-sets.ts';
 import type { PackSets } from '../pack-sets.ts';
 import type { Storm } from '../storm.ts';
 
@@ -69,4 +69,127 @@ function isDead(storm: Storm, host: number, atMs: number): boolean {
 export function originRateOf({ origin }: Storm): number {
   if (origin.seeders === 0 && !origin.isReadable) return 0;
   return Math.min(origin.bytesPerSecond, origin.budgetBytesPerSecond);
+}
+
+/**
+ * For each unshelve, a fair duration from its arrival in milliseconds. 0 if nothing is missing, or if the host is dead.
+ *
+ * The result is the longer time on two links. The downlink of the host carries each chunk once, for the unshelve that
+ * requested it first, and is shared evenly by all open unshelves. The link of the origin carries what no host had, in
+ * the order of the requests, and is shared evenly by those that arrive together. An unshelve ends when all its missing
+ * chunks have arrived, including those that earlier ones requested.
+ *
+ * For a single unshelve this is a lower bound. With several it is only a comparison, because an unshelve that is served
+ * early is faster, and another one slower. Uplinks, zones and holders are ignored.
+ */
+export function ownBounds(storm: Storm, demands: readonly Demand[]): number[] {
+  const ownMs = storm.unshelves.map(() => 0);
+  const raise = (demand: Demand, doneMs: number): void => {
+    ownMs[demand.unshelve] = Math.max(ownMs[demand.unshelve] ?? 0, doneMs - demand.atMs);
+  };
+  for (const [host, { downBytesPerSecond }] of storm.hosts.entries()) {
+    const jobs = demands.filter((demand) => demand.host === host);
+    waitForAll(
+      jobs,
+      ({ fresh }) => fresh,
+      (queue) => sharedLink(queue, downBytesPerSecond),
+      raise,
+    );
+  }
+  waitForAll(
+    demands,
+    ({ unique }) => unique,
+    (queue) => firstComeLink(queue, originRateOf(storm)),
+    raise,
+  );
+  return ownMs;
+}
+
+/** Sends the new requests of each demand over a link, and reports when all its missing chunks have arrived. */
+function waitForAll(
+  demands: readonly Demand[],
+  asks: (demand: Demand) => PackSets,
+  link: (queue: { readonly atMs: number; readonly bytes: number }[]) => LinkTimes,
+  raise: (demand: Demand, doneMs: number) => void,
+): void {
+  const queue = demands.map((demand) => ({ atMs: demand.atMs, chunks: asks(demand), bytes: bytesOf(asks(demand)) }));
+  const times = link(queue);
+  const askedFor = new Map<number, number[]>();
+  for (const [job, { chunks }] of queue.entries()) {
+    for (const pack of chunks.keys()) askedFor.set(pack, [...(askedFor.get(pack) ?? []), job]);
+    const demand = demands[job] as Demand;
+    const suppliers = new Set([...demand.missing.keys()].flatMap((pack) => askedFor.get(pack) ?? []));
+    for (const supplier of suppliers) {
+      const bytes = bytesOf(commonPackSets(demand.missing, queue[supplier]?.chunks ?? new Map()));
+      if (bytes > 0) raise(demand, times(supplier, bytes));
+    }
+  }
+}
+
+export interface LinkJob {
+  readonly atMs: number;
+  readonly bytes: number;
+}
+
+/** Time at which the first `bytes` of a job have arrived. Infinity if the job has fewer bytes. */
+export type LinkTimes = (job: number, bytes: number) => number;
+
+interface Progress {
+  readonly ms: number;
+  readonly bytes: number;
+}
+
+/** A link that is shared evenly by all open jobs. `jobs` must be ordered by `atMs`. */
+export function sharedLink(jobs: readonly LinkJob[], bytesPerSecond: number): LinkTimes {
+  if (bytesPerSecond === Infinity) return (job) => jobs[job]?.atMs ?? Infinity;
+  const bytesPerMs = bytesPerSecond / 1000;
+  const curves: Progress[][] = jobs.map(({ atMs }) => [{ ms: atMs, bytes: 0 }]);
+  const done = (job: number): number => curves[job]?.at(-1)?.bytes ?? 0;
+  let active: number[] = [];
+  let nowMs = 0;
+  let arrived = 0;
+  while (bytesPerMs > 0 && (active.length > 0 || arrived < jobs.length)) {
+    const nextMs = jobs[arrived]?.atMs ?? Infinity;
+    const least = Math.min(...active.map((job) => (jobs[job]?.bytes ?? 0) - done(job)));
+    const lastMs = active.length === 0 ? Infinity : nowMs + (least * active.length) / bytesPerMs;
+    const endMs = Math.min(nextMs, lastMs);
+    for (const job of active) {
+      const { bytes } = jobs[job] as LinkJob;
+      const share = ((endMs - nowMs) * bytesPerMs) / active.length;
+      // Set the last job to exactly its size, because a rounding error would need another round.
+      const isLast = endMs === lastMs && bytes - done(job) <= least;
+      curves[job]?.push({ ms: endMs, bytes: isLast ? bytes : Math.min(bytes, done(job) + share) });
+    }
+    nowMs = endMs;
+    for (; jobs[arrived]?.atMs === nowMs; arrived += 1) active.push(arrived);
+    active = active.filter((job) => done(job) < (jobs[job]?.bytes ?? 0));
+  }
+  return (job, bytes) => timeOn(curves[job] ?? [], bytes);
+}
+
+/** A link that serves one job after the other, in the order of `atMs`. Jobs with the same time share it. */
+export function firstComeLink(jobs: readonly LinkJob[], bytesPerSecond: number): LinkTimes {
+  const times: { readonly of: LinkTimes; readonly index: number }[] = [];
+  let freeMs = 0;
+  while (times.length < jobs.length) {
+    const first = times.length;
+    const atMs = jobs[first]?.atMs ?? 0;
+    const startMs = Math.max(freeMs, atMs);
+    let end = first;
+    while (jobs[end]?.atMs === atMs) end += 1;
+    const batch = jobs.slice(first, end).map(({ bytes }) => ({ atMs: startMs, bytes }));
+    const of = sharedLink(batch, bytesPerSecond);
+    batch.forEach((_, index) => times.push({ of, index }));
+    freeMs = Math.max(startMs, ...batch.map(({ bytes }, index) => of(index, bytes)));
+  }
+  return (job, bytes) => times[job]?.of(times[job].index, bytes) ?? Infinity;
+}
+
+function timeOn(curve: readonly Progress[], bytes: number): number {
+  const above = curve.findIndex((point) => point.bytes >= bytes);
+  const end = curve[above];
+  const begin = curve[above - 1];
+  if (!end) return Infinity;
+  if (!begin || end.bytes === begin.bytes) return end.ms;
+  return begin.ms + ((end.ms - begin.ms) * (bytes - begin.bytes)) / (end.bytes - begin.bytes);
 }

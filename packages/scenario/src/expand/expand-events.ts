@@ -1,24 +1,18 @@
 import { shuffled } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
-import type { FaultTable, HostShare, Scenario, UnshelvesTable } from '../format/scenario.ts';
-import type { StormFault } from '../storm.ts';
+import type { FaultTable, HostShare, Scenario, WaveTable } from '../format/scenario.ts';
+import type { StormFault, StormUnshelve } from '../storm.ts';
 import { byTime, countOf, impossible, msOf, randomIndex, scenarioRandom } from './scales.ts';
 import type { Scales } from './scales.ts';
 
-interface Visit {
-  readonly host: number;
-  readonly image: number;
-  readonly atMs: number;
-}
-
 /** The unshelves or shelves of one table, in no particular order. */
 export function expandWave(
-  wave: UnshelvesTable,
+  wave: WaveTable,
   members: readonly number[],
   hostCount: number,
   scales: Scales,
   random: Random,
-): Visit[] {
+): StormUnshelve[] {
   const count = wave.count ?? hostCount;
   const hosts = dealtHosts(count, hostCount, random);
   const times = arrivals(wave, count, scales, random);
@@ -38,7 +32,7 @@ function dealtHosts(count: number, hostCount: number, random: Random): number[] 
   return out;
 }
 
-function arrivals(wave: UnshelvesTable, count: number, scales: Scales, random: Random): number[] {
+function arrivals(wave: WaveTable, count: number, scales: Scales, random: Random): number[] {
   const atMs = msOf(wave.at, scales);
   const overMs = msOf(wave.over, scales);
   if (wave.arrival === 'uniform') return Array.from({ length: count }, () => atMs + random.next() * overMs);
@@ -50,7 +44,7 @@ function arrivals(wave: UnshelvesTable, count: number, scales: Scales, random: R
 }
 
 function chosen(
-  wave: UnshelvesTable,
+  wave: WaveTable,
   i: number,
   host: number,
   imageCount: number,

@@ -2,18 +2,9 @@ import { limits } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
 import { boundOf } from '../bound/bound-of.ts';
 import type { Scenario } from '../format/scenario.ts';
-import type {
-  Storm,
-  StormControl,
-  StormFault,
-  StormHost,
-  StormOrigin,
-  StormShelve,
-  StormUnshelve,
-  StormZone,
-} from '../storm.ts';
-import { expandHoldings, expandImages, lengthOf } from './expand-images.ts';
+import type { Storm, StormControl, StormFault, StormHost, StormOrigin, StormUnshelve, StormZone } from '../storm.ts';
 import { expandFaults, expandWave } from './expand-events.ts';
+import { expandHoldings, expandImages, lengthOf } from './expand-images.ts';
 import { byTime, countOf, impossible, linkRateOf, linkScales, msOf, plainRateOf, scenarioRandom } from './scales.ts';
 import type { Scales } from './scales.ts';
 
@@ -49,7 +40,7 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
   const largest = Math.max(...of.images.map((image) => lengthOf(image.runs))) * limits.fixedChunkBytes;
   const scales: Scales = { ...links, downloadMs: (largest / links.link) * 1000 };
 
-  const waves = (name: 'unshelves' | 'shelves'): (StormUnshelve & StormShelve)[] =>
+  const waves = (name: 'unshelves' | 'shelves'): StormUnshelve[] =>
     scenario[name]
       .flatMap((wave, i) =>
         expandWave(wave, of.sets.get(wave.images) ?? [], count, scales, scenarioRandom(seed, `${name} ${i}`)),

@@ -1,6 +1,7 @@
 import type * as s from './scenario.ts';
 import {
   choice,
+  endSpan,
   flag,
   hostShare,
   imageCount,
@@ -106,7 +107,7 @@ const images: Keys<s.ImagesTable> = {
   },
 };
 
-const wave = (what: string): Keys<s.UnshelvesTable> => ({
+const wave = (what: string): Keys<s.WaveTable> => ({
   images: { kind: text, doc: `Name of the set of images that are ${what}.` },
   choose: {
     kind: choice('first', 'own', 'each', 'uniform', 'zipf'),
@@ -171,7 +172,90 @@ interface Tables {
   readonly zones: TableKeys<s.ZonesTable>;
   readonly origin: TableKeys<s.OriginTable>;
   readonly images: TableKeys<s.ImagesTable>;
-  readonly unshelves: TableKeys<s.UnshelvesTable>;
-  readonly shelves: TableKeys<s.ShelvesTable>;
+  readonly unshelves: TableKeys<s.WaveTable>;
+  readonly shelves: TableKeys<s.WaveTable>;
   readonly cached: TableKeys<s.CachedTable>;
 }
+
+const faultHosts: Keys<s.StallTable>['hosts'] = {
+  kind: hostShare,
+  doc: 'Part of the hosts, chosen at random. No host is killed twice.',
+};
+const at: Keys<s.StallTable>['at'] = { kind: lateSpan, default: '0s', doc: 'Start of the fault.' };
+const until: Keys<s.StallTable>['until'] = { kind: endSpan, default: 'forever', doc: 'End of the fault.' };
+const stall: Keys<s.StallTable> = { hosts: faultHosts, at, until };
+const factor: Keys<s.SlowTable>['factor'] = {
+  kind: positive,
+  doc: 'Remaining speed: 0.25 is a quarter.',
+};
+
+export interface FaultKeys<T> {
+  readonly keys: Keys<T>;
+  readonly doc: string;
+}
+
+interface AllFaults {
+  readonly kill: FaultKeys<s.KillTable>;
+  readonly stall: FaultKeys<s.StallTable>;
+  readonly slowLink: FaultKeys<s.SlowTable>;
+  readonly slowCpu: FaultKeys<s.SlowTable>;
+  readonly lie: FaultKeys<s.LieTable>;
+  readonly partition: FaultKeys<s.StallTable>;
+  readonly seedersLeave: FaultKeys<s.SeedersLeaveTable>;
+  readonly originFails: FaultKeys<s.OriginFailsTable>;
+}
+
+/** The keys of `[[faults]]` depend on its `kind`. */
+export const faults: AllFaults = {
+  kill: {
+    doc: 'Hosts stop.',
+    keys: {
+      hosts: faultHosts,
+      at,
+      over: { kind: lateSpan, default: '0s', doc: 'The hosts stop at random times within this span.' },
+      restartAfter: { kind: lateSpan, absent: 'they do not restart', doc: 'Time until a host restarts.' },
+      tornChunks: {
+        kind: integer(0, 4096),
+        default: 0,
+        doc: 'Number of chunks that a host loses: those that it wrote last.',
+      },
+    },
+  },
+  stall: { doc: 'Hosts freeze. Their connections stay open.', keys: stall },
+  slowLink: { doc: 'Links of hosts become slow.', keys: { ...stall, factor } },
+  slowCpu: { doc: 'Processors of hosts become slow: messages and checks take longer.', keys: { ...stall, factor } },
+  lie: {
+    doc: 'Hosts send wrong data.',
+    keys: {
+      hosts: faultHosts,
+      at,
+      lie: {
+        kind: choice('badChunks', 'falseHaves', 'silent'),
+        doc: '"badChunks": chunks have wrong data. "falseHaves": hosts announce data that they do not have. "silent": they also do not answer requests.',
+      },
+    },
+  },
+  partition: { doc: 'These hosts cannot reach the store and the other hosts.', keys: stall },
+  seedersLeave: {
+    doc: 'All seeders stop.',
+    keys: {
+      at,
+      isOrderly: {
+        kind: flag,
+        default: false,
+        doc: 'Whether a seeder first sends the data that only it has.',
+      },
+    },
+  },
+  originFails: {
+    doc: 'Reads from Glance fail.',
+    keys: {
+      at,
+      until,
+      how: {
+        kind: choice('errors', 'hangs', 'truncates'),
+        doc: 'Glance refuses reads, never answers, or stops half-way.',
+      },
+    },
+  },
+};

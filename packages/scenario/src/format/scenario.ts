@@ -13,8 +13,8 @@ export interface Scenario extends ScenarioTop {
   readonly zones: ZonesTable | undefined;
   readonly origin: OriginTable;
   readonly images: readonly ImagesTable[];
-  readonly unshelves: readonly UnshelvesTable[];
-  readonly shelves: readonly ShelvesTable[];
+  readonly unshelves: readonly WaveTable[];
+  readonly shelves: readonly WaveTable[];
   readonly cached: readonly CachedTable[];
   readonly faults: readonly FaultTable[];
 }
@@ -62,7 +62,7 @@ export interface ImagesTable {
 }
 
 /** Unshelves or shelves of one set of images. */
-interface Wave {
+export interface WaveTable {
   readonly images: string;
   readonly choose: 'first' | 'own' | 'each' | 'uniform' | 'zipf';
   /** Undefined: one per host. */
@@ -71,9 +71,6 @@ interface Wave {
   readonly over: Span;
   readonly arrival: 'uniform' | 'poisson';
 }
-
-export type UnshelvesTable = Wave;
-export type ShelvesTable = Wave;
 
 export interface CachedTable {
   readonly images: string;

@@ -1,5 +1,4 @@
-import { EntryHeap } from './entry-heap.ts';
-import { SlotTable } from './slot-table.ts';
+import { EntryHeap, SlotTable } from './collections.ts';
 
 // Cancelled entries are not removed before there are this many.
 const MIN_SWEPT = 1_024;
@@ -32,7 +31,8 @@ export class EventQueue {
   }
 
   /** Has no effect if the event has run or was cancelled. */
-  cancel(id: number): void {
+  cancel(id: number | undefined): void {
+    if (id === undefined) return;
     const slot = this.#slots.slotOf(id);
     if (slot < 0 || this.#runs[slot] === undefined) return;
     this.#runs[slot] = undefined;

@@ -6,8 +6,7 @@
 // The ends of flows are not in the event queue, because most of them change with the next computation. Those before it
 // are in a heap of their own, and only the first one has an event.
 import type { EventQueue } from './event-queue.ts';
-import { FlowEnds } from './flow-ends.ts';
-import { FlowTable, LinkTable, MAX_FLOW_LINKS } from './flow-table.ts';
+import { FlowEnds, FlowTable, LinkTable, MAX_FLOW_LINKS } from './flow-table.ts';
 import { MaxMinShares } from './max-min-shares.ts';
 
 /**

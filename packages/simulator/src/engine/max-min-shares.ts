@@ -4,9 +4,9 @@
 //
 // The share of a link can only grow while other rates are fixed. So only the first entry of the heap is updated, when
 // it is read. It is the bottleneck if its share has not changed.
-import { EntryHeap } from './entry-heap.ts';
-import { type FlowTable, MAX_FLOW_LINKS } from './flow-table.ts';
-import type { LinkTable } from './flow-table.ts';
+import { EntryHeap } from './collections.ts';
+import { MAX_FLOW_LINKS } from './flow-table.ts';
+import type { FlowTable, LinkTable } from './flow-table.ts';
 
 const UNFROZEN = -1;
 

@@ -1,8 +1,7 @@
-import type { PackId } from '@quarry/content';
+import type { PackDescriptor, PackId } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
+import { emptyMasks, fullMask } from '@quarry/swarm/scheduler';
 import type { PeerId, PieceMasks } from '@quarry/swarm/scheduler';
-import { createCompletePieces } from './complete-pieces.ts';
-import type { CompletePieces } from './complete-pieces.ts';
 import { peerOf } from './sim-node.ts';
 import type { SimNode } from './sim-node.ts';
 import type { World } from './world.ts';
@@ -48,7 +47,7 @@ export interface Gossip {
 }
 
 export function createGossip(world: () => World): Gossip {
-  const complete = createCompletePieces((pack) => world().packs.descriptors[pack]);
+  const complete = createCompletePieces((pack) => world().packs.at(pack));
   const { elsewhere, seek } = createHolderSearch(world, complete);
   const wanters = new Map<number, Set<number>>();
   const dirty = new Map<SimNode, Set<number>>();
@@ -88,7 +87,7 @@ export function createGossip(world: () => World): Gossip {
           newHaves.add(pack);
           continue;
         }
-        node.say({ kind: 'elsewhere', pack: node.packId(pack), masks: elsewhere(node, pack) });
+        node.handle({ kind: 'elsewhere', pack: node.packId(pack), masks: elsewhere(node, pack) });
       }
       for (const pack of wants) {
         if (!node.unshelver.isFetching(pack)) continue;
@@ -110,7 +109,7 @@ export function createGossip(world: () => World): Gossip {
   const updateWanters = (node: SimNode, pack: number): void => {
     if (!node.unshelver.isFetching(pack)) return;
     const [members, near] = [wantersOf(node, pack), nearWanters(node, pack)];
-    node.say({ kind: 'wanters', pack: node.packId(pack), members, near });
+    node.handle({ kind: 'wanters', pack: node.packId(pack), members, near });
   };
 
   return {
@@ -191,7 +190,7 @@ function createHolderSearch(world: () => World, complete: CompletePieces): Pick<
         );
       const [other] = shuffled(holders, random);
       if (other === undefined) {
-        queue.at(queue.nowMs, () => node.say({ kind: 'elsewhere', pack: packId, masks: elsewhere(node, pack) }));
+        queue.at(queue.nowMs, () => node.handle({ kind: 'elsewhere', pack: packId, masks: elsewhere(node, pack) }));
         return;
       }
       world().counts.seeks += 1;
@@ -201,7 +200,7 @@ function createHolderSearch(world: () => World, complete: CompletePieces): Pick<
         if (!holder?.isAlive || wire.isHeldUp(node.endpoint, other) || holder.banned.has(node.endpoint)) {
           const until = unreachableUntil.get(node) ?? new Map<number, number>();
           unreachableUntil.set(node, until.set(other, queue.nowMs + 60_000));
-          node.say({ kind: 'elsewhere', pack: packId, masks: elsewhere(node, pack) });
+          node.handle({ kind: 'elsewhere', pack: packId, masks: elsewhere(node, pack) });
           return;
         }
         connect(node, holder);
@@ -221,4 +220,69 @@ export function connect(a: SimNode, b: SimNode): void {
     const wanted = [...one.unshelver.wantedPacks()];
     if (wanted.length > 0) one.board.lookAround(wanted, [other.endpoint], () => {});
   }
+}
+
+/** The complete pieces that each node has announced to all members. */
+interface CompletePieces {
+  /** The node announces its complete pieces of a pack. */
+  announce(node: SimNode, pack: number): void;
+  /** The pieces that any node has, except for the excluded ones. */
+  elsewhere(pack: number, excluded: ReadonlySet<number>): PieceMasks;
+  holders(pack: number, piece: number): number[];
+  forget(node: SimNode): void;
+  /** All packs that a node has announced. */
+  packs(): Iterable<number>;
+}
+
+function createCompletePieces(descriptorOf: (pack: number) => PackDescriptor): CompletePieces {
+  const announced = new Map<number, Map<number, PieceMasks>>();
+  /**
+   * For each piece of a pack, the number of nodes that have it. To exclude a few nodes, their pieces are subtracted.
+   */
+  const counts = new Map<number, Uint16Array>();
+  const count = (pack: number, whole: PieceMasks | undefined, step: 1 | -1): void => {
+    if (!whole) return;
+    const pieces = counts.get(pack) ?? new Uint16Array(whole.length);
+    counts.set(pack, pieces);
+    for (let piece = 0; piece < whole.length; piece += 1) {
+      if (whole[piece] !== 0) pieces[piece] = (pieces[piece] ?? 0) + step;
+    }
+  };
+  return {
+    announce(node, pack) {
+      const descriptor = descriptorOf(pack);
+      const isLiar = node.sender.showsEverything;
+      const whole = node
+        .masksOf(pack)
+        .map((mask, piece) => (isLiar || mask === fullMask(descriptor, piece) ? fullMask(descriptor, piece) : 0));
+      const byNode = announced.get(pack) ?? new Map<number, PieceMasks>();
+      announced.set(pack, byNode);
+      count(pack, byNode.get(node.endpoint), -1);
+      count(pack, whole, 1);
+      byNode.set(node.endpoint, whole);
+    },
+    elsewhere(pack, excluded) {
+      const descriptor = descriptorOf(pack);
+      const others = counts.get(pack)?.slice();
+      const byNode = announced.get(pack);
+      if (!others || !byNode) return emptyMasks(descriptor.pieceCount);
+      for (const other of excluded) {
+        const whole = byNode.get(other);
+        if (!whole) continue;
+        for (let piece = 0; piece < others.length; piece += 1) {
+          if (whole[piece] !== 0) others[piece] = (others[piece] ?? 0) - 1;
+        }
+      }
+      return others.map((nodes, piece) => (nodes > 0 ? fullMask(descriptor, piece) : 0));
+    },
+    holders: (pack, piece) =>
+      [...(announced.get(pack) ?? [])].flatMap(([endpoint, whole]) => ((whole[piece] ?? 0) === 0 ? [] : [endpoint])),
+    forget({ endpoint }) {
+      for (const [pack, byNode] of announced) {
+        count(pack, byNode.get(endpoint), -1);
+        byNode.delete(endpoint);
+      }
+    },
+    packs: () => announced.keys(),
+  };
 }

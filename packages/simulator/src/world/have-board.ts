@@ -1,10 +1,8 @@
-import type { PieceMasks } from '@quarry/swarm/scheduler';
 import { createReportTimes, fullMasks, isFirstOf } from '@quarry/swarm/scheduler';
-import { ChangeLog } from './change-log.ts';
-import { createHeardHaves } from './heard-haves.ts';
-import type { HeardHaves } from './heard-haves.ts';
-import type { SimNode } from './sim-node.ts';
+import type { PieceMasks } from '@quarry/swarm/scheduler';
+import { ChangeLog, HeardHaves } from './have-reports.ts';
 import { peerOf } from './sim-node.ts';
+import type { SimNode } from './sim-node.ts';
 
 /** Time that a fetch waits for the answers of neighbours. */
 const LOOK_AROUND_MS = 200;
@@ -34,7 +32,7 @@ export interface HaveBoard {
 export function createHaveBoard(node: SimNode): HaveBoard {
   const { world } = node;
   const listeners = new Map<number, Set<SimNode>>();
-  const heard = createHeardHaves(node);
+  const heard = new HeardHaves(node);
   /** For each listener, whether this node reports first. Cached. */
   const firsts = new Map<SimNode, boolean>();
   const times = createReportTimes<SimNode>(world.random, (other) => {
@@ -43,8 +41,8 @@ export function createHaveBoard(node: SimNode): HaveBoard {
     return isFirst;
   });
   const reported = (pack: number): PieceMasks => {
-    const descriptor = world.packs.descriptors[pack];
-    return node.sender.showsEverything && descriptor ? fullMasks(descriptor) : node.masksOf(pack);
+    const descriptor = world.packs.at(pack);
+    return node.sender.showsEverything ? fullMasks(descriptor) : node.masksOf(pack);
   };
   const log = new ChangeLog(node, reported);
   let sequence = 0;
@@ -79,7 +77,7 @@ export function createHaveBoard(node: SimNode): HaveBoard {
   const schedule = (): void => {
     const { nextMs } = times;
     if (nextMs === undefined || (timer !== undefined && timerAtMs <= nextMs)) return;
-    if (timer !== undefined) world.queue.cancel(timer);
+    world.queue.cancel(timer);
     timerAtMs = nextMs;
     timer = world.queue.at(Math.max(nextMs, world.queue.nowMs), flush);
   };
@@ -106,8 +104,7 @@ export function createHaveBoard(node: SimNode): HaveBoard {
       });
     },
     boast(pack) {
-      const descriptor = world.packs.descriptors[pack];
-      if (!descriptor) return;
+      const descriptor = world.packs.at(pack);
       const haves = new Map([[pack, fullMasks(descriptor)]]);
       for (const listener of listeners.get(pack) ?? []) {
         const atSequence = sequence;
@@ -144,10 +141,9 @@ export function createHaveBoard(node: SimNode): HaveBoard {
       times.reported(other);
     },
     die() {
-      if (timer !== undefined) world.queue.cancel(timer);
+      world.queue.cancel(timer);
       listeners.clear();
       log.clear();
-      heard.clear();
     },
   };
 }

@@ -1,10 +1,10 @@
 import { maskedBytes } from '@quarry/content';
 import type { FetchAction, GivenPiece } from '@quarry/swarm/scheduler';
-import { DEAD_NOTICE_MS } from './wire.ts';
-import { startOriginRead } from './origin-read.ts';
 import { endpointOf } from './sim-node.ts';
 import type { SimNode } from './sim-node.ts';
+import { startOriginRead } from './sim-store.ts';
 import type { Transfer } from './transfers.ts';
+import { DEAD_NOTICE_MS } from './wire.ts';
 
 /** One request between two nodes. */
 export interface Exchange {
@@ -68,20 +68,19 @@ export function createReceiver(node: SimNode): Receiver {
     world.queue.at(world.queue.nowMs + verifyMs, () => {
       if (isDead || !outgoing.delete(request)) return;
       if (!isGood && world.verifies) {
-        node.say({ kind: 'failed', request, reason: 'bad' });
+        node.handle({ kind: 'failed', request, reason: 'bad' });
         return;
       }
       const pack = world.packs.indexOf(given.pack);
       const { piece, mask } = given;
-      const descriptor = world.packs.descriptors[pack];
-      if (!descriptor) return;
+      const descriptor = world.packs.at(pack);
       const bytes = maskedBytes(descriptor, piece, mask);
       const known = (node.have.get(pack)?.[piece] ?? 0) & mask;
       if (known !== 0) world.counts.wastedBytes += maskedBytes(descriptor, piece, known);
-      node.say({ kind: 'verified', request, given: isAsk ? given : undefined });
+      node.handle({ kind: 'verified', request, given: isAsk ? given : undefined });
       node.write(bytes, () => {
         node.becomePresent(pack, piece, mask, isGood);
-        node.say({ kind: 'landed', request });
+        node.handle({ kind: 'landed', request });
       });
     });
   };
@@ -92,7 +91,7 @@ export function createReceiver(node: SimNode): Receiver {
       if (action.kind === 'request') startRequest(inbox, action);
       else if (action.kind === 'ask') startAsk(inbox, action);
       else if (action.kind === 'readLastResort') startRead(inbox, action);
-      else if (action.kind === 'cancel') {
+      else {
         const own = outgoing.get(action.request);
         outgoing.delete(action.request);
         own?.cancel();
@@ -104,14 +103,14 @@ export function createReceiver(node: SimNode): Receiver {
         const passed = own.passedBytes();
         if (passed <= own.seenBytes) continue;
         own.seenBytes = passed;
-        node.say({ kind: 'progress', request });
+        node.handle({ kind: 'progress', request });
       }
     },
     die() {
       isDead = true;
       const lost = [...outgoing.values()];
       outgoing.clear();
-      for (const own of lost) own.transfer?.setCap(0);
+      for (const own of lost) own.transfer?.freeze();
       for (const own of lost) if (own.isRead === true) own.cancel();
       world.queue.at(world.queue.nowMs + DEAD_NOTICE_MS, () => {
         for (const own of lost) own.missed();
@@ -127,19 +126,15 @@ function startRequest(inbox: Inbox, action: ReceiverAction & { kind: 'request' }
   const { request, piece, mask } = action;
   const to = endpointOf(action.peer);
   const pack = world.packs.indexOf(action.pack);
-  const descriptor = world.packs.descriptors[pack];
-  if (!descriptor) return;
+  const descriptor = world.packs.at(pack);
   let isOver = false;
   const own: Outgoing = {
-    transfer: undefined,
     seenBytes: 0,
     sinceMs: world.queue.nowMs,
     passedBytes: () => own.transfer?.passedBytes() ?? 0,
     cancel() {
       isOver = true;
-      world.wire.send(node.endpoint, to, () => {
-        world.counts.wastedBytes += world.nodes[to]?.sender.drop(exchange) ?? 0;
-      });
+      world.wire.send(node.endpoint, to, own.missed);
     },
     missed() {
       isOver = true;
@@ -162,7 +157,7 @@ function startRequest(inbox: Inbox, action: ReceiverAction & { kind: 'request' }
       world.wire.send(to, node.endpoint, () => {
         if (isOver || !outgoing.delete(request)) return;
         isOver = true;
-        node.say({ kind: 'failed', request, reason: why, queueLength });
+        node.handle({ kind: 'failed', request, reason: why, queueLength });
       });
     },
     flowing(transfer) {
@@ -171,7 +166,7 @@ function startRequest(inbox: Inbox, action: ReceiverAction & { kind: 'request' }
     broken() {
       if (isOver || !outgoing.delete(request)) return;
       isOver = true;
-      node.say({ kind: 'failed', request, reason: 'error' });
+      node.handle({ kind: 'failed', request, reason: 'error' });
     },
     arrived(isGood) {
       if (isOver) {
@@ -201,7 +196,6 @@ function startAsk(inbox: Inbox, action: ReceiverAction & { kind: 'ask' }): void 
   if (!seeder) return;
   const ask = seeder.nextAsk();
   const own: Outgoing = {
-    transfer: undefined,
     seenBytes: 0,
     sinceMs: world.queue.nowMs,
     passedBytes: () => own.transfer?.passedBytes() ?? 0,
@@ -216,24 +210,20 @@ function startAsk(inbox: Inbox, action: ReceiverAction & { kind: 'ask' }): void 
     seeder.ask(ask, node, action, {
       answered: (answer) => {
         world.wire.send(to, node.endpoint, () => {
-          if (outgoing.get(request) !== own) return;
-          outgoing.delete(request);
-          node.say({ ...answer, request });
+          if (outgoing.delete(request)) node.handle({ ...answer, request });
         });
       },
       flowing: (transfer) => {
         own.transfer = transfer;
         world.wire.send(to, node.endpoint, () => {
-          if (outgoing.get(request) === own) node.say({ kind: 'progress', request });
+          if (outgoing.get(request) === own) node.handle({ kind: 'progress', request });
         });
       },
       arrived: (given) => {
         if (outgoing.get(request) === own) receive(request, given, true, true);
       },
       broken: () => {
-        if (outgoing.get(request) !== own) return;
-        outgoing.delete(request);
-        node.say({ kind: 'failed', request, reason: 'error' });
+        if (outgoing.delete(request)) node.handle({ kind: 'failed', request, reason: 'error' });
       },
     });
   });
@@ -257,10 +247,10 @@ function startRead(inbox: Inbox, action: ReceiverAction & { kind: 'readLastResor
       receive(number, { pack: action.pack, piece, mask }, true, false);
     },
     failed: () => {
-      if (outgoing.delete(request)) node.say({ kind: 'failed', request, reason: 'error' });
+      if (outgoing.delete(request)) node.handle({ kind: 'failed', request, reason: 'error' });
     },
     waits: () => {
-      if (!world.wire.isStalled(node.endpoint)) node.say({ kind: 'progress', request, isWaiting: true });
+      if (!world.wire.isStalled(node.endpoint)) node.handle({ kind: 'progress', request, isWaiting: true });
     },
     over: () => void outgoing.delete(request),
   });

@@ -125,12 +125,9 @@ class LimitedSimBudget implements SimBudget {
         stillWaits?.();
       });
     };
-    const stopReports = (): void => {
-      if (timer !== undefined) queue.cancel(timer);
-    };
     if (stillWaits) reportLater();
     this.#takers.set(id, () => {
-      stopReports();
+      queue.cancel(timer);
       taken();
     });
     this.#purse.take(id, bytes, this.#nowMs);
@@ -139,14 +136,14 @@ class LimitedSimBudget implements SimBudget {
     this.#release();
     this.#wakeLater();
     return () => {
-      stopReports();
+      queue.cancel(timer);
       if (this.#takers.delete(id)) this.#purse.cancel(id, this.#nowMs);
     };
   }
 
   demand(wantsReads: number, heldReads: number): void {
     this.#reads = { wantsReads, heldReads };
-    this.#say({ kind: 'demand', ...this.#reads, sends: this.#isSending });
+    this.#handle({ kind: 'demand', ...this.#reads, sends: this.#isSending });
   }
 
   membersChanged(goodbyes: readonly PeerId[] = []): void {
@@ -157,7 +154,7 @@ class LimitedSimBudget implements SimBudget {
     this.#updateMembers();
     const trusted = isSeeder ? [...seeders, this.#self] : seeders;
     const ranked = rankGrantors(this.#self, { seeders: trusted, members: [this.#self, ...members] });
-    this.#say({ kind: 'grantors', ranked, areTrusted: trusted.length > 0 });
+    this.#handle({ kind: 'grantors', ranked, areTrusted: trusted.length > 0 });
   }
 
   answer(peer: PeerId, ask: BudgetAsk, nowMs: number): BudgetAnswer | undefined {
@@ -167,7 +164,7 @@ class LimitedSimBudget implements SimBudget {
   settle(nowMs: number): void {
     this.#settlingMs = nowMs;
     if (nowMs === -SETTLED_MS) this.membersChanged();
-    else this.#say({ kind: 'tick' });
+    else this.#handle({ kind: 'tick' });
     this.#settlingMs = undefined;
     this.#wakeLater();
   }
@@ -179,11 +176,11 @@ class LimitedSimBudget implements SimBudget {
   die(): void {
     this.#isAlive = false;
     this.#takers.clear();
-    if (this.#timer !== undefined) this.#world.queue.cancel(this.#timer);
+    this.#world.queue.cancel(this.#timer);
     this.#world.invariants.leased(this.#nowMs, this.#owner.endpoint, 0, 0);
   }
 
-  #say(event: BudgetHolderEvent): void {
+  #handle(event: BudgetHolderEvent): void {
     if (!this.#isAlive) return;
     for (const action of this.#holder.handle(event, this.#nowMs)) {
       if (action.kind === 'ask') {
@@ -204,7 +201,7 @@ class LimitedSimBudget implements SimBudget {
     const { endpoint } = this.#owner;
     const to = endpointOf(grantor);
     const answered = (answer: BudgetAnswer | undefined): void =>
-      this.#say(answer ? { kind: 'answer', request, answer } : { kind: 'failed', request });
+      this.#handle(answer ? { kind: 'answer', request, answer } : { kind: 'failed', request });
     if (to === endpoint) return answered(this.answer(this.#self, ask, this.#nowMs));
     const there = budgetAt(this.#world, endpoint, to);
     // Messages before the storm take no time.
@@ -233,13 +230,13 @@ class LimitedSimBudget implements SimBudget {
     const sends = nowMs - this.#sentAtMs < SENDING_MS;
     if (sends === this.#isSending) return;
     this.#isSending = sends;
-    this.#say({ kind: 'demand', ...this.#reads, sends });
+    this.#handle({ kind: 'demand', ...this.#reads, sends });
   }
 
   #updateMembers(): void {
     const count = this.#roll.count(this.#nowMs);
     this.#grantor.setMembers(count);
-    this.#say({ kind: 'members', count });
+    this.#handle({ kind: 'members', count });
   }
 
   #work(): void {
@@ -247,13 +244,13 @@ class LimitedSimBudget implements SimBudget {
     this.#release();
     this.#reportDemand();
     if ((this.#roll.wakeAtMs() ?? Infinity) <= this.#nowMs) this.#updateMembers();
-    this.#say({ kind: 'tick' });
+    this.#handle({ kind: 'tick' });
   }
 
   #wakeLater(): void {
     if (!this.#isAlive || this.#settlingMs !== undefined) return;
     const { queue } = this.#world;
-    if (this.#timer !== undefined) queue.cancel(this.#timer);
+    queue.cancel(this.#timer);
     const sendingUntilMs = this.#isSending && this.#purse.waiting === 0 ? this.#sentAtMs + SENDING_MS : Infinity;
     const wakeMs = Math.min(
       this.#holder.wakeAtMs(),
@@ -266,7 +263,7 @@ class LimitedSimBudget implements SimBudget {
 }
 
 /** The living hosts and seeders without this one, and the connected seeders among them. */
-export function peersKnownTo(
+function peersKnownTo(
   world: World,
   endpoint: number,
 ): { readonly members: readonly PeerId[]; readonly seeders: readonly PeerId[] } {
@@ -278,7 +275,7 @@ export function peersKnownTo(
 }
 
 /** The budget of the endpoint that receives a request. Undefined if it is dead, or if one has banned the other. */
-export function budgetAt(world: World, from: number, to: number): SimBudget | undefined {
+function budgetAt(world: World, from: number, to: number): SimBudget | undefined {
   const [asker, there] = [world.nodes[from], world.nodes[to]];
   if (asker?.banned.has(to) === true || there?.banned.has(from) === true) return undefined;
   const one = there ?? world.seeders.find(({ endpoint }) => endpoint === to);

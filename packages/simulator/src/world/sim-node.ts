@@ -9,21 +9,21 @@ import type {
   FetchScheduler,
   LinkPace,
   OriginAllowance,
-  PieceMasks,
   PeerId,
+  PieceMasks,
   Role,
 } from '@quarry/swarm/scheduler';
+import type { TraceFacts, TraceSink } from '../trace.ts';
 import { createHaveBoard } from './have-board.ts';
 import type { HaveBoard } from './have-board.ts';
 import { createReceiver } from './receiver.ts';
 import type { Receiver } from './receiver.ts';
 import { createSender } from './sender.ts';
 import type { Sender } from './sender.ts';
-import { createUnshelver } from './unshelver.ts';
-import type { Unshelver } from './unshelver.ts';
 import { createSimBudget } from './sim-budget.ts';
 import type { SimBudget } from './sim-budget.ts';
-import type { TraceFacts, TraceSink } from '../trace.ts';
+import { createUnshelver } from './unshelver.ts';
+import type { Unshelver } from './unshelver.ts';
 import type { World } from './world.ts';
 
 /** As in the daemon: a timer that is this late reports that the process was blocked. */
@@ -78,7 +78,7 @@ export class SimNode {
   }
 
   /** Sends an event to the scheduler, and performs its actions. */
-  say(event: FetchEvent): void {
+  handle(event: FetchEvent): void {
     if (!this.isAlive) return;
     for (const action of this.scheduler.handle(event, this.nowMs)) this.#perform(action);
     this.#arm();
@@ -87,7 +87,7 @@ export class SimNode {
   masksOf(pack: number): PieceMasks {
     let masks = this.have.get(pack);
     if (!masks) {
-      masks = emptyMasks(this.world.packs.descriptors[pack]?.pieceCount ?? 0);
+      masks = emptyMasks(this.world.packs.at(pack).pieceCount);
       this.have.set(pack, masks);
     }
     return masks;
@@ -116,7 +116,7 @@ export class SimNode {
     let present = this.#present.get(pack);
     if (!present) this.#present.set(pack, (present = new Float64Array(masks.length).fill(-Infinity)));
     present[piece] = this.nowMs;
-    this.say({ kind: 'present', pack: this.packId(pack), piece, mask });
+    this.handle({ kind: 'present', pack: this.packId(pack), piece, mask });
     this.board.changed(pack, piece);
   }
 
@@ -128,11 +128,10 @@ export class SimNode {
   /** Records bad chunks, because the node passes them on to others. */
   #noteContent(pack: number, piece: number, mask: number, isGood: boolean): void {
     const { invariants, packs } = this.world;
-    const descriptor = packs.descriptors[pack];
-    if (!descriptor) return;
-    for (let bit = 0; mask >> bit !== 0; bit += 1) {
+    const descriptor = packs.at(pack);
+    for (let bit = 0; !isGood && mask >> bit !== 0; bit += 1) {
       if (((mask >> bit) & 1) === 0) continue;
-      invariants.chunkAccepted(this.nowMs, this.endpoint, pack, piece * descriptor.chunksPerPiece + bit, isGood);
+      invariants.badChunkAccepted(this.nowMs, this.endpoint, pack, piece * descriptor.chunksPerPiece + bit);
     }
     if (isGood && this.#bad.size === 0) return;
     const bad = this.#bad.get(pack) ?? emptyMasks(descriptor.pieceCount);
@@ -141,7 +140,7 @@ export class SimNode {
   }
 
   packId(pack: number): PackId {
-    return this.world.packs.descriptors[pack]?.id as PackId;
+    return this.world.packs.at(pack).id;
   }
 
   /** When chunks of the piece last became present. -Infinity: before the storm. */
@@ -163,14 +162,14 @@ export class SimNode {
     if (this.connections.has(other) || this.banned.has(other)) return;
     this.connections.add(other);
     if (this.nowMs > 0) this.#met.set(other, this.nowMs);
-    this.say({ kind: 'peerJoined', peer: peerOf(other), role, isNear: role === 'node' && this.isNear(other) });
+    this.handle({ kind: 'peerJoined', peer: peerOf(other), role, isNear: role === 'node' && this.isNear(other) });
   }
 
   part(other: number): void {
     if (!this.connections.delete(other)) return;
     this.board.forget(other);
     this.sender.peerGone(other);
-    this.say({ kind: 'peerLeft', peer: peerOf(other) });
+    this.handle({ kind: 'peerLeft', peer: peerOf(other) });
   }
 
   #perform(action: FetchAction): void {
@@ -214,7 +213,7 @@ export class SimNode {
     const wakeAtMs = this.scheduler.wakeAtMs();
     if (wakeAtMs === undefined || wakeAtMs >= this.#timerAtMs) return;
     const { queue } = this.world;
-    if (this.#timer !== undefined) queue.cancel(this.#timer);
+    queue.cancel(this.#timer);
     this.#timerAtMs = Math.max(wakeAtMs, this.nowMs + 1);
     this.#timer = queue.at(this.#timerAtMs, () => this.#wake());
   }
@@ -227,8 +226,8 @@ export class SimNode {
     const wakeAtMs = this.scheduler.wakeAtMs();
     if (wakeAtMs === undefined) return;
     const lateMs = this.nowMs - dueMs;
-    if (lateMs > HELD_UP_MS) this.say({ kind: 'heldUp', ms: lateMs });
-    else if (wakeAtMs <= this.nowMs) this.say({ kind: 'tick' });
+    if (lateMs > HELD_UP_MS) this.handle({ kind: 'heldUp', ms: lateMs });
+    else if (wakeAtMs <= this.nowMs) this.handle({ kind: 'tick' });
     this.#arm();
   }
 
@@ -236,14 +235,14 @@ export class SimNode {
   resume(stalledMs: number): void {
     // The budget comes first, as in the daemon: reads without a lease are not waited for.
     if (this.isAlive) this.budget.resume();
-    if (this.isAlive) this.say(stalledMs > HELD_UP_MS ? { kind: 'heldUp', ms: stalledMs } : { kind: 'tick' });
+    if (this.isAlive) this.handle(stalledMs > HELD_UP_MS ? { kind: 'heldUp', ms: stalledMs } : { kind: 'tick' });
   }
 
   die(): void {
     this.isAlive = false;
     this.isJoined = false;
     this.#life += 1;
-    if (this.#timer !== undefined) this.world.queue.cancel(this.#timer);
+    this.world.queue.cancel(this.#timer);
     this.#timer = undefined;
     this.#timerAtMs = Infinity;
     this.receiver.die();
@@ -268,7 +267,7 @@ export class SimNode {
   }
 
   #createBudget(joinMs: number): SimBudget {
-    const onAllowance = (allowance: OriginAllowance): void => this.say({ kind: 'originAllowance', ...allowance });
+    const onAllowance = (allowance: OriginAllowance): void => this.handle({ kind: 'originAllowance', ...allowance });
     return createSimBudget(this.world, { endpoint: this.endpoint, isSeeder: false, joinMs, onAllowance });
   }
 }

@@ -1,15 +1,15 @@
-import { chunksPerPieceFor, createPackDescriptor, publicDomain } from '@quarry/content';
+import { chunksPerPieceFor, createPackDescriptor, limits, publicDomain } from '@quarry/content';
 import type { PackDescriptor, PackId } from '@quarry/content';
 import type { Random } from '@quarry/runtime';
 import type { Storm, StormRun } from '@quarry/scenario';
 import type { PieceMasks } from '@quarry/swarm/scheduler';
 
-const CHUNK_BYTES = 64 * 1024;
 const DIGEST_BYTES = 32;
 
 /** The packs of the storm, with real descriptors of chunks that do not exist. */
 export interface SimPacks {
   readonly descriptors: readonly PackDescriptor[];
+  at(index: number): PackDescriptor;
   indexOf(pack: PackId): number;
 }
 
@@ -18,12 +18,13 @@ export function createSimPacks(storm: Storm, random: Random): SimPacks {
     createPackDescriptor({
       domain: publicDomain,
       digests: random.bytes(chunks * DIGEST_BYTES),
-      lengths: Array.from({ length: chunks }, () => CHUNK_BYTES),
+      lengths: Array.from({ length: chunks }, () => limits.fixedChunkBytes),
     }),
   );
   const indexes = new Map(descriptors.map(({ id }, index) => [id, index]));
   return {
     descriptors,
+    at: (index) => descriptors[index] as PackDescriptor,
     indexOf(pack) {
       const index = indexes.get(pack);
       if (index === undefined) throw new TypeError(`no pack ${pack} in this storm`);

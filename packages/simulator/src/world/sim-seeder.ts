@@ -1,6 +1,8 @@
 import { maskedBytes } from '@quarry/content';
-import { createSeederLedger, fullMasks } from '@quarry/swarm/scheduler';
+import type { PackId } from '@quarry/content';
+import { createLeaveWatch, createSeederLedger, emptyMasks, fullMasks, leaveDefaults } from '@quarry/swarm/scheduler';
 import type {
+  AskEntry,
   FetchAction,
   GivenPiece,
   LedgerAction,
@@ -13,8 +15,8 @@ import { createSimBudget } from './sim-budget.ts';
 import type { SimBudget } from './sim-budget.ts';
 import { peerOf } from './sim-node.ts';
 import type { SimNode } from './sim-node.ts';
+import { recordLeaving, whyAgain } from './sim-store.ts';
 import type { Transfer } from './transfers.ts';
-import { whyAgain } from './sim-store.ts';
 import type { World } from './world.ts';
 
 type AskAction = Extract<FetchAction, { readonly kind: 'ask' }>;
@@ -59,7 +61,7 @@ export class SimSeeder {
     this.ledger = createSeederLedger();
     this.budget = createSimBudget(world, { endpoint, isSeeder: true, joinMs: 0, onAllowance: () => {} });
     for (const descriptor of world.packs.descriptors) {
-      this.#say({ kind: 'holds', pack: descriptor.id, masks: fullMasks(descriptor), isPlain: true });
+      this.#handle({ kind: 'holds', pack: descriptor.id, masks: fullMasks(descriptor), isPlain: true });
     }
   }
 
@@ -84,7 +86,7 @@ export class SimSeeder {
     if (this.#banned.has(node.endpoint)) return void this.world.queue.at(this.world.queue.nowMs, handlers.broken);
     this.#asks.set(ask, { node, handlers, askedAtMs: this.world.queue.nowMs, transfer: undefined });
     const distrusts = [...new Set([...parked, ...[...node.banned].map(peerOf)])];
-    this.#say({ kind: 'ask', ask, asker: node.peer, entries, isLacking: false, distrusts, arriving });
+    this.#handle({ kind: 'ask', ask, asker: node.peer, entries, isLacking: false, distrusts, arriving });
   }
 
   /** Bans nodes that send bad chunks. The daemon finds them by requesting a chunk from each accused node. */
@@ -98,7 +100,7 @@ export class SimSeeder {
     const open = this.#asks.get(ask);
     this.#asks.delete(ask);
     if (open?.transfer) this.world.counts.wastedBytes += open.transfer.cancel();
-    this.#say({ kind: 'askEnded', ask });
+    this.#handle({ kind: 'askEnded', ask });
   }
 
   peerGone(endpoint: number): void {
@@ -107,7 +109,7 @@ export class SimSeeder {
       this.#asks.delete(ask);
       if (open.transfer) this.world.counts.wastedBytes += open.transfer.cancel();
     }
-    this.#say({ kind: 'peerGone', peer: peerOf(endpoint) });
+    this.#handle({ kind: 'peerGone', peer: peerOf(endpoint) });
   }
 
   die(): void {
@@ -115,21 +117,21 @@ export class SimSeeder {
     for (const { transfer } of this.#asks.values()) if (transfer) this.world.counts.wastedBytes += transfer.cancel();
     this.#asks.clear();
     this.budget.die();
-    if (this.#timer !== undefined) this.world.queue.cancel(this.#timer);
+    this.world.queue.cancel(this.#timer);
   }
 
-  #say(event: LedgerEvent): void {
+  #handle(event: LedgerEvent): void {
     if (!this.isAlive) return;
     const { queue } = this.world;
     for (const action of this.ledger.handle(event, queue.nowMs)) this.#perform(action);
-    if (this.#timer !== undefined) queue.cancel(this.#timer);
+    queue.cancel(this.#timer);
     const wakeAtMs = this.ledger.wakeAtMs();
     this.#timer =
       wakeAtMs === undefined
         ? undefined
         : queue.at(Math.max(wakeAtMs, queue.nowMs + 1), () => {
             this.#timer = undefined;
-            this.#say({ kind: 'tick' });
+            this.#handle({ kind: 'tick' });
           });
   }
 
@@ -152,14 +154,14 @@ export class SimSeeder {
       return;
     }
     const { ask, pack, piece, mask, regive } = action;
-    const descriptor = this.world.packs.descriptors[this.world.packs.indexOf(pack)];
-    if (!open || !descriptor) {
-      this.#say({ kind: 'sendFailed', ask });
+    const descriptor = this.world.packs.at(this.world.packs.indexOf(pack));
+    if (!open) {
+      this.#handle({ kind: 'sendFailed', ask });
       return;
     }
     const { world } = this;
     const want = { pack: world.packs.indexOf(pack), piece, mask, staleMs: world.queue.nowMs - open.askedAtMs };
-    world.store.given(pack, piece, mask, () => regive ?? whyAgain(world, open.node, want) ?? this.#whyMine(open));
+    recordLeaving(world, want, () => regive ?? whyAgain(world, open.node, want) ?? this.#whyMine(open));
     open.transfer = this.world.transfers.start(
       this.endpoint,
       open.node.endpoint,
@@ -167,19 +169,90 @@ export class SimSeeder {
       () => {
         this.#asks.delete(ask);
         open.handlers.arrived({ pack, piece, mask });
-        this.#say({ kind: 'sent', ask });
+        this.#handle({ kind: 'sent', ask });
       },
       {
-        piece: { pack: this.world.packs.indexOf(pack), piece },
+        piece: want,
         gate: this.budget,
         broken: () => {
           this.#asks.delete(ask);
           open.handlers.broken();
-          this.#say({ kind: 'sendFailed', ask });
+          this.#handle({ kind: 'sendFailed', ask });
         },
       },
     );
     open.handlers.flowing(open.transfer);
     this.world.invariants.originTakers({ sends: this.world.seeders.reduce((sum, one) => sum + one.sends, 0) });
   }
+}
+
+/** Lets a seeder leave by the daemon's rule. Calls `leave` when it may. */
+export function leaveInOrder(world: World, seeder: SimSeeder, leave: () => void): void {
+  const { queue, packs, wire } = world;
+  const watch = createLeaveWatch({
+    ours: (pack) => fullMasks(packs.at(packs.indexOf(pack))),
+  });
+  /** Nodes that have not answered yet. They are not asked again, unless the connection breaks. */
+  const asking = new Set<SimNode>();
+
+  const ask = (node: SimNode, asked: readonly PackId[], answered: () => void): void => {
+    if (asking.has(node)) return;
+    asking.add(node);
+    wire.send(seeder.endpoint, node.endpoint, () => {
+      const entries = answerOf(node, asked);
+      wire.send(node.endpoint, seeder.endpoint, () => {
+        asking.delete(node);
+        watch.heard(node.peer, entries);
+        // The daemon asks for a sample of what the node claims. Only an honest node sends it.
+        if (node.sender.lie === undefined) watch.proven(node.peer);
+        answered();
+      });
+    });
+  };
+  const round = (): void => {
+    if (!seeder.isAlive) return;
+    const nodes = world.nodes.filter((node) => node.isAlive && node.connections.has(seeder.endpoint));
+    for (const node of asking) if (!nodes.includes(node)) asking.delete(node);
+    const asked = watch.ask(
+      nodes.map((node) => node.peer),
+      queue.nowMs,
+    );
+    let isOver = false;
+    const conclude = (): void => {
+      if (isOver || !seeder.isAlive) return;
+      isOver = true;
+      const { mayLeave, isAskingAnew, unsafePieces } = watch.verdict(queue.nowMs);
+      world.trace?.mark(queue.nowMs, seeder.endpoint, 'decision', mayLeave ? 'leaves' : 'may not leave', {
+        unsafePieces,
+      });
+      if (mayLeave) leave();
+      else queue.at(queue.nowMs + (isAskingAnew ? 0 : leaveDefaults.roundMs), round);
+    };
+    for (const node of nodes) {
+      ask(node, asked, () => {
+        if (watch.isComplete) conclude();
+      });
+    }
+    if (watch.isComplete) conclude();
+    else queue.at(queue.nowMs + leaveDefaults.roundMs, conclude);
+  };
+  round();
+}
+
+/**
+ * The answer of a node, as in the daemon: the packs that it needs, and what it has of the requested ones. A node that
+ * lies claims all chunks.
+ */
+function answerOf(node: SimNode, asked: readonly PackId[]): AskEntry[] {
+  const { packs } = node.world;
+  const entries = new Map(node.unshelver.needs().map((entry) => [entry.pack, entry]));
+  for (const pack of asked) {
+    const have = node.masksOf(packs.indexOf(pack));
+    if (!entries.has(pack)) entries.set(pack, { pack, need: emptyMasks(have.length), have });
+  }
+  return [...entries.values()].map((entry) => {
+    const descriptor = packs.at(packs.indexOf(entry.pack));
+    const isBoasting = node.sender.showsEverything;
+    return { ...entry, have: isBoasting ? fullMasks(descriptor) : entry.have.slice() };
+  });
 }

@@ -1,53 +1,33 @@
-import type { PackId } from '@quarry/content';
+import { maskedBytes } from '@quarry/content';
 import type { StormFault } from '@quarry/scenario';
+import type { FetchAction } from '@quarry/swarm/scheduler';
 import type { SimNode } from './sim-node.ts';
+import type { Transfer } from './transfers.ts';
 import type { World } from './world.ts';
 
-type OriginFails = Extract<StormFault, { readonly kind: 'originFails' }>['how'];
-
-/**
- * Records what leaves the image store, through seeders or by reads of Glance. Each chunk should leave it once, or for a
- * reason.
- */
+/** The state of Glance. */
 export interface SimStore {
-  /** `why` is called if some of the chunks left before. */
-  given(pack: PackId, piece: number, mask: number, why: () => string | undefined): void;
-  /** A read was requested or has ended. It may still wait for the budget. */
-  readWanted(change: 1 | -1): void;
-  /** A read begins. Returns how Glance currently fails. */
-  beginRead(): OriginFails | undefined;
-  endRead(): void;
   /** How reads fail from now on. Undefined: they work. */
-  fails: OriginFails | undefined;
+  fails: Extract<StormFault, { readonly kind: 'originFails' }>['how'] | undefined;
+  /** Includes reads that wait for the budget. */
+  wantedReads: number;
+  runningReads: number;
 }
 
-export function createSimStore(world: () => World): SimStore {
-  let reads = 0;
-  let wanted = 0;
-  const store: SimStore = {
-    fails: undefined,
-    given(pack, piece, mask, why) {
-      const { queue, packs, invariants, trace, topology } = world();
-      const index = packs.indexOf(pack);
-      invariants.originRead(queue.nowMs, index, piece, mask, () => {
-        const reason = why();
-        const facts = { pack: index, piece, why: reason ?? 'none' };
-        trace?.mark(queue.nowMs, topology.store, 'decision', 'again', facts);
-        return reason;
-      });
-    },
-    readWanted(change) {
-      wanted += change;
-      world().invariants.originTakers({ reads: wanted });
-    },
-    beginRead() {
-      reads += 1;
-      world().invariants.readsNow(world().queue.nowMs, reads);
-      return store.fails;
-    },
-    endRead: () => void (reads -= 1),
-  };
-  return store;
+/**
+ * Records chunks that leave the image store, through a seeder or by a read of Glance. Each chunk should leave it once.
+ * `why` is called if some of them left before.
+ */
+export function recordLeaving(
+  { queue, invariants, trace, topology }: World,
+  { pack, piece, mask }: Parameters<typeof whyAgain>[2],
+  why: () => string | undefined,
+): void {
+  invariants.originRead(queue.nowMs, pack, piece, mask, () => {
+    const reason = why();
+    trace?.mark(queue.nowMs, topology.store, 'decision', 'again', { pack, piece, why: reason ?? 'none' });
+    return reason;
+  });
 }
 
 /**
@@ -109,4 +89,105 @@ function whyNotFrom(
   if (heldMs <= newsMs + GOSSIP_MS + MS_PER_MEMBER * nodes.length) return 'not heard of yet';
   if (reachableMs <= UNREACHABLE_MS || nowMs - other.startedAtMs <= UNREACHABLE_MS) return 'not connected again yet';
   return undefined;
+}
+
+type ReadAction = Extract<FetchAction, { readonly kind: 'readLastResort' }>;
+
+export interface OriginRead {
+  readonly passedBytes: () => number;
+  cancel(): void;
+}
+
+interface ReadHandlers {
+  /** A piece has arrived, and can be verified. */
+  readonly arrived: (piece: ReadAction['pieces'][number]) => void;
+  readonly failed: () => void;
+  /** Called every second while the read waits for the budget, because that is no stall. */
+  readonly waits: () => void;
+  /** All pieces have arrived. */
+  readonly over: () => void;
+}
+
+/**
+ * Reads a run of pieces from Glance. Each read has a fixed delay. The pieces then arrive at the speed of the links,
+ * each when the budget allows it.
+ */
+export function startOriginRead(node: SimNode, action: ReadAction, handlers: ReadHandlers): OriginRead {
+  const { world } = node;
+  const { queue, wire, topology, storm, store, packs } = world;
+  const pack = packs.indexOf(action.pack);
+  const descriptor = packs.at(pack);
+  let isOver = false;
+  let isReading = false;
+  let passed = 0;
+  let transfer: Transfer | undefined;
+
+  let giveUp = (): void => {};
+
+  store.wantedReads += 1;
+  world.invariants.originTakers({ reads: store.wantedReads });
+  const end = (): void => {
+    isOver = true;
+    giveUp();
+    store.wantedReads -= 1;
+    if (isReading) store.runningReads -= 1;
+    isReading = false;
+  };
+  const fail = (): void => {
+    if (isOver) return;
+    end();
+    wire.send(topology.store, node.endpoint, handlers.failed);
+  };
+  /** Waits for the budget before each piece. */
+  const take = (at: number, taken: (bytes: number) => void): void => {
+    const one = action.pieces[at];
+    if (isOver) return;
+    if (!one) {
+      end();
+      return handlers.over();
+    }
+    const bytes = maskedBytes(descriptor, one.piece, one.mask);
+    giveUp = node.budget.take(bytes, () => taken(bytes), handlers.waits);
+  };
+  const stream = (at: number, bytes: number, failsAfter: number): void => {
+    const one = action.pieces[at];
+    if (isOver || !one) return;
+    if (at >= failsAfter) return fail();
+    const { piece, mask } = one;
+    recordLeaving(world, { pack, piece, mask }, () => whyAgain(world, node, { pack, piece, mask }));
+    transfer = world.transfers.start(
+      topology.store,
+      node.endpoint,
+      bytes,
+      () => {
+        transfer = undefined;
+        passed += bytes;
+        handlers.arrived(one);
+        take(at + 1, (nextBytes) => stream(at + 1, nextBytes, failsAfter));
+      },
+      { piece: { pack, piece } },
+    );
+  };
+  take(0, (bytes) => {
+    wire.send(node.endpoint, topology.store, () => {
+      if (isOver) return;
+      isReading = true;
+      store.runningReads += 1;
+      world.invariants.readsNow(queue.nowMs, store.runningReads);
+      const how = store.fails;
+      queue.at(queue.nowMs + storm.origin.readDelayMs, () => {
+        if (how === 'errors') fail();
+        else if (how !== 'hangs')
+          stream(0, bytes, how === 'truncates' ? Math.ceil(action.pieces.length / 2) : Infinity);
+      });
+    });
+  });
+  return {
+    passedBytes: () => passed + (transfer?.passedBytes() ?? 0),
+    cancel() {
+      if (isOver) return;
+      end();
+      world.counts.wastedBytes += transfer?.cancel() ?? 0;
+    },
+  };
 }

@@ -1,10 +1,9 @@
 import { boundOf } from '@quarry/scenario';
 import type { Bound } from '@quarry/scenario';
 import type { Simulate, SimulationOptions, SimulationResult } from '../simulation.ts';
-import { keepConnections } from './connections.ts';
-import { createWorld } from './world.ts';
-import { scheduleFaults } from './faults.ts';
+import { keepConnections, scheduleFaults } from './faults.ts';
 import { masksOfRuns } from './sim-packs.ts';
+import { createWorld } from './world.ts';
 import type { World } from './world.ts';
 
 export const simulate: Simulate = async (storm, options) => {
@@ -16,8 +15,9 @@ export const simulate: Simulate = async (storm, options) => {
 /** Creates the result of a simulation. */
 function summarize(world: World, bound: Bound, events: number): SimulationResult {
   const { storm, counts, net, topology } = world;
+  const { finished, wastedBytes, ...notes } = counts;
   const checked = world.invariants.finish(world.queue.nowMs);
-  const done = counts.unshelves.filter((one) => one.endedMs !== undefined && one.why === undefined && one.isHonest);
+  const done = world.unshelves.filter((one) => one.endedMs !== undefined && one.why === undefined && one.isHonest);
   const ends = done.map((one) => one.endedMs ?? 0);
   const durations = done.map((one) => (one.endedMs ?? 0) - one.atMs).sort((a, b) => a - b);
   const makespanMs = ends.reduce((latest, end) => Math.max(latest, end), 0);
@@ -31,7 +31,7 @@ function summarize(world: World, bound: Bound, events: number): SimulationResult
       scenario: storm.name,
       seed: storm.seed,
       nodes: storm.hosts.length,
-      finished: counts.finished,
+      finished,
       expectedToFinish: checked.expectedToFinish,
       makespanSeconds: makespanMs / 1000,
       boundSeconds: bound.boundMs / 1000,
@@ -41,22 +41,16 @@ function summarize(world: World, bound: Bound, events: number): SimulationResult
       originBytes,
       uniqueBytes: bound.uniqueBytes,
       originAmplification: bound.uniqueBytes === 0 ? 0 : originBytes / bound.uniqueBytes,
-      duplicateBytes: Math.round(counts.wastedBytes),
+      duplicateBytes: Math.round(wastedBytes),
       crossZoneBytes: Math.round(crossZoneBytes),
       badChunksAccepted: checked.badChunksAccepted,
       invariantsBroken: checked.brokenCount,
     },
-    unshelves: counts.unshelves,
+    unshelves: world.unshelves,
     broken: checked.broken,
     regives: checked.regives,
     events,
-    notes: {
-      busy: counts.busy,
-      absent: counts.absent,
-      bans: counts.bans,
-      seeks: counts.seeks,
-      tells: counts.tells,
-    },
+    notes,
   };
 }
 
@@ -95,7 +89,7 @@ export async function runStorm(world: World, options: SimulationOptions = {}): P
 
   let events = 0;
   const isOver = (): boolean =>
-    storm.unshelves.every(({ host }, i) => counts.unshelves[i]?.endedMs !== undefined || isLost(world, host));
+    storm.unshelves.every(({ host }, i) => world.unshelves[i]?.endedMs !== undefined || isLost(world, host));
   while (queue.runNext(storm.limitMs)) {
     events += 1;
     if (events % EVENTS_PER_TURN === 0) {

@@ -3,7 +3,6 @@ import type { EventQueue } from '../engine/event-queue.ts';
 import type { FlowNetwork } from '../engine/flow-network.ts';
 import { tracePlaces } from '../trace.ts';
 import type { TraceFacts, TraceSink } from '../trace.ts';
-import type { Topology } from './topology.ts';
 import type { Wire } from './wire.ts';
 
 /** As in the daemon: both sides cancel a transfer without progress after this time. */
@@ -11,20 +10,15 @@ const IDLE_TIMEOUT_MS = 10_000;
 
 /** A transfer between two endpoints. It stops while they cannot reach each other, and fails if that takes too long. */
 export interface Transfer {
-  readonly from: number;
-  readonly to: number;
-  readonly startedAtMs: number;
   /** Number of bytes so far. */
   readonly passedBytes: () => number;
-  /** Limits the rate. */
-  readonly setCap: (bytesPerSecond: number) => void;
+  /** Stops the flow for ever, because the receiver has died. */
+  readonly freeze: () => void;
   /** Returns the number of transferred bytes. */
   readonly cancel: () => number;
 }
 
 export interface TransferOptions {
-  /** Maximum rate. */
-  readonly capBytesPerSecond?: number | undefined;
   /** The transferred piece, for the trace. `pack`: its number in the storm. */
   readonly piece?: { readonly pack: number; readonly piece: number } | undefined;
   /** Called if the transfer fails. Without it, a transfer waits for ever. */
@@ -47,7 +41,7 @@ interface Running {
   readonly from: number;
   readonly to: number;
   readonly broken: (() => void) | undefined;
-  cap: number;
+  isFrozen: boolean;
   isHeldUp: boolean;
   timer: number | undefined;
 }
@@ -69,49 +63,40 @@ export function createTransfers(deps: {
       one.broken?.();
     });
   };
-  const unwatch = (one: Running): void => {
-    if (one.timer !== undefined) queue.cancel(one.timer);
-    one.timer = undefined;
-  };
   wire.onChange(() => {
     for (const [flow, one] of running) {
       const isHeldUp = wire.isHeldUp(one.from, one.to);
       if (isHeldUp === one.isHeldUp) continue;
       one.isHeldUp = isHeldUp;
-      net.setFlowCap(flow, isHeldUp ? 0 : one.cap);
+      net.setFlowCap(flow, isHeldUp || one.isFrozen ? 0 : Infinity);
       if (isHeldUp) watch(flow, one);
-      else unwatch(one);
+      else queue.cancel(one.timer);
     }
   });
   return {
-    start(from, to, bytes, done, options = {}) {
-      const cap = options.capBytesPerSecond ?? Infinity;
-      const { broken } = options;
-      const one: Running = { from, to, cap, isHeldUp: wire.isHeldUp(from, to), broken, timer: undefined };
+    start(from, to, bytes, done, { broken } = {}) {
+      const one: Running = { from, to, isFrozen: false, isHeldUp: wire.isHeldUp(from, to), broken, timer: undefined };
       const flow = net.start(
         topology.path(from, to),
         bytes,
         () => {
           running.delete(flow);
-          unwatch(one);
+          queue.cancel(one.timer);
           done();
         },
-        one.isHeldUp ? 0 : cap,
+        one.isHeldUp ? 0 : Infinity,
       );
       running.set(flow, one);
       if (one.isHeldUp) watch(flow, one);
       return {
-        from,
-        to,
-        startedAtMs: queue.nowMs,
         passedBytes: () => net.passedBytes(flow),
-        setCap(bytesPerSecond) {
-          one.cap = bytesPerSecond;
-          if (!one.isHeldUp) net.setFlowCap(flow, bytesPerSecond);
+        freeze() {
+          one.isFrozen = true;
+          if (!one.isHeldUp) net.setFlowCap(flow, 0);
         },
         cancel() {
           if (!running.delete(flow)) return 0;
-          unwatch(one);
+          queue.cancel(one.timer);
           return net.cancel(flow);
         },
       };
@@ -123,12 +108,12 @@ export function createTransfers(deps: {
 export const SLICE_BYTES: number = 64 * 1024;
 
 /** Sends transfers with a limit in slices. Each slice waits for the gate, and for the arrival of the one before it. */
-export function pacedTransfers(transfers: Transfers, now: () => number): Transfers {
+export function pacedTransfers(transfers: Transfers): Transfers {
   return {
     start(from, to, bytes, done, options = {}) {
       const { gate } = options;
       if (!gate?.isLimited) return transfers.start(from, to, bytes, done, options);
-      let cap = options.capBytesPerSecond ?? Infinity;
+      let isFrozen = false;
       let passed = 0;
       let slice: Transfer | undefined;
       let giveUp = (): void => {};
@@ -146,7 +131,8 @@ export function pacedTransfers(transfers: Transfers, now: () => number): Transfe
             slice = undefined;
             next();
           };
-          slice = transfers.start(from, to, length, arrived, { capBytesPerSecond: cap, broken });
+          slice = transfers.start(from, to, length, arrived, { broken });
+          if (isFrozen) slice.freeze();
         });
       };
       const broken = (): void => {
@@ -156,13 +142,10 @@ export function pacedTransfers(transfers: Transfers, now: () => number): Transfe
       const passedBytes = (): number => passed + (slice?.passedBytes() ?? 0);
       next();
       return {
-        from,
-        to,
-        startedAtMs: now(),
         passedBytes,
-        setCap(bytesPerSecond) {
-          cap = bytesPerSecond;
-          slice?.setCap(bytesPerSecond);
+        freeze() {
+          isFrozen = true;
+          slice?.freeze();
         },
         cancel() {
           if (isOver) return 0;
@@ -217,6 +200,48 @@ export function tracedTransfers(
           return passedBytes;
         },
       };
+    },
+  };
+}
+
+/**
+ * The links of the storm in the flow network. Endpoints are numbers: first the hosts, then the seeders, then Glance.
+ */
+export interface Topology {
+  readonly up: readonly number[];
+  readonly down: readonly number[];
+  readonly origin: number;
+  readonly zoneDown: readonly number[];
+  /** The endpoint of Glance. */
+  readonly store: number;
+  /** The links between two endpoints, in order. */
+  path(from: number, to: number): readonly number[];
+}
+
+export function createTopology(storm: Storm, net: FlowNetwork): Topology {
+  const hosts = storm.hosts.length;
+  const up = storm.hosts.map((host) => net.addLink(host.upBytesPerSecond));
+  const down = storm.hosts.map((host) => net.addLink(host.downBytesPerSecond));
+  const origin = net.addLink(storm.origin.bytesPerSecond);
+  const zoneUp = storm.zones.map((zone) => net.addLink(zone.upBytesPerSecond));
+  const zoneDown = storm.zones.map((zone) => net.addLink(zone.downBytesPerSecond));
+  const zoneOf = (endpoint: number): number => storm.hosts[endpoint]?.zone ?? -1;
+  const isCrossing = (from: number, to: number): boolean => zoneOf(from) !== zoneOf(to);
+  const hasZones = storm.zones.length > 1;
+  return {
+    up,
+    down,
+    origin,
+    zoneDown,
+    store: hosts + storm.origin.seeders,
+    path(from, to) {
+      const links = [from < hosts ? (up[from] as number) : origin];
+      if (hasZones && isCrossing(from, to)) {
+        if (from < hosts) links.push(zoneUp[zoneOf(from)] as number);
+        if (to < hosts) links.push(zoneDown[zoneOf(to)] as number);
+      }
+      if (to < hosts) links.push(down[to] as number);
+      return links;
     },
   };
 }

@@ -1,9 +1,9 @@
+import { isEmptyMasks } from '@quarry/swarm/scheduler';
 import type { AskEntry, FetchAction, FetchWant, PieceMasks } from '@quarry/swarm/scheduler';
-import { emptyMasks, isEmptyMasks } from '@quarry/swarm/scheduler';
 import type { TraceFacts } from '../trace.ts';
-import { masksOfRuns } from './sim-packs.ts';
 import { peerOf } from './sim-node.ts';
 import type { SimNode } from './sim-node.ts';
+import { masksOfRuns } from './sim-packs.ts';
 
 /** As in the daemon: a fetch without progress fails after this time. */
 const GIVE_UP_MS = 60_000;
@@ -51,8 +51,7 @@ export function createUnshelver(node: SimNode): Unshelver {
     one.fetch = lastFetch;
     const wants: FetchWant[] = [];
     for (const [pack, wanted] of one.needs) {
-      const descriptor = world.packs.descriptors[pack];
-      if (!descriptor) continue;
+      const descriptor = world.packs.at(pack);
       count(fetching, pack, 1);
       const have = node.masksOf(pack).slice();
       const need = wanted.map((mask, piece) => mask & ~(have[piece] ?? 0));
@@ -71,7 +70,7 @@ export function createUnshelver(node: SimNode): Unshelver {
         },
       });
     }
-    node.say({ kind: 'fetch', fetch: one.fetch, wants, giveUpMs: GIVE_UP_MS });
+    node.handle({ kind: 'fetch', fetch: one.fetch, wants, giveUpMs: GIVE_UP_MS });
   };
   const begin = (unshelve: number): void => {
     if (!node.isJoined) {
@@ -84,13 +83,8 @@ export function createUnshelver(node: SimNode): Unshelver {
     const span = world.trace?.begin(node.nowMs, node.endpoint, 'unshelve', name, { unshelve });
     const one: Running = { unshelve, needs, fetch: undefined, span };
     running.set(unshelve, one);
-    let missing = 0;
-    for (const [pack, masks] of needs) {
-      count(uses, pack, 1);
-      const have = node.have.get(pack) ?? emptyMasks(masks.length);
-      if (!isEmptyMasks(masks.map((mask, piece) => mask & ~(have[piece] ?? 0)))) missing += 1;
-    }
-    if (missing > 0) world.gossip.wantsChanged(node);
+    for (const pack of needs.keys()) count(uses, pack, 1);
+    if (findMissing(node, needs) !== undefined) world.gossip.wantsChanged(node);
     node.board.lookAround([...needs.keys()], node.connections, () => start(one));
   };
 
@@ -120,12 +114,12 @@ export function createUnshelver(node: SimNode): Unshelver {
           count(uses, pack, -1);
           count(fetching, pack, -1);
         }
-        const why =
+        const error =
           action.kind === 'done'
-            ? undefined
+            ? findMissing(node, one.needs)
             : `no host sent the ${action.missingChunks} missing chunks within ${GIVE_UP_MS} ms`;
-        world.counts.unshelveEnded(unshelve, node, one.needs, why);
-        const error = world.counts.unshelves[unshelve]?.why;
+        Object.assign(world.unshelves[unshelve] ?? {}, { endedMs: node.nowMs, why: error });
+        if (error === undefined) world.counts.finished += 1;
         world.invariants.ended(node.nowMs, unshelve, error);
         endSpan(one, error === undefined ? {} : { error });
         world.gossip.wantsChanged(node);
@@ -147,4 +141,13 @@ export function createUnshelver(node: SimNode): Unshelver {
       return [...needed.values()];
     },
   };
+}
+
+/** Describes a needed piece that is not on the disk of the node. Undefined if it has all. */
+function findMissing(node: SimNode, needs: ReadonlyMap<number, PieceMasks>): string | undefined {
+  for (const [pack, masks] of needs) {
+    const piece = masks.findIndex((mask, at) => !node.holds(pack, at, mask));
+    if (piece >= 0) return `the host lacks chunks of piece ${piece} of pack ${pack}`;
+  }
+  return undefined;
 }

@@ -14,8 +14,6 @@ export interface Wire {
   send(from: number, to: number, deliver: () => void): void;
   /** Sends to several endpoints, if possible with a single event. */
   sendAll(from: number, to: readonly number[], deliver: (to: number) => void): void;
-  /** Current duration of a hop to this endpoint. */
-  hopMs(to: number): number;
   isHeldUp(a: number, b: number): boolean;
   /** When the two last could not reach each other. -Infinity: never. */
   heldUpUntilMs(a: number, b: number): number;
@@ -104,7 +102,6 @@ export function createWire(queue: EventQueue, random: Random, control: StormCont
         for (const one of to) arrive({ from, to: one, deliver: () => deliver(one), session: 0 });
       });
     },
-    hopMs,
     isHeldUp,
     heldUpUntilMs(a, b) {
       if (isHeldUp(a, b)) return queue.nowMs;

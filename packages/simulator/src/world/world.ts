@@ -2,26 +2,23 @@ import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
 import type { Storm } from '@quarry/scenario';
 import { neighbourDefaults, neighboursOf } from '@quarry/swarm/scheduler';
-import type { PeerId, PieceMasks } from '@quarry/swarm/scheduler';
+import type { PeerId } from '@quarry/swarm/scheduler';
 import { EventQueue } from '../engine/event-queue.ts';
 import { FlowNetwork } from '../engine/flow-network.ts';
-import { createInvariants } from '../invariants.ts';
-import type { Invariants } from '../invariants.ts';
 import type { SimulatedUnshelve } from '../simulation.ts';
 import type { TraceSink } from '../trace.ts';
 import { connect, createGossip, wantsNewsMs } from './gossip.ts';
 import type { Gossip } from './gossip.ts';
+import { createInvariants } from './invariants.ts';
+import type { Invariants } from './invariants.ts';
 import { settleBudgets } from './sim-budget.ts';
 import { endpointOf, peerOf, SimNode } from './sim-node.ts';
 import { createSimPacks, masksOfRuns } from './sim-packs.ts';
 import type { SimPacks } from './sim-packs.ts';
 import { SimSeeder } from './sim-seeder.ts';
-import { createSimStore } from './sim-store.ts';
 import type { SimStore } from './sim-store.ts';
-import { createTopology } from './topology.ts';
-import type { Topology } from './topology.ts';
-import { createTransfers, pacedTransfers, tracedTransfers } from './transfers.ts';
-import type { Transfers } from './transfers.ts';
+import { createTopology, createTransfers, pacedTransfers, tracedTransfers } from './transfers.ts';
+import type { Topology, Transfers } from './transfers.ts';
 import { createWire } from './wire.ts';
 import type { Wire } from './wire.ts';
 
@@ -37,7 +34,8 @@ export interface World {
   readonly transfers: Transfers;
   readonly gossip: Gossip;
   readonly store: SimStore;
-  readonly counts: Counts;
+  readonly counts: Record<'wastedBytes' | 'busy' | 'absent' | 'bans' | 'seeks' | 'tells' | 'finished', number>;
+  readonly unshelves: SimulatedUnshelve[];
   readonly invariants: Invariants;
   /** Whether hosts verify what they receive. False only in the test of the rule against bad chunks. */
   readonly verifies: boolean;
@@ -60,9 +58,10 @@ export function createWorld(storm: Storm, trace?: World['trace'], verifies: bool
   const packs = createSimPacks(storm, random);
   const invariants = createInvariants(storm);
   const now = (): number => queue.nowMs;
-  const transfers = pacedTransfers(createTransfers({ net, wire, topology, queue }), now);
+  const transfers = pacedTransfers(createTransfers({ net, wire, topology, queue }));
   const nodes: SimNode[] = [];
   const seeders: SimSeeder[] = [];
+  const liars = new Set(storm.faults.flatMap((fault) => (fault.kind === 'lie' ? [fault.host] : [])));
   const world: World = {
     storm,
     queue,
@@ -73,10 +72,17 @@ export function createWorld(storm: Storm, trace?: World['trace'], verifies: bool
     wire,
     transfers: trace === undefined ? transfers : tracedTransfers(transfers, { trace, storm, now }),
     gossip: createGossip(() => world),
-    store: createSimStore(() => world),
+    store: { fails: undefined, wantedReads: 0, runningReads: 0 },
     invariants,
     verifies,
-    counts: createCounts(storm),
+    counts: { wastedBytes: 0, busy: 0, absent: 0, bans: 0, seeks: 0, tells: 0, finished: 0 },
+    unshelves: storm.unshelves.map(({ host, image, atMs }) => ({
+      host,
+      image,
+      atMs,
+      isHonest: !liars.has(host),
+      endedMs: undefined,
+    })),
     trace,
     nodes,
     seeders,
@@ -86,7 +92,7 @@ export function createWorld(storm: Storm, trace?: World['trace'], verifies: bool
   for (const { host, run } of storm.holdings) hold(world, host, [run]);
   for (const node of nodes) {
     updateMembers(node);
-    node.say({ kind: 'seeders', count: seeders.length });
+    node.handle({ kind: 'seeders', count: seeders.length });
     for (const seeder of seeders) node.meet(seeder.endpoint, 'seeder');
   }
   for (const [a, b] of neighbourPairs(storm)) connect(nodes[a] as SimNode, nodes[b] as SimNode);
@@ -99,7 +105,7 @@ export function createWorld(storm: Storm, trace?: World['trace'], verifies: bool
 function updateMembers(node: SimNode): void {
   const { nodes } = node.world;
   const members = nodes.filter((other) => other !== node).map((other) => other.peer);
-  node.say({ kind: 'members', members, newsMs: wantsNewsMs(nodes.length), isSettled: true });
+  node.handle({ kind: 'members', members, newsMs: wantsNewsMs(nodes.length), isSettled: true });
 }
 
 function quantumOf(storm: Storm): number {
@@ -130,57 +136,4 @@ function neighbourPairs(storm: Storm): [number, number][] {
     }
   }
   return pairs;
-}
-
-/** Counters of a running storm. */
-export interface Counts {
-  wastedBytes: number;
-  busy: number;
-  absent: number;
-  bans: number;
-  seeks: number;
-  tells: number;
-  finished: number;
-  unshelveEnded(unshelve: number, node: SimNode, needs: ReadonlyMap<number, PieceMasks>, why: string | undefined): void;
-  readonly unshelves: readonly SimulatedUnshelve[];
-}
-
-type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
-
-export function createCounts(storm: Storm): Counts {
-  const liars = new Set(storm.faults.flatMap((fault) => (fault.kind === 'lie' ? [fault.host] : [])));
-  const unshelves = storm.unshelves.map(
-    ({ host, image, atMs }): Mutable<SimulatedUnshelve> => ({
-      host,
-      image,
-      atMs,
-      isHonest: !liars.has(host),
-      endedMs: undefined,
-    }),
-  );
-  const counts: Counts = {
-    wastedBytes: 0,
-    busy: 0,
-    absent: 0,
-    bans: 0,
-    seeks: 0,
-    tells: 0,
-    finished: 0,
-    unshelveEnded(unshelve, node, needs, why) {
-      const one = unshelves[unshelve];
-      if (!one) return;
-      one.endedMs = node.nowMs;
-      one.why = why;
-      if (why !== undefined) return;
-      for (const [pack, masks] of needs) {
-        for (const [piece, mask] of masks.entries()) {
-          if (!node.holds(pack, piece, mask))
-            one.why = `said to be whole, but lacks chunks of piece ${piece} of pack ${pack}`;
-        }
-      }
-      if (one.why === undefined) counts.finished += 1;
-    },
-    unshelves,
-  };
-  return counts;
 }

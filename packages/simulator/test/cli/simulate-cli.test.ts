@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { exitCodes, scenarioNames } from '@quarry/scenario';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { promisedFields } from '../../src/cli/reports.ts';
-import { simulateCli } from '../../src/cli/simulate-cli.ts';
+import { simulateCli } from '../../src/main.ts';
+import { promisedFields } from '../../src/reports.ts';
 import type { Simulate, SimulationResult } from '../../src/simulation.ts';
 import { simulate } from '../../src/world/simulate.ts';
 

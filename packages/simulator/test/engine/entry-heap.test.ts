@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { EntryHeap } from '../../src/engine/entry-heap.ts';
+import { EntryHeap } from '../../src/engine/collections.ts';
 
 interface Entry {
   readonly key: number;

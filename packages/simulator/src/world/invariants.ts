@@ -2,9 +2,9 @@ import { chunksPerPieceFor, limits } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
 import type { Storm } from '@quarry/scenario';
 import { PURSE_BURST_BYTES, PURSE_LATE_MS } from '@quarry/swarm/scheduler';
-import { expectedToFinish } from './expected-to-finish.ts';
-import type { BrokenInvariant, InvariantName } from './simulation.ts';
-import { SLICE_BYTES } from './world/transfers.ts';
+import { expectedToFinish } from '../expected-to-finish.ts';
+import type { BrokenInvariant, InvariantName } from '../simulation.ts';
+import { SLICE_BYTES } from './transfers.ts';
 
 /**
  * Checks the rules that must hold in every simulation. The world reports events, and this part finds violations. It
@@ -26,8 +26,8 @@ export interface Invariants {
   originTakers(now: { readonly reads?: number; readonly sends?: number }): void;
   /** Number of running reads of the store in the whole cluster. Called when it grows. */
   readsNow(atMs: number, count: number): void;
-  /** A chunk became present on a host. `isGood`: its hash is right. */
-  chunkAccepted(atMs: number, host: number, pack: number, chunk: number, isGood: boolean): void;
+  /** A chunk with a wrong hash became present on a host. */
+  badChunkAccepted(atMs: number, host: number, pack: number, chunk: number): void;
   /** An unshelve has finished or failed. */
   ended(atMs: number, unshelve: number, error?: string): void;
   /** The run has ended. Call it once. */
@@ -101,8 +101,7 @@ export function createInvariants(storm: Storm): Invariants {
           `${again} chunks of pack ${pack} piece ${piece} left the origin again for no recorded reason`,
         );
     },
-    chunkAccepted(atMs, host, pack, chunk, isGood) {
-      if (isGood) return;
+    badChunkAccepted(atMs, host, pack, chunk) {
       badChunksAccepted += 1;
       fail(
         atMs,

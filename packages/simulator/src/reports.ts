@@ -1,8 +1,8 @@
 import { formatBytes } from '@quarry/runtime';
 import { bindingPart } from '@quarry/scenario';
 import type { Bound } from '@quarry/scenario';
-import type { ChaosOutcome, ChaosSummary } from '../chaos/run-chaos.ts';
-import type { SimulationReport, SimulationResult } from '../simulation.ts';
+import type { ChaosOutcome, ChaosSummary } from './chaos/run-chaos.ts';
+import type { SimulationReport, SimulationResult } from './simulation.ts';
 
 /** The guaranteed fields, in the order in which they are printed. Others may follow. */
 export const promisedFields: readonly (keyof SimulationReport)[] = [
