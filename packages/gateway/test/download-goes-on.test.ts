@@ -106,6 +106,15 @@ describe('a download from Quarry that has begun', () => {
     expect(gateway.served).toMatchObject([{ served: 'quarry', reason: 'GATEWAY_STALLED' }]);
   });
 
+  it('ends a range at its last byte where the store has no ranges', async () => {
+    const { glance, gateway } = await start(answerAsGlance(image, { hasRanges: false }));
+    gateway.images.onOpen = async (_, options) =>
+      gateway.images.opened.length === 1 ? openBroken(bytes, options, 70_000, fail) : undefined;
+    const answer = await ask(gateway.url, FILE, { headers: { Range: 'bytes=50000-100000' } });
+    expect(answer.body.equals(bytes.subarray(50_000, 100_001))).toBe(true);
+    expect(rangesOf(glance)).toEqual(['bytes=70000-100000', undefined]);
+  });
+
   it('waits for its turn at Glance, however long others read', async () => {
     const clock = createVirtualClock();
     const { glance, gateway } = await start(asGlance, { clock, switchMs: 5_000, stallMs: 20_000 });

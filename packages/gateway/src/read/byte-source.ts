@@ -41,23 +41,27 @@ export interface GlanceSourceOptions {
   readonly read: OriginRead | undefined;
   /** Bytes before the requested range, to be dropped. */
   readonly skipBytes: number;
+  /** Bytes of the requested range, if the body continues after it. */
+  readonly length?: number;
   readonly signal: AbortSignal;
 }
 
 /** The body of an answer of Glance, each block as the budget lets it. */
-export function glanceSource(answer: UpstreamAnswer, { read, skipBytes, signal }: GlanceSourceOptions): ByteSource {
+export function glanceSource(
+  answer: UpstreamAnswer,
+  { read, skipBytes, length = Infinity, signal }: GlanceSourceOptions,
+): ByteSource {
   const { body } = answer;
   const ending = new AbortController();
   const waiting = { signal: AbortSignal.any([signal, ending.signal]) };
   let seenBytes = 0;
   const blocks = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
-    let toSkip = skipBytes;
     for await (const block of body as AsyncIterable<Uint8Array>) {
       // Also for what is thrown away: it has crossed the store's link.
       await read?.take(block.length, waiting);
+      const from = skipBytes - seenBytes;
       seenBytes += block.length;
-      const wanted = block.subarray(Math.min(toSkip, block.length));
-      toSkip -= block.length - wanted.length;
+      const wanted = block.subarray(Math.max(0, from), Math.max(0, from + length));
       if (wanted.length > 0) yield wanted;
     }
   };

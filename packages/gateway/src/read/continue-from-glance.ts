@@ -59,7 +59,7 @@ export async function continueFromGlance(deps: ContinueDeps, continuation: Conti
     }
     checkStatus(answer.status, 200, image);
     checkLength(answer, image.imageBytes, image);
-    return glanceSource(answer, { read, skipBytes: offset, signal });
+    return glanceSource(answer, { read, skipBytes: offset, length, signal });
   } catch (error) {
     discard(answer);
     throw error;
