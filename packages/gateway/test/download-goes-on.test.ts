@@ -115,6 +115,18 @@ describe('a download from Quarry that has begun', () => {
     expect(rangesOf(glance)).toEqual(['bytes=70000-100000', undefined]);
   });
 
+  it('is cut when the gateway closes, also if its client does not read', async () => {
+    const large = Buffer.alloc(32 * 2 ** 20); // more than the buffers of a connection hold
+    const { gateway } = await start(answerAsGlance(imageFixture(large)));
+    gateway.images.onOpen = async (_, options) => openBytes(large, options, large.length);
+    const socket = connect(gateway.port, '127.0.0.1').on('error', () => {});
+    socket.write(`GET ${FILE} HTTP/1.1\r\nHost: g\r\n\r\n`);
+    await once(socket, 'readable');
+    await gateway.close();
+    socket.destroy();
+    expect(gateway.served).toMatchObject([{ served: 'cut', reason: 'GATEWAY_CLOSED' }]);
+  });
+
   it('waits for its turn at Glance, however long others read', async () => {
     const clock = createVirtualClock();
     const { glance, gateway } = await start(asGlance, { clock, switchMs: 5_000, stallMs: 20_000 });

@@ -156,7 +156,7 @@ async function serveAllowed(
       const onDone = (block: Uint8Array): void => {
         for (const source of tally.sources) source.recycle?.(block);
       };
-      await writeBody(response, downloadBytes(deps, download, first.value), onSent, onDone, () =>
+      await writeBody(exchange, downloadBytes(deps, download, first.value), onSent, onDone, () =>
         clientRests(clock, tally),
       );
       return undefined;
@@ -199,7 +199,7 @@ async function passUnderBudget(
       ? seedDownload(deps, read.image, bytes, { signal, isAwaited, isFromGlance })
       : undefined;
     await writeBody(
-      response,
+      exchange,
       seeded ? leavingSlowClient(deps, download, seeded, isAwaited) : bytes,
       (count) => countSent(deps, tally, count),
       seeded?.done,

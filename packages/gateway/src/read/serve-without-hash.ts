@@ -40,7 +40,7 @@ export async function serveWithoutHash(
   }
   const bytes = checkedBytes(read.image, downloadBytes(deps, download, undefined));
   await writeBody(
-    response,
+    exchange,
     bytes,
     (count) => countSent(deps, tally, count),
     undefined,
