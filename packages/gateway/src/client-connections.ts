@@ -1,6 +1,8 @@
-import type { IncomingMessage, ServerResponse } from 'node:http';
+import http, { type IncomingMessage, type ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import { route } from './route.ts';
+import { errorCode } from '@quarry/runtime';
+import { route } from './exchange.ts';
+import type { GatewayNumbers } from './options.ts';
 
 /** Maximum number of requests that a client may send on one connection before it has read the first answer. */
 const MAX_PIPELINED = 16;
@@ -77,4 +79,44 @@ function awaitedBy({ requests: [current] }: Connection): 'client' | 'glance' | u
   const { complete, method = '', url = '' } = current.request;
   // The data of an upload is not read before Glance has accepted the caller.
   return complete || route(method, url).kind === 'file-put' ? 'glance' : 'client';
+}
+
+export function createServer(numbers: GatewayNumbers, onRequest: http.RequestListener): http.Server {
+  const server = http.createServer({
+    maxHeaderSize: numbers.maxHeaderBytes,
+    highWaterMark: numbers.socketBufferBytes,
+    keepAliveTimeout: numbers.idleConnectionMs,
+    // On a slow link a snapshot takes hours. Without its own limit, Node would not limit the headers either.
+    requestTimeout: 0,
+    headersTimeout: numbers.idleConnectionMs,
+    connectionsCheckingInterval: numbers.idleConnectionMs,
+    noDelay: true,
+    // Notices clients that are gone without a word.
+    keepAlive: true,
+    keepAliveInitialDelay: numbers.stallMs,
+    // Glance decides what it takes; it hears every line of a repeated header.
+    requireHostHeader: false,
+  });
+  server.on('request', onRequest);
+  // Glance answers `Expect: 100-continue`, not Node in its place.
+  server.on('checkContinue', onRequest);
+  server.on('checkExpectation', onRequest);
+  server.on('clientError', refuse);
+  return server;
+}
+
+const REFUSALS: Readonly<Record<string, string>> = {
+  HPE_HEADER_OVERFLOW: '431 Request Header Fields Too Large',
+  ERR_HTTP_REQUEST_TIMEOUT: '408 Request Timeout',
+};
+
+/**
+ * Refuses requests that are not HTTP, too slow or too large. The error contains the received bytes, maybe with a token,
+ * so nothing of it is logged.
+ */
+function refuse(error: Error, socket: Socket & { readonly _httpMessage?: ServerResponse | null }): void {
+  // Within an answer another one would look like its body.
+  if (!socket.writable || socket._httpMessage) return void socket.destroy();
+  const status = REFUSALS[errorCode(error) ?? ''] ?? '400 Bad Request';
+  socket.end(`HTTP/1.1 ${status}\r\nContent-Type: text/plain\r\nContent-Length: 0\r\nConnection: close\r\n\r\n`);
 }

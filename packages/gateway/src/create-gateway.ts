@@ -1,43 +1,17 @@
 import http, { type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
-import { errorCode, isCodedError, type Clock, type Logger, type Random } from '@quarry/runtime';
-import { answerPing, isPing } from './answer-ping.ts';
-import { createClientConnections } from './client-connections.ts';
-import { createDeleteImage } from './delete-image.ts';
-import { callerOf, type Exchange, type Handler } from './exchange.ts';
-import { answerError, createForward, failureStatus } from './forward.ts';
-import { GatewayError } from './gateway-error.ts';
+import { errorCode, isCodedError, type Logger } from '@quarry/runtime';
+import { createClientConnections, createServer } from './client-connections.ts';
+import { callerOf, route, type Exchange, type GatewayDeps, type Handler, type Route } from './exchange.ts';
+import { forward, forwardDeletion } from './forward.ts';
+import { clientGone, GatewayError, messageOf } from './gateway-error.ts';
+import { createUpstream, type UpstreamOptions } from './glance/upstream.ts';
 import { createHostLoad } from './host-load.ts';
-import { gatewayDefaults, type GatewayNumbers } from './options.ts';
-import type { ImageService } from './ports/image-service.ts';
-import type { GatewayObserver } from './ports/observer.ts';
-import type { PreparedDisks } from './ports/prepared-disks.ts';
-import { createServeFile } from './read/serve-file.ts';
-import { route, type Route } from './route.ts';
-import { createHiddenHashes, createShowImage } from './show-image.ts';
-import type { Spool } from './spool.ts';
-import type { UploadMarks } from './upload/upload-marks.ts';
-import { createTakeUpload, type TakeUploadDeps } from './upload/take-upload.ts';
-import { createUpstream, type UpstreamOptions } from './upstream.ts';
-
-export interface GatewayDeps {
-  readonly images: ImageService;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-  readonly observer: GatewayObserver;
-  /** Where uploads are kept until Glance has taken them; without one they stream. See openSpool. */
-  readonly spool?: Spool | undefined;
-  /** See HandlerDeps. */
-  readonly overflow?: Spool | undefined;
-  /**
-   * Remembers across crashes which uploads have begun. Without it, Nova can send the rest of a file as if it were the
-   * whole. See openUploadMarks.
-   */
-  readonly uploadMarks?: UploadMarks | undefined;
-  /** Undefined, or returns undefined, if this host prepares no disks. */
-  readonly preparedDisks?: (() => PreparedDisks | undefined) | undefined;
-}
+import { withDefaults, type GatewayNumbers } from './options.ts';
+import { forwardMetadata } from './prepared-disks.ts';
+import { FileRequest } from './read/serve-file.ts';
+import { answerError } from './respond.ts';
+import { createTakeUpload } from './upload/take-upload.ts';
 
 export interface GatewayOptions extends Partial<GatewayNumbers> {
   /** The real Glance. */
@@ -59,17 +33,28 @@ export interface Gateway {
 
 export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gateway {
   const { clock, logger, observer } = deps;
-  const numbers = numbersOf(options);
+  const numbers = withDefaults(options);
   const upstream = createUpstream(deps, { ...numbers, ...options.glance });
-  const handlers = createHandlers({ ...deps, upstream, numbers, load: createHostLoad(deps) });
+  const parts = { ...deps, upstream, numbers, load: createHostLoad(deps), hiddenHashes: new Set<string>() };
+  const handlers: Record<Route['kind'], Handler> = {
+    show: (exchange) => forwardMetadata(parts, exchange),
+    'file-get': (exchange) => new FileRequest(parts, exchange).serve(),
+    'file-put': createTakeUpload(parts),
+    delete: (exchange) => forwardDeletion(parts, exchange),
+    other: (exchange) => forward(parts, exchange),
+  };
   const clients = createClientConnections(numbers.maxConnections);
-  /** With whether the socket is systemd's. */
+  /** The value is true if the socket comes from systemd. */
   const servers = new Map<http.Server, boolean>();
   const running = new Map<AbortController, Promise<void>>();
   let isClosing = false;
 
   const handle = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
-    if (isPing(request)) return answerPing(response, isClosing);
+    // A load balancer checks the gateway itself this way (RFC 9110, 7.6.2). /healthcheck is passed on to Glance.
+    if (request.method === 'OPTIONS' && request.headers['max-forwards'] === '0')
+      return void response
+        .writeHead(isClosing ? 503 : 200, { 'Content-Type': 'text/plain', 'Content-Length': 0 })
+        .end();
     const ending = new AbortController();
     const startedAtMs = clock.now();
     const method = request.method ?? '';
@@ -84,11 +69,10 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       accept: () => clients.accept(request.socket),
     };
     const { kind } = exchange.route;
-    response.on('error', () => {}); // a client that leaves; told by 'close'
+    response.on('error', () => {}); // the client has left, and 'close' follows
     response.once('close', () => {
       if (response.headersSent) observer.answered(kind, response.statusCode, clock.now() - startedAtMs);
-      if (!response.writableFinished)
-        ending.abort(new GatewayError('GATEWAY_CLIENT_GONE', 'the client closed the connection'));
+      if (!response.writableFinished) ending.abort(clientGone());
     });
     const answered = answer(handlers[kind], exchange, logger).finally(() => {
       running.delete(ending);
@@ -148,19 +132,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   };
 }
 
-function createHandlers(deps: TakeUploadDeps): Readonly<Record<Route['kind'], Handler>> {
-  const forward = createForward(deps);
-  const hiddenHashes = createHiddenHashes();
-  return {
-    show: createShowImage(deps, hiddenHashes),
-    'file-get': createServeFile(deps, hiddenHashes),
-    'file-put': createTakeUpload(deps),
-    delete: createDeleteImage(deps),
-    other: forward,
-  };
-}
-
-/** Runs a handler; what it could not answer is answered here, or cut where an answer has begun: never ended as if it were whole. */
+/** Runs a handler and answers its errors. A response that has begun is cut, so that it never looks complete. */
 async function answer(handler: Handler, exchange: Exchange, logger: Logger): Promise<void> {
   const { request, response, route: asked, signal } = exchange;
   const method = request.method ?? '';
@@ -170,7 +142,7 @@ async function answer(handler: Handler, exchange: Exchange, logger: Logger): Pro
     const code = errorCode(error) ?? 'unknown';
     if (code !== 'GATEWAY_CLIENT_GONE') {
       // The message only: other properties of a foreign error may hold what a client sent.
-      const reason = isCodedError(error) ? error.message : String(error instanceof Error ? error.message : error);
+      const reason = messageOf(error);
       logger.warn('a request to the gateway failed', { route: asked.kind, method, image: asked.image, code, reason });
     }
     if (response.headersSent || signal.aborted) return void request.socket.destroy();
@@ -179,59 +151,20 @@ async function answer(handler: Handler, exchange: Exchange, logger: Logger): Pro
   }
 }
 
-function createServer(numbers: GatewayNumbers, onRequest: http.RequestListener): http.Server {
-  const server = http.createServer({
-    maxHeaderSize: numbers.maxHeaderBytes,
-    highWaterMark: numbers.socketBufferBytes,
-    keepAliveTimeout: numbers.idleConnectionMs,
-    // On a slow link a snapshot takes hours. Without its own limit, Node would not limit the headers either.
-    requestTimeout: 0,
-    headersTimeout: numbers.idleConnectionMs,
-    connectionsCheckingInterval: numbers.idleConnectionMs,
-    noDelay: true,
-    // Notices clients that are gone without a word.
-    keepAlive: true,
-    keepAliveInitialDelay: numbers.stallMs,
-    // Glance decides what it takes; it hears every line of a repeated header.
-    requireHostHeader: false,
-  });
-  server.on('request', onRequest);
-  // Glance answers `Expect: 100-continue`, not Node in its place.
-  server.on('checkContinue', onRequest);
-  server.on('checkExpectation', onRequest);
-  server.on('clientError', refuse);
-  return server;
-}
-
-const REFUSALS: Readonly<Record<string, string>> = {
-  HPE_HEADER_OVERFLOW: '431 Request Header Fields Too Large',
-  ERR_HTTP_REQUEST_TIMEOUT: '408 Request Timeout',
-};
-
-/**
- * Refuses requests that are not HTTP, too slow or too large. The error contains the received bytes, maybe with a token,
- * so nothing of it is logged.
- */
-function refuse(error: Error, socket: Socket & { readonly _httpMessage?: ServerResponse | null }): void {
-  // Within an answer another one would look like its body.
-  if (!socket.writable || socket._httpMessage) return void socket.destroy();
-  const status = REFUSALS[errorCode(error) ?? ''] ?? '400 Bad Request';
-  socket.end(`HTTP/1.1 ${status}\r\nContent-Type: text/plain\r\nContent-Length: 0\r\nConnection: close\r\n\r\n`);
-}
-
 function clientOf(socket: Socket): string {
   const { remoteAddress = 'unknown', remotePort = 0 } = socket;
   return remoteAddress.includes(':') ? `[${remoteAddress}]:${remotePort}` : `${remoteAddress}:${remotePort}`;
 }
 
-function numbersOf(options: GatewayOptions): GatewayNumbers {
-  const numbers: Record<keyof GatewayNumbers, number> = { ...gatewayDefaults };
-  for (const name of Object.keys(gatewayDefaults) as (keyof GatewayNumbers)[])
-    numbers[name] = options[name] ?? numbers[name];
-  // A smaller stallMs also shortens the other limits that keep a client waiting.
-  numbers.cutMs = options.cutMs ?? 10 * numbers.stallMs;
-  numbers.answerMs = options.answerMs ?? numbers.cutMs;
-  numbers.switchMs = options.switchMs ?? numbers.stallMs / 3;
-  numbers.openMs = options.openMs ?? numbers.stallMs / 3;
-  return numbers;
+/** Idempotent methods (RFC 9110, 9.2.2). PUT is missing because Nova does not rewind its file. */
+const REPEATABLE = new Set(['GET', 'HEAD', 'OPTIONS', 'DELETE']);
+
+/**
+ * The status if Glance did not answer. Nova repeats a request only after a 503. It must not repeat an upload whose data
+ * it has sent: its file is at the end then, and the second upload would be empty.
+ */
+function failureStatus(method: string, error: unknown): number {
+  if (REPEATABLE.has(method)) return 503;
+  // Nothing was sent of the others where the connection was not made.
+  return method !== 'PUT' && isCodedError(error) && error.canRetry ? 503 : 502;
 }

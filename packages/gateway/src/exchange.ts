@@ -1,13 +1,12 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
+import { imageRef, type ImageRef } from '@quarry/content';
 import type { Clock, Logger, Random } from '@quarry/runtime';
+import type { Upstream } from './glance/upstream.ts';
 import type { HostLoad } from './host-load.ts';
 import type { GatewayNumbers } from './options.ts';
-import type { Caller, ImageService } from './ports/image-service.ts';
-import type { GatewayObserver } from './ports/observer.ts';
-import type { PreparedDisks } from './ports/prepared-disks.ts';
-import type { Route } from './route.ts';
+import type { Caller, GatewayObserver, ImageService, PreparedDisks } from './ports.ts';
 import type { Spool } from './spool.ts';
-import type { Upstream } from './upstream.ts';
+import type { UploadMarks } from './upload/repeated-uploads.ts';
 
 /** One request and its answer. */
 export interface Exchange {
@@ -33,22 +32,6 @@ export interface Exchange {
  */
 export type Handler = (exchange: Exchange) => Promise<void>;
 
-/** The parts of the gateway that handlers use. */
-export interface HandlerDeps {
-  readonly upstream: Upstream;
-  readonly images: ImageService;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-  readonly observer: GatewayObserver;
-  readonly numbers: GatewayNumbers;
-  /** Undefined, or returns undefined, if this host prepares no disks. */
-  readonly preparedDisks?: (() => PreparedDisks | undefined) | undefined;
-  /** Where the part of a passing image waits that is not stored yet. Without it, an image that comes too fast is not stored. */
-  readonly overflow?: Spool | undefined;
-  readonly load: HostLoad;
-}
-
 /** The client's headers. Repeated ones are joined as in Node. */
 export function callerOf(request: IncomingMessage): Caller {
   const headers: Record<string, string> = {};
@@ -62,4 +45,65 @@ export function callerOf(request: IncomingMessage): Caller {
 export function hasBody(request: IncomingMessage): boolean {
   if (request.headers['transfer-encoding'] !== undefined) return true;
   return Number(request.headers['content-length'] ?? 0) > 0;
+}
+
+export interface GatewayDeps {
+  readonly images: ImageService;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly observer: GatewayObserver;
+  /** Where uploads are kept until Glance has taken them; without one they stream. See openSpool. */
+  readonly spool?: Spool | undefined;
+  /** Holds the data of a passing image until it is stored. Without it, an image that comes too fast is not stored. */
+  readonly overflow?: Spool | undefined;
+  /**
+   * Remembers across crashes which uploads have begun. Without it, Nova can send the rest of a file as if it were the
+   * whole. See openUploadMarks.
+   */
+  readonly uploadMarks?: UploadMarks | undefined;
+  /** Undefined, or returns undefined, if this host prepares no disks. */
+  readonly preparedDisks?: (() => PreparedDisks | undefined) | undefined;
+}
+
+/** The parts of the gateway that handlers use. */
+export interface HandlerDeps extends GatewayDeps {
+  readonly upstream: Upstream;
+  readonly numbers: GatewayNumbers;
+  readonly load: HostLoad;
+  /** Downloads whose client got the metadata without the hash, by `downloadKey`. See prepared-disks.ts. */
+  readonly hiddenHashes: Set<string>;
+}
+
+/** Connects the two requests of a download: Nova sends the same request id with both. Other clients send none. */
+export function downloadKey({ request, route }: Exchange): string | undefined {
+  const requestId = request.headers['x-openstack-request-id'];
+  return typeof requestId === 'string' ? `${requestId} ${route.image}` : undefined;
+}
+
+/** What a request asks for, as far as the gateway takes a part in it. Everything else is `other` and passes through. */
+export type Route =
+  | { readonly kind: 'show' | 'file-get' | 'file-put' | 'delete'; readonly image: ImageRef }
+  | { readonly kind: 'other'; readonly image?: undefined };
+
+const OTHER: Route = { kind: 'other' };
+
+/**
+ * Matches only the plain spelling of a path. Escaped, doubled or odd paths are passed on to Glance. Ids are
+ * case-sensitive UUIDs.
+ */
+const IMAGE_PATH = /^\/v2\/images\/([0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})(\/file)?(?:\?[^#]*)?$/;
+
+/** @param target the request line's, as it came */
+export function route(method: string, target: string): Route {
+  const match = IMAGE_PATH.exec(target);
+  if (match?.[1] === undefined) return OTHER;
+  const kind = kindOf(method, match[2] !== undefined);
+  return kind === undefined ? OTHER : { kind, image: imageRef(match[1]) };
+}
+
+function kindOf(method: string, isFile: boolean): Exclude<Route['kind'], 'other'> | undefined {
+  if (method === 'GET') return isFile ? 'file-get' : 'show';
+  if (method === 'PUT') return isFile ? 'file-put' : undefined;
+  return method === 'DELETE' && !isFile ? 'delete' : undefined;
 }

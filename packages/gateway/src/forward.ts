@@ -1,26 +1,21 @@
-import type { ServerResponse } from 'node:http';
-import { isCodedError } from '@quarry/runtime';
-import type { Exchange, Handler, HandlerDeps } from './exchange.ts';
-import { hasBody } from './exchange.ts';
-import { endToEndHeaders } from './headers.ts';
-import { withLinksToClient } from './links-to-client.ts';
-import { relayBody } from './relay-body.ts';
-import type { UpstreamAnswer } from './upstream.ts';
+import { Readable } from 'node:stream';
+import { errorCode } from '@quarry/runtime';
+import { hasBody, type Exchange, type HandlerDeps } from './exchange.ts';
+import { messageOf } from './gateway-error.ts';
+import { askBefore, boundImage } from './glance/image-record.ts';
+import { readAnswer, readBody, type GlanceDeps, type UpstreamAnswer } from './glance/upstream.ts';
+import { findHeader } from './headers.ts';
+import type { GlanceImage } from './ports.ts';
+import { writeBody, writeHeadOf, type BodyListener } from './respond.ts';
 
-/** Passes a request on to Glance and its answer back, byte for byte, whatever they are. */
-export function createForward(deps: HandlerDeps): Handler {
-  return async (exchange) => {
-    const answer = await askGlance(deps, exchange);
-    await relayAnswer(deps, exchange, await withLinksToClient(deps, exchange, answer));
-  };
+/** Passes a request on to Glance, and its answer back. */
+export async function forward(deps: HandlerDeps, exchange: Exchange): Promise<void> {
+  const answer = await askGlance(deps, exchange);
+  await relayAnswer(deps, exchange, await withLinksToClient(deps, exchange, answer));
 }
 
 /** Sends the client's request, as it is, to Glance. Rejects as `Upstream.request` does. */
-export function askGlance(
-  { upstream }: Pick<HandlerDeps, 'upstream'>,
-  exchange: Exchange,
-  isData = false,
-): Promise<UpstreamAnswer> {
+export function askGlance({ upstream }: GlanceDeps, exchange: Exchange, isData = false): Promise<UpstreamAnswer> {
   const { request, response, signal } = exchange;
   return upstream.request({
     method: request.method ?? 'GET',
@@ -33,59 +28,82 @@ export function askGlance(
   });
 }
 
-/**
- * Sends an answer of Glance to the client. Resolves to the size of the body when all is sent. If it rejects, the
- * connection must be closed.
- */
+/** Sends an answer of Glance to the client. If it rejects, the connection must be cut. */
 export async function relayAnswer(
-  { clock, numbers }: Pick<HandlerDeps, 'clock' | 'numbers'>,
-  { response, accept }: Pick<Exchange, 'response' | 'accept'>,
+  { clock, numbers }: GlanceDeps,
+  exchange: Exchange,
   answer: UpstreamAnswer,
-  onSent?: (bytes: number) => void,
-): Promise<number> {
-  if (answer.status < 300) accept();
-  writeHeadOf(response, answer);
+  listener?: BodyListener,
+): Promise<void> {
+  if (answer.status < 300) exchange.accept();
+  writeHeadOf(exchange.response, answer);
   // No other source can continue this body, so a store that is slow for a while gets more time than `stallMs`.
-  return await relayBody(answer.body, response, { clock, stallMs: numbers.cutMs }, onSent);
+  await writeBody(exchange, readBody(answer, clock, numbers.cutMs), listener);
 }
-
-/** Status line and headers of an answer, as Glance sent them. */
-export function writeHeadOf(response: ServerResponse, answer: UpstreamAnswer): void {
-  const headers = endToEndHeaders(answer.rawHeaders);
-  // Without it Nova fails on the header, not on the error, and does not try again.
-  if (answer.status >= 400 && answer.header('content-type') === undefined) headers.push('Content-Type', 'text/plain');
-  writeHead(response, answer.status, answer.statusMessage, headers);
-}
-
-/** Exactly these headers, and what the connection itself needs, in the words of Glance. */
-export function writeHead(response: ServerResponse, status: number, message: string, headers: readonly string[]): void {
-  const sent = [...headers];
-  response.sendDate = false;
-  // HTTP/1.1 keeps connections open by default, but Glance answers a client that asks for it. Node adds the header if
-  // this connection closes.
-  if (response.shouldKeepAlive && response.req.httpVersionMinor >= 1) {
-    if (response.req.headers.connection?.toLowerCase() === 'keep-alive') sent.push('Connection', 'keep-alive');
-    else response.removeHeader('Connection');
-  }
-  response.writeHead(status, message, sent);
-}
-
-/** An answer of the gateway's own, in words. */
-export function answerError(response: ServerResponse, status: number, message: string): void {
-  const body = Buffer.from(`${message}\n`);
-  response.writeHead(status, { 'Content-Type': 'text/plain; charset=UTF-8', 'Content-Length': body.length });
-  response.end(body);
-}
-
-/** To ask twice is to ask once (RFC 9110, 9.2.2); PUT is one of them, but not as Nova does it. */
-const REPEATABLE = new Set(['GET', 'HEAD', 'OPTIONS', 'DELETE']);
 
 /**
- * The status if Glance did not answer. Nova repeats a request only after a 503. It must not repeat an upload whose data
- * it has sent: its file is at the end then, and the second upload would be empty.
+ * Glance puts its own address into the list of its API versions, and into `Location`. A client that follows such a link
+ * would leave the gateway, so the links are changed to the address that the client used. A redirect to the same path
+ * over HTTPS stays as it is: changed, it would lead in a circle.
  */
-export function failureStatus(method: string, error: unknown): number {
-  if (REPEATABLE.has(method)) return 503;
-  // Nothing was sent of the others where the connection was not made.
-  return method !== 'PUT' && isCodedError(error) && error.canRetry ? 503 : 502;
+export async function withLinksToClient(
+  deps: GlanceDeps,
+  { request }: Pick<Exchange, 'request'>,
+  answer: UpstreamAnswer,
+): Promise<UpstreamAnswer> {
+  const { host } = request.headers;
+  if (host === undefined || answer.header('content-encoding') !== undefined) return answer;
+  const changed = (text: string): string => {
+    const glance = deps.upstream.url.replace(/^https?:\/\//, '').replace(/[.*+?^${}()|[\]\\]/g, '\\$&');
+    return text.replaceAll(new RegExp(`https?://${glance}(?=/)`, 'gi'), () => `http://${host}`);
+  };
+  const location = changed(answer.header('location') ?? '');
+  if (location !== '' && location !== `http://${host}${request.url}`) return withHeaders(answer, { location });
+  const isVersions = answer.status === 300 || /^\/versions\/?$/.test(request.url ?? '');
+  if (!isVersions || request.method !== 'GET') return answer;
+  const body = await readAnswer(deps, answer);
+  const bytes = Buffer.from(changed(body.toString('latin1')), 'latin1');
+  return { ...withHeaders(answer, { 'content-length': `${bytes.length}` }), body: Readable.from([bytes]) };
+}
+
+/** The same answer with other values for headers that it already has. Names are lower-case. */
+export function withHeaders(answer: UpstreamAnswer, values: Readonly<Record<string, string>>): UpstreamAnswer {
+  const rawHeaders = answer.rawHeaders.map((text, i) =>
+    i % 2 === 0 ? text : (values[(answer.rawHeaders[i - 1] as string).toLowerCase()] ?? text),
+  );
+  return { ...answer, rawHeaders, header: (name) => findHeader(rawHeaders, name) };
+}
+
+/**
+ * `DELETE /v2/images/{id}`: Nova deletes a snapshot after the unshelve. Glance decides. If it has deleted the image,
+ * the whole cluster forgets it. Any other answer changes nothing: a user without access gets a 404 for an image that
+ * exists.
+ */
+export async function forwardDeletion(deps: HandlerDeps, exchange: Exchange): Promise<void> {
+  // Asked before the deletion, because Glance cannot answer afterwards. If this caller cannot see the image, there is
+  // nothing to forget.
+  const record = (await askBefore(deps, exchange))?.record;
+  const image = record && boundImage(record);
+  const answer = await askGlance(deps, exchange);
+  if (answer.status === 204 && exchange.route.image) deps.preparedDisks?.()?.deleted(exchange.route.image);
+  const forgotten = answer.status === 204 && image ? forget(deps, image) : undefined;
+  await relayAnswer(deps, exchange, answer);
+  await Promise.race([forgotten, aborted(exchange.signal)]); // a gateway that closes waits for it, not for ever
+}
+
+/** Never rejects: an image that is not forgotten is found out when it is used next, and ends with its time to live. */
+async function forget({ images, logger }: HandlerDeps, image: GlanceImage): Promise<void> {
+  try {
+    await images.forget(image);
+  } catch (error) {
+    const message = messageOf(error);
+    logger.warn('could not delete an image on all hosts', { image: image.ref, code: errorCode(error), message });
+  }
+}
+
+function aborted(signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    if (signal.aborted) resolve();
+    else signal.addEventListener('abort', () => resolve(), { once: true });
+  });
 }

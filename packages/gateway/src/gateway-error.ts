@@ -30,3 +30,11 @@ export type GatewayErrorCode =
 
 /** What the gateway fails with. Never holds a token. */
 export class GatewayError extends CodedError<GatewayErrorCode> {}
+
+export function clientGone(): GatewayError {
+  return new GatewayError('GATEWAY_CLIENT_GONE', 'the client closed the connection');
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}

@@ -1,43 +1,5 @@
 /** The default numbers of the gateway. Times are in milliseconds, sizes in bytes. */
-export const gatewayDefaults: Readonly<
-  Record<
-    | 'stallMs'
-    | 'cutMs'
-    | 'acceptMs'
-    | 'turnMs'
-    | 'answerMs'
-    | 'switchMs'
-    | 'openMs'
-    | 'retryMs'
-    | 'returnMs'
-    | 'holdAfterMs'
-    | 'holdBeforeMs'
-    | 'holdReadMs'
-    | 'minImageBytes'
-    | 'teeBytes'
-    | 'showMs'
-    | 'continueMs'
-    | 'clientIdleMs'
-    | 'uploadAnswerMs'
-    | 'drainMs'
-    | 'publishMs'
-    | 'clientGraceMs'
-    | 'clientShare'
-    | 'spoolRetryMs'
-    | 'spoolFirstDelayMs'
-    | 'spoolMaxDelayMs'
-    | 'maxRecordBytes'
-    | 'maxDiscardedBytes'
-    | 'maxHeaderBytes'
-    | 'maxConnections'
-    | 'maxUpstreamRequests'
-    | 'maxIdleUpstreamConnections'
-    | 'idleConnectionMs'
-    | 'idleUpstreamMs'
-    | 'socketBufferBytes',
-    number
-  >
-> = Object.freeze({
+export const gatewayDefaults = {
   /**
    * How long Glance may send nothing of a body, or not accept a connection. A download then continues from another
    * source, or with a new request.
@@ -88,10 +50,10 @@ export const gatewayDefaults: Readonly<
   /** How often something is read of such an answer, so that no proxy takes its connection for dead. */
   holdReadMs: 20_000,
   /** Smaller images pass through: the two questions that authorise a read cost Glance more than their data. */
-  minImageBytes: 2 ** 20,
+  minImageBytes: 1_048_576,
   /** Bytes in memory that an upload or a download may be ahead of the ingest that it feeds. The rest goes through a file. */
-  teeBytes: 16 * 2 ** 20,
-  /** How long Glance may take to say what an image is that is to be filled or deleted, before that goes on without the answer. */
+  teeBytes: 16_777_216,
+  /** How long an upload or a deletion waits for the metadata of its image. Then it continues without. */
   showMs: 10_000,
   /**
    * How long an upload waits for `100 Continue` before it sends its data (RFC 9110, 10.1.1): some servers never send
@@ -102,7 +64,7 @@ export const gatewayDefaults: Readonly<
   clientIdleMs: 900_000,
   /** How long Glance may take to answer an upload that it has wholly got. Stores that copy or cut it up take minutes. */
   uploadAnswerMs: 1_800_000,
-  /** How long a client may send on without looking at its answer when the gateway closes; at other times it may until it is done. */
+  /** How long a client may continue to send a refused upload while the gateway closes. */
   drainMs: 20_000,
   /** Maximum time that the answer to an upload waits until other hosts can find the image. Small images are ready by then. */
   publishMs: 250,
@@ -114,16 +76,16 @@ export const gatewayDefaults: Readonly<
   spoolRetryMs: 600_000,
   /** Upper end of the first pause between two tries; doubles each time. */
   spoolFirstDelayMs: 500,
-  /** Its largest. */
+  /** Longest pause between two tries. */
   spoolMaxDelayMs: 10_000,
   /** Largest record of an image that is read; Glance's is about 1 KiB. */
-  maxRecordBytes: 2 ** 20,
+  maxRecordBytes: 1_048_576,
   /**
    * An unwanted answer is read up to this size, so that its connection can be used again. A longer one is broken off.
    */
-  maxDiscardedBytes: 64 * 2 ** 10,
+  maxDiscardedBytes: 65_536,
   /** Headers of a request or an answer. Keystone's PKI tokens are the largest that are seen: some 10 KiB. */
-  maxHeaderBytes: 64 * 2 ** 10,
+  maxHeaderBytes: 65_536,
   /** Maximum number of client connections. See ClientConnections for what happens to further ones. Nova opens up to 64. */
   maxConnections: 1_024,
   /** Maximum number of requests without a body that wait for Glance to answer. Further ones wait for their turn. */
@@ -135,8 +97,14 @@ export const gatewayDefaults: Readonly<
   /** How long a connection to Glance is kept open between two requests. */
   idleUpstreamMs: 5_000,
   /** What Node reads at a time, and keeps of a client that does not read, per connection. */
-  socketBufferBytes: 2 ** 20,
-});
+  socketBufferBytes: 1_048_576,
+};
 
-/** `gatewayDefaults`, each of them as it is wanted. */
-export type GatewayNumbers = typeof gatewayDefaults;
+/** The numbers that one gateway uses. */
+export type GatewayNumbers = Readonly<typeof gatewayDefaults>;
+
+export function withDefaults(options: Partial<GatewayNumbers>): GatewayNumbers {
+  // A smaller stallMs also shortens the other limits that keep a client waiting.
+  const { stallMs = gatewayDefaults.stallMs, cutMs = 10 * stallMs } = options;
+  return { ...gatewayDefaults, cutMs, answerMs: cutMs, switchMs: stallMs / 3, openMs: stallMs / 3, ...options };
+}

@@ -9,6 +9,7 @@
  * The source is read only while `first` is read. Both get the same buffers: neither may write into them.
  * `second` ends without an error only if `first` was read to the end of a source that ended without an error.
  */
+import { BLOCK_OFFSET_BYTES } from '@quarry/runtime';
 import { GatewayError } from './gateway-error.ts';
 import type { HostLoad } from './host-load.ts';
 import type { SpoolFile } from './spool.ts';
@@ -183,4 +184,15 @@ function nextTurn(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
   });
+}
+
+/**
+ * Frees the memory of a buffer at once. Waiting for the garbage collector made an upload of 512 MiB mark the whole heap
+ * 25 times, a third of the upload's CPU time. The buffer is empty afterwards and must not be read. Does nothing for a
+ * part of a larger buffer.
+ */
+export function freeBuffer({ buffer, byteOffset, byteLength }: Uint8Array): void {
+  if (!(buffer instanceof ArrayBuffer)) return;
+  const isBlock = byteOffset === BLOCK_OFFSET_BYTES && byteOffset + byteLength === buffer.byteLength; // see allocateBlock
+  if (isBlock || buffer.byteLength === byteLength) buffer.transfer(0);
 }

@@ -1,6 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { freeBuffer } from '../src/free-buffer.ts';
-import { createTee } from '../src/tee.ts';
+import { createTee, freeBuffer } from '../src/tee.ts';
 
 describe('a buffer that is freed', () => {
   it('is empty, and its memory is given back', () => {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { GatewayError } from '../src/gateway-error.ts';
-import { createPatience } from '../src/read/patience.ts';
+import { createPatience } from '../src/read/download-bytes.ts';
 
 const numbers = { cutMs: 300_000, stallMs: 30_000 };
 const silence = new GatewayError('GATEWAY_STALLED', 'nothing came');

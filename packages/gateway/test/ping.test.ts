@@ -3,10 +3,8 @@ import http from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { createGateway } from '../src/create-gateway.ts';
-import type { Gateway } from '../src/create-gateway.ts';
-import type { ImageService } from '../src/ports/image-service.ts';
-import type { GatewayObserver } from '../src/ports/observer.ts';
+import { createGateway, type Gateway } from '../src/create-gateway.ts';
+import type { GatewayObserver, ImageService } from '../src/ports.ts';
 
 const nobody = (): never => {
   throw new Error('nobody asked for an image');

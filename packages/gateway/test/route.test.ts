@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { route } from '../src/route.ts';
+import { route } from '../src/exchange.ts';
 
 const ID = '7f2f0b1c-5d41-4f5c-9a51-0d9a6a9d1b2e';
 

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { createTee } from '../src/tee.ts';
 import { openSpool, type Spool } from '../src/spool.ts';
+import { createTee } from '../src/tee.ts';
 
 const OPTIONS = { maxAheadBytes: 10_000 };
 const MIB = 2 ** 20;

@@ -1,25 +1,35 @@
-import type { BytesBySource, OpenedImage, OriginRead } from '../ports/image-service.ts';
-import type { UpstreamAnswer } from '../upstream.ts';
+import { errorCode, type Clock } from '@quarry/runtime';
+import type { HandlerDeps } from '../exchange.ts';
+import { GatewayError, messageOf } from '../gateway-error.ts';
+import type { BytesBySource, Caller, GlanceImage, ImageService, OpenedImage, OriginRead } from '../ports.ts';
 
 /** Consecutive bytes of an image, from one place. */
-export interface ByteSource {
+export interface ByteSource extends Omit<OpenedImage, 'bytes'> {
   readonly kind: 'quarry' | 'glance';
   /** The next bytes; one call at a time. */
   next(): Promise<IteratorResult<Uint8Array, unknown>>;
-  /** Ends it, whatever it is doing; what waits for it must not rely on being told. */
+  /** Stops all work. A call of `next` that is under way may never settle. */
   end(reason: unknown): void;
-  /** Plain bytes of the image, so far. */
-  bytesBySource(): BytesBySource;
-  /** Grows while there is reason to wait though none of those bytes come: see OpenedImage. */
-  moves?(): number;
-  /** The bytes are verified only at the end of the image. If the source fails before, the download is cut. */
-  readonly isProvenLast?: boolean;
-  /** Reuses a buffer that is not read any more. Ignores buffers of other sources. */
-  recycle?(bytes: Uint8Array): void;
 }
 
-/** What Quarry has opened. `ending` is that of the signal it was opened with. */
-export function quarrySource(opened: OpenedImage, ending: AbortController): ByteSource {
+/**
+ * Opens an image in Quarry. Undefined if no node knows it. `signal` only ends the opening; the source lives until
+ * `wanted.signal` aborts.
+ */
+export async function openQuarrySource(
+  images: ImageService,
+  wanted: Wanted,
+  signal: AbortSignal,
+  onProgress?: () => void,
+): Promise<ByteSource | undefined> {
+  const { image, caller, offset, length } = wanted;
+  const ending = new AbortController();
+  const onAbort = (): void => ending.abort(signal.reason);
+  signal.addEventListener('abort', onAbort, { once: true });
+  const opened = await images
+    .open(image, { caller, offset, length, signal: AbortSignal.any([wanted.signal, ending.signal]), onProgress })
+    .finally(() => signal.removeEventListener('abort', onAbort));
+  if (!opened) return undefined;
   const iterator = opened.bytes[Symbol.asyncIterator]();
   return {
     kind: 'quarry',
@@ -36,51 +46,6 @@ export function quarrySource(opened: OpenedImage, ending: AbortController): Byte
   };
 }
 
-export interface GlanceSourceOptions {
-  /** The budget that it comes under; released with the source. */
-  readonly read: OriginRead | undefined;
-  /** Bytes before the requested range, to be dropped. */
-  readonly skipBytes: number;
-  /** Bytes of the requested range, if the body continues after it. */
-  readonly length?: number;
-  readonly signal: AbortSignal;
-}
-
-/** The body of an answer of Glance, each block as the budget lets it. */
-export function glanceSource(
-  answer: UpstreamAnswer,
-  { read, skipBytes, length = Infinity, signal }: GlanceSourceOptions,
-): ByteSource {
-  const { body } = answer;
-  const ending = new AbortController();
-  const waiting = { signal: AbortSignal.any([signal, ending.signal]) };
-  let seenBytes = 0;
-  const blocks = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
-    for await (const block of body as AsyncIterable<Uint8Array>) {
-      // Also for what is thrown away: it has crossed the store's link.
-      await read?.take(block.length, waiting);
-      const from = skipBytes - seenBytes;
-      seenBytes += block.length;
-      const wanted = block.subarray(Math.max(0, from), Math.max(0, from + length));
-      if (wanted.length > 0) yield wanted;
-    }
-  };
-  const iterator = blocks();
-  let isEnded = false;
-  return {
-    kind: 'glance',
-    next: () => iterator.next(),
-    end(reason) {
-      if (isEnded) return;
-      isEnded = true;
-      ending.abort(reason);
-      body.destroy();
-      read?.release();
-    },
-    bytesBySource: () => ({ local: 0, peer: 0, seeder: 0, origin: seenBytes }),
-  };
-}
-
 export function sumBySource(sources: readonly ByteSource[]): BytesBySource {
   const sum = { local: 0, peer: 0, seeder: 0, origin: 0 };
   for (const source of sources) {
@@ -91,4 +56,184 @@ export function sumBySource(sources: readonly ByteSource[]): BytesBySource {
     sum.origin += origin;
   }
   return sum;
+}
+
+export interface Wanted {
+  readonly image: GlanceImage;
+  readonly caller: Caller;
+  /** First byte of the image. */
+  readonly offset: number;
+  readonly length: number;
+  readonly signal: AbortSignal;
+}
+
+export type Found =
+  | { readonly kind: 'quarry'; readonly source: ByteSource }
+  /** This host may read from Glance. `read` is undefined if the budget has failed. */
+  | { readonly kind: 'glance'; readonly read: OriginRead | undefined };
+
+export interface FindOptions {
+  /**
+   * How long Quarry may make no progress before the download also queues for a read of Glance; 0 queues at once. It
+   * queues earlier if Quarry refuses. Pieces of an image arrive in any order, so the first byte may be late. Hosts that
+   * gave up too early would all read from Glance.
+   */
+  readonly headStartMs: number;
+  /** How long before Quarry is asked for the first time. */
+  readonly openAfterMs: number;
+  /**
+   * Whether the whole image will be taken in as it comes from Glance: then one host reads it, and the others wait for
+   * what it publishes. Default false.
+   */
+  readonly isTakenIn?: boolean;
+  /** Called with the reason why Quarry cannot open the image. */
+  readonly onRefusal: (reason: string) => void;
+  /** Called when the download joins the queue for Glance. */
+  readonly onQueue?: (() => void) | undefined;
+}
+
+/**
+ * Finds a source for the bytes: Quarry, otherwise Glance as soon as its budget has room. Meanwhile Quarry is asked
+ * again, since the host that reads the image from Glance is publishing it. Rejects only with the signal's reason.
+ */
+export async function findSource(deps: HandlerDeps, wanted: Wanted, options: FindOptions): Promise<Found> {
+  const { images, clock, numbers } = deps;
+  const settled = new AbortController();
+  const signal = AbortSignal.any([wanted.signal, settled.signal]);
+  const firstRefusal = Promise.withResolvers<void>();
+  let progressAtMs = clock.now();
+
+  const tryQuarry = async (): Promise<Found> => {
+    if (options.openAfterMs > 0) await clock.sleep(options.openAfterMs, { signal });
+    for (;;) {
+      try {
+        const source = await openQuarrySource(images, wanted, signal, () => (progressAtMs = clock.now()));
+        if (source) return { kind: 'quarry', source };
+        options.onRefusal('unknown-image');
+      } catch (error) {
+        signal.throwIfAborted();
+        options.onRefusal(errorCode(error) ?? 'unknown');
+      }
+      firstRefusal.resolve();
+      await clock.sleep(numbers.retryMs, { signal });
+    }
+  };
+  const headStart = async (): Promise<void> => {
+    for (let ms = options.headStartMs; ms > 0; ms = progressAtMs + options.headStartMs - clock.now())
+      await clock.sleep(ms, { signal });
+  };
+  const tryGlance = async (): Promise<Found> => {
+    await Promise.race([firstRefusal.promise, headStart()]);
+    signal.throwIfAborted(); // the bytes may have been found in the same moment
+    options.onQueue?.();
+    return await queueForGlance(deps, { signal, image: options.isTakenIn ? wanted.image : undefined });
+  };
+
+  const tries = [tryQuarry(), tryGlance()];
+  let winner: Found | undefined;
+  try {
+    winner = await Promise.race(tries);
+    return winner;
+  } finally {
+    // A source or a read of Glance that comes too late must be released.
+    for (const late of tries) late.then((found) => found === winner || giveBack(found)).catch(() => {});
+    settled.abort(new Error('another source has the bytes'));
+  }
+}
+
+function giveBack(found: Found): void {
+  if (found.kind === 'glance') found.read?.release();
+  else found.source.end(new Error('another source had the bytes'));
+}
+
+async function queueForGlance(
+  { images, logger }: HandlerDeps,
+  options: Parameters<ImageService['openOriginRead']>[0],
+): Promise<Found> {
+  try {
+    return { kind: 'glance', read: await images.openOriginRead(options) };
+  } catch (error) {
+    options.signal.throwIfAborted();
+    // The budget is a courtesy to the store; without it a host must still get its image.
+    const message = messageOf(error);
+    logger.error(
+      'cannot apply the limit on reads from Glance. Reading the image without it, because Nova cannot wait',
+      { code: errorCode(error), message },
+    );
+    return { kind: 'glance', read: undefined };
+  }
+}
+
+/**
+ * @throws GatewayError GATEWAY_STALLED if nothing arrived for `limitMs`, the signal's reason, or the error of the
+ * source
+ */
+export function nextBlock(
+  source: ByteSource,
+  clock: Clock,
+  limitMs: number,
+  signal: AbortSignal,
+): Promise<IteratorResult<Uint8Array, unknown>> {
+  return new Promise((resolve, reject) => {
+    if (signal.aborted) return reject(signal.reason);
+    let cancel = (): void => {};
+    const settle = (): void => {
+      cancel();
+      signal.removeEventListener('abort', onAbort);
+    };
+    const onAbort = (): void => {
+      settle();
+      reject(signal.reason);
+    };
+    // Pieces arrive in any order, so the next block may come last. The wait continues while others arrive.
+    const watch = (seen: number): void => {
+      cancel = clock.after(limitMs, () => {
+        const now = progressOf(source);
+        if (now > seen) return watch(now);
+        settle();
+        reject(stalled(limitMs));
+      });
+    };
+    watch(progressOf(source));
+    signal.addEventListener('abort', onAbort);
+    source.next().then(
+      (block) => {
+        settle();
+        resolve(block);
+      },
+      (error: unknown) => {
+        settle();
+        reject(error);
+      },
+    );
+  });
+}
+
+/** Grows with whatever comes, and while a source has reason to believe that more will. */
+export function progressOf(source: ByteSource): number {
+  const { local, peer, seeder, origin } = source.bytesBySource();
+  return local + peer + seeder + origin + (source.moves?.() ?? 0);
+}
+
+/** Throws if a source has ended too early, or has sent too many bytes. */
+export function checkBlock(
+  block: IteratorResult<Uint8Array, unknown>,
+  kind: ByteSource['kind'],
+  { at, length }: { readonly at: number; readonly length: number },
+): asserts block is IteratorYieldResult<Uint8Array> {
+  const code = kind === 'glance' ? 'GATEWAY_GLANCE_TRUNCATED' : 'GATEWAY_SOURCE_BROKEN';
+  const details = { at, length, kind };
+  if (block.done === true) {
+    throw new GatewayError(code, `a source sent only ${at} of ${length} bytes`, { details });
+  }
+  if (at + block.value.length > length) {
+    throw new GatewayError('GATEWAY_SOURCE_BROKEN', `a source sent more than the requested ${length} bytes`, {
+      details,
+    });
+  }
+}
+
+export function stalled(ms: number): GatewayError {
+  const message = `received no data of the image from Glance or other hosts for ${ms / 1000} s`;
+  return new GatewayError('GATEWAY_STALLED', message, { details: { ms } });
 }

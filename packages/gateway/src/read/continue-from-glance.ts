@@ -1,34 +1,24 @@
-import type { HandlerDeps } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { endToEndHeaders, type RawHeaders } from '../headers.ts';
-import type { GlanceImage, OriginRead } from '../ports/image-service.ts';
-import { discardAnswer } from '../relay-body.ts';
-import { boundImage, isSameContent, showImage } from '../shown-image.ts';
-import type { UpstreamAnswer } from '../upstream.ts';
-import { glanceSource, type ByteSource } from './byte-source.ts';
-
-export interface Continuation {
-  readonly image: GlanceImage;
-  /** First byte of the image that is still missing. */
-  readonly offset: number;
-  readonly length: number;
-  /** Of the client's request for the data. */
-  readonly path: string;
-  readonly rawHeaders: RawHeaders;
-  readonly read: OriginRead | undefined;
-  readonly signal: AbortSignal;
-}
-
-type ContinueDeps = Pick<HandlerDeps, 'upstream' | 'clock' | 'numbers'>;
+import { boundImage, isSameContent, showImage } from '../glance/image-record.ts';
+import { discardAnswer, type GlanceDeps, type UpstreamAnswer } from '../glance/upstream.ts';
+import { endToEndHeaders } from '../headers.ts';
+import type { GlanceImage, OriginRead } from '../ports.ts';
+import type { ByteSource } from './byte-source.ts';
+import { isEncoded } from './decide-read.ts';
+import type { Download } from './download-bytes.ts';
 
 /**
  * Continues a download from Glance at `offset`. If Glance's store cannot read from the middle, the bytes before are
  * read and dropped. Glance is asked first whether the image is still the same, since an id can be reused.
  * @throws GatewayError; with `canRetry` if Glance may be able to later. `read` is not released then.
  */
-export async function continueFromGlance(deps: ContinueDeps, continuation: Continuation): Promise<ByteSource> {
-  const { image, offset, length, path, rawHeaders, read, signal } = continuation;
-  const shown = await showImage(deps, { ref: image.ref, path: `/v2/images/${image.ref}`, rawHeaders }, { signal });
+export async function continueFromGlance(
+  deps: GlanceDeps,
+  download: Download,
+  read: OriginRead | undefined,
+): Promise<ByteSource> {
+  const { image, offset, length, path, rawHeaders, signal } = download;
+  const shown = await showImage(deps, image.ref, rawHeaders, { signal });
   checkStatus(shown.status, 200, image);
   const now = shown.record && boundImage(shown.record);
   if (!now || !isSameContent(now, image)) throw changed(image, 'the image changed in Glance');
@@ -38,14 +28,11 @@ export async function continueFromGlance(deps: ContinueDeps, continuation: Conti
   headers.push('Accept-Encoding', 'identity'); // what the client has is plain
   const ask = (range: readonly string[]): Promise<UpstreamAnswer> =>
     deps.upstream.request({ method: 'GET', path, rawHeaders: [...headers, ...range], signal, isData: true });
-  const { clock, numbers } = deps;
-  const discard = (answer: UpstreamAnswer): void =>
-    discardAnswer(answer, numbers.maxDiscardedBytes, { clock, stallMs: numbers.stallMs });
 
   const isWhole = offset === 0 && length === image.imageBytes;
   let answer = await ask(isWhole ? [] : ['Range', `bytes=${offset}-${end - 1}`]);
   if (answer.status === 400 && !isWhole) {
-    discard(answer); // that is how Glance says that its store has no ranges
+    discardAnswer(deps, answer); // that is how Glance says that its store has no ranges
     answer = await ask([]);
   }
   try {
@@ -61,14 +48,9 @@ export async function continueFromGlance(deps: ContinueDeps, continuation: Conti
     checkLength(answer, image.imageBytes, image);
     return glanceSource(answer, { read, skipBytes: offset, length, signal });
   } catch (error) {
-    discard(answer);
+    discardAnswer(deps, answer);
     throw error;
   }
-}
-
-/** Whether the bytes on the way are others than those of the image. */
-export function isEncoded(answer: UpstreamAnswer): boolean {
-  return (answer.header('content-encoding') ?? 'identity') !== 'identity';
 }
 
 /** Whether Glance no longer accepts the caller's token. */
@@ -94,4 +76,49 @@ function changed(image: GlanceImage, why: string): GatewayError {
   return new GatewayError('GATEWAY_CONTENT_MISMATCH', `cannot continue the download of image ${image.ref}: ${why}`, {
     details: { ref: image.ref },
   });
+}
+
+export interface GlanceSourceOptions {
+  /** The budget that it comes under; released with the source. */
+  readonly read: OriginRead | undefined;
+  /** Bytes before the requested range, to be dropped. */
+  readonly skipBytes: number;
+  /** Bytes of the requested range, if the body continues after it. */
+  readonly length?: number;
+  readonly signal: AbortSignal;
+}
+
+/** The body of an answer of Glance, each block as the budget lets it. */
+export function glanceSource(
+  answer: UpstreamAnswer,
+  { read, skipBytes, length = Infinity, signal }: GlanceSourceOptions,
+): ByteSource {
+  const { body } = answer;
+  const ending = new AbortController();
+  const waiting = { signal: AbortSignal.any([signal, ending.signal]) };
+  let seenBytes = 0;
+  const blocks = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
+    for await (const block of body as AsyncIterable<Uint8Array>) {
+      // Also for what is thrown away: it has crossed the store's link.
+      await read?.take(block.length, waiting);
+      const from = skipBytes - seenBytes;
+      seenBytes += block.length;
+      const wanted = block.subarray(Math.max(0, from), Math.max(0, from + length));
+      if (wanted.length > 0) yield wanted;
+    }
+  };
+  const iterator = blocks();
+  let isEnded = false;
+  return {
+    kind: 'glance',
+    next: () => iterator.next(),
+    end(reason) {
+      if (isEnded) return;
+      isEnded = true;
+      ending.abort(reason);
+      body.destroy();
+      read?.release();
+    },
+    bytesBySource: () => ({ local: 0, peer: 0, seeder: 0, origin: seenBytes }),
+  };
 }

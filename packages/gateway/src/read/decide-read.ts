@@ -1,5 +1,6 @@
-import type { GlanceImage } from '../ports/image-service.ts';
-import { boundImage, type ImageRecord, type ShownImage } from '../shown-image.ts';
+import { boundImage, PROBE_ALLOWED, type ImageRecord, type ShownImage } from '../glance/image-record.ts';
+import type { UpstreamAnswer } from '../glance/upstream.ts';
+import type { GlanceImage } from '../ports.ts';
 
 /** What of a request for an image's data decides how it is answered. */
 export interface ReadRequest {
@@ -59,17 +60,9 @@ function findRefusal(request: ReadRequest, { status, record }: ShownImage, minIm
   return record.imageBytes < minImageBytes ? 'small' : undefined;
 }
 
-/**
- * A range beyond the end of the image. Glance answers it with 416 only if the caller may read the image: it checks
- * policy and status first, then the range, and reads the data last.
- */
-export function probeRange(image: Pick<GlanceImage, 'imageBytes'>): string {
-  return `bytes=${image.imageBytes}-`;
-}
-
 /** What an answer to the probe means. */
 export function decideByProbe(status: number): PassRead | { readonly kind: 'allowed' | 'refused' } {
-  if (status === 416) return { kind: 'allowed' };
+  if (status === PROBE_ALLOWED) return { kind: 'allowed' };
   if (status === 401 || status === 403 || status === 404) return { kind: 'refused' };
   return { kind: 'pass', reason: 'unclear-probe' };
 }
@@ -104,4 +97,20 @@ export function servedHead(
   if (requestId !== undefined) headers.push('X-Openstack-Request-Id', requestId);
   headers.push('Date', date.toUTCString());
   return isWhole ? { status: 200, message: 'OK', headers } : { status: 206, message: 'Partial Content', headers };
+}
+
+/** Whether an answer has the expected size and checksum. Only then another source can continue it. */
+export function isExpected(answer: UpstreamAnswer, { checksum, range }: AllowedRead): boolean {
+  const md5 = answer.header('content-md5');
+  return (
+    answer.status === (range.isWhole ? 200 : 206) &&
+    !isEncoded(answer) &&
+    Number(answer.header('content-length')) === range.length &&
+    (md5 === undefined || checksum === undefined || md5.toLowerCase() === checksum)
+  );
+}
+
+/** Whether the bytes on the way are others than those of the image. */
+export function isEncoded(answer: UpstreamAnswer): boolean {
+  return (answer.header('content-encoding') ?? 'identity') !== 'identity';
 }

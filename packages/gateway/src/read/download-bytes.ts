@@ -1,24 +1,21 @@
 import { errorCode, isCodedError } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
+import type { GatewayError } from '../gateway-error.ts';
 import type { RawHeaders } from '../headers.ts';
-import { glanceSource, type ByteSource } from './byte-source.ts';
-import { continueFromGlance, isUnauthorized } from './continue-from-glance.ts';
-import { findSource, type Wanted } from './find-source.ts';
-import type { HeldAnswer } from './held-answer.ts';
-import { checkBlock, nextBlock, progressOf, stalled } from './next-block.ts';
-import { createPatience, type Patience } from './patience.ts';
-import { createWayBack, type WayBack } from './way-back.ts';
+import type { HeldAnswer } from '../token-expiry.ts';
+import { checkBlock, findSource, nextBlock, progressOf, stalled, type ByteSource, type Wanted } from './byte-source.ts';
+import { continueFromGlance, glanceSource, isUnauthorized } from './continue-from-glance.ts';
+import { createWayBack, type WayBack } from './return-to-quarry.ts';
 
 export interface Download extends Wanted {
   /** Of the client's request. */
   readonly path: string;
   readonly rawHeaders: RawHeaders;
-  readonly signal: AbortSignal;
-  /** All that gave bytes, in turn. The last one gives them now; ended here, too. */
+  /** All sources so far. The last one is in use, and `downloadBytes` ends it. */
   readonly sources: ByteSource[];
   /** Glance's answer from before the token expired, if there is one. */
-  readonly held: HeldAnswer;
-  /** Hears why a source was left, or could not be had. */
+  readonly held?: HeldAnswer;
+  /** Called with the reason why a source failed or could not be opened. */
   readonly onTrouble: (reason: string) => void;
 }
 
@@ -33,7 +30,7 @@ export interface Download extends Wanted {
 export async function* downloadBytes(
   deps: HandlerDeps,
   download: Download,
-  head: Uint8Array | undefined,
+  head?: Uint8Array,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const { clock, numbers } = deps;
   const { length, sources, signal, onTrouble } = download;
@@ -100,8 +97,8 @@ export async function* downloadBytes(
 }
 
 /**
- * Who goes on at `at`: the other kind than failed, if it can. Undefined after a trouble that may pass.
- * @throws what cannot be helped
+ * Finds the source that continues at `at`, preferably of the kind that has not just failed. Undefined after a temporary
+ * error.
  */
 async function nextSource(
   deps: HandlerDeps,
@@ -136,18 +133,18 @@ async function nextSource(
   const whoFirst =
     now.failed === 'quarry' ? { headStartMs: 0, openAfterMs: retryMs } : { headStartMs: switchMs, openAfterMs: 0 };
   try {
-    const found = await findSource(deps, wanted, { ...whoFirst, signal, onRefusal: onTrouble, onQueue });
+    const found = await findSource(deps, { ...wanted, signal }, { ...whoFirst, onRefusal: onTrouble, onQueue });
     onTurn();
     if (found.kind === 'quarry') {
       sources.push(found.source);
       return found.source;
     }
     try {
-      const source = await continueFromGlance(deps, { ...wanted, read: found.read, signal });
+      const source = await continueFromGlance(deps, { ...wanted, signal }, found.read);
       sources.push(source);
       return source;
     } catch (error) {
-      const held = isUnauthorized(error) ? await download.held.take(wanted.offset) : undefined;
+      const held = isUnauthorized(error) ? await download.held?.take(wanted.offset) : undefined;
       if (held) {
         const source = glanceSource(held.answer, { ...held, read: found.read, signal: download.signal });
         sources.push(source);
@@ -164,4 +161,45 @@ async function nextSource(
   } finally {
     cancel();
   }
+}
+
+/**
+ * How long a download waits for its next bytes: long if a source is silent, because a full link can starve a
+ * connection; shorter if Glance fails repeatedly. Pure: the time is passed in.
+ */
+export interface Patience {
+  /** 0 or less: it is over. */
+  leftMs(nowMs: number): number;
+  /** Why the download ends then. */
+  over(nowMs: number): GatewayError;
+  /** Glance gave an error, or none of the bytes that it should. */
+  glanceFailed(error: unknown, nowMs: number): void;
+  /** Data arrived until then, whether or not the client has read it. */
+  gotOn(untilMs: number): void;
+  /** Time spent in the queue for Glance does not count as silence. */
+  queued(ms: number): void;
+}
+
+/** `cutMs`: for silence; `stallMs`: for failures. */
+export function createPatience(
+  { cutMs, stallMs }: { readonly cutMs: number; readonly stallMs: number },
+  nowMs: number,
+): Patience {
+  let silentSinceMs = nowMs;
+  let failingSinceMs = Infinity;
+  return {
+    leftMs: (now) => Math.min(silentSinceMs + cutMs, failingSinceMs + stallMs) - now,
+    over: (now) => stalled(Math.round(now - silentSinceMs)),
+    glanceFailed(error, now) {
+      failingSinceMs = errorCode(error) === 'GATEWAY_STALLED' ? Infinity : Math.min(failingSinceMs, now);
+    },
+    gotOn(untilMs) {
+      silentSinceMs = Math.max(silentSinceMs, untilMs);
+      failingSinceMs = Infinity;
+    },
+    queued(ms) {
+      silentSinceMs += ms;
+      failingSinceMs += ms;
+    },
+  };
 }

@@ -1,9 +1,10 @@
-import { errorCode } from '@quarry/runtime';
+import { errorCode, type Clock } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
-import { freeBuffer } from '../free-buffer.ts';
-import { GatewayError } from '../gateway-error.ts';
-import type { GlanceImage, SeenImage } from '../ports/image-service.ts';
-import { createTee } from '../tee.ts';
+import { GatewayError, messageOf } from '../gateway-error.ts';
+import type { GlanceImage, SeenImage } from '../ports.ts';
+import { createTee, freeBuffer } from '../tee.ts';
+import type { ByteSource } from './byte-source.ts';
+import { downloadBytes, type Download } from './download-bytes.ts';
 
 export interface SeededDownload {
   /** The same bytes, for the client. */
@@ -52,7 +53,7 @@ export function seedDownload(
       });
     } catch (error) {
       if (signal.aborted) return;
-      const message = error instanceof Error ? error.message : String(error);
+      const message = messageOf(error);
       logger.info('an image that Nova read from Glance was not stored', {
         image: image.ref,
         imageBytes,
@@ -74,4 +75,88 @@ function checkSeen({ ref, hash, imageBytes }: GlanceImage, seen: SeenImage): voi
   throw new GatewayError('GATEWAY_CONTENT_MISMATCH', message, {
     details: { ref, expectedBytes: imageBytes, actualBytes: seen.imageBytes, expected: hash.value, actual: seen.hash },
   });
+}
+
+export function leavingSlowClient(
+  deps: HandlerDeps,
+  download: Download,
+  seeded: SeededDownload,
+  isAwaited: () => boolean,
+): AsyncIterable<Uint8Array> {
+  const { clientGraceMs: graceMs, clientShare: maxHeldShare } = deps.numbers;
+  const rest = async function* (at: number): AsyncGenerator<Uint8Array, void, undefined> {
+    await seeded.ended; // by now this host has the image, or the ingest has failed
+    const sources: ByteSource[] = [];
+    const { offset, length } = download;
+    try {
+      yield* downloadBytes(deps, { ...download, offset: offset + at, length: length - at, sources });
+    } finally {
+      download.sources.push(...sources);
+    }
+  };
+  return withoutSlowClient(seeded.bytes, deps, { graceMs, maxHeldShare, isAwaited, rest });
+}
+
+export interface SlowClientOptions {
+  /** How long the client may hold the read up in all, in milliseconds, besides its share. */
+  readonly graceMs: number;
+  /** The share of the time since the first byte that the client may hold the read up. */
+  readonly maxHeldShare: number;
+  /**
+   * Whether other hosts wait for the image that is being read. While none does, the read goes at the client's speed.
+   */
+  readonly isAwaited: () => boolean;
+  /** The bytes from `at` on, for a client that was left behind; called when it wants them. */
+  readonly rest: (at: number) => AsyncIterable<Uint8Array>;
+}
+
+/**
+ * The bytes of an image for the client of the host that reads it for the whole cluster. When the client takes them
+ * slowly and other hosts wait, the read goes on without it, and the client gets the rest from elsewhere.
+ */
+export async function* withoutSlowClient(
+  bytes: AsyncIterable<Uint8Array>,
+  { clock }: { readonly clock: Clock },
+  { graceMs, maxHeldShare, isAwaited, rest }: SlowClientOptions,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const source = bytes[Symbol.asyncIterator]();
+  const beganMs = clock.now();
+  let heldMs = 0;
+  let at = 0;
+  let isLeft = false;
+  const readOn = async (): Promise<void> => {
+    while ((await source.next()).done !== true);
+  };
+  /** Leaves the client behind once it has held the read up for too long. Returns how to stop the watch. */
+  const watch = (startMs: number): (() => void) => {
+    const leftMs = (graceMs + maxHeldShare * (startMs - beganMs) - heldMs) / (1 - maxHeldShare);
+    const look = (): void => {
+      if (!isAwaited()) {
+        cancel = clock.after(graceMs, look);
+        return;
+      }
+      isLeft = true;
+      readOn().catch(() => {}); // `rest` finds out what has become of it
+    };
+    let cancel = clock.after(Math.max(0, leftMs), look);
+    return () => cancel();
+  };
+  try {
+    while (!isLeft) {
+      const { done, value } = await source.next();
+      if (done === true) return;
+      at += value.length;
+      const startMs = clock.now();
+      const stop = watch(startMs);
+      try {
+        yield value;
+      } finally {
+        stop();
+      }
+      heldMs += clock.now() - startMs;
+    }
+  } finally {
+    if (!isLeft) await source.return?.();
+  }
+  yield* rest(at);
 }

@@ -1,258 +1,231 @@
+import type { ImageRef } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
-import { hasBody, type Exchange, type Handler, type HandlerDeps } from '../exchange.ts';
-import { askGlance, relayAnswer, writeHead, writeHeadOf } from '../forward.ts';
-import type { OriginRead } from '../ports/image-service.ts';
-import { discardAnswer } from '../relay-body.ts';
-import type { HiddenHashes } from '../show-image.ts';
-import { showImage, type ShownImage } from '../shown-image.ts';
-import type { UpstreamAnswer } from '../upstream.ts';
-import { glanceSource, type ByteSource } from './byte-source.ts';
-import { isEncoded } from './continue-from-glance.ts';
-import { decideByProbe, decideRead, servedHead, type AllowedRead, type ReadRequest } from './decide-read.ts';
+import { downloadKey, hasBody, type Exchange, type HandlerDeps } from '../exchange.ts';
+import { askGlance, relayAnswer } from '../forward.ts';
+import { messageOf } from '../gateway-error.ts';
+import { probeImage, showImage, type ShownImage } from '../glance/image-record.ts';
+import { discardAnswer, type UpstreamAnswer } from '../glance/upstream.ts';
+import { endToEndHeaders } from '../headers.ts';
+import type { OriginRead, ReadableImage, Served } from '../ports.ts';
+import { checkedBytes, openAllowedImage } from '../prepared-disks.ts';
+import { writeBody, writeHead, writeHeadOf } from '../respond.ts';
+import { holdAnswer } from '../token-expiry.ts';
+import { checkBlock, findSource, nextBlock, sumBySource, type ByteSource } from './byte-source.ts';
+import { glanceSource } from './continue-from-glance.ts';
+import { decideByProbe, decideRead, isExpected, servedHead, type AllowedRead } from './decide-read.ts';
 import { downloadBytes, type Download } from './download-bytes.ts';
-import { findSource } from './find-source.ts';
-import { holdAnswer, type HeldAnswer } from './held-answer.ts';
-import { checkBlock, nextBlock } from './next-block.ts';
-import { probeImage } from './open-allowed-image.ts';
-import { seedDownload, type SeededDownload } from './seed-download.ts';
-import { serveWithoutHash, type AllowedDownload } from './serve-without-hash.ts';
-import { clientRests, countSent, createTally, tell, type Tally } from './tally.ts';
-import { withoutSlowClient } from './without-slow-client.ts';
-import { writeBody } from './write-body.ts';
+import { leavingSlowClient, seedDownload, type SeededDownload } from './seed-download.ts';
+
+/** A download that Glance has allowed. `requestId` is that of Glance's answer. */
+type Allowed = AllowedRead & { readonly requestId: string | undefined };
 
 /**
  * `GET /v2/images/{id}/file`. Asks Glance each time about the image and whether this caller may read it. The bytes come
  * from Quarry, or from Glance within the budget of the cluster. Unusual requests and images are passed on to Glance.
  */
-export function createServeFile(deps: HandlerDeps, hiddenHashes: HiddenHashes): Handler {
-  return async (exchange) => {
-    const tally = createTally();
-    let seeded: SeededDownload | undefined;
-    let held: HeldAnswer | undefined;
+export class FileRequest {
+  readonly #deps: HandlerDeps;
+  readonly #exchange: Exchange;
+  readonly #sources: ByteSource[] = [];
+  /** What the audit log will have. See AuditEntry. */
+  readonly #audit = {
+    domain: 'unknown',
+    served: 'passed' as Served,
+    sentBytes: 0,
+    firstByteMs: undefined as number | undefined,
+    readerMs: 0,
+    reason: undefined as string | undefined,
+    message: undefined as string | undefined,
+  };
+  #seeded: SeededDownload | undefined;
+
+  constructor(deps: HandlerDeps, exchange: Exchange) {
+    this.#deps = deps;
+    this.#exchange = exchange;
+  }
+
+  async serve(): Promise<void> {
     try {
-      const asked = await askWhetherAllowed(deps, exchange, tally);
-      if (asked === 'answered') return;
-      held = holdAnswer(deps, exchange, {
-        offset: asked.read.range.offset,
-        sentBytes: () => tally.sentBytes,
-        isExpected: (answer) => isExpected(answer, asked.read),
-      });
-      const allowed = { ...asked, download: downloadOf(exchange, { ...asked, held }, tally) };
-      if (hiddenHashes.take(exchange) && asked.read.range.isWhole)
-        await serveWithoutHash(deps, exchange, allowed, tally);
-      else seeded = await serveAllowed(deps, exchange, allowed, tally);
+      const allowed = await this.#authorize();
+      if (allowed) await this.#download(allowed);
     } catch (error) {
-      tally.reason = errorCode(error) ?? 'unknown';
-      tally.message = error instanceof Error ? error.message : String(error);
-      tally.served = 'cut';
+      this.#audit.reason = errorCode(error) ?? 'unknown';
+      this.#audit.message = messageOf(error);
+      this.#audit.served = 'cut';
       throw error;
     } finally {
-      held?.close();
-      tell(deps, exchange, tally);
+      this.#report();
     }
-    await seeded?.ended;
-  };
-}
-
-/** Asks Glance; answers with what it says, unless that is yes. */
-async function askWhetherAllowed(
-  deps: HandlerDeps,
-  exchange: Exchange,
-  tally: Tally,
-): Promise<{ readonly read: AllowedRead; readonly requestId: string | undefined } | 'answered'> {
-  const { request, signal } = exchange;
-  const pass = async (reason: string): Promise<'answered'> => {
-    tally.reason = reason;
-    await passOn(deps, exchange, tally);
-    return 'answered';
-  };
-  const shown = await show(deps, exchange);
-  if (shown === undefined) return await pass('odd-record');
-  tally.domain = shown.record?.domain ?? 'unknown';
-  const step = decideRead(readRequest(exchange), shown, deps.numbers.minImageBytes);
-  if (step.kind === 'pass') return await pass(step.reason);
-
-  const asking = { path: request.url ?? '/', rawHeaders: request.rawHeaders, image: step.image };
-  const probe = await probeImage(deps, asking, { signal });
-  const verdict = decideByProbe(probe.status);
-  if (verdict.kind === 'refused') {
-    await relayAnswer(deps, exchange, probe);
-    return 'answered';
+    await this.#seeded?.ended;
   }
-  discardAnswer(probe, deps.numbers.maxDiscardedBytes, { clock: deps.clock, stallMs: deps.numbers.stallMs });
-  if (verdict.kind === 'pass') return await pass(verdict.reason);
-  exchange.accept();
-  return { read: step, requestId: probe.header('x-openstack-request-id') };
-}
 
-/** Undefined where what Glance shows is no record. */
-async function show(deps: HandlerDeps, { route, request, signal }: Exchange): Promise<ShownImage | undefined> {
-  if (route.image === undefined) return undefined;
-  const path = `/v2/images/${route.image}`;
-  try {
-    return await showImage(deps, { ref: route.image, path, rawHeaders: request.rawHeaders }, { signal });
-  } catch (error) {
-    signal.throwIfAborted();
-    if (errorCode(error) !== 'GATEWAY_BAD_ANSWER') throw error;
-    return undefined;
-  }
-}
-
-function readRequest({ request }: Exchange): ReadRequest {
-  return {
-    range: request.headers.range,
-    hasContentRange: request.headers['content-range'] !== undefined,
-    hasBody: hasBody(request),
-  };
-}
-
-function downloadOf(
-  exchange: Exchange,
-  { read, held }: { readonly read: AllowedRead; readonly held: HeldAnswer },
-  tally: Tally,
-): Download {
-  const { request, caller, signal } = exchange;
-  const { offset, length } = read.range;
-  return {
-    image: read.image,
-    caller,
-    offset,
-    length,
-    path: request.url ?? '/',
-    rawHeaders: request.rawHeaders,
-    signal,
-    sources: tally.sources,
-    held,
-    onTrouble: (reason) => {
-      tally.reason ??= reason;
-    },
-  };
-}
-
-/** Sends what Quarry has, or what Glance has when it is our turn there. Nothing was sent before. */
-async function serveAllowed(
-  deps: HandlerDeps,
-  exchange: Exchange,
-  { read, requestId, download }: AllowedDownload,
-  tally: Tally,
-): Promise<SeededDownload | undefined> {
-  const { clock, numbers } = deps;
-  const { response, signal } = exchange;
-  const { length } = read.range;
-  const onSent = (bytes: number): void => countSent(deps, tally, bytes);
-  let patience = { headStartMs: numbers.openMs, openAfterMs: 0 };
-  for (;;) {
-    const isTakenIn = read.range.isWhole;
-    const found = await findSource(deps, download, { ...patience, isTakenIn, signal, onRefusal: download.onTrouble });
-    if (found.kind === 'glance') return await passUnderBudget(deps, exchange, { read, download, tally }, found.read);
+  /** Resolves to undefined if Glance has answered the client instead. */
+  async #authorize(): Promise<Allowed | undefined> {
+    const { route, request, signal } = this.#exchange;
+    const { headers, rawHeaders, url: path = '/' } = request;
+    let shown: ShownImage | undefined;
     try {
-      // Before the status line: what is wrong with the first bytes can still be helped.
-      const first = await nextBlock(found.source, clock, numbers.switchMs, signal);
-      checkBlock(first, 'quarry', { at: 0, length });
-      tally.served = 'quarry';
-      tally.sources.push(found.source);
-      const { status, message, headers } = servedHead(read, { requestId, date: new Date(clock.wallMs()) });
-      writeHead(response, status, message, headers);
-      const onDone = (block: Uint8Array): void => {
-        for (const source of tally.sources) source.recycle?.(block);
-      };
-      await writeBody(exchange, downloadBytes(deps, download, first.value), onSent, onDone, () =>
-        clientRests(clock, tally),
-      );
-      return undefined;
+      if (route.image) shown = await showImage(this.#deps, route.image, rawHeaders, { signal });
     } catch (error) {
-      if (response.headersSent || signal.aborted) throw error;
-      found.source.end(error);
-      download.onTrouble(errorCode(error) ?? 'unknown');
-      patience = { headStartMs: 0, openAfterMs: numbers.retryMs };
+      signal.throwIfAborted();
+      if (errorCode(error) !== 'GATEWAY_BAD_ANSWER') throw error;
     }
-  }
-}
+    if (!shown) return this.#passOn('odd-record');
+    this.#audit.domain = shown.record?.domain ?? 'unknown';
+    const asked = { range: headers.range, hasContentRange: 'content-range' in headers, hasBody: hasBody(request) };
+    const read = decideRead(asked, shown, this.#deps.numbers.minImageBytes);
+    if (read.kind === 'pass') return this.#passOn(read.reason);
 
-/** Glance's own answer to the client's own request; its bytes are paced by the budget, and seeded. */
-async function passUnderBudget(
-  deps: HandlerDeps,
-  exchange: Exchange,
-  { read, download, tally }: { readonly read: AllowedRead; readonly download: Download; readonly tally: Tally },
-  budget: OriginRead | undefined,
-): Promise<SeededDownload | undefined> {
-  const { response, signal } = exchange;
-  let source: ByteSource | undefined;
-  try {
-    let answer = await askGlance(deps, exchange, true);
-    const held = answer.status === 401 ? await download.held.take(download.offset) : undefined;
-    if (held) {
-      answer.body.destroy();
-      answer = held.answer;
-    }
-    if (!isExpected(answer, read)) {
-      await relayCounted(deps, exchange, answer, tally);
-      return undefined;
-    }
-    source = glanceSource(answer, { read: budget, skipBytes: 0, signal });
-    tally.sources.push(source);
-    writeHeadOf(response, answer);
-    const bytes = downloadBytes(deps, download, undefined);
-    const isAwaited = (): boolean => budget?.isAwaited?.() ?? false;
-    const isFromGlance = (): boolean => tally.sources.every(({ kind }) => kind === 'glance');
-    const seeded = read.range.isWhole
-      ? seedDownload(deps, read.image, bytes, { signal, isAwaited, isFromGlance })
-      : undefined;
-    await writeBody(
-      exchange,
-      seeded ? leavingSlowClient(deps, download, seeded, isAwaited) : bytes,
-      (count) => countSent(deps, tally, count),
-      seeded?.done,
-      () => clientRests(deps.clock, tally),
-    );
-    return seeded;
-  } finally {
-    if (source) source.end(new Error('the download has ended'));
-    else budget?.release();
+    const probe = await probeImage(this.#deps, { path, rawHeaders, image: read.image }, { signal });
+    const verdict = decideByProbe(probe.status);
+    if (verdict.kind === 'refused') return this.#relay(probe);
+    discardAnswer(this.#deps, probe);
+    if (verdict.kind === 'pass') return this.#passOn(verdict.reason);
+    this.#exchange.accept();
+    return { ...read, requestId: probe.header('x-openstack-request-id') };
   }
-}
 
-function leavingSlowClient(
-  deps: HandlerDeps,
-  download: Download,
-  seeded: SeededDownload,
-  isAwaited: () => boolean,
-): AsyncIterable<Uint8Array> {
-  const { clientGraceMs: graceMs, clientShare: maxHeldShare } = deps.numbers;
-  const rest = async function* (at: number): AsyncGenerator<Uint8Array, void, undefined> {
-    await seeded.ended; // by now this host has the image, or the ingest has failed
-    const sources: ByteSource[] = [];
-    const { offset, length } = download;
+  async #download(allowed: Allowed): Promise<void> {
+    const { request, caller, signal } = this.#exchange;
+    const { image, range } = allowed;
+    const { rawHeaders, url: path = '/' } = request;
+    const held = holdAnswer(this.#deps, this.#exchange, {
+      offset: range.offset,
+      sentBytes: () => this.#audit.sentBytes,
+      isExpected: (answer) => isExpected(answer, allowed),
+    });
+    const onTrouble = (reason: string): void => void (this.#audit.reason ??= reason);
+    const download = { image, ...range, caller, path, rawHeaders, signal, sources: this.#sources, held, onTrouble };
     try {
-      yield* downloadBytes(deps, { ...download, offset: offset + at, length: length - at, sources }, undefined);
+      const isHashHidden = this.#deps.hiddenHashes.delete(downloadKey(this.#exchange) ?? '');
+      if (isHashHidden && range.isWhole) await this.#serveWithoutHash(allowed, download);
+      else await this.#serveFromAnySource(allowed, download);
     } finally {
-      download.sources.push(...sources);
+      held.close();
     }
+  }
+
+  /** Sends the image from Quarry, unless this host gets its turn to read from Glance first. */
+  async #serveFromAnySource(allowed: Allowed, download: Download): Promise<void> {
+    const { clock, numbers } = this.#deps;
+    const { response, signal } = this.#exchange;
+    const search = { isTakenIn: allowed.range.isWhole, onRefusal: download.onTrouble };
+    let timing = { headStartMs: numbers.openMs, openAfterMs: 0 };
+    for (;;) {
+      const found = await findSource(this.#deps, download, { ...search, ...timing });
+      if (found.kind === 'glance') return this.#serveFromGlance(allowed, download, found.read);
+      try {
+        // The first block is read before the status line is sent, so that Glance can still answer if it fails.
+        const first = await nextBlock(found.source, clock, numbers.switchMs, signal);
+        checkBlock(first, 'quarry', { at: 0, length: download.length });
+        this.#audit.served = 'quarry';
+        this.#sources.push(found.source);
+        this.#writeHead(allowed);
+        return await this.#writeBody(downloadBytes(this.#deps, download, first.value), (block) => {
+          for (const source of this.#sources) source.recycle?.(block);
+        });
+      } catch (error) {
+        if (response.headersSent || signal.aborted) throw error;
+        found.source.end(error);
+        download.onTrouble(errorCode(error) ?? 'unknown');
+        timing = { headStartMs: 0, openAfterMs: numbers.retryMs };
+      }
+    }
+  }
+
+  /** Passes Glance's answer on at the speed that the budget allows. A whole image is also stored for other hosts. */
+  async #serveFromGlance(allowed: Allowed, download: Download, read: OriginRead | undefined): Promise<void> {
+    const { response, signal } = this.#exchange;
+    let source: ByteSource | undefined;
+    try {
+      let answer = await askGlance(this.#deps, this.#exchange, true);
+      const held = answer.status === 401 ? await download.held?.take(download.offset) : undefined;
+      if (held) {
+        answer.body.destroy();
+        answer = held.answer;
+      }
+      if (!isExpected(answer, allowed)) return await this.#relay(answer);
+      source = glanceSource(answer, { read, skipBytes: 0, signal });
+      this.#sources.push(source);
+      writeHeadOf(response, answer);
+      const bytes = downloadBytes(this.#deps, download);
+      if (!allowed.range.isWhole) return await this.#writeBody(bytes);
+      const isAwaited = (): boolean => read?.isAwaited?.() ?? false;
+      const isFromGlance = (): boolean => this.#sources.every(({ kind }) => kind === 'glance');
+      this.#seeded = seedDownload(this.#deps, allowed.image, bytes, { signal, isAwaited, isFromGlance });
+      await this.#writeBody(leavingSlowClient(this.#deps, download, this.#seeded, isAwaited), this.#seeded.done);
+    } finally {
+      if (source) source.end(new Error('the download has ended'));
+      else read?.release();
+    }
+  }
+
+  /**
+   * Sends an empty body if the disk of the instance can be prepared, else the image. The client got no hash, so the
+   * gateway compares it, and cuts the connection before the end of a wrong image. The headers go out first: Nova then
+   * creates the file that the prepared disk needs. They have no length, because the body may be empty.
+   */
+  async #serveWithoutHash(allowed: Allowed, download: Download): Promise<void> {
+    const { response, caller, signal, startedAtMs } = this.#exchange;
+    this.#writeHead(allowed, ['content-length', 'content-md5']);
+    response.flushHeaders();
+    const openImage = (ref: ImageRef): Promise<ReadableImage> => openAllowedImage(this.#deps, this.#exchange, ref);
+    if (await this.#deps.preparedDisks?.()?.prepare(allowed.image, { openImage, caller, startedAtMs, signal })) {
+      this.#audit.served = 'prepared';
+      return writeBody(this.#exchange, []);
+    }
+    await this.#writeBody(checkedBytes(allowed.image, downloadBytes(this.#deps, download)));
+    if (this.#sources.some(({ kind }) => kind === 'quarry')) this.#audit.served = 'quarry';
+  }
+
+  async #passOn(reason: string): Promise<undefined> {
+    this.#audit.reason = reason;
+    await this.#relay(await askGlance(this.#deps, this.#exchange));
+  }
+
+  async #relay(answer: UpstreamAnswer): Promise<undefined> {
+    await relayAnswer(this.#deps, this.#exchange, answer, { onSent: this.#onSent });
+  }
+
+  #writeHead(allowed: Allowed, without: readonly string[] = []): void {
+    const date = new Date(this.#deps.clock.wallMs());
+    const { status, message, headers } = servedHead(allowed, { requestId: allowed.requestId, date });
+    writeHead(this.#exchange.response, status, message, endToEndHeaders(headers, without));
+  }
+
+  #writeBody(bytes: AsyncIterable<Uint8Array>, onDone?: (block: Uint8Array) => void): Promise<void> {
+    const onWait = (): (() => void) => {
+      const beganMs = this.#elapsedMs();
+      return () => void (this.#audit.readerMs += this.#elapsedMs() - beganMs);
+    };
+    return writeBody(this.#exchange, bytes, { onSent: this.#onSent, onDone, onWait });
+  }
+
+  readonly #onSent = (bytes: number): void => {
+    this.#audit.firstByteMs ??= this.#elapsedMs();
+    this.#audit.sentBytes += bytes;
   };
-  return withoutSlowClient(seeded.bytes, deps, { graceMs, maxHeldShare, isAwaited, rest });
-}
 
-/** Whether an answer has the expected size and checksum. Only then another source can continue it. */
-function isExpected(answer: UpstreamAnswer, { checksum, range }: AllowedRead): boolean {
-  const md5 = answer.header('content-md5');
-  return (
-    answer.status === (range.isWhole ? 200 : 206) &&
-    !isEncoded(answer) &&
-    Number(answer.header('content-length')) === range.length &&
-    (md5 === undefined || checksum === undefined || md5.toLowerCase() === checksum)
-  );
-}
+  #elapsedMs(): number {
+    return this.#deps.clock.now() - this.#exchange.startedAtMs;
+  }
 
-/** Glance answers the request as it is. */
-async function passOn(deps: HandlerDeps, exchange: Exchange, tally: Tally): Promise<void> {
-  await relayCounted(deps, exchange, await askGlance(deps, exchange), tally);
-}
-
-async function relayCounted(
-  deps: HandlerDeps,
-  exchange: Exchange,
-  answer: UpstreamAnswer,
-  tally: Tally,
-): Promise<void> {
-  await relayAnswer(deps, exchange, answer, (bytes) => countSent(deps, tally, bytes));
+  /** Reports only downloads that Glance allowed: a refusal is in Glance's own log. */
+  #report(): void {
+    const { response, caller, client, route } = this.#exchange;
+    if (!response.headersSent || (response.statusCode !== 200 && response.statusCode !== 206)) return;
+    const sum = sumBySource(this.#sources);
+    const entry = {
+      requestId: caller.headers['x-openstack-request-id'],
+      client,
+      userAgent: caller.headers['user-agent'],
+      image: route.image ?? 'unknown',
+      method: 'GET',
+      status: response.statusCode,
+      ...this.#audit,
+      bytesBySource: this.#sources.length === 0 ? { ...sum, origin: this.#audit.sentBytes } : sum,
+      durationMs: this.#elapsedMs(),
+    };
+    this.#deps.observer.served(entry, caller.headers.traceparent);
+  }
 }

@@ -1,9 +1,6 @@
-import type { Clock } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
+import { readAnswer, type GlanceDeps, type UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders, type RawHeaders } from '../headers.ts';
-import type { GatewayNumbers } from '../options.ts';
-import { readAnswer } from '../relay-body.ts';
-import type { Upstream, UpstreamAnswer } from '../upstream.ts';
 
 /** The data of an image, wherever it comes from. */
 export interface UploadSource {
@@ -11,12 +8,6 @@ export interface UploadSource {
   read(): AsyncIterable<Uint8Array>;
   /** Ends a `read` that waits: it rejects with `reason`. */
   stop(reason: unknown): void;
-}
-
-export interface PutDeps {
-  readonly upstream: Upstream;
-  readonly clock: Clock;
-  readonly numbers: GatewayNumbers;
 }
 
 export interface PutRequest {
@@ -45,7 +36,7 @@ export interface PutAnswer {
  * @throws GatewayError as Upstream.request and readAnswer; GATEWAY_BAD_ANSWER if Glance reports success without having
  * received all; GATEWAY_STALLED if it does not answer within `uploadAnswerMs`; the error of the source
  */
-export async function putImage(deps: PutDeps, request: PutRequest, expects = true): Promise<PutAnswer> {
+export async function putImage(deps: GlanceDeps, request: PutRequest, expects = true): Promise<PutAnswer> {
   const { upstream, clock, numbers } = deps;
   const { path, rawHeaders, source } = request;
   const ending = new AbortController();
@@ -94,7 +85,7 @@ export async function putImage(deps: PutDeps, request: PutRequest, expects = tru
       going.reject(new GatewayError('GATEWAY_BAD_ANSWER', 'Glance or a proxy does not support 100-continue'));
       return await putImage(deps, request, false);
     }
-    const body = await readAnswer(answer, numbers.maxRecordBytes, { clock, stallMs: numbers.stallMs });
+    const body = await readAnswer(deps, answer);
     if (source && !hasSent && answer.status < 300) {
       // It may just be faster than the end of the client's body.
       await Promise.race([sent.promise, clock.sleep(numbers.continueMs, { signal })]);

@@ -1,8 +1,8 @@
 import type { ImageHash } from '@quarry/content';
 import { errorCode, type Logger } from '@quarry/runtime';
-import { GatewayError } from '../gateway-error.ts';
-import type { ImageService, PendingImage, SeenImage } from '../ports/image-service.ts';
-import type { ShownImage } from '../shown-image.ts';
+import { GatewayError, messageOf } from '../gateway-error.ts';
+import type { ShownImage } from '../glance/image-record.ts';
+import type { ImageService, PendingImage, SeenImage } from '../ports.ts';
 
 /** How an upload's way into the chunks of this host ended. */
 export interface SeedingEnd {
@@ -71,7 +71,7 @@ export function startSeeding(
       return { isSeeded: true, reason: undefined };
     } catch (error) {
       const why = signal.aborted ? (signal.reason as unknown) : error;
-      const message = why instanceof Error ? why.message : String(why);
+      const message = messageOf(why);
       logger.info('Quarry did not store an uploaded image', { image: image.ref, code: errorCode(why), message });
       return { isSeeded: false, reason: errorCode(why) ?? 'unknown' };
     }

@@ -3,10 +3,10 @@ import { Readable } from 'node:stream';
 import type { ImageHash } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
-import { tokenExpires } from '../token-life.ts';
+import type { Spool, SpoolFile } from '../spool.ts';
+import { tokenExpires } from '../token-expiry.ts';
 import { putImage, type PutAnswer, type UploadSource } from './put-image.ts';
 import type { Seeding } from './seeding.ts';
-import type { Spool, SpoolFile } from '../spool.ts';
 import { leavingSignal, streamUpload, type Upload } from './stream-upload.ts';
 
 type SpoolUploadDeps = HandlerDeps & { readonly spool: Spool };

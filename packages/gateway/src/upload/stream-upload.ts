@@ -1,9 +1,8 @@
 import { errorCode } from '@quarry/runtime';
 import type { Exchange, HandlerDeps } from '../exchange.ts';
-import { freeBuffer } from '../free-buffer.ts';
 import { GatewayError } from '../gateway-error.ts';
-import type { ImageRecord, ShownImage } from '../shown-image.ts';
-import { createTee } from '../tee.ts';
+import type { ImageRecord, ShownImage } from '../glance/image-record.ts';
+import { createTee, freeBuffer } from '../tee.ts';
 import type { ClientBody } from './client-body.ts';
 import { putImage, type PutAnswer, type UploadSource } from './put-image.ts';
 import type { Seeding } from './seeding.ts';

@@ -5,30 +5,20 @@
  */
 import type { ImageHash } from '@quarry/content';
 import { errorCode, isCodedError } from '@quarry/runtime';
-import { askBefore } from '../ask-before.ts';
 import type { Exchange, Handler, HandlerDeps } from '../exchange.ts';
-import { answerError, writeHeadOf } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { showImage } from '../shown-image.ts';
+import { askBefore, showImage } from '../glance/image-record.ts';
+import { answerError, writeHeadOf } from '../respond.ts';
 import { createClientBody, type ClientBody } from './client-body.ts';
 import type { PutAnswer } from './put-image.ts';
+import { uploadAnswer, type UploadMark } from './repeated-uploads.ts';
 import { startSeeding, type Seeding, type SeedingEnd } from './seeding.ts';
-import type { Spool } from '../spool.ts';
 import { spoolUpload } from './spool-upload.ts';
 import { streamUpload, type Upload } from './stream-upload.ts';
-import { uploadAnswer } from './upload-answer.ts';
-import type { UploadMark, UploadMarks } from './upload-marks.ts';
-
-export interface TakeUploadDeps extends HandlerDeps {
-  /** Where uploads are kept until Glance has taken them. Without one they stream. */
-  readonly spool?: Spool | undefined;
-  /** Which uploads have begun. Without them a crash in the middle of one can make Nova send the rest of a file for the whole. */
-  readonly uploadMarks?: UploadMarks | undefined;
-}
 
 const NOT_SEEDED: SeedingEnd = { isSeeded: false, reason: undefined };
 
-export function createTakeUpload(deps: TakeUploadDeps): Handler {
+export function createTakeUpload(deps: HandlerDeps): Handler {
   const { images, clock, numbers, logger, observer, spool } = deps;
   // Glance reports the algorithm only with the data. It is the same for all images unless an operator changes
   // [DEFAULT]hashing_algorithm.
@@ -40,7 +30,7 @@ export function createTakeUpload(deps: TakeUploadDeps): Handler {
     if (ref === undefined) throw new TypeError('an upload belongs to an image');
     const client = createClientBody(request, response, { clock }, { idleMs: numbers.clientIdleMs });
     const show: Upload['show'] = async (waiting) => {
-      const shown = await showImage(deps, { ref, path: `/v2/images/${ref}`, rawHeaders: request.rawHeaders }, waiting);
+      const shown = await showImage(deps, ref, request.rawHeaders, waiting);
       algorithm = shown.record?.hash?.algorithm ?? algorithm;
       return shown;
     };
@@ -87,7 +77,7 @@ export function createTakeUpload(deps: TakeUploadDeps): Handler {
 
 /** @throws GatewayError GATEWAY_UPLOAD_CUT where what comes is the rest of a file whose beginning was sent before */
 async function markBeginning(
-  { uploadMarks, logger }: TakeUploadDeps,
+  { uploadMarks, logger }: HandlerDeps,
   { route, request }: Exchange,
 ): Promise<UploadMark | undefined> {
   const requestId = request.headers['x-openstack-request-id'];

@@ -1,8 +1,8 @@
 import { domain, imageRef } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { decideByProbe, decideRead, findRange, probeRange, servedHead } from '../../src/read/decide-read.ts';
-import type { ImageRecord, ShownImage } from '../../src/shown-image.ts';
+import { probeRange, type ImageRecord, type ShownImage } from '../../src/glance/image-record.ts';
+import { decideByProbe, decideRead, findRange, servedHead } from '../../src/read/decide-read.ts';
 
 const record: ImageRecord = {
   ref: imageRef('7f2f0b1c-5d41-4f5c-9a51-0d9a6a9d1b2e'),

@@ -1,7 +1,6 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import type { ByteSource } from '../../src/read/byte-source.ts';
-import { nextBlock } from '../../src/read/next-block.ts';
+import { nextBlock, type ByteSource } from '../../src/read/byte-source.ts';
 
 const LIMIT_MS = 10_000;
 

@@ -4,7 +4,7 @@ import { silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import type { HandlerDeps } from '../../src/exchange.ts';
 import { gatewayDefaults } from '../../src/options.ts';
-import type { GlanceImage } from '../../src/ports/image-service.ts';
+import type { GlanceImage } from '../../src/ports.ts';
 import { seedDownload } from '../../src/read/seed-download.ts';
 
 /** The size of a buffer after the client and the store have got it. */

@@ -1,7 +1,7 @@
 import { createVirtualClock } from '@quarry/runtime';
 import type { VirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { withoutSlowClient } from '../../src/read/without-slow-client.ts';
+import { withoutSlowClient } from '../../src/read/seed-download.ts';
 
 const BLOCKS = 100;
 const blockOf = (i: number): Uint8Array => Uint8Array.of(i);

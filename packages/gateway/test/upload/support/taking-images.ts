@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
-import type { GlanceImage, ImageService, PendingImage } from '../../../src/ports/image-service.ts';
+import type { GlanceImage, ImageService, PendingImage } from '../../../src/ports.ts';
 
 /** Keeps whole images in memory. Published ones must be right, and unconfirmed ones must be gone. */
 export interface TakingImages extends ImageService {

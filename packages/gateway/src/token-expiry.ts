@@ -1,14 +1,75 @@
 import { createHash } from 'node:crypto';
-import type { Clock } from '@quarry/runtime';
+import type { Exchange, HandlerDeps } from './exchange.ts';
+import { askGlance } from './forward.ts';
+import { readAnswer, type GlanceDeps, type Upstream, type UpstreamAnswer } from './glance/upstream.ts';
 import { findHeader, type RawHeaders } from './headers.ts';
-import type { GatewayNumbers } from './options.ts';
-import { readAnswer } from './relay-body.ts';
-import type { Upstream } from './upstream.ts';
 
-interface TokenLifeDeps {
-  readonly upstream: Upstream;
-  readonly clock: Clock;
-  readonly numbers: GatewayNumbers;
+/**
+ * Glance checks a token only when a request begins. A download that Quarry serves, or that waits for its turn at
+ * Glance, may need Glance later than that. So shortly before the caller's token expires the client's request is sent
+ * to Glance, and its answer is kept without reading it, as a client of Glance alone would have it.
+ */
+export interface HeldAnswer {
+  /**
+   * Hands over the answer, if there is one; the caller ends it. `skipBytes`: how much of its body lies before
+   * `offset`, a byte of the image.
+   */
+  take(offset: number): Promise<{ readonly answer: UpstreamAnswer; readonly skipBytes: number } | undefined>;
+  /** Ends the request, unless its answer was taken. */
+  close(): void;
+}
+
+export interface HeldDownload {
+  /** First byte of the image that the client asked for. */
+  readonly offset: number;
+  /** How many bytes the client has. */
+  readonly sentBytes: () => number;
+  /** Whether an answer is the download that Glance has allowed. */
+  readonly isExpected: (answer: UpstreamAnswer) => boolean;
+}
+
+export function holdAnswer(deps: HandlerDeps, exchange: Exchange, download: HeldDownload): HeldAnswer {
+  const { clock, numbers } = deps;
+  const closing = new AbortController();
+  const signal = AbortSignal.any([exchange.signal, closing.signal]);
+  let asking: Promise<UpstreamAnswer | undefined> | undefined;
+  const taking = new AbortController();
+  let readBytes = 0;
+
+  /** Reads a little of what the client has already. */
+  const keepAlive = async ({ body }: UpstreamAnswer): Promise<void> => {
+    const waiting = { signal: AbortSignal.any([signal, taking.signal]) };
+    while (!body.destroyed) {
+      await clock.sleep(numbers.holdReadMs, waiting);
+      if (readBytes + body.readableLength <= download.sentBytes())
+        readBytes += (body.read() as Buffer | null)?.length ?? 0;
+    }
+  };
+  const ask = async (): Promise<UpstreamAnswer | undefined> => {
+    const answer = await askGlance(deps, { ...exchange, signal });
+    if (download.isExpected(answer)) return answer;
+    answer.body.destroy();
+    return undefined;
+  };
+  const hold = async (): Promise<void> => {
+    await tokenExpires(deps, exchange.request.rawHeaders, { signal });
+    asking = ask();
+    const answer = await asking;
+    if (answer) await keepAlive(answer);
+  };
+  hold().catch(() => {}); // then Glance is asked with what the token is worth
+
+  return {
+    async take(offset) {
+      const answer = await asking?.catch(() => undefined);
+      if (!answer || taking.signal.aborted || answer.body.destroyed) return undefined;
+      taking.abort(new Error('the answer is used'));
+      return { answer, skipBytes: offset - download.offset - readBytes };
+    },
+    close() {
+      if (!taking.signal.aborted) closing.abort(new Error('the download has ended'));
+    },
+  };
 }
 
 /** Glance names its Keystone to clients without a token. */
@@ -21,7 +82,7 @@ const TOKENS = ['x-auth-token', 'x-service-token'];
  * for ever where Glance checks no tokens; rejects with the signal's reason.
  */
 export async function tokenExpires(
-  deps: TokenLifeDeps,
+  deps: GlanceDeps,
   rawHeaders: RawHeaders,
   waiting: { readonly signal: AbortSignal },
 ): Promise<void> {
@@ -39,7 +100,7 @@ const ends = new WeakMap<Upstream, Map<string, Promise<number>>>();
 const MAX_KNOWN = 1024;
 
 async function knownEnd(
-  deps: TokenLifeDeps,
+  deps: GlanceDeps,
   rawHeaders: RawHeaders,
   { signal }: { readonly signal: AbortSignal },
 ): Promise<number> {
@@ -69,15 +130,12 @@ async function knownEnd(
  * How long Glance will accept the tokens of a request, in milliseconds. Keystone tells this to the owner of a token.
  * Infinity where Glance checks no tokens; undefined where it cannot be found out.
  */
-async function findTokenLife(
-  { upstream, clock, numbers }: TokenLifeDeps,
-  tokens: readonly string[],
-): Promise<number | undefined> {
+async function findTokenLife(deps: GlanceDeps, tokens: readonly string[]): Promise<number | undefined> {
   const { signal } = new AbortController(); // several downloads may wait for it; it ends when the upstream closes
-  const watching = { clock, stallMs: numbers.stallMs };
+  const { upstream, clock } = deps;
   try {
     const asked = await upstream.request({ method: 'GET', path: '/v2/images?limit=1', rawHeaders: [], signal });
-    await readAnswer(asked, numbers.maxRecordBytes, watching);
+    await readAnswer(deps, asked);
     if (asked.status === 200) return Infinity;
     const uri = KEYSTONE_URI.exec(asked.header('www-authenticate') ?? '')?.[1];
     if (uri === undefined) return undefined;
@@ -88,7 +146,7 @@ async function findTokenLife(
         const tokenHeaders = ['X-Auth-Token', token, 'X-Subject-Token', token, 'Accept', 'application/json'];
         const path = '/v3/auth/tokens?nocatalog';
         const answer = await keystone.request({ method: 'GET', path, rawHeaders: tokenHeaders, signal });
-        const body = await readAnswer(answer, numbers.maxRecordBytes, watching);
+        const body = await readAnswer(deps, answer);
         const { token: told } = JSON.parse(body.toString()) as { readonly token?: { readonly expires_at?: string } };
         // Keystone's own clock is the better one, but not every web server sends it.
         const nowMs = Date.parse(answer.header('date') ?? '') || clock.wallMs();

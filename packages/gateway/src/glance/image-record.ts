@@ -1,25 +1,19 @@
 import { domain, imageRef, publicDomain, type Domain, type ImageHash, type ImageRef } from '@quarry/content';
-import { errorCode, type Clock } from '@quarry/runtime';
-import { GatewayError } from './gateway-error.ts';
-import { endToEndHeaders, type RawHeaders } from './headers.ts';
-import type { GatewayNumbers } from './options.ts';
-import type { GlanceImage, PendingImage } from './ports/image-service.ts';
-import { readAnswer } from './relay-body.ts';
-import type { Upstream } from './upstream.ts';
+import { errorCode } from '@quarry/runtime';
+import type { Exchange, HandlerDeps } from '../exchange.ts';
+import { GatewayError, messageOf } from '../gateway-error.ts';
+import { endToEndHeaders, type RawHeaders } from '../headers.ts';
+import type { GlanceImage } from '../ports.ts';
+import { discardAnswer, readAnswer, type GlanceDeps, type UpstreamAnswer } from './upstream.ts';
 
 /** What Glance has just said of an image, as far as it matters here. */
-export interface ImageRecord extends PendingImage {
+export interface ImageRecord extends Omit<GlanceImage, 'imageBytes' | 'hash'> {
   /** `queued`, `saving`, `active`, `deactivated`, … */
   readonly status: string;
-  readonly name: string;
-  readonly tags: readonly string[];
   /** Undefined while there is no data. */
   readonly imageBytes: number | undefined;
   /** Undefined while there is no data, and where the image has none that we compute. */
   readonly hash: ImageHash | undefined;
-  /** See GlanceImage. */
-  readonly diskFormat?: string | undefined;
-  readonly isSigned?: boolean | undefined;
   /** MD5 in lower-case hex, which Glance repeats as `Content-Md5`. Proves nothing. */
   readonly checksum: string | undefined;
 }
@@ -36,33 +30,28 @@ export interface ShownImage {
  * @throws GatewayError as Upstream.request, GATEWAY_BAD_ANSWER where a 200 is no record of this image, and the signal's reason
  */
 export async function showImage(
-  {
-    upstream,
-    clock,
-    numbers,
-  }: { readonly upstream: Upstream; readonly clock: Clock; readonly numbers: GatewayNumbers },
-  { ref, path, rawHeaders }: { readonly ref: ImageRef; readonly path: string; readonly rawHeaders: RawHeaders },
+  deps: GlanceDeps,
+  ref: ImageRef,
+  rawHeaders: RawHeaders,
   { signal }: { readonly signal: AbortSignal },
 ): Promise<ShownImage> {
-  const answer = await upstream.request({
-    method: 'GET',
-    path,
-    rawHeaders: [
-      ...endToEndHeaders(rawHeaders, OF_THE_DATA),
-      'Accept',
-      'application/json',
-      'Accept-Encoding',
-      'identity',
-    ],
-    signal,
-  });
-  const body = await readAnswer(answer, numbers.maxRecordBytes, { clock, stallMs: numbers.stallMs });
-  if (answer.status !== 200) return { status: answer.status, record: undefined };
-  return { status: 200, record: parseImageRecord(body.toString(), ref) };
+  const headers = endToEndHeaders(rawHeaders, TRANSFER_HEADERS);
+  headers.push('Accept', 'application/json', 'Accept-Encoding', 'identity');
+  const answer = await deps.upstream.request({ method: 'GET', path: `/v2/images/${ref}`, rawHeaders: headers, signal });
+  const body = await readAnswer(deps, answer);
+  return { status: answer.status, record: answer.status === 200 ? parseImageRecord(body.toString(), ref) : undefined };
 }
 
-/** These are of the request that brought us here, not of who sent it. */
-const OF_THE_DATA = ['accept', 'accept-encoding', 'content-length', 'content-range', 'content-type', 'expect', 'range'];
+/** Headers that describe the client's transfer, not the client. */
+const TRANSFER_HEADERS = [
+  'accept',
+  'accept-encoding',
+  'content-length',
+  'content-range',
+  'content-type',
+  'expect',
+  'range',
+];
 
 /** Glance's names are those of Python's hashlib. */
 const ALGORITHMS: Readonly<Record<string, { readonly algorithm: ImageHash['algorithm']; readonly digits: number }>> = {
@@ -146,4 +135,73 @@ function notARecord(ref: ImageRef, why: string): GatewayError {
   return new GatewayError('GATEWAY_BAD_ANSWER', `Glance sent an invalid record of image ${ref}: ${why}`, {
     details: { ref },
   });
+}
+
+/**
+ * Asks Glance about an image before an upload or a deletion, with the caller's headers. Undefined if Glance refuses or
+ * is slow: the request itself is passed on in any case, and Glance decides. Rejects only if the exchange ends.
+ */
+export async function askBefore(deps: HandlerDeps, exchange: Exchange): Promise<ShownImage | undefined> {
+  const { clock, numbers, logger } = deps;
+  const { signal, route, request } = exchange;
+  const ref = route.image;
+  if (ref === undefined) return undefined;
+  const late = new AbortController();
+  const cancel = clock.after(numbers.showMs, () => {
+    const message = `Glance did not send the metadata of the image within ${numbers.showMs / 1000} s`;
+    late.abort(new GatewayError('GATEWAY_STALLED', message));
+  });
+  try {
+    return await showImage(deps, ref, request.rawHeaders, { signal: AbortSignal.any([signal, late.signal]) });
+  } catch (error) {
+    signal.throwIfAborted();
+    const message = messageOf(error);
+    logger.info('cannot get the metadata of an image from Glance', {
+      image: ref,
+      method: request.method,
+      code: errorCode(error),
+      message,
+    });
+    return undefined;
+  } finally {
+    cancel();
+  }
+}
+
+export const PROBE_ALLOWED = 416;
+
+/**
+ * A range beyond the end of the image. Glance answers it with 416 only if the caller may read the image: it checks
+ * policy and status first, then the range, and reads the data last.
+ */
+export function probeRange(image: Pick<GlanceImage, 'imageBytes'>): string {
+  return `bytes=${image.imageBytes}-`;
+}
+
+/** Asks Glance whether a caller may have the data of an image, without reading any. See probeRange. */
+export function probeImage(
+  { upstream }: GlanceDeps,
+  { path, rawHeaders, image }: { readonly path: string; readonly rawHeaders: RawHeaders; readonly image: GlanceImage },
+  { signal }: { readonly signal: AbortSignal },
+): Promise<UpstreamAnswer> {
+  const headers = endToEndHeaders(rawHeaders, ['content-length', 'range']);
+  return upstream.request({ method: 'GET', path, rawHeaders: [...headers, 'Range', probeRange(image)], signal });
+}
+
+/**
+ * Asks Glance about an image, and whether a caller with these headers may have its data. The image is undefined if not,
+ * or if it has no hash. The status is that of Glance's last answer.
+ * @throws GatewayError as showImage
+ */
+export async function findAllowedImage(
+  deps: GlanceDeps,
+  { ref, rawHeaders }: { readonly ref: ImageRef; readonly rawHeaders: RawHeaders },
+  { signal }: { readonly signal: AbortSignal },
+): Promise<{ readonly image: GlanceImage | undefined; readonly status: number }> {
+  const { record, status } = await showImage(deps, ref, rawHeaders, { signal });
+  const image = record && boundImage(record);
+  if (!image) return { image, status };
+  const probe = await probeImage(deps, { path: `/v2/images/${ref}/file`, rawHeaders, image }, { signal });
+  discardAnswer(deps, probe);
+  return { image: probe.status === PROBE_ALLOWED ? image : undefined, status: probe.status };
 }

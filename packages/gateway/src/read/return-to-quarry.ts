@@ -1,7 +1,5 @@
 import type { HandlerDeps } from '../exchange.ts';
-import { quarrySource, type ByteSource } from './byte-source.ts';
-import type { Wanted } from './find-source.ts';
-import { checkBlock, nextBlock } from './next-block.ts';
+import { checkBlock, nextBlock, openQuarrySource, type ByteSource, type Wanted } from './byte-source.ts';
 
 /**
  * Checks, while a download is read from Glance, whether Quarry can continue it. Hosts often turn to Glance at the same
@@ -9,9 +7,9 @@ import { checkBlock, nextBlock } from './next-block.ts';
  * although its pieces are on their own disks seconds later.
  */
 export interface WayBack {
-  /** Quarry, and the bytes that begin at `at` (of the download): both are the caller's. Undefined as long as it has not got as far. */
+  /** Hands over the source and its block at byte `at` of the download. Undefined while Quarry is behind. */
   take(at: number): { readonly source: ByteSource; readonly block: Uint8Array } | undefined;
-  /** Ends the looking, and what was opened for it. */
+  /** Stops the checks, and ends a source that was not taken. */
   close(): void;
 }
 
@@ -30,7 +28,7 @@ interface Offer {
  */
 export function createWayBack(
   { images, clock, numbers }: Pick<HandlerDeps, 'images' | 'clock' | 'numbers'>,
-  wanted: Wanted & { readonly signal: AbortSignal },
+  wanted: Wanted,
   position: () => number,
 ): WayBack {
   const closing = new AbortController();
@@ -38,23 +36,6 @@ export function createWayBack(
   let offer: Offer | undefined;
   let isTaken = false;
 
-  const open = async (from: number): Promise<ByteSource | undefined> => {
-    const ending = new AbortController();
-    const onAbort = (): void => ending.abort(signal.reason);
-    signal.addEventListener('abort', onAbort, { once: true });
-    try {
-      const opened = await images.open(wanted.image, {
-        caller: wanted.caller,
-        offset: wanted.offset + from,
-        length: wanted.length - from,
-        signal: AbortSignal.any([wanted.signal, ending.signal]),
-        onProgress: () => {},
-      });
-      return opened && quarrySource(opened, ending);
-    } finally {
-      signal.removeEventListener('abort', onAbort); // what is taken outlives the looking
-    }
-  };
   /** Resolves when the source was taken. */
   const follow = async (source: ByteSource, from: number): Promise<void> => {
     for (let at = from; ; ) {
@@ -78,7 +59,8 @@ export function createWayBack(
       const from = position();
       let source: ByteSource | undefined;
       try {
-        source = await open(from);
+        const rest = { ...wanted, offset: wanted.offset + from, length: wanted.length - from };
+        source = await openQuarrySource(images, rest, signal);
         // A body that Glance has begun must not go on with what may turn out to be wrong.
         if (source && source.isProvenLast !== true) await follow(source, from);
       } catch {

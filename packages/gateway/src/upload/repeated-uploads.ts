@@ -1,14 +1,47 @@
-/**
- * Remembers on disk which uploads have begun. If the daemon is killed during an upload, the connection is reset, and
- * Nova sends only the rest of its file as if it were the whole. Nova's second try has the same request id as the first;
- * another upload of the same image has a different one.
- */
 import { createHash } from 'node:crypto';
 import { mkdir, readdir, stat, unlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { errorCode, type Clock } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 
+/**
+ * The answer to an upload that Glance did not take.
+ *
+ * Nova sends a file once: it passes an open file to glanceclient, and a second try sends only the rest of it. After
+ * three kinds of answer the client tries again, and each was seen to make an empty or incomplete image, which Glance
+ * accepts with a 204; Nova then deletes the original disk (glanceclient 4.1, keystoneauth1 5.0):
+ * - 503: Nova itself, up to [glance]num_retries times;
+ * - 401: keystoneauth, once, if it can get a new token, as for a service token (`[service_user]
+ *   send_service_user_token`);
+ * - 3xx: keystoneauth follows with the same body.
+ * A reset connection has the same effect. Answers that Nova does not repeat are passed on unchanged.
+ *
+ * It does not matter how much of the body was read here: a client that does not wait for `100 Continue` sends its whole
+ * file before it looks at the answer. Only a client that still waits can start again.
+ */
+export interface UploadSoFar {
+  /**
+   * Whether the client may have begun to send. Clients that still wait for `100 Continue`, and those without a body,
+   * have not.
+   */
+  readonly hasBegun: boolean;
+  /** Whether the request holds a service token, or another that can be renewed. */
+  readonly canRenewToken: boolean;
+}
+
+/** The status for the client: Glance's own, or 502 instead of one that would make it send a consumed file again. */
+export function uploadAnswer(status: number, { hasBegun, canRenewToken }: UploadSoFar): number {
+  if (!hasBegun) return status;
+  if (status === 503 || (status >= 300 && status < 400)) return 502;
+  if (status === 401 && canRenewToken) return 502;
+  return status;
+}
+
+/**
+ * Remembers on disk which uploads have begun. If the daemon is killed during an upload, the connection is reset, and
+ * Nova sends only the rest of its file as if it were the whole. Nova's second try has the same request id as the first;
+ * another upload of the same image has a different one.
+ */
 export interface UploadMarks {
   /**
    * Marks the beginning of an upload. Resolves to undefined if it has begun before and its client never got an answer:

@@ -4,12 +4,11 @@ import https from 'node:https';
 import { isIP } from 'node:net';
 import type { ConnectionOptions } from 'node:tls';
 import { errorCode, readOverHttp, trustHostAuthorities, type Clock } from '@quarry/runtime';
-import { GatewayError, type GatewayErrorCode } from './gateway-error.ts';
-import { endToEndHeaders, findHeader, type RawHeaders } from './headers.ts';
-import { holdWriteErrors } from './hold-write-errors.ts';
-import type { GatewayNumbers } from './options.ts';
-import { sendBody } from './send-body.ts';
-import { createStallWatch } from './stall-watch.ts';
+import { GatewayError, type GatewayErrorCode } from '../gateway-error.ts';
+import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
+import type { GatewayNumbers } from '../options.ts';
+import { createStallWatch } from '../stall-watch.ts';
+import { holdWriteErrors, sendBody } from './send-body.ts';
 import type { UpstreamAnswer, UpstreamRequest } from './upstream.ts';
 
 /** One Glance: where it is, and how long it may take. */
@@ -104,7 +103,6 @@ export function sendRequest(
   return new Promise((resolve, reject) => {
     const isSafe = SAFE_METHODS.has(method);
     let isConnected = false;
-    let isSettled = false;
     let answered: IncomingMessage | undefined;
     const headers = messageHeaders(rawHeaders, method, body !== undefined, glance.address.host);
     const sent: ClientRequest = (tls ? https : http).request({
@@ -122,14 +120,9 @@ export function sendRequest(
     const end = (reason: unknown): void => {
       if (answered) answered.destroy(reason instanceof Error ? reason : undefined);
       else sent.destroy();
-      settle(() => reject(reason));
+      reject(reason);
     };
     const onAbort = (): void => end(signal.aborted ? signal.reason : glance.closing.reason);
-    const settle = (how: () => void): void => {
-      if (isSettled) return;
-      isSettled = true;
-      how();
-    };
     const stop = (): void => {
       watch.close();
       signal.removeEventListener('abort', onAbort);
@@ -163,21 +156,18 @@ export function sendRequest(
         // A server that answered in the middle of the body may not read on. This frees the writer that waits for it.
         if (!sent.writableEnded) sent.destroy();
       });
-      settle(() => resolve(answerOf(answer)));
+      resolve(answerOf(answer));
     });
     sent.on('error', (error) => {
       const isNotHttp = errorCode(error)?.startsWith('HPE_') === true;
       const failure = isNotHttp
         ? fail('GATEWAY_BAD_ANSWER', `sent an answer that is not HTTP: ${error.message}`, error)
         : fail('GATEWAY_GLANCE_UNREACHABLE', `is not reachable (${reasonOf(error)}). ${LOOK_THERE}`, error);
-      if (sent.reusedSocket && isSafe && !isNotHttp) settle(() => reject(new StaleConnection(failure)));
-      settle(() => reject(failure));
+      reject(sent.reusedSocket && isSafe && !isNotHttp ? new StaleConnection(failure) : failure);
     });
     sent.on('close', () => {
       if (!answered) stop();
-      settle(() =>
-        reject(fail('GATEWAY_GLANCE_UNREACHABLE', `closed the connection before it answered. ${LOOK_THERE}`)),
-      );
+      reject(fail('GATEWAY_GLANCE_UNREACHABLE', `closed the connection before it answered. ${LOOK_THERE}`));
     });
     if (body === undefined) return void sent.end();
     sendBody(body, sent, {

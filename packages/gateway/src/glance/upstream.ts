@@ -2,10 +2,12 @@ import http from 'node:http';
 import https from 'node:https';
 import type { Readable } from 'node:stream';
 import { createSemaphore, type Clock } from '@quarry/runtime';
-import { GatewayError } from './gateway-error.ts';
-import { findGlance, readData, SAFE_METHODS, sendRequest, StaleConnection } from './glance-server.ts';
-import type { RawHeaders } from './headers.ts';
-import { gatewayDefaults, type GatewayNumbers } from './options.ts';
+import type { HandlerDeps } from '../exchange.ts';
+import { GatewayError } from '../gateway-error.ts';
+import type { RawHeaders } from '../headers.ts';
+import { gatewayDefaults, type GatewayNumbers } from '../options.ts';
+import { createStallWatch } from '../stall-watch.ts';
+import { findGlance, readData, SAFE_METHODS, sendRequest, StaleConnection } from './send-request.ts';
 
 export interface UpstreamRequest {
   readonly method: string;
@@ -33,7 +35,7 @@ export interface UpstreamAnswer {
   header(name: string): string | undefined;
   /**
    * Must be read or destroyed. It ends, or fails if the connection broke. It has no time limit of its own: see
-   * relayBody and readAnswer.
+   * readBody and readAnswer.
    */
   readonly body: Readable;
 }
@@ -67,7 +69,7 @@ export interface UpstreamOptions
  * front of Glance may route by host name.
  */
 export function createUpstream({ clock }: { readonly clock: Clock }, options: UpstreamOptions): Upstream {
-  const limits = { ...gatewayDefaults, ...defined(options) };
+  const limits = { ...gatewayDefaults, ...options };
   const closing = new AbortController();
   const glance = findGlance(options, { clock, closing: closing.signal, limits });
   const Agent = glance.tls ? https.Agent : http.Agent;
@@ -121,6 +123,53 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
   };
 }
 
-function defined<T extends object>(options: T): Partial<T> {
-  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)) as Partial<T>;
+/** What a request to Glance needs. */
+export type GlanceDeps = Pick<HandlerDeps, 'upstream' | 'clock' | 'numbers'>;
+
+/**
+ * The body of an answer. `stallMs` limits the wait for each block; the time that the reader takes does not count.
+ * @throws GatewayError GATEWAY_GLANCE_TRUNCATED, GATEWAY_STALLED, or the GatewayError that destroyed the body
+ */
+export async function* readBody({ body }: UpstreamAnswer, clock: Clock, stallMs: number): AsyncGenerator<Buffer> {
+  let readBytes = 0;
+  const watch = createStallWatch(clock, stallMs, () => {
+    const message = `Glance sent no data for ${stallMs / 1000} s, after ${readBytes} bytes`;
+    body.destroy(new GatewayError('GATEWAY_STALLED', message, { details: { readBytes, stallMs } }));
+  });
+  watch.await();
+  try {
+    for await (const block of body as AsyncIterable<Buffer>) {
+      readBytes += block.length;
+      watch.rest();
+      yield block;
+      watch.moved();
+    }
+  } catch (cause) {
+    if (cause instanceof GatewayError) throw cause;
+    const message = `the connection to Glance broke after ${readBytes} bytes`;
+    throw new GatewayError('GATEWAY_GLANCE_TRUNCATED', message, { details: { readBytes }, cause });
+  } finally {
+    watch.close();
+  }
+}
+
+/** The whole body of a small answer. @throws GatewayError as readBody; GATEWAY_BAD_ANSWER if it is too large */
+export async function readAnswer({ clock, numbers }: GlanceDeps, answer: UpstreamAnswer): Promise<Buffer> {
+  const { maxRecordBytes, stallMs } = numbers;
+  const blocks: Buffer[] = [];
+  let readBytes = 0;
+  for await (const block of readBody(answer, clock, stallMs)) {
+    readBytes += block.length;
+    if (readBytes > maxRecordBytes)
+      throw new GatewayError('GATEWAY_BAD_ANSWER', `the answer of Glance is larger than ${maxRecordBytes} bytes`);
+    blocks.push(block);
+  }
+  return Buffer.concat(blocks);
+}
+
+/** Drops an answer. A small one is read to its end, so that the connection can be used again. */
+export function discardAnswer(deps: GlanceDeps, answer: UpstreamAnswer): void {
+  if (Number(answer.header('content-length')) <= deps.numbers.maxDiscardedBytes)
+    readAnswer(deps, answer).catch(() => {});
+  else answer.body.destroy();
 }

@@ -119,3 +119,88 @@ export interface ImageService {
     readonly image?: GlanceImage | undefined;
   }): Promise<OriginRead>;
 }
+
+/**
+ * Makes the disk of a shelved instance while Nova waits for the download of its snapshot. Laws:
+ * - `expects` rejects only with the signal's reason. If anything else fails, the answer is false.
+ * - `prepare` resolves to false if the image may follow. If it rejects, the download must be cut.
+ * - `prepare` is only called after Glance has allowed this caller to read the image.
+ * - If `prepare` resolves to false, it has left nothing behind. If it rejects, what is left is removed later.
+ */
+export interface PreparedDisks {
+  /** Whether Nova on this host is about to download this image for an instance whose disk can be prepared. */
+  expects(image: GlanceImage, options: { readonly caller: Caller; readonly signal: AbortSignal }): Promise<boolean>;
+  /** Resolves to true when the disk is in place, so that Nova needs no byte of the image. */
+  prepare(
+    image: GlanceImage,
+    options: {
+      /** Opens another image for the same caller. Rejects if Glance does not allow it. */
+      readonly openImage: (ref: ImageRef) => Promise<ReadableImage>;
+      readonly caller: Caller;
+      /** When Nova requested the image, by the clock. Nova creates an empty file for it about then. */
+      readonly startedAtMs: number;
+      readonly signal: AbortSignal;
+    },
+  ): Promise<boolean>;
+  /** Glance has deleted the image. */
+  deleted(ref: ImageRef): void;
+}
+
+export interface ReadableImage {
+  readonly image: GlanceImage;
+  /** The whole image. Ends with an error if its hash is not the one in Glance. */
+  readonly bytes: AsyncIterable<Uint8Array>;
+}
+
+/** How a request for an image's data was answered. */
+export type Served =
+  /** From chunks of this host and its peers. */
+  | 'quarry'
+  /** By Glance, its bytes passed on. */
+  | 'passed'
+  /** With an empty body: the disk of the instance is in place. */
+  | 'prepared'
+  /** It began with the one and broke off. */
+  | 'cut';
+
+/** One line of the audit: Glance no longer sees these reads. Holds no token, nor anything made from one. */
+export interface AuditEntry {
+  /** `x-openstack-request-id` of the asker: Nova's own log has it too. */
+  readonly requestId: string | undefined;
+  /** Address and port of the connection. */
+  readonly client: string;
+  readonly userAgent: string | undefined;
+  readonly image: string;
+  readonly domain: string;
+  readonly method: string;
+  readonly status: number;
+  readonly served: Served;
+  /** What was sent as the body. */
+  readonly sentBytes: number;
+  readonly bytesBySource: BytesBySource;
+  readonly firstByteMs: number | undefined;
+  readonly durationMs: number;
+  /** How long the client took no more of it; undefined where Glance's answer was passed on. */
+  readonly readerMs?: number | undefined;
+  /** Why it was passed on, or cut: an error's code. */
+  readonly reason: string | undefined;
+  /** Message of the error that cut the download. */
+  readonly message?: string | undefined;
+}
+
+/** Hears of what the gateway has done; must not throw. */
+export interface GatewayObserver {
+  /** Once for each answered request, whatever it was. */
+  answered(route: string, status: number, durationMs: number): void;
+  /** Once for each request for an image's data that Glance allowed. `traceparent` is the header of the request. */
+  served(entry: AuditEntry, traceparent?: string): void;
+  /** An upload has ended: whether Glance took it, and whether it was seeded here. */
+  uploaded(entry: {
+    readonly image: string;
+    readonly status: number;
+    readonly receivedBytes: number;
+    readonly seeded: 'seeded' | 'not-seeded';
+    readonly reason: string | undefined;
+    readonly durationMs: number;
+  }): void;
+}
