@@ -49,3 +49,28 @@ export const systemClock: Clock = {
   },
   after: (ms, callback) => startTimer(ms, false, callback),
 };
+
+/** A timer for a state machine that returns the time of its next decision. */
+export interface Alarm {
+  /** Replaces the time of the next call, in milliseconds of `Clock.now`. Undefined cancels it. */
+  set(atMs: number | undefined): void;
+}
+
+/** `ring` receives the number of milliseconds by which it is late. */
+export function createAlarm(clock: Clock, ring: (lateMs: number) => void): Alarm {
+  let dueMs: number | undefined;
+  let cancel = (): void => {};
+  return {
+    set(atMs) {
+      if (atMs === dueMs) return;
+      cancel();
+      dueMs = atMs;
+      if (atMs === undefined) return;
+      // At least 1 ms: a timer may fire slightly early, and would be set again forever.
+      cancel = clock.after(Math.max(1, atMs - clock.now()), () => {
+        dueMs = undefined;
+        ring(clock.now() - atMs);
+      });
+    },
+  };
+}

@@ -13,7 +13,7 @@ export { fileState } from './file-state.ts';
 export { findHoles } from './file-holes.ts';
 export type { FileHole } from './file-holes.ts';
 export { trustHostAuthorities } from './host-authorities.ts';
-export { systemClock } from './clock.ts';
+export { createAlarm, systemClock } from './clock.ts';
 export type { Clock, Waiting } from './clock.ts';
 export { createVirtualClock } from './virtual-clock.ts';
 export type { VirtualClock } from './virtual-clock.ts';

@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { systemClock } from '../src/clock.ts';
+import { createAlarm, systemClock } from '../src/clock.ts';
+import { createVirtualClock } from '../src/virtual-clock.ts';
 
 // The test replaces the timers of the platform, so that weeks take no time.
 const DAY_MS = 86_400_000;
@@ -93,4 +94,18 @@ describe('the machine behind the system clock', () => {
     expect(process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length).toBe(before);
     cancel();
   });
+});
+
+test('an alarm rings once at its last time, at least 1 ms from now, and not after it was cancelled', async () => {
+  const clock = createVirtualClock();
+  const rings: { atMs: number; lateMs: number }[] = [];
+  const alarm = createAlarm(clock, (lateMs) => rings.push({ atMs: clock.now(), lateMs }));
+  for (const times of [[10, 30], [30], [250, undefined]]) {
+    for (const atMs of times) alarm.set(atMs);
+    await clock.advance(100);
+  }
+  expect(rings).toEqual([
+    { atMs: 30, lateMs: 0 },
+    { atMs: 101, lateMs: 71 },
+  ]);
 });

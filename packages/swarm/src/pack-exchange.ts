@@ -88,7 +88,7 @@ export function createPackExchange(
     now: () => clock.now(),
   });
   const origin = createOriginAccess(
-    { ...deps, membership, tellFetcher: (allowance) => fetcher.say({ kind: 'originAllowance', ...allowance }) },
+    { ...deps, membership, tellFetcher: (allowance) => fetcher.dispatch({ kind: 'originAllowance', ...allowance }) },
     options,
   );
   const pace = createLinkPace(options);
@@ -161,7 +161,7 @@ export function createPackExchange(
 
   const rates = createRates(options, ({ downloadBytesPerSecond, originBytesPerSecond, originReads }) => {
     downloadLimit.setRate(downloadBytesPerSecond);
-    fetcher.say({ kind: 'rates', downloadBytesPerSecond });
+    fetcher.dispatch({ kind: 'rates', downloadBytesPerSecond });
     origin.budget.setBudget({ bytesPerSecond: originBytesPerSecond, reads: originReads });
   });
 
@@ -183,7 +183,7 @@ export function createPackExchange(
     start({ images }) {
       const isConnected = (peer: PeerId): boolean => membership.ready().has(peer);
       servers.start({ images, fetcher, checks, isConnected, onPacksAsked: handlers.onPacksAsked });
-      fetcher.say({ kind: 'rates', downloadBytesPerSecond: rates.now().downloadBytesPerSecond });
+      fetcher.dispatch({ kind: 'rates', downloadBytesPerSecond: rates.now().downloadBytesPerSecond });
       origin.budget.start();
       inventory.start();
       membership.start(

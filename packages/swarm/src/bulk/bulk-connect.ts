@@ -11,7 +11,7 @@ import { SocketStream } from './socket-stream.ts';
 import type { SocketStreamOptions } from './socket-stream.ts';
 import { hostOfAddress, parseAddress } from '../network/addresses.ts';
 
-/** Opens a connection as it was offered. Rejects with SWARM_UNREACHABLE or as the signal says; nothing is left open then. */
+/** Opens an offered connection. Rejects with SWARM_UNREACHABLE or the signal's reason, and leaves nothing open. */
 export async function connectBulk(
   offer: BulkOffer,
   place: BulkPlace,
@@ -86,7 +86,7 @@ export function placeOf({ host, port }: BulkPlace): BulkPlace {
   return { host: host === '0.0.0.0' || host === '::' ? '' : host, port };
 }
 
-/** As people write it, and as libp2p does. */
+/** Formats host and port as a multiaddr. */
 export function bulkAddressOf({ host, port }: BulkPlace): string {
   const kind = /^[\d.]+$/.test(host) ? 'ip4' : host.includes(':') ? 'ip6' : 'dns';
   return host === '' ? `/tcp/${port}` : `/${kind}/${host}/tcp/${port}`;
@@ -109,7 +109,7 @@ export const TLS_FIRST_BYTE = 0x16;
 /** How a plain connection begins, before its ticket. */
 export const TICKET_MARK = 0x51;
 
-/** The first byte that the accepting side says, when it knows whose the connection is: that requests may come, */
+/** First byte from a server that has authenticated the client and accepts requests. */
 export const ADMITTED = 1;
-/** or that it has too many connections. */
+/** First byte from a server that has too many connections. */
 export const FULL = 0;

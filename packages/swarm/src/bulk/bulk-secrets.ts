@@ -16,13 +16,13 @@ export interface BulkSecret {
 export interface BulkSecrets {
   /** Gives secrets to this peer until `forget`. */
   admit(peer: PeerId): void;
-  /** Undefined for a peer that is not admitted. The same key for all its connections: forward secrecy is the handshake's. */
+  /** One key for all connections of an admitted peer. The handshake provides forward secrecy. */
   keyFor(peer: PeerId): BulkSecret | undefined;
-  /** A new one; of too many that were not used the oldest goes. */
+  /** Creates a ticket. If the peer has too many unused tickets, the oldest becomes invalid. */
   ticketFor(peer: PeerId): BulkSecret | undefined;
-  /** Whose key has this name, as hexadecimal. */
+  /** Finds a key and its peer by the hexadecimal name of the key. */
   findKey(id: string): { readonly peer: PeerId; readonly secret: Uint8Array } | undefined;
-  /** Whose ticket this is; it is void from then on, also when the secret is wrong. */
+  /** Returns the peer of a ticket. The ticket becomes invalid, even if the secret is wrong. */
   redeem(id: Uint8Array, secret: Uint8Array): PeerId | undefined;
   forget(peer: PeerId): void;
 }

@@ -23,7 +23,7 @@ import type { Bytes, Traffic, TrafficMeter } from '../network/traffic.ts';
 
 export interface BulkDeps {
   readonly clock: Clock;
-  /** The system's: secrets are made with it. */
+  /** Must be cryptographically secure, because it creates secrets. */
   readonly random: Random;
   readonly logger: Logger;
 }
@@ -32,15 +32,15 @@ export interface BulkDeps {
 export interface BulkFigures {
   readonly sentBytes: number;
   readonly receivedBytes: number;
-  /** That this node opened, and that it let in. */
+  /** Outgoing and incoming connections. */
   readonly openConnections: number;
   /** Requests of bulk protocols that went over the network beneath. */
   readonly fallbacks: number;
-  /** Incoming connections that did not prove whose they are. */
+  /** Incoming connections that failed to authenticate. */
   readonly refused: number;
 }
 
-/** `traffic()` of it counts both. */
+/** `traffic()` counts bulk connections and libp2p together. */
 export interface BulkNetwork extends Libp2pNetwork {
   /**
    * The addresses for bulk data that peers learn, as multiaddrs. `/tcp/<port>` stands for any address at which they

@@ -78,14 +78,14 @@ const FIRST_PIECE_MS = 8.4;
  * Delay of announcements, in pieces. A delay of 10 ms costs nothing at 10 Gbit/s, and 80 ms cost 0.2 % at 1 Gbit/s
  * (simulated with 100 nodes).
  */
-const TELL_PIECES = 10;
-const MIN_TELL_MS = 10;
-const MAX_TELL_MS = 80;
+const REPORT_PIECES = 10;
+const MIN_REPORT_MS = 10;
+const MAX_REPORT_MS = 80;
 /**
  * Maximum delay on slow links. It costs less than 1 % (simulated with 40 nodes at 20 Mbit/s, and 20 at 8 and 4 Mbit/s).
  * With 500 ms, 20 nodes at 4 Mbit/s spend more of their link on announcements than on pieces.
  */
-const SLOW_TELL_MS = 2000;
+const SLOW_REPORT_MS = 2000;
 /** A piece is rare if at most this number of connected peers have it. */
 const RARE_HOLDERS = 1;
 /** Measurements expire after this time, because the link may have changed. */
@@ -141,9 +141,9 @@ export function createLinkPace({
       return pieceMs();
     },
     reportDelay(holders) {
-      const mostMs = pieceMs() > SLOW_PIECE_MS ? SLOW_TELL_MS : MAX_TELL_MS;
-      const allMs = Math.max(MIN_TELL_MS, Math.min(mostMs, TELL_PIECES * pieceMs()));
-      const fewMs = holders <= RARE_HOLDERS ? Math.max(1, Math.min(MAX_TELL_MS, pieceMs())) : allMs;
+      const mostMs = pieceMs() > SLOW_PIECE_MS ? SLOW_REPORT_MS : MAX_REPORT_MS;
+      const allMs = Math.max(MIN_REPORT_MS, Math.min(mostMs, REPORT_PIECES * pieceMs()));
+      const fewMs = holders <= RARE_HOLDERS ? Math.max(1, Math.min(MAX_REPORT_MS, pieceMs())) : allMs;
       return { fewMs, allMs };
     },
     get linkBytesPerSecond() {

@@ -1,5 +1,5 @@
 import type { FetchReport, PackDescriptor, PackId, PackStore, PackWant, PieceSource, Swarm } from '@quarry/content';
-import { counted } from '@quarry/runtime';
+import { counted, createAlarm } from '@quarry/runtime';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import type { Network, PeerId } from '../ports/network.ts';
 import type { FetchAction, FetchEvent, FetchWant, KnownOfPack } from '../scheduler/fetch-events.ts';
@@ -14,7 +14,6 @@ import { createFetchAccount } from './accounts.ts';
 import type { ArrivedFrom, TrafficCounts } from './accounts.ts';
 import type { Receiving } from './pacing.ts';
 import { coverOf } from './read-origin.ts';
-import { createLoadSampler } from './report-requests.ts';
 import { RequestRunner } from './run-requests.ts';
 import type { RequestNews, RequestRunnerDeps } from './run-requests.ts';
 import { RunningFetches } from './running-fetches.ts';
@@ -48,7 +47,7 @@ export interface FetcherDeps {
 export interface Fetcher {
   fetch: Swarm['fetch'];
   /** Passes news to the scheduler: peers, what they have, members, rates. */
-  say(event: FetchEvent): void;
+  dispatch(event: FetchEvent): void;
   /** A member has more of the pack than before. */
   spreads(pack: PackId): void;
   /** See FetchScheduler. */
@@ -64,6 +63,8 @@ export interface Fetcher {
 
 /** If a timer fires this late, the process was blocked, and everything that arrived meanwhile is late, too. */
 const HELD_UP_MS = 200;
+/** Minimum time between two reports of the scheduler's load to the observer. */
+const SAMPLE_EVERY_MS = 100;
 
 export function createFetcher(
   deps: FetcherDeps,
@@ -104,18 +105,18 @@ export function createFetcher(
     options.scheduler,
   );
   const ticker = createTicker(deps, scheduler, perform);
-  const { say } = ticker;
+  const { dispatch } = ticker;
   const cancelFetch = (id: number, reason: unknown): void => {
     end(id, ({ reject }) => reject(reason));
-    say({ kind: 'fetchEnded', fetch: id });
+    dispatch({ kind: 'fetchEnded', fetch: id });
   };
-  const heard = (news: RequestNews): void => {
+  const onNews = (news: RequestNews): void => {
     // The swarm cannot free a full disk, so the callers must know now.
     if (news.kind === 'writeFailed')
       for (const { id, packs } of fetches.all()) if (packs.has(news.pack)) cancelFetch(id, news.error);
     count(deps, fetches, news);
   };
-  const requests = new RequestRunner({ ...deps, fetches, say, heard });
+  const requests = new RequestRunner({ ...deps, fetches, dispatch, onNews });
   const stopListening = store.onPresent((pack, piece, mask) => {
     const isWanted = fetches.descriptorOf(pack) !== undefined;
     if (!deps.observe && !isWanted) return;
@@ -123,7 +124,7 @@ export function createFetcher(
     if (!from) deps.observe?.({ kind: 'written' });
     if (!isWanted) return;
     for (const { account } of fetches.all()) account.arrived(pack, piece, mask, from ?? HERE);
-    say({ kind: 'present', pack, piece, mask });
+    dispatch({ kind: 'present', pack, piece, mask });
   });
 
   const fetch: Swarm['fetch'] = async (wants, { signal, lastResort, onProgress, ...rest } = {}) => {
@@ -152,7 +153,7 @@ export function createFetcher(
         onAbort = () => cancelFetch(id, signal?.reason);
         signal?.addEventListener('abort', onAbort, { once: true });
         if (signal?.aborted) return onAbort();
-        say({ kind: 'fetch', fetch: id, wants: events, giveUpMs: options.giveUpMs });
+        dispatch({ kind: 'fetch', fetch: id, wants: events, giveUpMs: options.giveUpMs });
       });
     } finally {
       signal?.removeEventListener('abort', onAbort);
@@ -164,7 +165,7 @@ export function createFetcher(
 
   return {
     fetch,
-    say,
+    dispatch,
     spreads(pack) {
       for (const { onSpread, packs } of fetches.all()) if (packs.has(pack)) onSpread?.();
     },
@@ -192,33 +193,27 @@ function createTicker(
   deps: Pick<FetcherDeps, 'clock' | 'observe'>,
   scheduler: FetchScheduler,
   perform: (action: FetchAction) => void,
-): { readonly say: (event: FetchEvent) => void; readonly stop: () => void } {
-  const { clock } = deps;
-  const sampleLoad = createLoadSampler(deps, () => scheduler.load());
-  let cancel = (): void => {};
-  let tickAtMs: number | undefined;
+): { readonly dispatch: (event: FetchEvent) => void; readonly stop: () => void } {
+  const { clock, observe } = deps;
+  const alarm = createAlarm(clock, (ms) => dispatch(ms > HELD_UP_MS ? { kind: 'heldUp', ms } : { kind: 'tick' }));
+  let sampledAtMs = -Infinity;
   let isStopped = false;
-  const say = (event: FetchEvent): void => {
+  const dispatch = (event: FetchEvent): void => {
     if (isStopped) return;
-    for (const action of scheduler.handle(event, clock.now())) perform(action);
-    sampleLoad?.();
-    const wakeAtMs = scheduler.wakeAtMs();
-    if (wakeAtMs === tickAtMs) return;
-    cancel();
-    tickAtMs = wakeAtMs;
-    if (wakeAtMs === undefined) return;
-    // At least 1 ms: a timer may fire slightly early, and would be set again forever.
-    cancel = clock.after(Math.max(1, wakeAtMs - clock.now()), () => {
-      tickAtMs = undefined;
-      const lateMs = clock.now() - wakeAtMs;
-      say(lateMs > HELD_UP_MS ? { kind: 'heldUp', ms: lateMs } : { kind: 'tick' });
-    });
+    const atMs = clock.now();
+    for (const action of scheduler.handle(event, atMs)) perform(action);
+    if (observe && atMs - sampledAtMs >= SAMPLE_EVERY_MS) {
+      sampledAtMs = atMs;
+      const { fetches, unmetPieces } = scheduler.load();
+      if (fetches > 0) observe({ kind: 'load', atMs, unmetPieces });
+    }
+    alarm.set(scheduler.wakeAtMs());
   };
   return {
-    say,
+    dispatch,
     stop() {
       isStopped = true;
-      cancel();
+      alarm.set(undefined);
     },
   };
 }
@@ -231,11 +226,8 @@ function count(deps: FetcherDeps, fetches: RunningFetches, news: RequestNews): v
       for (const { onBytes, packs } of fetches.all())
         if (onBytes && news.packs.some((pack) => packs.has(pack))) onBytes(news.bytes);
       return;
-    case 'piece': {
-      const { action } = news;
-      const peer = action.kind === 'request' ? action.peer : action.kind === 'ask' ? action.seeder : undefined;
-      return traffic.received(peer, news.source, news.counted);
-    }
+    case 'piece':
+      return traffic.received(news.peer, news.source, news.counted);
     case 'damaged':
       logger.debug('a peer sent wrong data. It is asked to check its disk', { pack: news.pack, peer: news.peer });
       return count(deps, fetches, { kind: 'duplicate', pack: news.pack, bytes: news.bytes });

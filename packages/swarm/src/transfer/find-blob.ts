@@ -12,7 +12,7 @@ import { SwarmError } from '../swarm-error.ts';
 
 /** Number of nodes asked at once if no holder is known. */
 const BREADTH = 4;
-/** How often those that a seeder named are asked before it is asked again, and the pause between. */
+/** Number of attempts with the peers that a seeder named. Then the seeder itself must answer. */
 const ROUNDS = 6;
 const FIRST_PAUSE_MS = 20;
 /** Milliseconds of silence after which a peer that a seeder named is left. A broken host may be named, too. */
@@ -94,7 +94,7 @@ async function askInTurn<T>(
   return firstOf([asked, askInTurn(deps, others, ask)]);
 }
 
-/** They may still be fetching it themselves: asked a few times, a little later each time. Silent peers are not asked again. */
+/** Retries with growing pauses, because these peers may still be fetching the value. Silent peers are dropped. */
 async function askNamed<T>(
   deps: LookupDeps,
   named: readonly PeerId[],
@@ -117,7 +117,7 @@ async function askNamed<T>(
 export interface BlobFinderDeps {
   readonly lookups: LookupDeps;
   readonly store: PackStore;
-  /** Who has shown a part of the pack. */
+  /** The peers that have announced a part of the pack. */
   readonly holders: (pack: PackId) => readonly PeerId[];
   /** Joins the caller's signal with that of the swarm's end. */
   readonly waiting: (signal: AbortSignal | undefined) => { readonly timeoutMs: number; readonly signal: AbortSignal };

@@ -9,7 +9,7 @@ import { protocols } from '../protocol/protocol-names.ts';
 import { decodePieceAnswer, encodeGetPiece } from '../protocol/piece-messages.ts';
 import type { Sample } from '../scheduler/leave-watch.ts';
 
-/** Bytes of a stranger become ours here. Only whole pieces have a frame. */
+/** Checks the data of a peer against its digests. Only whole pieces have a frame. */
 export function verified(
   descriptor: PackDescriptor,
   answer: { readonly piece: number; readonly mask: number; readonly encoding: Encoding; readonly body: Uint8Array },
@@ -33,14 +33,14 @@ export function isLie(error: unknown): boolean {
   return ['SWARM_BAD_MESSAGE', 'SWARM_TOO_LARGE', 'CONTENT_DIGEST_MISMATCH', 'CONTENT_MALFORMED'].includes(error.code);
 }
 
-/** What this node shows others when it asks them for private packs. */
+/** The proofs that this node sends with requests for private packs. */
 export interface PackProofs {
   /** Undefined for packs that need none. */
   of(descriptor: PackDescriptor, server: PeerId): Uint8Array | undefined;
 }
 
 export function createPackProofs(self: PeerId): PackProofs {
-  /** A proof is shown with each request, and takes a hash to make. */
+  /** A cache, because each request needs a proof, and each proof needs a hash. */
   const made = new WeakMap<PackDescriptor, Map<PeerId, Uint8Array>>();
   return {
     of(descriptor, server) {

@@ -11,16 +11,16 @@ import type { PackShape } from '../scheduler/piece-masks.ts';
  */
 export class OfferedPacks {
   readonly #store: PackStore;
-  readonly #tell: (event: LedgerEvent) => void;
+  readonly #report: (event: LedgerEvent) => void;
   readonly #shapes = new Map<PackId, PackShape>();
   readonly #accesses = new Map<PackId, PackAccess>();
   readonly #gone = new Set<PackId>();
   /** Only uncompressed pieces can be sent in parts. */
   readonly #plain: PlainPacks;
 
-  constructor(store: PackStore, tell: (event: LedgerEvent) => void) {
+  constructor(store: PackStore, report: (event: LedgerEvent) => void) {
     this.#store = store;
-    this.#tell = tell;
+    this.#report = report;
     this.#plain = createPlainPacks(store);
   }
 
@@ -43,7 +43,7 @@ export class OfferedPacks {
     if (present) this.#gone.delete(pack);
     else this.#gone.add(pack);
     const masks = present ? masksOf(present) : emptyMasks(shape.pieceCount);
-    this.#tell({ kind: 'holds', pack, masks, isPlain: this.#plain.has(pack), isGone: !present });
+    this.#report({ kind: 'holds', pack, masks, isPlain: this.#plain.has(pack), isGone: !present });
   }
 
   /** Finds out whether these packs have compressed pieces. */

@@ -2,18 +2,18 @@ import { createRateLimit } from '@quarry/runtime';
 import type { Clock, BufferBank, RateLimit } from '@quarry/runtime';
 import type { Answer, AnswerBuffers } from '../ports/network.ts';
 
-/** What leaves between two looks at the origin budget. */
+/** Maximum number of bytes to send between two checks of the origin budget. */
 const GATE_SLICE_BYTES = 64 * 1024;
 
-/** A second limit, which what is sent shares with what others send: the origin budget, where a seeder sends. */
+/** The origin budget as a second limit on the data that a seeder sends. */
 export interface UploadGate {
   readonly isLimited: boolean;
   take(bytes: number, waiting: { readonly signal: AbortSignal }): Promise<void>;
-  /** Told instead while it is not limited. */
+  /** Counts bytes that were sent while there was no limit. */
   passed(bytes: number): void;
 }
 
-/** Holds what this node sends below a rate, over all its answers together: bytes of answers as they leave, heads and encoded bodies. */
+/** Limits the rate of all answers of this node together. Counts heads and encoded bodies. */
 export interface UploadPacer {
   setRate(bytesPerSecond: number): void;
   /**
@@ -25,11 +25,11 @@ export interface UploadPacer {
 }
 
 export interface AnswerOptions {
-  /** Of the request. */
+  /** The signal of the request. */
   readonly signal: AbortSignal;
   readonly onSent?: (bytes: number) => void;
   readonly onEnd?: (isWhole: boolean) => void;
-  /** Called by carriers that know when they need no byte any more; not before `onEnd`. */
+  /** Called after `onEnd`, if the connection knows that it no longer reads the buffer. */
   readonly release?: () => void;
 }
 
@@ -79,7 +79,7 @@ export function createUploadPacer(clock: Clock, bytesPerSecond: number, gate?: U
           return pass(part);
         },
         async return() {
-          end(isHeadOut && at >= body.length); // who knows the length need not ask whether there is more
+          end(isHeadOut && at >= body.length); // A reader that knows the length stops after the last part.
           return { done: true, value: undefined };
         },
       };
@@ -114,7 +114,7 @@ export interface Receiving {
 
 /** Each piece is larger than this, and each refusal smaller. Refusals wait for nothing. */
 const REFUSAL_BYTES = 12;
-const TELL_EVERY_MS = 100;
+const REPORT_EVERY_MS = 100;
 
 export function createReceiving(deps: {
   readonly bank: BufferBank;
@@ -124,11 +124,11 @@ export function createReceiving(deps: {
   const { bank, limit, clock } = deps;
   const waiting = async <T>(work: Promise<T>, onWait: () => void, onEnd?: (ms: number) => void): Promise<T> => {
     const beganMs = clock.now();
-    const tell = (): void => {
+    const report = (): void => {
       onWait();
-      cancel = clock.after(TELL_EVERY_MS, tell);
+      cancel = clock.after(REPORT_EVERY_MS, report);
     };
-    let cancel = clock.after(TELL_EVERY_MS, tell);
+    let cancel = clock.after(REPORT_EVERY_MS, report);
     try {
       return await work;
     } finally {

@@ -8,15 +8,15 @@ import type { PeerId } from '../ports/network.ts';
  * the same effort, as if the pack were unknown.
  */
 export interface PackGate {
-  /** `remembered`: who might have the pack when it was last known here. */
+  /** `remembered`: the access rule of a pack that the store has deleted. */
   admits(pack: PackId, peer: PeerId, proof: Uint8Array | undefined, remembered?: PackAccess): boolean;
   /** The connection is gone. */
   forget(peer: PeerId): void;
 }
 
-/** Good proofs that are remembered: a standing ask shows the same ones with every piece. 32 bytes each, and as much again for the map. */
+/** Maximum number of valid proofs to cache, at 64 bytes each. A node sends the same proofs with every ask. */
 const MAX_REMEMBERED = 65_536;
-/** Against which a proof for an unknown pack is held. */
+/** A proof for an unknown pack is checked against this secret, so that the check takes the usual time. */
 const NO_SECRET = new Uint8Array(32);
 
 export function createPackGate(deps: { readonly store: Pick<PackStore, 'access'>; readonly self: PeerId }): PackGate {

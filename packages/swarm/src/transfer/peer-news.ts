@@ -77,16 +77,17 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
     if (!descriptor) return;
     if (membership.ready().get(peer) === 'node') {
       const masks = inventory().shown(peer, descriptor) ?? new Uint16Array(descriptor.pieceCount);
-      fetcher().say({ kind: 'peerHas', peer, pack, masks });
+      fetcher().dispatch({ kind: 'peerHas', peer, pack, masks });
     } else tellElsewhereSoon(pack);
   };
   const tellWanters = (pack: PackId): void => {
     if (!fetcher().wants(pack)) return;
-    fetcher().say({ kind: 'wanters', pack, members: inventory().wanters(pack), near: nearWanters(pack) });
+    fetcher().dispatch({ kind: 'wanters', pack, members: inventory().wanters(pack), near: nearWanters(pack) });
   };
   const tellElsewhere = (pack: PackId): void => {
     const descriptor = fetcher().wants(pack);
-    if (descriptor) fetcher().say({ kind: 'elsewhere', pack, masks: inventory().shownBy(descriptor, isElsewhere) });
+    if (descriptor)
+      fetcher().dispatch({ kind: 'elsewhere', pack, masks: inventory().shownBy(descriptor, isElsewhere) });
   };
   /** It walks all holders of the pack, and they speak often. */
   const tellElsewhereSoon = (pack: PackId): void => {
@@ -103,19 +104,19 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
     const members = [...membership.all()].flatMap(({ record }) => (record.role === 'node' ? [record.peer] : []));
     const newsMs = announceMs(members.length + 1);
     wasSettled = clock.now() - (deps.startedAtMs() ?? Infinity) >= membership.settledMs;
-    fetcher().say({ kind: 'members', members, newsMs, isSettled: wasSettled });
+    fetcher().dispatch({ kind: 'members', members, newsMs, isSettled: wasSettled });
   };
   const tellSeeders = (): void => {
     let count = 0;
     for (const { record } of membership.all()) if (record.role === 'seeder') count += 1;
-    fetcher().say({ kind: 'seeders', count });
+    fetcher().dispatch({ kind: 'seeders', count });
   };
   /** The first member of a second zone makes zone mates of those who are here, and the last one that goes strangers. */
   const tellZones = (): void => {
     if (isZoned === membership.isZoned) return;
     isZoned = membership.isZoned;
     for (const [peer, role] of membership.ready()) {
-      fetcher().say({ kind: 'peerJoined', peer, role, isNear: isNear(peer) });
+      fetcher().dispatch({ kind: 'peerJoined', peer, role, isNear: isNear(peer) });
     }
     for (const pack of fetcher().wanted()) tellWanters(pack);
   };
@@ -124,7 +125,7 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
     nodes,
     ready(peer, role) {
       unreachableUntilMs.delete(peer);
-      fetcher().say({ kind: 'peerJoined', peer, role, isNear: isNear(peer) });
+      fetcher().dispatch({ kind: 'peerJoined', peer, role, isNear: isNear(peer) });
       tellSeeders();
       if (role === 'seeder') return;
       for (const pack of fetcher().wanted()) {
@@ -136,7 +137,7 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
       // It may be alive, but its pieces do not count until it has been seen again. Connections that are one too many
       // are closed for another reason.
       if (membership.isNeighbour(peer)) unreachableUntilMs.set(peer, clock.now() + UNREACHABLE_MS);
-      fetcher().say({ kind: 'peerLeft', peer });
+      fetcher().dispatch({ kind: 'peerLeft', peer });
     },
     membersChanged() {
       tellMembers();
@@ -153,7 +154,7 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
         if (isDelta) changes.push({ pack, pieces: inventory().changed(peer, descriptor, before) });
         else tellHaves(peer, pack);
       }
-      if (changes.length > 0) fetcher().say({ kind: 'peerChanged', peer, packs: changes });
+      if (changes.length > 0) fetcher().dispatch({ kind: 'peerChanged', peer, packs: changes });
     },
     wanters: tellWanters,
     knownOf: (descriptor) => ({

@@ -22,13 +22,11 @@ import { createPackProofs, DiskSuspects, isDamage, isLie, verified } from './jud
 import type { PackProofs } from './judge-answer.ts';
 import type { Receiving } from './pacing.ts';
 import { readRun } from './read-origin.ts';
-import { createRequestReports } from './report-requests.ts';
-import type { RequestReports } from './report-requests.ts';
 import type { RunningFetches } from './running-fetches.ts';
 import { beginTimes } from './transfer-events.ts';
-import type { RequestTimes, TransferObserver } from './transfer-events.ts';
+import type { RefusalReason, RequestTimes, TransferObserver } from './transfer-events.ts';
 
-export type RequestAction = Extract<FetchAction, { readonly kind: 'request' | 'ask' | 'readLastResort' }>;
+type RequestAction = Extract<FetchAction, { readonly kind: 'request' | 'ask' | 'readLastResort' }>;
 type PieceAction = RequestAction & { readonly kind: 'request' };
 type AskAction = RequestAction & { readonly kind: 'ask' };
 
@@ -45,8 +43,8 @@ export interface RequestRunnerDeps {
     bytes: number,
     waiting: { readonly signal: AbortSignal; readonly onWait: () => void },
   ) => Promise<void>;
-  readonly say: (event: FetchEvent) => void;
-  readonly heard: (news: RequestNews) => void;
+  readonly dispatch: (event: FetchEvent) => void;
+  readonly onNews: (news: RequestNews) => void;
   readonly observe?: TransferObserver | undefined;
 }
 
@@ -56,7 +54,8 @@ export type RequestNews =
   | { readonly kind: 'bytes'; readonly packs: readonly PackId[]; readonly bytes: number }
   | {
       readonly kind: 'piece';
-      readonly action: RequestAction;
+      /** Undefined for the origin. */
+      readonly peer: PeerId | undefined;
       readonly source: SourceKind;
       readonly counted: CountedPiece;
     }
@@ -75,8 +74,8 @@ export interface RunningRequest {
   /** The times of the piece that arrives now. */
   times: RequestTimes;
   receivedBytes: number;
-  toldAtMs: number;
-  toldBytes: number;
+  reportedAtMs: number;
+  reportedBytes: number;
 }
 
 /** A piece that has arrived and is being written. */
@@ -90,14 +89,13 @@ interface Landing {
  * Minimum time between two reports of progress. Over a slow link each read of a few KB would be an event for the
  * scheduler otherwise.
  */
-const TELL_EVERY_MS = 100;
+const REPORT_EVERY_MS = 100;
 /** The scheduler ends silent requests. It waits longer if all peers are slow. */
 const MAX_SILENCE_MS = 300_000;
 
 /** Performs the actions of the scheduler: sends requests, checks and writes the chunks, and reports the results. */
 export class RequestRunner {
   readonly #deps: RequestRunnerDeps;
-  readonly #reports: RequestReports;
   readonly #proofs: PackProofs;
   readonly #suspects = new DiskSuspects();
   readonly #running = new Map<number, RunningRequest>();
@@ -105,7 +103,6 @@ export class RequestRunner {
 
   constructor(deps: RequestRunnerDeps) {
     this.#deps = deps;
-    this.#reports = createRequestReports(deps.clock, deps.observe);
     this.#proofs = createPackProofs(deps.network.peerId);
   }
 
@@ -118,8 +115,8 @@ export class RequestRunner {
       pack: action.kind === 'ask' ? undefined : action.pack,
       receivedBytes: 0,
       // The first bytes from a seeder are reported at once, because then the next ask can be sent.
-      toldAtMs: action.kind === 'ask' ? -Infinity : nowMs,
-      toldBytes: 0,
+      reportedAtMs: action.kind === 'ask' ? -Infinity : nowMs,
+      reportedBytes: 0,
     };
     this.#running.set(action.request, current);
     void this.#perform(current);
@@ -129,9 +126,9 @@ export class RequestRunner {
     const current = this.#running.get(request);
     if (!current) return;
     this.#running.delete(request);
-    if (current.times.wholeAtMs === undefined) this.#reports.refused(current, 'cancelled');
+    if (current.times.wholeAtMs === undefined) this.#observeRefusal(current, 'cancelled');
     if (current.pack && current.receivedBytes > 0)
-      this.#deps.heard({ kind: 'duplicate', pack: current.pack, bytes: current.receivedBytes });
+      this.#deps.onNews({ kind: 'duplicate', pack: current.pack, bytes: current.receivedBytes });
     current.controller.abort(new SwarmError('SWARM_CLOSED', 'the request is not needed any more'));
   }
 
@@ -159,7 +156,7 @@ export class RequestRunner {
     } catch (error) {
       if (current.controller.signal.aborted) return;
       const isBad = action.kind !== 'readLastResort' && isLie(error);
-      if (isBad) this.#deps.heard({ kind: 'bad', pack: firstPack(action), action });
+      if (isBad) this.#deps.onNews({ kind: 'bad', pack: firstPack(action), action });
       this.#fail(current, isBad ? 'bad' : 'error');
     } finally {
       this.#running.delete(action.request);
@@ -167,8 +164,13 @@ export class RequestRunner {
   }
 
   #fail(current: RunningRequest, reason: 'bad' | 'error' | 'absent'): void {
-    this.#reports.refused(current, reason);
-    this.#deps.say({ kind: 'failed', request: current.action.request, reason });
+    this.#observeRefusal(current, reason);
+    this.#deps.dispatch({ kind: 'failed', request: current.action.request, reason });
+  }
+
+  #observeRefusal({ action, times: { askedAtMs } }: RunningRequest, reason: RefusalReason): void {
+    const { observe, clock } = this.#deps;
+    observe?.({ kind: 'refused', reason, ...senderOf(action), askedAtMs, atMs: clock.now() });
   }
 
   async #readOrigin(action: RequestAction & { readonly kind: 'readLastResort' }, current: RunningRequest) {
@@ -178,16 +180,16 @@ export class RequestRunner {
         land: (piece, source, request) => this.#land(current, piece, source, request),
       });
     } catch (error) {
-      if (!current.controller.signal.aborted) this.#deps.heard({ kind: 'lastResortFailed', pack: action.pack, error });
+      if (!current.controller.signal.aborted) this.#deps.onNews({ kind: 'lastResortFailed', pack: action.pack, error });
       throw error;
     }
   }
 
   async #askPeer(action: PieceAction, current: RunningRequest): Promise<void> {
-    const { network, fetches, clock, receiving, say, heard } = this.#deps;
+    const { network, fetches, clock, receiving, dispatch, onNews } = this.#deps;
     const { request, peer, pack, piece, mask } = action;
     const descriptor = fetches.descriptorOf(pack);
-    if (!descriptor) return say({ kind: 'failed', request, reason: 'error' });
+    if (!descriptor) return dispatch({ kind: 'failed', request, reason: 'error' });
     const plainBytes = maskedBytes(descriptor, piece, mask);
     const wanted = encodeGetPiece({ pack, piece, mask, proof: this.#proofs.of(descriptor, peer) });
     const mustCheck = this.#suspects.has(peer);
@@ -199,25 +201,25 @@ export class RequestRunner {
       if (answer.kind === 'piece')
         return await this.#land(current, verified(descriptor, { ...action, ...answer }), 'peer');
       if (answer.kind !== 'busy') return this.#fail(current, answer.kind === 'absent' ? 'absent' : 'error');
-      this.#reports.refused(current, 'busy');
-      return say({ kind: 'failed', request, reason: 'busy', queueLength: answer.queueLength });
+      this.#observeRefusal(current, 'busy');
+      return dispatch({ kind: 'failed', request, reason: 'busy', queueLength: answer.queueLength });
     } catch (error) {
       if (mustCheck || !isDamage(error)) throw error;
-      heard({ kind: 'damaged', pack, peer, bytes: plainBytes });
-      this.#reports.refused(current, 'damaged');
+      onNews({ kind: 'damaged', pack, peer, bytes: plainBytes });
+      this.#observeRefusal(current, 'damaged');
     } finally {
       receiving.bank.give(bytes);
     }
     // Asks again: an honest peer now notices the damage on its disk, deletes the piece and reports it as missing.
     this.#suspects.add(peer);
     current.receivedBytes = 0;
-    current.toldBytes = 0;
+    current.reportedBytes = 0;
     current.times = beginTimes(clock.now());
     await this.#askPeer(action, current);
   }
 
   async #askSeeder(action: AskAction, current: RunningRequest): Promise<void> {
-    const { network, fetches, clock, receiving, distrusted, heard } = this.#deps;
+    const { network, fetches, clock, receiving, distrusted, onNews } = this.#deps;
     const { seeder } = action;
     const asked = new Map<PackId, PackDescriptor>();
     const packs: AskedPack[] = [];
@@ -244,9 +246,9 @@ export class RequestRunner {
       if (mustCheck || !isDamage(error)) throw error;
       // The seeder finds the damage when this node asks again, because the next ask does not show the piece as present.
       this.#suspects.add(seeder);
-      heard({ kind: 'damaged', pack: firstPack(action), peer: seeder, bytes: bytes.length });
-      this.#reports.refused(current, 'damaged');
-      this.#deps.say({ kind: 'failed', request: action.request, reason: 'error' });
+      onNews({ kind: 'damaged', pack: firstPack(action), peer: seeder, bytes: bytes.length });
+      this.#observeRefusal(current, 'damaged');
+      this.#deps.dispatch({ kind: 'failed', request: action.request, reason: 'error' });
     } finally {
       receiving.bank.give(bytes);
     }
@@ -257,19 +259,19 @@ export class RequestRunner {
     answer: AskAnswer,
     asked: ReadonlyMap<PackId, PackDescriptor>,
   ): Promise<void> {
-    const { say } = this.#deps;
+    const { dispatch } = this.#deps;
     const { request } = current.action;
     if (answer.kind === 'wait') {
-      this.#reports.refused(current, 'wait');
-      return say({ kind: 'wait', request, ahead: answer.ahead });
+      this.#observeRefusal(current, 'wait');
+      return dispatch({ kind: 'wait', request, ahead: answer.ahead });
     }
     if (answer.kind === 'dry') {
-      this.#reports.refused(current, 'dry');
+      this.#observeRefusal(current, 'dry');
       const lacking = answer.lacking.flatMap(({ pack, set }) => {
         const shape = asked.get(pack);
         return shape ? [{ pack, masks: masksFrom(set, shape) }] : [];
       });
-      return say({ kind: 'dry', request, lacking });
+      return dispatch({ kind: 'dry', request, lacking });
     }
     const descriptor = asked.get(answer.pack);
     if (!descriptor || answer.piece >= descriptor.pieceCount || answer.mask & ~fullMask(descriptor, answer.piece))
@@ -284,30 +286,32 @@ export class RequestRunner {
     source: SourceKind,
     request: number = current.action.request,
   ): Promise<void> {
-    const { store, say, heard } = this.#deps;
-    const { action } = current;
+    const { store, clock, dispatch, onNews, observe } = this.#deps;
+    const { action, times } = current;
+    const { from } = senderOf(action);
     const { plainBytes, frame, mask } = piece;
     const { id } = piece.descriptor;
     const wireBytes = frame?.length ?? plainBytes;
     const encoding: Encoding = frame ? 'zstd' : 'plain';
-    heard({ kind: 'piece', action, source, counted: { encoding, wireBytes, plainBytes } });
+    onNews({ kind: 'piece', peer: from, source, counted: { encoding, wireBytes, plainBytes } });
     const duplicateBytes = duplicateBytesOf(store, piece);
-    if (duplicateBytes > 0) heard({ kind: 'duplicate', pack: id, bytes: duplicateBytes });
-    const isPresent = this.#reports.verified(current, piece.piece, { source, wireBytes });
+    if (duplicateBytes > 0) onNews({ kind: 'duplicate', pack: id, bytes: duplicateBytes });
+    const isHedge = action.kind === 'request' && action.isHedge;
+    const arrival = { piece: piece.piece, from, source, wireBytes, isHedge, verifiedAtMs: clock.now() };
     this.#landings.set(request, { piece, source, wireBytes });
     const given = action.kind === 'ask' ? { pack: id, piece: piece.piece, mask } : undefined;
-    say({ kind: 'verified', request, given, wireBytes });
+    dispatch({ kind: 'verified', request, given, wireBytes });
     try {
       await store.writePiece(piece);
       // A store need not call its listeners for what it had already.
-      say({ kind: 'present', pack: id, piece: piece.piece, mask });
-      isPresent();
+      dispatch({ kind: 'present', pack: id, piece: piece.piece, mask });
+      observe?.({ kind: 'received', ...arrival, ...times, presentAtMs: clock.now() });
     } catch (error) {
-      this.#reports.refused(current, 'writeFailed');
-      heard({ kind: 'writeFailed', pack: id, error });
+      this.#observeRefusal(current, 'writeFailed');
+      onNews({ kind: 'writeFailed', pack: id, error });
     } finally {
       this.#landings.delete(request);
-      say({ kind: 'landed', request });
+      dispatch({ kind: 'landed', request });
     }
   }
 
@@ -331,17 +335,23 @@ export class RequestRunner {
     current.receivedBytes = receivedBytes;
     const nowMs = this.#deps.clock.now();
     if (!isWaiting) current.times.firstByteAtMs ??= nowMs;
-    if (nowMs - current.toldAtMs < TELL_EVERY_MS || !this.#running.has(action.request)) return;
+    if (nowMs - current.reportedAtMs < REPORT_EVERY_MS || !this.#running.has(action.request)) return;
     // A refusal contains no piece, so the next ask must not count it as arriving.
     if (action.kind === 'ask' && !isWaiting && receivedBytes < GIVEN_HEAD_BYTES) return;
-    current.toldAtMs = nowMs;
-    this.#deps.say({ kind: 'progress', request: action.request, isWaiting });
-    const bytes = receivedBytes - current.toldBytes;
-    current.toldBytes = receivedBytes;
+    current.reportedAtMs = nowMs;
+    this.#deps.dispatch({ kind: 'progress', request: action.request, isWaiting });
+    const bytes = receivedBytes - current.reportedBytes;
+    current.reportedBytes = receivedBytes;
     if (bytes <= 0) return;
     const packs = action.kind === 'ask' ? action.entries.map(({ pack }) => pack) : [action.pack];
-    this.#deps.heard({ kind: 'bytes', packs, bytes });
+    this.#deps.onNews({ kind: 'bytes', packs, bytes });
   }
+}
+
+function senderOf(action: RequestAction): { readonly source: SourceKind; readonly from: PeerId | undefined } {
+  if (action.kind === 'request') return { source: 'peer', from: action.peer };
+  if (action.kind === 'ask') return { source: 'seeder', from: action.seeder };
+  return { source: 'origin', from: undefined };
 }
 
 function firstPack(action: RequestAction): PackId {

@@ -1,5 +1,6 @@
 import type { PackId } from '@quarry/content';
-import type { Random, Clock } from '@quarry/runtime';
+import { createAlarm } from '@quarry/runtime';
+import type { Clock, Random } from '@quarry/runtime';
 import type { Answer, PeerId, Request } from '../ports/network.ts';
 import {
   decodeAsk,
@@ -47,8 +48,8 @@ export function serveAsks(
 ): AskServer {
   const { network, store, clock } = deps;
   const pause = createPause(clock);
-  const { say, decide, nextAsk, stop: stopLedger } = runLedger(ledger, clock, () => packs.forgetGone(ledger));
-  const packs = new OfferedPacks(store, say);
+  const { dispatch, decide, nextAsk, stop: stopLedger } = runLedger(ledger, clock, () => packs.forgetGone(ledger));
+  const packs = new OfferedPacks(store, dispatch);
   const refresh = (pack: PackId): void => {
     if (packs.shapeOf(pack)) packs.report(pack);
   };
@@ -67,10 +68,10 @@ export function serveAsks(
       if (body?.encoding === 'zstd') packs.hasFrame(given.pack);
       if (body) return body;
     } catch (error) {
-      say({ kind: 'sendFailed', ask: given.ask });
+      dispatch({ kind: 'sendFailed', ask: given.ask });
       throw error;
     }
-    say({ kind: 'sendFailed', ask: given.ask });
+    dispatch({ kind: 'sendFailed', ask: given.ask });
     packs.report(given.pack);
     return undefined;
   };
@@ -78,7 +79,7 @@ export function serveAsks(
     const { signal, end } = pause.watch(request.signal);
     return pieceAnswer(deps, head, body, { ...request, signal }, (isWhole) => {
       end();
-      say({ kind: isWhole ? 'sent' : 'sendFailed', ask });
+      dispatch({ kind: isWhole ? 'sent' : 'sendFailed', ask });
     });
   };
 
@@ -132,9 +133,9 @@ export function serveAsks(
     ...handlePieces(network, takeNamed),
   );
   return {
-    peerGone: (peer) => say({ kind: 'peerGone', peer }),
+    peerGone: (peer) => dispatch({ kind: 'peerGone', peer }),
     setPaused(isPaused) {
-      say({ kind: 'pause', isPaused });
+      dispatch({ kind: 'pause', isPaused });
       pause.set(isPaused);
     },
     status: () => ledger.status(),
@@ -157,7 +158,7 @@ function encodeDry(packs: OfferedPacks, lacking: readonly PackMasks[], unknown: 
 
 /** Passes events to the ledger, and its decisions to the requests that wait for them. */
 interface LedgerRunner {
-  readonly say: (event: LedgerEvent) => void;
+  readonly dispatch: (event: LedgerEvent) => void;
   /** Resolves to the decision about the ask. Rejects if the asker disconnects. */
   readonly decide: (ask: number, event: LedgerEvent, signal: AbortSignal) => Promise<LedgerAction>;
   readonly nextAsk: () => number;
@@ -166,12 +167,11 @@ interface LedgerRunner {
 
 function runLedger(ledger: SeederLedger, clock: Clock, onEvent: () => void): LedgerRunner {
   const waiting = new Map<number, (action: LedgerAction) => void>();
+  const alarm = createAlarm(clock, () => dispatch({ kind: 'tick' }));
   let lastAsk = 0;
-  let tickAtMs: number | undefined;
-  let cancelTick = (): void => {};
   let isStopped = false;
 
-  const say = (event: LedgerEvent): void => {
+  const dispatch = (event: LedgerEvent): void => {
     if (isStopped) return;
     for (const action of ledger.handle(event, clock.now())) {
       const answer = waiting.get(action.ask);
@@ -179,24 +179,15 @@ function runLedger(ledger: SeederLedger, clock: Clock, onEvent: () => void): Led
       answer?.(action);
     }
     onEvent();
-    const wakeAtMs = ledger.wakeAtMs();
-    if (wakeAtMs === tickAtMs) return;
-    cancelTick();
-    tickAtMs = wakeAtMs;
-    if (wakeAtMs === undefined) return;
-    // At least 1 ms: a timer may fire slightly early, and would be set again forever.
-    cancelTick = clock.after(Math.max(1, wakeAtMs - clock.now()), () => {
-      tickAtMs = undefined;
-      say({ kind: 'tick' });
-    });
+    alarm.set(ledger.wakeAtMs());
   };
   return {
-    say,
+    dispatch,
     decide: (ask, event, signal) =>
       new Promise((resolve, reject) => {
         const onAbort = (): void => {
           waiting.delete(ask);
-          say({ kind: 'askEnded', ask });
+          dispatch({ kind: 'askEnded', ask });
           reject(signal.reason);
         };
         signal.addEventListener('abort', onAbort, { once: true });
@@ -205,12 +196,12 @@ function runLedger(ledger: SeederLedger, clock: Clock, onEvent: () => void): Led
           resolve(action);
         });
         if (signal.aborted) onAbort();
-        else say(event);
+        else dispatch(event);
       }),
     nextAsk: () => (lastAsk += 1),
     stop() {
       isStopped = true;
-      cancelTick();
+      alarm.set(undefined);
     },
   };
 }
