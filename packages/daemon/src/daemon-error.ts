@@ -1,4 +1,4 @@
-import { CodedError } from '@quarry/runtime';
+import { CodedError, errorCode, isCodedError } from '@quarry/runtime';
 
 type DaemonErrorCode =
   /** This host does not know the image. */
@@ -35,3 +35,18 @@ type DaemonErrorCode =
   | 'DAEMON_FILE_UNUSABLE';
 
 export class DaemonError extends CodedError<DaemonErrorCode> {}
+
+/** The codes of an error and of its causes, outermost first; across the control socket too. */
+export function codesOf(error: unknown): string[] {
+  const codes: string[] = [];
+  for (let cause = error, depth = 0; cause !== undefined && depth < 5; depth += 1) {
+    if (isCodedError(cause) && Array.isArray(cause.details.codes)) codes.push(...cause.details.codes.map(String));
+    else codes.push(...[errorCode(cause)].filter((code) => code !== undefined));
+    cause = cause instanceof Error ? cause.cause : undefined;
+  }
+  return codes;
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}

@@ -4,16 +4,16 @@
  * program that died are deleted after some time, those of a daemon that died when the next one starts.
  */
 import { createReadStream } from 'node:fs';
-import { chmod, chown, mkdir, readdir, unlink } from 'node:fs/promises';
+import { chmod, chown, mkdir, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import process from 'node:process';
 import { imageRef } from '@quarry/content';
 import type { ImageHash, ImageRef } from '@quarry/content';
 import type { GlanceImage, PreparedDisks, ReadableImage } from '@quarry/gateway';
-import { errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Random } from '@quarry/runtime';
+import { DaemonError, messageOf } from './daemon-error.ts';
 import type { Progress, Progressing } from './daemon.ts';
-import { DaemonError } from './daemon-error.ts';
+import type { Abortable } from './waiting.ts';
 
 /** Headers of the caller by lower-case name: both tokens and the request id. They are sent to Glance only. */
 export type CallerHeaders = Readonly<Record<string, string>>;
@@ -26,20 +26,16 @@ export interface ExportsDeps {
    * Asks Glance, with the headers of the caller, whether the caller may read the image. Rejects with a coded error if
    * not, or if Glance has no hash to check the result.
    */
-  readonly authorise: (ref: ImageRef, headers: CallerHeaders, options: Waiting) => Promise<GlanceImage>;
+  readonly authorise: (ref: ImageRef, headers: CallerHeaders, options: Abortable) => Promise<GlanceImage>;
   /** Makes the file; it does not exist before. Leaves nothing if it rejects. */
   readonly rebuild: (
     image: GlanceImage,
     headers: CallerHeaders,
     destination: string,
-    options: Progressing & Waiting,
+    options: Progressing & Abortable,
   ) => Promise<void>;
   /** Undefined if this host prepares no disks. */
   readonly preparedDisks?: Pick<PreparedDisks, 'prepare'> | undefined;
-}
-
-interface Waiting {
-  readonly signal: AbortSignal;
 }
 
 export interface ExportsOptions {
@@ -63,7 +59,7 @@ export interface Exports {
    * Resolves when the file is whole. If the signal aborts, nothing of it remains. Undefined if Quarry has prepared the
    * disk of an instance, so that Nova does not need the image.
    */
-  create(image: string, headers: CallerHeaders, options: Progressing & Waiting): Promise<ExportedImage | undefined>;
+  create(image: string, headers: CallerHeaders, options: Progressing & Abortable): Promise<ExportedImage | undefined>;
   /** Removes the daemon's name of the file; `outcome` is for the log. False: there is none of that id, or no more. */
   giveUp(id: string, outcome: string): Promise<boolean>;
   /** Gives up all there are. */
@@ -93,11 +89,11 @@ export async function createExports(
     await ownedByGroup(directory);
     // members of the group can open a file if they know its name, but cannot list the directory
     await chmod(directory, groupId === undefined ? 0o700 : 0o710);
-    for (const name of await readdir(directory)) if (NAME.test(name)) await remove(join(directory, name));
+    for (const name of await readdir(directory)) if (NAME.test(name)) await rm(join(directory, name), { force: true });
   } catch (cause) {
     throw new DaemonError(
       'DAEMON_DIRECTORY_UNUSABLE',
-      `cannot use the directory ${directory} for exports: ${cause instanceof Error ? cause.message : String(cause)}. The directory must belong to the user of Quarry, and that user must be in the group exports.group`,
+      `cannot use the directory ${directory} for exports: ${messageOf(cause)}. The directory must belong to the user of Quarry, and that user must be in the group exports.group`,
       { cause, details: { directory } },
     );
   }
@@ -107,7 +103,7 @@ export async function createExports(
     if (!found) return false;
     live.delete(id);
     found.cancelAge();
-    await remove(found.path);
+    await rm(found.path, { force: true });
     logger.info('export cancelled', { image: found.image, outcome });
     return true;
   };
@@ -120,7 +116,7 @@ export async function createExports(
   const prepareDisk = async (
     image: GlanceImage,
     headers: CallerHeaders,
-    { startedAtMs, signal, report }: Waiting & { readonly startedAtMs: number; readonly report: () => void },
+    { startedAtMs, signal, report }: Abortable & { readonly startedAtMs: number; readonly report: () => void },
   ): Promise<boolean> => {
     if (!deps.preparedDisks) return false;
     const bytesOf = async function* (original: GlanceImage): AsyncGenerator<Uint8Array, void, undefined> {
@@ -129,7 +125,7 @@ export async function createExports(
         await deps.rebuild(original, headers, path, { signal });
         yield* createReadStream(path) as AsyncIterable<Uint8Array>;
       } finally {
-        await remove(path);
+        await rm(path, { force: true });
       }
     };
     const openImage = async (ref: ImageRef): Promise<ReadableImage> => {
@@ -170,7 +166,7 @@ export async function createExports(
         await chmod(path, 0o664);
         signal.throwIfAborted();
       } catch (error) {
-        await remove(path);
+        await rm(path, { force: true });
         throw error;
       }
       const cancelAge = clock.after(maxAgeMs, () => {
@@ -198,12 +194,4 @@ function repeat(clock: Clock, everyMs: number, action: () => void): () => void {
   };
   let cancel = clock.after(everyMs, next);
   return () => cancel();
-}
-
-async function remove(path: string): Promise<void> {
-  try {
-    await unlink(path);
-  } catch (error) {
-    if (errorCode(error) !== 'ENOENT') throw error;
-  }
 }

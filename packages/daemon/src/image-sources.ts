@@ -19,14 +19,15 @@ import {
 } from '@quarry/origin';
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
 import { createLifecycle, systemClock, systemRandom } from '@quarry/runtime';
-import type { Lifecycle } from '@quarry/runtime';
+import type { Lifecycle, Waiting } from '@quarry/runtime';
 import type { Config } from './config/config.ts';
-import { DaemonError } from './daemon-error.ts';
+import { DaemonError, messageOf } from './daemon-error.ts';
+import type { CallerHeaders } from './exports.ts';
 import type { SeedSource } from './images/seed-images.ts';
 import type { SkippedItems } from './images/skipped-items.ts';
-import type { ScanDeps, ScanSource } from './scan/scan-images.ts';
-import type { CallerHeaders } from './exports.ts';
 import { authoritiesOf, tokenFrom } from './open-origin.ts';
+import type { ScanDeps, ScanSource } from './scan/scan-images.ts';
+import type { Abortable } from './waiting.ts';
 
 /** Glance as its callers may see it: always asked with their headers, never with a token of this node's own. */
 export function callersGlance({ gateway }: Config, lifecycle: Lifecycle): (headers: CallerHeaders) => Origin {
@@ -130,7 +131,7 @@ export async function withImages<T>(
 async function imageSources(
   what: readonly string[],
   origin: Origin | undefined,
-  options: SourceOptions & { readonly signal: AbortSignal },
+  options: SourceOptions & Abortable,
 ): Promise<ScanSource[]> {
   const { signal, skipped } = options;
   const sources: ScanSource[] = [];
@@ -203,7 +204,7 @@ async function eachOrSkipped<Item, Source>(
       sources.push(...(await find(item)));
     } catch (error) {
       firstError ??= error;
-      failures.push({ name: nameOf(item), reason: error instanceof Error ? error.message : String(error) });
+      failures.push({ name: nameOf(item), reason: messageOf(error) });
     }
   }
   if (failures.length > 0 && failures.length === items.length) throw firstError;
@@ -227,9 +228,7 @@ function renamed(origin: Origin, ref: ImageRef, name: string): Origin {
 }
 
 /** A seeder with a token of its own gives a ticket only for what Glance has now, as it was. */
-export function whatGlanceSays(
-  origin: Origin,
-): (record: ImageRecord, waiting: { readonly signal?: AbortSignal | undefined }) => Promise<boolean> {
+export function whatGlanceSays(origin: Origin): (record: ImageRecord, waiting: Waiting) => Promise<boolean> {
   return async ({ ref, hash, imageBytes }, { signal }) => {
     try {
       const described = await origin.describe(ref, { signal });

@@ -1,12 +1,12 @@
-import { readFileSync, statfsSync } from 'node:fs';
+import { statfsSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { formatBytes } from '@quarry/runtime';
-import { parse } from 'smol-toml';
 import { configKeys, settingOf } from './catalogue.ts';
 import { ConfigError } from './config/config-error.ts';
-import { isReadable, layersOf } from './config/config-files.ts';
+import { isReadable, layersOf, readToml } from './config/config-files.ts';
 import type { Config, ConfigKey } from './config/config.ts';
 import { parseHostAndPort } from './config/value-kind.ts';
+import { isObject } from './json.ts';
 
 interface ConfigSources {
   /** TOML file. Settings in `dropInsOf` it win over it, and flags over both. */
@@ -39,26 +39,8 @@ export function loadConfig(sources: ConfigSources = {}): Config {
 }
 
 function readFile(path: string): (readonly [ConfigKey, unknown])[] {
-  let content: string;
-  try {
-    content = readFileSync(path, 'utf8');
-  } catch (cause) {
-    throw new ConfigError('CONFIG_UNREADABLE', `cannot read the configuration file ${path}: ${messageOf(cause)}`, {
-      cause,
-      details: { path },
-    });
-  }
-  let document: Record<string, unknown>;
-  try {
-    document = parse(content);
-  } catch (cause) {
-    throw new ConfigError('CONFIG_UNREADABLE', `${path} is not TOML: ${messageOf(cause)}`, {
-      cause,
-      details: { path },
-    });
-  }
-  return Object.entries(document).flatMap(([section, table]) => {
-    if (typeof table !== 'object' || table === null || Array.isArray(table)) throw unknownKey(section, path);
+  return Object.entries(readToml(path, 'the configuration file')).flatMap(([section, table]) => {
+    if (!isObject(table)) throw unknownKey(section, path);
     return Object.entries(table).map(([name, raw]) => [knownKey(`${section}.${name}`, path), raw] as const);
   });
 }
@@ -114,32 +96,19 @@ function finish(config: Config): Config {
     throw incomplete('origin.kind', 'origin.path or origin.url is set');
   const glance = withoutVersion(config.gateway.glance) || (kind === 'glance' || kind === 'glance-store' ? url : '');
   if (config.gateway.listen !== '') checkUrl('gateway.glance', glance, 'gateway.listen is set');
-  if (config.gateway.listen !== '' && !parseHostAndPort(config.gateway.listen)) {
-    throw new ConfigError(
-      'CONFIG_BAD_VALUE',
-      `gateway.listen is ${JSON.stringify(config.gateway.listen)}, but must be host:port, such as "127.0.0.1:9292"`,
-      { details: { key: 'gateway.listen' } },
-    );
-  }
+  checkListen('gateway.listen', config.gateway.listen, '127.0.0.1:9292');
   if (config.exports.socket !== '')
     checkUrl('gateway.glance', glance, 'exports.socket is set, and Glance decides who may read an image');
   const { listen, certFile, keyFile } = config.control;
-  if (listen !== '' && !parseHostAndPort(listen)) {
-    throw new ConfigError(
-      'CONFIG_BAD_VALUE',
-      `control.listen is ${JSON.stringify(listen)}, but must be host:port, such as "0.0.0.0:4749"`,
-      { details: { key: 'control.listen' } },
-    );
-  }
+  checkListen('control.listen', listen, '0.0.0.0:4749');
   if (listen !== '' && certFile === '') throw incomplete('control.certFile', 'control.listen is set');
   if (listen !== '' && keyFile === '') throw incomplete('control.keyFile', 'control.listen is set');
   if (config.tracing.endpoint !== '') checkUrl('tracing.endpoint', config.tracing.endpoint, '');
   const { caFile } = config.gateway;
   if (caFile !== '' && !isReadable(caFile)) {
-    throw new ConfigError(
-      'CONFIG_BAD_VALUE',
+    throw badValue(
+      'gateway.caFile',
       `cannot read gateway.caFile (${JSON.stringify(caFile)}). It must be a file with certificates in PEM form`,
-      { details: { key: 'gateway.caFile', path: caFile } },
     );
   }
   if (config.watch.everyMs > 0 && !['glance', 'glance-store', 'directory'].includes(kind))
@@ -153,17 +122,15 @@ function finish(config: Config): Config {
       'origin.inPlace is set, and only "glance-store" and "directory" have files on this host',
     );
   if (config.origin.tokenFile !== '' && config.origin.credentialsFile !== '') {
-    throw new ConfigError(
-      'CONFIG_BAD_VALUE',
+    throw badValue(
+      'origin.credentialsFile',
       'origin.tokenFile and origin.credentialsFile are both set. Remove one of them',
-      { details: { key: 'origin.credentialsFile' } },
     );
   }
   if (config.limits.memoryBytes < MIN_MEMORY_BYTES) {
-    throw new ConfigError(
-      'CONFIG_BAD_VALUE',
+    throw badValue(
+      'limits.memoryBytes',
       `limits.memoryBytes is ${formatBytes(config.limits.memoryBytes)}, but must be at least ${formatBytes(MIN_MEMORY_BYTES)}`,
-      { details: { key: 'limits.memoryBytes' } },
     );
   }
   return {
@@ -206,13 +173,19 @@ function bulkListenOf({ bulk, bulkListen, listen }: Config['network']): readonly
   );
 }
 
+function badValue(key: ConfigKey, message: string): ConfigError {
+  return new ConfigError('CONFIG_BAD_VALUE', message, { details: { key } });
+}
+
+function checkListen(key: ConfigKey, listen: string, example: string): void {
+  if (listen !== '' && !parseHostAndPort(listen))
+    throw badValue(key, `${key} is ${JSON.stringify(listen)}, but must be host:port, such as "${example}"`);
+}
+
 function incomplete(key: ConfigKey, because: string): ConfigError {
-  return new ConfigError(
-    'CONFIG_BAD_VALUE',
+  return badValue(
+    key,
     `${key} must be set (in the configuration file, or --${settingOf(key).flag}) because ${because}`,
-    {
-      details: { key },
-    },
   );
 }
 
@@ -225,15 +198,7 @@ function withoutVersion(glanceUrl: string): string {
 function checkUrl(key: ConfigKey, url: string, because: string): void {
   if (url === '') throw incomplete(key, because);
   if (/^https?:$/.test(URL.parse(url)?.protocol ?? '')) return;
-  throw new ConfigError(
-    'CONFIG_BAD_VALUE',
-    `${key} is ${JSON.stringify(url)}, but must be a URL that begins with http:// or https://`,
-    { details: { key } },
-  );
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
+  throw badValue(key, `${key} is ${JSON.stringify(url)}, but must be a URL that begins with http:// or https://`);
 }
 
 /** The key with the smallest edit distance (Levenshtein, 1966), if at most a quarter of the letters differ. */

@@ -5,14 +5,15 @@ import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
 import type { Config } from './config/config.ts';
 import { serveExports } from './control/export-server.ts';
 import { DaemonError } from './daemon-error.ts';
-import type { ImageLabels } from './images/image-labels.ts';
 import { createExports } from './exports.ts';
 import type { CallerHeaders } from './exports.ts';
 import { groupIdOf } from './group-id.ts';
 import { formatImageHash } from './image-hash-text.ts';
 import { fetchToFile } from './images/fetch-to-file.ts';
 import type { FetchToFileDeps } from './images/fetch-to-file.ts';
+import type { ImageLabels } from './images/image-labels.ts';
 import { pinnedOrigin } from './images/pinned-origin.ts';
+import type { Abortable } from './waiting.ts';
 
 export interface ExportServerDeps {
   readonly fetching: Omit<FetchToFileDeps, 'origin'>;
@@ -37,11 +38,7 @@ export async function openExports(config: Config, deps: ExportServerDeps, lifecy
   const upstream = createUpstream(deps, { url, stallMs, ...(caFile === '' ? {} : { caFile }) });
   lifecycle.onClose('Glance, as exports ask it', () => upstream.close());
 
-  const authorise = async (
-    ref: ImageRef,
-    headers: CallerHeaders,
-    { signal }: { readonly signal: AbortSignal },
-  ): Promise<GlanceImage> => {
+  const authorise = async (ref: ImageRef, headers: CallerHeaders, { signal }: Abortable): Promise<GlanceImage> => {
     const asking = { ref, rawHeaders: Object.entries(headers).flat() };
     const { image, status } = await findAllowedImage({ ...deps, upstream, numbers }, asking, { signal });
     if (!image) {
@@ -68,7 +65,7 @@ export async function openExports(config: Config, deps: ExportServerDeps, lifecy
       const request = { image: ref, destination, expectedHash: formatImageHash(hash) };
       await fetchToFile({ ...deps.fetching, origin, via: 'export' }, request, options);
     } finally {
-      await deps.stayWithinBudget().catch((error: unknown) => deps.logger.error('eviction failed', { error }));
+      await deps.stayWithinBudget();
     }
   };
 

@@ -1,8 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import type { KeystoneTokens } from '@quarry/origin';
-import type { Config } from './config/config.ts';
 import { ConfigError } from './config/config-error.ts';
+import type { Config } from './config/config.ts';
+import { messageOf } from './daemon-error.ts';
 
 /**
  * The Keystone token for Glance. With credentials it comes from `keystone`; otherwise the file is read for each
@@ -20,7 +21,7 @@ export function tokenFrom(
     } catch (cause) {
       throw new ConfigError(
         'CONFIG_UNREADABLE',
-        `cannot read the token in ${tokenFile} (origin.tokenFile): ${cause instanceof Error ? cause.message : String(cause)}`,
+        `cannot read the token in ${tokenFile} (origin.tokenFile): ${messageOf(cause)}`,
         { cause },
       );
     }

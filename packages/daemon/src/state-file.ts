@@ -1,8 +1,9 @@
-import { open, readFile, rename, rm } from 'node:fs/promises';
+import { access, open, readFile, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { errorCode } from '@quarry/runtime';
+import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { DaemonError } from './daemon-error.ts';
+import { parseJson } from './json.ts';
 import type { Warnings } from './warnings.ts';
 
 /** A small file of JSON, mode 0600, that is there whole, the old one or the new one, also when the machine stops half-way. */
@@ -27,21 +28,16 @@ interface StateFileOptions<T> {
  */
 export async function openStateFile<T>(path: string, options: StateFileOptions<T>): Promise<StateFile<T>> {
   let value: T = await read(path, options);
-  let writing: Promise<void> = Promise.resolve();
-  const change = async (earlier: Promise<void>, next: T): Promise<void> => {
-    await earlier;
-    await write(path, JSON.stringify(next, null, 2));
-    value = next;
-  };
+  const writing = createSemaphore(1);
   return {
     get value() {
       return value;
     },
-    set(next) {
-      const written = change(writing, next);
-      writing = written.catch(() => {});
-      return written;
-    },
+    set: (next) =>
+      writing.run(async () => {
+        await write(path, JSON.stringify(next, null, 2));
+        value = next;
+      }),
   };
 }
 
@@ -53,20 +49,12 @@ async function read<T>(path: string, { absent, isValid, loss, warnings }: StateF
     if (errorCode(cause) === 'ENOENT') return absent;
     throw unusable(path, `cannot be read (${errorCode(cause) ?? String(cause)})`, cause);
   }
-  const value = parsed(text);
+  const value = parseJson(text);
   if (isValid(value)) return value;
   const aside = `${path}.damaged`;
   await rename(path, aside);
   warnings.set(path, `${path} was damaged, and was renamed to ${aside}: ${loss}`);
   return absent;
-}
-
-function parsed(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }
 
 async function write(path: string, text: string): Promise<void> {
@@ -154,5 +142,12 @@ function unusable(path: string, what: string, cause: unknown): DaemonError {
     'DAEMON_DIRECTORY_UNUSABLE',
     `${path} ${what}. The user of Quarry must own the file and its directory`,
     { cause, details: { path } },
+  );
+}
+
+export function exists(path: string): Promise<boolean> {
+  return access(path).then(
+    () => true,
+    () => false,
   );
 }

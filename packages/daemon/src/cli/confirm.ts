@@ -1,8 +1,9 @@
 import { createInterface } from 'node:readline/promises';
 import type { Readable, Writable } from 'node:stream';
-import type { Command } from 'commander';
 import { counted, formatBytes } from '@quarry/runtime';
-import type { AffectedImages, Cancellable } from '../daemon.ts';
+import type { Waiting } from '@quarry/runtime';
+import type { Command } from 'commander';
+import type { AffectedImages } from '../daemon.ts';
 import { exitCodes } from './exit-codes.ts';
 import type { Session } from './feature-cli.ts';
 
@@ -42,7 +43,7 @@ export async function confirm(
 
 export async function askYesNo(
   question: string,
-  { input, output, signal }: Cancellable & { readonly input: Readable; readonly output: Writable },
+  { input, output, signal }: Waiting & { readonly input: Readable; readonly output: Writable },
 ): Promise<boolean> {
   const lines = createInterface({ input, output });
   const closed = new Promise<string>((resolve) => lines.once('close', () => resolve('')));

@@ -1,7 +1,8 @@
 import type { ImageRecord, Manifest, ManifestId } from '@quarry/content';
+import type { Waiting } from '@quarry/runtime';
 import { parsePeerId } from '@quarry/swarm';
 import type { AskedAbout, HoldAnswer, HoldState, OrderWord, QuarrySwarm } from '@quarry/swarm';
-import type { Cancellable, ClusterReport } from '../daemon.ts';
+import type { ClusterReport } from '../daemon.ts';
 
 /** A node that can be asked to keep an image. The role is the one that this node believes. */
 export interface HolderCandidate {
@@ -22,30 +23,30 @@ export interface HoldPort {
   askToHold(
     peer: string,
     image: { readonly record: ImageRecord; readonly manifest: Manifest },
-    waiting: Cancellable,
+    waiting: Waiting,
   ): Promise<HoldAnswer>;
   /** Undefined: the node does not keep the image any more. */
-  holdStatus(peer: string, manifest: ManifestId, waiting: Cancellable): Promise<HoldState | undefined>;
+  holdStatus(peer: string, manifest: ManifestId, waiting: Waiting): Promise<HoldState | undefined>;
   /** Limits how fast the node fetches the image. Resolves to false if the node does not keep it. */
-  paceHold(peer: string, manifest: ManifestId, bytesPerSecond: number, waiting: Cancellable): Promise<boolean>;
+  paceHold(peer: string, manifest: ManifestId, bytesPerSecond: number, waiting: Waiting): Promise<boolean>;
   /** Resolves to false if the node does not keep the image. */
-  releaseHold(peer: string, manifest: ManifestId, waiting: Cancellable): Promise<boolean>;
+  releaseHold(peer: string, manifest: ManifestId, waiting: Waiting): Promise<boolean>;
 }
 
 /** The swarm as the daemon uses it: peer ids are plain strings, because many come from operators and files. */
 export interface DaemonSwarm
   extends Omit<QuarrySwarm, 'issueOrder' | 'askToHold' | 'holdStatus'>,
     Omit<HoldPort, 'members'> {
-  askView(peer: string, view: string, query: unknown, waiting?: Cancellable): Promise<unknown>;
+  askView(peer: string, view: string, query: unknown, waiting?: Waiting): Promise<unknown>;
   askHoldings(
     member: Pick<HolderCandidate, 'peer' | 'role'>,
     packs: readonly AskedAbout[],
-    waiting?: Cancellable,
+    waiting?: Waiting,
   ): ReturnType<QuarrySwarm['askHoldings']>;
-  askMember(peer: string, bytes: Uint8Array, waiting?: Cancellable): Promise<Uint8Array>;
+  askMember(peer: string, bytes: Uint8Array, waiting?: Waiting): Promise<Uint8Array>;
   ban(peer: string, reason: string): void;
   unban(peer: string): void;
-  issueOrder(word: PlainOrder, waiting?: Cancellable): Promise<ClusterReport>;
+  issueOrder(word: PlainOrder, waiting?: Waiting): Promise<ClusterReport>;
 }
 
 export function plainPeers(swarm: QuarrySwarm): DaemonSwarm {

@@ -1,6 +1,10 @@
+import { once } from 'node:events';
 import { connect } from 'node:net';
 import { errorCode } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
+import { messageOf } from '../daemon-error.ts';
+import { isTimeout, within } from '../waiting.ts';
+import type { Abortable } from '../waiting.ts';
 
 interface ConnectionProblem {
   readonly says: string;
@@ -26,7 +30,7 @@ export function explainConnection(address: string, error: unknown): ConnectionPr
       advice:
         'This host may be banned, or the cluster may be locked. To find out, run "quarry ban" and "quarry status" on the seeder.',
     };
-  const message = error instanceof Error ? error.message : String(error);
+  const message = messageOf(error);
   if (errorCode(error) !== 'SWARM_UNREACHABLE')
     return { says: `this host did not try to connect to ${at}: ${message}`, advice: 'Solve this problem first.' };
   if (/ECONNREFUSED/.test(message))
@@ -64,23 +68,18 @@ export function tcpOf(multiaddr: string): TcpAddress | undefined {
 const WITHIN_MS = 3000;
 
 /** Connects and disconnects. Resolves to undefined on success, else to the problem (`ECONNREFUSED`, `no answer`). */
-export function knock(
+export async function probePort(
   { host, port }: TcpAddress,
-  { clock, signal }: { readonly clock: Clock; readonly signal: AbortSignal },
+  { clock, signal }: Abortable & { readonly clock: Clock },
 ): Promise<string | undefined> {
-  return new Promise((resolve, reject) => {
-    if (signal.aborted) return reject(signal.reason);
-    const socket = connect({ host, port });
-    const end = (answer: () => void): void => {
-      cancel();
-      signal.removeEventListener('abort', onAbort);
-      socket.destroy();
-      answer();
-    };
-    const onAbort = (): void => end(() => reject(signal.reason));
-    const cancel = clock.after(WITHIN_MS, () => end(() => resolve('no answer')));
-    signal.addEventListener('abort', onAbort, { once: true });
-    socket.once('connect', () => end(() => resolve(undefined)));
-    socket.on('error', (error) => end(() => resolve(errorCode(error) ?? error.message)));
-  });
+  const socket = connect({ host, port });
+  try {
+    await within(clock, WITHIN_MS, signal, (waiting) => once(socket, 'connect', waiting));
+    return undefined;
+  } catch (error) {
+    signal.throwIfAborted();
+    return isTimeout(error) ? 'no answer' : (errorCode(error) ?? messageOf(error));
+  } finally {
+    socket.destroy();
+  }
 }

@@ -4,13 +4,14 @@ import type { Clock } from '@quarry/runtime';
 import type { QuarrySwarm, SwarmCounters } from '@quarry/swarm';
 import type { ControlView } from '../daemon.ts';
 import { version } from '../version.ts';
+import type { Abortable } from '../waiting.ts';
 import type { RateRing } from './rate-ring.ts';
 
 /** The reports that members give to authorised peers. The names are part of the protocol and must not change. */
 type MemberViewName = 'figures' | 'fetches' | 'fetch' | 'transfers' | 'demand' | 'link' | 'names';
 
 /** Reads a view. `query` is what a stranger sent. Resolves to JSON; undefined: there is no such thing. */
-type ReadMemberView = (query: unknown, waiting: { readonly signal: AbortSignal }) => unknown;
+type ReadMemberView = (query: unknown, waiting: Abortable) => unknown;
 
 /** Each part of the daemon puts what it can say of itself in; members that the operator trusts ask for it. */
 export interface MemberViews {

@@ -1,6 +1,6 @@
 /** Opens the network: libp2p, and separate connections for bulk data. Part of the composition root. */
 import { errorCode, silentLogger, systemRandom } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, Random, Waiting } from '@quarry/runtime';
 import {
   bulkProtocols,
   createBulkNetwork,
@@ -16,7 +16,7 @@ import {
 } from '@quarry/swarm';
 import type { BulkNetwork, ChosenBulkOptions, ClusterKey, Identity, Libp2pNetwork } from '@quarry/swarm';
 import type { Config } from '../config/config.ts';
-import type { Cancellable, NetworkView } from '../daemon.ts';
+import type { NetworkView } from '../daemon.ts';
 import { version } from '../version.ts';
 
 export interface NetworkDeps {
@@ -116,7 +116,7 @@ const CONNECT_WITHIN_MS = 4000;
  */
 export async function tryToConnect(
   { addresses, clusterKey }: { readonly addresses: readonly string[]; readonly clusterKey: string },
-  { clock, signal }: Cancellable & { readonly clock: Clock },
+  { clock, signal }: Waiting & { readonly clock: Clock },
 ): Promise<string> {
   const network = await createLibp2pNetwork(
     {
@@ -150,11 +150,7 @@ export interface KeyReader {
   readonly fingerprint: (path: string) => Promise<string>;
   readonly isPeerId: (text: string) => boolean;
   /** Connects to a multiaddr with the cluster key in the file, and disconnects. Rejects if that fails. */
-  readonly connect: (
-    address: string,
-    keyFile: string,
-    waiting: Cancellable & { readonly clock: Clock },
-  ) => Promise<void>;
+  readonly connect: (address: string, keyFile: string, waiting: Waiting & { readonly clock: Clock }) => Promise<void>;
 }
 
 export const keyReader: KeyReader = {

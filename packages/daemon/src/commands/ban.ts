@@ -1,9 +1,9 @@
-import * as api from '../control/control-api.ts';
-import type { BanView, ClusterReport } from '../daemon.ts';
 import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import type { Cli, Names } from '../cli/feature-cli.ts';
 import { textTable } from '../cli/terminal.ts';
+import * as api from '../control/control-api.ts';
+import type { BannedPeer, ClusterReport } from '../daemon.ts';
 
 interface BanFlags {
   readonly reason?: string;
@@ -54,7 +54,7 @@ export function addBan(cli: Cli): void {
   });
 }
 
-function bansText(bans: readonly BanView[], names: Names): string {
+function bansText(bans: readonly BannedPeer[], names: Names): string {
   if (bans.length === 0) return 'No host is banned.';
   const rows = bans.map(({ peer, host, sinceMs, reason }) => [
     names.host(peer) === peer ? (host ?? '') : names.host(peer),

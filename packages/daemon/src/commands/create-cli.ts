@@ -1,10 +1,11 @@
+import type { Waiting } from '@quarry/runtime';
 import type { Command } from 'commander';
 import { configKeys } from '../catalogue.ts';
 import type { Cli, CliContext, Names, Session } from '../cli/feature-cli.ts';
 import { showNames } from '../control/control-api.ts';
 import type { ControlCall } from '../control/control-call.ts';
 import type { ControlClient } from '../control/control-client.ts';
-import type { Cancellable, Progress, Progressing } from '../daemon.ts';
+import type { Progress, Progressing } from '../daemon.ts';
 import { loadConfig } from '../load-config.ts';
 import { addClientFlags, clientOf, isRemote } from './client-of.ts';
 import { addConfigFlags, clientKeys, configOf, flagsOf } from './config-flags.ts';
@@ -25,7 +26,7 @@ export function createCli(program: Command, context: CliContext): Cli {
           const send = async <Result, Args extends object>(
             call: ControlCall<Result, Args>,
             args: Args = {} as Args,
-            options: Cancellable & Progressing = {},
+            options: Waiting & Progressing = {},
           ) => (await connect()).call(call, args, { ...usual, ...options });
           const names = async (): Promise<Names> => {
             const { images, hosts } = await send(showNames);
@@ -42,7 +43,7 @@ export function createCli(program: Command, context: CliContext): Cli {
             sendToStore: <Result, Args extends object>(
               call: ControlCall<Result, Args>,
               args: Args = {} as Args,
-              options: Cancellable & Progressing = {},
+              options: Waiting & Progressing = {},
             ) =>
               withDaemon(configOf(command), context, { isLocal: true, command }, (client) =>
                 client.call(call, args, { ...usual, ...options }),

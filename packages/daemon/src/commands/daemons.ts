@@ -3,22 +3,24 @@ import { readdir, stat } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { formatBytes, formatDuration, systemClock, systemRandom } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
-import type { Config, ConfigKey } from '../config/config.ts';
 import { configKeys } from '../catalogue.ts';
-import type { RunningDaemon, StartOptions } from '../compose.ts';
-import * as api from '../control/control-api.ts';
-import { showJoinToken } from '../features/join/api.ts';
 import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
-import { addConfigFlags, configOf } from './config-flags.ts';
-import { ownAsRoot, whileLocked } from './with-daemon.ts';
+import type { Cli, CliContext } from '../cli/feature-cli.ts';
 import { createLog } from '../cli/log.ts';
 import type { DaemonLog } from '../cli/log.ts';
+import { shortId } from '../cli/terminal.ts';
+import type { Terminal } from '../cli/terminal.ts';
+import type { RunningDaemon, StartOptions } from '../compose.ts';
+import type { Config, ConfigKey } from '../config/config.ts';
+import * as api from '../control/control-api.ts';
+import { showJoinToken } from '../features/join/api.ts';
+import { untilAborted } from '../waiting.ts';
+import { addConfigFlags, configOf } from './config-flags.ts';
 import { createServiceManager } from './service-manager.ts';
 import type { ServiceManager } from './service-manager.ts';
-import type { Terminal } from '../cli/terminal.ts';
-import { shortId } from '../cli/terminal.ts';
-import type { Cli, CliContext } from '../cli/feature-cli.ts';
+import { leavingLine } from './status-text.ts';
+import { ownAsRoot, whileLocked } from './with-daemon.ts';
 
 /** Settings that `--help` lists for both daemons. */
 const daemonKeys: readonly ConfigKey[] = ['node.dataDirectory', 'network.clusterKeyFile', 'trust.publishers'];
@@ -53,7 +55,7 @@ export async function runNode(readConfig: () => Config, context: CliContext): Pr
   const service = serviceOf(daemon, config, logger, context);
   reloadOnHangup(daemon, readConfig, logger);
   void service.ready('ready');
-  await stopped(context.signal);
+  await untilAborted(context.signal);
   void service.stopping();
   // Downloads and uploads in progress at the gateway may end first.
   if (config.gateway.glance !== '') context.stopLater(config.gateway.drainMs);
@@ -116,7 +118,7 @@ export function addSeed({ program }: Cli, context: CliContext): void {
           `no image was seeded (${report.failures.length} failed). The first error: ${report.failures[0]?.message}`,
         );
       }
-      await stopped(context.signal);
+      await untilAborted(context.signal);
     } finally {
       void service.stopping();
       if (context.signal.aborted && config.seeder.drainMs > 0)
@@ -159,10 +161,6 @@ async function drain(daemon: RunningDaemon, timeoutMs: number, logger: Logger, c
 
 /** Interval at which the log reports why a seeder has not stopped yet. */
 const LOG_LEAVING_MS = 5000;
-
-function leavingLine(pieces: number, nodes: number): string {
-  return `${nodes} nodes still need ${pieces} pieces that fewer than three nodes have`;
-}
 
 /** Opens the gateway before the rest of the daemon is loaded: Nova gives up when nothing listens for three seconds. */
 async function startWithGateway(
@@ -239,13 +237,6 @@ function serviceOf(daemon: RunningDaemon, { node }: Config, logger: Logger, { cl
     await stat(node.dataDirectory);
   };
   return createServiceManager({ clock, logger, environment: process.env, isAlive });
-}
-
-function stopped(signal: AbortSignal): Promise<void> {
-  return new Promise((resolvePromise) => {
-    if (signal.aborted) return resolvePromise();
-    signal.addEventListener('abort', () => resolvePromise(), { once: true });
-  });
 }
 
 /**

@@ -2,16 +2,16 @@ import { randomUUID } from 'node:crypto';
 import { stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { formatBytes, formatDuration } from '@quarry/runtime';
-import * as api from '../control/control-api.ts';
-import type { FetchImageReport } from '../daemon.ts';
 import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
-import { addConfigFlags, configOf } from './config-flags.ts';
 import { exitCodes } from '../cli/exit-codes.ts';
-import type { ControlClient } from '../control/control-client.ts';
-import { codesOf } from '../error-codes.ts';
-import { withDaemon } from './with-daemon.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
+import * as api from '../control/control-api.ts';
+import type { ControlClient } from '../control/control-client.ts';
+import { codesOf, messageOf } from '../daemon-error.ts';
+import type { FetchImageReport } from '../daemon.ts';
+import { addConfigFlags, configOf } from './config-flags.ts';
+import { withDaemon } from './with-daemon.ts';
 
 export function addFetch({ program }: Cli, context: CliContext): void {
   const command = program
@@ -44,7 +44,7 @@ export function addFetch({ program }: Cli, context: CliContext): void {
         try {
           await writing;
         } catch (error) {
-          const message = error instanceof Error ? error.message : String(error);
+          const message = messageOf(error);
           await client.call(api.stopFetch, { id, code: codesOf(error)[0] ?? 'failed', message }).catch(() => {});
           throw error;
         }

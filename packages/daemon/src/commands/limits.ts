@@ -1,12 +1,13 @@
+import type { LimitsView } from '@quarry/console';
 import { formatRate } from '@quarry/runtime';
 import { settingOf } from '../catalogue.ts';
-import type { ConfigKey } from '../config/config.ts';
-import type { ClusterReport, LimitsView } from '../daemon.ts';
-import { changeLimits, showStatus } from '../control/control-api.ts';
-import { clusterLine } from './ban.ts';
 import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import type { Cli } from '../cli/feature-cli.ts';
+import type { ConfigKey } from '../config/config.ts';
+import { changeLimits, showStatus } from '../control/control-api.ts';
+import type { ClusterReport } from '../daemon.ts';
+import { clusterLine } from './ban.ts';
 
 interface Limit {
   readonly name: keyof LimitsView;

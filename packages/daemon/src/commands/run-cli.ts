@@ -1,27 +1,27 @@
-import { Command, CommanderError } from 'commander';
 import { isCodedError, systemClock } from '@quarry/runtime';
-import { version } from '../version.ts';
-import { addConfig, addKey } from './config.ts';
-import { addNode, addSeed } from './daemons.ts';
-import { addFetch } from './fetch.ts';
-import { addStatus } from './status.ts';
-import { addGc, addImages, addPurge } from './store.ts';
+import { Command, CommanderError } from 'commander';
+import { allCommands, groupCommands, helpFormat } from '../cli/command-help.ts';
+import { exitCodeFor, exitCodes, Interrupted } from '../cli/exit-codes.ts';
 import type { CliContext } from '../cli/feature-cli.ts';
+import { createTerminal } from '../cli/terminal.ts';
+import { codesOf, messageOf } from '../daemon-error.ts';
+import { features } from '../features/index.ts';
+import { version } from '../version.ts';
 import { addAudit } from './audit.ts';
 import { addBan } from './ban.ts';
-import { addDrain, addPause } from './drain.ts';
 import { addRemoteFlags } from './client-of.ts';
-import { features } from '../features/index.ts';
-import { createCli } from './create-cli.ts';
-import { addConsole, addToken } from './token.ts';
-import { allCommands, groupCommands, helpFormat } from '../cli/command-help.ts';
 import { addCompletion } from './completion.ts';
+import { addConfig, addKey } from './config.ts';
+import { createCli } from './create-cli.ts';
+import { addNode, addSeed } from './daemons.ts';
+import { addDrain, addPause } from './drain.ts';
 import { addExplain } from './explain.ts';
+import { addFetch } from './fetch.ts';
 import { addLimits } from './limits.ts';
 import { addScan } from './scan.ts';
-import { codesOf } from '../error-codes.ts';
-import { exitCodeFor, exitCodes, Interrupted } from '../cli/exit-codes.ts';
-import { createTerminal } from '../cli/terminal.ts';
+import { addStatus } from './status.ts';
+import { addGc, addImages, addPurge } from './store.ts';
+import { addConsole, addToken } from './token.ts';
 
 /**
  * Runs a command, prints errors in one line, and returns the exit code. `stopLater` allows a clean stop to take longer.
@@ -101,7 +101,7 @@ export function createProgram(context: CliContext): Command {
 
 function report(error: unknown, isJson: boolean): void {
   const code = codesOf(error)[0] ?? (error instanceof Interrupted ? 'INTERRUPTED' : 'INTERNAL');
-  const message = error instanceof Error ? error.message : String(error);
+  const message = messageOf(error);
   if (isJson) {
     const details = isCodedError(error) ? error.details : {};
     process.stderr.write(`${JSON.stringify({ error: { code, message, details } })}\n`);

@@ -1,8 +1,8 @@
 /** The text of `quarry status`: what the daemon is, does, saved and needs, on one screen of 100 columns. */
 import type { HealthView } from '@quarry/console';
 import { counted, formatBytes, formatDuration, formatRate } from '@quarry/runtime';
-import type { DaemonStatus } from '../daemon.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';
+import type { DaemonStatus } from '../daemon.ts';
 
 /** `health` is undefined if the checks took too long. */
 export interface StatusReport {
@@ -164,7 +164,7 @@ function problemsOf({ status, health }: StatusReport): Problem[] {
   return found.toSorted((a, b) => Number(b.isError) - Number(a.isError));
 }
 
-function leavingLine(pieces: number, nodes: number): string {
+export function leavingLine(pieces: number, nodes: number): string {
   return `${counted(nodes, 'node')} still need ${counted(pieces, 'piece')} that fewer than three nodes have`;
 }
 

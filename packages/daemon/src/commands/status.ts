@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
-import type { ControlClient } from '../control/control-client.ts';
+import type { CliContext } from '../cli/feature-cli.ts';
 import * as api from '../control/control-api.ts';
-import { codesOf } from '../error-codes.ts';
+import type { ControlClient } from '../control/control-client.ts';
+import { codesOf } from '../daemon-error.ts';
 import { showHealth } from '../features/doctor/api.ts';
 import { addClientFlags, clientOf } from './client-of.ts';
-import type { CliContext } from '../cli/feature-cli.ts';
 import { statusLine, statusText } from './status-text.ts';
 import type { StatusReport } from './status-text.ts';
 

@@ -11,6 +11,7 @@ import { textTable } from '../cli/terminal.ts';
 import { makeCertificate } from '../control/certificate.ts';
 import { createToken, listTokens, revokeToken } from '../control/control-api.ts';
 import type { TokenRole } from '../control/token-book.ts';
+import { consoleAddress } from '../daemon.ts';
 import { addConfigFlags, clientKeys, configOf } from './config-flags.ts';
 
 const flags = { worksOffline: true, isLocalOnly: true };
@@ -160,13 +161,12 @@ export function addConsole(cli: Cli): void {
   cli.run(
     command,
     async ({ config, send, terminal }, { name, role }: { name?: string; role: TokenRole }) => {
-      const { listen } = config().control;
-      if (listen === '')
+      const url = consoleAddress(config().control.listen, hostname());
+      if (url === null)
         throw new CliError(
           'CLI_BAD_ARGUMENT',
           'The console is off. Set control.listen, control.certFile and control.keyFile ("quarry token certificate" makes both files), and restart the daemon',
         );
-      const url = `https://${reachable(listen)}/`;
       if (name === undefined)
         return terminal.result({ url }, () => `${url}\nIt asks for a token: "quarry console --name NAME" creates one.`);
       const { token } = await send(createToken, { name, role });
@@ -176,9 +176,4 @@ export function addConsole(cli: Cli): void {
     },
     { settings: ['control.listen'], isLocalOnly: true },
   );
-}
-
-/** Replaces the wildcard address with the name of this host. */
-function reachable(listen: string): string {
-  return listen.replace(/^(?:0\.0\.0\.0|\[::\]|\*)(?=:)/, hostname());
 }

@@ -1,4 +1,4 @@
-import { access, chown, stat } from 'node:fs/promises';
+import { chown, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isCodedError } from '@quarry/runtime';
 import type { Command } from 'commander';
@@ -9,8 +9,8 @@ import type { Config } from '../config/config.ts';
 import { showStatus } from '../control/control-api.ts';
 import { createControlClient } from '../control/control-client.ts';
 import type { ControlClient } from '../control/control-client.ts';
-import { DaemonError } from '../daemon-error.ts';
-import { codesOf } from '../error-codes.ts';
+import { codesOf, DaemonError } from '../daemon-error.ts';
+import { exists } from '../state-file.ts';
 import { findRemoteClient } from './client-of.ts';
 
 type CommandContext = Pick<CliContext, 'clock' | 'signal' | 'terminal'>;
@@ -94,13 +94,6 @@ async function findNoDaemon(client: ControlClient, signal: AbortSignal): Promise
     if (codesOf(error)[0] === 'CONTROL_NO_DAEMON') return error;
     throw error;
   }
-}
-
-function exists(path: string): Promise<boolean> {
-  return access(path).then(
-    () => true,
-    () => false,
-  );
 }
 
 /**

@@ -1,5 +1,8 @@
-import { accessSync, constants, existsSync, readdirSync } from 'node:fs';
+import { accessSync, constants, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { parse } from 'smol-toml';
+import { messageOf } from '../daemon-error.ts';
+import { ConfigError } from './config-error.ts';
 
 /** The configuration files that the packages install. */
 export const packagedConfig = { node: '/etc/quarry/quarry.toml', seeder: '/etc/quarry/seeder.toml' } as const;
@@ -35,5 +38,17 @@ export function isReadable(path: string): boolean {
     return true;
   } catch {
     return false;
+  }
+}
+
+/** `what` names the file in messages. @throws ConfigError CONFIG_UNREADABLE */
+export function readToml(path: string, what: string): Record<string, unknown> {
+  let text: string | undefined;
+  try {
+    text = readFileSync(path, 'utf8');
+    return parse(text);
+  } catch (cause) {
+    const problem = text === undefined ? `cannot read ${what} ${path}` : `${path} is not TOML`;
+    throw new ConfigError('CONFIG_UNREADABLE', `${problem}: ${messageOf(cause)}`, { cause, details: { path } });
   }
 }

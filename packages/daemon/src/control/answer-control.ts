@@ -1,7 +1,8 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { isCodedError } from '@quarry/runtime';
+import { codesOf, messageOf } from '../daemon-error.ts';
 import type { ImageSize, Progress } from '../daemon.ts';
-import { codesOf } from '../error-codes.ts';
+import { isObject, parseJson } from '../json.ts';
 import type { ControlEvent, ControlFailure } from './control-api.ts';
 import type { Body, Caller, ControlAnswer, ControlRoute, WorkOptions } from './control-call.ts';
 import { ControlError } from './control-error.ts';
@@ -119,7 +120,7 @@ export function sendJson(response: ServerResponse, status: number, value: unknow
 }
 
 export function failureOf(error: unknown): ControlFailure {
-  const message = error instanceof Error ? error.message : String(error);
+  const message = messageOf(error);
   const codes = codesOf(error);
   return {
     codes: codes.length > 0 ? codes : ['INTERNAL'],
@@ -137,13 +138,12 @@ export async function readBody(request: IncomingMessage): Promise<Body> {
       throw new ControlError('CONTROL_TOO_LARGE', `a request may have at most ${MAX_REQUEST_BYTES} bytes`);
     parts.push(part);
   }
-  if (bytes === 0) return {};
-  try {
-    const value: unknown = JSON.parse(Buffer.concat(parts).toString());
-    if (typeof value === 'object' && value !== null && !Array.isArray(value)) return value as Body;
-  } catch (cause) {
-    throw new ControlError('CONTROL_BAD_REQUEST', 'the request is not JSON', { cause });
-  }
+  return bytes === 0 ? {} : parseBody(Buffer.concat(parts));
+}
+
+export function parseBody(bytes: Buffer): Body {
+  const value = parseJson(bytes.toString());
+  if (isObject(value)) return value;
   throw new ControlError('CONTROL_BAD_REQUEST', 'the request must be a JSON object');
 }
 

@@ -1,11 +1,13 @@
 import { constants } from 'node:fs';
-import { open, readFile, rename, rm, stat } from 'node:fs/promises';
+import { open, readFile, rename, rm } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import type { AuditEntry, Caller } from '@quarry/console';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
+import { codesOf, messageOf } from '../daemon-error.ts';
+import { fits, parseJson } from '../json.ts';
+import { exists } from '../state-file.ts';
 import { ControlError } from './control-error.ts';
-import { codesOf } from '../error-codes.ts';
 
 /**
  * Who changed what, and when: JSON lines, appended and brought to the disk one by one, in a file that only the daemon's user may read.
@@ -115,7 +117,7 @@ export function createAuditLog(
         await settle({ ...entry, phase: 'done', ...noted });
         return result;
       } catch (error) {
-        const message = error instanceof Error ? error.message : String(error);
+        const message = messageOf(error);
         await settle({
           ...entry,
           phase: 'failed',
@@ -149,7 +151,7 @@ export function createAuditLog(
         });
         if (text === undefined) break;
         bytes += text.length;
-        const entries = text.split('\n').flatMap(parsed);
+        const entries = text.split('\n').map(parseJson).filter(isEntry);
         const recent = entries.filter(({ at }) => Date.parse(at) >= sinceMs);
         found.unshift(...recent);
         if (recent.length < entries.length || found.length >= limit || bytes > MAX_READ_BYTES) break;
@@ -227,23 +229,13 @@ async function rotate(path: string, keptFiles: number): Promise<void> {
   await rm(`${path}.${keptFiles}`, { force: true });
   for (let i = keptFiles - 1; i >= 0; i -= 1) {
     const from = i === 0 ? path : `${path}.${i}`;
-    const isThere = await stat(from).then(
-      () => true,
-      () => false,
-    );
-    if (isThere) await rename(from, `${path}.${i + 1}`);
+    if (await exists(from)) await rename(from, `${path}.${i + 1}`);
   }
 }
 
-function parsed(line: string): AuditEntry[] {
-  try {
-    const value: unknown = JSON.parse(line);
-    return typeof value === 'object' && value !== null && 'at' in value && 'action' in value
-      ? [value as AuditEntry]
-      : [];
-  } catch {
-    return []; // a line that was torn by a crash
-  }
+/** A crash can leave an incomplete line. */
+function isEntry(value: unknown): value is AuditEntry {
+  return fits(value, { at: 'string', action: 'string' });
 }
 
 function shortened(what: unknown): unknown {

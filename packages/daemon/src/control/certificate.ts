@@ -7,6 +7,7 @@ import { dirname, join } from 'node:path';
 import process from 'node:process';
 import { promisify } from 'node:util';
 import { errorCode } from '@quarry/runtime';
+import { messageOf } from '../daemon-error.ts';
 import { ControlError } from './control-error.ts';
 
 interface CertificateRequest {
@@ -109,7 +110,7 @@ async function openssl(words: readonly string[]): Promise<string> {
       'CONTROL_FILE_UNUSABLE',
       isAbsent
         ? 'openssl is not installed, and Quarry needs it to create a certificate. Install it, or set control.certFile and control.keyFile to your own certificate'
-        : `openssl could not create a certificate: ${cause instanceof Error ? cause.message : String(cause)}`,
+        : `openssl could not create a certificate: ${messageOf(cause)}`,
       { cause },
     );
   }

@@ -1,9 +1,11 @@
+import { once } from 'node:events';
 import { connect } from 'node:net';
 import type { Socket } from 'node:net';
 import { userInfo } from 'node:os';
 import process from 'node:process';
 import type * as NodeTls from 'node:tls';
 import { errorCode, trustHostAuthorities } from '@quarry/runtime';
+import { messageOf } from '../daemon-error.ts';
 import { ControlError } from './control-error.ts';
 
 /** A daemon on another machine, and how it is known. */
@@ -83,34 +85,26 @@ function normalFingerprint(text: string): string {
   );
 }
 
-/** `socket` once it has said `event`; an error, or the signal, destroys it. */
-function opened<S extends Socket>(
+/** Waits until the socket is connected. Destroys it if that fails or the signal aborts. */
+async function opened<S extends Socket>(
   socket: S,
   event: 'connect' | 'secureConnect',
   signal: AbortSignal | undefined,
   explained: (cause: unknown) => ControlError,
 ): Promise<S> {
-  return new Promise((resolve, reject) => {
-    const settle = (act: () => void): void => {
-      signal?.removeEventListener('abort', onAbort);
-      socket.off('error', onError);
-      act();
-    };
-    const onAbort = (): void => {
-      socket.destroy();
-      settle(() => reject(signal?.reason));
-    };
-    const onError = (cause: unknown): void => settle(() => reject(explained(cause)));
-    if (signal?.aborted) return onAbort();
-    signal?.addEventListener('abort', onAbort, { once: true });
-    socket.once('error', onError);
-    socket.once(event, () => settle(() => resolve(socket)));
-  });
+  try {
+    await once(socket, event, { signal });
+    return socket;
+  } catch (cause) {
+    socket.destroy();
+    signal?.throwIfAborted();
+    throw explained(cause);
+  }
 }
 
 function untrusted(name: string, cause: unknown): ControlError {
   const code = errorCode(cause) ?? '';
-  const message = cause instanceof Error ? cause.message : String(cause);
+  const message = messageOf(cause);
   if (/CERT|SELF_SIGNED|UNABLE_TO|ALTNAME|DEPTH_ZERO|HOSTNAME/.test(code))
     return new ControlError(
       'CONTROL_CERTIFICATE_MISMATCH',
@@ -141,11 +135,11 @@ function unreachable(socketPath: string, cause: unknown): ControlError {
       { cause, details },
     );
   }
-  return new ControlError(
-    'CONTROL_LOST',
-    `the connection to the daemon at ${socketPath} failed: ${cause instanceof Error ? cause.message : String(cause)}`,
-    { cause, details, canRetry: true },
-  );
+  return new ControlError('CONTROL_LOST', `the connection to the daemon at ${socketPath} failed: ${messageOf(cause)}`, {
+    cause,
+    details,
+    canRetry: true,
+  });
 }
 
 /** A claim, for the audit log; who has no name has its number. */

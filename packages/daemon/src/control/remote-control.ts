@@ -3,6 +3,7 @@ import type * as NodeHttps from 'node:https';
 import process from 'node:process';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
+import { messageOf } from '../daemon-error.ts';
 import { answerControl } from './answer-control.ts';
 import type { AuditLog } from './audit-log.ts';
 import { ControlError } from './control-error.ts';
@@ -73,7 +74,7 @@ function createServer(
   } catch (cause) {
     throw new ControlError(
       'CONTROL_FILE_UNUSABLE',
-      `control.certFile and control.keyFile must be a certificate and its key in PEM format (${cause instanceof Error ? cause.message : String(cause)}). "quarry token certificate" creates both`,
+      `control.certFile and control.keyFile must be a certificate and its key in PEM format (${messageOf(cause)}). "quarry token certificate" creates both`,
       { cause },
     );
   }

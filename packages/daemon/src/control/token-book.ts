@@ -1,10 +1,12 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { stat } from 'node:fs/promises';
-import { errorCode } from '@quarry/runtime';
+import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Random } from '@quarry/runtime';
+import { fits, listOf, oneOf } from '../json.ts';
+import type { Shape } from '../json.ts';
+import { openStateFile } from '../state-file.ts';
 import type { Warnings } from '../warnings.ts';
 import { ControlError } from './control-error.ts';
-import { openStateFile } from '../state-file.ts';
 
 export type TokenRole = 'view' | 'control';
 
@@ -46,29 +48,20 @@ export async function loadTokenBook(
   await checkMode(path);
   const file = await openStateFile<readonly Entry[]>(path, {
     absent: [],
-    isValid: (value) => Array.isArray(value) && value.every(isEntry),
+    isValid: (value) => fits<readonly Entry[]>(value, listOf(entryShape)),
     loss: 'all tokens are lost. Create new ones with "quarry token create"',
     warnings,
   });
   // one change after the other, or two would write over each other
-  let changing: Promise<unknown> = Promise.resolve();
-  const change = <T>(make: () => { readonly next: readonly Entry[]; readonly result: T }): Promise<T> => {
-    const changed = changing.then(async () => {
-      const { next: updated, result } = make();
-      try {
-        await file.set(updated);
-      } catch (cause) {
-        throw unusable(path, `cannot be written (${errorCode(cause) ?? String(cause)})`, cause);
-      }
-      return result;
+  const changing = createSemaphore(1);
+  const save = (entries: readonly Entry[]): Promise<void> =>
+    file.set(entries).catch((cause: unknown) => {
+      throw unusable(path, `cannot be written (${errorCode(cause) ?? String(cause)})`, cause);
     });
-    changing = changed.catch(() => {});
-    return changed;
-  };
   return {
     list: () => file.value.map(shown),
     create: (name, role) =>
-      change(() => {
+      changing.run(async () => {
         const entries = file.value;
         if (!NAME.test(name))
           throw new ControlError(
@@ -88,10 +81,11 @@ export async function loadTokenBook(
           );
         const token = `${PREFIX}${Buffer.from(random.bytes(TOKEN_BYTES)).toString('base64url')}`;
         const entry = { name, role, createdMs: Math.floor(clock.wallMs()), hash: hashOf(token).toString('hex') };
-        return { next: [...entries, entry], result: token };
+        await save([...entries, entry]);
+        return token;
       }),
     revoke: (name) =>
-      change(() => {
+      changing.run(async () => {
         const entries = file.value;
         const found = entries.find((entry) => entry.name === name);
         if (!found)
@@ -100,7 +94,8 @@ export async function loadTokenBook(
             `there is no token "${name}". "quarry token list" shows all`,
             { details: { name } },
           );
-        return { next: entries.filter((entry) => entry !== found), result: shown(found) };
+        await save(entries.filter((entry) => entry !== found));
+        return shown(found);
       }),
     find(token) {
       const hash = hashOf(token);
@@ -126,17 +121,12 @@ async function checkMode(path: string): Promise<void> {
     throw unusable(path, 'can be read or written by other users. Run "chmod 600" on it', undefined);
 }
 
-function isEntry(value: unknown): value is Entry {
-  if (typeof value !== 'object' || value === null) return false;
-  const { name, role, createdMs, hash } = value as Partial<Record<keyof Entry, unknown>>;
-  return (
-    typeof name === 'string' &&
-    (role === 'view' || role === 'control') &&
-    typeof createdMs === 'number' &&
-    typeof hash === 'string' &&
-    /^[0-9a-f]{64}$/.test(hash)
-  );
-}
+const entryShape: Shape = {
+  name: 'string',
+  role: oneOf('view', 'control'),
+  createdMs: 'number',
+  hash: (hash) => typeof hash === 'string' && /^[0-9a-f]{64}$/.test(hash),
+};
 
 function unusable(path: string, what: string, cause: unknown): ControlError {
   return new ControlError('CONTROL_FILE_UNUSABLE', `the file of tokens ${path} ${what}`, { cause, details: { path } });

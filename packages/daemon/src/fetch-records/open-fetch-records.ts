@@ -4,21 +4,22 @@ import { imageRef } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { TransferObserver } from '@quarry/swarm';
+import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
+import { findMember } from '../cluster/member-names.ts';
+import type { MemberViews } from '../cluster/member-views.ts';
 import { textOf } from '../control/body-fields.ts';
 import { routeOf } from '../control/control-call.ts';
 import type { ControlRoute } from '../control/control-call.ts';
 import { DaemonError } from '../daemon-error.ts';
-import { findMember } from '../cluster/member-names.ts';
-import { matchImages } from '../images/image-names.ts';
-import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
-import type { MemberViews } from '../cluster/member-views.ts';
+import type { FetchLog } from '../fetch-log.ts';
 import type { ImageLabels } from '../images/image-labels.ts';
+import { matchImages } from '../images/image-names.ts';
+import { isObject } from '../json.ts';
 import * as api from './api.ts';
 import { explainFetch, explanationWithHosts, summarizeFetch, summaryWithHosts } from './explain-fetch.ts';
 import type { FetchPlace } from './explain-fetch.ts';
 import { createFetchRecorder } from './fetch-recorder.ts';
 import { openFetchRecords } from './record-file.ts';
-import type { FetchLog } from '../fetch-log.ts';
 import { parseSaidFetch, parseSaidFetches, tellingFetches } from './said-fetches.ts';
 import type { TraceExport } from './trace-export.ts';
 
@@ -87,11 +88,11 @@ export function fetchRoutes({
     return history.find(what) ?? (named && history.find(named.fetch));
   };
   memberViews.provide('fetches', (query) => {
-    const most = typeof query === 'object' && query !== null && 'most' in query ? query.most : undefined;
+    const most = isObject(query) ? query.most : undefined;
     return typeof most === 'number' ? tellingFetches(history.list(), most) : history.list();
   });
   memberViews.provide('fetch', (query) => {
-    const what = typeof query === 'object' && query !== null && 'fetch' in query ? query.fetch : undefined;
+    const what = isObject(query) ? query.fetch : undefined;
     return typeof what === 'string' ? find(what) : undefined;
   });
   const ask = async (

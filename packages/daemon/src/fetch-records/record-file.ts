@@ -1,10 +1,10 @@
 import { appendFile, readFile } from 'node:fs/promises';
 import type { FetchSummary } from '@quarry/console';
 import type { Logger } from '@quarry/runtime';
-import { addSources } from '../daemon.ts';
+import { sumSources } from '../daemon.ts';
 import type { DownloadTotals } from '../daemon.ts';
-import { bytesBySource, fits, listOf } from '../fits.ts';
-import type { Wanted } from '../fits.ts';
+import { bytesBySource, fits, listOf, parseJson } from '../json.ts';
+import type { Shape } from '../json.ts';
 import { replaceFile } from '../state-file.ts';
 import type { Cause, TimeByCause } from './attribute-time.ts';
 
@@ -18,7 +18,7 @@ interface FetchRecords {
   close(): Promise<void>;
 }
 
-export const MAX_RECORDS = 256;
+const MAX_RECORDS = 256;
 /** When the file has this number of lines, it is written again without the old ones. */
 const MAX_LINES = 2 * MAX_RECORDS;
 /** Records that wait for a slow disk; what comes then is in memory alone. */
@@ -33,7 +33,9 @@ export async function openFetchRecords(deps: { readonly logger: Logger }, path: 
   });
   let records = lines
     .split('\n')
-    .flatMap((line) => parseRecord(line) ?? [])
+    .map(parseJson)
+    .filter((value) => fits<FetchRecord>(value, recordShape)) // a crash can leave an incomplete line
+
     .slice(-MAX_RECORDS);
   let inFile = lines === '' ? 0 : MAX_LINES;
   let waiting: FetchRecord[] = [];
@@ -76,17 +78,7 @@ function textOf(records: readonly FetchRecord[]): string {
   return records.map((record) => `${JSON.stringify(record)}\n`).join('');
 }
 
-/** Undefined for a torn line, or one of another version. */
-function parseRecord(line: string): FetchRecord | undefined {
-  try {
-    const value: unknown = JSON.parse(line);
-    return fits<FetchRecord>(value, record) ? value : undefined;
-  } catch {
-    return undefined;
-  }
-}
-
-const record: Wanted = {
+const recordShape: Shape = {
   fetch: 'string',
   image: 'string',
   durationMs: 'number',
@@ -146,22 +138,14 @@ export interface LastPiece {
  * begins with the oldest one that it remembers.
  * @param ended latest first
  */
-export function downloadsToday(
-  ended: readonly FetchSummary[],
-  { wallMs, maxRemembered }: { readonly wallMs: number; readonly maxRemembered: number },
-): DownloadTotals {
+export function downloadsToday(ended: readonly FetchSummary[], wallMs: number): DownloadTotals {
   const midnightMs = new Date(wallMs).setHours(0, 0, 0, 0);
   const today = ended.filter(({ beganAtMs, durationMs }) => beganAtMs + durationMs >= midnightMs);
-  const isComplete = ended.length < maxRemembered || today.length < ended.length;
+  const isComplete = ended.length < MAX_RECORDS || today.length < ended.length;
   return {
     sinceMs: isComplete ? midnightMs : Math.max(midnightMs, today.at(-1)?.beganAtMs ?? midnightMs),
     images: today.filter(({ isOk }) => isOk).length,
     failed: today.filter(({ isOk }) => !isOk).length,
-    bytesBySource: today.reduce((sum, { bytesBySource }) => addSources(sum, bytesBySource), {
-      local: 0,
-      peer: 0,
-      seeder: 0,
-      origin: 0,
-    }),
+    bytesBySource: sumSources(today.map(({ bytesBySource }) => bytesBySource)),
   };
 }

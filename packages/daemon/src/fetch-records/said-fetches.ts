@@ -1,7 +1,7 @@
 import type { FetchExplanation, FetchSummary } from '@quarry/console';
 import { DaemonError } from '../daemon-error.ts';
-import { bytesBySource, fits, listOf } from '../fits.ts';
-import type { Wanted } from '../fits.ts';
+import { bytesBySource, fits, listOf } from '../json.ts';
+import type { Shape } from '../json.ts';
 
 /**
  * Checks the list of downloads that another node sent, because it is shown to users. @throws DaemonError
@@ -35,7 +35,7 @@ const summary = {
   cause: 'string',
   bytesBySource,
 } as const;
-const explanation: Wanted = {
+const explanation: Shape = {
   ...summary,
   words: listOf('string'),
   waits: listOf({ cause: 'string', ms: 'number' }),

@@ -1,8 +1,7 @@
 import type { ImageRecord, Manifest } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
-import type { Logger } from '@quarry/runtime';
+import type { Logger, Waiting } from '@quarry/runtime';
 import type { HolderCandidate, HoldPort } from '../cluster/daemon-swarm.ts';
-import type { Cancellable } from '../daemon.ts';
 
 /** Peer ids of the seeders, in an order that differs from image to image, so that copies spread. Pure. */
 export function rankSeeders(candidates: readonly HolderCandidate[], image: string): readonly string[] {
@@ -15,7 +14,7 @@ export async function askSeeder(
   { holding, logger }: { readonly holding: Pick<HoldPort, 'askToHold'>; readonly logger: Logger },
   peer: string,
   image: { readonly record: ImageRecord; readonly manifest: Manifest },
-  { signal }: Cancellable,
+  { signal }: Waiting,
 ): Promise<boolean> {
   const { ref } = image.record;
   try {

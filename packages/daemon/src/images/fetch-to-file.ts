@@ -5,13 +5,13 @@ import type { Domain, EncodingChoice, ImageRef, Manifest, ManifestId, Swarm } fr
 import { checkRoom, dataBytesOf, fetchImage, handOverImage, rebuildImage, sendImage } from '@quarry/image';
 import type { FetchImageDeps, RebuildProgress } from '@quarry/image';
 import { CodedError, errorCode, isCodedError } from '@quarry/runtime';
-import type { Clock } from '@quarry/runtime';
-import type { Cancellable, FetchImageReport, FetchImageRequest, Progress, Progressing, Receiving } from '../daemon.ts';
-import { DaemonError } from '../daemon-error.ts';
-import { codesOf } from '../error-codes.ts';
+import type { Clock, Waiting } from '@quarry/runtime';
+import { codesOf, DaemonError, messageOf } from '../daemon-error.ts';
+import type { FetchImageReport, FetchImageRequest, Progress, Progressing, Receiving } from '../daemon.ts';
+import type { FetchLog } from '../fetch-log.ts';
 import { parseImageHash } from '../image-hash-text.ts';
 import type { Metrics } from '../metrics/metrics.ts';
-import type { FetchLog } from '../fetch-log.ts';
+import { exists } from '../state-file.ts';
 
 export interface FetchToFileDeps extends FetchImageDeps {
   /** The domain of what is ingested here from an origin that does not say whose it is. */
@@ -32,7 +32,7 @@ export interface FetchToFileDeps extends FetchImageDeps {
   /** The kind of request, for metrics. Default: the control socket. */
   readonly via?: 'file' | 'export' | undefined;
   /** Returns the id of the image that the caller means. Default: the caller gives an id. */
-  readonly findImage?: ((image: string, waiting: Cancellable) => Promise<string>) | undefined;
+  readonly findImage?: ((image: string, waiting: Waiting) => Promise<string>) | undefined;
 }
 
 /** Errors of a download for which other hosts are missing. */
@@ -48,7 +48,7 @@ const REPORT_EVERY_MS = 100;
 export async function fetchToFile(
   deps: FetchToFileDeps,
   request: FetchImageRequest,
-  options: Cancellable & Progressing & Receiving,
+  options: Waiting & Progressing & Receiving,
 ): Promise<FetchImageReport> {
   const { clock, fetchLog, metrics, via = 'file' } = deps;
   if (request.destination !== undefined && request.overwrite !== true) await refuseExisting(request.destination);
@@ -83,7 +83,7 @@ export async function fetchToFile(
       durationMs: clock.now() - startMs,
       isOk: false,
       reason: codesOf(shown)[0],
-      message: shown instanceof Error ? shown.message : String(shown),
+      message: messageOf(shown),
     });
     throw error;
   }
@@ -97,7 +97,7 @@ async function fetchAndRebuild(
     onProgress: onAnyProgress,
     onFound,
     onData,
-  }: Cancellable & Progressing & Receiving & { readonly onData: NonNullable<Receiving['onData']> },
+  }: Waiting & Progressing & Receiving & { readonly onData: NonNullable<Receiving['onData']> },
 ): Promise<FetchImageReport> {
   const { clock, logger } = deps;
   const { destination, isAlone } = request;
@@ -244,12 +244,8 @@ export function explained(error: unknown, peerOfKey: (publicKey: Uint8Array) => 
 }
 
 async function refuseExisting(destination: string): Promise<void> {
-  const exists = await stat(destination).then(
-    () => true,
-    () => false,
-  );
-  // rebuild refuses too; said here, nothing is fetched in vain
-  if (exists)
+  // `rebuildImage` checks this too, but only after the download.
+  if (await exists(destination))
     throw new DaemonError('DAEMON_DESTINATION_EXISTS', `${destination} exists. To replace it, use --overwrite`, {
       details: { destination },
     });

@@ -14,11 +14,11 @@ import { dataBytesOf, fetchImage } from '@quarry/image';
 import type { Trust } from '@quarry/image';
 import { createRateLimit, createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Random, RateLimit } from '@quarry/runtime';
-import type { FetchEnd, FetchLog } from '../fetch-log.ts';
 import type { HoldAnswer, HoldState } from '@quarry/swarm';
-import { createPacedSwarm } from './paced-swarm.ts';
+import type { FetchEnd, FetchLog } from '../fetch-log.ts';
 import { createHoldOwners } from './hold-owners.ts';
 import type { HoldOwners } from './hold-owners.ts';
+import { createPacedSwarm } from './paced-swarm.ts';
 
 export interface HoldRequest {
   readonly record: ImageRecord;
@@ -242,7 +242,7 @@ async function fetchHeld(
     tell({ isOk: false, reason: errorCode(error), message: error instanceof Error ? error.message : undefined });
     if (!signal.aborted) logger.warn('could not store an image for another host', { image: record.ref, error });
   } finally {
-    await deps.stayWithinBudget().catch((error: unknown) => logger.error('eviction failed', { error }));
+    await deps.stayWithinBudget();
   }
 }
 

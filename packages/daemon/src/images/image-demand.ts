@@ -1,13 +1,13 @@
 import { join } from 'node:path';
 import type { ImageRef } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, Waiting } from '@quarry/runtime';
 import type { DaemonSwarm, HoldPort } from '../cluster/daemon-swarm.ts';
 import type { MemberViews } from '../cluster/member-views.ts';
 import type { Config } from '../config/config.ts';
-import type { Cancellable } from '../daemon.ts';
+import { isAmount, isObject } from '../json.ts';
 import { createSaver, readSaved } from '../state-file.ts';
-import { askEach } from '../within.ts';
+import { askEach } from '../waiting.ts';
 
 /** How often images are requested: counted on this host, and on a seeder also on the nodes that trust it. */
 export interface ImageDemand {
@@ -16,7 +16,7 @@ export interface ImageDemand {
   /** Requests per day. On a seeder, the counts of other nodes are those of the last `refresh`. */
   perDay(image: ImageRef): number;
   /** On a seeder, asks all nodes for their counts. Rejects only with the signal's reason. */
-  refresh(waiting: Cancellable): Promise<void>;
+  refresh(waiting: Waiting): Promise<void>;
 }
 
 interface DemandDeps {
@@ -141,15 +141,11 @@ function parsed(text: string): SavedCounts {
 
 /** Parses the answer of a node, and skips invalid entries. */
 export function reportedCounts(answer: unknown): ReadonlyMap<string, number> {
-  const images: unknown = typeof answer === 'object' && answer !== null && 'images' in answer ? answer.images : [];
+  const images: unknown = isObject(answer) ? answer.images : [];
   const counts = Array.isArray(images) ? images.slice(0, MAX_REPORTED).filter(isCount) : [];
   return new Map(counts.map(([image, perDay]) => [image, Math.min(perDay, MAX_PER_DAY)]));
 }
 
 function isCount(value: unknown): value is readonly [string, number] {
   return Array.isArray(value) && typeof value[0] === 'string' && isAmount(value[1]);
-}
-
-function isAmount(value: unknown): value is number {
-  return typeof value === 'number' && Number.isFinite(value) && value >= 0;
 }

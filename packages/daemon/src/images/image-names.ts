@@ -2,13 +2,12 @@
 import { imageRef, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef } from '@quarry/content';
 import { errorCode, formatBytes } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
-import type { Cancellable } from '../daemon.ts';
-import { DaemonError } from '../daemon-error.ts';
-import type { ImageLabels } from './image-labels.ts';
-import type { MemberViews } from '../cluster/member-views.ts';
+import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
-import { askEach } from '../within.ts';
+import type { MemberViews } from '../cluster/member-views.ts';
+import { DaemonError } from '../daemon-error.ts';
+import { askEach } from '../waiting.ts';
+import type { ImageLabels } from './image-labels.ts';
 
 interface NamedImage {
   readonly image: string;
@@ -18,13 +17,13 @@ interface NamedImage {
 
 export interface ImageNames {
   /** Learns the names of public images from the seeders that this node trusts. Rejects only with the signal's reason. */
-  learn(waiting: Cancellable): Promise<void>;
+  learn(waiting: Waiting): Promise<void>;
   /**
    * Returns the id of the image that an operator means: by its name, its id, or the first characters of the id.
    * Returns `text` if no image fits, because Glance may know more. `isLocal`: looks only at images of this node.
    * Rejects with DAEMON_IMAGE_AMBIGUOUS if several images fit.
    */
-  find(text: string, options: Cancellable & { readonly isLocal?: boolean }): Promise<string>;
+  find(text: string, options: Waiting & { readonly isLocal?: boolean }): Promise<string>;
 }
 
 /** Selects the images with this id. If there are none, those with this name, else those whose id starts with it. */

@@ -60,7 +60,7 @@ const PATIENCE_MS = 1000;
 const GROW_EVERY_MS = 5000;
 
 export function createImageService(deps: ImageServiceDeps, options: { readonly stallMs: number }): ImageService {
-  const { store, catalog, swarm, logger } = deps;
+  const { store, catalog, swarm } = deps;
   /**
    * Each of them cost Nova a download that broke off at its end. A compromised node can make any number, so after the first
    * one Nova gets no byte of an image that neither a trusted publisher nor its complete hash vouches for.
@@ -149,7 +149,7 @@ export function createImageService(deps: ImageServiceDeps, options: { readonly s
         cancelGrowth();
         turn?.end({ isPublished: false });
         lease?.release();
-        await deps.stayWithinBudget().catch((error: unknown) => logger.error('eviction failed', { error }));
+        await deps.stayWithinBudget();
       }
     },
     forget: (image) => deps.forget(image),

@@ -3,17 +3,9 @@
  * fetches of the node are not limited.
  */
 import { addChunk, chunkLength, chunksOf, chunksPerPieceFor, createChunkSet } from '@quarry/content';
-import type {
-  FetchProgress,
-  FetchReport,
-  PackDescriptor,
-  PackId,
-  PackStore,
-  PackWant,
-  SourceKind,
-  Swarm,
-} from '@quarry/content';
+import type { FetchProgress, FetchReport, PackDescriptor, PackId, PackStore, PackWant, Swarm } from '@quarry/content';
 import type { Clock, RateLimit } from '@quarry/runtime';
+import { sumSources } from '../daemon.ts';
 
 interface PacedSwarmDeps {
   readonly swarm: Swarm;
@@ -48,8 +40,8 @@ export function createPacedSwarm({ swarm, store, clock }: PacedSwarmDeps, pace: 
       const slices = createSlices(wants, descriptors);
       const ending = new AbortController();
       const signal = options.signal ? AbortSignal.any([options.signal, ending.signal]) : ending.signal;
-      const wantedBytes = slices.leftBytes;
-      const sums = createSums();
+      const { wantedBytes } = slices;
+      const reports = new Map<Slice, SliceReport>();
       const underWay = new Set<Promise<void>>();
       /** Bytes that were paid for but not received. Negative: received but not paid for. */
       let credit = 0;
@@ -58,11 +50,11 @@ export function createPacedSwarm({ swarm, store, clock }: PacedSwarmDeps, pace: 
           ...options,
           signal,
           onProgress(progress) {
-            sums.now.set(slice, progress);
-            options.onProgress?.({ ...sums.progress(), wantedBytes });
+            reports.set(slice, progress);
+            options.onProgress?.({ ...sumReports([...reports.values()]), wantedBytes });
           },
         });
-        sums.end(slice, report);
+        reports.set(slice, report);
         credit += slice.bytes - report.wireBytes - report.duplicateBytes;
       };
       try {
@@ -84,24 +76,21 @@ export function createPacedSwarm({ swarm, store, clock }: PacedSwarmDeps, pace: 
         await Promise.allSettled(underWay);
         throw error;
       }
-      return { ...sums.progress(), wantedBytes, ...sums.rest(), durationMs: clock.now() - startedMs };
+      return { ...sumReports([...reports.values()]), wantedBytes, durationMs: clock.now() - startedMs };
     },
   };
 }
+
+/** The progress of a slice, or its report when it has ended. */
+type SliceReport = FetchProgress & Partial<FetchReport>;
 
 interface Slice {
   readonly wants: readonly PackWant[];
   readonly bytes: number;
 }
 
-interface Slices {
-  /** Returns at least one piece, and more if they fit. Undefined: nothing is left. */
-  take(maxBytes: number): Slice | undefined;
-  readonly leftBytes: number;
-}
-
 /** Splits the wanted chunks into pieces, in the requested order. */
-function createSlices(wants: readonly PackWant[], descriptors: ReadonlyMap<PackId, PackDescriptor>): Slices {
+function createSlices(wants: readonly PackWant[], descriptors: ReadonlyMap<PackId, PackDescriptor>) {
   const pieces = wants.flatMap(({ pack, chunks }) => {
     const descriptor = descriptors.get(pack);
     const perPiece = chunksPerPieceFor(chunks.chunkCount);
@@ -116,9 +105,10 @@ function createSlices(wants: readonly PackWant[], descriptors: ReadonlyMap<PackI
     return [...byPiece.values()].map((piece) => ({ ...piece, pack, chunkCount: chunks.chunkCount }));
   });
   let next = 0;
-  let leftBytes = pieces.reduce((sum, { bytes }) => sum + bytes, 0);
   return {
-    take(maxBytes) {
+    wantedBytes: pieces.reduce((sum, { bytes }) => sum + bytes, 0),
+    /** Returns at least one piece, and more if they fit. Undefined: nothing is left. */
+    take(maxBytes: number): Slice | undefined {
       const sets = new Map<PackId, PackWant>();
       let bytes = 0;
       for (; next < pieces.length; next += 1) {
@@ -129,48 +119,20 @@ function createSlices(wants: readonly PackWant[], descriptors: ReadonlyMap<PackI
         for (const chunk of piece.chunks) addChunk(want.chunks, chunk);
         bytes += piece.bytes;
       }
-      leftBytes -= bytes;
       return sets.size === 0 ? undefined : { wants: [...sets.values()], bytes };
     },
-    get leftBytes() {
-      return leftBytes;
-    },
   };
 }
 
-interface Sums {
-  /** Slices in flight. */
-  readonly now: Map<Slice, FetchProgress>;
-  end(slice: Slice, report: FetchReport): void;
-  progress(): Omit<FetchProgress, 'wantedBytes'>;
-  rest(): { readonly duplicateBytes: number; readonly badChunks: number };
-}
-
-function createSums(): Sums {
-  const now = new Map<Slice, FetchProgress>();
-  const ended: FetchReport[] = [];
-  const all = (): readonly FetchProgress[] => [...ended, ...now.values()];
-  const bySource = (of: 'bytesBySource' | 'wireBytesBySource'): Readonly<Record<SourceKind, number>> => {
-    const sum = { local: 0, peer: 0, seeder: 0, origin: 0 };
-    for (const each of all())
-      for (const source of ['local', 'peer', 'seeder', 'origin'] as const) sum[source] += each[of][source];
-    return sum;
-  };
+function sumReports(slices: readonly SliceReport[]): Omit<FetchReport, 'wantedBytes' | 'durationMs'> {
+  const sum = (name: 'fetchedBytes' | 'wireBytes' | 'duplicateBytes' | 'badChunks'): number =>
+    slices.reduce((total, slice) => total + (slice[name] ?? 0), 0);
   return {
-    now,
-    end(slice, report) {
-      now.delete(slice);
-      ended.push(report);
-    },
-    progress: () => ({
-      fetchedBytes: all().reduce((sum, { fetchedBytes }) => sum + fetchedBytes, 0),
-      wireBytes: all().reduce((sum, { wireBytes }) => sum + wireBytes, 0),
-      bytesBySource: bySource('bytesBySource'),
-      wireBytesBySource: bySource('wireBytesBySource'),
-    }),
-    rest: () => ({
-      duplicateBytes: ended.reduce((sum, { duplicateBytes }) => sum + duplicateBytes, 0),
-      badChunks: ended.reduce((sum, { badChunks }) => sum + badChunks, 0),
-    }),
+    fetchedBytes: sum('fetchedBytes'),
+    wireBytes: sum('wireBytes'),
+    duplicateBytes: sum('duplicateBytes'),
+    badChunks: sum('badChunks'),
+    bytesBySource: sumSources(slices.map(({ bytesBySource }) => bytesBySource)),
+    wireBytesBySource: sumSources(slices.map(({ wireBytesBySource }) => wireBytesBySource)),
   };
 }

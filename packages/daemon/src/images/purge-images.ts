@@ -1,8 +1,9 @@
 import { chunkLength, chunksOf, countChunks, imageRef, packBytes } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore } from '@quarry/content';
 import { packsUsedOnlyBy, removeUnnamedPacks } from '@quarry/image';
+import type { Waiting } from '@quarry/runtime';
 import { DaemonError } from '../daemon-error.ts';
-import type { AffectedImages, Cancellable, PurgeReport, PurgeRequest } from '../daemon.ts';
+import type { AffectedImages, PurgeReport, PurgeRequest } from '../daemon.ts';
 import type { ImageLabels } from './image-labels.ts';
 import { pinReason } from './pin-reasons.ts';
 
@@ -19,7 +20,7 @@ interface PurgeDeps {
 export async function previewPurge(
   deps: AffectedDeps & Pick<PurgeDeps, 'catalog'>,
   what: string,
-  { signal }: Cancellable,
+  { signal }: Waiting,
 ): Promise<AffectedImages> {
   const records = await findRecords(deps.catalog, what, { signal });
   const manifests = records.map(({ manifest }) => manifest);
@@ -33,7 +34,7 @@ export async function previewPurge(
 export async function purgeImages(
   { store, catalog, forget, withdraw }: PurgeDeps,
   { what, isClusterWide }: PurgeRequest,
-  { signal }: Cancellable,
+  { signal }: Waiting,
 ): Promise<PurgeReport> {
   const records = await findRecords(catalog, what, { signal });
   const images = [...new Set(records.map(({ ref }) => ref))];
@@ -60,7 +61,7 @@ export async function purgeImages(
   return { images, packs, bytes, told };
 }
 
-async function findRecords(catalog: ImageCatalog, what: string, { signal }: Cancellable): Promise<ImageRecord[]> {
+async function findRecords(catalog: ImageCatalog, what: string, { signal }: Waiting): Promise<ImageRecord[]> {
   const fits = fitsOf(what);
   const records: ImageRecord[] = [];
   for await (const record of catalog.listRecords({ signal })) if (fits(record)) records.push(record);
@@ -92,7 +93,7 @@ export interface AffectedDeps {
 export async function affectedImages(
   { store, catalog, labels }: AffectedDeps,
   packs: Iterable<PackId>,
-  { signal }: Cancellable,
+  { signal }: Waiting,
 ): Promise<AffectedImages> {
   const bytesOf = new Map<PackId, number>();
   for (const pack of packs) bytesOf.set(pack, await presentPackBytes(store, pack));

@@ -1,7 +1,9 @@
 import { imageRef } from '@quarry/content';
 import type { ManifestId, Origin, PackId, PackLease } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
-import type { Cancellable, Progressing, SeedReport } from '../daemon.ts';
+import type { Waiting } from '@quarry/runtime';
+import { messageOf } from '../daemon-error.ts';
+import type { Progressing, SeedReport } from '../daemon.ts';
 import type { ImageLabels } from './image-labels.ts';
 import { readImage } from './read-image.ts';
 import type { ReadImageDeps } from './read-image.ts';
@@ -21,7 +23,7 @@ interface SeedDeps extends ReadImageDeps {
  * is let go. An image whose chunks are lost, because a disk damaged them or the file was changed, is read again.
  */
 export interface Seeding {
-  seed(sources: readonly SeedSource[], options: Cancellable & Progressing): Promise<SeedReport>;
+  seed(sources: readonly SeedSource[], options: Waiting & Progressing): Promise<SeedReport>;
 }
 
 /** Nodes notice lost chunks one after another. */
@@ -52,7 +54,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
 
   const seedOne = async (
     source: SeedSource,
-    { signal, onProgress }: Cancellable & Progressing,
+    { signal, onProgress }: Waiting & Progressing,
     again?: Seeded,
   ): Promise<SeedReport['images'][number]> => {
     const { origin, ref } = source;
@@ -136,7 +138,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
           failures.push({
             image: source.ref,
             code: errorCode(error) ?? 'INTERNAL',
-            message: error instanceof Error ? error.message : String(error),
+            message: messageOf(error),
           });
         }
       }

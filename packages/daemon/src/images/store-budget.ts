@@ -48,7 +48,8 @@ export function createStoreBudget(
   limits: StoreLimits,
 ): StoreBudget {
   const { store, metrics, warnings, clock, logger } = deps;
-  const closing = new AbortController();
+  let isClosed = false;
+  let cancelCheck = (): void => {};
   let checking: Promise<void> | undefined;
 
   const keep = async (): Promise<void> => {
@@ -82,12 +83,7 @@ export function createStoreBudget(
     );
   };
   const checkLater = (): void => {
-    if (closing.signal.aborted) return;
-    const cancel = clock.after(EVERY_MS, () => {
-      closing.signal.removeEventListener('abort', cancel);
-      check();
-    });
-    closing.signal.addEventListener('abort', cancel, { once: true });
+    if (!isClosed) cancelCheck = clock.after(EVERY_MS, check);
   };
   const check = (): void => {
     checking = keep()
@@ -104,7 +100,8 @@ export function createStoreBudget(
       if (!checking) check();
     },
     async close() {
-      closing.abort();
+      isClosed = true;
+      cancelCheck();
       await checking;
     },
   };

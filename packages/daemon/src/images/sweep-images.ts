@@ -103,12 +103,12 @@ async function answerOf(
 }
 
 /** What the feature `watch` knows of the images in Glance. */
-interface GlanceWatch {
+export interface GlanceWatch {
   /** The image as Glance last listed it. */
   findListed(ref: ImageRef): OriginImage | undefined;
   /** An image was deleted through a gateway: the next list will lack it, and nothing follows from that. */
   noteDeleted(image: ImageKey): void;
-  /** A node that is not trusted says that the image was deleted: asks the store, and withdraws the image if that is true. */
+  /** An untrusted node reports a deletion. Asks Glance, at most once a minute, and drops the image if it is gone. */
   checkDeleted(ref: ImageRef): void;
 }
 

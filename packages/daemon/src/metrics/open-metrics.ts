@@ -1,4 +1,4 @@
-import { readFile, readdir, statfs } from 'node:fs/promises';
+import { readdir, readFile, statfs } from 'node:fs/promises';
 import { systemClock } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { TransferObserver } from '@quarry/swarm';
@@ -21,14 +21,7 @@ export function openMetrics(
   const loop = createLoopWatch({ clock: systemClock });
   lifecycle.onClose('the watch of the event loop', () => loop.close());
   metrics.onScrape(async () => {
-    const figures = await readProcessFigures();
-    metrics.set('process_cpu_seconds_total', figures.cpuSeconds);
-    metrics.set('process_resident_memory_bytes', figures.residentBytes);
-    metrics.set('process_start_time_seconds', figures.startedAtSeconds);
-    if (figures.openFds !== undefined) metrics.set('process_open_fds', figures.openFds);
-    if (figures.maxFds !== undefined) metrics.set('process_max_fds', figures.maxFds);
-    metrics.set('quarry_heap_used_bytes', figures.heapUsedBytes);
-    metrics.set('quarry_event_loop_busy_seconds_total', figures.loopBusySeconds);
+    await setProcessMetrics(metrics);
     metrics.set('quarry_event_loop_lag_seconds', loop.worstLagMs() / 1000);
     metrics.set('quarry_time_seconds', systemClock.wallMs() / 1000);
   });
@@ -83,36 +76,19 @@ export function createLoopWatch({ clock }: { readonly clock: Clock }): LoopWatch
   return { worstLagMs: () => Math.max(worstMs, worstBeforeMs), close: () => cancel() };
 }
 
-interface ProcessFigures {
-  /** User and system time together. */
-  readonly cpuSeconds: number;
-  readonly residentBytes: number;
-  readonly heapUsedBytes: number;
-  readonly openFds: number | undefined;
-  /** Infinity: no limit. */
-  readonly maxFds: number | undefined;
-  readonly startedAtSeconds: number;
-  /** How long the event loop had something to do. */
-  readonly loopBusySeconds: number;
-}
-
-/** What this process takes. File descriptors are known where there is /proc, that is on Linux. */
-async function readProcessFigures(): Promise<ProcessFigures> {
+/** File descriptors are only known on Linux. */
+async function setProcessMetrics(metrics: Metrics): Promise<void> {
   const { user, system } = process.cpuUsage();
   const { rss, heapUsed } = process.memoryUsage();
-  const [open, limits] = await Promise.all([
-    readdir('/proc/self/fd').catch(() => undefined),
-    readFile('/proc/self/limits', 'utf8').catch(() => ''),
-  ]);
-  return {
-    cpuSeconds: (user + system) / 1e6,
-    residentBytes: rss,
-    heapUsedBytes: heapUsed,
-    openFds: open && open.length - 1, // without the directory that is being read
-    maxFds: openFileLimit(limits),
-    startedAtSeconds: performance.timeOrigin / 1000,
-    loopBusySeconds: performance.eventLoopUtilization().active / 1000,
-  };
+  metrics.set('process_cpu_seconds_total', (user + system) / 1e6);
+  metrics.set('process_resident_memory_bytes', rss);
+  metrics.set('process_start_time_seconds', performance.timeOrigin / 1000);
+  metrics.set('quarry_heap_used_bytes', heapUsed);
+  metrics.set('quarry_event_loop_busy_seconds_total', performance.eventLoopUtilization().active / 1000);
+  const open = await readdir('/proc/self/fd').catch(() => undefined);
+  if (open) metrics.set('process_open_fds', open.length - 1); // without the directory that is being read
+  const maxFds = openFileLimit(await readFile('/proc/self/limits', 'utf8').catch(() => ''));
+  if (maxFds !== undefined) metrics.set('process_max_fds', maxFds);
 }
 
 /** The soft limit in the text of /proc/<pid>/limits. */

@@ -1,15 +1,17 @@
 /** Answers the control calls of the core: status, images and the store. `control/control-api.ts` declares them. */
 import { digestBackend, imageRef } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
+import type { Waiting } from '@quarry/runtime';
 import { sizeOf, textOf, textsOf } from '../control/body-fields.ts';
 import * as api from '../control/control-api.ts';
 import { routeOf } from '../control/control-call.ts';
 import type { ControlRoute } from '../control/control-call.ts';
-import type { HealthCheck } from '../control/control-server.ts';
 import { ControlError } from '../control/control-error.ts';
+import type { HealthCheck } from '../control/control-server.ts';
 import { DaemonError } from '../daemon-error.ts';
-import type { ActivityView, Cancellable, DaemonStatus } from '../daemon.ts';
-import { MAX_RECORDS, downloadsToday } from '../fetch-records/record-file.ts';
+import { consoleAddress } from '../daemon.ts';
+import type { ActivityView, DaemonStatus } from '../daemon.ts';
+import { downloadsToday } from '../fetch-records/record-file.ts';
 import { explained, fetchToFile } from '../images/fetch-to-file.ts';
 import { listImages } from '../images/list-images.ts';
 import { pinReason } from '../images/pin-reasons.ts';
@@ -69,7 +71,7 @@ function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
         zone: self.zone,
         uptimeMs: clock.now() - startedMs,
         activity: activityView(deps),
-        today: downloadsToday(deps.history.list(), { wallMs: clock.wallMs(), maxRemembered: MAX_RECORDS }),
+        today: downloadsToday(deps.history.list(), clock.wallMs()),
         console: consoleAddress(deps.config.control.listen, self.host),
         warnings: figures.peers === 0 ? [...deps.warnings.all, deps.whyAlone() ?? []].flat() : deps.warnings.all,
         addresses: network.addresses(),
@@ -116,7 +118,7 @@ function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
 function imageRoutes(deps: CoreDeps): readonly ControlRoute[] {
   const { store, swarm, images, operator, logger } = deps;
   const seeding = createSeeding(deps);
-  const findImage = async (text: string, waiting: Cancellable): Promise<string> => {
+  const findImage = async (text: string, waiting: Waiting): Promise<string> => {
     const image = await deps.names.find(text, waiting);
     deps.noteAsked(imageRef(image));
     return image;
@@ -159,7 +161,7 @@ function imageRoutes(deps: CoreDeps): readonly ControlRoute[] {
         throw explained(error, deps.peerOfKey);
       } finally {
         stoppable.delete(args.id);
-        await deps.stayWithinBudget().catch((error: unknown) => logger.error('eviction failed', { error }));
+        await deps.stayWithinBudget();
       }
     }),
     routeOf(api.stopFetch, ({ args }) => {
@@ -168,7 +170,7 @@ function imageRoutes(deps: CoreDeps): readonly ControlRoute[] {
     }),
     routeOf(api.seedImages, async ({ args, ...options }) => {
       const report = await seeding.seed(await deps.seedSources(textsOf(args, 'what'), options), options);
-      await deps.stayWithinBudget();
+      await deps.storeBudget.keep();
       deps.storeBudget.start();
       return report;
     }),
@@ -238,11 +240,6 @@ function activityView({
     receivedBytesPerSecond: rates.rate('receivedBytes'),
     originBytesPerSecond: rates.rate('originEgressBytes'),
   };
-}
-
-/** Address of the console in a browser. Null: the daemon only listens on its unix socket. */
-function consoleAddress(listen: string, host: string): string | null {
-  return listen === '' ? null : `https://${listen.replace(/^(?:0\.0\.0\.0|\[::\]|\*)(?=:)/, host)}/`;
 }
 
 async function manifestOf({ catalog }: Disk, image: string): Promise<Manifest> {

@@ -17,20 +17,16 @@ const FLAGS = {
 /** Time after the last piece. */
 const QUIET_MS = 10_000;
 
-interface HeapRoom {
-  /** To be called with whatever happens to pieces. */
-  readonly observe: () => void;
-}
-
 /**
- * Lets the heap grow while pieces arrive or leave. V8 reads these flags whenever it decides how often to collect
+ * The returned function lets the heap grow. Call it for each piece that arrives or leaves.
+ * V8 reads these flags whenever it decides how often to collect
  * (Heap::ShouldOptimizeForMemoryUsage, MemoryController::GrowingFactor). Undefined if the process was not started with
  * a small heap.
  */
 export function createHeapRoom(
   deps: { readonly clock: Clock },
   { execArgv, setFlags = setFlagsFromString }: { execArgv: readonly string[]; setFlags?: (flags: string) => void },
-): HeapRoom | undefined {
+): (() => void) | undefined {
   const { clock } = deps;
   if (!execArgv.includes(SMALL_HEAP)) return undefined;
   let isBusy = false;
@@ -43,13 +39,11 @@ export function createHeapRoom(
       for (const flag of FLAGS.idle) setFlags(flag);
     });
   };
-  return {
-    observe() {
-      lastAtMs = clock.now();
-      if (isBusy) return;
-      isBusy = true;
-      restAfter(QUIET_MS);
-      for (const flag of FLAGS.busy) setFlags(flag);
-    },
+  return () => {
+    lastAtMs = clock.now();
+    if (isBusy) return;
+    isBusy = true;
+    restAfter(QUIET_MS);
+    for (const flag of FLAGS.busy) setFlags(flag);
   };
 }

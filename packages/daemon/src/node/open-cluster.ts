@@ -1,19 +1,18 @@
 import type { Lifecycle } from '@quarry/runtime';
 import { createSwarm, parsePeerId, peerOfPublicKey, publicKeyOfPeer } from '@quarry/swarm';
 import { plainPeers } from '../cluster/daemon-swarm.ts';
-import { openNetwork } from '../cluster/open-network.ts';
-import type { OperatorState } from '../operator/open-live-control.ts';
-import { openFetchHistory } from '../fetch-records/open-fetch-records.ts';
-import { openTraceExport } from '../fetch-records/open-trace-export.ts';
-import { createHeapRoom } from './heap-room.ts';
 import { findLinkSpeed } from '../cluster/link-speed.ts';
 import { hostNames } from '../cluster/member-names.ts';
 import { createMemberFigures, createMemberViews } from '../cluster/member-views.ts';
-import { openMetrics } from '../metrics/open-metrics.ts';
-import type { MetricTable } from '../metrics/metric-spec.ts';
-import { observeAll } from '../metrics/transfer-tally.ts';
+import { openNetwork } from '../cluster/open-network.ts';
 import { createRateRing } from '../cluster/rate-ring.ts';
 import { createTransferViews } from '../cluster/transfer-views.ts';
+import { openFetchHistory } from '../fetch-records/open-fetch-records.ts';
+import { openTraceExport } from '../fetch-records/open-trace-export.ts';
+import type { MetricTable } from '../metrics/metric-spec.ts';
+import { openMetrics } from '../metrics/open-metrics.ts';
+import type { OperatorState } from '../operator/open-live-control.ts';
+import { createHeapRoom } from './heap-room.ts';
 import type { Base, Disk } from './open-disk.ts';
 
 type SwarmDeps = Base & Disk & { readonly operator: OperatorState; readonly metricSpecs: MetricTable };
@@ -40,15 +39,17 @@ export async function openCluster(deps: SwarmDeps, lifecycle: Lifecycle) {
     admits: (peer: string) => operator.admits(peer),
   };
   const { network, libp2p, figures: networkFigures } = await openNetwork(config, joined, lifecycle);
-  const heapRoom = createHeapRoom({ clock }, process);
-  const noteBytes: (event: { readonly kind: string; readonly wireBytes: number }) => void =
-    heapRoom?.observe ?? (() => {});
+  const growHeap = createHeapRoom({ clock }, process) ?? (() => {});
   const swarm = plainPeers(
     createSwarm(
       {
         ...deps,
         network,
-        observe: observeAll(history.observe, observe, heapRoom?.observe),
+        observe(event) {
+          history.observe(event);
+          observe(event);
+          growHeap();
+        },
       },
       {
         role: self.role,
@@ -95,6 +96,8 @@ export async function openCluster(deps: SwarmDeps, lifecycle: Lifecycle) {
     trustsSeeder: trustsPeer,
   });
   return {
+    /** Configured, or reported by the system. Undefined: unknown. */
+    linkBytesPerSecond,
     swarm,
     network,
     libp2p,
@@ -116,6 +119,6 @@ export async function openCluster(deps: SwarmDeps, lifecycle: Lifecycle) {
     /** The address at which a connected peer is reached. */
     hostOf: (peer: string) => network.hostOf(parsePeerId(peer)),
     /** Gives the heap room for some seconds, as while pieces move. */
-    growHeap: () => noteBytes({ kind: 'image', wireBytes: 2 ** 25 }),
+    growHeap,
   };
 }

@@ -10,7 +10,7 @@ import { loadIdentity, SwarmError } from '@quarry/swarm';
 import type { Identity } from '@quarry/swarm';
 import { openClusterKey } from '../cluster/open-network.ts';
 import type { Config } from '../config/config.ts';
-import { DaemonError } from '../daemon-error.ts';
+import { DaemonError, messageOf } from '../daemon-error.ts';
 import type { Warnings } from '../warnings.ts';
 
 /** The parts that every part of the daemon uses. */
@@ -91,7 +91,7 @@ async function openDirectory(path: string): Promise<void> {
     await makeDirectory(path, { mode: 0o700 });
     await readdir(path);
   } catch (cause) {
-    const message = cause instanceof Error ? cause.message : String(cause);
+    const message = messageOf(cause);
     const reason = errorCode(cause) === 'EROFS' ? 'the file system is read-only' : message;
     throw new DaemonError(
       'DAEMON_DIRECTORY_UNUSABLE',

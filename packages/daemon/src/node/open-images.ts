@@ -3,10 +3,8 @@ import { join } from 'node:path';
 import { chooseEncoding, domain, measureEncoding, TYPICAL_RATIO, UNKNOWN_LINK_BYTES_PER_SECOND } from '@quarry/content';
 import type { EncodingChoice, ImageRecord, ImageRef } from '@quarry/content';
 import { formatRate } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
+import type { Lifecycle, Waiting } from '@quarry/runtime';
 import { explainConnection } from '../cluster/explain-connection.ts';
-import { findLinkSpeed } from '../cluster/link-speed.ts';
-import type { Config } from '../config/config.ts';
 import { openOrigin, seedSources, whatGlanceSays } from '../image-sources.ts';
 import { createHeldImages } from '../images/held-images.ts';
 import { openImageDemand } from '../images/image-demand.ts';
@@ -40,11 +38,13 @@ export async function openImages(
   const skipped = createSkippedItems((item, place) =>
     logger.warn('skipped a file or image that cannot be used', { ...item, place }),
   );
-  const encoding = await selectEncoding(deps, config);
+  const encoding = selectEncoding(deps);
   const readRoom = (): Promise<DiskRoom> => readDiskRoom(deps.storeDirectory);
   const storeBudget = createStoreBudget({ ...deps, readRoom }, config.store);
   lifecycle.onClose('the store budget', () => storeBudget.close());
-  const stayWithinBudget = (): Promise<void> => storeBudget.keep();
+  /** Evicts images after a download. Never rejects. */
+  const stayWithinBudget = (): Promise<void> =>
+    storeBudget.keep().catch((error: unknown) => logger.error('eviction failed', { error }));
   const held = createHeldImages(
     {
       ...deps,
@@ -107,7 +107,7 @@ export async function openImages(
       images.noteAsked(ref);
       demand.note(ref);
     },
-    seedSources: (what: readonly string[], { signal }: { readonly signal?: AbortSignal | undefined }) =>
+    seedSources: (what: readonly string[], { signal }: Waiting) =>
       seedSources(what, origin, { lifecycle, signal, skipped }),
     domain: domain(config.origin.domain),
     isInPlace: config.origin.inPlace,
@@ -128,10 +128,7 @@ export async function openImages(
 }
 
 /** Resolves `store.encoding = "auto"` by measuring this machine, and logs the choice. */
-async function selectEncoding(
-  deps: { readonly clock: Clock; readonly logger: Logger },
-  config: Pick<Config, 'store' | 'network'>,
-): Promise<EncodingChoice> {
+function selectEncoding({ config, linkBytesPerSecond: link, ...deps }: Base & Cluster): EncodingChoice {
   const { encoding: configured } = config.store;
   if (configured !== 'auto') {
     deps.logger.info('selected the compression of stored images', {
@@ -140,8 +137,6 @@ async function selectEncoding(
     });
     return configured;
   }
-  const { linkBytesPerSecond: given } = config.network;
-  const link = given === Infinity ? await findLinkSpeed() : given;
   const linkBytesPerSecond = link ?? UNKNOWN_LINK_BYTES_PER_SECOND;
   const speed = measureEncoding(deps.clock);
   const cores = availableParallelism();

@@ -1,15 +1,8 @@
 import type { Clock, Logger } from '@quarry/runtime';
+import type { BannedPeer } from '../daemon.ts';
+import { fits, listOf } from '../json.ts';
 import { openStateFile } from '../state-file.ts';
 import type { Warnings } from '../warnings.ts';
-
-export interface BannedPeer {
-  readonly peer: string;
-  readonly reason: string;
-  /** Its address when it was banned. Undefined: it was not connected. */
-  readonly host?: string | undefined;
-  /** Unix milliseconds. */
-  readonly sinceMs: number;
-}
 
 /**
  * Peers that sent a wrong byte. They stay banned after a restart. The file is JSON, so that an operator can read it,
@@ -33,7 +26,7 @@ export async function loadBannedPeers(
 ): Promise<BannedPeers> {
   const file = await openStateFile<readonly BannedPeer[]>(path, {
     absent: [],
-    isValid: (value) => Array.isArray(value) && value.every(isBannedPeer),
+    isValid: (value) => fits<readonly BannedPeer[]>(value, listOf({ peer: 'string', reason: 'string' })),
     loss: 'no host is banned now. Quarry bans hosts that send wrong data again by itself. For the others, run "quarry ban" again',
     warnings: deps.warnings,
   });
@@ -57,15 +50,4 @@ export async function loadBannedPeers(
     saved: () => lastWrite,
     settled: () => lastWrite.catch(() => {}),
   };
-}
-
-function isBannedPeer(value: unknown): value is BannedPeer {
-  return (
-    typeof value === 'object' &&
-    value !== null &&
-    'peer' in value &&
-    typeof value.peer === 'string' &&
-    'reason' in value &&
-    typeof value.reason === 'string'
-  );
 }

@@ -1,11 +1,11 @@
 import { publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, Manifest, PackId } from '@quarry/content';
-import type { Logger } from '@quarry/runtime';
+import type { Logger, Waiting } from '@quarry/runtime';
+import type { HoldPort } from '../cluster/daemon-swarm.ts';
+import type { AffectedImages, DrainView } from '../daemon.ts';
+import { askSeeder, rankSeeders } from '../images/choose-holders.ts';
 import { affectedImages } from '../images/purge-images.ts';
 import type { AffectedDeps } from '../images/purge-images.ts';
-import { askSeeder, rankSeeders } from '../images/choose-holders.ts';
-import type { Holding } from '../images/node-images.ts';
-import type { AffectedImages, Cancellable, DrainView } from '../daemon.ts';
 
 export interface SolePack {
   readonly pack: PackId;
@@ -18,8 +18,8 @@ const IMAGES_A_ROUND = 16;
 interface DrainNodeDeps extends AffectedDeps {
   readonly catalog: ImageCatalog;
   /** Finds chunks that only this node has. */
-  readonly findSole: (options: Cancellable) => Promise<readonly SolePack[]>;
-  readonly holding: Holding;
+  readonly findSole: (options: Waiting) => Promise<readonly SolePack[]>;
+  readonly holding: HoldPort;
   readonly logger: Logger;
 }
 
@@ -29,8 +29,8 @@ interface DrainNodeDeps extends AffectedDeps {
  */
 export interface NodeDrain {
   /** The images of which this node has chunks that no seeder has. */
-  preview(options: Cancellable): Promise<AffectedImages>;
-  round(options: Cancellable & { readonly isAnew?: boolean }): Promise<DrainView>;
+  preview(options: Waiting): Promise<AffectedImages>;
+  round(options: Waiting & { readonly isAnew?: boolean }): Promise<DrainView>;
 }
 
 export function createNodeDrain(deps: DrainNodeDeps): NodeDrain {
@@ -40,7 +40,7 @@ export function createNodeDrain(deps: DrainNodeDeps): NodeDrain {
   /** Pairs of manifest and peer that refused, did not answer or failed. Cleared when a drain starts again. */
   const unable = new Set<string>();
 
-  const imagesWith = async (packs: ReadonlySet<PackId>, options: Cancellable): Promise<readonly Found[]> => {
+  const imagesWith = async (packs: ReadonlySet<PackId>, options: Waiting): Promise<readonly Found[]> => {
     const found = new Map<string, Found>();
     for await (const record of catalog.listRecords(options)) {
       if (found.has(record.manifest)) continue;
@@ -49,7 +49,7 @@ export function createNodeDrain(deps: DrainNodeDeps): NodeDrain {
     }
     return [...found.values()];
   };
-  const isUnderWay = async ({ manifest }: Found, { signal }: Cancellable): Promise<boolean> => {
+  const isUnderWay = async ({ manifest }: Found, { signal }: Waiting): Promise<boolean> => {
     const peer = takers.get(manifest.id);
     if (peer === undefined) return false;
     const state = await holding.holdStatus(peer, manifest.id, { signal }).catch(() => undefined);
@@ -61,7 +61,7 @@ export function createNodeDrain(deps: DrainNodeDeps): NodeDrain {
   const candidates = ({ record, manifest }: Found): string[] =>
     rankSeeders(holding.members(), record.ref).filter((peer) => !unable.has(`${manifest.id} ${peer}`));
   /** Whether another host takes the image. */
-  const handOver = async (image: Found, { signal }: Cancellable): Promise<boolean> => {
+  const handOver = async (image: Found, { signal }: Waiting): Promise<boolean> => {
     for (const peer of candidates(image)) {
       if (await askSeeder(deps, peer, image, { signal })) {
         takers.set(image.manifest.id, peer);

@@ -1,13 +1,13 @@
+import type { LimitsView } from '@quarry/console';
 import type { QuarrySwarm } from '@quarry/swarm';
-import type { LimitsView } from '../daemon.ts';
+import { finiteOrNull } from '../json.ts';
 
 /** Null means no limit: JSON has no Infinity. */
 export function limitsOf(rates: ReturnType<QuarrySwarm['rates']>): LimitsView {
-  const shown = (value: number): number | null => (value === Infinity ? null : value);
   return {
-    uploadBytesPerSecond: shown(rates.uploadBytesPerSecond),
-    downloadBytesPerSecond: shown(rates.downloadBytesPerSecond),
-    originBytesPerSecond: shown(rates.originBytesPerSecond),
-    originReads: shown(rates.originReads),
+    uploadBytesPerSecond: finiteOrNull(rates.uploadBytesPerSecond),
+    downloadBytesPerSecond: finiteOrNull(rates.downloadBytesPerSecond),
+    originBytesPerSecond: finiteOrNull(rates.originBytesPerSecond),
+    originReads: finiteOrNull(rates.originReads),
   };
 }

@@ -2,16 +2,17 @@
  * Bans, the lock and limits, which an operator changes on this host or with an order to the whole cluster. Each change is
  * saved first and then applied, so it survives a restart.
  */
+import type { LimitsView } from '@quarry/console';
 import type { Logger } from '@quarry/runtime';
-import type { AuditLog } from '../control/audit-log.ts';
-import type { BannedPeer, BannedPeers } from './banned-peers.ts';
-import type { ControlView, LimitsChange, LimitsView } from '../daemon.ts';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
-import type { Warnings } from '../warnings.ts';
+import type { AuditLog } from '../control/audit-log.ts';
 import { ControlError } from '../control/control-error.ts';
+import type { BannedPeer, ControlView, LimitsChange } from '../daemon.ts';
+import type { StateFile } from '../state-file.ts';
+import type { Warnings } from '../warnings.ts';
+import type { BannedPeers } from './banned-peers.ts';
 import { limitsOf } from './limits.ts';
 import type { OrderFile, StandingOrder } from './order-file.ts';
-import type { StateFile } from '../state-file.ts';
 
 /** Saved over restarts. */
 export interface OperatorState {

@@ -1,10 +1,11 @@
+import type { LimitsView } from '@quarry/console';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
-import type { ControlView, LimitsChange, LimitsView } from '../daemon.ts';
 import { limitOf, textOf } from '../control/body-fields.ts';
 import * as api from '../control/control-api.ts';
 import { routeOf } from '../control/control-call.ts';
-import { ControlError } from '../control/control-error.ts';
 import type { ControlRoute, WorkOptions } from '../control/control-call.ts';
+import { ControlError } from '../control/control-error.ts';
+import type { ControlView, LimitsChange } from '../daemon.ts';
 import type { NodeDrain } from './drain-node.ts';
 import { othersAtSameHost, viewOf } from './live-control.ts';
 import type { LiveControl, LiveControlDeps, OperatorState } from './live-control.ts';

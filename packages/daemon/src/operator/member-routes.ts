@@ -1,19 +1,17 @@
 import { isCodedError } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
+import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
+import { failureOf, parseBody } from '../control/answer-control.ts';
 import type { AuditLog } from '../control/audit-log.ts';
 import { actionOf } from '../control/audit-routes.ts';
-import { codesOf } from '../error-codes.ts';
-import type { ControlFailure } from '../control/control-api.ts';
-import { failureOf } from '../control/answer-control.ts';
 import { textOf } from '../control/body-fields.ts';
-import { ControlError } from '../control/control-error.ts';
+import type { ControlFailure } from '../control/control-api.ts';
 import type { Body, Caller, ControlRoute } from '../control/control-call.ts';
+import { ControlError } from '../control/control-error.ts';
 import { createRouteTable } from '../control/route-table.ts';
-
-/** Sends a request to the daemon of another node. */
-export interface AskMember {
-  (peer: string, bytes: Uint8Array, options: { readonly signal: AbortSignal }): Promise<Uint8Array>;
-}
+import { codesOf, messageOf } from '../daemon-error.ts';
+import { isObject } from '../json.ts';
+import { isTimeout, within } from '../waiting.ts';
 
 /** Maximum time to wait for a change on another host. It may still happen later. */
 const ANSWER_MS = 30_000;
@@ -25,7 +23,7 @@ export function forwarding(
   deps: {
     readonly self: string;
     readonly findPeer: (host: string) => string;
-    readonly askMember: AskMember;
+    readonly askMember: DaemonSwarm['askMember'];
     readonly clock: Clock;
   },
 ): ControlRoute {
@@ -45,22 +43,11 @@ export function forwarding(
 async function ask(
   node: string,
   message: object,
-  { askMember, clock }: { readonly askMember: AskMember; readonly clock: Clock },
+  { askMember, clock }: { readonly askMember: DaemonSwarm['askMember']; readonly clock: Clock },
   signal: AbortSignal,
 ): Promise<unknown> {
-  const late = new AbortController();
-  const cancel = clock.after(ANSWER_MS, () =>
-    late.abort(
-      new ControlError(
-        'CONTROL_LOST',
-        `${node} did not answer within ${ANSWER_MS / 1000} s. It may still make the change`,
-      ),
-    ),
-  );
   try {
-    const bytes = await askMember(node, Buffer.from(JSON.stringify(message)), {
-      signal: AbortSignal.any([signal, late.signal]),
-    });
+    const bytes = await within(clock, ANSWER_MS, signal, (waiting) => askMember(node, encoded(message), waiting));
     const answer = JSON.parse(Buffer.from(bytes).toString()) as { result?: unknown; error?: ControlFailure };
     if (!answer.error) return answer.result;
     throw new ControlError('CONTROL_REMOTE', `${node}: ${answer.error.message}`, {
@@ -69,16 +56,19 @@ async function ask(
   } catch (cause) {
     if (cause instanceof ControlError) throw cause;
     signal.throwIfAborted();
+    if (isTimeout(cause))
+      throw new ControlError(
+        'CONTROL_LOST',
+        `${node} did not answer within ${ANSWER_MS / 1000} s. It may still make the change`,
+      );
     const isOld = codesOf(cause).includes('SWARM_REFUSED');
     throw new ControlError(
       'CONTROL_LOST',
       isOld
         ? `${node} refused the request: it has an older version, or received too many requests`
-        : `cannot reach ${node}: ${cause instanceof Error ? cause.message : String(cause)}`,
+        : `cannot reach ${node}: ${messageOf(cause)}`,
       { cause, details: { node }, canRetry: true },
     );
-  } finally {
-    cancel();
   }
 }
 
@@ -129,20 +119,14 @@ function encoded(value: object): Uint8Array {
 }
 
 function parsed(bytes: Uint8Array): { readonly path: string; readonly body: Body; readonly onBehalfOf: string } {
-  let value: unknown;
-  try {
-    value = JSON.parse(Buffer.from(bytes).toString());
-  } catch (cause) {
-    throw new ControlError('CONTROL_BAD_REQUEST', 'the request is not JSON', { cause });
-  }
-  const { path, body, for: onBehalfOf } = (value ?? {}) as Record<string, unknown>;
-  if (typeof path !== 'string' || typeof body !== 'object' || body === null || Array.isArray(body) || 'node' in body)
+  const { path, body, for: onBehalfOf } = parseBody(Buffer.from(bytes));
+  if (typeof path !== 'string' || !isObject(body) || 'node' in body)
     throw new ControlError(
       'CONTROL_BAD_REQUEST',
       'a request of another host needs a path and a body, and must not name a node',
     );
   const name = typeof onBehalfOf === 'string' ? onBehalfOf.slice(0, MAX_FOR_LENGTH) : '';
-  return { path, body: body as Body, onBehalfOf: name };
+  return { path, body, onBehalfOf: name };
 }
 
 function whoText(caller: Caller): string {

@@ -3,28 +3,27 @@ import type { ImageCatalog, PackStore } from '@quarry/content';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { decodeOrder, encodeOrder, parsePeerId, peerOfPublicKey, subjectOf } from '@quarry/swarm';
 import type { Libp2pNetwork, Order } from '@quarry/swarm';
+import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
+import { findMember } from '../cluster/member-names.ts';
+import type { Config } from '../config/config.ts';
 import { createAuditLog } from '../control/audit-log.ts';
 import { audited } from '../control/audit-routes.ts';
-import { loadBannedPeers } from './banned-peers.ts';
-import type { Config } from '../config/config.ts';
-import type { ImageLabels } from '../images/image-labels.ts';
-import { findMember } from '../cluster/member-names.ts';
-import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
-import type { Warnings } from '../warnings.ts';
 import type { ControlRoute } from '../control/control-call.ts';
 import type { ControlView } from '../daemon.ts';
+import type { ImageLabels } from '../images/image-labels.ts';
+import { fits, listOf, optional } from '../json.ts';
+import { openStateFile } from '../state-file.ts';
+import type { Warnings } from '../warnings.ts';
+import { loadBannedPeers } from './banned-peers.ts';
 import { createNodeDrain } from './drain-node.ts';
+import { limitsOf } from './limits.ts';
 import { createLiveControl, viewOf } from './live-control.ts';
 import type { OperatorState as SavedState } from './live-control.ts';
-import { limitsOf } from './limits.ts';
 import { liveRoutes } from './live-routes.ts';
 import { createMemberAnswerer, forwarding } from './member-routes.ts';
-import type { AskMember } from './member-routes.ts';
 import { openOrderFile } from './order-file.ts';
 import type { StandingOrder } from './order-file.ts';
 import { createPauseGate } from './pause-gate.ts';
-import { fits, listOf, optional } from '../fits.ts';
-import { openStateFile } from '../state-file.ts';
 
 /** What operators set in earlier runs, and the log of what they change. */
 export type OperatorState = Awaited<ReturnType<typeof openOperatorState>>;
@@ -153,7 +152,7 @@ export function openLiveControl(deps: {
       logger,
     }),
   });
-  const askMember: AskMember = (peer, bytes, waiting) => swarm.askMember(peer, bytes, waiting);
+  const askMember: DaemonSwarm['askMember'] = (peer, bytes, waiting) => swarm.askMember(peer, bytes, waiting);
   return routes.map((route) => forwarding(route, { self: self.peer, findPeer, askMember, clock: deps.clock }));
 }
 

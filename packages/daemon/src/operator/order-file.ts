@@ -1,8 +1,9 @@
 import { join } from 'node:path';
 import type { PlainOrder } from '../cluster/daemon-swarm.ts';
 import type { ControlView } from '../daemon.ts';
-import type { Warnings } from '../warnings.ts';
+import { finiteOrNull } from '../json.ts';
 import { openStateFile } from '../state-file.ts';
+import type { Warnings } from '../warnings.ts';
 
 /** A signed order, as the swarm carries it. */
 export interface StandingOrder {
@@ -42,8 +43,7 @@ export async function openOrderFile(
     get budget() {
       const word = [...all.values()].find((order) => order.word.kind === 'budget')?.word;
       if (word?.kind !== 'budget') return undefined;
-      const shown = (limit: number): number | null => (limit === Infinity ? null : limit);
-      return { bytesPerSecond: shown(word.budget.bytesPerSecond), reads: shown(word.budget.reads) };
+      return { bytesPerSecond: finiteOrNull(word.budget.bytesPerSecond), reads: finiteOrNull(word.budget.reads) };
     },
     async keep(order) {
       const others = [...all.values()].filter(({ subject }) => subject !== order.subject);

@@ -1,40 +1,19 @@
 import type { Origin } from '@quarry/content';
+import { unlessAborted } from '../waiting.ts';
 
-/** Shut while the operator has paused what is read from the store. */
-export interface PauseGate {
-  readonly isShut: boolean;
-  setShut(isShut: boolean): void;
-  /** Resolves when it is open; rejects with the signal's reason. */
-  pass(signal: AbortSignal | undefined): Promise<void>;
-}
+export type PauseGate = ReturnType<typeof createPauseGate>;
 
-export function createPauseGate(): PauseGate {
-  const waiting = new Set<() => void>();
-  let isShut = false;
+/** The gate is shut while an operator has paused reads from the origin. */
+export function createPauseGate() {
+  let opening: PromiseWithResolvers<void> | undefined;
   return {
-    get isShut() {
-      return isShut;
+    setShut(isShut: boolean): void {
+      if (!isShut) opening?.resolve();
+      opening = isShut ? (opening ?? Promise.withResolvers()) : undefined;
     },
-    setShut(next) {
-      isShut = next;
-      if (!next) for (const go of waiting) go();
-    },
-    pass(signal) {
-      if (!isShut) return Promise.resolve();
-      return new Promise((resolve, reject) => {
-        const onAbort = (): void => {
-          waiting.delete(go);
-          reject(signal?.reason);
-        };
-        const go = (): void => {
-          waiting.delete(go);
-          signal?.removeEventListener('abort', onAbort);
-          resolve();
-        };
-        if (signal?.aborted) return onAbort();
-        signal?.addEventListener('abort', onAbort, { once: true });
-        waiting.add(go);
-      });
+    /** Resolves when the gate is open. Rejects with the signal's reason. */
+    async pass(signal: AbortSignal | undefined): Promise<void> {
+      if (opening) await unlessAborted(opening.promise, { signal });
     },
   };
 }
@@ -52,7 +31,7 @@ export function pausableOrigin(origin: Origin, gate: PauseGate): Origin {
       await gate.pass(options.signal);
       for await (const part of origin.open(image, options)) {
         yield part;
-        if (gate.isShut) await gate.pass(options.signal);
+        await gate.pass(options.signal);
       }
     },
     close: () => origin.close(),

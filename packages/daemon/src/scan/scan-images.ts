@@ -1,10 +1,10 @@
-import { cdc64k, fixed64k, publicDomain } from '@quarry/content';
+import { publicDomain } from '@quarry/content';
 import type { Domain, Origin, OriginImage } from '@quarry/content';
 import { digestImage, openSparse } from '@quarry/image';
 import type { Compute, DigestedBatch } from '@quarry/image';
 import { createRateLimit, createSemaphore, errorCode, shuffled } from '@quarry/runtime';
 import type { Clock, Random, RateLimit } from '@quarry/runtime';
-import { codesOf } from '../error-codes.ts';
+import { codesOf, messageOf } from '../daemon-error.ts';
 import type { Progressing } from '../daemon.ts';
 import { createDigestTable } from './digest-table.ts';
 import type { DigestTable } from './digest-table.ts';
@@ -80,7 +80,7 @@ export async function scanImages(
 
   const scanOne = async ({ origin, image }: ScanSource, number: number): Promise<void> => {
     const list = new Map<number, number>();
-    const found = { zeroBytes: 0, zeroChunks: 0, chunks: 0 };
+    const found = { zeroBytes: 0, chunks: 0 };
     try {
       const pool = compute.blocks.openPool();
       const { bytes: unlimited, skipped } = await openSparse(origin, image, { signal, pool });
@@ -98,14 +98,13 @@ export async function scanImages(
       );
       for (const { length } of skipped) {
         found.zeroBytes += length;
-        found.zeroChunks += length / (cutter === fixed64k.name ? fixed64k : cdc64k).maxBytes;
         readBytes += length;
       }
       tally.add(number, { ...found, cutter, list });
     } catch (error) {
       if (signal.aborted) return;
       firstError ??= error;
-      const message = error instanceof Error ? error.message : String(error);
+      const message = messageOf(error);
       failures.push({ image: image.ref, code: errorCode(error) ?? 'INTERNAL', message });
       // it would say the same of every image that is left
       if (codesOf(error).includes('ORIGIN_UNAUTHORIZED')) stop.abort(error);
@@ -136,7 +135,7 @@ function collect(
   { chunks, digests }: DigestedBatch,
   table: DigestTable,
   list: Map<number, number>,
-  found: { zeroBytes: number; zeroChunks: number; chunks: number },
+  found: { zeroBytes: number; chunks: number },
 ): number {
   const view = new DataView(digests.buffer, digests.byteOffset, digests.byteLength);
   let bytes = 0;
@@ -145,7 +144,6 @@ function collect(
     const [high, low] = [view.getUint32(32 * i), view.getUint32(32 * i + 4)];
     if (high === 0 && low === 0 && view.getUint32(32 * i + 8) === 0 && view.getUint32(32 * i + 12) === 0) {
       found.zeroBytes += chunk.length;
-      found.zeroChunks += 1;
     } else {
       found.chunks += 1;
       const digest = (high >>> 11) * 2 ** 32 + low; // 53 bits: more are no exact number

@@ -2,9 +2,10 @@ import type { FetchSummary, MemberFigures, TransferView } from '@quarry/console'
 import { createSingleFlight } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { parseSaidFetches, tellingFetches } from '../fetch-records/said-fetches.ts';
-import { bytesBySource, fits, oneOf, optional } from '../fits.ts';
-import type { Wanted } from '../fits.ts';
-import { askEach } from '../within.ts';
+import { bytesBySource, fits, isAmount, oneOf, optional } from '../json.ts';
+import type { Shape } from '../json.ts';
+import { askEach } from '../waiting.ts';
+import type { Abortable } from '../waiting.ts';
 
 interface MemberWatchDeps {
   readonly clock: Clock;
@@ -83,9 +84,8 @@ export function createMemberWatch(deps: MemberWatchDeps): MemberWatch {
 
 const MAX_TEXT_LENGTH = 512;
 const isShortText = (value: unknown): boolean => typeof value === 'string' && value.length <= MAX_TEXT_LENGTH;
-const isAmount = (value: unknown): boolean => typeof value === 'number' && value >= 0;
 
-const figures: Readonly<Record<string, Wanted>> = {
+const figures: Readonly<Record<string, Shape>> = {
   state: oneOf('ok', 'paused', 'draining'),
   version: isShortText,
   atMs: isAmount,
@@ -98,7 +98,7 @@ const figures: Readonly<Record<string, Wanted>> = {
   rssBytes: isAmount,
 };
 
-const transfer: Readonly<Record<string, Wanted>> = {
+const transfer: Readonly<Record<string, Shape>> = {
   fetch: isShortText,
   image: isShortText,
   via: isShortText,
@@ -142,12 +142,7 @@ export interface WatchedMember {
 }
 
 /** Resolves to what a member says of itself; rejects where it refuses or does not answer. */
-type AskView = (
-  peer: string,
-  view: string,
-  query: unknown,
-  waiting: { readonly signal: AbortSignal },
-) => Promise<unknown>;
+type AskView = (peer: string, view: string, query: unknown, waiting: Abortable) => Promise<unknown>;
 
 interface MemberAskerDeps {
   readonly clock: Clock;
@@ -164,7 +159,7 @@ interface MemberAsker {
     members: readonly T[],
     { view, query }: { readonly view: string; readonly query?: unknown },
     take: (member: T, said: unknown) => void,
-    waiting: { readonly signal: AbortSignal },
+    waiting: Abortable,
   ): Promise<void>;
 }
 
@@ -206,7 +201,7 @@ const OF_ALL = 600;
  */
 export function createClusterFetches(
   deps: ClusterFetchesDeps,
-): (waiting: { readonly signal: AbortSignal }) => Promise<readonly FetchSummary[]> {
+): (waiting: Abortable) => Promise<readonly FetchSummary[]> {
   const { clock, asker } = deps;
   const rounds = createSingleFlight<readonly FetchSummary[]>();
   let known: { readonly atMs: number; readonly said: readonly FetchSummary[] } = { atMs: -Infinity, said: [] };

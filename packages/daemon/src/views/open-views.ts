@@ -1,7 +1,7 @@
 /**
  * Serves the console: its page, and the data that it shows as JSON. Only the transfer rates are sampled all the time.
  */
-import { readFile, readdir } from 'node:fs/promises';
+import { readdir, readFile } from 'node:fs/promises';
 import { viewPaths } from '@quarry/console';
 import type {
   Caller,
@@ -17,10 +17,10 @@ import { hostNames } from '../cluster/member-names.ts';
 import { SAMPLE_MS } from '../cluster/rate-ring.ts';
 import { view } from '../control/control-call.ts';
 import type { ControlAnswer, ControlRequest, ControlRoute } from '../control/control-call.ts';
-import { DaemonError } from '../daemon-error.ts';
+import { DaemonError, messageOf } from '../daemon-error.ts';
+import type { BannedPeer } from '../daemon.ts';
 import { summaryWithHosts } from '../fetch-records/explain-fetch.ts';
 import type { Core } from '../node/node.ts';
-import type { BannedPeer } from '../operator/banned-peers.ts';
 import { limitsOf } from '../operator/limits.ts';
 import { version } from '../version.ts';
 import { createClusterFetches, createMemberAsker, createMemberWatch } from './member-watch.ts';
@@ -138,7 +138,7 @@ export async function loadPage(): Promise<PageFiles> {
   } catch (cause) {
     throw new DaemonError(
       'DAEMON_FILE_UNUSABLE',
-      `cannot load the page of the console (${cause instanceof Error ? cause.message : String(cause)}). "quarry status" shows the same data`,
+      `cannot load the page of the console (${messageOf(cause)}). "quarry status" shows the same data`,
       { cause },
     );
   }

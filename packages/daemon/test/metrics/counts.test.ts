@@ -3,9 +3,9 @@ import type { Clock } from '@quarry/runtime';
 import type { TransferEvent } from '@quarry/swarm';
 import { describe, expect, test } from 'vitest';
 import { createBoundedLabel } from '../../src/images/gateway-observer.ts';
-import { createLoopWatch, openFileLimit } from '../../src/metrics/open-metrics.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
-import { createTransferTally, observeAll } from '../../src/metrics/transfer-tally.ts';
+import { createLoopWatch, openFileLimit } from '../../src/metrics/open-metrics.ts';
+import { createTransferTally } from '../../src/metrics/transfer-tally.ts';
 
 describe('the watch of the event loop', () => {
   test('tells the worst of the last half to whole minute, then forgets it', async () => {
@@ -56,18 +56,13 @@ describe('the tally of transfers', () => {
 
   test('counts refusals by source and reason, hedges, and what was waited for', () => {
     const tally = createTransferTally();
-    const others: TransferEvent[] = [];
-    const observe = observeAll(undefined, (event) => others.push(event), tally.observe);
     const events = [refused('busy', 'peer'), refused('busy', 'peer'), refused('error', 'origin')];
-    for (const event of [...events, received('origin', 40), received('peer', 11, true)]) observe?.(event);
+    for (const event of [...events, received('origin', 40), received('peer', 11, true)]) tally.observe(event);
     expect(tally.refusals()).toEqual([
       { source: 'peer', reason: 'busy', count: 2 },
       { source: 'origin', reason: 'error', count: 1 },
     ]);
     expect(tally).toMatchObject({ hedgedPieces: 1, originWaitMs: 40, diskWaitMs: 8 });
-    expect(others).toHaveLength(5);
-    expect(observeAll(undefined)).toBeUndefined();
-    expect(observeAll(undefined, tally.observe)).toBe(tally.observe);
   });
 });
 

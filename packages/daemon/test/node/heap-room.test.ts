@@ -10,7 +10,7 @@ function create() {
   if (!room) throw new Error('there is no room for a small heap');
   return {
     clock,
-    piece: () => room.observe(),
+    piece: room,
     /** Those that were set since the last look. */
     take: () => flags.splice(0),
   };

@@ -3,7 +3,7 @@ import { counted, formatBytes, systemRandom } from '@quarry/runtime';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { verifyStore } from '../../control/control-api.ts';
-import { codesOf } from '../../error-codes.ts';
+import { codesOf } from '../../daemon-error.ts';
 import { examineHost } from './api.ts';
 
 /** Scripts can tell from the exit code how bad the worst finding is. */

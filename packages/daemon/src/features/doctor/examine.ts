@@ -1,13 +1,16 @@
 import type { FindingView, HealthView } from '@quarry/console';
+import { messageOf } from '../../daemon-error.ts';
+import { unlessAborted } from '../../waiting.ts';
+import type { Abortable } from '../../waiting.ts';
+import { checkDisk, checkDiskSpeed, checkFileSystem } from './checks/disk.ts';
 import { checkBudget, checkGlance, checkOrigin, describeGlance } from './checks/glance.ts';
+import { checkMembers, checkReachability, checkVersions } from './checks/members.ts';
 import { checkClock, checkKernel, checkPorts, checkResources } from './checks/resources.ts';
 import { checkClusterKey, checkExposure, checkTrust } from './checks/trust.ts';
-import { checkDisk, checkDiskSpeed, checkFileSystem } from './checks/disk.ts';
-import { checkMembers, checkReachability, checkVersions } from './checks/members.ts';
 import { findingsOf, healthOf } from './patient.ts';
-import type { Looking, Patient } from './patient.ts';
+import type { Patient } from './patient.ts';
 
-type Check = (patient: Patient, looking: Looking) => Promise<readonly FindingView[]>;
+type Check = (patient: Patient, looking: Abortable) => Promise<readonly FindingView[]>;
 
 /** Quick checks. They write a few small files at most, and the console repeats them. */
 const quickChecks: Readonly<Record<string, Check>> = {
@@ -49,13 +52,12 @@ export async function examine(
   const ending = AbortSignal.any(signal ? [signal, late.signal] : [late.signal]);
   const run = async (name: string, check: () => Promise<readonly FindingView[]>): Promise<readonly FindingView[]> => {
     try {
-      return await Promise.race([check(), rejectedBy(ending)]);
+      return await unlessAborted(check(), { signal: ending });
     } catch (error) {
       signal?.throwIfAborted();
-      const why = error instanceof Error ? error.message : String(error);
       return [
         findingsOf(name).error(
-          `this check failed: ${why}`,
+          `this check failed: ${messageOf(error)}`,
           'Run "quarry doctor" again. If it fails again, report it with this message.',
         ),
       ];
@@ -76,11 +78,4 @@ export async function examine(
     cancelLate();
     late.abort(new Error('done'));
   }
-}
-
-function rejectedBy(signal: AbortSignal): Promise<never> {
-  return new Promise((_, reject) => {
-    if (signal.aborted) return reject(signal.reason);
-    signal.addEventListener('abort', () => reject(signal.reason), { once: true });
-  });
 }

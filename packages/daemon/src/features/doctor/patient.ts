@@ -1,8 +1,9 @@
-import type { FindingLevel, FindingView, HealthView } from '@quarry/console';
+import type { FindingLevel, FindingView, HealthView, LimitsView } from '@quarry/console';
 import type { Clock, Random } from '@quarry/runtime';
 import type { KeyReader } from '../../cluster/open-network.ts';
 import type { Config } from '../../config/config.ts';
-import type { LimitsView, OriginBudgetView } from '../../daemon.ts';
+import type { OriginBudgetView } from '../../daemon.ts';
+import type { Abortable } from '../../waiting.ts';
 
 /** The host to examine, with everything that a check needs. Tests pass in hosts with problems. */
 export interface Patient {
@@ -43,7 +44,7 @@ export interface DaemonFacts {
   readonly maxBytes: number;
   readonly pinnedPacks: number;
   /** Checks of features, by name. */
-  readonly checks: ReadonlyMap<string, (looking: Looking) => Promise<readonly FindingView[]>>;
+  readonly checks: ReadonlyMap<string, (looking: Abortable) => Promise<readonly FindingView[]>>;
 }
 
 export interface MemberFacts {
@@ -53,10 +54,6 @@ export interface MemberFacts {
   readonly addresses: readonly string[];
   /** Difference between this clock and the clock of the node. Positive: this one is ahead. */
   readonly clockAheadMs: number;
-}
-
-export interface Looking {
-  readonly signal: AbortSignal;
 }
 
 /** Creates the findings of one check. `check` is its name for scripts and the console. */

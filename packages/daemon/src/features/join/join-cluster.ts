@@ -7,13 +7,14 @@ import { promisify } from 'node:util';
 import { CliError } from '../../cli/cli-error.ts';
 import type { GivenSettings, Session } from '../../cli/feature-cli.ts';
 import { explainConnection } from '../../cluster/explain-connection.ts';
+import { hostOfAddress } from '../../cluster/member-names.ts';
 import { parseJoinToken, tryToConnect } from '../../cluster/open-network.ts';
 import type { JoinToken } from '../../cluster/open-network.ts';
 import { packagedConfig } from '../../config/config-files.ts';
 import type { Config } from '../../config/config.ts';
 import { showStatus } from '../../control/control-api.ts';
+import { codesOf } from '../../daemon-error.ts';
 import type { DaemonStatus } from '../../daemon.ts';
-import { codesOf } from '../../error-codes.ts';
 import { findClusterKey, joinedSettings, joinFileOf, readJoinedSettings, writeNodeConfig } from './node-config.ts';
 
 export interface JoinOptions {
@@ -46,7 +47,7 @@ export async function joinCluster(session: Session, word: string | undefined, op
       `this host belongs to another cluster: its key in ${before.network.clusterKeyFile} is not the one in the token. --force replaces it`,
     );
   if (options.start) {
-    terminal.note(`Connecting to ${token.addresses.map(hostOf).join(', ')} ...`);
+    terminal.note(`Connecting to ${token.addresses.map(hostOfAddress).join(', ')} ...`);
     await tryToConnect(token, { clock, signal }).catch((error: unknown) => {
       signal.throwIfAborted();
       throw notConnected(token, error);
@@ -151,10 +152,6 @@ function notConnected({ addresses }: JoinToken, error: unknown): CliError {
     `${says}. ${advice} Nothing was changed on this host: run the command again after that`,
     { cause: error },
   );
-}
-
-function hostOf(address: string): string {
-  return address.split('/')[2] ?? address;
 }
 
 const run = promisify(execFile);

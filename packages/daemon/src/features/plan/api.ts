@@ -3,15 +3,11 @@
  *
  * The daemon only reports facts. The command line makes the forecast and runs the simulator, so that a busy seeder has nothing to compute.
  */
+import type { LimitsView } from '@quarry/console';
 import { work } from '../../control/control-call.ts';
-import type { LimitsView } from '../../daemon.ts';
 
 /** What the daemon knows of these images and of the cluster. */
-export const gatherFacts = work<PlanFacts, PlanFactsRequest>('/v1/plan', { role: 'view' });
-export interface PlanFactsRequest {
-  /** Image ids as in Glance. */
-  readonly images: readonly string[];
-}
+export const gatherFacts = work<PlanFacts, { images: readonly string[] }>('/v1/plan', { role: 'view' });
 
 export interface PlanFacts {
   /** Unix milliseconds. */

@@ -21,7 +21,7 @@ interface BatchNeeds {
   readonly glanceBytes: number;
 }
 
-interface HostNeed {
+export interface HostNeed {
   /** Index in `PlanFacts.members`. */
   readonly host: number;
   /** Bytes of all images for this host, without zeros. Each chunk counts once. */

@@ -1,6 +1,7 @@
 import { parseDuration } from '@quarry/runtime';
 import { hostNames, hostOfAddress, matchMembers } from '../../cluster/member-names.ts';
 import { DaemonError } from '../../daemon-error.ts';
+import { isObject, parseJson } from '../../json.ts';
 import type { PlanFacts, PlanMember } from './api.ts';
 
 /** One unshelve as the operator typed it. */
@@ -56,17 +57,10 @@ function lineRows(text: string): Row[] {
 }
 
 function jsonRows(text: string, where: string): Row[] {
-  let value: unknown;
-  try {
-    value = JSON.parse(text);
-  } catch (cause) {
-    throw new DaemonError('DAEMON_BAD_REQUEST', `${where} is not valid JSON`, { cause });
-  }
-  if (!Array.isArray(value)) throw new DaemonError('DAEMON_BAD_REQUEST', `${where} is not a list`);
+  const value = parseJson(text);
+  if (!Array.isArray(value)) throw new DaemonError('DAEMON_BAD_REQUEST', `${where} is not valid JSON`);
   return value.map((one: unknown, i): Row => {
-    const { image, host, at } = (typeof one === 'object' && one !== null ? one : {}) as Readonly<
-      Record<string, unknown>
-    >;
+    const { image, host, at } = isObject(one) ? one : {};
     const isTime = at === undefined || typeof at === 'string' || typeof at === 'number';
     return { image: isTime ? image : undefined, host, at: isTime ? at : undefined, place: `entry ${i + 1}` };
   });

@@ -1,4 +1,5 @@
 /** Gathers the facts for a forecast: the chunks of the images, and which node has them. */
+import type { LimitsView } from '@quarry/console';
 import { chunkNeeds, imageRef } from '@quarry/content';
 import type {
   ChunkSet,
@@ -13,13 +14,12 @@ import type {
   Swarm,
 } from '@quarry/content';
 import { createSemaphore, errorCode } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
-import type { Cancellable, LimitsView } from '../../daemon.ts';
+import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import { DaemonError } from '../../daemon-error.ts';
 import { findDescriptors } from '../../images/find-descriptors.ts';
-import { memberLinkFrom } from './plan-links.ts';
+import { fits, optional } from '../../json.ts';
+import type { MemberLink, PlanFacts, PlanImage, PlanMember } from './api.ts';
 import { listOfChunks, planPackOf } from './pack-runs.ts';
-import type { MemberLink, PackRuns, PlanFacts, PlanFactsRequest, PlanImage, PlanMember, PlanPack } from './api.ts';
 
 export type PlanningMember = Omit<PlanMember, 'link' | 'holds' | 'silence'>;
 
@@ -33,12 +33,12 @@ export interface PlanningDeps {
   readonly askHoldings: (
     member: PlanningMember,
     packs: readonly PackDescriptor[],
-    waiting: Cancellable,
+    waiting: Waiting,
   ) => Promise<ReadonlyMap<PackId, ChunkSet>>;
   /** Asks another node for the speed of its link. It may refuse. */
-  readonly askLink: (peer: string, waiting: Cancellable) => Promise<unknown>;
+  readonly askLink: (peer: string, waiting: Waiting) => Promise<unknown>;
   /** Returns the id of the image that an operator means. */
-  readonly findId: (image: string, waiting: Cancellable) => Promise<string>;
+  readonly findId: (image: string, waiting: Waiting) => Promise<string>;
   /** The origin, read with this daemon's own token if it has one. */
   readonly origin: Origin | undefined;
   readonly trusts: (record: ImageRecord) => boolean;
@@ -49,84 +49,59 @@ export interface PlanningDeps {
   readonly logger: Logger;
 }
 
-export interface Planning {
-  /** Rejects with DAEMON_IMAGE_NOT_FOUND, naming the images that neither a node nor Glance knows. */
-  facts(request: PlanFactsRequest, waiting: Cancellable): Promise<PlanFacts>;
-}
-
 /** Number of nodes to ask at once. They answer from memory. */
 const ASKED_AT_ONCE = 16;
 /** Number of images to look up at once. */
 const FOUND_AT_ONCE = 4;
 
-export function createPlanning(deps: PlanningDeps): Planning {
-  const linkOf = async (peer: string, signal: AbortSignal | undefined): Promise<MemberLink | null> => {
-    if (peer === deps.self.peer) return await deps.ownLink();
-    try {
-      return memberLinkFrom(await deps.askLink(peer, { signal }));
-    } catch (error) {
-      signal?.throwIfAborted();
-      deps.logger.debug('a host did not report the speed of its link', { peer, error });
-      return null;
-    }
-  };
-  const holdingsOf = async (
-    { peer, zone, host, role, addresses }: PlanningMember,
-    packs: readonly PackDescriptor[],
-    signal: AbortSignal | undefined,
-  ): Promise<PlanMember> => {
-    const link = await linkOf(peer, signal);
-    const who = { peer, zone, host, role, addresses, link };
-    try {
-      const held =
-        peer === deps.self.peer ? ownHoldings(deps.store, packs) : await deps.askHoldings(who, packs, { signal });
-      return { ...who, holds: runsOf(held, packs) };
-    } catch (error) {
-      signal?.throwIfAborted();
-      deps.logger.debug('a host did not report which chunks it has', { peer, error });
-      return { ...who, holds: null, silence: errorCode(error) ?? 'no answer' };
-    }
-  };
+/** Rejects with DAEMON_IMAGE_NOT_FOUND, naming the images that neither a node nor Glance knows. */
+export async function collectFacts(
+  deps: PlanningDeps,
+  names: readonly string[],
+  { signal }: Waiting,
+): Promise<PlanFacts> {
+  const { images, descriptors } = await findChunks(deps, names, signal);
+  const slots = createSemaphore(ASKED_AT_ONCE);
+  const ask = (member: PlanningMember) => slots.run(() => askMember(deps, member, descriptors, signal), { signal });
   return {
-    async facts({ images }, { signal }) {
-      const made = await whatTheyAreMadeOf(deps, images, signal);
-      const slots = createSemaphore(ASKED_AT_ONCE);
-      return {
-        atMs: Math.round(deps.clock.wallMs()),
-        self: deps.self.peer,
-        limits: deps.limits(),
-        members: await Promise.all(
-          [deps.self, ...deps.members()].map((member) =>
-            slots.run(() => holdingsOf(member, made.descriptors, signal), { signal }),
-          ),
-        ),
-        packs: made.packs,
-        images: made.images,
-        wireRatio: deps.wireRatio(),
-      };
-    },
+    atMs: Math.round(deps.clock.wallMs()),
+    self: deps.self.peer,
+    limits: deps.limits(),
+    members: await Promise.all([deps.self, ...deps.members()].map(ask)),
+    packs: descriptors.map(planPackOf),
+    images,
+    wireRatio: deps.wireRatio(),
   };
 }
 
-function ownHoldings(store: PackStore, packs: readonly PackDescriptor[]): ReadonlyMap<PackId, ChunkSet> {
-  return new Map(packs.flatMap(({ id }) => [[id, store.present(id)] as const]).filter(isPresent));
-}
-
-function isPresent(entry: readonly [PackId, ChunkSet | undefined]): entry is readonly [PackId, ChunkSet] {
-  return entry[1] !== undefined;
-}
-
-function runsOf(held: ReadonlyMap<PackId, ChunkSet>, packs: readonly PackDescriptor[]): PackRuns[] {
-  return listOfChunks(
-    new Map(packs.flatMap(({ id }, pack) => (held.has(id) ? [[pack, held.get(id) as ChunkSet] as const] : []))),
-  );
-}
-
-interface Made {
-  readonly images: readonly PlanImage[];
-  readonly packs: readonly PlanPack[];
-  /** One entry per element of `packs`. */
-  readonly descriptors: readonly PackDescriptor[];
+/** Finds the link speed of a node, and the chunks of these packs that it has. */
+async function askMember(
+  deps: PlanningDeps,
+  { peer, zone, host, role, addresses }: PlanningMember,
+  packs: readonly PackDescriptor[],
+  signal: AbortSignal | undefined,
+): Promise<PlanMember> {
+  const isSelf = peer === deps.self.peer;
+  const withoutLink = (error: unknown): null => {
+    signal?.throwIfAborted();
+    deps.logger.debug('a host did not report the speed of its link', { peer, error });
+    return null;
+  };
+  const link = await (isSelf ? deps.ownLink() : deps.askLink(peer, { signal }).then(memberLinkFrom, withoutLink));
+  const member = { peer, zone, host, role, addresses, link };
+  try {
+    const held = isSelf ? undefined : await deps.askHoldings(member, packs, { signal });
+    const sets = new Map<number, ChunkSet>();
+    for (const [index, { id }] of packs.entries()) {
+      const chunks = held ? held.get(id) : deps.store.present(id);
+      if (chunks) sets.set(index, chunks);
+    }
+    return { ...member, holds: listOfChunks(sets) };
+  } catch (error) {
+    signal?.throwIfAborted();
+    deps.logger.debug('a host did not report which chunks it has', { peer, error });
+    return { ...member, holds: null, silence: errorCode(error) ?? 'no answer' };
+  }
 }
 
 type Found =
@@ -134,11 +109,11 @@ type Found =
   | { readonly kind: 'unmade'; readonly imageBytes: number; readonly why: string }
   | { readonly kind: 'unknown'; readonly why: string };
 
-async function whatTheyAreMadeOf(
+async function findChunks(
   deps: PlanningDeps,
   images: readonly string[],
   signal: AbortSignal | undefined,
-): Promise<Made> {
+): Promise<{ readonly images: readonly PlanImage[]; readonly descriptors: readonly PackDescriptor[] }> {
   const slots = createSemaphore(FOUND_AT_ONCE);
   const found = await Promise.all(images.map((image) => slots.run(() => findImage(deps, image, signal), { signal })));
   const unknown = images.flatMap((image, i) => {
@@ -165,7 +140,7 @@ async function whatTheyAreMadeOf(
     const { imageBytes, domain } = one.manifest;
     return { image, kind: 'known', imageBytes, domain, chunks: listOfChunks(sets) };
   });
-  return { images: listed, packs: descriptors.map(planPackOf), descriptors };
+  return { images: listed, descriptors };
 }
 
 /**
@@ -176,8 +151,8 @@ async function findImage(deps: PlanningDeps, image: string, signal: AbortSignal 
   const { catalog, swarm } = deps;
   const ref = imageRef(await deps.findId(image, { signal }));
   const own = await catalog.findRecords(ref, { signal });
-  const public_ = own.length > 0 ? [] : await swarm.findRecords(ref, { signal });
-  const trusted = [...own, ...public_.filter(deps.trusts)];
+  const published = own.length > 0 ? [] : await swarm.findRecords(ref, { signal });
+  const trusted = [...own, ...published.filter(deps.trusts)];
   let glance: OriginImage | undefined;
   let why = deps.origin ? '' : 'no other host has it, and this host cannot ask Glance. Run the command on the seeder';
   if (trusted.length === 0 && deps.origin) {
@@ -190,7 +165,7 @@ async function findImage(deps: PlanningDeps, image: string, signal: AbortSignal 
   }
   const isNow = ({ hash, imageBytes }: ImageRecord): boolean =>
     glance?.hash !== undefined && hash?.value === glance.hash.value && imageBytes === glance.imageBytes;
-  const proven = public_.filter(isNow);
+  const proven = published.filter(isNow);
   if (glance?.hash && trusted.length + proven.length === 0) {
     const { imageBytes, hash, domain } = glance;
     proven.push(...(await swarm.findRecords(ref, { imageBytes, hash, domain, signal })).filter(isNow));
@@ -204,7 +179,7 @@ async function findImage(deps: PlanningDeps, image: string, signal: AbortSignal 
     if (descriptors) return { kind: 'made', manifest, descriptors };
     why = 'no connected host knows all of its packs';
   }
-  if (public_.length > 0 && trusted.length === 0 && why === '')
+  if (published.length > 0 && trusted.length === 0 && why === '')
     why = 'this host does not trust its publisher (trust.publishers)';
   const known = glance ?? trusted[0];
   if (!known) return { kind: 'unknown', why };
@@ -213,4 +188,11 @@ async function findImage(deps: PlanningDeps, image: string, signal: AbortSignal 
     imageBytes: known.imageBytes,
     why: why || 'no connected host has its manifest',
   };
+}
+
+/** Checks what another node reported. Null: it is not valid. */
+export function memberLinkFrom(said: unknown): MemberLink | null {
+  const rate = optional((value) => typeof value === 'number' && value > 0);
+  const link = { linkBytesPerSecond: rate, uploadBytesPerSecond: rate, downloadBytesPerSecond: rate };
+  return fits<MemberLink>(said, link) ? said : null;
 }

@@ -1,7 +1,9 @@
 /** Estimates how long a batch will take: by simulation if it finishes in time, else by a formula. */
 import { chunksPerPieceFor } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
+import { boundOf } from '@quarry/scenario';
 import type { Storm, StormRun } from '@quarry/scenario';
+import { isTimeout, within } from '../../waiting.ts';
 import type { PlanOptions } from './make-plan.ts';
 
 interface ExpectedTime {
@@ -35,7 +37,6 @@ export async function expectedTime(
   imageBytes: readonly number[],
   options: PlanOptions & Simulating & { readonly parts?: number | undefined },
 ): Promise<ExpectedTime> {
-  const { boundOf } = await import('@quarry/scenario');
   const slow = withHeaders(storm, options.headerPart);
   const bound = boundOf(slow);
   const atMs = (unshelve: number): number => storm.unshelves[unshelve]?.atMs ?? 0;
@@ -67,22 +68,16 @@ async function simulatedMs(
   { simulationMs, clock, signal }: Simulating & { readonly simulationMs: number },
 ): Promise<readonly number[] | undefined> {
   const { simulate } = await import('@quarry/simulator');
-  const late = new AbortController();
-  const cancel = clock.after(simulationMs, () => late.abort(new Error('the simulation took too long')));
   const limitMs = boundMs * PATIENCE_BOUNDS + PATIENCE_MS;
   const last = Math.max(0, ...storm.unshelves.map(({ atMs }) => atMs));
   try {
-    const { unshelves } = await simulate(
-      { ...(parts === 1 ? storm : scaleStorm(storm, parts)), limitMs: limitMs + last },
-      { signal: signal ? AbortSignal.any([signal, late.signal]) : late.signal },
-    );
+    const scaled = { ...(parts === 1 ? storm : scaleStorm(storm, parts)), limitMs: limitMs + last };
+    const { unshelves } = await within(clock, simulationMs, signal, (waiting) => simulate(scaled, waiting));
     return unshelves.map(({ endedMs, why }) => (why === undefined ? (endedMs ?? Infinity) : Infinity));
   } catch (error) {
     signal?.throwIfAborted();
-    if (late.signal.aborted) return undefined;
+    if (isTimeout(error)) return undefined;
     throw error;
-  } finally {
-    cancel();
   }
 }
 

@@ -1,28 +1,24 @@
 /** `quarry plan`: forecasts how long a batch of unshelves will take. Documentation: docs/planning.md. */
 import type { PackStore } from '@quarry/content';
 import { textsOf } from '../../control/body-fields.ts';
-import { limitsOf } from '../../operator/limits.ts';
 import type { Feature, Node } from '../../node/node.ts';
+import { limitsOf } from '../../operator/limits.ts';
 import { gatherFacts } from './api.ts';
 import type { MemberLink } from './api.ts';
 import { addCommands } from './cli.ts';
+import type { PlanningDeps } from './collect-facts.ts';
 
 export const plan: Feature = {
   name: 'plan',
   addCommands,
-  async open({ config, self, swarm, network, memberViews, trustsKey, store, ...node }) {
-    const [{ createPlanning }, { memberLink }, { findLinkSpeed }] = await Promise.all([
-      import('./collect-facts.ts'),
-      import('./plan-links.ts'),
-      import('../../cluster/link-speed.ts'),
-    ]);
+  async open({ self, swarm, network, memberViews, trustsKey, store, ...node }) {
     const limits = () => limitsOf(swarm.rates());
     const ownLink = async (): Promise<MemberLink> => {
-      const { linkBytesPerSecond } = config.network;
-      return memberLink(linkBytesPerSecond < Infinity ? linkBytesPerSecond : await findLinkSpeed(), limits());
+      const { uploadBytesPerSecond, downloadBytesPerSecond } = limits();
+      return { linkBytesPerSecond: node.linkBytesPerSecond ?? null, uploadBytesPerSecond, downloadBytesPerSecond };
     };
     memberViews.provide('link', ownLink);
-    const planning = createPlanning({
+    const deps: PlanningDeps = {
       ...node,
       self: { ...self, addresses: network.addresses() },
       store,
@@ -35,9 +31,12 @@ export const plan: Feature = {
       limits,
       findId: (image, waiting) => node.names.find(image, waiting),
       wireRatio: () => wireRatioOf(swarm, store),
-    });
+    };
 
-    node.serve(gatherFacts, ({ args, signal }) => planning.facts({ images: textsOf(args, 'images') }, { signal }));
+    node.serve(gatherFacts, async ({ args, signal }) => {
+      const { collectFacts } = await import('./collect-facts.ts');
+      return await collectFacts(deps, textsOf(args, 'images'), { signal });
+    });
   },
 };
 

@@ -1,8 +1,10 @@
 import type { Clock } from '@quarry/runtime';
+import { bindingPart, boundOf } from '@quarry/scenario';
 import type { BoundParts } from '@quarry/scenario';
 import { hostNames } from '../../cluster/member-names.ts';
+import { finiteOrNull } from '../../json.ts';
 import { batchNeeds, bestHosts } from './batch-needs.ts';
-import type { ImageHosts } from './batch-needs.ts';
+import type { HostNeed, ImageHosts } from './batch-needs.ts';
 import type { PlanInput } from './batch.ts';
 import { expectedTime } from './expected-time.ts';
 import type { ExpectedBy } from './expected-time.ts';
@@ -50,18 +52,11 @@ interface PlannedEnd {
   readonly endSeconds: number | null;
 }
 
-interface HostPlan {
+interface HostPlan extends Omit<HostNeed, 'host'> {
   readonly peer: string;
   readonly zone: string;
   readonly unshelves: number;
-  readonly wantedBytes: number;
-  readonly localBytes: number;
-  /** Bytes that another node holds. */
-  readonly peerBytes: number;
-  /** Bytes that no other node holds. */
-  readonly unheldBytes: number;
-  /** The part of `unheldBytes` that no seeder holds either. */
-  readonly glanceBytes: number;
+
   /** The link of the host, or its configured limit if that is lower. */
   readonly upBytesPerSecond: number | null;
   readonly downBytesPerSecond: number | null;
@@ -87,7 +82,6 @@ export async function makePlan(input: PlanInput, conditions: PlanConditions): Pr
   const { links, options, clock, parts, signal } = conditions;
   const needs = batchNeeds(input);
   const storm = planStorm(input, links, options);
-  const { bindingPart, boundOf } = await import('@quarry/scenario');
   const bound = boundOf(storm);
   const sizes = facts.images.map(({ imageBytes }) => imageBytes);
   const { how, endMs } = await expectedTime(storm, sizes, { ...options, clock, parts, signal });
@@ -109,8 +103,8 @@ export async function makePlan(input: PlanInput, conditions: PlanConditions): Pr
       zone: facts.members[host]?.zone ?? '',
       unshelves: unshelves.filter((one) => one.host === host).length,
       ...bytes,
-      upBytesPerSecond: finite(links.hosts[host]?.upBytesPerSecond ?? Infinity),
-      downBytesPerSecond: finite(links.hosts[host]?.downBytesPerSecond ?? Infinity),
+      upBytesPerSecond: finiteOrNull(links.hosts[host]?.upBytesPerSecond ?? Infinity),
+      downBytesPerSecond: finiteOrNull(links.hosts[host]?.downBytesPerSecond ?? Infinity),
       endSeconds: secondsOf(endOf(host)),
     })),
     images: bestHosts(facts),
@@ -121,18 +115,18 @@ export async function makePlan(input: PlanInput, conditions: PlanConditions): Pr
       seconds: secondsOf(bound.boundMs),
       by: needs.neededBytes === 0 ? 'nothing to download' : bindingPart(bound),
       parts: {
-        originMs: finite(bound.parts.originMs),
-        nodeMs: finite(bound.parts.nodeMs),
-        swarmMs: finite(bound.parts.swarmMs),
-        holderMs: finite(bound.parts.holderMs),
-        zoneMs: finite(bound.parts.zoneMs),
-        arrivalMs: finite(bound.parts.arrivalMs),
+        originMs: finiteOrNull(bound.parts.originMs),
+        nodeMs: finiteOrNull(bound.parts.nodeMs),
+        swarmMs: finiteOrNull(bound.parts.swarmMs),
+        holderMs: finiteOrNull(bound.parts.holderMs),
+        zoneMs: finiteOrNull(bound.parts.zoneMs),
+        arrivalMs: finiteOrNull(bound.parts.arrivalMs),
       },
     },
     expected: { seconds: secondsOf(Math.max(0, ...endMs)), how },
     links: {
-      originBytesPerSecond: finite(links.originBytesPerSecond),
-      zoneBytesPerSecond: finite(links.zoneBytesPerSecond),
+      originBytesPerSecond: finiteOrNull(links.originBytesPerSecond),
+      zoneBytesPerSecond: finiteOrNull(links.zoneBytesPerSecond),
     },
     assumptions: conditions.assumptions,
     warnings: warningsOf(input),
@@ -167,60 +161,41 @@ function warningsOf({ facts, unshelves }: PlanInput): readonly string[] {
   ];
 }
 
-function finite(value: number): number | null {
-  return value < Infinity ? value : null;
-}
-
 function secondsOf(ms: number): number | null {
   return ms < Infinity ? ms / 1000 : null;
 }
 
 /** Assumptions of the forecast. */
-export interface PlanOptions {
+export const planDefaults = {
   /** Headers per byte of content: 66 bytes for each segment of 1,448 bytes, and 66 for every second acknowledgement. */
-  readonly headerPart: number;
+  headerPart: 0.069,
   /**
    * Time from the request of a client to the first request for a piece: Glance, records, manifest and peers are asked.
    */
-  readonly startMs: number;
-  /** Time from the last received piece until the client has the last byte. */
-  readonly endMs: number;
-  /** Speed at which an image is rebuilt and sent to the client when nothing must be fetched. */
-  readonly rebuildBytesPerSecond: number;
-  /** One-way delay of a message, and time to verify a piece. The scenarios use the same values. */
-  readonly hopMs: number;
-  readonly verifyMs: number;
-  readonly readDelayMs: number;
-  /** Maximum number of pieces in a simulation. Each takes about 150 µs of a core. */
-  readonly maxPieces: number;
-  /** Maximum number of hosts in a simulation. Their messages grow with the square of this number. */
-  readonly maxHosts: number;
-  /** Minimum number of pieces that the largest image must keep. With fewer, their size distorts the time. */
-  readonly leastPieces: number;
-  /** Maximum duration of a simulation in real time. */
-  readonly simulationMs: number;
-  /** Duration relative to the lower bound, by number of hosts. Used if there are too many to simulate. */
-  readonly factors: readonly (readonly [hosts: number, factor: number])[];
-}
-
-const factors: PlanOptions['factors'] = [
-  [20, 1.05],
-  [100, 1.1],
-  [300, 1.12],
-  [1000, 1.13],
-];
-
-export const planDefaults: PlanOptions = Object.freeze({
-  headerPart: 0.069,
   startMs: 250,
+  /** Time from the last received piece until the client has the last byte. */
   endMs: 50,
+  /** Speed at which an image is rebuilt and sent to the client when nothing must be fetched. */
   rebuildBytesPerSecond: 250e6,
+  /** One-way delay of a message, and time to verify a piece. The scenarios use the same values. */
   hopMs: 1.1,
   verifyMs: 1.1,
   readDelayMs: 18,
+  /** Maximum number of pieces in a simulation. Each takes about 150 µs of a core. */
   maxPieces: 60_000,
+  /** Maximum number of hosts in a simulation. Their messages grow with the square of this number. */
   maxHosts: 150,
+  /** Minimum number of pieces that the largest image must keep. With fewer, their size distorts the time. */
   leastPieces: 256,
+  /** Maximum duration of a simulation in real time. */
   simulationMs: 20_000,
-  factors,
-});
+  /** Duration relative to the lower bound, by number of hosts. Used if there are too many to simulate. */
+  factors: [
+    [20, 1.05],
+    [100, 1.1],
+    [300, 1.12],
+    [1000, 1.13],
+  ] as readonly (readonly [hosts: number, factor: number])[],
+};
+
+export type PlanOptions = Readonly<typeof planDefaults>;

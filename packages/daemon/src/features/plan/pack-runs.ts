@@ -2,6 +2,7 @@ import {
   addAll,
   addRun,
   chunkLength,
+  chunksOf,
   copyChunkSet,
   createChunkSet,
   hasChunk,
@@ -82,14 +83,7 @@ export function bytesOfChunks(sets: PackChunks, packs: readonly PlanPack[]): num
 
 function bytesIn({ chunkCount, lengths, lastBytes }: PlanPack, set: ChunkSet): number {
   let bytes = 0;
-  for (let at = 0; at < set.bits.length; at += 1) {
-    const byte = set.bits[at] ?? 0;
-    if (byte === 0) continue;
-    for (let bit = 0; bit < 8; bit += 1) {
-      if (((byte >> bit) & 1) === 0) continue;
-      const chunk = at * 8 + bit;
-      bytes += lengths ? (lengths[chunk] ?? 0) : chunk === chunkCount - 1 ? lastBytes : limits.fixedChunkBytes;
-    }
-  }
+  for (const chunk of chunksOf(set))
+    bytes += lengths ? (lengths[chunk] ?? 0) : chunk === chunkCount - 1 ? lastBytes : limits.fixedChunkBytes;
   return bytes;
 }

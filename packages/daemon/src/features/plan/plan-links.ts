@@ -1,8 +1,6 @@
 import { UNKNOWN_LINK_BYTES_PER_SECOND } from '@quarry/content';
 import { formatRate } from '@quarry/runtime';
-import type { LimitsView } from '../../daemon.ts';
-import { fits, optional } from '../../fits.ts';
-import type { MemberLink, PlanFacts, PlanMember } from './api.ts';
+import type { PlanFacts, PlanMember } from './api.ts';
 
 /** Link speeds from the command line, in bytes per second. Undefined: not given. */
 export interface SaidLinks {
@@ -70,18 +68,4 @@ export function planLinks(
     },
     assumptions,
   };
-}
-
-export function memberLink(
-  linkBytesPerSecond: number | undefined,
-  { uploadBytesPerSecond, downloadBytesPerSecond }: LimitsView,
-): MemberLink {
-  return { linkBytesPerSecond: linkBytesPerSecond ?? null, uploadBytesPerSecond, downloadBytesPerSecond };
-}
-
-/** Checks what another node reported. Null: it is not valid. */
-export function memberLinkFrom(said: unknown): MemberLink | null {
-  const rate = optional((value) => typeof value === 'number' && value > 0);
-  const link = { linkBytesPerSecond: rate, uploadBytesPerSecond: rate, downloadBytesPerSecond: rate };
-  return fits<MemberLink>(said, link) ? said : null;
 }

@@ -1,4 +1,4 @@
-import { formatBytes, formatDuration } from '@quarry/runtime';
+import { counted, formatBytes, formatDuration } from '@quarry/runtime';
 import type { Names } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import type { ImageHosts } from './batch-needs.ts';
@@ -11,7 +11,7 @@ const SHOWN_HOSTS = 5;
 export function planText(plan: Plan, names: Pick<Names, 'host'>): string {
   const { expected, bound, unshelves, hosts } = plan;
   return [
-    `${count(unshelves.length, 'unshelve')} on ${count(hosts.length, 'host')}: ${expectedWords(plan)}`,
+    `${counted(unshelves.length, 'unshelve')} on ${counted(hosts.length, 'host')}: ${expectedWords(plan)}`,
     plan.neededBytes === 0
       ? 'Nothing to download: the hosts have these images.'
       : `${formatBytes(plan.neededBytes)} to download${storeText(plan)}. It takes at least ${timeText(bound.seconds)}, because of ${bound.by}`,
@@ -92,8 +92,4 @@ function bestText(images: readonly ImageHosts[], names: Pick<Names, 'host'>): st
 
 function timeText(seconds: number | null): string {
   return seconds === null ? 'never' : formatDuration(seconds * 1000);
-}
-
-function count(amount: number, what: string): string {
-  return `${amount} ${what}${amount === 1 ? '' : 's'}`;
 }

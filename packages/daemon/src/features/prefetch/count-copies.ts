@@ -1,11 +1,10 @@
 import { chunkNeeds, chunksOf } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
+import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import type { DaemonSwarm, HoldPort } from '../../cluster/daemon-swarm.ts';
-import type { Cancellable } from '../../daemon.ts';
 import { findDescriptors } from '../../images/find-descriptors.ts';
-import { askEach } from '../../within.ts';
+import { askEach } from '../../waiting.ts';
 
 interface CopiesDeps {
   readonly store: Pick<PackStore, 'findPack'>;
@@ -21,7 +20,7 @@ interface CopiesDeps {
 export async function countCopies(
   { store, swarm, clock, logger }: CopiesDeps,
   manifest: Manifest,
-  { signal }: Cancellable,
+  { signal }: Waiting,
 ): Promise<number | null> {
   const descriptors = await findDescriptors({ store, swarm }, manifest, signal);
   if (!descriptors) return null;

@@ -2,9 +2,9 @@
 import { mkdir, readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Logger } from '@quarry/runtime';
-import { DaemonError } from '../../daemon-error.ts';
-import { fits, listOf, oneOf, optional } from '../../fits.ts';
-import type { Wanted } from '../../fits.ts';
+import { DaemonError, messageOf } from '../../daemon-error.ts';
+import { fits, listOf, oneOf, optional } from '../../json.ts';
+import type { Shape } from '../../json.ts';
 import { replaceFile } from '../../state-file.ts';
 import type { PlanState, PrefetchedNode, PrefetchRequest } from './api.ts';
 
@@ -57,7 +57,7 @@ export function createPlanFiles({ logger }: { readonly logger: Logger }, directo
         await mkdir(directory, { recursive: true, mode: 0o700 });
         await replaceFile(pathOf(plan.id), `${JSON.stringify(plan)}\n`);
       } catch (cause) {
-        const message = `cannot save prefetch ${plan.id} in ${directory}: ${cause instanceof Error ? cause.message : String(cause)}`;
+        const message = `cannot save prefetch ${plan.id} in ${directory}: ${messageOf(cause)}`;
         throw new DaemonError('DAEMON_FILE_UNUSABLE', message, { cause, details: { directory, plan: plan.id } });
       }
     },
@@ -65,7 +65,7 @@ export function createPlanFiles({ logger }: { readonly logger: Logger }, directo
   };
 }
 
-const storedPlan: Wanted = {
+const storedPlan: Shape = {
   version: oneOf(1),
   id: 'string',
   createdAtMs: 'number',

@@ -4,11 +4,11 @@
  */
 import { imageRef } from '@quarry/content';
 import type { ManifestId } from '@quarry/content';
-import type { Clock, Logger, Random } from '@quarry/runtime';
-import { DaemonError } from '../../daemon-error.ts';
-import type { Cancellable } from '../../daemon.ts';
+import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
+import { DaemonError, messageOf } from '../../daemon-error.ts';
 import { chooseTargets } from '../../images/choose-holders.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
+import { unlessAborted } from '../../waiting.ts';
 import { coverageOf } from './api.ts';
 import type { metrics, PlanState, PrefetchReport, PrefetchRequest, PrefetchSummary } from './api.ts';
 import type { PlanFiles, PlanTask, StoredPlan } from './plan-file.ts';
@@ -17,7 +17,7 @@ import type { PlanImage, RunDeps } from './run-plan.ts';
 
 interface PrefetchDeps extends RunDeps {
   /** Finds the record and manifest of an image, here or on other nodes. */
-  readonly find: (image: string, waiting: Cancellable) => Promise<PlanImage>;
+  readonly find: (image: string, waiting: Waiting) => Promise<PlanImage>;
   readonly files: PlanFiles;
   readonly metrics: Pick<Metrics<keyof typeof metrics>, 'count' | 'set'>;
   readonly random: Random;
@@ -34,11 +34,11 @@ export interface PrefetchPlans {
    * @throws DaemonError DAEMON_BAD_REQUEST for an unknown node or zone, DAEMON_NO_NODES, DAEMON_IMAGE_NOT_FOUND,
    * DAEMON_FILE_UNUSABLE
    */
-  start(request: PrefetchRequest, waiting: Cancellable): Promise<string>;
+  start(request: PrefetchRequest, waiting: Waiting): Promise<string>;
   /** Resolves when the plan has ended. If the signal aborts, only the watching ends. */
   watch(
     id: string,
-    options: Cancellable & { readonly onProgress?: ((report: PrefetchReport) => void) | undefined },
+    options: Waiting & { readonly onProgress?: ((report: PrefetchReport) => void) | undefined },
   ): Promise<PrefetchReport>;
   /** Latest first. */
   list(): readonly PrefetchSummary[];
@@ -125,7 +125,7 @@ export function createPrefetchPlans(deps: PrefetchDeps): PrefetchPlans {
       plan.watchers.add(report);
       try {
         report();
-        await Promise.race([plan.work?.ended, ...(signal ? [aborted(signal)] : [])]);
+        if (plan.work) await unlessAborted(plan.work.ended, { signal });
         plans.closing.signal.throwIfAborted();
         return reportOf(plan);
       } finally {
@@ -264,7 +264,7 @@ async function findImages(deps: PrefetchDeps, plan: Plan, signal: AbortSignal): 
           continue;
         }
         logger.warn('an image of a prefetch does not exist any more', { plan: plan.id, image, error });
-        const reason = error instanceof Error ? error.message : String(error);
+        const reason = messageOf(error);
         for (const [index, task] of plan.tasks.entries())
           if (task.image === image && isOpenTask(task)) plan.tasks[index] = { ...task, state: 'failed', reason };
         break;
@@ -323,7 +323,6 @@ function tasksOf(
   }));
 }
 
-/** The packs that running plans bring to each node, one set per image. */
 function summaryOf({ id, createdAtMs, state, tasks }: Plan): PrefetchSummary {
   const sum = (of: 'wantedBytes' | 'presentBytes'): number => tasks.reduce((total, task) => total + task[of], 0);
   return {
@@ -342,12 +341,4 @@ function summaryOf({ id, createdAtMs, state, tasks }: Plan): PrefetchSummary {
 function nameOf(createdAtMs: number, random: Random): string {
   const second = new Date(createdAtMs).toISOString().slice(0, 19).replace(/\D/g, '');
   return `${second.slice(0, 8)}-${second.slice(8)}-${Buffer.from(random.bytes(2)).toString('hex')}`;
-}
-
-function aborted(signal: AbortSignal): Promise<never> {
-  return new Promise((_, reject) => {
-    const leave = (): void => reject(signal.reason as Error);
-    if (signal.aborted) leave();
-    else signal.addEventListener('abort', leave, { once: true });
-  });
 }

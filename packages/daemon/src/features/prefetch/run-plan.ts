@@ -4,10 +4,9 @@
  */
 import type { ImageRecord, Manifest, ManifestId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
+import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import type { HoldPort } from '../../cluster/daemon-swarm.ts';
-import type { Cancellable } from '../../daemon.ts';
-import { within } from '../../within.ts';
+import { within } from '../../waiting.ts';
 import type { PlanTask } from './plan-file.ts';
 
 export interface RunDeps {
@@ -233,9 +232,7 @@ export async function releaseTasks(
       if (task.manifest === undefined) return end('cancelled');
       const manifest = task.manifest as ManifestId;
       try {
-        await within(clock, ANSWER_MS, signal, (waiting: Cancellable) =>
-          holding.releaseHold(task.peer, manifest, waiting),
-        );
+        await within(clock, ANSWER_MS, signal, (waiting: Waiting) => holding.releaseHold(task.peer, manifest, waiting));
         end('cancelled');
       } catch (error) {
         signal.throwIfAborted();

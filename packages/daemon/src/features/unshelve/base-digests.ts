@@ -1,4 +1,5 @@
 /** Knows the digests of the original images that Nova keeps in `_base`. */
+import type { BigIntStats } from 'node:fs';
 import { mkdir, open, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -6,8 +7,7 @@ import { digestEquals, digestOf, isZero, limits } from '@quarry/content';
 import type { Compute } from '@quarry/image';
 import { CLUSTER_BYTES, isQcow2 } from '@quarry/qcow2';
 import { createSingleFlight, errorCode, findHoles } from '@quarry/runtime';
-import type { Clock, FileHole, Logger } from '@quarry/runtime';
-import type { Cancellable } from '../../daemon.ts';
+import type { Clock, FileHole, Logger, Waiting } from '@quarry/runtime';
 import { DaemonError } from '../../daemon-error.ts';
 
 export interface BaseDigestsDeps {
@@ -21,7 +21,7 @@ export interface BaseDigests {
    * The digests of a raw image: 32 bytes for each 64 KiB, all zero for zeros. The last cluster is padded with zeros.
    * Reads the image if there is no list of it yet.
    */
-  find(path: string, options: Cancellable): Promise<Uint8Array>;
+  find(path: string, options: Waiting): Promise<Uint8Array>;
   /** Makes the lists of all images in Nova's `_base` in the background, also of those that appear later. */
   watch(directory: string): void;
   close(): Promise<void>;
@@ -51,7 +51,7 @@ export function createBaseDigests(deps: BaseDigestsDeps, { directory }: { readon
   let waiting = 0;
   const isUrgent = (): boolean => waiting > 0;
 
-  const findOrMake = (path: string, options: Cancellable): Promise<Uint8Array> =>
+  const findOrMake = (path: string, options: Waiting): Promise<Uint8Array> =>
     making.run(
       path,
       async (signal) => {
@@ -124,13 +124,7 @@ export function createBaseDigests(deps: BaseDigestsDeps, { directory }: { readon
  * Identifies an image file. Nova never writes into a finished image, but sets its modification time whenever the image
  * is used. So this time only counts on file systems that do not record when a file was created.
  */
-function identityOf(file: {
-  readonly dev: bigint;
-  readonly ino: bigint;
-  readonly size: bigint;
-  readonly birthtimeNs: bigint;
-  readonly mtimeNs: bigint;
-}): string {
+function identityOf(file: BigIntStats): string {
   return `${file.dev}-${file.ino}-${file.size}-${file.birthtimeNs || file.mtimeNs}`;
 }
 

@@ -3,8 +3,10 @@ import { access, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { errorCode } from '@quarry/runtime';
+import type { Waiting } from '@quarry/runtime';
+import { messageOf } from '../../daemon-error.ts';
 import type { NovaApi } from './nova-api.ts';
-import type { Placer, Waiting } from './placer/placer.ts';
+import type { Placer } from './placer/placer.ts';
 
 /** For `quarry doctor`: whether disks of unshelved instances can be prepared on this host. */
 export async function checkPlacer(
@@ -46,7 +48,7 @@ export async function checkPlacer(
     );
   await nova.check(waiting).catch((error: unknown) => {
     waiting.signal?.throwIfAborted();
-    findings.push(warning('Quarry cannot ask Nova', error instanceof Error ? error.message : String(error)));
+    findings.push(warning('Quarry cannot ask Nova', messageOf(error)));
   });
   const unreadable = await findUnreadable(status.baseDirectory);
   if (unreadable !== undefined)

@@ -19,11 +19,8 @@ export function addCommands(cli: Cli): void {
   cli.run(
     command,
     async (session, options: PlacerOptions) => {
-      const [{ runPlacer }, { createLog }] = await Promise.all([
-        import('./placer/run-placer.ts'),
-        import('../../cli/log.ts'),
-      ]);
-      await runPlacer(options, { ...session, logger: createLog({ level: 'info', format: 'auto' }) });
+      const { runPlacer } = await import('./placer/run-placer.ts');
+      await runPlacer(options, session);
     },
     { isLocalOnly: true },
   );

@@ -3,7 +3,7 @@ import type { ImageRecord } from '@quarry/content';
 import { openChunkedImage } from '@quarry/image';
 import type { ChunkedImage, StreamDeps } from '@quarry/image';
 import { CLUSTER_BYTES, encodeDisk, Qcow2Error, readClusterMap } from '@quarry/qcow2';
-import type { Cancellable } from '../../daemon.ts';
+import type { Waiting } from '@quarry/runtime';
 import type { BaseDigests } from './base-digests.ts';
 import { planDisk } from './decide-disk.ts';
 
@@ -16,8 +16,6 @@ export interface DiskRequest {
   readonly record: ImageRecord;
   /** The original image as this host has it in `_base`: raw. */
   readonly basePath: string;
-  /** The original image as the disk names it. */
-  readonly backingFile: string;
 }
 
 export interface MadeDisk {
@@ -30,36 +28,32 @@ export interface MadeDisk {
   bytesBySource(): BytesBySource;
 }
 
-export interface DiskMaker {
-  /**
-   * Makes the disk of which the snapshot was taken. Fetches only chunks that differ from the original image. The
-   * signal also ends `bytes`.
-   * @throws Qcow2Error QCOW2_UNSUPPORTED, as `openChunkedImage`, and the system's error if `basePath` cannot be read
-   */
-  make(request: DiskRequest, options: Cancellable): Promise<MadeDisk>;
-}
-
-export function createDiskMaker(deps: DiskMakerDeps): DiskMaker {
+/**
+ * Makes the disk of which the snapshot was taken. Fetches only chunks that differ from the original image. The signal
+ * also ends `bytes`.
+ * @throws Qcow2Error QCOW2_UNSUPPORTED, as `openChunkedImage`, and the system's error if `basePath` cannot be read
+ */
+export async function makeDisk(
+  deps: DiskMakerDeps,
+  { record, basePath }: DiskRequest,
+  { signal }: Waiting,
+): Promise<MadeDisk> {
+  const snapshot = await openChunkedImage(deps, record, { signal });
+  if (!snapshot) throw new Qcow2Error('QCOW2_UNSUPPORTED', `the snapshot ${record.ref} is compressed`);
+  const [map, original] = await Promise.all([
+    readClusterMap((clusters) => readClusters(snapshot, clusters), record.imageBytes),
+    deps.baseDigests.find(basePath, { signal }),
+  ]);
+  const { data, chunks, zeroed } = planDisk(map, snapshot.digests, original);
+  const { virtualBytes } = map;
+  const { head, fileBytes } = encodeDisk({ virtualBytes, backingFile: basePath, backingFormat: 'raw', data, zeroed });
   return {
-    async make({ record, basePath, backingFile }, { signal }) {
-      const snapshot = await openChunkedImage(deps, record, { signal });
-      if (!snapshot) throw new Qcow2Error('QCOW2_UNSUPPORTED', `the snapshot ${record.ref} is compressed`);
-      const [map, original] = await Promise.all([
-        readClusterMap((clusters) => readClusters(snapshot, clusters), record.imageBytes),
-        deps.baseDigests.find(basePath, { signal }),
-      ]);
-      const { data, chunks, zeroed } = planDisk(map, snapshot.digests, original);
-      const { virtualBytes } = map;
-      const { head, fileBytes } = encodeDisk({ virtualBytes, backingFile, backingFormat: 'raw', data, zeroed });
-      return {
-        bytes: diskBytes(head, fileBytes, snapshot, chunks),
-        fileBytes,
-        changedBytes: fileBytes - head.length,
-        bytesBySource() {
-          const { peer, seeder } = snapshot.fetched;
-          return { local: Math.max(0, record.imageBytes - peer - seeder), peer, seeder, origin: 0 };
-        },
-      };
+    bytes: diskBytes(head, fileBytes, snapshot, chunks),
+    fileBytes,
+    changedBytes: fileBytes - head.length,
+    bytesBySource() {
+      const { peer, seeder } = snapshot.fetched;
+      return { local: Math.max(0, record.imageBytes - peer - seeder), peer, seeder, origin: 0 };
     },
   };
 }

@@ -35,21 +35,14 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
   async open(node) {
     const { nova: novaUrl, instancesPath, placer: socketPath } = node.settings;
     if (novaUrl === '') return;
-    const [
-      { createBaseDigests },
-      { checkPlacer },
-      { createDiskMaker },
-      { createNovaApi },
-      { createPlacerClient },
-      { createPreparer },
-    ] = await Promise.all([
-      import('./base-digests.ts'),
-      import('./check-placer.ts'),
-      import('./disk-maker.ts'),
-      import('./nova-api.ts'),
-      import('./placer-client.ts'),
-      import('./preparer.ts'),
-    ]);
+    const [{ createBaseDigests }, { checkPlacer }, { createNovaApi }, { createPlacerClient }, { createPreparer }] =
+      await Promise.all([
+        import('./base-digests.ts'),
+        import('./check-placer.ts'),
+        import('./nova-api.ts'),
+        import('./placer-client.ts'),
+        import('./preparer.ts'),
+      ]);
     if (novaUrl.startsWith('https:')) trustHostAuthorities();
     const nova = createNovaApi({ url: novaUrl });
     const placer = createPlacerClient({ socketPath });
@@ -60,7 +53,7 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
     node.prepareDisks(
       createPreparer({
         ...node,
-        maker: createDiskMaker({ ...node, baseDigests }),
+        baseDigests,
         placer,
         nova,
         isOwn: (publisher) => node.peerOfKey(publisher) === node.self.peer,

@@ -1,14 +1,14 @@
 import type { Caller } from '@quarry/gateway';
-import type { Cancellable } from '../../daemon.ts';
+import type { Waiting } from '@quarry/runtime';
 
 export interface NovaApi {
   /**
    * The image from which an instance is started. Only Nova sets it. The properties of an image prove nothing: a user who
    * makes an image can write any instance into them.
    */
-  imageOf(instance: string, caller: Caller, waiting: Cancellable): Promise<string | undefined>;
+  imageOf(instance: string, caller: Caller, waiting: Waiting): Promise<string | undefined>;
   /** Rejects if nothing answers at this URL. */
-  check(waiting: Cancellable): Promise<void>;
+  check(waiting: Waiting): Promise<void>;
 }
 
 const TOKENS = ['x-auth-token', 'x-service-token'];
@@ -16,7 +16,7 @@ const TOKENS = ['x-auth-token', 'x-service-token'];
 /** Asks with the tokens of the download, which Nova on this host has sent. */
 export function createNovaApi({ url }: { readonly url: string }): NovaApi {
   const base = url.replace(/\/+$/, '');
-  const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: Cancellable) => {
+  const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: Waiting) => {
     try {
       return await fetch(`${base}${path}`, { headers, redirect: 'error', ...(signal && { signal }) });
     } catch (cause) {

@@ -1,9 +1,12 @@
 import { once } from 'node:events';
 import type { ClientRequest, IncomingMessage } from 'node:http';
+import { json } from 'node:stream/consumers';
+import type { Waiting } from '@quarry/runtime';
 import { http } from '../../control/node-http.ts';
+import { messageOf } from '../../daemon-error.ts';
 import { PlacerError } from './placer/placer-error.ts';
 import type { PlacerErrorCode } from './placer/placer-error.ts';
-import type { BaseAdded, Outlook, Placer, PlacerStatus, Waiting } from './placer/placer.ts';
+import type { BaseAdded, Outlook, Placer, PlacerStatus } from './placer/placer.ts';
 
 /**
  * Calls the process `quarry placer` through its unix socket. systemd starts it with the first request.
@@ -43,7 +46,7 @@ export function createPlacerClient({ socketPath }: { readonly socketPath: string
       signal?.throwIfAborted();
       if (unreadable) throw unreadable.error;
       if (error instanceof PlacerError) throw error;
-      const message = error instanceof Error ? error.message : String(error);
+      const message = messageOf(error);
       throw new PlacerError('PLACER_UNREACHABLE', `quarry placer does not answer at ${socketPath}: ${message}`, {
         cause: error,
       });
@@ -80,9 +83,7 @@ async function* nothing(): AsyncGenerator<Uint8Array> {}
 
 async function answerOf<Result>(request: ClientRequest): Promise<Result> {
   const [response] = (await once(request, 'response')) as [IncomingMessage];
-  const parts: Buffer[] = [];
-  for await (const part of response as AsyncIterable<Buffer>) parts.push(part);
-  const value: unknown = JSON.parse(Buffer.concat(parts).toString());
+  const value = await json(response);
   if (response.statusCode === 200) return value as Result;
   const { code, message } = value as { readonly code: PlacerErrorCode; readonly message: string };
   throw new PlacerError(code, message);

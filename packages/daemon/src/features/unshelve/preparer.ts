@@ -1,37 +1,30 @@
-import type { ImageCatalog, ImageRecord, ImageRef, Swarm } from '@quarry/content';
+import type { ImageRecord, ImageRef } from '@quarry/content';
 import type { Caller, GlanceImage, PreparedDisks, ReadableImage } from '@quarry/gateway';
 import { createSingleFlight, errorCode } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
+import { messageOf } from '../../daemon-error.ts';
 import type { FetchLog } from '../../fetch-log.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
-import { within } from '../../within.ts';
+import { within } from '../../waiting.ts';
+import type { Abortable } from '../../waiting.ts';
 import type { metrics } from './api.ts';
 import { chooseProof, findObstacle, isSnapshot, withoutUnchecked } from './decide.ts';
 import type { Publishers, Snapshot } from './decide.ts';
-import type { DiskMaker, MadeDisk } from './disk-maker.ts';
+import { makeDisk } from './disk-maker.ts';
+import type { DiskMakerDeps, MadeDisk } from './disk-maker.ts';
 import type { NovaApi } from './nova-api.ts';
 import { PlacerError } from './placer/placer-error.ts';
 import type { Placer } from './placer/placer.ts';
 
-export interface PreparerDeps extends Publishers {
-  readonly catalog: Pick<ImageCatalog, 'findRecords' | 'findVerified'>;
+export interface PreparerDeps extends Publishers, DiskMakerDeps {
   /** Whether it is the public key of this host. */
   readonly isOwn: (publisher: Uint8Array) => boolean;
-  readonly swarm: Pick<Swarm, 'findRecords'>;
-  readonly maker: DiskMaker;
   readonly placer: Placer;
   readonly nova: Pick<NovaApi, 'imageOf'>;
   readonly metrics: Pick<Metrics<keyof typeof metrics>, 'count' | 'observe'>;
   readonly fetchLog: FetchLog;
-  readonly clock: Clock;
-  readonly logger: Logger;
 }
 
 type PrepareOptions = Parameters<PreparedDisks['prepare']>[1];
-
-interface Waiting {
-  readonly signal: AbortSignal;
-}
 
 interface Plan {
   readonly snapshot: Snapshot;
@@ -52,21 +45,21 @@ const MAX_REMEMBERED = 1024;
  * Prepares disks while Nova waits for the download of a snapshot. If that is not possible, Nova gets the whole snapshot, and the
  * log has the reason.
  */
-export function createPreparer({ catalog, swarm, placer, nova, ...deps }: PreparerDeps): PreparedDisks {
-  const { maker, metrics, fetchLog, clock, logger } = deps;
-  const adding = createSingleFlight<{ readonly basePath: string }>();
+export function createPreparer(deps: PreparerDeps): PreparedDisks {
+  const { catalog, swarm, placer, nova, metrics, fetchLog, clock, logger } = deps;
+  const writeDisk = createDiskWriter(deps);
   const skipped = new Set<ImageRef>();
   /** Found when Nova asked for the metadata. Nova asks for the data right afterwards. */
   const found = new Map<ImageRef, readonly ImageRecord[]>();
 
-  async function findRecords({ ref, imageBytes, hash, domain }: Snapshot, { signal }: Waiting) {
+  async function findRecords({ ref, imageBytes, hash, domain }: Snapshot, { signal }: Abortable) {
     const there = await swarm.findRecords(ref, { signal, imageBytes, hash, domain, isFromAll: true });
     const here = await catalog.findRecords(ref, { signal });
     return await withoutUnchecked([...there, ...here], { isOwn: deps.isOwn, catalog });
   }
 
   /** Undefined: Nova is not about to create a disk from this image. Rejects if it is, and the disk cannot be prepared. */
-  async function findPlan(image: GlanceImage, caller: Caller, waiting: Waiting): Promise<Plan | undefined> {
+  async function findPlan(image: GlanceImage, caller: Caller, waiting: Abortable): Promise<Plan | undefined> {
     if (!isSnapshot(image)) return undefined;
     const { ref, instance, baseImage } = image;
     const { isSpawning, reason, basePath } = await placer.look({ snapshot: ref, instance, base: baseImage }, waiting);
@@ -85,40 +78,12 @@ export function createPreparer({ catalog, swarm, placer, nova, ...deps }: Prepar
     return { snapshot: image, record, basePath };
   }
 
-  async function addBase(ref: ImageRef, { image, bytes }: ReadableImage, waiting: Waiting): Promise<string> {
-    if (image.isSigned) throw new Error(`the original image ${ref} has a signature, which Nova may verify`);
-    const wanted = { image: ref, format: image.diskFormat ?? 'unknown' };
-    const { basePath } = await adding.run(ref, (signal) => placer.addBase(wanted, bytes, { signal }), waiting);
-    return basePath;
-  }
-
-  async function writeDisk(
-    { snapshot, record, basePath: knownPath }: Plan,
-    {
-      openImage,
-      startedAtMs,
-      sending,
-    }: Pick<PrepareOptions, 'openImage' | 'startedAtMs'> & { readonly sending: { isComplete: boolean } },
-    waiting: Waiting,
-  ): Promise<MadeDisk> {
-    const { ref, instance, baseImage } = snapshot;
-    const basePath = knownPath ?? (await addBase(baseImage, await openImage(baseImage), waiting));
-    const disk = await maker.make({ record, basePath, backingFile: basePath }, waiting);
-    const bytes = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
-      yield* disk.bytes;
-      sending.isComplete = true;
-    };
-    const startedMs = clock.wallMs() - (clock.now() - startedAtMs);
-    await placer.place({ snapshot: ref, instance, startedMs }, bytes(), waiting);
-    return disk;
-  }
-
   function skip({ ref, instance }: GlanceImage, error: unknown): false {
     if (skipped.has(ref)) return false;
     if (skipped.size >= MAX_REMEMBERED) skipped.clear();
     skipped.add(ref);
     metrics.count('quarry_unshelve_disks_total', 1, { result: 'downloaded' });
-    const reason = error instanceof Error ? error.message : String(error);
+    const reason = messageOf(error);
     // The placer has waited for a file that Nova creates when its download begins.
     const isUnexpected = errorCode(error) === 'PLACER_NO_DOWNLOAD';
     logger[isUnexpected ? 'warn' : 'info'](`Nova downloads the whole snapshot: ${reason}`, { image: ref, instance });
@@ -182,5 +147,39 @@ export function createPreparer({ catalog, swarm, placer, nova, ...deps }: Prepar
           }),
       );
     },
+  };
+}
+
+/** Returns a function that writes the disk of an instance, and first its original image if Nova does not have it. */
+function createDiskWriter(deps: PreparerDeps) {
+  const { placer, clock } = deps;
+  const adding = createSingleFlight<{ readonly basePath: string }>();
+
+  async function addBase(ref: ImageRef, { image, bytes }: ReadableImage, waiting: Abortable): Promise<string> {
+    if (image.isSigned) throw new Error(`the original image ${ref} has a signature, which Nova may verify`);
+    const wanted = { image: ref, format: image.diskFormat ?? 'unknown' };
+    const { basePath } = await adding.run(ref, (signal) => placer.addBase(wanted, bytes, { signal }), waiting);
+    return basePath;
+  }
+
+  return async function writeDisk(
+    { snapshot, record, basePath: knownPath }: Plan,
+    {
+      openImage,
+      startedAtMs,
+      sending,
+    }: Pick<PrepareOptions, 'openImage' | 'startedAtMs'> & { readonly sending: { isComplete: boolean } },
+    waiting: Abortable,
+  ): Promise<MadeDisk> {
+    const { ref, instance, baseImage } = snapshot;
+    const basePath = knownPath ?? (await addBase(baseImage, await openImage(baseImage), waiting));
+    const disk = await makeDisk(deps, { record, basePath }, waiting);
+    const bytes = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
+      yield* disk.bytes;
+      sending.isComplete = true;
+    };
+    const startedMs = clock.wallMs() - (clock.now() - startedAtMs);
+    await placer.place({ snapshot: ref, instance, startedMs }, bytes(), waiting);
+    return disk;
   };
 }

@@ -19,6 +19,7 @@ import { isOfImage } from '../../images/node-images.ts';
 import type { NodeImages } from '../../images/node-images.ts';
 import { readImage } from '../../images/read-image.ts';
 import type { ReadImageDeps } from '../../images/read-image.ts';
+import type { Abortable } from '../../waiting.ts';
 
 export interface SeedKeeperDeps extends ReadImageDeps {
   readonly origin: Origin;
@@ -46,9 +47,9 @@ export interface SeedKeeper {
     image: OriginImage,
     options: { readonly signal: AbortSignal; readonly onRead: (bytes: number) => void },
   ): Promise<void>;
-  describe(ref: ImageRef, options: { readonly signal: AbortSignal }): Promise<OriginImage>;
+  describe(ref: ImageRef, options: Abortable): Promise<OriginImage>;
   /** Whether the origin does not have the image. Rejects if the origin does not answer. */
-  isGone(ref: ImageRef, options: { readonly signal: AbortSignal }): Promise<boolean>;
+  isGone(ref: ImageRef, options: Abortable): Promise<boolean>;
   /** Tells every member that the image was deleted, and forgets it on this node. Without a hash only this node forgets it. */
   drop(image: Pick<WatchedImage, 'ref' | 'imageBytes' | 'hash'>): Promise<void>;
   close(): void;

@@ -2,10 +2,10 @@ import type { ImageRef, OriginImage } from '@quarry/content';
 import type { Clock, Logger } from '@quarry/runtime';
 import { mayReadAt, minutesToNextEdge } from '@quarry/seeder';
 import type { HourSpan, WatchBook, WatchedImage } from '@quarry/seeder';
-import { codesOf } from '../../error-codes.ts';
+import { codesOf, messageOf } from '../../daemon-error.ts';
 import type { MetricName } from '../../metrics/core-metrics.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
-import type { WatchView, metrics } from './api.ts';
+import type { metrics, WatchView } from './api.ts';
 import type { SeedKeeper } from './seed-keeper.ts';
 
 interface SeedQueueDeps {
@@ -73,7 +73,7 @@ export function createSeedQueue(
     } catch (error) {
       if (signal.aborted) return;
       const codes = codesOf(error);
-      const message = error instanceof Error ? error.message : String(error);
+      const message = messageOf(error);
       if (codes.includes('DAEMON_NO_ROOM')) book.postponed(ref, message);
       else {
         metrics.count('quarry_ingested_images_total', 1, { result: 'failed' });

@@ -3,22 +3,23 @@
  * The process may be killed at any time. The book is saved after each action, and an action that was not saved is found
  * again by the next list, without reading an image twice.
  */
-import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
+import type { ImageRef, OriginImage } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
-import { createRateLimit, createSemaphore, errorCode } from '@quarry/runtime';
+import { createRateLimit, createSemaphore } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { createWatchBook, defaultPolicy, parseHourSpan, parsePolicy, takeAll, watchDefaults } from '@quarry/seeder';
-import type { HeldBack, HourSpan, WatchBook, WatchPolicy, WatchStage, WatchedImage } from '@quarry/seeder';
-import { parse } from 'smol-toml';
+import type { HeldBack, HourSpan, WatchBook, WatchedImage, WatchStage } from '@quarry/seeder';
 import { ConfigError } from '../../config/config-error.ts';
+import { readToml } from '../../config/config-files.ts';
 import type { Config } from '../../config/config.ts';
+import { messageOf } from '../../daemon-error.ts';
 import type { ImageLabels } from '../../images/image-labels.ts';
 import type { SkippedItems } from '../../images/skipped-items.ts';
+import type { GlanceWatch } from '../../images/sweep-images.ts';
 import type { MetricName } from '../../metrics/core-metrics.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
-import type { PassView, WatchView, metrics } from './api.ts';
+import type { metrics, PassView, WatchView } from './api.ts';
 import { listGlance, listOrigin } from './image-lister.ts';
 import type { ImageLister, ListedEntry } from './image-lister.ts';
 import { createSeedKeeper } from './seed-keeper.ts';
@@ -48,17 +49,11 @@ interface WatcherOptions {
   readonly hours: readonly HourSpan[];
 }
 
-export interface Watcher {
+export interface Watcher extends GlanceWatch {
   /** Resolves when the images that were seeded before can no longer be evicted. Never rejects. */
   start(): Promise<void>;
   /** Lists the whole store now. With `isGoneConfirmed` all missing images are dropped, however many. */
   passNow(options?: { readonly isGoneConfirmed?: boolean; readonly retriesFailed?: boolean }): Promise<void>;
-  /** The image as last listed. Undefined: not listed yet, or not in the store. */
-  findListed(ref: ImageRef): OriginImage | undefined;
-  /** An image was deleted through a gateway: the next list will lack it, and nothing follows from that. */
-  noteDeleted(image: ImageKey): void;
-  /** Asks the store whether the image is still there, at most once a minute. Drops it if not. */
-  checkDeleted(ref: ImageRef): void;
   view(options?: { readonly stage?: WatchStage | undefined; readonly limit?: number }): WatchView;
   close(): Promise<void>;
 }
@@ -212,7 +207,7 @@ async function passOnce(watch: Watch, isForced: boolean, isGoneConfirmed: boolea
     for await (const entry of lister.list({ signal, changedSinceMs })) entries.push(entry);
   } catch (error) {
     if (signal.aborted) return;
-    finish({ listed: 0, added: 0, changed: 0, dropped: 0 }, error instanceof Error ? error.message : String(error));
+    finish({ listed: 0, added: 0, changed: 0, dropped: 0 }, messageOf(error));
     logger.warn('cannot list the images of the origin. Quarry keeps all images, and tries again later', { error });
     return;
   }
@@ -320,7 +315,9 @@ export async function openWatcher(
   { node, store, watch, origin: { kind } }: Config,
 ): Promise<Watcher> {
   const { origin, glance, clock } = deps;
-  const policy = await readPolicy(watch.policyFile, glance ? defaultPolicy : takeAll);
+  const { policyFile } = watch;
+  const usual = glance ? defaultPolicy : takeAll;
+  const policy = policyFile === '' ? usual : parsePolicy(readToml(policyFile, 'watch.policyFile'), policyFile);
   const hours = watch.hours.map(spanOf);
   const file = createWatchFile(deps, join(node.dataDirectory, 'watch', 'state.json'));
   const book = createWatchBook(await file.load(), policy);
@@ -343,23 +340,4 @@ function spanOf(text: string): HourSpan {
     `watch.hours has ${JSON.stringify(text)}, but must have times such as "22:00-06:00"`,
     { details: { key: 'watch.hours', value: text } },
   );
-}
-
-async function readPolicy(path: string, otherwise: WatchPolicy): Promise<WatchPolicy> {
-  if (path === '') return otherwise;
-  let text: string;
-  try {
-    text = await readFile(path, 'utf8');
-  } catch (cause) {
-    const why = `cannot read ${path} (watch.policyFile): ${errorCode(cause) ?? String(cause)}`;
-    throw new ConfigError('CONFIG_UNREADABLE', why, { cause, details: { path } });
-  }
-  let document: unknown;
-  try {
-    document = parse(text);
-  } catch (cause) {
-    const why = cause instanceof Error ? cause.message : String(cause);
-    throw new ConfigError('CONFIG_UNREADABLE', `${path} (watch.policyFile) is not TOML: ${why}`, { cause });
-  }
-  return parsePolicy(document, path);
 }

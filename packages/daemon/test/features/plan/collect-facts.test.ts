@@ -1,8 +1,8 @@
 // How a daemon collects the facts for a plan: its own, those of trusted members, and Glance's; and what it reports if
 // that fails.
 import {
-  createChunkSet,
   addRun,
+  createChunkSet,
   createManifestBuilder,
   createPackDescriptor,
   digestOf,
@@ -16,10 +16,10 @@ import type { Domain, ImageRecord, Manifest, Origin, PackDescriptor, Signer } fr
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { CodedError, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createPlanning } from '../../../src/features/plan/collect-facts.ts';
-import type { Planning, PlanningDeps, PlanningMember } from '../../../src/features/plan/collect-facts.ts';
-import { link } from './support/sample-facts.ts';
+import { collectFacts } from '../../../src/features/plan/collect-facts.ts';
+import type { PlanningDeps, PlanningMember } from '../../../src/features/plan/collect-facts.ts';
 import { createSigner } from '../../support/signer.ts';
+import { link } from './support/sample-facts.ts';
 
 const CHUNK = 65_536;
 const project = domain('project:p1');
@@ -76,8 +76,8 @@ interface Choice extends Partial<PlanningDeps> {
 const self: PlanningMember = { peer: 'self', zone: '', role: 'seeder', addresses: [] };
 const other: PlanningMember = { peer: 'other', zone: 'z1', role: 'node', addresses: ['/ip4/10.0.0.2/tcp/1'] };
 
-function planningOf({ published = [], ...deps }: Choice = {}): Planning {
-  return createPlanning({
+function planningOf({ published = [], ...deps }: Choice = {}) {
+  const all: PlanningDeps = {
     self,
     store: createMemoryPackStore(),
     catalog: createMemoryImageCatalog(),
@@ -112,7 +112,8 @@ function planningOf({ published = [], ...deps }: Choice = {}): Planning {
     clock: createVirtualClock(),
     logger: silentLogger,
     ...deps,
-  });
+  };
+  return { facts: (images: readonly string[]) => collectFacts(all, images, {}) };
 }
 
 test('what this daemon knows itself needs nobody; what it holds is among what members hold', async () => {
@@ -128,7 +129,7 @@ test('what this daemon knows itself needs nobody; what it holds is among what me
     store,
     catalog,
     askHoldings: async () => new Map([[image.descriptor.id, some]]),
-  }).facts({ images: ['here'] }, {});
+  }).facts(['here']);
   expect(facts.images).toEqual([
     { image: 'here', kind: 'known', imageBytes: 5 * CHUNK, domain: 'public', chunks: [{ pack: 0, runs: [0, 5] }] },
   ]);
@@ -145,10 +146,10 @@ test('a public image is known by a member whose word counts, or by the hash that
     published: [image],
     trusts: ({ publisher }) => Buffer.compare(publisher, image.record.publisher) === 0,
   });
-  expect((await trusting.facts({ images: ['public'] }, {})).images[0]?.kind).toBe('known');
+  expect((await trusting.facts(['public'])).images[0]?.kind).toBe('known');
   const proving = planningOf({ published: [image], origin: glanceWith(image) });
-  expect((await proving.facts({ images: ['public'] }, {})).images[0]?.kind).toBe('known');
-  await expect(planningOf({ published: [image] }).facts({ images: ['public'] }, {})).rejects.toMatchObject({
+  expect((await proving.facts(['public'])).images[0]?.kind).toBe('known');
+  await expect(planningOf({ published: [image] }).facts(['public'])).rejects.toMatchObject({
     code: 'DAEMON_IMAGE_NOT_FOUND',
     message: expect.stringMatching(/public .*Run the command on the seeder/),
   });
@@ -156,9 +157,9 @@ test('a public image is known by a member whose word counts, or by the hash that
 
 test('a private image is known to who can ask Glance for its hash, and to nobody else', async () => {
   const image = await sample('private', 2, project);
-  const facts = await planningOf({ published: [image], origin: glanceWith(image) }).facts({ images: ['private'] }, {});
+  const facts = await planningOf({ published: [image], origin: glanceWith(image) }).facts(['private']);
   expect(facts.images[0]).toMatchObject({ kind: 'known', domain: 'project:p1' });
-  await expect(planningOf({ published: [image] }).facts({ images: ['private'] }, {})).rejects.toMatchObject({
+  await expect(planningOf({ published: [image] }).facts(['private'])).rejects.toMatchObject({
     code: 'DAEMON_IMAGE_NOT_FOUND',
   });
 });
@@ -166,16 +167,16 @@ test('a private image is known to who can ask Glance for its hash, and to nobody
 test('of an image that only Glance knows the size counts; one of which another hash is told does as well', async () => {
   const [fresh, stale] = [await sample('image', 3), await sample('other content', 2)];
   const origin = glanceWith(fresh);
-  const alone = await planningOf({ origin }).facts({ images: ['image'] }, {});
+  const alone = await planningOf({ origin }).facts(['image']);
   expect(alone.images[0]).toMatchObject({ kind: 'unmade', imageBytes: 3 * CHUNK });
   const replaced = { ...stale, record: { ...stale.record, ref: imageRef('image') } };
-  const misled = await planningOf({ origin, published: [replaced] }).facts({ images: ['image'] }, {});
+  const misled = await planningOf({ origin, published: [replaced] }).facts(['image']);
   expect(misled.images[0]).toMatchObject({ kind: 'unmade', why: expect.stringContaining('trust.publishers') });
 });
 
 test('all images that nobody knows are named at once, with what the store says of each', async () => {
   const planning = planningOf({ origin: glanceWith() });
-  await expect(planning.facts({ images: ['a', 'b'] }, {})).rejects.toThrow(/a \(.*ORIGIN_NOT_FOUND\), b \(/);
+  await expect(planning.facts(['a', 'b'])).rejects.toThrow(/a \(.*ORIGIN_NOT_FOUND\), b \(/);
 });
 
 test('two images that share a pack name it once, and a member that is silent says why', async () => {
@@ -204,7 +205,7 @@ test('two images that share a pack name it once, and a member that is silent say
       throw new CodedError('SWARM_UNREACHABLE', 'gone');
     },
     askLink: async () => ({ linkBytesPerSecond: -1 }),
-  }).facts({ images: ['one', 'both'] }, {});
+  }).facts(['one', 'both']);
   expect(facts.packs.length).toBe(2);
   expect(facts.images.map((image) => image.kind === 'known' && image.chunks)).toEqual([
     [{ pack: 0, runs: [0, 4] }],

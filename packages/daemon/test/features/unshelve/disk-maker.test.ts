@@ -13,7 +13,7 @@ import type { FetchNode } from '../../../../image/test/support/fetch-node.ts';
 import { collect } from '../../../../image/test/support/streams.ts';
 import { createTestNode, ingestBytes } from '../../../../image/test/support/test-node.ts';
 import { createBaseDigests } from '../../../src/features/unshelve/base-digests.ts';
-import { createDiskMaker } from '../../../src/features/unshelve/disk-maker.ts';
+import { makeDisk } from '../../../src/features/unshelve/disk-maker.ts';
 import type { MadeDisk } from '../../../src/features/unshelve/disk-maker.ts';
 
 const CLUSTER = 65536;
@@ -67,8 +67,8 @@ describeWith(['qemu-utils'], 'a prepared disk', () => {
     const node = createFetchNode(shelving, [shelving]);
     const digestDeps = { compute, clock: systemClock, logger: silentLogger };
     const baseDigests = createBaseDigests(digestDeps, { directory: pathOf('digests') });
-    const request = { record, basePath: pathOf('original.raw'), backingFile: pathOf('original.raw') };
-    return { made: await createDiskMaker({ ...node, baseDigests }).make(request, { signal }), node };
+    const request = { record, basePath: pathOf('original.raw') };
+    return { made: await makeDisk({ ...node, baseDigests }, request, { signal }), node };
   }
 
   test.for([

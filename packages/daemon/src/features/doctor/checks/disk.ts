@@ -2,8 +2,9 @@ import { mkdtemp, open, rm, stat, statfs, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { errorCode, formatBytes, formatRate } from '@quarry/runtime';
+import type { Abortable } from '../../../waiting.ts';
 import { findingsOf } from '../patient.ts';
-import type { Looking, Patient } from '../patient.ts';
+import type { Patient } from '../patient.ts';
 
 const MIN_FREE_BYTES = 2 ** 30;
 const MIN_FREE_PART = 0.03;
@@ -76,7 +77,7 @@ const ENOUGH_MS = 3000;
 /** Writes at most 32 MiB beside the store, syncs and deletes them. */
 export async function checkDiskSpeed(
   { config, clock, random }: Patient,
-  { signal }: Looking,
+  { signal }: Abortable,
 ): Promise<readonly FindingView[]> {
   const { ok, warning, error } = findingsOf('disk-speed');
   const path = join(

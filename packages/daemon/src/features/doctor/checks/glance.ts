@@ -1,13 +1,15 @@
-import { access, constants, readFile, readdir } from 'node:fs/promises';
-import type * as NodeHttps from 'node:https';
+import { access, constants, readdir, readFile } from 'node:fs/promises';
 import type { IncomingMessage } from 'node:http';
+import type * as NodeHttps from 'node:https';
 import process from 'node:process';
 import type { FindingView } from '@quarry/console';
 import { errorCode, formatRate, trustHostAuthorities } from '@quarry/runtime';
 import { http } from '../../../control/node-http.ts';
+import { messageOf } from '../../../daemon-error.ts';
 import { tokenFrom } from '../../../open-origin.ts';
+import type { Abortable } from '../../../waiting.ts';
 import { findingsOf } from '../patient.ts';
-import type { Looking, Patient } from '../patient.ts';
+import type { Patient } from '../patient.ts';
 
 export type GlanceSeen =
   | { readonly kind: 'none' }
@@ -26,7 +28,7 @@ export type GlanceSeen =
     };
 
 /** Requests the front page of Glance or of the web server, and lists one image if there is a token. */
-export async function describeGlance({ config, clock }: Patient, { signal }: Looking): Promise<GlanceSeen> {
+export async function describeGlance({ config, clock }: Patient, { signal }: Abortable): Promise<GlanceSeen> {
   const url = config.gateway.glance || config.origin.url;
   if (url === '') return { kind: 'none' };
   try {
@@ -40,7 +42,7 @@ export async function describeGlance({ config, clock }: Patient, { signal }: Loo
     return { kind: 'answered', url, status, tookMs, clockAheadMs, ...(await list(config.origin, ca, signal)) };
   } catch (error) {
     signal.throwIfAborted();
-    return { kind: 'silent', url, why: errorCode(error) ?? (error instanceof Error ? error.message : String(error)) };
+    return { kind: 'silent', url, why: errorCode(error) ?? messageOf(error) };
   }
 }
 
@@ -111,7 +113,7 @@ async function list(
   try {
     token = await readToken();
   } catch (error) {
-    return { ...none, tokenTrouble: error instanceof Error ? error.message : String(error) };
+    return { ...none, tokenTrouble: messageOf(error) };
   }
   const { status } = await ask(
     `${origin.url.replace(/\/$/, '')}/v2/images?limit=1`,

@@ -1,9 +1,10 @@
 import type { FindingView } from '@quarry/console';
 import { counted, formatDuration, shuffled } from '@quarry/runtime';
-import { explainConnection, knock, tcpOf } from '../../../cluster/explain-connection.ts';
+import { explainConnection, probePort, tcpOf } from '../../../cluster/explain-connection.ts';
 import { version as ownVersion } from '../../../version.ts';
+import type { Abortable } from '../../../waiting.ts';
 import { findingsOf } from '../patient.ts';
-import type { DaemonFacts, Looking, Patient } from '../patient.ts';
+import type { DaemonFacts, Patient } from '../patient.ts';
 
 /** Older attempts of hosts with another cluster key are not reported: the operator may have corrected them. */
 const RECENT_MS = 10 * 60_000;
@@ -137,7 +138,7 @@ const SETTLED_MS = 5 * 60_000;
 const MANY_MEMBERS = 6;
 
 /** Checks connections in both directions. Often a firewall is open in one direction only. */
-export async function checkReachability(patient: Patient, { signal }: Looking): Promise<readonly FindingView[]> {
+export async function checkReachability(patient: Patient, { signal }: Abortable): Promise<readonly FindingView[]> {
   const { daemon, clock, random } = patient;
   const { ok, warning } = findingsOf('reachability');
   const ports =
@@ -152,7 +153,7 @@ export async function checkReachability(patient: Patient, { signal }: Looking): 
       const troubles = await Promise.all(
         addresses.map(async (address) => {
           const tcp = tcpOf(address);
-          return tcp ? await knock(tcp, { clock, signal }) : 'not a TCP address';
+          return tcp ? await probePort(tcp, { clock, signal }) : 'not a TCP address';
         }),
       );
       return troubles.includes(undefined) ? undefined : `${addresses[0]}: ${troubles[0]}`;
@@ -194,7 +195,7 @@ export async function checkReachability(patient: Patient, { signal }: Looking): 
 /** Without a daemon: tries to connect to the nodes in `network.bootstrap`. */
 async function bootstrapFindings(
   { config: { network }, clock, keys }: Patient,
-  { signal }: Looking,
+  { signal }: Abortable,
 ): Promise<readonly FindingView[]> {
   const { ok, error, warning } = findingsOf('bootstrap');
   const { bootstrap, clusterKeyFile } = network;

@@ -6,11 +6,12 @@ import process from 'node:process';
 import type { FindingView } from '@quarry/console';
 import { digestBackend } from '@quarry/content';
 import { errorCode, formatBytes } from '@quarry/runtime';
-import { knock, tcpOf } from '../../../cluster/explain-connection.ts';
+import { probePort, tcpOf } from '../../../cluster/explain-connection.ts';
 import type { TcpAddress } from '../../../cluster/explain-connection.ts';
 import { findLinkSpeed } from '../../../cluster/link-speed.ts';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { openFileLimit } from '../../../metrics/open-metrics.ts';
+import type { Abortable } from '../../../waiting.ts';
 import { findingsOf } from '../patient.ts';
 import type { Patient } from '../patient.ts';
 import type { GlanceSeen } from './glance.ts';
@@ -140,7 +141,7 @@ interface Port extends TcpAddress {
 /** Checks whether the ports are free, or if the daemon runs, whether it listens on them. */
 export async function checkPorts(
   { config, daemon, clock }: Patient,
-  { signal }: { readonly signal: AbortSignal },
+  { signal }: Abortable,
 ): Promise<readonly FindingView[]> {
   const { ok, error } = findingsOf('ports');
   const ports = portsOf(config).filter(({ port }) => port !== 0);
@@ -148,7 +149,7 @@ export async function checkPorts(
   for (const { setting, host, port } of ports) {
     const at = `${host}:${port} (${setting})`;
     const trouble = daemon
-      ? await knock({ host: reachable(host), port }, { clock, signal })
+      ? await probePort({ host: reachable(host), port }, { clock, signal })
       : await listenOnce(host, port);
     if (trouble === undefined) continue;
     if (daemon)

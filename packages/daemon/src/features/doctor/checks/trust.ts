@@ -3,6 +3,7 @@ import { isIP } from 'node:net';
 import { join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { counted, errorCode } from '@quarry/runtime';
+import { messageOf } from '../../../daemon-error.ts';
 import { findingsOf } from '../patient.ts';
 import type { Patient } from '../patient.ts';
 
@@ -48,7 +49,7 @@ export async function checkClusterKey({ config, keys }: Patient): Promise<readon
       ok(`only the user of Quarry can read the cluster key. Its fingerprint must be ${fingerprint} on all hosts`),
     );
   } catch (cause) {
-    const says = cause instanceof Error ? cause.message : String(cause);
+    const says = messageOf(cause);
     findings.push(
       error(
         says,

@@ -1,3 +1,5 @@
+import type { Waiting } from '@quarry/runtime';
+
 /**
  * Writes into Nova's `instances_path` for the daemon, which has another user. `open-placer.ts` does the work in a small
  * process of Nova's user. `placer-client.ts` has the same methods, and calls that process.
@@ -16,10 +18,6 @@ export interface Placer {
   /** Removes the stand-in of a snapshot that Nova deleted. */
   release(snapshot: { readonly snapshot: string }, waiting?: Waiting): Promise<void>;
   status(waiting?: Waiting): Promise<PlacerStatus>;
-}
-
-export interface Waiting {
-  readonly signal?: AbortSignal | undefined;
 }
 
 /** Ids of an image in Glance and of an instance in Nova. */

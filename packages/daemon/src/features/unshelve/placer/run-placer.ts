@@ -1,8 +1,9 @@
-import { once } from 'node:events';
 import process from 'node:process';
-import type { Clock, Logger } from '@quarry/runtime';
+import type { Session } from '../../../cli/feature-cli.ts';
+import { createLog } from '../../../cli/log.ts';
 import { claimSocket, closeServer, listenOn } from '../../../control/control-server.ts';
 import { findInheritedSocket, parseListenFds } from '../../../listen-fds.ts';
+import { untilAborted } from '../../../waiting.ts';
 import { readNovaConfig } from './nova-config.ts';
 import { openPlacer } from './open-placer.ts';
 import { createPlacerServer } from './serve-placer.ts';
@@ -20,19 +21,12 @@ export interface PlacerOptions {
   readonly novaSet?: readonly string[];
 }
 
-interface PlacerDeps {
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly signal: AbortSignal;
-  /** Gives a clean stop this much more time. */
-  readonly stopLater: (ms: number) => void;
-}
-
 /** Serves the daemon of this host until the signal aborts. */
 export async function runPlacer(
   { listen, novaConfig: files, novaSet: overrides }: PlacerOptions,
-  { clock, logger, signal, stopLater }: PlacerDeps,
+  { clock, signal, stopLater }: Session,
 ): Promise<void> {
+  const logger = createLog({ level: 'info', format: 'auto' });
   const inherited = findInheritedSocket(parseListenFds(process.env, process.pid), SOCKET_NAME);
   if (!inherited && listen === undefined)
     throw new Error('there is no socket: start quarry-placer.socket, or name one with --listen');
@@ -48,7 +42,7 @@ export async function runPlacer(
     await listenOn(server, listen);
   }
   logger.info('ready', { instancesPath: nova.instancesPath });
-  if (!signal.aborted) await once(signal, 'abort');
+  await untilAborted(signal);
   await closeServer(server);
   for (let leftMs = STOP_MS; placer.standIns > 0 && leftMs > 0; leftMs -= POLL_MS) await clock.sleep(POLL_MS);
   await placer.cleanUp();

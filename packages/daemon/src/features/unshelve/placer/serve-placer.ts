@@ -1,9 +1,10 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import { isCodedError } from '@quarry/runtime';
-import type { Logger } from '@quarry/runtime';
+import type { Logger, Waiting } from '@quarry/runtime';
 import { http } from '../../../control/node-http.ts';
+import { messageOf } from '../../../daemon-error.ts';
 import { PlacerError } from './placer-error.ts';
-import type { Placer, Waiting } from './placer.ts';
+import type { Placer } from './placer.ts';
 
 /** The query of a request. */
 type Fields = Readonly<Record<string, string>>;
@@ -35,7 +36,7 @@ export function createPlacerServer(placer: Placer, logger: Logger): Server {
       send(response, 200, result ?? {});
     } catch (error) {
       const code = isCodedError(error) ? error.code : 'PLACER_FAILED';
-      const message = error instanceof Error ? error.message : String(error);
+      const message = messageOf(error);
       if (code === 'PLACER_FAILED') logger.error('a request failed', { path, error });
       send(response, 500, { code, message });
     }

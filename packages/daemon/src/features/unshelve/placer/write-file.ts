@@ -1,6 +1,6 @@
 import { open, rm } from 'node:fs/promises';
 import { pipeline } from 'node:stream/promises';
-import type { Waiting } from './placer.ts';
+import type { Waiting } from '@quarry/runtime';
 
 /** As qemu-img and Nova create their files. */
 const MODE = 0o644;

@@ -1,13 +1,19 @@
+import { once } from 'node:events';
 import { createSemaphore } from '@quarry/runtime';
-import type { Clock } from '@quarry/runtime';
-import { DaemonError } from './daemon-error.ts';
+import type { Clock, Waiting } from '@quarry/runtime';
+import { codesOf, DaemonError } from './daemon-error.ts';
 
-/** Aborts the work after `ms`. Rejects like the work does. */
+/** Like `Waiting`, but the signal is required. */
+export interface Abortable {
+  readonly signal: AbortSignal;
+}
+
+/** Aborts the work after `ms`, with DAEMON_MEMBER_STALLED. Rejects like the work does. */
 export async function within<T>(
   clock: Clock,
   ms: number,
   signal: AbortSignal | undefined,
-  work: (waiting: { readonly signal: AbortSignal }) => Promise<T>,
+  work: (waiting: Abortable) => Promise<T>,
 ): Promise<T> {
   const late = new AbortController();
   const cancel = clock.after(ms, () =>
@@ -18,6 +24,26 @@ export async function within<T>(
   } finally {
     cancel();
   }
+}
+
+/** Whether `within` aborted the work. */
+export function isTimeout(error: unknown): boolean {
+  return codesOf(error).includes('DAEMON_MEMBER_STALLED');
+}
+
+/** Stops waiting when the signal aborts, and rejects with its reason. The work itself goes on. */
+export function unlessAborted<T>(work: Promise<T>, { signal }: Waiting): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const onAbort = (): void => reject(signal?.reason);
+    if (signal?.aborted) onAbort();
+    signal?.addEventListener('abort', onAbort, { once: true });
+    void work.then(resolve, reject).finally(() => signal?.removeEventListener('abort', onAbort));
+  });
+}
+
+/** Resolves when the signal aborts. */
+export async function untilAborted(signal: AbortSignal): Promise<void> {
+  if (!signal.aborted) await once(signal, 'abort');
 }
 
 /** Maximum number of hosts that are asked at the same time. */
@@ -31,7 +57,7 @@ const ANSWER_MS = 5000;
 export async function askEach<Host>(
   hosts: readonly Host[],
   { clock, signal }: { readonly clock: Clock; readonly signal?: AbortSignal | undefined },
-  ask: (host: Host, waiting: { readonly signal: AbortSignal }) => Promise<void>,
+  ask: (host: Host, waiting: Abortable) => Promise<void>,
   missed: (host: Host, error: unknown) => void,
 ): Promise<void> {
   const slots = createSemaphore(CONCURRENT);
