@@ -1,4 +1,5 @@
 import { CodedError } from '@quarry/runtime';
+import { rate } from '../config/value-kind.ts';
 
 type CliErrorCode =
   /** An argument or option is wrong. */
@@ -9,3 +10,29 @@ type CliErrorCode =
   | 'CLI_NOT_CONNECTED';
 
 export class CliError extends CodedError<CliErrorCode> {}
+
+/** The error for a wrong value of an option. */
+export function badOption(flag: string, value: unknown, expected: string): CliError {
+  return new CliError('CLI_BAD_ARGUMENT', `${flag} is ${JSON.stringify(value)}, but must be ${expected}`);
+}
+
+/** Parses the value of an option as a whole number from 1 to `max`. */
+export function countOption(flag: string, text: string, max = Infinity): number {
+  const value = Number(text);
+  if (Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
+  throw badOption(flag, text, max === Infinity ? 'a whole number from 1' : `1 to ${max}`);
+}
+
+/** Parses the value of an option as bytes per second. */
+export function rateOption(flag: string, text: string): number {
+  const value = rate.parse(text);
+  if (value !== undefined && value >= 1) return value;
+  throw badOption(flag, text, rate.says);
+}
+
+/** Parses the value of an option such as `10` or `10%`. */
+export function percentOption(flag: string, text: string): number {
+  const value = Number(text.replace(/%\s*$/, ''));
+  if (value > 0 && value <= 100) return value;
+  throw badOption(flag, text, 'a percentage above 0 and up to 100, such as 10%');
+}

@@ -1,9 +1,9 @@
-import { parseDuration } from '@quarry/runtime';
 import type { AuditEntry } from '@quarry/console';
-import { listChanges } from '../control/control-api.ts';
-import { CliError } from '../cli/cli-error.ts';
+import { parseDuration } from '@quarry/runtime';
+import { badOption, countOption } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import type { Cli, Names } from '../cli/feature-cli.ts';
+import { listChanges } from '../control/control-api.ts';
 
 /** Adds `audit`, which lists changes by operators. */
 export function addAudit(cli: Cli): void {
@@ -15,13 +15,10 @@ export function addAudit(cli: Cli): void {
     .addHelpText('after', examples('quarry audit', 'quarry audit --since 7d --json'));
   cli.run(
     command,
-    async ({ send, terminal, names, clock }, { since, limit }: { since: string; limit: string }) => {
-      const count = Number(limit);
-      if (!Number.isInteger(count) || count < 1 || count > 10_000)
-        throw new CliError('CLI_BAD_ARGUMENT', `--limit is ${JSON.stringify(limit)}, but must be 1 to 10000`);
+    async ({ send, print, clock }, { since, limit }: { since: string; limit: string }) => {
+      const count = countOption('--limit', limit, 10_000);
       const entries = await send(listChanges, { sinceMs: timeOf(since, clock.wallMs()), limit: count });
-      const text = terminal.isJson ? '' : entriesText(entries, await names());
-      terminal.result(entries, () => text);
+      await print(entries, entriesText);
     },
     { worksOffline: true },
   );
@@ -31,7 +28,7 @@ function timeOf(text: string, nowMs: number): number {
   const back = parseDuration(text);
   const time = back === undefined ? Date.parse(text) : nowMs - back;
   if (!Number.isNaN(time)) return Math.floor(time);
-  throw new CliError('CLI_BAD_ARGUMENT', `--since is ${JSON.stringify(text)}, but must be a duration or a date`);
+  throw badOption('--since', text, 'a duration or a date');
 }
 
 function entriesText(entries: readonly AuditEntry[], names: Names): string {

@@ -28,29 +28,26 @@ export function addBan(cli: Cli): void {
     .option('--unlock', 'Admit every host with the cluster key again')
     .option('--node <host>', 'Make the change on another host, which must trust this one')
     .addHelpText('after', examples('quarry ban compute-7 --reason "broken disk" --cluster', 'quarry ban --lock'));
-  cli.run(command, async ({ send, terminal, names }, flags: BanFlags, [peer]) => {
+  cli.run(command, async ({ send, print }, flags: BanFlags, [peer]) => {
     const { reason = '', remove, cluster: isClusterWide, lock, unlock, node } = flags;
     if (lock === true || unlock === true) {
       if (peer !== undefined || lock === unlock)
         throw new CliError('CLI_BAD_ARGUMENT', '--lock and --unlock change the whole cluster: use one, without a host');
       const report = await send(api.lock, { isLocked: lock === true, node });
-      const text = terminal.isJson ? '' : clusterLine(report, await names());
-      return terminal.result(report, () => `The cluster is ${lock ? 'locked' : 'unlocked'}. ${text}`);
+      return await print(
+        report,
+        (_, names) => `The cluster is ${lock ? 'locked' : 'unlocked'}. ${clusterLine(report, names)}`,
+      );
     }
-    if (peer === undefined) {
-      const bans = await send(api.listBans);
-      const text = terminal.isJson ? '' : bansText(bans, await names());
-      return terminal.result(bans, () => text);
-    }
+    if (peer === undefined) return await print(await send(api.listBans), bansText);
     if (remove !== true && reason === '')
       throw new CliError('CLI_BAD_ARGUMENT', '--reason is missing: say why the host is banned');
     const request = { peer, isClusterWide, node };
     const done = await (remove ? send(api.unban, request) : send(api.ban, { ...request, reason }));
-    if (terminal.isJson) return terminal.result(done, String);
-    const known = await names();
     const state = remove ? (done.wasBanned === false ? 'was not banned' : 'is no longer banned') : 'is banned';
-    const lines = [`${known.host(done.peer)} ${state}.`, ...(done.cluster ? [clusterLine(done.cluster, known)] : [])];
-    terminal.result(done, () => lines.join(' '));
+    await print(done, (_, known) =>
+      [`${known.host(done.peer)} ${state}.`, ...(done.cluster ? [clusterLine(done.cluster, known)] : [])].join(' '),
+    );
   });
 }
 

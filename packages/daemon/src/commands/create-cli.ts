@@ -1,11 +1,10 @@
-import type { Waiting } from '@quarry/runtime';
 import type { Command } from 'commander';
 import { configKeys } from '../catalogue.ts';
 import type { Cli, CliContext, Names, Session } from '../cli/feature-cli.ts';
 import { showNames } from '../control/control-api.ts';
 import type { ControlCall } from '../control/control-call.ts';
-import type { ControlClient } from '../control/control-client.ts';
-import type { Progress, Progressing } from '../daemon.ts';
+import type { ControlClient, SendCall } from '../control/control-client.ts';
+import type { Progress } from '../daemon.ts';
 import { loadConfig } from '../load-config.ts';
 import { addClientFlags, clientOf, isRemote } from './client-of.ts';
 import { addConfigFlags, clientKeys, configOf, flagsOf } from './config-flags.ts';
@@ -13,62 +12,42 @@ import { runNode } from './daemons.ts';
 import { withDaemon } from './with-daemon.ts';
 
 export function createCli(program: Command, context: CliContext): Cli {
-  const { signal } = context;
-  const cli: Cli = {
+  return {
     program,
     run(command, action, { hasAllSettings, settings = [], worksOffline, mayCreate = false, isLocalOnly } = {}) {
       const addFlags = isLocalOnly ? addConfigFlags : addClientFlags;
       const keys = hasAllSettings ? configKeys : [...clientKeys, ...settings];
-      addFlags(command, keys, ['node.dataDirectory', ...settings]).action(async () => {
-        const terminal = context.terminal();
-        const usual = { signal, onProgress: (progress: Progress) => terminal.progress(progress) };
-        const act = async (connect: () => Promise<ControlClient>): Promise<void> => {
-          const send = async <Result, Args extends object>(
-            call: ControlCall<Result, Args>,
-            args: Args = {} as Args,
-            options: Waiting & Progressing = {},
-          ) => (await connect()).call(call, args, { ...usual, ...options });
-          const names = async (): Promise<Names> => {
-            const { images, hosts } = await send(showNames);
-            return { image: (id) => images[id] ?? id, host: (peer) => hosts[peer] || peer };
-          };
-          const session: Session = {
-            ...context,
-            send,
-            names,
-            isRemote: isRemote(command),
-            config: () => configOf(command),
-            flags: () => flagsOf(command),
-            terminal,
-            sendToStore: <Result, Args extends object>(
-              call: ControlCall<Result, Args>,
-              args: Args = {} as Args,
-              options: Waiting & Progressing = {},
-            ) =>
-              withDaemon(configOf(command), context, { isLocal: true, command }, (client) =>
-                client.call(call, args, { ...usual, ...options }),
-              ),
-            runNode: (file) => runNode(() => loadConfig({ file }), context),
-          };
-          await action(session, command.opts(), command.args);
-        };
-        await (worksOffline
-          ? withDaemon(configOf(command), context, { isLocal: true, mayCreate, command }, (client) =>
-              act(async () => client),
-            )
-          : act(() => clientOf(command)));
-      });
-    },
-    ask(command, request, toText, check, flags) {
-      const action = async (session: Session, options: Parameters<typeof toText>[1], args: readonly string[]) => {
-        const { send, names, terminal } = session;
-        const result = await request(send, options, args);
-        const text = terminal.isJson ? '' : await toText(result, options, names);
-        terminal.result(result, () => text);
-        check?.(result, options);
-      };
-      cli.run(command, action, flags);
+      const act = (client?: ControlClient) =>
+        action(createSession(command, context, client), command.opts(), command.args);
+      addFlags(command, keys, ['node.dataDirectory', ...settings]).action(() =>
+        worksOffline ? withDaemon(configOf(command), context, { isLocal: true, mayCreate, command }, act) : act(),
+      );
     },
   };
-  return cli;
+}
+
+/** Without `connected`, each call finds the daemon anew: `quarry join` changes the configuration between calls. */
+function createSession(command: Command, context: CliContext, connected: ControlClient | undefined): Session {
+  const terminal = context.terminal();
+  const usual = { signal: context.signal, onProgress: (progress: Progress) => terminal.progress(progress) };
+  const send: SendCall = async <Result>(call: ControlCall<Result>, args = {}, options = {}) => {
+    const client = connected ?? (await clientOf(command));
+    return await client.call(call, args, { ...usual, ...options });
+  };
+  return {
+    ...context,
+    terminal,
+    send,
+    sendToStore: (call) =>
+      withDaemon(configOf(command), context, { isLocal: true, command }, (client) => client.call(call, {}, usual)),
+    async print(result, toText) {
+      const known = terminal.isJson ? undefined : await send(showNames);
+      const names: Names = { image: (id) => known?.images[id] ?? id, host: (peer) => known?.hosts[peer] || peer };
+      terminal.result(result, () => toText(result, names));
+    },
+    isRemote: isRemote(command),
+    config: () => configOf(command),
+    flags: () => flagsOf(command),
+    runNode: (file) => runNode(() => loadConfig({ file }), context),
+  };
 }

@@ -14,6 +14,7 @@ import type { Terminal } from '../cli/terminal.ts';
 import type { RunningDaemon, StartOptions } from '../compose.ts';
 import type { Config, ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
+import type { SeedReport } from '../daemon.ts';
 import { showJoinToken } from '../features/join/api.ts';
 import { untilAborted } from '../waiting.ts';
 import { addConfigFlags, configOf } from './config-flags.ts';
@@ -96,22 +97,11 @@ export function addSeed({ program }: Cli, context: CliContext): void {
               onProgress: (progress) => process.stderr.isTTY && terminal.progress(progress),
             },
           );
-      terminal.result({ event: 'seeded', ...report }, () =>
-        [
-          ...report.images.map(
-            (image) =>
-              `seeded ${[image.name, shortId(image)].join(' ').trim()}: ${formatBytes(image.imageBytes)}, ${formatBytes(image.newBytes)} new, ${formatDuration(image.durationMs)}`,
-          ),
-          ...report.failures.map((failure) => `not seeded ${failure.image}: ${failure.message}`),
-          ...(isWatchOnly || report.images.length + report.failures.length > 0
-            ? []
-            : [
-                paths.length === 0 && config.origin.kind === 'none'
-                  ? 'nothing seeded: name image files or directories, or set [origin] and [watch] in the configuration'
-                  : 'nothing seeded: no image was found. The log names what was skipped',
-              ]),
-        ].join('\n'),
-      );
+      const hint =
+        paths.length === 0 && config.origin.kind === 'none'
+          ? 'nothing seeded: name image files or directories, or set [origin] and [watch] in the configuration'
+          : 'nothing seeded: no image was found. The log names what was skipped';
+      terminal.result({ event: 'seeded', ...report }, () => seededText(report) || (isWatchOnly ? '' : hint));
       if (report.images.length === 0 && report.failures.length > 0) {
         throw new CliError(
           'CLI_INCOMPLETE',
@@ -126,6 +116,14 @@ export function addSeed({ program }: Cli, context: CliContext): void {
       await daemon.close();
     }
   });
+}
+
+function seededText({ images, failures }: SeedReport): string {
+  const seeded = images.map(
+    (image) =>
+      `seeded ${[image.name, shortId(image)].join(' ').trim()}: ${formatBytes(image.imageBytes)}, ${formatBytes(image.newBytes)} new, ${formatDuration(image.durationMs)}`,
+  );
+  return [...seeded, ...failures.map(({ image, message }) => `not seeded ${image}: ${message}`)].join('\n');
 }
 
 /** Waits until nodes hold enough copies of what this seeder gave them. Never rejects, so that the daemon is closed in order. */

@@ -4,7 +4,6 @@ import { addConfirmFlags, confirm } from '../cli/confirm.ts';
 import type { ConfirmFlags } from '../cli/confirm.ts';
 import type { Cli } from '../cli/feature-cli.ts';
 import * as api from '../control/control-api.ts';
-import { pause, resume } from '../control/control-api.ts';
 import type { DrainView } from '../daemon.ts';
 
 const ROUND_MS = 2000;
@@ -41,10 +40,8 @@ export function addDrain(cli: Cli): void {
     .description('Let a drained host take images again')
     .option('--node <host>', 'Another host, which must trust this one')
     .addHelpText('after', examples('quarry undrain', 'quarry undrain --node compute-7'));
-  cli.ask(
-    undrain,
-    (send, { node }: { node?: string }) => send(api.undrain, { node }),
-    () => 'This host takes new images again.',
+  cli.run(undrain, async ({ send, terminal }, { node }: { node?: string }) =>
+    terminal.result(await send(api.undrain, { node }), () => 'This host takes new images again.'),
   );
 }
 
@@ -56,27 +53,30 @@ function drainText({ isSafe, underWay, untaken, orphanPacks }: DrainView): strin
   ].join(' ');
 }
 
-const commands = [
+const pauseCommands = [
   {
     name: 'pause',
-    call: pause,
+    call: api.pause,
+    done: 'Paused: this host does not read from Glance.',
     about: 'Stop reading from Glance until "quarry resume"',
   },
-  { name: 'resume', call: resume, about: 'Read from Glance again after "quarry pause"' },
+  {
+    name: 'resume',
+    call: api.resume,
+    done: 'Resumed: this host reads from Glance again.',
+    about: 'Read from Glance again after "quarry pause"',
+  },
 ];
 
 export function addPause(cli: Cli): void {
-  for (const { name, call, about } of commands) {
+  for (const { name, call, about, done } of pauseCommands) {
     const command = cli.program
       .command(name)
       .description(about)
       .option('--node <host>', 'Another host, which must trust this one')
       .addHelpText('after', examples(`quarry ${name}`, `quarry ${name} --node compute-7`));
-    cli.ask(
-      command,
-      (send, { node }: { node?: string }) => send(call, { node }),
-      ({ isPaused }) =>
-        isPaused ? 'Paused: this host does not read from Glance.' : 'Resumed: this host reads from Glance again.',
+    cli.run(command, async ({ send, terminal }, { node }: { node?: string }) =>
+      terminal.result(await send(call, { node }), () => done),
     );
   }
 }

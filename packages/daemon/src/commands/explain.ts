@@ -1,9 +1,9 @@
 import type { FetchExplanation, FetchSummary } from '@quarry/console';
 import { formatBytes } from '@quarry/runtime';
-import { explainFetch, listFetches } from '../fetch-records/api.ts';
 import { examples } from '../cli/command-help.ts';
 import type { Cli, Names } from '../cli/feature-cli.ts';
 import { textTable } from '../cli/terminal.ts';
+import { explainFetch, listFetches } from '../fetch-records/api.ts';
 
 /** Adds `explain`, which says why a download took as long as it did. Without an argument, it lists recent downloads. */
 export function addExplain(cli: Cli): void {
@@ -12,18 +12,16 @@ export function addExplain(cli: Cli): void {
     .argument('[download]', 'Id of a download, or an image for its latest one; add @HOST for another host')
     .description('Explain why a download took long, or list the latest ones')
     .addHelpText('after', examples('quarry explain', 'quarry explain debian-12@compute-7'));
-  cli.run(command, async ({ send, terminal, names }, _, [what = '']) => {
+  cli.run(command, async ({ send, print }, _, [what = '']) => {
     const at = what.lastIndexOf('@');
     const [name, host] = at < 0 ? [what, ''] : [what.slice(0, at), what.slice(at + 1)];
     if (name !== '') {
       const explanation = await send(explainFetch, { rest: name, host });
       const { image } = explanation;
-      const imageName = terminal.isJson ? image : (await names()).image(image);
-      return terminal.result(explanation, (shown) => explanationText(shown).replaceAll(image, imageName));
+      return await print(explanation, (shown, names) => explanationText(shown).replaceAll(image, names.image(image)));
     }
     const downloads = (await send(listFetches, { host })).toSorted((a, b) => b.durationMs - a.durationMs);
-    const text = terminal.isJson ? '' : downloadsText(downloads, await names());
-    terminal.result(downloads, () => text);
+    await print(downloads, downloadsText);
   });
 }
 

@@ -68,6 +68,7 @@ export function createProgram(context: CliContext): Command {
     addSeed,
     addNode,
     addFetch,
+    addStatus,
     addExplain,
     addImages,
     addGc,
@@ -86,7 +87,6 @@ export function createProgram(context: CliContext): Command {
   ])
     add(cli, context);
   for (const feature of features) feature.addCommands?.(cli);
-  addStatus(program, context);
   groupCommands(program);
   for (const command of allCommands(program)) {
     if (command !== program && !command.options.some((option) => option.long === '--json')) {

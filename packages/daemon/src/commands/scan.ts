@@ -1,12 +1,14 @@
-import type { ConfigKey } from '../config/config.ts';
-import { count, rate } from '../config/value-kind.ts';
-import type { StormPlan } from '../scan/estimate-storm.ts';
-import { CliError } from '../cli/cli-error.ts';
+import { CliError, countOption, percentOption, rateOption } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
-import { existingPaths } from './daemons.ts';
-import type { Cli, CliContext } from '../cli/feature-cli.ts';
-import { addConfigFlags, configOf } from './config-flags.ts';
 import { exitCodes } from '../cli/exit-codes.ts';
+import type { Cli, CliContext } from '../cli/feature-cli.ts';
+import type { ConfigKey } from '../config/config.ts';
+import { createSkippedItems } from '../images/skipped-items.ts';
+import { estimateStorm } from '../scan/estimate-storm.ts';
+import type { StormPlan } from '../scan/estimate-storm.ts';
+import { scanText } from '../scan/scan-text.ts';
+import { addConfigFlags, configOf } from './config-flags.ts';
+import { existingPaths } from './daemons.ts';
 
 const originKeys: readonly ConfigKey[] = [
   'origin.kind',
@@ -52,8 +54,8 @@ export function addScan({ program }: Cli, context: CliContext): void {
     const flags = command.opts<ScanFlags>();
     const plan = stormPlanOf(flags);
     const options = {
-      sample: percentOf('--sample', flags.sample),
-      bytesPerSecond: rateOf('--rate', flags.rate),
+      sample: percentOption('--sample', flags.sample) / 100,
+      bytesPerSecond: rateOption('--rate', flags.rate),
     };
     const config = configOf(command);
     const isOrigin = config.origin.kind !== 'none';
@@ -61,8 +63,9 @@ export function addScan({ program }: Cli, context: CliContext): void {
       throw new CliError('CLI_BAD_ARGUMENT', 'name files or directories of images, or an origin with --origin');
     const paths = isOrigin ? what : await existingPaths(what);
     const terminal = context.terminal();
-    // what hashes and cuts is for those who scan only
-    const { createSkippedItems, domain, estimateStorm, scanImages, scanText, withImages } = await scanning();
+    const { domain } = await import('@quarry/content');
+    const { withImages } = await import('../image-sources.ts');
+    const { scanImages } = await import('../scan/scan-images.ts');
     const skipped = createSkippedItems(({ name, reason }) => terminal.note(`skipped ${name}: ${reason}`));
     const report = await withImages(config, paths, context.signal, skipped, async (sources, deps) => {
       if (sources.length === 0)
@@ -85,51 +88,16 @@ export function addScan({ program }: Cli, context: CliContext): void {
   });
 }
 
-async function scanning() {
-  const [{ domain }, { withImages }, { createSkippedItems }, { scanImages }, { scanText }, { estimateStorm }] =
-    await Promise.all([
-      import('@quarry/content'),
-      import('../image-sources.ts'),
-      import('../images/skipped-items.ts'),
-      import('../scan/scan-images.ts'),
-      import('../scan/scan-text.ts'),
-      import('../scan/estimate-storm.ts'),
-    ]);
-  return { createSkippedItems, domain, estimateStorm, scanImages, scanText, withImages };
-}
-
 function stormPlanOf({ storm, hosts, link, originLink }: ScanFlags): StormPlan | undefined {
   if (storm === undefined) {
     if (hosts === undefined) return undefined;
     throw new CliError('CLI_BAD_ARGUMENT', '--hosts needs --storm');
   }
-  const unshelves = countOf('--storm', storm);
+  const unshelves = countOption('--storm', storm);
   return {
     unshelves,
-    hosts: Math.min(unshelves, hosts === undefined ? unshelves : countOf('--hosts', hosts)),
-    linkBytesPerSecond: rateOf('--link', link),
-    originBytesPerSecond: rateOf('--origin-link', originLink),
+    hosts: Math.min(unshelves, hosts === undefined ? unshelves : countOption('--hosts', hosts)),
+    linkBytesPerSecond: rateOption('--link', link),
+    originBytesPerSecond: rateOption('--origin-link', originLink),
   };
-}
-
-function percentOf(flag: string, text: string): number {
-  const value = Number(/^(\d+(?:\.\d+)?) ?%?$/.exec(text.trim())?.[1] ?? Number.NaN) / 100;
-  if (value > 0 && value <= 1) return value;
-  throw wrong(flag, text, 'a percentage above 0 and up to 100, such as 10%');
-}
-
-function countOf(flag: string, text: string): number {
-  const value = count.parse(text);
-  if (value !== undefined && value < Infinity) return value;
-  throw wrong(flag, text, 'a whole number from 1');
-}
-
-function rateOf(flag: string, text: string): number {
-  const value = rate.parse(text);
-  if (value !== undefined && value >= 1) return value;
-  throw wrong(flag, text, rate.says);
-}
-
-function wrong(flag: string, text: string, says: string): CliError {
-  return new CliError('CLI_BAD_ARGUMENT', `${flag} is ${JSON.stringify(text)}, but must be ${says}`);
 }

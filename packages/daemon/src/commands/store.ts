@@ -1,13 +1,13 @@
 import type { ImageListing } from '@quarry/console';
-import { InvalidArgumentError, Option } from 'commander';
 import { counted, formatBytes } from '@quarry/runtime';
-import { size } from '../config/value-kind.ts';
-import * as api from '../control/control-api.ts';
+import { InvalidArgumentError, Option } from 'commander';
 import { examples } from '../cli/command-help.ts';
 import { addConfirmFlags, confirm } from '../cli/confirm.ts';
 import type { ConfirmFlags } from '../cli/confirm.ts';
 import type { Cli } from '../cli/feature-cli.ts';
 import { shortId, textTable } from '../cli/terminal.ts';
+import { size } from '../config/value-kind.ts';
+import * as api from '../control/control-api.ts';
 
 const worksOffline = true;
 
@@ -17,11 +17,12 @@ export function addImages(cli: Cli): void {
     .description('List the images that this host has or can download')
     .option('--by-demand', 'Sort by requests per day. A seeder counts all hosts, a node only itself')
     .addHelpText('after', examples('quarry images', 'quarry images --by-demand'));
-  cli.ask(
+  cli.run(
     command,
-    (send, { byDemand }: { byDemand?: boolean }) => send(api.listImages, { byDemand }),
-    (images, { byDemand }) => imagesText(byDemand ? images : images.toSorted((a, b) => a.name.localeCompare(b.name))),
-    undefined,
+    async ({ send, terminal }, { byDemand }: { byDemand?: boolean }) =>
+      terminal.result(await send(api.listImages, { byDemand }), (images) =>
+        imagesText(byDemand ? images : images.toSorted((a, b) => a.name.localeCompare(b.name))),
+      ),
     { worksOffline },
   );
 }

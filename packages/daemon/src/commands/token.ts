@@ -4,13 +4,13 @@ import { resolve } from 'node:path';
 import { errorCode } from '@quarry/runtime';
 import { Option } from 'commander';
 import type { Command } from 'commander';
-import { CliError } from '../cli/cli-error.ts';
+import { CliError, countOption } from '../cli/cli-error.ts';
 import { collect, examples } from '../cli/command-help.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
 import { textTable } from '../cli/terminal.ts';
 import { makeCertificate } from '../control/certificate.ts';
 import { createToken, listTokens, revokeToken } from '../control/control-api.ts';
-import type { TokenRole } from '../control/token-book.ts';
+import type { TokenRole, TokenView } from '../control/token-book.ts';
 import { consoleAddress } from '../daemon.ts';
 import { addConfigFlags, clientKeys, configOf } from './config-flags.ts';
 
@@ -33,32 +33,24 @@ export function addToken(cli: Cli, context: CliContext): void {
     .command('list')
     .description('List the tokens')
     .addHelpText('after', examples('quarry token list', 'quarry token list --json'));
-  cli.ask(
-    list,
-    (send) => send(listTokens),
-    (tokens) =>
-      tokens.length === 0
-        ? 'There are no tokens.'
-        : textTable(
-            ['name', 'role', 'created'],
-            tokens.map(({ name, role, createdMs }) => [name, role, new Date(createdMs).toISOString()]),
-          ),
-    undefined,
-    flags,
-  );
+  cli.run(list, async ({ send, terminal }) => terminal.result(await send(listTokens), tokensText), flags);
   const revoke = token
     .command('revoke')
     .argument('<name>', 'Name of the token')
     .description('Delete a token, which ends its access')
     .addHelpText('after', examples('quarry token revoke alice', 'quarry token revoke alice --json'));
-  cli.ask(
+  cli.run(
     revoke,
-    (send, _, [name = '']) => send(revokeToken, { name }),
-    ({ name, role }) => `Deleted the token ${name} (${role}).`,
-    undefined,
+    async ({ send, terminal }, _, [name = '']) =>
+      terminal.result(await send(revokeToken, { name }), ({ role }) => `Deleted the token ${name} (${role}).`),
     flags,
   );
   addCertificate(token, context);
+}
+
+function tokensText(tokens: readonly TokenView[]): string {
+  const rows = tokens.map(({ name, role, createdMs }) => [name, role, new Date(createdMs).toISOString()]);
+  return rows.length === 0 ? 'There are no tokens.' : textTable(['name', 'role', 'created'], rows);
 }
 
 function addCreate(cli: Cli, token: Command): void {
@@ -115,12 +107,10 @@ function addCertificate(token: Command, context: CliContext): void {
     );
   addConfigFlags(command, clientKeys).action(async () => {
     const { name, days, directory } = command.opts<CertificateFlags>();
-    if (!/^\d{1,4}$/.test(days) || Number(days) < 1 || Number(days) > MAX_DAYS)
-      throw new CliError('CLI_BAD_ARGUMENT', `--days is ${JSON.stringify(days)}, but must be 1 to ${MAX_DAYS}`);
     const made = await makeCertificate({
       directory: resolve(directory ?? configOf(command).node.dataDirectory),
       names: name ?? [hostname(), 'localhost', '127.0.0.1', '::1'],
-      days: Number(days),
+      days: countOption('--days', days, MAX_DAYS),
     });
     context
       .terminal()

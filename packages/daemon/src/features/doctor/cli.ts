@@ -5,6 +5,7 @@ import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { verifyStore } from '../../control/control-api.ts';
 import { codesOf } from '../../daemon-error.ts';
 import { examineHost } from './api.ts';
+import { healthOf } from './patient.ts';
 
 /** Scripts can tell from the exit code how bad the worst finding is. */
 const exitCodes: Readonly<Record<HealthView['level'], number>> = { ok: 0, warning: 1, error: 2 };
@@ -33,7 +34,6 @@ export function addCommands(cli: Cli): void {
       const isThorough = quick !== true;
       const findings = [...(await examine(session, isThorough)).findings];
       if (verify) findings.push(await examineChunks(session));
-      const { healthOf } = await import('./patient.ts');
       const health = healthOf(findings);
       terminal.result(health, (result) => toText(result, verbose === true));
       process.exitCode = exitCodes[health.level];
@@ -51,11 +51,16 @@ async function examine({ send, isRemote, config, clock, signal }: Session, isTho
     const isAbsent = codesOf(error).some((code) => code === 'CONTROL_NO_DAEMON' || code === 'CONTROL_NO_ROUTE');
     if (isRemote || !isAbsent) throw error;
   }
-  const [checks, { keyReader: keys }] = await Promise.all([
-    import('./examine.ts'),
-    import('../../cluster/open-network.ts'),
-  ]);
-  const host = { config: config(), role: undefined, daemon: undefined, clock, random: systemRandom, root: '/', keys };
+  const checks = await import('./examine.ts');
+  const host = {
+    config: config(),
+    role: undefined,
+    daemon: undefined,
+    clock,
+    random: systemRandom,
+    root: '/',
+    keys: checks.keyReader,
+  };
   return await checks.examine(host, { signal, isThorough });
 }
 

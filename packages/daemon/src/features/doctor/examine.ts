@@ -10,6 +10,8 @@ import { checkClusterKey, checkExposure, checkTrust } from './checks/trust.ts';
 import { findingsOf, healthOf } from './patient.ts';
 import type { Patient } from './patient.ts';
 
+export { keyReader } from '../../cluster/open-network.ts';
+
 type Check = (patient: Patient, looking: Abortable) => Promise<readonly FindingView[]>;
 
 /** Quick checks. They write a few small files at most, and the console repeats them. */

@@ -1,7 +1,7 @@
 /** `quarry doctor`: finds what is wrong with this host, and says what to do about it. `examine.ts` lists the checks. */
 import type { HealthView } from '@quarry/console';
-import { limitsOf } from '../../operator/limits.ts';
 import type { Core, Feature } from '../../node/node.ts';
+import { limitsOf } from '../../operator/limits.ts';
 import { version } from '../../version.ts';
 import { examineHost, showHealth } from './api.ts';
 import { addCommands } from './cli.ts';
@@ -17,13 +17,10 @@ export const doctor: Feature = {
     const { config, self, clock, random } = node;
     const startedMs = clock.now();
     const examine = async (isThorough: boolean, signal?: AbortSignal): Promise<HealthView> => {
-      const [checks, { keyReader: keys }] = await Promise.all([
-        import('./examine.ts'),
-        import('../../cluster/open-network.ts'),
-      ]);
+      const checks = await import('./examine.ts');
       const daemon = { ...(await factsOf(node)), uptimeMs: clock.now() - startedMs, checks: node.checks };
       return await checks.examine(
-        { config, role: self.role, clock, random, keys, root: '/', daemon },
+        { config, role: self.role, clock, random, keys: checks.keyReader, root: '/', daemon },
         { signal, isThorough },
       );
     };

@@ -2,20 +2,20 @@ import { lookup } from 'node:dns/promises';
 import { readFile } from 'node:fs/promises';
 import { text as textOf } from 'node:stream/consumers';
 import { errorCode } from '@quarry/runtime';
-import { pairUp, parseBatch, resolveBatch } from './batch.ts';
-import type { NamedHost, NamedUnshelve } from './batch.ts';
-import { planText } from './plan-text.ts';
-import { makePlan, planDefaults } from './make-plan.ts';
-import { gatherFacts } from './api.ts';
-import type { PlanFacts } from './api.ts';
-import { planLinks } from './plan-links.ts';
 import { CliError } from '../../cli/cli-error.ts';
 import type { Session } from '../../cli/feature-cli.ts';
+import { gatherFacts } from './api.ts';
+import type { PlanFacts } from './api.ts';
+import { pairUp, parseBatch, resolveBatch } from './batch.ts';
+import type { NamedHost, NamedUnshelve } from './batch.ts';
 import type { PlanFlags } from './cli.ts';
+import { makePlan, planDefaults } from './make-plan.ts';
+import { planLinks } from './plan-links.ts';
+import { planText } from './plan-text.ts';
 
 /** Gathers facts from the daemon, makes and prints the forecast. */
 export async function runPlan(session: Session, options: PlanFlags): Promise<void> {
-  const { send, names, terminal, clock, signal } = session;
+  const { send, print, clock, signal } = session;
   const ask = await askOf(options);
   const facts = await send(gatherFacts, { images: ask.images });
   const batch = ask.batch(facts);
@@ -23,15 +23,9 @@ export async function runPlan(session: Session, options: PlanFlags): Promise<voi
   const said = { host: options.link, origin: options.originLink, zone: options.zoneLink };
   const plan = await makePlan(
     { facts, unshelves },
-    {
-      ...planLinks(facts, said),
-      options: planDefaults,
-      clock,
-      signal,
-    },
+    { ...planLinks(facts, said), options: planDefaults, clock, signal },
   );
-  const text = terminal.isJson ? '' : planText(plan, await names());
-  terminal.result(plan, () => text);
+  await print(plan, planText);
 }
 
 interface Ask {

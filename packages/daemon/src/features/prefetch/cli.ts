@@ -1,9 +1,10 @@
-import { counted, formatBytes, formatRate, parseRate } from '@quarry/runtime';
-import { CliError } from '../../cli/cli-error.ts';
+import { counted, formatBytes, formatRate } from '@quarry/runtime';
+import { CliError, countOption, percentOption, rateOption } from '../../cli/cli-error.ts';
 import { collect, examples } from '../../cli/command-help.ts';
 import type { Cli, Names } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import type { SendCall } from '../../control/control-client.ts';
+import { finiteOrNull } from '../../json.ts';
 import { cancelPrefetch, listPrefetches, resumePrefetch, showPrefetch, startPrefetch, watchPrefetch } from './api.ts';
 import type { Coverage, PrefetchReport, PrefetchSummary } from './api.ts';
 
@@ -31,25 +32,19 @@ export function addCommands(cli: Cli): void {
       'after',
       examples('quarry prefetch debian-12 --to-zone rack-7 --percent 50', 'quarry prefetch debian-12 --replicas 3'),
     );
-  cli.run(command, async (session, options: TargetOptions, images) => {
-    const { send, terminal, names } = session;
-    if (images.length === 0) {
-      const plans = await send(listPrefetches);
-      const text = terminal.isJson ? '' : summariesText(plans, await names());
-      return terminal.result(plans, () => text);
-    }
+  cli.run(command, async ({ send, print }, options: TargetOptions, images) => {
+    if (images.length === 0) return await print(await send(listPrefetches), summariesText);
     const isWatched = options.detach !== true;
     const report = await send(startPrefetch, {
       images,
       nodes: options.toNode ?? [],
       zones: options.toZone ?? [],
-      percent: percentOf(options.percent),
-      ...(options.replicas === undefined ? {} : { replicasPerZone: replicasOf(options.replicas) }),
-      bytesPerSecond: options.planRate === undefined ? null : rateOf(options.planRate),
+      percent: percentOption('--percent', options.percent),
+      ...(options.replicas === undefined ? {} : { replicasPerZone: countOption('--replicas', options.replicas) }),
+      bytesPerSecond: options.planRate === undefined ? null : finiteOrNull(rateOption('--plan-rate', options.planRate)),
       watch: isWatched,
     });
-    const text = terminal.isJson ? '' : prefetchText(report, await names());
-    terminal.result(report, () => text);
+    await print(report, prefetchText);
     if (isWatched) checkComplete(report);
   });
 
@@ -67,12 +62,11 @@ export function addCommands(cli: Cli): void {
         'after',
         examples(`quarry prefetch ${name} 20261123-070000-1f3a`, `quarry prefetch ${name} 20261123-070000-1f3a --json`),
       );
-    cli.ask(
-      subcommand,
-      (send, _, [id = '']) => request(send, id),
-      async (report, _, names) => prefetchText(report, await names()),
-      check,
-    );
+    cli.run(subcommand, async ({ send, print }, _, [id = '']) => {
+      const report = await request(send, id);
+      await print(report, prefetchText);
+      check?.(report);
+    });
   };
   addPlanCommand('show', 'Show the progress of a prefetch, host by host', (send, id) =>
     send(showPrefetch, { rest: id }),
@@ -89,28 +83,6 @@ function checkComplete({ id, nodes }: PrefetchReport): void {
   if (missed === 0) return;
   const message = `${missed} of ${nodes.length} copies are incomplete. "quarry prefetch resume ${id}" tries again`;
   throw new CliError('CLI_INCOMPLETE', message, { details: { plan: id } });
-}
-
-function percentOf(text: string): number {
-  const percent = Number(text);
-  if (percent > 0 && percent <= 100) return percent;
-  throw badOption('percent', text, 'a number above 0, and 100 at most');
-}
-
-function replicasOf(text: string): number {
-  const replicas = Number(text);
-  if (Number.isSafeInteger(replicas) && replicas >= 1) return replicas;
-  throw badOption('replicas', text, 'a whole number from 1');
-}
-
-function rateOf(text: string): number {
-  const rate = parseRate(text);
-  if (rate !== undefined && rate >= 1 && rate !== Infinity) return rate;
-  throw badOption('plan-rate', text, `a rate, as in ${formatRate(200e6)}`);
-}
-
-function badOption(name: string, text: string, what: string): CliError {
-  return new CliError('CLI_BAD_ARGUMENT', `--${name} is ${JSON.stringify(text)}, but must be ${what}`);
 }
 
 function prefetchText(report: PrefetchReport, names: Names): string {

@@ -22,22 +22,14 @@ export function addCommands(cli: Cli): void {
     .option('--stage <stage>', 'Also list the images that are "queued", "seeded" or "skipped"')
     .option('--limit <number>', 'Maximum number of images to list', '50')
     .addHelpText('after', examples('quarry watch', 'quarry watch --stage skipped --limit 500', 'quarry watch now'));
-  cli.ask(
-    command,
-    async (send, { stage, limit }: { stage?: string; limit: string }, [action]) => {
-      if (!/^\d{1,5}$/.test(limit)) throw new CliError('CLI_BAD_ARGUMENT', '--limit must be a whole number from 0');
-      if (action === 'now') return await send(listNow);
-      if (action === 'confirm') return await send(confirmGone);
-      return await send(showWatch, { stage, limit: Number(limit) });
-    },
-    watchText,
-    checkListed,
-  );
-}
-
-function checkListed({ lastPass }: WatchView): void {
-  if (lastPass?.error !== undefined)
-    throw new CliError('CLI_INCOMPLETE', `cannot list the images of the origin: ${lastPass.error}`);
+  cli.run(command, async ({ send, terminal }, { stage, limit }: { stage?: string; limit: string }, [action]) => {
+    if (!/^\d{1,5}$/.test(limit)) throw new CliError('CLI_BAD_ARGUMENT', '--limit must be a whole number from 0');
+    const relist = action === 'now' ? listNow : action === 'confirm' ? confirmGone : undefined;
+    const view = await (relist ? send(relist) : send(showWatch, { stage, limit: Number(limit) }));
+    terminal.result(view, watchText);
+    if (view.lastPass?.error !== undefined)
+      throw new CliError('CLI_INCOMPLETE', `cannot list the images of the origin: ${view.lastPass.error}`);
+  });
 }
 
 function watchText(view: WatchView): string {
