@@ -15,13 +15,13 @@ export interface ServedConsole {
 export async function serveConsole(routes: readonly ControlRoute[], port = 0): Promise<ServedConsole> {
   const table = createRouteTable([...pageRoutes(loadPage), ...routes]);
   const closing = new AbortController();
-  const door = {
+  const access = {
     isRemote: false,
     headers: securityHeaders,
     admit: () => ({ via: 'socket', ownerUid: 0, claimedUser: 'tester' }) as const,
   };
   const server = createServer(
-    (request, response) => void answerControl({ routes: table, door, closing: closing.signal }, request, response),
+    (request, response) => void answerControl({ routes: table, access, closing: closing.signal }, request, response),
   );
   await new Promise<void>((resolve) => {
     server.listen(port, '127.0.0.1', resolve);

@@ -43,7 +43,6 @@ export interface ExportsOptions {
   readonly directory: string;
   /** Whose members may take files; undefined: only the user that the daemon runs as. */
   readonly groupId?: number | undefined;
-  readonly maxAgeMs?: number;
 }
 
 export interface ExportedImage {
@@ -75,10 +74,7 @@ const REPORT_EVERY_MS = 10_000;
 const NAME = /^\.?[0-9a-f]{32}\.img(\..*)?$/;
 
 /** @throws DaemonError DAEMON_DIRECTORY_UNUSABLE */
-export async function createExports(
-  deps: ExportsDeps,
-  { directory, groupId, maxAgeMs = MAX_AGE_MS }: ExportsOptions,
-): Promise<Exports> {
+export async function createExports(deps: ExportsDeps, { directory, groupId }: ExportsOptions): Promise<Exports> {
   const { clock, logger } = deps;
   const live = new Map<string, { readonly path: string; readonly image: ImageRef; readonly cancelAge: () => void }>();
   const ownedByGroup = async (path: string): Promise<void> => {
@@ -169,7 +165,7 @@ export async function createExports(
         await rm(path, { force: true });
         throw error;
       }
-      const cancelAge = clock.after(maxAgeMs, () => {
+      const cancelAge = clock.after(MAX_AGE_MS, () => {
         giveUp(id, 'too old').catch((error: unknown) =>
           logger.error('cannot delete an image file that Nova did not take', { path, error }),
         );

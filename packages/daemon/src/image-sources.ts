@@ -134,11 +134,9 @@ async function imageSources(
   options: SourceOptions & Abortable,
 ): Promise<ScanSource[]> {
   const { signal, skipped } = options;
-  const sources: ScanSource[] = [];
   if (origin && what.length === 0) {
     const list = skipped.during(origin.kind, (onSkipped) => origin.list({ signal, onSkipped }));
-    for await (const image of list) sources.push({ origin, image });
-    return sources;
+    return await Array.fromAsync(list, (image) => ({ origin, image }));
   }
   const named = await seedSources(what, origin, options);
   const describe = async ({ origin: from, ref }: SeedSource): Promise<ScanSource[]> => [
@@ -161,10 +159,8 @@ export async function seedSources(
 ): Promise<readonly SeedSource[]> {
   if (origin) {
     if (what.length > 0) return what.map((ref) => ({ origin, ref }));
-    const sources: SeedSource[] = [];
     const list = skipped.during(origin.kind, (onSkipped) => origin.list({ signal, onSkipped }));
-    for await (const image of list) sources.push({ origin, ref: image.ref });
-    return sources;
+    return await Array.fromAsync(list, (image) => ({ origin, ref: image.ref }));
   }
   const sourcesAt = async (path: string): Promise<SeedSource[]> => {
     const found = await stat(path).catch((cause: unknown) => {
@@ -181,10 +177,8 @@ export async function seedSources(
       const name = basename(path);
       return [{ origin: renamed(directory, imageRef(basename(file)), name), ref: name }];
     }
-    const sources: SeedSource[] = [];
     const list = skipped.during(path, (onSkipped) => directory.list({ signal, onSkipped }));
-    for await (const image of list) sources.push({ origin: directory, ref: image.ref });
-    return sources;
+    return await Array.fromAsync(list, (image) => ({ origin: directory, ref: image.ref }));
   };
   return await eachOrSkipped(what, (path) => path, sourcesAt, skipped);
 }
@@ -228,7 +222,7 @@ function renamed(origin: Origin, ref: ImageRef, name: string): Origin {
 }
 
 /** A seeder with a token of its own gives a ticket only for what Glance has now, as it was. */
-export function whatGlanceSays(origin: Origin): (record: ImageRecord, waiting: Waiting) => Promise<boolean> {
+export function createGlanceCheck(origin: Origin): (record: ImageRecord, waiting: Waiting) => Promise<boolean> {
   return async ({ ref, hash, imageBytes }, { signal }) => {
     try {
       const described = await origin.describe(ref, { signal });

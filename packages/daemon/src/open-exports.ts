@@ -12,7 +12,7 @@ import { formatImageHash } from './image-hash-text.ts';
 import { fetchToFile } from './images/fetch-to-file.ts';
 import type { FetchToFileDeps } from './images/fetch-to-file.ts';
 import type { ImageLabels } from './images/image-labels.ts';
-import { pinnedOrigin } from './images/pinned-origin.ts';
+import { lazyOrigin } from './images/pinned-origin.ts';
 import type { Abortable } from './waiting.ts';
 
 export interface ExportServerDeps {
@@ -60,7 +60,7 @@ export async function openExports(config: Config, deps: ExportServerDeps, lifecy
   ): Promise<void> => {
     const { ref, hash } = image;
     deps.onAsked(ref);
-    const { origin } = pinnedOrigin(deps.glanceFor(headers), { ...image, name: ref, format: undefined });
+    const { origin } = lazyOrigin(deps.glanceFor(headers), { ...image, name: ref, format: undefined });
     try {
       const request = { image: ref, destination, expectedHash: formatImageHash(hash) };
       await fetchToFile({ ...deps.fetching, origin, via: 'export' }, request, options);

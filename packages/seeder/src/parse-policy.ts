@@ -2,6 +2,7 @@ import { parseBytes, parseDuration } from '@quarry/runtime';
 import { SeederError } from './seeder-error.ts';
 import { anyImage } from './watch-policy.ts';
 import type { WatchPolicy, WatchRule } from './watch-policy.ts';
+import { isTable } from './watch-state.ts';
 
 const VISIBILITIES = ['public', 'community', 'shared', 'private'];
 const KEYS = [
@@ -114,8 +115,4 @@ function titleOf(table: unknown): string {
 
 function show(value: unknown): string {
   return (JSON.stringify(value) ?? String(value)).slice(0, 80);
-}
-
-function isTable(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }

@@ -1,7 +1,6 @@
 import type { ImageRef } from '@quarry/content';
 import { formatDuration } from '@quarry/runtime';
 import type { ListedImage } from './watch-state.ts';
-import { watchDefaults } from './watch-options.ts';
 
 /** Detects files that are still being copied, and disks of running machines, from the times at which they change. */
 export interface Settling {
@@ -24,6 +23,14 @@ interface Sighting {
   readonly beganAtMs: number;
 }
 
+/** A changed file must be unchanged for this time before it is read. */
+const QUIET_MS = 5_000;
+/** Minimum age of a file, because a copy may pause shortly after its start. */
+const NEW_FILE_MS = 20_000;
+/** Maximum of the required time without changes. */
+const MAX_QUIET_MS = 3_600_000;
+/** After this time without changes, the next change starts a new copy. */
+const END_OF_WRITES_MS = 6 * 3_600_000;
 /** A file that changes for a longer time is probably the disk of a running machine. */
 const LONG_COPY_MS = 3_600_000;
 
@@ -32,7 +39,6 @@ const LONG_COPY_MS = 3_600_000;
  * complete.
  */
 export function createSettling(): Settling {
-  const { quietMs, newFileMs, maxQuietMs, endOfWritesMs } = watchDefaults;
   const sightings = new Map<ImageRef, Sighting>();
   let isFirstList = true;
   let dueAtMs: number | undefined;
@@ -42,8 +48,8 @@ export function createSettling(): Settling {
     if (known && known.content === content) return known;
     // The clock of this host or of the file server may be ahead.
     const changedAtMs = Math.min(writtenAtMs, wallMs);
-    const isNewSpell = !known || changedAtMs - known.changedAtMs > endOfWritesMs;
-    const firstMs = isFirstList ? Math.min(changedAtMs, wallMs - newFileMs) : changedAtMs;
+    const isNewSpell = !known || changedAtMs - known.changedAtMs > END_OF_WRITES_MS;
+    const firstMs = isFirstList ? Math.min(changedAtMs, wallMs - NEW_FILE_MS) : changedAtMs;
     const seen = { content, changedAtMs, beganAtMs: isNewSpell ? firstMs : known.beganAtMs };
     sightings.set(ref, seen);
     return seen;
@@ -55,8 +61,8 @@ export function createSettling(): Settling {
       const { changedAtMs, beganAtMs } = see(image, wallMs);
       const writingMs = changedAtMs - beganAtMs;
       // Slow copies may have longer pauses.
-      const neededMs = Math.min(maxQuietMs, Math.max(quietMs, writingMs / 4));
-      const readyAtMs = Math.max(changedAtMs + neededMs, beganAtMs + newFileMs);
+      const neededMs = Math.min(MAX_QUIET_MS, Math.max(QUIET_MS, writingMs / 4));
+      const readyAtMs = Math.max(changedAtMs + neededMs, beganAtMs + NEW_FILE_MS);
       if (wallMs >= readyAtMs) return undefined;
       dueAtMs = Math.min(dueAtMs ?? Infinity, readyAtMs);
       const until = `Quarry reads it when it has not changed for ${formatDuration(neededMs)}`;

@@ -4,12 +4,11 @@
  * same decisions.
  */
 import type { ImageRef } from '@quarry/content';
-import type { ListedImage, WatchedImage, WatchStage, WatchState } from './watch-state.ts';
 import { createSettling } from './settling.ts';
 import type { Settling } from './settling.ts';
-import { watchDefaults } from './watch-options.ts';
 import { judgeImage } from './watch-policy.ts';
 import type { WatchPolicy } from './watch-policy.ts';
+import type { ListedImage, WatchedImage, WatchStage, WatchState } from './watch-state.ts';
 
 /** Changes after a list. */
 export interface ListOutcome {
@@ -70,6 +69,21 @@ export interface WatchBook {
   counts(): Readonly<Record<WatchStage, number>>;
   state(): WatchState;
 }
+
+/** Failed reads after which an image is skipped. */
+const MAX_ATTEMPTS = 8;
+/** Doubles after each failure. */
+const FIRST_BACK_OFF_MS = 10_000;
+const MAX_BACK_OFF_MS = 3_600_000;
+/**
+ * Part of the seeded images that may be missing at once. If there are more, all are kept: an account may have lost its
+ * role.
+ */
+const MAX_GONE_PART = 0.2;
+/** This number of images may always be missing, because a percentage of a few images would be less than one. */
+const ALWAYS_GONE = 10;
+/** If there are fewer images of projects, all of them may be missing. */
+const MIN_ROLE_LOSS = 4;
 
 export function createWatchBook(initial: WatchState, policy: WatchPolicy): WatchBook {
   const images = new Map(initial.images.map((image) => [image.ref, image]));
@@ -135,10 +149,10 @@ export function createWatchBook(initial: WatchState, policy: WatchPolicy): Watch
     failed(read, { message, isItsOwn, wallMs }) {
       const known = images.get(read.ref);
       if (!known || known.stage !== 'queued' || known.content !== read.content) return;
-      const most = isItsOwn ? watchDefaults.maxAttempts : watchDefaults.maxAttempts - 1;
+      const most = isItsOwn ? MAX_ATTEMPTS : MAX_ATTEMPTS - 1;
       const attempts = Math.min(most, known.attempts + 1);
-      const isGivenUp = attempts >= watchDefaults.maxAttempts;
-      const delayMs = Math.min(watchDefaults.maxBackOffMs, watchDefaults.firstBackOffMs * 2 ** (attempts - 1));
+      const isGivenUp = attempts >= MAX_ATTEMPTS;
+      const delayMs = Math.min(MAX_BACK_OFF_MS, FIRST_BACK_OFF_MS * 2 ** (attempts - 1));
       put({
         ...known,
         attempts,
@@ -165,7 +179,7 @@ export function createWatchBook(initial: WatchState, policy: WatchPolicy): Watch
     retryFailed(wallMs) {
       let count = 0;
       for (const image of images.values()) {
-        if (image.stage !== 'skipped' || image.attempts < watchDefaults.maxAttempts) continue;
+        if (image.stage !== 'skipped' || image.attempts < MAX_ATTEMPTS) continue;
         put(queuedWith(image, 'another chance', wallMs));
         count += 1;
       }
@@ -209,7 +223,7 @@ function judged(
   const isSame = known?.content === content && known.domain === domain;
   if (isSame && known.stage === 'queued') return { ...base, stage: 'queued' };
   // the same data would fail again
-  if (isSame && known.attempts >= watchDefaults.maxAttempts) return { ...base, reason: known.reason };
+  if (isSame && known.attempts >= MAX_ATTEMPTS) return { ...base, reason: known.reason };
   return queuedWith(base, reason, wallMs);
 }
 
@@ -223,14 +237,14 @@ function heldBack(
   if (gone.length === 0) return undefined;
   // An empty directory may be a file system that is not mounted. For Glance, each image is checked before it is
   // deleted.
-  if (listed === 0 && (gone.length > watchDefaults.alwaysGone || gone.some(({ hash }) => hash === undefined)))
+  if (listed === 0 && (gone.length > ALWAYS_GONE || gone.some(({ hash }) => hash === undefined)))
     return because('the list of images is empty');
   const isOthers = ({ visibility }: WatchedImage): boolean => visibility !== 'public' && visibility !== undefined;
   const others = known.filter(isOthers).length;
-  if (others >= watchDefaults.minRoleLoss && gone.filter(isOthers).length === others)
+  if (others >= MIN_ROLE_LOSS && gone.filter(isOthers).length === others)
     return because('no private image is listed any more. The user of Quarry may have lost its role');
-  if (gone.length > Math.max(watchDefaults.alwaysGone, watchDefaults.maxGonePart * known.length))
-    return because(`more than ${Math.round(watchDefaults.maxGonePart * 100)} % of all images are missing at once`);
+  if (gone.length > Math.max(ALWAYS_GONE, MAX_GONE_PART * known.length))
+    return because(`more than ${Math.round(MAX_GONE_PART * 100)} % of all images are missing at once`);
   return undefined;
 }
 

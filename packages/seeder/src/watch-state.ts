@@ -150,6 +150,6 @@ function isTimeOrNone(value: unknown): value is number | undefined {
   return value === undefined || Number.isFinite(value);
 }
 
-function isTable(value: unknown): value is Readonly<Record<string, unknown>> {
+export function isTable(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }

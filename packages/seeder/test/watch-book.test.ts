@@ -7,7 +7,6 @@ import {
   emptyState,
   encodeWatchState,
   takeAll,
-  watchDefaults,
 } from '../src/index.ts';
 import type { ListedImage, WatchBook, WatchState } from '../src/index.ts';
 import { listedImage } from './support.ts';
@@ -137,8 +136,8 @@ describe('a book of a watched store', () => {
     const book = bookOf();
     book.list([listedImage('a')], { isWhole: true, wallMs: 0 });
     for (let i = 0; i < 100; i += 1) {
-      const image = book.next(i * watchDefaults.maxBackOffMs, new Set());
-      if (image) book.failed(image, { message: '503', isItsOwn: false, wallMs: i * watchDefaults.maxBackOffMs });
+      const image = book.next(i * 3_600_000, new Set());
+      if (image) book.failed(image, { message: '503', isItsOwn: false, wallMs: i * 3_600_000 });
     }
     expect(book.counts().queued).toBe(1);
   });

@@ -13,28 +13,19 @@ type MemberViewName = 'figures' | 'fetches' | 'fetch' | 'transfers' | 'demand' |
 /** Reads a view. `query` is what a stranger sent. Resolves to JSON; undefined: there is no such thing. */
 type ReadMemberView = (query: unknown, waiting: Abortable) => unknown;
 
-/** Each part of the daemon puts what it can say of itself in; members that the operator trusts ask for it. */
-export interface MemberViews {
-  /**
-   * `isForAll`: also answers members that are not trusted.
-   * @throws TypeError where there is one of that name
-   */
-  provide(name: MemberViewName, read: ReadMemberView, options?: { readonly isForAll?: boolean }): void;
-  /** What the swarm asks; undefined is refused. */
-  answer(name: string, query: unknown, from: { readonly peer: string; readonly signal: AbortSignal }): Promise<unknown>;
-}
-
 /** A peer may send this number of requests at once, then one in each `REFILL_MS`: some reports are large. */
 const BURST = 64;
 const REFILL_MS = 50;
 /** Maximum number of peers whose requests are counted. */
 const MAX_PEERS = 4096;
 
-/** `trusts`: the publishers that the operator named. Others receive no view that names images of projects. */
-export function createMemberViews(deps: {
-  readonly clock: Clock;
-  readonly trusts: (peer: string) => boolean;
-}): MemberViews {
+export type MemberViews = ReturnType<typeof createMemberViews>;
+
+/**
+ * Each part of the daemon puts what it can say of itself in; members that the operator trusts ask for it.
+ * `trusts`: the publishers that the operator named. Others receive no view that names images of projects.
+ */
+export function createMemberViews(deps: { readonly clock: Clock; readonly trusts: (peer: string) => boolean }) {
   const views = new Map<string, { readonly read: ReadMemberView; readonly isForAll: boolean }>();
   const spent = new Map<string, { asks: number; atMs: number }>();
   const admits = (peer: string): boolean => {
@@ -47,11 +38,24 @@ export function createMemberViews(deps: {
     return true;
   };
   return {
-    provide(name, read, { isForAll = false } = {}) {
+    /**
+     * `isForAll`: also answers members that are not trusted.
+     * @throws TypeError where there is one of that name
+     */
+    provide(
+      name: MemberViewName,
+      read: ReadMemberView,
+      { isForAll = false }: { readonly isForAll?: boolean } = {},
+    ): void {
       if (views.has(name)) throw new TypeError(`two parts say ${name}`);
       views.set(name, { read, isForAll });
     },
-    async answer(name, query, { peer, signal }) {
+    /** What the swarm asks; undefined is refused. */
+    async answer(
+      name: string,
+      query: unknown,
+      { peer, signal }: { readonly peer: string; readonly signal: AbortSignal },
+    ): Promise<unknown> {
       const view = views.get(name);
       if (!view || !(view.isForAll || deps.trusts(peer)) || !admits(peer)) return undefined;
       return await view.read(query, { signal });

@@ -29,7 +29,7 @@ export function createRateRing<Name extends string>(
   let lastSecond = Math.floor(clock.now() / SAMPLE_MS);
   let known = 0;
   let cancel = (): void => {};
-  const look = (): void => {
+  const sample = (): void => {
     const second = Math.floor(clock.now() / SAMPLE_MS);
     const passed = second - lastSecond;
     if (passed > 0) {
@@ -41,9 +41,9 @@ export function createRateRing<Name extends string>(
       known = Math.min(seconds, known + passed);
       [last, lastSecond] = [next, second];
     }
-    cancel = clock.after((second + 1) * SAMPLE_MS - clock.now(), look);
+    cancel = clock.after((second + 1) * SAMPLE_MS - clock.now(), sample);
   };
-  look();
+  sample();
   return {
     samples: (name) =>
       Array.from({ length: known }, (_, index) =>

@@ -2,17 +2,6 @@ import { execFile } from 'node:child_process';
 import type { Clock, Logger } from '@quarry/runtime';
 import { unlessAborted, within } from '../waiting.ts';
 
-/**
- * Sends the state of a unit with `Type=notify` to systemd (sd_notify(3)): ready, stopping, and alive if a watchdog is
- * set. Node has no unix datagram sockets, so `systemd-notify` sends it, which takes about 3 ms of CPU time. The unit
- * needs `NotifyAccess=all`. Without systemd this does nothing.
- */
-export interface ServiceManager {
-  /** Reports that the daemon answers requests, and starts the messages for the watchdog. */
-  ready(status: string): Promise<void>;
-  stopping(): Promise<void>;
-}
-
 interface ServiceManagerDeps {
   readonly clock: Clock;
   readonly logger: Logger;
@@ -23,7 +12,14 @@ interface ServiceManagerDeps {
   readonly say?: (words: readonly string[]) => Promise<void>;
 }
 
-export function createServiceManager(deps: ServiceManagerDeps): ServiceManager {
+export type ServiceManager = ReturnType<typeof createServiceManager>;
+
+/**
+ * Sends the state of a unit with `Type=notify` to systemd (sd_notify(3)): ready, stopping, and alive if a watchdog is
+ * set. Node has no unix datagram sockets, so `systemd-notify` sends it, which takes about 3 ms of CPU time. The unit
+ * needs `NotifyAccess=all`. Without systemd this does nothing.
+ */
+export function createServiceManager(deps: ServiceManagerDeps) {
   const { clock, logger, environment, isAlive, say = systemdNotify } = deps;
   const hasSystemd = (environment.NOTIFY_SOCKET ?? '') !== '';
   let isStopping = false;
@@ -49,11 +45,12 @@ export function createServiceManager(deps: ServiceManagerDeps): ServiceManager {
     clock.after(everyMs, () => void ping().then(watch));
   };
   return {
-    async ready(status) {
+    /** Reports that the daemon answers requests, and starts the messages for the watchdog. */
+    async ready(status: string): Promise<void> {
       await notify('--ready', `--status=${status}`);
       if (hasSystemd && everyMs > 0) watch();
     },
-    async stopping() {
+    async stopping(): Promise<void> {
       isStopping = true;
       await notify('STOPPING=1', 'STATUS=stopping');
     },

@@ -11,8 +11,8 @@ import type { RouteTable } from './route-table.ts';
 
 const MAX_REQUEST_BYTES = 1 << 20;
 
-/** Who stands at the door of one listener. */
-export interface Door {
+/** Who stands at the access of one listener. */
+export interface AccessControl {
   /**
    * Throws a ControlError if the caller is refused. `route` is undefined if the path does not exist: a refused caller
    * must not learn that.
@@ -24,22 +24,23 @@ export interface Door {
   readonly headers: Readonly<Record<string, string>>;
 }
 
-/** Finds the route, asks the door, and only then reads what was sent; never rejects. */
+/** Finds the route, asks the access, and only then reads what was sent; never rejects. */
 export async function answerControl(
-  deps: { readonly routes: RouteTable; readonly door: Door; readonly closing: AbortSignal },
+  deps: { readonly routes: RouteTable; readonly access: AccessControl; readonly closing: AbortSignal },
   request: IncomingMessage,
   response: ServerResponse,
 ): Promise<void> {
-  const { routes, door, closing } = deps;
-  for (const [name, value] of Object.entries(door.headers)) response.setHeader(name, value);
+  const { routes, access, closing } = deps;
+  for (const [name, value] of Object.entries(access.headers)) response.setHeader(name, value);
   const left = new AbortController();
   response.on('close', () => left.abort(clientLeft()));
   const signal = AbortSignal.any([left.signal, closing]);
   try {
     const { pathname, searchParams } = parsedUrl(request.url);
     const found = routes.find(request.method ?? '', pathname);
-    const caller = door.admit(request, found?.route);
-    if (!found || (door.isRemote && found.route.isLocalOnly === true)) throw noRoute(request.method, pathname, !found);
+    const caller = access.admit(request, found?.route);
+    if (!found || (access.isRemote && found.route.isLocalOnly === true))
+      throw noRoute(request.method, pathname, !found);
     const { route, rest } = found;
     const body = route.method === 'GET' ? {} : await readBody(request);
     const { headers } = request;

@@ -5,7 +5,7 @@ import process from 'node:process';
 import type { Lifecycle } from '@quarry/runtime';
 import { parseHostAndPort } from '../config/value-kind.ts';
 import { answerControl } from './answer-control.ts';
-import type { Door } from './answer-control.ts';
+import type { AccessControl } from './answer-control.ts';
 import { showMetrics } from './control-api.ts';
 import type { ControlAnswer, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
@@ -21,7 +21,7 @@ const MAX_USER_LENGTH = 64;
  * Only the owner or root can open the socket. Requests of browsers are checked, because they can arrive through a
  * forwarded port.
  */
-const socketDoor: Door = {
+const socketAccess: AccessControl = {
   isRemote: false,
   headers: {},
   admit(request) {
@@ -60,7 +60,7 @@ function claimedUser({ headers }: IncomingMessage): string | undefined {
  */
 export async function serveControl(routes: RouteTable, socketPath: string, lifecycle: Lifecycle): Promise<void> {
   await claimSocket(socketPath);
-  const deps = { routes, door: socketDoor, closing: lifecycle.signal };
+  const deps = { routes, access: socketAccess, closing: lifecycle.signal };
   const server = http.createServer((request, response) => void answerControl(deps, request, response));
   await listenOn(server, socketPath);
   await chmod(socketPath, 0o600);

@@ -1,8 +1,8 @@
 import type { IncomingMessage } from 'node:http';
 import type { Logger } from '@quarry/runtime';
+import type { AccessControl } from './answer-control.ts';
 import type { AuditLog } from './audit-log.ts';
 import { actionOf } from './audit-routes.ts';
-import type { Door } from './answer-control.ts';
 import type { Caller, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
 import type { TokenBook } from './token-book.ts';
@@ -33,13 +33,14 @@ interface HttpsDoorDeps {
 }
 
 /** Without a valid token whose role is sufficient, only the public page is served. */
-export function createHttpsDoor({ tokens, audit, logger }: HttpsDoorDeps): Door {
+export function createHttpsAccess({ tokens, audit, logger }: HttpsDoorDeps): AccessControl {
   const warnedOf = new Set<string>();
   const unauthorized = (address: string, message: string): ControlError => {
     // Once for each address, so that repeated attempts cannot fill the log.
-    if (!warnedOf.has(address) && warnedOf.size < MAX_WARNINGS)
+    if (!warnedOf.has(address) && warnedOf.size < MAX_WARNINGS) {
       logger.warn('refused a control request without a valid token', { address });
-    warnedOf.add(address);
+      warnedOf.add(address);
+    }
     return new ControlError('CONTROL_UNAUTHORIZED', message);
   };
   const tokenOf = (request: IncomingMessage, address: string): string => {

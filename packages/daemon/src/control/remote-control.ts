@@ -8,7 +8,7 @@ import { answerControl } from './answer-control.ts';
 import type { AuditLog } from './audit-log.ts';
 import { ControlError } from './control-error.ts';
 import { closeServer, listenAddress, listenOn } from './control-server.ts';
-import { createHttpsDoor } from './https-door.ts';
+import { createHttpsAccess } from './https-door.ts';
 import type { RouteTable } from './route-table.ts';
 import type { TokenBook } from './token-book.ts';
 
@@ -41,8 +41,8 @@ export async function serveRemoteControl(
   lifecycle: Lifecycle,
 ): Promise<string> {
   const { host, port } = listenAddress(options.listen, 'control.listen');
-  const door = createHttpsDoor(deps);
-  const answering = { routes: deps.routes, door, closing: lifecycle.signal };
+  const access = createHttpsAccess(deps);
+  const answering = { routes: deps.routes, access, closing: lifecycle.signal };
   // not imported: see node-http.ts
   const https: typeof NodeHttps = process.getBuiltinModule('node:https');
   const server = createServer(https, {

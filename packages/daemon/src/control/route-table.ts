@@ -5,16 +5,13 @@ interface FoundRoute {
   readonly rest: string;
 }
 
-export interface RouteTable {
-  /** Undefined where no route has that method and path. */
-  find(method: string, pathname: string): FoundRoute | undefined;
-}
-
 /** Below this only what is named is found: a page that is served for every other path must not answer for the interface. */
 const INTERFACE = '/v1/';
 
+export type RouteTable = ReturnType<typeof createRouteTable>;
+
 /** @throws TypeError for two routes with the same method and path */
-export function createRouteTable(routes: readonly ControlRoute[]): RouteTable {
+export function createRouteTable(routes: readonly ControlRoute[]) {
   const exact = new Map<string, ControlRoute>();
   const below: { readonly prefix: string; readonly route: ControlRoute }[] = [];
   for (const route of routes) {
@@ -25,7 +22,8 @@ export function createRouteTable(routes: readonly ControlRoute[]): RouteTable {
   }
   below.sort((a, b) => b.prefix.length - a.prefix.length);
   return {
-    find(method, pathname) {
+    /** Undefined where no route has that method and path. */
+    find(method: string, pathname: string): FoundRoute | undefined {
       const named = exact.get(`${method} ${pathname}`);
       if (named) return { route: named, rest: '' };
       const found = below.find(

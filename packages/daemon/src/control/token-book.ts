@@ -17,20 +17,6 @@ export interface TokenView {
   readonly createdMs: number;
 }
 
-/** Who may use the control interface over the network. Only hashes are kept; the file is the daemon's, mode 0600. */
-export interface TokenBook {
-  list(): readonly TokenView[];
-  /**
-   * Returns the token, which is not stored and cannot be shown again. Rejects with CONTROL_TOKEN_EXISTS,
-   * CONTROL_BAD_REQUEST or CONTROL_FILE_UNUSABLE.
-   */
-  create(name: string, role: TokenRole): Promise<string>;
-  /** At once. Rejects with CONTROL_TOKEN_NOT_FOUND or CONTROL_FILE_UNUSABLE. */
-  revoke(name: string): Promise<TokenView>;
-  /** Whose token this is; it takes as long for a wrong one as for a right one. */
-  find(token: string): TokenView | undefined;
-}
-
 interface Entry extends TokenView {
   /** SHA-256 in hex. A token is 256 random bits: there is nothing to guess that a slow hash would slow down. */
   readonly hash: string;
@@ -41,10 +27,13 @@ const PREFIX = 'quarry_';
 const NAME = /^[\w.@-]{1,64}$/;
 const MAX_TOKENS = 1000;
 
+export type TokenBook = Awaited<ReturnType<typeof loadTokenBook>>;
+
+/** Who may use the control interface over the network. Only hashes are kept; the file is the daemon's, mode 0600. */
 export async function loadTokenBook(
   path: string,
   { clock, random, warnings }: { readonly clock: Clock; readonly random: Random; readonly warnings: Warnings },
-): Promise<TokenBook> {
+) {
   await checkMode(path);
   const file = await openStateFile<readonly Entry[]>(path, {
     absent: [],
@@ -59,8 +48,12 @@ export async function loadTokenBook(
       throw unusable(path, `cannot be written (${errorCode(cause) ?? String(cause)})`, cause);
     });
   return {
-    list: () => file.value.map(shown),
-    create: (name, role) =>
+    list: (): readonly TokenView[] => file.value.map(shown),
+    /**
+     * Returns the token, which is not stored and cannot be shown again. Rejects with CONTROL_TOKEN_EXISTS,
+     * CONTROL_BAD_REQUEST or CONTROL_FILE_UNUSABLE.
+     */
+    create: (name: string, role: TokenRole): Promise<string> =>
       changing.run(async () => {
         const entries = file.value;
         if (!NAME.test(name))
@@ -84,7 +77,8 @@ export async function loadTokenBook(
         await save([...entries, entry]);
         return token;
       }),
-    revoke: (name) =>
+    /** At once. Rejects with CONTROL_TOKEN_NOT_FOUND or CONTROL_FILE_UNUSABLE. */
+    revoke: (name: string): Promise<TokenView> =>
       changing.run(async () => {
         const entries = file.value;
         const found = entries.find((entry) => entry.name === name);
@@ -97,7 +91,8 @@ export async function loadTokenBook(
         await save(entries.filter((entry) => entry !== found));
         return shown(found);
       }),
-    find(token) {
+    /** Whose token this is; it takes as long for a wrong one as for a right one. */
+    find(token: string): TokenView | undefined {
       const hash = hashOf(token);
       let found: Entry | undefined;
       for (const entry of file.value) if (timingSafeEqual(hash, Buffer.from(entry.hash, 'hex'))) found = entry;

@@ -82,18 +82,12 @@ export function attributeTime(slices: readonly TapeSlice[], facts: AttributionFa
   const spent = nothing();
   const first = slices.findIndex(isActive);
   const last = slices.findLastIndex(isActive);
+  const phaseAt = (at: number): Phase => {
+    if (first < 0) return facts.isStreamed === true ? 'streamed' : 'none';
+    return at < first ? 'before' : at > last ? 'after' : 'between';
+  };
   for (const [at, slice] of slices.entries()) {
-    const phase =
-      first < 0
-        ? facts.isStreamed === true
-          ? 'streamed'
-          : 'none'
-        : at < first
-          ? 'before'
-          : at > last
-            ? 'after'
-            : 'between';
-    const of = attributeSlice(slice, { ...facts, phase });
+    const of = attributeSlice(slice, { ...facts, phase: phaseAt(at) });
     for (const cause of causes) spent[cause] += of[cause];
   }
   // While the reader takes nothing, nothing is read ahead: what was idle was his.
@@ -163,17 +157,7 @@ export interface TapeSlice {
  * The last minutes of a node in time slices of equal width. The memory is fixed and is allocated with the first entry.
  * Entries may come in any order, since only sums are kept.
  */
-interface TimeTape {
-  /** Spreads `amount` (default: as much as the time is long) evenly over a time that is over. */
-  add(track: Track, fromMs: number, toMs: number, amount?: number): void;
-  /**
-   * The slices of a period without gaps. The first and the last one may be parts. Undefined if the period is longer
-   * than the tape.
-   */
-  slices(fromMs: number, toMs: number): readonly TapeSlice[] | undefined;
-}
-
-export function createTimeTape({ widthMs, count }: { readonly widthMs: number; readonly count: number }): TimeTape {
+export function createTimeTape({ widthMs, count }: { readonly widthMs: number; readonly count: number }) {
   let cells: Float32Array | undefined;
   /** Number of the newest slice since time began. */
   let newest = -Infinity;
@@ -188,7 +172,8 @@ export function createTimeTape({ widthMs, count }: { readonly widthMs: number; r
     return cells;
   };
   return {
-    add(name, fromMs, toMs, amount = toMs - fromMs) {
+    /** Spreads `amount` (default: as much as the time is long) evenly over a time that is over. */
+    add(name: Track, fromMs: number, toMs: number, amount = toMs - fromMs): void {
       if (!(toMs >= fromMs) || !(amount > 0) || fromMs < 0) return;
       const track = tracks.indexOf(name);
       const last = Math.floor(toMs / widthMs);
@@ -205,7 +190,11 @@ export function createTimeTape({ widthMs, count }: { readonly widthMs: number; r
         if (ms > 0) into[cell] = (into[cell] ?? 0) + ms * perMs;
       }
     },
-    slices(fromMs, toMs) {
+    /**
+     * The slices of a period without gaps. The first and the last one may be parts. Undefined if the period is longer
+     * than the tape.
+     */
+    slices(fromMs: number, toMs: number): readonly TapeSlice[] | undefined {
       const [first, last] = [Math.floor(fromMs / widthMs), Math.floor(toMs / widthMs)];
       if (fromMs < 0 || last - first >= count - 1) return undefined;
       const from = moveTo(last);

@@ -36,7 +36,7 @@ export function createFetchRecorder(
   const pieces = createPieceTotals(clock);
   /** What the peers had sent when a download began. The gateway may report a start several times, or never. */
   const starts: { readonly key: string; readonly atMs: number; readonly peers: ReadonlyMap<string, Totals> }[] = [];
-  const ended: { readonly beganMs: number; readonly endedMs: number }[] = [];
+  const endTimes: number[] = [];
   let made = 0;
   return {
     observe: pieces.observe,
@@ -51,9 +51,9 @@ export function createFetchRecorder(
       const key = `${end.via} ${end.image}`;
       const start = starts.find((one) => one.key === key && one.atMs >= beganMs - START_TOLERANCE_MS);
       if (start) starts.splice(starts.indexOf(start), 1);
-      const beside = ended.filter((one) => one.endedMs > beganMs).length;
-      ended.push({ beganMs, endedMs });
-      if (ended.length > MAX_RUNNING) ended.shift();
+      const beside = endTimes.filter((atMs) => atMs > beganMs).length;
+      endTimes.push(endedMs);
+      if (endTimes.length > MAX_RUNNING) endTimes.shift();
       made += 1;
       const beganAtMs = clock.wallMs() - end.durationMs;
       const last = pieces.last();

@@ -20,7 +20,7 @@ import { explainFetch, explanationWithHosts, summarizeFetch, summaryWithHosts } 
 import type { FetchPlace } from './explain-fetch.ts';
 import { createFetchRecorder } from './fetch-recorder.ts';
 import { openFetchRecords } from './record-file.ts';
-import { parseSaidFetch, parseSaidFetches, tellingFetches } from './said-fetches.ts';
+import { notableFetches, parseRemoteFetch, parseRemoteFetches } from './said-fetches.ts';
 import type { TraceExport } from './trace-export.ts';
 
 /** The ended fetches of this node, with the reason for their duration. */
@@ -89,7 +89,7 @@ export function fetchRoutes({
   };
   memberViews.provide('fetches', (query) => {
     const most = isObject(query) ? query.most : undefined;
-    return typeof most === 'number' ? tellingFetches(history.list(), most) : history.list();
+    return typeof most === 'number' ? notableFetches(history.list(), most) : history.list();
   });
   memberViews.provide('fetch', (query) => {
     const what = isObject(query) ? query.fetch : undefined;
@@ -123,14 +123,14 @@ export function fetchRoutes({
   return [
     routeOf(api.listFetches, async ({ args, signal }) => {
       const peer = hostOf(args);
-      const fetches = peer === undefined ? history.list() : parseSaidFetches(await ask(peer, 'fetches', {}, signal));
+      const fetches = peer === undefined ? history.list() : parseRemoteFetches(await ask(peer, 'fetches', {}, signal));
       const names = hostNames();
       return fetches.map((fetch) => summaryWithHosts(fetch, names));
     }),
     routeOf(api.explainFetch, async ({ args, signal }) => {
       const fetch = textOf(args, 'rest');
       const peer = hostOf(args);
-      const found = peer === undefined ? find(fetch) : parseSaidFetch(await ask(peer, 'fetch', { fetch }, signal));
+      const found = peer === undefined ? find(fetch) : parseRemoteFetch(await ask(peer, 'fetch', { fetch }, signal));
       if (found) return explanationWithHosts(found, hostNames());
       throw new DaemonError(
         'DAEMON_IMAGE_NOT_FOUND',

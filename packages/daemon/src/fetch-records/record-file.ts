@@ -8,24 +8,17 @@ import type { Shape } from '../json.ts';
 import { replaceFile } from '../state-file.ts';
 import type { Cause, TimeByCause } from './attribute-time.ts';
 
-/** The last fetches of a node, in memory and in a file that outlives it. */
-interface FetchRecords {
-  /** The newest first. */
-  list(): readonly FetchRecord[];
-  find(fetch: string): FetchRecord | undefined;
-  add(record: FetchRecord): void;
-  /** Resolves when what was added is written, or cannot be. */
-  close(): Promise<void>;
-}
-
 const MAX_RECORDS = 256;
 /** When the file has this number of lines, it is written again without the old ones. */
 const MAX_LINES = 2 * MAX_RECORDS;
 /** Records that wait for a slow disk; what comes then is in memory alone. */
 const MAX_WAITING = 64;
 
-/** Never rejects: a file that cannot be read or written costs what it had, and a warning. */
-export async function openFetchRecords(deps: { readonly logger: Logger }, path: string): Promise<FetchRecords> {
+/**
+ * The last fetches of a node, in memory and in a file that outlives it.
+ * Never rejects: a file that cannot be read or written costs what it had, and a warning.
+ */
+export async function openFetchRecords(deps: { readonly logger: Logger }, path: string) {
   const { logger } = deps;
   const lines = await readFile(path, 'utf8').catch((error: NodeJS.ErrnoException) => {
     if (error.code !== 'ENOENT') logger.warn('cannot read the list of recent downloads', { path, error });
@@ -62,15 +55,17 @@ export async function openFetchRecords(deps: { readonly logger: Logger }, path: 
     }
   };
   return {
-    list: () => records.toReversed(),
-    find: (fetch) => records.find((record) => record.fetch === fetch),
-    add(record) {
+    /** The newest first. */
+    list: (): readonly FetchRecord[] => records.toReversed(),
+    find: (fetch: string): FetchRecord | undefined => records.find((record) => record.fetch === fetch),
+    add(record: FetchRecord): void {
       records = [...records, record].slice(-MAX_RECORDS);
       if (waiting.length >= MAX_WAITING) return;
       waiting.push(record);
       writing = writing.then(write);
     },
-    close: () => writing,
+    /** Resolves when what was added is written, or cannot be. */
+    close: (): Promise<void> => writing,
   };
 }
 

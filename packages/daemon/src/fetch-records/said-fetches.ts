@@ -7,8 +7,8 @@ import type { Shape } from '../json.ts';
  * Checks the list of downloads that another node sent, because it is shown to users. @throws DaemonError
  * DAEMON_BAD_REQUEST
  */
-export function parseSaidFetches(value: unknown): readonly FetchSummary[] {
-  if (!Array.isArray(value)) throw misshapen();
+export function parseRemoteFetches(value: unknown): readonly FetchSummary[] {
+  if (!Array.isArray(value)) throw invalidAnswer();
   return value
     .slice(0, 1000)
     .map(clean)
@@ -16,10 +16,10 @@ export function parseSaidFetches(value: unknown): readonly FetchSummary[] {
 }
 
 /** @throws DaemonError DAEMON_BAD_REQUEST */
-export function parseSaidFetch(value: unknown): FetchExplanation {
-  const said = clean(value);
-  if (fits<FetchExplanation>(said, explanation)) return said;
-  throw misshapen();
+export function parseRemoteFetch(value: unknown): FetchExplanation {
+  const answer = clean(value);
+  if (fits<FetchExplanation>(answer, explanation)) return answer;
+  throw invalidAnswer();
 }
 
 const summary = {
@@ -50,7 +50,7 @@ function clean(value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([name, one]) => [name, clean(one)]));
 }
 
-function misshapen(): DaemonError {
+function invalidAnswer(): DaemonError {
   return new DaemonError(
     'DAEMON_BAD_REQUEST',
     'cannot read the list of downloads of the other host. Install the same version of Quarry on both hosts',
@@ -58,7 +58,7 @@ function misshapen(): DaemonError {
 }
 
 /** Of many fetches so many as say most: a third those that failed last, a third the slowest, the rest the latest. The newest first. */
-export function tellingFetches<T extends FetchSummary>(fetches: readonly T[], most: number): readonly T[] {
+export function notableFetches<T extends FetchSummary>(fetches: readonly T[], most: number): readonly T[] {
   const newest = fetches.toSorted((a, b) => endOf(b) - endOf(a));
   if (newest.length <= most) return newest;
   const third = Math.floor(most / 3);

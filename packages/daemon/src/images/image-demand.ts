@@ -9,16 +9,6 @@ import { isAmount, isObject } from '../json.ts';
 import { createSaver, readSaved } from '../state-file.ts';
 import { askEach } from '../waiting.ts';
 
-/** How often images are requested: counted on this host, and on a seeder also on the nodes that trust it. */
-export interface ImageDemand {
-  /** Counts a request on this host. */
-  note(image: ImageRef): void;
-  /** Requests per day. On a seeder, the counts of other nodes are those of the last `refresh`. */
-  perDay(image: ImageRef): number;
-  /** On a seeder, asks all nodes for their counts. Rejects only with the signal's reason. */
-  refresh(waiting: Waiting): Promise<void>;
-}
-
 interface DemandDeps {
   readonly config: Config;
   readonly self: { readonly role: 'node' | 'seeder' };
@@ -41,7 +31,10 @@ const MAX_HALF_LIVES = 500;
 /** Upper limit for a reported count, in case a node reports nonsense. */
 const MAX_PER_DAY = 100_000;
 
-export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle): Promise<ImageDemand> {
+export type ImageDemand = Awaited<ReturnType<typeof openImageDemand>>;
+
+/** How often images are requested: counted on this host, and on a seeder also on the nodes that trust it. */
+export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
   const { clock, logger, swarm } = deps;
   const path = join(deps.config.node.dataDirectory, 'demand.json');
   const saved = await readSaved(path, parsed, (details) =>
@@ -58,12 +51,15 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle): P
   /** Requests per day on all other hosts. */
   let reported: ReadonlyMap<string, number> = new Map();
   return {
-    note(image) {
+    /** Counts a request on this host. */
+    note(image: ImageRef): void {
       counts.note(image, clock.wallMs());
       save();
     },
-    perDay: (image) => (reported.get(image) ?? 0) + counts.perDay(image, clock.wallMs()),
-    async refresh({ signal }) {
+    /** Requests per day. On a seeder, the counts of other nodes are those of the last `refresh`. */
+    perDay: (image: ImageRef): number => (reported.get(image) ?? 0) + counts.perDay(image, clock.wallMs()),
+    /** On a seeder, asks all nodes for their counts. Rejects only with the signal's reason. */
+    async refresh({ signal }: Waiting): Promise<void> {
       if (deps.self.role !== 'seeder') return;
       await askEach(
         swarm.members().filter(({ role }) => role === 'node'),

@@ -1,6 +1,6 @@
 /** Names of images, for people. Glance names an image, a directory has the file's name, which is also its id. */
 import { imageRef, publicDomain } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, ImageRef } from '@quarry/content';
+import type { ImageCatalog, ImageRef } from '@quarry/content';
 import { errorCode, formatBytes } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
@@ -88,8 +88,7 @@ export function createImageNames(deps: {
     async find(text, { signal, isLocal = false }) {
       const ref = imageRef(text);
       if (UUID.test(text) || (await catalog.findRecords(ref, { signal })).length > 0) return text;
-      const records: ImageRecord[] = [];
-      for await (const record of catalog.listRecords({ signal })) records.push(record);
+      const records = await Array.fromAsync(catalog.listRecords({ signal }));
       if (!isLocal) {
         if ((await swarm.findRecords(ref, { signal })).length > 0) return text;
         await learn({ signal });

@@ -19,7 +19,7 @@ import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { ingestImage, openImage, openSharedRead } from '@quarry/image';
 import type { Compute, Trust } from '@quarry/image';
 import type { BufferPool, Clock, Logger, Random } from '@quarry/runtime';
-import { pinnedOrigin } from './pinned-origin.ts';
+import { lazyOrigin } from './pinned-origin.ts';
 
 interface ImageServiceDeps {
   readonly store: PackStore;
@@ -69,22 +69,12 @@ export function createImageService(deps: ImageServiceDeps, options: { readonly s
   /** Of images that this node reads from Glance for the cluster; taken out by the ingest, which then ends it. */
   const turns = new Map<ImageLocator, ReadTurn>();
 
-  /** What a snapshot was made from shall still be here when its first chunks are looked up. */
-  const leaseOf = async (ref: GlanceImage['baseImage']): Promise<PackLease | undefined> => {
-    if (ref === undefined) return undefined;
-    for (const record of await catalog.findRecords(ref)) {
-      const manifest = await catalog.findManifest(record.manifest);
-      if (manifest) return store.lease(manifest.packs);
-    }
-    return undefined;
-  };
-
   return {
     async open(image, { caller, offset, length, signal, onProgress }) {
       deps.onAsked(image);
       const { ref, imageBytes, hash, domain } = image;
       const known = { ref, name: ref, imageBytes, hash, domain, format: undefined };
-      const { origin, described } = pinnedOrigin(deps.glanceFor(credentialsIn(caller.headers)), known);
+      const { origin, described } = lazyOrigin(deps.glanceFor(credentialsIn(caller.headers)), known);
       const opened = await openImage(
         { ...deps, wrongManifests },
         { ref, imageBytes, hash, domain },
@@ -122,7 +112,9 @@ export function createImageService(deps: ImageServiceDeps, options: { readonly s
       };
       growHeap();
       try {
-        lease = await leaseOf(image.baseImage);
+        // The original image must not be evicted while the chunks of its snapshot are looked up.
+        const original = image.baseImage && (await findLocalManifest(catalog, image.baseImage));
+        if (original) lease = store.lease(original.packs);
         const { ref, domain } = image;
         // Only an upload comes from the Nova that had the instance.
         const isNamed = deps.namesInstances === true && !stored && isInstanceId(image.instance ?? '');

@@ -8,7 +8,7 @@ type KnownImage = Omit<OriginImage, 'version'>;
  * An origin that is asked about an image only when its first byte is needed, so that a read from the store costs Glance
  * two questions and not three. Its answer must match what was known before.
  */
-export function pinnedOrigin(
+export function lazyOrigin(
   origin: Origin,
   known: KnownImage,
 ): { readonly origin: Origin; readonly described: OriginImage } {

@@ -18,14 +18,6 @@ interface SeedDeps extends ReadImageDeps {
   readonly labels: ImageLabels;
 }
 
-/**
- * Ingests images one after another. A seeded image is not evicted while this process runs. One that is deleted or purged
- * is let go. An image whose chunks are lost, because a disk damaged them or the file was changed, is read again.
- */
-export interface Seeding {
-  seed(sources: readonly SeedSource[], options: Waiting & Progressing): Promise<SeedReport>;
-}
-
 /** Nodes notice lost chunks one after another. */
 const READ_AGAIN_AFTER_MS = 1000;
 /** Doubles with each time that the image is read again. */
@@ -42,7 +34,13 @@ interface Seeded {
   isLost: boolean;
 }
 
-export function createSeeding(deps: SeedDeps): Seeding {
+export type Seeding = ReturnType<typeof createSeeding>;
+
+/**
+ * Ingests images one after another. A seeded image is not evicted while this process runs. One that is deleted or purged
+ * is let go. An image whose chunks are lost, because a disk damaged them or the file was changed, is read again.
+ */
+export function createSeeding(deps: SeedDeps) {
   const { store, catalog, metrics, logger, clock } = deps;
   const seeded = new Map<string, Seeded>();
   catalog.onChange((ref, records) => {
@@ -116,7 +114,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
   });
 
   return {
-    async seed(sources, options) {
+    async seed(sources: readonly SeedSource[], options: Waiting & Progressing): Promise<SeedReport> {
       const images: SeedReport['images'][number][] = [];
       const failures: SeedReport['failures'][number][] = [];
       const names = new Set<string>();

@@ -16,19 +16,6 @@ export interface DiskRoom {
   readonly totalBytes: number;
 }
 
-/** Evicts images when the store takes more than its limit, or when others need room on its file system. */
-export interface StoreBudget {
-  keep(): Promise<void>;
-  /** Bytes that the store can take without evicting anything. */
-  freeBytes(): Promise<number>;
-  /**
-   * Checks every few seconds from now on: downloads for Nova fill the store without asking, and so do other programs. Call
-   * it when this process holds the images that it must not evict. A second call has no effect.
-   */
-  start(): void;
-  close(): Promise<void>;
-}
-
 const EVERY_MS = 10_000;
 
 /** How many bytes the store may take now. */
@@ -36,6 +23,9 @@ export function allowedBytes(storedBytes: number, { freeBytes, totalBytes }: Dis
   return Math.max(0, Math.min(limits.maxBytes, storedBytes + freeBytes - limits.minFree * totalBytes));
 }
 
+export type StoreBudget = ReturnType<typeof createStoreBudget>;
+
+/** Evicts images when the store takes more than its limit, or when others need room on its file system. */
 export function createStoreBudget(
   deps: {
     readonly store: Pick<PackStore, 'usage' | 'evict'>;
@@ -46,7 +36,7 @@ export function createStoreBudget(
     readonly readRoom: () => Promise<DiskRoom>;
   },
   limits: StoreLimits,
-): StoreBudget {
+) {
   const { store, metrics, warnings, clock, logger } = deps;
   let isClosed = false;
   let cancelCheck = (): void => {};
@@ -92,14 +82,19 @@ export function createStoreBudget(
   };
   return {
     keep,
-    async freeBytes() {
+    /** Bytes that the store can take without evicting anything. */
+    async freeBytes(): Promise<number> {
       const { storedBytes } = store.usage();
       return allowedBytes(storedBytes, await deps.readRoom(), limits) - storedBytes;
     },
-    start() {
+    /**
+     * Checks every few seconds from now on: downloads for Nova fill the store without asking, and so do other programs. Call
+     * it when this process holds the images that it must not evict. A second call has no effect.
+     */
+    start(): void {
       if (!checking) check();
     },
-    async close() {
+    async close(): Promise<void> {
       isClosed = true;
       cancelCheck();
       await checking;

@@ -57,8 +57,7 @@ export async function sweepImages(
   const { catalog, clock, logger } = deps;
   const { signal, ttlMsOf, startedWallMs } = options;
   const sums = { forgotten: 0, withdrawn: 0 };
-  const records: ImageRecord[] = [];
-  for await (const record of catalog.listRecords({ signal })) records.push(record);
+  const records = await Array.fromAsync(catalog.listRecords({ signal }));
   for (const record of records) {
     signal.throwIfAborted();
     try {

@@ -40,26 +40,20 @@ export function openMetrics(
   return { metrics, observe: tally.observe };
 }
 
-/** How late the event loop is: while it is, nothing is read, sent or answered, and peers may take the node for dead. */
-interface LoopWatch {
-  /** The worst of the last 30 to 60 seconds, as far as samples saw it: what blocks for less than `LOOK_MS` is seen sometimes. */
-  worstLagMs(): number;
-  close(): void;
-}
-
-const LOOK_MS = 1000;
+const SAMPLE_MS = 1000;
 const WINDOW_MS = 30_000;
 
 /**
+ * How late the event loop is: while it is, nothing is read, sent or answered, and peers may take the node for dead.
  * Can be read by several callers, because reading resets nothing. It runs at whole seconds, together with the console's
  * rates, since each wake-up costs an idle node CPU time.
  */
-export function createLoopWatch({ clock }: { readonly clock: Clock }): LoopWatch {
+export function createLoopWatch({ clock }: { readonly clock: Clock }) {
   let [worstMs, worstBeforeMs] = [0, 0];
   let windowEndsMs = clock.now() + WINDOW_MS;
   let cancel = (): void => {};
-  const look = (): void => {
-    const dueMs = (Math.floor(clock.now() / LOOK_MS) + 1) * LOOK_MS;
+  const sample = (): void => {
+    const dueMs = (Math.floor(clock.now() / SAMPLE_MS) + 1) * SAMPLE_MS;
     cancel = clock.after(dueMs - clock.now(), () => {
       const nowMs = clock.now();
       if (nowMs >= windowEndsMs) {
@@ -69,11 +63,15 @@ export function createLoopWatch({ clock }: { readonly clock: Clock }): LoopWatch
         windowEndsMs = nowMs + WINDOW_MS;
       }
       worstMs = Math.max(worstMs, nowMs - dueMs);
-      look();
+      sample();
     });
   };
-  look();
-  return { worstLagMs: () => Math.max(worstMs, worstBeforeMs), close: () => cancel() };
+  sample();
+  return {
+    /** The worst of the last 30 to 60 seconds, as far as samples saw it: what blocks for less than `SAMPLE_MS` is seen sometimes. */
+    worstLagMs: (): number => Math.max(worstMs, worstBeforeMs),
+    close: (): void => cancel(),
+  };
 }
 
 /** File descriptors are only known on Linux. */

@@ -243,10 +243,8 @@ function activityView({
 }
 
 async function manifestOf({ catalog }: Disk, image: string): Promise<Manifest> {
-  for (const record of await catalog.findRecords(imageRef(image))) {
-    const manifest = await catalog.findManifest(record.manifest);
-    if (manifest) return manifest;
-  }
+  const manifest = await findLocalManifest(catalog, imageRef(image));
+  if (manifest) return manifest;
   throw new DaemonError(
     'DAEMON_IMAGE_NOT_FOUND',
     `this host has no image ${JSON.stringify(image)}. Download it first`,

@@ -5,7 +5,7 @@ import type { EncodingChoice, ImageRecord, ImageRef } from '@quarry/content';
 import { formatRate } from '@quarry/runtime';
 import type { Lifecycle, Waiting } from '@quarry/runtime';
 import { explainConnection } from '../cluster/explain-connection.ts';
-import { openOrigin, seedSources, whatGlanceSays } from '../image-sources.ts';
+import { createGlanceCheck, openOrigin, seedSources } from '../image-sources.ts';
 import { createHeldImages } from '../images/held-images.ts';
 import { openImageDemand } from '../images/image-demand.ts';
 import { openImageLabels } from '../images/image-labels.ts';
@@ -63,7 +63,7 @@ export async function openImages(
   const labels = await openImageLabels(deps, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);
   swarm.handle({
-    mayIssue: self.role === 'seeder' && origin?.kind === 'glance' ? whatGlanceSays(origin) : async () => true,
+    mayIssue: self.role === 'seeder' && origin?.kind === 'glance' ? createGlanceCheck(origin) : async () => true,
     onHold: (request) =>
       operator.view().isDraining ? { kind: 'refused', reason: 'this host takes no new images' } : held.hold(request),
     holdState: (manifest) => held.state(manifest),

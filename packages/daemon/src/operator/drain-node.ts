@@ -23,17 +23,13 @@ interface DrainNodeDeps extends AffectedDeps {
   readonly logger: Logger;
 }
 
+export type NodeDrain = ReturnType<typeof createNodeDrain>;
+
 /**
  * Copies to the seeders what only this node has. Other nodes get no copies: they could read images of projects that never ran
  * there. Each round finds these images and asks a seeder to fetch and keep them.
  */
-export interface NodeDrain {
-  /** The images of which this node has chunks that no seeder has. */
-  preview(options: Waiting): Promise<AffectedImages>;
-  round(options: Waiting & { readonly isAnew?: boolean }): Promise<DrainView>;
-}
-
-export function createNodeDrain(deps: DrainNodeDeps): NodeDrain {
+export function createNodeDrain(deps: DrainNodeDeps) {
   const { catalog, holding } = deps;
   /** The node that accepted each manifest, so that the next round does not ask again while it fetches. */
   const takers = new Map<string, string>();
@@ -73,13 +69,14 @@ export function createNodeDrain(deps: DrainNodeDeps): NodeDrain {
   };
 
   return {
-    preview: async (options) =>
+    /** The images of which this node has chunks that no seeder has. */
+    preview: async (options: Waiting): Promise<AffectedImages> =>
       affectedImages(
         deps,
         (await deps.findSole(options)).map(({ pack }) => pack),
         options,
       ),
-    async round({ isAnew = false, ...options }) {
+    async round({ isAnew = false, ...options }: Waiting & { readonly isAnew?: boolean }): Promise<DrainView> {
       const sole = await deps.findSole(options);
       const packs = new Set(sole.map(({ pack }) => pack));
       // other hosts can find a private image only by its hash, so without one it cannot be handed over

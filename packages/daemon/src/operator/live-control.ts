@@ -55,19 +55,9 @@ export interface LiveControlDeps {
   readonly logger: Logger;
 }
 
-export interface LiveControl {
-  limits(): LimitsView;
-  setLimits(change: LimitsChange): LimitsView;
-  /** Throws for this host itself. */
-  checkPeer(peer: string): void;
-  ban(peer: string, reason: string): Promise<void>;
-  /** Resolves to false if the peer was not banned. */
-  unban(peer: string): Promise<boolean>;
-  /** Called by the swarm with an order from a trusted node. */
-  follow(order: StandingOrder): Promise<void>;
-}
+export type LiveControl = ReturnType<typeof createLiveControl>;
 
-export function createLiveControl(deps: LiveControlDeps): LiveControl {
+export function createLiveControl(deps: LiveControlDeps) {
   const { self, swarm, state, orders, banned, audit, logger } = deps;
   const limits = (): LimitsView => limitsOf(swarm.rates());
   const setLimits = (change: LimitsChange): LimitsView => {
@@ -133,10 +123,13 @@ export function createLiveControl(deps: LiveControlDeps): LiveControl {
   return {
     limits,
     setLimits,
+    /** Throws for this host itself. */
     checkPeer,
     ban,
+    /** Resolves to false if the peer was not banned. */
     unban,
-    async follow(order) {
+    /** Called by the swarm with an order from a trusted node. */
+    async follow(order: StandingOrder): Promise<void> {
       // an order of this node is already in the log, with the operator who gave it
       if (order.issuer === self) return await apply(order);
       const change = { action: 'order', who: { via: 'swarm', peer: order.issuer } as const, what: order.word };

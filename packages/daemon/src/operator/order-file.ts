@@ -16,20 +16,17 @@ export interface StandingOrder {
   readonly signed: string;
 }
 
-/** The orders that this node follows, over restarts: it passes them on, and a grantor of the budget must not come back with another. */
-export interface OrderFile {
-  readonly all: readonly StandingOrder[];
-  /** The ordered budget. Undefined: each host uses the one of its configuration. Null stands for no limit. */
-  readonly budget: NonNullable<ControlView['clusterBudget']> | undefined;
-  keep(order: StandingOrder): Promise<void>;
-}
+export type OrderFile = Awaited<ReturnType<typeof openOrderFile>>;
 
-/** `read` makes an order of what is in the file; undefined for what is none. */
+/**
+ * The orders that this node follows, over restarts: it passes them on, and a grantor of the budget must not come back with another.
+ * `read` makes an order of what is in the file; undefined for what is none.
+ */
 export async function openOrderFile(
   directory: string,
   read: (signed: string) => StandingOrder | undefined,
   warnings: Warnings,
-): Promise<OrderFile> {
+) {
   const isValid = (value: unknown): value is readonly string[] =>
     Array.isArray(value) && value.every((item) => typeof item === 'string' && read(item) !== undefined);
   const loss = 'this host uses its configuration until another host sends it the settings of the cluster again';
@@ -37,15 +34,16 @@ export async function openOrderFile(
   const file = await openStateFile<readonly string[]>(join(directory, 'orders.json'), options);
   const all = new Map(file.value.flatMap((signed) => read(signed) ?? []).map((order) => [order.subject, order]));
   return {
-    get all() {
+    get all(): readonly StandingOrder[] {
       return [...all.values()];
     },
-    get budget() {
+    /** The ordered budget. Undefined: each host uses the one of its configuration. Null stands for no limit. */
+    get budget(): NonNullable<ControlView['clusterBudget']> | undefined {
       const word = [...all.values()].find((order) => order.word.kind === 'budget')?.word;
       if (word?.kind !== 'budget') return undefined;
       return { bytesPerSecond: finiteOrNull(word.budget.bytesPerSecond), reads: finiteOrNull(word.budget.reads) };
     },
-    async keep(order) {
+    async keep(order: StandingOrder): Promise<void> {
       const others = [...all.values()].filter(({ subject }) => subject !== order.subject);
       await file.set([...others, order].map(({ signed }) => signed));
       all.set(order.subject, order);

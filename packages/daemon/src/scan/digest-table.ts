@@ -1,21 +1,3 @@
-/**
- * The chunks that a scan has seen. When there are too many, the table keeps only half of the digests, chosen by their
- * last bits, then a quarter, and so on. Every occurrence of a kept chunk is counted, so figures times 2^level are
- * unbiased. A chunk counts once in each domain that has it, as in the store. Public chunks belong to all domains.
- */
-export interface DigestTable {
-  /** Whether chunks of this digest are kept now. */
-  keeps(digest: number): boolean;
-  /** Adds a chunk of an image. All chunks of an image are added before those of the next. */
-  add(digest: number, bytes: number, image: number): void;
-  /** Keeps half as many from now on. */
-  raise(): void;
-  /** Each figure of kept chunks stands for 2^level of all. */
-  readonly level: number;
-  /** Every chunk that Quarry would store, once in each domain. */
-  entries(): IterableIterator<TableEntry>;
-}
-
 interface TableEntry {
   readonly bytes: number;
   /** The first image that had it. */
@@ -38,11 +20,16 @@ interface Holder {
 
 const PUBLIC = 0;
 
+export type DigestTable = ReturnType<typeof createDigestTable>;
+
 /**
+ * The chunks that a scan has seen. When there are too many, the table keeps only half of the digests, chosen by their
+ * last bits, then a quarter, and so on. Every occurrence of a kept chunk is counted, so figures times 2^level are
+ * unbiased. A chunk counts once in each domain that has it, as in the store. Public chunks belong to all domains.
  * `domainOf` returns a small number for the domain of an image. 0 is the public domain. A chunk counts once towards
  * `maxChunks` for each domain that has it.
  */
-export function createDigestTable(maxChunks: number, domainOf: (image: number) => number): DigestTable {
+export function createDigestTable(maxChunks: number, domainOf: (image: number) => number) {
   const chunks = new Map<number, Holder & { readonly bytes: number }>();
   let holderCount = 0;
   let level = 0;
@@ -56,8 +43,10 @@ export function createDigestTable(maxChunks: number, domainOf: (image: number) =
     }
   };
   return {
+    /** Whether chunks of this digest are kept now. */
     keeps,
-    add(digest, bytes, image) {
+    /** Adds a chunk of an image. All chunks of an image are added before those of the next. */
+    add(digest: number, bytes: number, image: number): void {
       if (!keeps(digest)) return;
       const domain = domainOf(image);
       const first = chunks.get(digest);
@@ -73,11 +62,14 @@ export function createDigestTable(maxChunks: number, domainOf: (image: number) =
       else chunks.set(digest, { bytes, domain, image, last: image, images: 1, next: undefined });
       while (holderCount > maxChunks) raise();
     },
+    /** Keeps half as many from now on. */
     raise,
-    get level() {
+    /** Each figure of kept chunks stands for 2^level of all. */
+    get level(): number {
       return level;
     },
-    *entries() {
+    /** Every chunk that Quarry would store, once in each domain. */
+    *entries(): IterableIterator<TableEntry> {
       for (const first of chunks.values()) {
         const holders: Holder[] = [];
         for (let holder: Holder | undefined = first; holder; holder = holder.next) holders.push(holder);

@@ -47,23 +47,13 @@ interface Tallied {
 }
 
 /** Sums up images, each when it was read whole. */
-interface ScanTally {
-  add(image: number, found: Tallied): void;
-  readonly images: number;
-  finish(ending: {
-    readonly failures: readonly ScanFailure[];
-    readonly chosen: number;
-    readonly seconds: number;
-  }): ScanReport;
-}
-
 export function createScanTally(
   table: DigestTable,
   options: {
     readonly images: readonly { readonly image: OriginImage; readonly domain: string }[];
     readonly all: readonly OriginImage[];
   },
-): ScanTally {
+) {
   const read: { readonly number: number; readonly zeroBytes: number }[] = [];
   let chunks = 0;
   let fixedImages = 0;
@@ -71,17 +61,25 @@ export function createScanTally(
   const domainOf = (number: number): string => options.images[number]?.domain ?? '';
 
   return {
-    get images() {
+    get images(): number {
       return read.length;
     },
-    add(number, found) {
+    add(number: number, found: Tallied): void {
       const { list, zeroBytes } = found;
       for (const [digest, bytes] of list) table.add(digest, bytes, number);
       chunks += found.chunks;
       if (found.cutter === 'fixed-64k') fixedImages += 1;
       read.push({ number, zeroBytes });
     },
-    finish({ failures, chosen, seconds }) {
+    finish({
+      failures,
+      chosen,
+      seconds,
+    }: {
+      readonly failures: readonly ScanFailure[];
+      readonly chosen: number;
+      readonly seconds: number;
+    }): ScanReport {
       const stands = 2 ** table.level;
       const ownBytes = new Map<number, number>();
       const uniqueOf = new Map<string, number>();

@@ -1,7 +1,7 @@
 import type { FetchSummary, MemberFigures, TransferView } from '@quarry/console';
 import { createSingleFlight } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import { parseSaidFetches, tellingFetches } from '../fetch-records/said-fetches.ts';
+import { notableFetches, parseRemoteFetches } from '../fetch-records/said-fetches.ts';
 import { bytesBySource, fits, isAmount, oneOf, optional } from '../json.ts';
 import type { Shape } from '../json.ts';
 import { askEach } from '../waiting.ts';
@@ -13,29 +13,20 @@ interface MemberWatchDeps {
   readonly asker: MemberAsker;
 }
 
-/**
- * What members report about themselves. They are asked only while a user looks. A call returns what is known at once,
- * and starts the next round.
- */
-interface MemberWatch {
-  /** Begins a round unless one is under way, or was a moment ago. */
-  look(): void;
-  figuresOf(peer: string): MemberFigures | null;
-  /** Of members that said that they fetch. */
-  transfers(): readonly TransferView[];
-  close(): void;
-}
-
 const ROUND_MS = 5000;
 const TRANSFERS_MS = 2000;
 /** Older reports are not shown. */
 const OLD_MS = 30_000;
 
-export function createMemberWatch(deps: MemberWatchDeps): MemberWatch {
+/**
+ * What members report about themselves. They are asked only while a user looks. A call returns what is known at once,
+ * and starts the next round.
+ */
+export function createMemberWatch(deps: MemberWatchDeps) {
   const { clock, asker } = deps;
   const closing = new AbortController();
-  const figures = new Map<string, { readonly atMs: number; readonly said: MemberFigures }>();
-  const fetching = new Map<string, { readonly atMs: number; readonly said: readonly TransferView[] }>();
+  const figures = new Map<string, { readonly atMs: number; readonly reported: MemberFigures }>();
+  const fetching = new Map<string, { readonly atMs: number; readonly reported: readonly TransferView[] }>();
   let [roundAtMs, transfersAtMs, isAsking] = [-Infinity, -Infinity, false];
 
   const round = async (): Promise<void> => {
@@ -45,26 +36,27 @@ export function createMemberWatch(deps: MemberWatchDeps): MemberWatch {
     for (const known of [figures, fetching]) for (const peer of known.keys()) if (!there.has(peer)) known.delete(peer);
     if (nowMs - roundAtMs >= ROUND_MS) {
       roundAtMs = nowMs;
-      const take = ({ peer }: WatchedMember, said: unknown): void => {
-        const read = figuresFrom(said);
-        if (read) figures.set(peer, { atMs: clock.now(), said: read });
+      const take = ({ peer }: WatchedMember, reported: unknown): void => {
+        const read = figuresFrom(reported);
+        if (read) figures.set(peer, { atMs: clock.now(), reported: read });
       };
       await asker.ask(members, { view: 'figures' }, take, closing);
     }
     if (clock.now() - transfersAtMs >= TRANSFERS_MS) {
       transfersAtMs = clock.now();
-      const busy = members.filter(({ peer }) => (figures.get(peer)?.said.fetches ?? 0) > 0);
+      const busy = members.filter(({ peer }) => (figures.get(peer)?.reported.fetches ?? 0) > 0);
       const names = new Set(busy.map(({ peer }) => peer));
       for (const peer of fetching.keys()) if (!names.has(peer)) fetching.delete(peer);
-      const take = (member: WatchedMember, said: unknown): void =>
-        void fetching.set(member.peer, { atMs: clock.now(), said: transfersFrom(said, member) });
+      const take = (member: WatchedMember, reported: unknown): void =>
+        void fetching.set(member.peer, { atMs: clock.now(), reported: transfersFrom(reported, member) });
       await asker.ask(busy, { view: 'transfers' }, take, closing);
     }
   };
   const isFresh = (known: { readonly atMs: number } | undefined): boolean =>
     known !== undefined && clock.now() - known.atMs <= OLD_MS;
   return {
-    look() {
+    /** Begins a round unless one is under way, or was a moment ago. */
+    look(): void {
       if (isAsking || closing.signal.aborted) return;
       isAsking = true;
       round()
@@ -73,12 +65,14 @@ export function createMemberWatch(deps: MemberWatchDeps): MemberWatch {
           isAsking = false;
         });
     },
-    figuresOf(peer) {
+    figuresOf(peer: string): MemberFigures | null {
       const known = figures.get(peer);
-      return known && isFresh(known) ? known.said : null;
+      return known && isFresh(known) ? known.reported : null;
     },
-    transfers: () => [...fetching.values()].filter(isFresh).flatMap(({ said }) => said),
-    close: () => closing.abort(new Error('the daemon stops')),
+    /** Of members that reported that they fetch. */
+    transfers: (): readonly TransferView[] =>
+      [...fetching.values()].filter(isFresh).flatMap(({ reported }) => reported),
+    close: (): void => closing.abort(new Error('the daemon stops')),
   };
 }
 
@@ -115,8 +109,8 @@ const MAX_TRANSFERS = 256;
 /** Null if the member reported something else. */
 export function figuresFrom(value: unknown): MemberFigures | null {
   // older versions do not report the state and the reads from Glance
-  const said = typeof value === 'object' && value !== null && { state: 'ok', originBytesPerSecond: 0, ...value };
-  return fits<MemberFigures>(said, figures) ? onlyFields(said, figures) : null;
+  const reported = typeof value === 'object' && value !== null && { state: 'ok', originBytesPerSecond: 0, ...value };
+  return fits<MemberFigures>(reported, figures) ? onlyFields(reported, figures) : null;
 }
 
 /** Drops fields that this host does not know: a compromised member could send large ones. */
@@ -158,7 +152,7 @@ interface MemberAsker {
   ask<T extends WatchedMember>(
     members: readonly T[],
     { view, query }: { readonly view: string; readonly query?: unknown },
-    take: (member: T, said: unknown) => void,
+    take: (member: T, reported: unknown) => void,
     waiting: Abortable,
   ): Promise<void>;
 }
@@ -204,23 +198,25 @@ export function createClusterFetches(
 ): (waiting: Abortable) => Promise<readonly FetchSummary[]> {
   const { clock, asker } = deps;
   const rounds = createSingleFlight<readonly FetchSummary[]>();
-  let known: { readonly atMs: number; readonly said: readonly FetchSummary[] } = { atMs: -Infinity, said: [] };
+  let known: { readonly atMs: number; readonly reported: readonly FetchSummary[] } = { atMs: -Infinity, reported: [] };
   const round = async (signal: AbortSignal): Promise<readonly FetchSummary[]> => {
-    const said: FetchSummary[] = [];
+    const reported: FetchSummary[] = [];
     await asker.ask(
       deps.members(),
       { view: 'fetches', query: { most: OF_ONE } },
       ({ peer, zone }, answer) => {
         // a member can only report its own downloads; older versions send all that they know
-        for (const fetch of tellingFetches(parseSaidFetches(answer), OF_ONE)) said.push({ ...fetch, node: peer, zone });
+        for (const fetch of notableFetches(parseRemoteFetches(answer), OF_ONE))
+          reported.push({ ...fetch, node: peer, zone });
       },
       { signal },
     );
-    known = { atMs: clock.now(), said };
-    return said;
+    known = { atMs: clock.now(), reported };
+    return reported;
   };
   return async ({ signal }) => {
-    const said = clock.now() - known.atMs < GOOD_MS ? known.said : await rounds.run('fetches', round, { signal });
-    return tellingFetches([...deps.own(), ...said], OF_ALL);
+    const reported =
+      clock.now() - known.atMs < GOOD_MS ? known.reported : await rounds.run('fetches', round, { signal });
+    return notableFetches([...deps.own(), ...reported], OF_ALL);
   };
 }

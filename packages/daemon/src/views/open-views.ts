@@ -16,7 +16,7 @@ import type { Clock, Lifecycle } from '@quarry/runtime';
 import { hostNames } from '../cluster/member-names.ts';
 import { SAMPLE_MS } from '../cluster/rate-ring.ts';
 import { view } from '../control/control-call.ts';
-import type { ControlAnswer, ControlRequest, ControlRoute } from '../control/control-call.ts';
+import type { ControlAnswer, ControlRoute } from '../control/control-call.ts';
 import { DaemonError, messageOf } from '../daemon-error.ts';
 import type { BannedPeer } from '../daemon.ts';
 import { summaryWithHosts } from '../fetch-records/explain-fetch.ts';
@@ -51,8 +51,8 @@ export function openViews(core: Core, lifecycle: Lifecycle): readonly ControlRou
   };
   return [
     ...pageRoutes(loadPage),
-    viewRoute(
-      viewPaths.session,
+    routeOf(
+      view(viewPaths.session),
       ({ caller }): SessionView => ({
         ...rightsOf(caller),
         self: self.peer,
@@ -65,24 +65,23 @@ export function openViews(core: Core, lifecycle: Lifecycle): readonly ControlRou
         limits: limitsOf(swarm.rates()),
       }),
     ),
-    viewRoute(viewPaths.cluster, () => {
+    routeOf(view(viewPaths.cluster), () => {
       watch.look();
       return cluster();
     }),
-    viewRoute(viewPaths.egress, (): EgressView => ({ everyMs: SAMPLE_MS, bytes: rates.samples('originEgressBytes') })),
-    viewRoute(viewPaths.transfers, () => {
+    routeOf(
+      view(viewPaths.egress),
+      (): EgressView => ({ everyMs: SAMPLE_MS, bytes: rates.samples('originEgressBytes') }),
+    ),
+    routeOf(view(viewPaths.transfers), () => {
       watch.look();
       return withHosts([...core.transfers(), ...watch.transfers()]);
     }),
-    viewRoute(viewPaths.clusterFetches, async (request) => {
+    routeOf(view(viewPaths.clusterFetches), async (request) => {
       const hosts = core.hostNames();
       return withHosts(await clusterFetches(request)).map((fetch) => summaryWithHosts(fetch, hosts));
     }),
   ];
-}
-
-function viewRoute(path: string, read: (request: ControlRequest) => unknown): ControlRoute {
-  return { ...view(path), handle: async (request) => ({ kind: 'json', value: await read(request) }) };
 }
 
 /** The caller by the name of its token, or as the command line claims. Over HTTPS, the role of the token decides. */
@@ -178,10 +177,7 @@ const SHOW_SILENT_MS = 900_000;
 /** Works only when it is called. A member that was seen earlier and is missing now is shown as silent. */
 export function createClusterView(deps: ClusterViewDeps): () => ClusterView {
   const { clock, self } = deps;
-  const seen = new Map<
-    string,
-    { readonly member: Pick<MemberView, 'peer' | 'host' | 'zone' | 'role'>; readonly atMs: number }
-  >();
+  const seen = new Map<string, { readonly member: Omit<PlacedMember, 'addresses'>; readonly atMs: number }>();
   return () => {
     const nowMs = clock.now();
     const banned = new Map(deps.banned().map(({ peer, reason }) => [peer, reason]));

@@ -8,7 +8,7 @@ import { explainFetch } from '../../src/fetch-records/explain-fetch.ts';
 import { createFetchRecorder } from '../../src/fetch-records/fetch-recorder.ts';
 import { openFetchRecords } from '../../src/fetch-records/record-file.ts';
 import type { FetchRecord } from '../../src/fetch-records/record-file.ts';
-import { parseSaidFetch, parseSaidFetches } from '../../src/fetch-records/said-fetches.ts';
+import { parseRemoteFetch, parseRemoteFetches } from '../../src/fetch-records/said-fetches.ts';
 
 const MIB = 2 ** 20;
 let directory: string;
@@ -132,14 +132,14 @@ test('a disk that takes no records costs only them', async () => {
 
 test('what another node says is held to its shape, and its text obeys no terminal', async () => {
   const told = explainFetch(await recordOf([received('12D3a', 0, 900)], 1000), place);
-  expect(parseSaidFetch(JSON.parse(JSON.stringify(told)))).toEqual(told);
-  expect(parseSaidFetch({ ...told, words: ['\x1b[2J'] }).words).toEqual([' [2J']);
-  expect(() => parseSaidFetch({ ...told, waits: [{ cause: 1, ms: 'x' }] })).toThrow(
+  expect(parseRemoteFetch(JSON.parse(JSON.stringify(told)))).toEqual(told);
+  expect(parseRemoteFetch({ ...told, words: ['\x1b[2J'] }).words).toEqual([' [2J']);
+  expect(() => parseRemoteFetch({ ...told, waits: [{ cause: 1, ms: 'x' }] })).toThrow(
     'cannot read the list of downloads',
   );
-  expect(() => parseSaidFetch(null)).toThrow('cannot read the list of downloads');
-  expect(() => parseSaidFetches({})).toThrow('cannot read the list of downloads');
-  expect(parseSaidFetches([told, 5, { fetch: 'x' }])).toHaveLength(1);
+  expect(() => parseRemoteFetch(null)).toThrow('cannot read the list of downloads');
+  expect(() => parseRemoteFetches({})).toThrow('cannot read the list of downloads');
+  expect(parseRemoteFetches([told, 5, { fetch: 'x' }])).toHaveLength(1);
 });
 
 test.for([0, 1])(

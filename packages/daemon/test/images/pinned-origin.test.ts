@@ -1,7 +1,7 @@
 import { imageRef } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { expect, test } from 'vitest';
-import { pinnedOrigin } from '../../src/images/pinned-origin.ts';
+import { lazyOrigin } from '../../src/images/pinned-origin.ts';
 
 const REF = imageRef('vm-1');
 const BYTES = Buffer.from('the bytes of an image');
@@ -18,7 +18,7 @@ async function subject() {
       return origin.describe(...args);
     },
   };
-  return { origin, asked: () => asked, pinned: pinnedOrigin(counted, known) };
+  return { origin, asked: () => asked, pinned: lazyOrigin(counted, known) };
 }
 
 async function read(source: AsyncIterable<Uint8Array>): Promise<string> {

@@ -1,5 +1,7 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
+import { madeCluster, madeFetches, madeTransfers } from '../../../console/test/support/made-views.ts';
+import { notableFetches } from '../../src/fetch-records/said-fetches.ts';
 import {
   createClusterFetches,
   createMemberAsker,
@@ -8,8 +10,6 @@ import {
   transfersFrom,
 } from '../../src/views/member-watch.ts';
 import type { WatchedMember } from '../../src/views/member-watch.ts';
-import { madeCluster, madeFetches, madeTransfers } from '../../../console/test/support/made-views.ts';
-import { tellingFetches } from '../../src/fetch-records/said-fetches.ts';
 
 const figures = { ...madeCluster(1, 1).members[0]?.figures, fetches: 1 };
 const [transfer] = madeTransfers(1);
@@ -118,12 +118,12 @@ test('who wants to know why hosts were slow sees what ended on all that tell, an
 
 test('of many fetches those that failed, the slowest and the latest are told, the newest first', () => {
   const all = madeFetches(300);
-  const told = tellingFetches(all, 30);
+  const told = notableFetches(all, 30);
   expect(told).toHaveLength(30);
   expect(told.filter(({ isOk }) => !isOk).length).toBeGreaterThanOrEqual(10);
   const slowest = all.toSorted((a, b) => b.durationMs - a.durationMs).slice(0, 10);
   for (const fetch of [...slowest, ...all.slice(0, 5)]) expect(told).toContain(fetch);
-  expect(tellingFetches(told, 30)).toEqual(told);
+  expect(notableFetches(told, 30)).toEqual(told);
 });
 
 test('of what a member says of its fetches only what has the right shape is kept, and all of it is its own', () => {

@@ -8,11 +8,11 @@ import { checkMembers, checkReachability, checkVersions } from './checks/members
 import { checkClock, checkKernel, checkPorts, checkResources } from './checks/resources.ts';
 import { checkClusterKey, checkExposure, checkTrust } from './checks/trust.ts';
 import { findingsOf, healthOf } from './patient.ts';
-import type { Patient } from './patient.ts';
+import type { ExaminedHost } from './patient.ts';
 
 export { keyReader } from '../../cluster/open-network.ts';
 
-type Check = (patient: Patient, looking: Abortable) => Promise<readonly FindingView[]>;
+type Check = (host: ExaminedHost, looking: Abortable) => Promise<readonly FindingView[]>;
 
 /** Quick checks. They write a few small files at most, and the console repeats them. */
 const quickChecks: Readonly<Record<string, Check>> = {
@@ -43,14 +43,12 @@ const WITHIN_MS = 10_000;
  * signal's reason.
  */
 export async function examine(
-  patient: Patient,
+  host: ExaminedHost,
   { signal, isThorough }: { readonly signal?: AbortSignal | undefined; readonly isThorough: boolean },
 ): Promise<HealthView> {
   signal?.throwIfAborted();
   const late = new AbortController();
-  const cancelLate = patient.clock.after(WITHIN_MS, () =>
-    late.abort(new Error(`took longer than ${WITHIN_MS / 1000} s`)),
-  );
+  const cancelLate = host.clock.after(WITHIN_MS, () => late.abort(new Error(`took longer than ${WITHIN_MS / 1000} s`)));
   const ending = AbortSignal.any(signal ? [signal, late.signal] : [late.signal]);
   const run = async (name: string, check: () => Promise<readonly FindingView[]>): Promise<readonly FindingView[]> => {
     try {
@@ -67,13 +65,13 @@ export async function examine(
   };
   try {
     // Two checks use the same answer of Glance.
-    const glance = describeGlance(patient, { signal: ending });
+    const glance = describeGlance(host, { signal: ending });
     const all: Readonly<Record<string, Check>> = { ...quickChecks, ...(isThorough && thoroughChecks) };
     const found = await Promise.all([
-      run('clock', async () => checkClock(patient, await glance)),
-      ...Object.entries(all).map(([name, check]) => run(name, () => check(patient, { signal: ending }))),
-      ...[...(patient.daemon?.checks ?? [])].map(([name, check]) => run(name, () => check({ signal: ending }))),
-      run('glance', async () => checkGlance(patient, await glance)),
+      run('clock', async () => checkClock(host, await glance)),
+      ...Object.entries(all).map(([name, check]) => run(name, () => check(host, { signal: ending }))),
+      ...[...(host.daemon?.checks ?? [])].map(([name, check]) => run(name, () => check({ signal: ending }))),
+      run('glance', async () => checkGlance(host, await glance)),
     ]);
     return healthOf(found.flat());
   } finally {

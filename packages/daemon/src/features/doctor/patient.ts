@@ -6,7 +6,7 @@ import type { OriginBudgetView } from '../../daemon.ts';
 import type { Abortable } from '../../waiting.ts';
 
 /** The host to examine, with everything that a check needs. Tests pass in hosts with problems. */
-export interface Patient {
+export interface ExaminedHost {
   readonly config: Config;
   /** Undefined if no daemon runs. */
   readonly role: 'node' | 'seeder' | undefined;

@@ -90,10 +90,9 @@ async function start(
 ): Promise<void> {
   const { terminal } = session;
   const isRunning = (await findStatus(session)) !== undefined;
-  const service = file === packagedConfig.node ? await findService() : undefined;
-  if (service) {
-    terminal.note(`Starting the service ${service} ...`);
-    await startService(service, { isRestart: isRunning && isChanged });
+  if (file === packagedConfig.node && (await hasService())) {
+    terminal.note(`Starting the service ${NODE_SERVICE} ...`);
+    await startService({ isRestart: isRunning && isChanged });
   } else if (isRunning && isChanged) {
     throw new CliError('CLI_INCOMPLETE', 'the configuration has changed: restart the daemon that runs on this host');
   } else if (!isRunning) {
@@ -157,24 +156,24 @@ function notConnected({ addresses }: JoinToken, error: unknown): CliError {
 const run = promisify(execFile);
 const NODE_SERVICE = 'quarry-node';
 
-/** The service of the node, if systemd runs on this host, has it, and this user may start it. */
-async function findService(): Promise<string | undefined> {
-  if (!existsSync('/run/systemd/system') || process.getuid?.() !== 0) return undefined;
+/** Whether systemd runs on this host and has the service of the node, and this user may start it. */
+async function hasService(): Promise<boolean> {
+  if (!existsSync('/run/systemd/system') || process.getuid?.() !== 0) return false;
   return await run('systemctl', ['cat', NODE_SERVICE]).then(
-    () => NODE_SERVICE,
-    () => undefined,
+    () => true,
+    () => false,
   );
 }
 
 /** Starts the service now and at each boot. Resolves when the daemon is ready. */
-async function startService(service: string, { isRestart }: { readonly isRestart: boolean }): Promise<void> {
+async function startService({ isRestart }: { readonly isRestart: boolean }): Promise<void> {
   try {
-    await run('systemctl', ['enable', service]);
-    await run('systemctl', [isRestart ? 'restart' : 'start', service]);
+    await run('systemctl', ['enable', NODE_SERVICE]);
+    await run('systemctl', [isRestart ? 'restart' : 'start', NODE_SERVICE]);
   } catch (cause) {
     throw new CliError(
       'CLI_INCOMPLETE',
-      `the configuration is written, but the service did not start. To see the reason, run "journalctl -u ${service} -n 20"`,
+      `the configuration is written, but the service did not start. To see the reason, run "journalctl -u ${NODE_SERVICE} -n 20"`,
       { cause },
     );
   }

@@ -191,8 +191,8 @@ async function findImage(deps: PlanningDeps, image: string, signal: AbortSignal 
 }
 
 /** Checks what another node reported. Null: it is not valid. */
-export function memberLinkFrom(said: unknown): MemberLink | null {
+export function memberLinkFrom(answer: unknown): MemberLink | null {
   const rate = optional((value) => typeof value === 'number' && value > 0);
   const link = { linkBytesPerSecond: rate, uploadBytesPerSecond: rate, downloadBytesPerSecond: rate };
-  return fits<MemberLink>(said, link) ? said : null;
+  return fits<MemberLink>(answer, link) ? answer : null;
 }

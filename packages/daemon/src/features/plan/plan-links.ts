@@ -3,7 +3,7 @@ import { formatRate } from '@quarry/runtime';
 import type { PlanFacts, PlanMember } from './api.ts';
 
 /** Link speeds from the command line, in bytes per second. Undefined: not given. */
-export interface SaidLinks {
+export interface GivenLinks {
   readonly host?: number | undefined;
   readonly origin?: number | undefined;
   readonly zone?: number | undefined;
@@ -30,19 +30,19 @@ interface HostLink {
 /** Returns the links and limits for the forecast, and the assumptions as text. */
 export function planLinks(
   { members, self }: PlanFacts,
-  said: SaidLinks,
+  given: GivenLinks,
 ): { readonly links: PlanLinks; readonly assumptions: readonly string[] } {
   const here = members.find(({ peer }) => peer === self);
   const assumed = here?.link?.linkBytesPerSecond ?? UNKNOWN_LINK_BYTES_PER_SECOND;
-  const speedOf = ({ link }: PlanMember): number => said.host ?? link?.linkBytesPerSecond ?? assumed;
+  const speedOf = ({ link }: PlanMember): number => given.host ?? link?.linkBytesPerSecond ?? assumed;
   const nodes = members.filter(({ role }) => role === 'node');
   // All seeders share one link to the store.
   const seeder = [here, ...members].find((member) => member?.role === 'seeder');
-  const origin = said.origin ?? seeder?.link?.linkBytesPerSecond ?? said.host ?? assumed;
+  const origin = given.origin ?? seeder?.link?.linkBytesPerSecond ?? given.host ?? assumed;
 
   const assumptions: string[] = [];
   const unknown = nodes.filter(({ link }) => (link?.linkBytesPerSecond ?? null) === null).length;
-  if (said.host === undefined && unknown > 0)
+  if (given.host === undefined && unknown > 0)
     assumptions.push(
       `${unknown} of ${nodes.length} hosts did not report the speed of their link. The forecast assumes ${formatRate(assumed)} (change it with --link).`,
     );
@@ -51,11 +51,11 @@ export function planLinks(
     assumptions.push(
       `${silent} of ${nodes.length} hosts did not report their upload and download limits. The forecast assumes none.`,
     );
-  if (said.origin === undefined && (seeder?.link?.linkBytesPerSecond ?? null) === null)
+  if (given.origin === undefined && (seeder?.link?.linkBytesPerSecond ?? null) === null)
     assumptions.push(
       `The forecast assumes ${formatRate(origin)} for the link of the image store (change it with --origin-link).`,
     );
-  if (said.zone === undefined && new Set(nodes.map(({ zone }) => zone)).size > 1)
+  if (given.zone === undefined && new Set(nodes.map(({ zone }) => zone)).size > 1)
     assumptions.push('The forecast assumes unlimited links between zones (change it with --zone-link).');
   return {
     links: {
@@ -64,7 +64,7 @@ export function planLinks(
         downBytesPerSecond: Math.min(speedOf(member), member.link?.downloadBytesPerSecond ?? Infinity),
       })),
       originBytesPerSecond: Math.min(origin, seeder?.link?.uploadBytesPerSecond ?? Infinity),
-      zoneBytesPerSecond: said.zone ?? Infinity,
+      zoneBytesPerSecond: given.zone ?? Infinity,
     },
     assumptions,
   };

@@ -20,10 +20,10 @@ export async function runPlan(session: Session, options: PlanFlags): Promise<voi
   const facts = await send(gatherFacts, { images: ask.images });
   const batch = ask.batch(facts);
   const unshelves = resolveBatch(batch, await lookUp(batch.map(({ host }) => host)), facts);
-  const said = { host: options.link, origin: options.originLink, zone: options.zoneLink };
+  const given = { host: options.link, origin: options.originLink, zone: options.zoneLink };
   const plan = await makePlan(
     { facts, unshelves },
-    { ...planLinks(facts, said), options: planDefaults, clock, signal },
+    { ...planLinks(facts, given), options: planDefaults, clock, signal },
   );
   await print(plan, planText);
 }

@@ -23,17 +23,11 @@ export interface StoredPlan {
   readonly tasks: readonly PlanTask[];
 }
 
-export interface PlanFiles {
-  /** Latest first. Files that cannot be read are skipped and stay as they are. */
-  load(): Promise<readonly StoredPlan[]>;
-  /** Durable when resolved. */
-  save(plan: StoredPlan): Promise<void>;
-  remove(id: string): Promise<void>;
-}
-
 const NAME = /^[0-9a-z-]{1,64}$/;
 
-export function createPlanFiles({ logger }: { readonly logger: Logger }, directory: string): PlanFiles {
+export type PlanFiles = ReturnType<typeof createPlanFiles>;
+
+export function createPlanFiles({ logger }: { readonly logger: Logger }, directory: string) {
   const pathOf = (id: string): string => join(directory, `${id}.json`);
   const readOne = async (id: string): Promise<StoredPlan | undefined> => {
     try {
@@ -46,13 +40,15 @@ export function createPlanFiles({ logger }: { readonly logger: Logger }, directo
     return undefined;
   };
   return {
-    async load() {
+    /** Latest first. Files that cannot be read are skipped and stay as they are. */
+    async load(): Promise<readonly StoredPlan[]> {
       const names = await readdir(directory).catch(() => []); // none was ever saved
       const ids = names.flatMap((name) => (name.endsWith('.json') ? [name.slice(0, -5)] : []));
       const plans = await Promise.all(ids.filter((id) => NAME.test(id)).map(readOne));
       return plans.filter((plan) => plan !== undefined).sort((a, b) => b.createdAtMs - a.createdAtMs);
     },
-    async save(plan) {
+    /** Durable when resolved. */
+    async save(plan: StoredPlan): Promise<void> {
       try {
         await mkdir(directory, { recursive: true, mode: 0o700 });
         await replaceFile(pathOf(plan.id), `${JSON.stringify(plan)}\n`);
@@ -61,7 +57,7 @@ export function createPlanFiles({ logger }: { readonly logger: Logger }, directo
         throw new DaemonError('DAEMON_FILE_UNUSABLE', message, { cause, details: { directory, plan: plan.id } });
       }
     },
-    remove: (id) => rm(pathOf(id), { force: true }),
+    remove: (id: string): Promise<void> => rm(pathOf(id), { force: true }),
   };
 }
 

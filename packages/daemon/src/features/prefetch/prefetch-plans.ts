@@ -227,7 +227,7 @@ async function run(plans: Plans, plan: Plan, signal: AbortSignal): Promise<void>
   await runPlan(
     deps,
     { tasks: plan.tasks, images: plan.images, bytesPerSecond: plan.request.bytesPerSecond ?? Infinity },
-    { signal, save: () => save(plans, plan), onLooked: () => announce(plans, plan) },
+    { signal, save: () => save(plans, plan), onPolled: () => announce(plans, plan) },
   );
   const failures = plan.tasks.filter(({ state }) => state !== 'complete').length;
   plan.state = failures === 0 ? 'complete' : 'incomplete';

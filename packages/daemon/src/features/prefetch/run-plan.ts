@@ -28,7 +28,7 @@ interface PlanWork {
   readonly bytesPerSecond: number;
 }
 
-const LOOK_EVERY_MS = 1000;
+const POLL_EVERY_MS = 1000;
 /** A node that does not answer for this time is given up. */
 const PATIENCE_MS = 30_000;
 /** A node that does not answer may still download. Its part of the rate is free again after this time. */
@@ -51,7 +51,7 @@ interface Run extends PlanWork, RunDeps {
   /** Maximum number of fetches at once. With a limit, each has the same share of it. */
   readonly slots: number;
   /** Time of the last answer for a task, or of the request. */
-  readonly heardMs: Map<number, number>;
+  readonly answeredAtMs: Map<number, number>;
   /** Rate limits that nodes have confirmed. */
   readonly paces: Map<number, number>;
   readonly retries: Map<number, number>;
@@ -71,38 +71,38 @@ export async function runPlan(
   {
     signal,
     save,
-    onLooked,
-  }: { readonly signal: AbortSignal; readonly save: () => Promise<void>; readonly onLooked: () => void },
+    onPolled,
+  }: { readonly signal: AbortSignal; readonly save: () => Promise<void>; readonly onPolled: () => void },
 ): Promise<void> {
   const { tasks, bytesPerSecond } = work;
   const sharers = Math.max(1, Math.min(MAX_SHARERS, tasks.length, Math.floor(bytesPerSecond / MIN_SHARE)));
   const slots = bytesPerSecond === Infinity ? Infinity : sharers;
   const state = {
-    heardMs: new Map(),
+    answeredAtMs: new Map(),
     paces: new Map(),
     retries: new Map(),
     unsure: new Set<number>(),
     hasChanged: true,
   };
   const run: Run = { ...deps, ...work, signal, slots, ...state };
-  for (const index of tasks.keys()) run.heardMs.set(index, deps.clock.now());
+  for (const index of tasks.keys()) run.answeredAtMs.set(index, deps.clock.now());
   for (;;) {
     await Promise.all(dueTasks(run).map((index) => ask(run, index)));
     await shareRate(run);
     if (run.hasChanged) await save();
     run.hasChanged = false;
-    onLooked();
+    onPolled();
     if (!tasks.some(isOpenTask)) return;
-    await deps.clock.sleep(LOOK_EVERY_MS, { signal });
-    await Promise.all([...tasks.entries()].flatMap(([index, task]) => (isUnderWay(task) ? [look(run, index)] : [])));
+    await deps.clock.sleep(POLL_EVERY_MS, { signal });
+    await Promise.all([...tasks.entries()].flatMap(([index, task]) => (isUnderWay(task) ? [poll(run, index)] : [])));
   }
 }
 
 /** Number of tasks that use a part of the rate. */
-function busySlots({ tasks, holding, heardMs, clock }: Run): number {
+function busySlots({ tasks, holding, answeredAtMs, clock }: Run): number {
   const members = new Set(holding.members().map(({ peer }) => peer));
   const mayFetch = ({ state, peer }: PlanTask, index: number): boolean =>
-    state === 'unreachable' && members.has(peer) && clock.now() - (heardMs.get(index) ?? 0) < SILENT_MS;
+    state === 'unreachable' && members.has(peer) && clock.now() - (answeredAtMs.get(index) ?? 0) < SILENT_MS;
   return tasks.filter((task, index) => isUnderWay(task) || mayFetch(task, index)).length;
 }
 
@@ -149,11 +149,11 @@ async function ask(run: Run, index: number): Promise<void> {
   if (!task || !image) return;
   const isLimited = bytesPerSecond !== Infinity;
   change(run, index, { state: 'asked', reason: undefined });
-  run.heardMs.set(index, clock.now());
+  run.answeredAtMs.set(index, clock.now());
   try {
     if (isLimited) await setPace(run, index, Math.floor(bytesPerSecond / slots));
     const answer = await within(clock, ANSWER_MS, signal, (waiting) => holding.askToHold(task.peer, image, waiting));
-    run.heardMs.set(index, clock.now());
+    run.answeredAtMs.set(index, clock.now());
     run.unsure.delete(index);
     if (answer.kind === 'refused') change(run, index, { state: 'refused', reason: answer.reason });
   } catch (error) {
@@ -172,7 +172,7 @@ async function ask(run: Run, index: number): Promise<void> {
   }
 }
 
-async function look(run: Run, index: number): Promise<void> {
+async function poll(run: Run, index: number): Promise<void> {
   const task = run.tasks[index];
   const manifest = task && run.images.get(task.image)?.manifest.id;
   if (!task || !manifest) return;
@@ -180,7 +180,7 @@ async function look(run: Run, index: number): Promise<void> {
     const state = await within(run.clock, ANSWER_MS, run.signal, (waiting) =>
       run.holding.holdStatus(task.peer, manifest, waiting),
     );
-    run.heardMs.set(index, run.clock.now());
+    run.answeredAtMs.set(index, run.clock.now());
     if (!state && run.unsure.delete(index)) return change(run, index, { state: 'waiting' });
     if (!state) return retry(run, index, 'it restarted and lost the request');
     const { kind, wantedBytes, presentBytes } = state;
@@ -202,7 +202,7 @@ function change(run: Run, index: number, next: Partial<PlanTask>): void {
 function missed(run: Run, index: number, error: unknown): void {
   run.signal.throwIfAborted();
   const nowMs = run.clock.now();
-  const sinceMs = run.heardMs.get(index) ?? nowMs;
+  const sinceMs = run.answeredAtMs.get(index) ?? nowMs;
   run.logger.debug('a host of a prefetch does not answer', { peer: run.tasks[index]?.peer, code: errorCode(error) });
   if (nowMs - sinceMs >= PATIENCE_MS)
     change(run, index, { state: 'unreachable', reason: `no answer for ${PATIENCE_MS / 1000} s` });
@@ -244,6 +244,6 @@ export async function releaseTasks(
     await Promise.all([...tasks.entries()].filter(([, task]) => isUnderWay(task)).map((entry) => stop(...entry)));
     await options.onRound();
     if (!tasks.some(isUnderWay)) return;
-    await clock.sleep(LOOK_EVERY_MS, { signal });
+    await clock.sleep(POLL_EVERY_MS, { signal });
   }
 }

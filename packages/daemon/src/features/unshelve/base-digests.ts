@@ -16,17 +16,6 @@ export interface BaseDigestsDeps {
   readonly logger: Logger;
 }
 
-export interface BaseDigests {
-  /**
-   * The digests of a raw image: 32 bytes for each 64 KiB, all zero for zeros. The last cluster is padded with zeros.
-   * Reads the image if there is no list of it yet.
-   */
-  find(path: string, options: Waiting): Promise<Uint8Array>;
-  /** Makes the lists of all images in Nova's `_base` in the background, also of those that appear later. */
-  watch(directory: string): void;
-  close(): Promise<void>;
-}
-
 /** Nova gives a finished image the SHA-1 of its id as a name. Unfinished files have an ending. */
 const FINISHED = /^[0-9a-f]{40}$/;
 const LOOK_EVERY_MS = 10_000;
@@ -40,8 +29,10 @@ const IDLE_PER_READ = 3;
 const SAMPLES = 16;
 const DIGEST_BYTES = limits.digestBytes;
 
+export type BaseDigests = ReturnType<typeof createBaseDigests>;
+
 /** Keeps each list in `directory`, in a file that is named after the identity of the image file. */
-export function createBaseDigests(deps: BaseDigestsDeps, { directory }: { readonly directory: string }): BaseDigests {
+export function createBaseDigests(deps: BaseDigestsDeps, { directory }: { readonly directory: string }) {
   const { clock, logger } = deps;
   const closing = new AbortController();
   const making = createSingleFlight<Uint8Array>();
@@ -94,7 +85,11 @@ export function createBaseDigests(deps: BaseDigestsDeps, { directory }: { readon
   };
 
   return {
-    async find(path, options) {
+    /**
+     * The digests of a raw image: 32 bytes for each 64 KiB, all zero for zeros. The last cluster is padded with zeros.
+     * Reads the image if there is no list of it yet.
+     */
+    async find(path: string, options: Waiting): Promise<Uint8Array> {
       waiting += 1;
       try {
         return await findOrMake(path, options);
@@ -102,7 +97,8 @@ export function createBaseDigests(deps: BaseDigestsDeps, { directory }: { readon
         waiting -= 1;
       }
     },
-    watch(baseDirectory) {
+    /** Makes the lists of all images in Nova's `_base` in the background, also of those that appear later. */
+    watch(baseDirectory: string): void {
       const watch = async (): Promise<void> => {
         while (!closing.signal.aborted) {
           await makeMissing(baseDirectory).catch((error: unknown) => {
@@ -113,7 +109,7 @@ export function createBaseDigests(deps: BaseDigestsDeps, { directory }: { readon
       };
       watching = watch();
     },
-    async close() {
+    async close(): Promise<void> {
       closing.abort(new Error('the daemon stops'));
       await watching;
     },

@@ -1,20 +1,12 @@
 import type { Caller } from '@quarry/gateway';
 import type { Waiting } from '@quarry/runtime';
 
-export interface NovaApi {
-  /**
-   * The image from which an instance is started. Only Nova sets it. The properties of an image prove nothing: a user who
-   * makes an image can write any instance into them.
-   */
-  imageOf(instance: string, caller: Caller, waiting: Waiting): Promise<string | undefined>;
-  /** Rejects if nothing answers at this URL. */
-  check(waiting: Waiting): Promise<void>;
-}
-
 const TOKENS = ['x-auth-token', 'x-service-token'];
 
+export type NovaApi = ReturnType<typeof createNovaApi>;
+
 /** Asks with the tokens of the download, which Nova on this host has sent. */
-export function createNovaApi({ url }: { readonly url: string }): NovaApi {
+export function createNovaApi({ url }: { readonly url: string }) {
   const base = url.replace(/\/+$/, '');
   const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: Waiting) => {
     try {
@@ -25,7 +17,11 @@ export function createNovaApi({ url }: { readonly url: string }): NovaApi {
     }
   };
   return {
-    async imageOf(instance, { headers }, waiting) {
+    /**
+     * The image from which an instance is started. Only Nova sets it. The properties of an image prove nothing: a user who
+     * makes an image can write any instance into them.
+     */
+    async imageOf(instance: string, { headers }: Caller, waiting: Waiting): Promise<string | undefined> {
       const tokens = Object.entries(headers).filter(([name]) => TOKENS.includes(name));
       const response = await get(`/servers/${instance}`, Object.fromEntries(tokens), waiting);
       if (!response.ok) {
@@ -35,7 +31,8 @@ export function createNovaApi({ url }: { readonly url: string }): NovaApi {
       const { server } = (await response.json()) as { readonly server?: { readonly image?: { readonly id?: string } } };
       return server?.image?.id;
     },
-    async check(waiting) {
+    /** Rejects if nothing answers at this URL. */
+    async check(waiting: Waiting): Promise<void> {
       await (await get('', {}, waiting)).body?.cancel();
     },
   };

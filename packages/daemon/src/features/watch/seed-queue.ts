@@ -19,19 +19,6 @@ interface SeedQueueDeps {
   readonly logger: Logger;
 }
 
-/** Reads the queued images of the watch book, a few at a time, in the hours in which this is allowed. */
-export interface SeedQueue {
-  /** Reads what is queued, from the first call on. */
-  start(): void;
-  mayRead(): boolean;
-  isReading(ref: ImageRef): boolean;
-  reads(): WatchView['reads'];
-  /** Bytes read since the start. */
-  readBytes(): number;
-  /** Resolves when no image is being read. The signal must be aborted before. */
-  close(): Promise<void>;
-}
-
 interface Read {
   readonly image: WatchedImage;
   readonly begunMs: number;
@@ -41,10 +28,13 @@ interface Read {
 /** Errors of the store or of this host, not of a single image. */
 const NOT_ITS_OWN = /^(ORIGIN_(UNAVAILABLE|UNAUTHORIZED|STALLED|CLOSED|BAD_CREDENTIALS)|STORE_)/;
 
+export type SeedQueue = ReturnType<typeof createSeedQueue>;
+
+/** Reads the queued images of the watch book, a few at a time, in the hours in which this is allowed. */
 export function createSeedQueue(
   { book, keeper, findListed, save, metrics, clock, logger }: SeedQueueDeps,
   options: { readonly reads: number; readonly hours: readonly HourSpan[]; readonly signal: AbortSignal },
-): SeedQueue {
+) {
   const { hours, signal } = options;
   const reads = new Map<ImageRef, Read & { readonly done: Promise<void> }>();
   let readBytes = 0;
@@ -110,10 +100,11 @@ export function createSeedQueue(
     if (dueAtMs !== undefined) cancelWake = clock.after(Math.max(1, dueAtMs - clock.wallMs()), start);
   };
   return {
+    /** Reads what is queued, from the first call on. */
     start,
     mayRead,
-    isReading: (ref) => reads.has(ref),
-    reads: () =>
+    isReading: (ref: ImageRef): boolean => reads.has(ref),
+    reads: (): WatchView['reads'] =>
       [...reads.values()].map(({ image, begunMs, doneBytes }) => ({
         image: image.ref,
         name: image.name,
@@ -121,8 +112,10 @@ export function createSeedQueue(
         totalBytes: image.imageBytes,
         tookMs: clock.now() - begunMs,
       })),
-    readBytes: () => readBytes,
-    async close() {
+    /** Bytes read since the start. */
+    readBytes: (): number => readBytes,
+    /** Resolves when no image is being read. The signal must be aborted before. */
+    async close(): Promise<void> {
       cancelWake();
       await Promise.all([...reads.values()].map(({ done }) => done));
     },

@@ -6,19 +6,9 @@ import { decodeWatchState, emptyState, encodeWatchState } from '@quarry/seeder';
 import type { WatchState } from '@quarry/seeder';
 import { readSaved, replaceFile } from '../../state-file.ts';
 
-export interface WatchFile {
-  /**
-   * Loads the last state. A file that cannot be read is renamed, and the store is listed again. Images that are seeded
-   * already are not read again.
-   */
-  load(): Promise<WatchState>;
-  /**
-   * Resolves when this state or a later one is durable. Never rejects: without the file a restart only costs a list.
-   */
-  save(state: () => WatchState): Promise<void>;
-}
+export type WatchFile = ReturnType<typeof createWatchFile>;
 
-export function createWatchFile({ logger }: { readonly logger: Logger }, path: string): WatchFile {
+export function createWatchFile({ logger }: { readonly logger: Logger }, path: string) {
   let writing: Promise<void> | undefined;
   let next: Promise<void> | undefined;
   const write = async (state: WatchState): Promise<void> => {
@@ -37,11 +27,18 @@ export function createWatchFile({ logger }: { readonly logger: Logger }, path: s
     return done;
   };
   return {
-    load: async () =>
+    /**
+     * Loads the last state. A file that cannot be read is renamed, and the store is listed again. Images that are seeded
+     * already are not read again.
+     */
+    load: async (): Promise<WatchState> =>
       (await readSaved(path, decodeWatchState, (details) =>
         logger.warn('the saved list of images was damaged. It is created again', details),
       )) ?? emptyState,
-    save(state) {
+    /**
+     * Resolves when this state or a later one is durable. Never rejects: without the file a restart only costs a list.
+     */
+    save(state: () => WatchState): Promise<void> {
       if (!writing) return begin(state);
       next ??= writing.then(() => {
         next = undefined;

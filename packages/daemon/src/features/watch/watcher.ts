@@ -8,7 +8,7 @@ import type { ImageRef, OriginImage } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { createRateLimit, createSemaphore } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import { createWatchBook, defaultPolicy, parseHourSpan, parsePolicy, takeAll, watchDefaults } from '@quarry/seeder';
+import { createWatchBook, defaultPolicy, parseHourSpan, parsePolicy, takeAll } from '@quarry/seeder';
 import type { HeldBack, HourSpan, WatchBook, WatchedImage, WatchStage } from '@quarry/seeder';
 import { ConfigError } from '../../config/config-error.ts';
 import { readToml } from '../../config/config-files.ts';
@@ -58,6 +58,8 @@ export interface Watcher extends GlanceWatch {
   close(): Promise<void>;
 }
 
+/** Each short list starts this much earlier, because of late clocks and long transactions of Glance. */
+const OVERLAP_MS = 60_000;
 /** Other hosts can report deletions as often as they like. */
 const CHECK_AGAIN_MS = 60_000;
 /** Minimum time between two lists, however soon a file may be complete. */
@@ -196,7 +198,7 @@ async function passOnce(watch: Watch, isForced: boolean, isGoneConfirmed: boolea
   const wholeEveryMs = Math.min(MAX_WHOLE_MS, Math.max(MIN_WHOLE_MS, watch.wholeTookMs * WHOLE_PAUSE));
   const isDue = isForced || !lister.knowsChanges || begunMs - watch.wholeAtMs >= wholeEveryMs;
   const { markMs } = book.state();
-  const changedSinceMs = isDue || markMs === undefined ? undefined : markMs - watchDefaults.overlapMs;
+  const changedSinceMs = isDue || markMs === undefined ? undefined : markMs - OVERLAP_MS;
   const isWhole = changedSinceMs === undefined;
   const finish = (counts: Pick<PassView, 'listed' | 'added' | 'changed' | 'dropped'>, error?: string): void => {
     watch.lastPass = { isWhole, atMs, tookMs: clock.now() - begunMs, ...counts, error };

@@ -7,16 +7,16 @@ import { join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { generateClusterKey } from '@quarry/swarm';
-import type { ConfigKey } from '../../../src/config/config.ts';
 import { keyReader } from '../../../src/cluster/open-network.ts';
-import { loadConfig } from '../../../src/load-config.ts';
+import type { ConfigKey } from '../../../src/config/config.ts';
 import { examine } from '../../../src/features/doctor/examine.ts';
-import type { DaemonFacts, Patient } from '../../../src/features/doctor/patient.ts';
+import type { DaemonFacts, ExaminedHost } from '../../../src/features/doctor/patient.ts';
+import { loadConfig } from '../../../src/load-config.ts';
 
 /** A host that is well, as far as this machine is: a test makes it ill in one place. */
 export interface Ward {
   readonly directory: string;
-  patient(flags?: Readonly<Partial<Record<ConfigKey, unknown>>>, more?: Partial<Patient>): Patient;
+  patient(flags?: Readonly<Partial<Record<ConfigKey, unknown>>>, more?: Partial<ExaminedHost>): ExaminedHost;
   /** A web server, closed with the ward; its URL. */
   serve(listener: RequestListener): Promise<string>;
   close(): Promise<void>;
@@ -89,7 +89,7 @@ export function healthyDaemon(more: Partial<DaemonFacts> = {}): DaemonFacts {
 }
 
 export async function findingsFor(
-  patient: Patient,
+  patient: ExaminedHost,
   check: string,
   isThorough = false,
 ): Promise<readonly FindingView[]> {

@@ -1,11 +1,11 @@
 import { systemClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
+import type { PlanFacts } from '../../../src/features/plan/api.ts';
 import { factorFor, partsFor } from '../../../src/features/plan/expected-time.ts';
 import { makePlan, planDefaults } from '../../../src/features/plan/make-plan.ts';
 import type { Plan } from '../../../src/features/plan/make-plan.ts';
-import type { PlanFacts } from '../../../src/features/plan/api.ts';
 import { planLinks } from '../../../src/features/plan/plan-links.ts';
-import type { SaidLinks } from '../../../src/features/plan/plan-links.ts';
+import type { GivenLinks } from '../../../src/features/plan/plan-links.ts';
 import { planStorm } from '../../../src/features/plan/plan-storm.ts';
 import { planText } from '../../../src/features/plan/plan-text.ts';
 import { factsOf, image, link, node, seeder } from './support/sample-facts.ts';
@@ -19,7 +19,7 @@ const PACK_SECONDS = 2 ** 26 / 125e6;
 function planOf(
   facts: PlanFacts,
   unshelves: [image: number, host: number, atMs?: number][],
-  said: SaidLinks = {},
+  said: GivenLinks = {},
   parts?: number,
 ): Promise<Plan> {
   return makePlan(
@@ -87,7 +87,7 @@ describe('a plan', () => {
       members: [seeder(), { ...node('a1'), link: slow }, { ...node('a2'), link: limited }],
       images: [image('base', [whole])],
     });
-    const ends = async (said: SaidLinks): Promise<(number | null)[]> =>
+    const ends = async (said: GivenLinks): Promise<(number | null)[]> =>
       (
         await planOf(
           facts,

@@ -4,14 +4,14 @@ import type { FindingView } from '@quarry/console';
 import { errorCode, formatBytes, formatRate } from '@quarry/runtime';
 import type { Abortable } from '../../../waiting.ts';
 import { findingsOf } from '../patient.ts';
-import type { Patient } from '../patient.ts';
+import type { ExaminedHost } from '../patient.ts';
 
 const MIN_FREE_BYTES = 2 ** 30;
 const MIN_FREE_PART = 0.03;
 const MIN_FREE_INODES = 10_000;
 
 /** Compares the free space of the file system with what the store may take. */
-export async function checkDisk({ config, daemon }: Patient): Promise<readonly FindingView[]> {
+export async function checkDisk({ config, daemon }: ExaminedHost): Promise<readonly FindingView[]> {
   const space = findingsOf('disk-space');
   const directory = await existing(config.node.dataDirectory);
   const { bavail, blocks, bsize, files, ffree } = await statfs(directory);
@@ -76,7 +76,7 @@ const ENOUGH_MS = 3000;
 
 /** Writes at most 32 MiB beside the store, syncs and deletes them. */
 export async function checkDiskSpeed(
-  { config, clock, random }: Patient,
+  { config, clock, random }: ExaminedHost,
   { signal }: Abortable,
 ): Promise<readonly FindingView[]> {
   const { ok, warning, error } = findingsOf('disk-speed');
@@ -131,7 +131,7 @@ const TYPES: ReadonlyMap<number, { readonly name: string; readonly why: string }
 ]);
 
 /** Checks whether this user can write to the data directory, and whether its file system suits a store. */
-export async function checkFileSystem({ config }: Patient): Promise<readonly FindingView[]> {
+export async function checkFileSystem({ config }: ExaminedHost): Promise<readonly FindingView[]> {
   const { ok, warning, error } = findingsOf('file-system');
   const parent = await existing(config.node.dataDirectory);
   const { type } = await statfs(parent);

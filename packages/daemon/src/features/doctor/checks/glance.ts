@@ -9,9 +9,9 @@ import { messageOf } from '../../../daemon-error.ts';
 import { tokenFrom } from '../../../open-origin.ts';
 import type { Abortable } from '../../../waiting.ts';
 import { findingsOf } from '../patient.ts';
-import type { Patient } from '../patient.ts';
+import type { ExaminedHost } from '../patient.ts';
 
-export type GlanceSeen =
+export type GlanceProbe =
   | { readonly kind: 'none' }
   | { readonly kind: 'silent'; readonly url: string; readonly why: string }
   | {
@@ -28,7 +28,7 @@ export type GlanceSeen =
     };
 
 /** Requests the front page of Glance or of the web server, and lists one image if there is a token. */
-export async function describeGlance({ config, clock }: Patient, { signal }: Abortable): Promise<GlanceSeen> {
+export async function describeGlance({ config, clock }: ExaminedHost, { signal }: Abortable): Promise<GlanceProbe> {
   const url = config.gateway.glance || config.origin.url;
   if (url === '') return { kind: 'none' };
   try {
@@ -46,7 +46,7 @@ export async function describeGlance({ config, clock }: Patient, { signal }: Abo
   }
 }
 
-export function checkGlance({ config }: Patient, seen: GlanceSeen): readonly FindingView[] {
+export function checkGlance({ config }: ExaminedHost, seen: GlanceProbe): readonly FindingView[] {
   const { ok, warning, error } = findingsOf('glance');
   if (seen.kind === 'none') return [];
   const what = config.origin.kind === 'http' ? 'the origin' : 'Glance';
@@ -102,7 +102,7 @@ export function checkGlance({ config }: Patient, seen: GlanceSeen): readonly Fin
 }
 
 async function list(
-  origin: Patient['config']['origin'],
+  origin: ExaminedHost['config']['origin'],
   ca: string | undefined,
   signal: AbortSignal,
 ): Promise<{ readonly listStatus: number | undefined; readonly tokenTrouble: string | undefined }> {
@@ -148,7 +148,7 @@ function ask(
 }
 
 /** Checks origins that are directories. The check `glance` covers Glance and web servers. */
-export async function checkOrigin({ config }: Patient): Promise<readonly FindingView[]> {
+export async function checkOrigin({ config }: ExaminedHost): Promise<readonly FindingView[]> {
   const { ok, error } = findingsOf('origin');
   const { kind, path } = config.origin;
   if (kind === 'none') return [ok('this host has no origin of its own. It downloads images that other hosts have')];
@@ -174,7 +174,7 @@ const TINY_BYTES_PER_SECOND = 1e6;
 const YOUNG_MS = 60_000;
 
 /** Checks the limit on reads from the store: whether one is set, makes sense, and is granted by a node. */
-export async function checkBudget({ config, daemon }: Patient): Promise<readonly FindingView[]> {
+export async function checkBudget({ config, daemon }: ExaminedHost): Promise<readonly FindingView[]> {
   const { ok, warning } = findingsOf('budget');
   const limits = daemon?.limits ?? config.limits;
   const [rate, reads] = [limits.originBytesPerSecond ?? Infinity, limits.originReads ?? Infinity];
@@ -205,7 +205,7 @@ export async function checkBudget({ config, daemon }: Patient): Promise<readonly
 }
 
 function grantFindings(
-  view: NonNullable<NonNullable<Patient['daemon']>['originBudget']>,
+  view: NonNullable<NonNullable<ExaminedHost['daemon']>['originBudget']>,
   own: { readonly rate: number; readonly reads: number },
 ): readonly FindingView[] {
   const { warning } = findingsOf('budget');

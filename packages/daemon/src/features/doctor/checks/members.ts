@@ -4,7 +4,7 @@ import { explainConnection, probePort, tcpOf } from '../../../cluster/explain-co
 import { version as ownVersion } from '../../../version.ts';
 import type { Abortable } from '../../../waiting.ts';
 import { findingsOf } from '../patient.ts';
-import type { DaemonFacts, Patient } from '../patient.ts';
+import type { DaemonFacts, ExaminedHost } from '../patient.ts';
 
 /** Older attempts of hosts with another cluster key are not reported: the operator may have corrected them. */
 const RECENT_MS = 10 * 60_000;
@@ -12,7 +12,7 @@ const RECENT_MS = 10 * 60_000;
 const YOUNG_MS = 30_000;
 
 /** Checks which nodes the daemon sees. Without a daemon `reachability` checks whether it could see them. */
-export async function checkMembers({ config, role, daemon }: Patient): Promise<readonly FindingView[]> {
+export async function checkMembers({ config, role, daemon }: ExaminedHost): Promise<readonly FindingView[]> {
   const { ok, error } = findingsOf('members');
   if (!daemon)
     return [
@@ -104,7 +104,7 @@ function zoneFindings(own: string, zones: readonly string[]): readonly FindingVi
 }
 
 /** Finds nodes with different versions. They work together, but an upgrade may have stopped half-way. */
-export async function checkVersions({ daemon }: Patient): Promise<readonly FindingView[]> {
+export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly FindingView[]> {
   const { ok, warning } = findingsOf('versions');
   if (!daemon) return [];
   const findings: FindingView[] = [];
@@ -138,12 +138,12 @@ const SETTLED_MS = 5 * 60_000;
 const MANY_MEMBERS = 6;
 
 /** Checks connections in both directions. Often a firewall is open in one direction only. */
-export async function checkReachability(patient: Patient, { signal }: Abortable): Promise<readonly FindingView[]> {
-  const { daemon, clock, random } = patient;
+export async function checkReachability(host: ExaminedHost, { signal }: Abortable): Promise<readonly FindingView[]> {
+  const { daemon, clock, random } = host;
   const { ok, warning } = findingsOf('reachability');
   const ports =
     'Open TCP ports 4747 and 4748 (network.listen, network.bulkListen) between all hosts, in both directions.';
-  if (!daemon) return await bootstrapFindings(patient, { signal });
+  if (!daemon) return await bootstrapFindings(host, { signal });
   const asked = shuffled(
     daemon.members.filter(({ addresses }) => addresses.length > 0),
     random,
@@ -194,7 +194,7 @@ export async function checkReachability(patient: Patient, { signal }: Abortable)
 
 /** Without a daemon: tries to connect to the nodes in `network.bootstrap`. */
 async function bootstrapFindings(
-  { config: { network }, clock, keys }: Patient,
+  { config: { network }, clock, keys }: ExaminedHost,
   { signal }: Abortable,
 ): Promise<readonly FindingView[]> {
   const { ok, error, warning } = findingsOf('bootstrap');

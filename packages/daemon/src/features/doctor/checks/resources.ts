@@ -13,8 +13,8 @@ import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { openFileLimit } from '../../../metrics/open-metrics.ts';
 import type { Abortable } from '../../../waiting.ts';
 import { findingsOf } from '../patient.ts';
-import type { Patient } from '../patient.ts';
-import type { GlanceSeen } from './glance.ts';
+import type { ExaminedHost } from '../patient.ts';
+import type { GlanceProbe } from './glance.ts';
 
 /** Memory for the program, its libraries and the index of packs, besides pieces in flight. */
 const PROGRAM_BYTES = 128 * 2 ** 20;
@@ -23,7 +23,7 @@ const MIN_FDS = 4096;
 const FEW_FDS = 16_384;
 
 /** Checks memory, cores, the native library and file descriptors of this process, which is the daemon if one runs. */
-export async function checkResources({ config, root, daemon }: Patient): Promise<readonly FindingView[]> {
+export async function checkResources({ config, root, daemon }: ExaminedHost): Promise<readonly FindingView[]> {
   const findings: FindingView[] = [];
   const memory = findingsOf('memory');
   const wanted = config.limits.memoryBytes + PROGRAM_BYTES;
@@ -78,7 +78,7 @@ const ROUND_TRIP_SECONDS = 0.002;
 const LEAST_WINDOW_BYTES = 2 ** 20;
 
 /** Checks whether the TCP windows fit the link. */
-export async function checkKernel({ root }: Patient): Promise<readonly FindingView[]> {
+export async function checkKernel({ root }: ExaminedHost): Promise<readonly FindingView[]> {
   const { ok, warning } = findingsOf('kernel');
   const read = async (name: string): Promise<string | undefined> =>
     (await readFile(join(root, 'proc/sys/net/ipv4', name), 'utf8').catch(() => undefined))?.trim();
@@ -111,7 +111,7 @@ const ADVICE =
   'Check the time service ("timedatectl", "chronyc tracking"). With a difference of more than a minute, this host cannot download private images.';
 
 /** Compares the clock of this host with those of Glance and of other nodes. */
-export function checkClock({ daemon }: Patient, glance: GlanceSeen): readonly FindingView[] {
+export function checkClock({ daemon }: ExaminedHost, glance: GlanceProbe): readonly FindingView[] {
   const { ok, warning, error } = findingsOf('clock');
   const judge = (aheadMs: number, than: string): FindingView => {
     const seconds = Math.round(Math.abs(aheadMs) / 1000);
@@ -140,7 +140,7 @@ interface Port extends TcpAddress {
 
 /** Checks whether the ports are free, or if the daemon runs, whether it listens on them. */
 export async function checkPorts(
-  { config, daemon, clock }: Patient,
+  { config, daemon, clock }: ExaminedHost,
   { signal }: Abortable,
 ): Promise<readonly FindingView[]> {
   const { ok, error } = findingsOf('ports');
@@ -167,7 +167,7 @@ export async function checkPorts(
   return [ok(daemon ? `the daemon answers on ports ${list}` : `ports ${list} are free`)];
 }
 
-function portsOf({ network, gateway, control }: Patient['config']): Port[] {
+function portsOf({ network, gateway, control }: ExaminedHost['config']): Port[] {
   const multiaddrs = (setting: string, list: readonly string[]): Port[] =>
     list.flatMap((address) => {
       const tcp = tcpOf(address);

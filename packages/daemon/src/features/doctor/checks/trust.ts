@@ -5,10 +5,10 @@ import type { FindingView } from '@quarry/console';
 import { counted, errorCode } from '@quarry/runtime';
 import { messageOf } from '../../../daemon-error.ts';
 import { findingsOf } from '../patient.ts';
-import type { Patient } from '../patient.ts';
+import type { ExaminedHost } from '../patient.ts';
 
 /** Checks which publishers this node trusts. */
-export async function checkTrust({ config, role, daemon, keys }: Patient): Promise<readonly FindingView[]> {
+export async function checkTrust({ config, role, daemon, keys }: ExaminedHost): Promise<readonly FindingView[]> {
   const { ok, warning, error } = findingsOf('trust');
   const { publishers } = config.trust;
   const wrong = publishers.filter((peer) => !keys.isPeerId(peer));
@@ -39,7 +39,7 @@ export async function checkTrust({ config, role, daemon, keys }: Patient): Promi
   ];
 }
 
-export async function checkClusterKey({ config, keys }: Patient): Promise<readonly FindingView[]> {
+export async function checkClusterKey({ config, keys }: ExaminedHost): Promise<readonly FindingView[]> {
   const { ok, error } = findingsOf('cluster-key');
   const findings: FindingView[] = [];
   const path = config.network.clusterKeyFile;
@@ -85,7 +85,7 @@ async function identityFinding(path: string): Promise<readonly FindingView[]> {
 }
 
 /** Finds listeners that should not be public, and traffic that others on the network can read. */
-export async function checkExposure({ config }: Patient): Promise<readonly FindingView[]> {
+export async function checkExposure({ config }: ExaminedHost): Promise<readonly FindingView[]> {
   const { ok, warning } = findingsOf('exposure');
   const findings: FindingView[] = [];
   if (config.gateway.listen !== '' && !isLoopback(config.gateway.listen))

@@ -12,24 +12,14 @@ const MAX_AGE_MS = 15 * 60_000;
 /** Files in `_base` that can be a stand-in: as qcow2, while Nova converts it, and as raw. */
 const NAMES = /^[0-9a-f]{40}(?:[.](?:part|converted))?$/;
 
+export type StandIns = ReturnType<typeof createStandIns>;
+
 /**
  * Stand-ins that Nova still reads. If another instance was created from the same snapshot now, its disk would be based
  * on the stand-in. So each is removed as soon as Nova has changed the disk of its instance, or deleted it: the other
  * instance then fails to start, and does not run with a wrong disk.
  */
-export interface StandIns {
-  readonly size: number;
-  /**
-   * Removes the stand-in in these files when Nova no longer needs it for `disk`. Also removes the disk if Nova has given
-   * up.
-   */
-  add(files: BaseFiles, disk: string): void;
-  remove(files: BaseFiles): Promise<void>;
-  /** Removes all stand-ins, also those of a placer that was killed. */
-  removeAll(baseDirectory: string): Promise<void>;
-}
-
-export function createStandIns({ clock, logger }: { readonly clock: Clock; readonly logger: Logger }): StandIns {
+export function createStandIns({ clock, logger }: { readonly clock: Clock; readonly logger: Logger }) {
   const needed = new Map<string, { readonly files: BaseFiles; readonly disk: string; readonly sinceMs: number }>();
   let isChecking = false;
   const remove = async (files: BaseFiles): Promise<void> => {
@@ -56,17 +46,22 @@ export function createStandIns({ clock, logger }: { readonly clock: Clock; reado
     if (isChecking) clock.after(CHECK_MS, () => void check());
   };
   return {
-    get size() {
+    get size(): number {
       return needed.size;
     },
-    add(files, disk) {
+    /**
+     * Removes the stand-in in these files when Nova no longer needs it for `disk`. Also removes the disk if Nova has given
+     * up.
+     */
+    add(files: BaseFiles, disk: string): void {
       needed.set(files.base, { files, disk, sinceMs: clock.now() });
       if (isChecking) return;
       isChecking = true;
       clock.after(CHECK_MS, () => void check());
     },
     remove,
-    async removeAll(baseDirectory) {
+    /** Removes all stand-ins, also those of a placer that was killed. */
+    async removeAll(baseDirectory: string): Promise<void> {
       const names = (await readdir(baseDirectory).catch(ignoreMissing)) ?? [];
       const removed = await removeStandIns(
         names.filter((name) => NAMES.test(name)).map((name) => join(baseDirectory, name)),
