@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { metricCatalogue } from '../packages/daemon/src/catalogue.ts';
-import type { MetricSpec } from '../packages/daemon/src/metrics/metric-spec.ts';
+import type { MetricSpec } from '../packages/daemon/src/metrics/core-metrics.ts';
 import { readQuery } from './promql/read-query.ts';
 
 const root = new URL('../', import.meta.url);

@@ -1,9 +1,9 @@
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { answerControl } from '../../packages/daemon/src/control/answer-control.ts';
-import { securityHeaders } from '../../packages/daemon/src/control/https-door.ts';
+import { securityHeaders } from '../../packages/daemon/src/control/remote-control.ts';
 import type { ControlRoute } from '../../packages/daemon/src/control/control-call.ts';
-import { createRouteTable } from '../../packages/daemon/src/control/route-table.ts';
+import { createRouteTable } from '../../packages/daemon/src/control/answer-control.ts';
 import { loadPage, pageRoutes } from '../../packages/daemon/src/views/open-views.ts';
 
 export interface ServedConsole {

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { describeIf } from '../setup/describe-with.ts';
 import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member, Outcome } from './support/cluster.ts';
-import { showHealth } from '../../packages/daemon/src/features/doctor/api.ts';
+import { showHealth } from '../../packages/daemon/src/features/doctor/index.ts';
 import { fetchImage } from '../../packages/daemon/src/control/control-api.ts';
 
 const seen = ({ out }: Outcome): HealthView => JSON.parse(out) as HealthView;

@@ -8,7 +8,7 @@ import { createIdentity, encodeJoinToken, generateClusterKey, parseJoinToken } f
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/control/control-api.ts';
 import type { ControlClient } from '../../packages/daemon/src/control/control-client.ts';
-import { examineHost } from '../../packages/daemon/src/features/doctor/api.ts';
+import { examineHost } from '../../packages/daemon/src/features/doctor/index.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 import type { RunningProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { startDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import type { StormEstimate } from '../../packages/daemon/src/scan/estimate-storm.ts';
+import type { StormEstimate } from '../../packages/daemon/src/scan/scan-report.ts';
 import type { ScanReport } from '../../packages/daemon/src/scan/scan-tally.ts';
 import { makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';

@@ -10,7 +10,7 @@ import { makeGuestDisks } from '../../benchmarks/unshelve/guest-disks.ts';
 import type { GuestDisks } from '../../benchmarks/unshelve/guest-disks.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { createPlacerClient } from '../../packages/daemon/src/features/unshelve/placer-client.ts';
-import { listFetches } from '../../packages/daemon/src/fetch-records/api.ts';
+import { listFetches } from '../../packages/daemon/src/control/control-api.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import type { Identity } from '../openstack/keystone-client.ts';

@@ -1,2 +1,227 @@
 /** What the daemon and its console exchange. The page itself is built by `build-page.ts`. */
-export * from './views.ts';
+
+/**
+ * Addresses of what the console reads: GET, JSON. Times are Unix milliseconds, sizes bytes, rates bytes per second.
+ * Null: no limit, or unknown.
+ */
+export const viewPaths = {
+  session: '/v1/view/session',
+  cluster: '/v1/view/cluster',
+  egress: '/v1/view/egress',
+  /** Running downloads of this daemon, and of members that report theirs. */
+  transfers: '/v1/view/transfers',
+  /**
+   * Ended downloads of one node, the latest first. `/<fetch>`: one of them with its explanation. `?host=<peer>`: those
+   * of another node.
+   */
+  fetches: '/v1/view/fetches',
+  /** Ended downloads of this daemon and of members that report theirs: the failed, the slowest and the latest ones. */
+  clusterFetches: '/v1/view/cluster-fetches',
+  health: '/v1/view/health',
+  /** `/<image>`: number of other compute hosts that have the rarest chunk of the image. Null: unknown. */
+  copies: '/v1/view/copies',
+} as const;
+
+/** The current session, and the settings of an operator on the answering daemon. */
+export interface SessionView {
+  /** Name of the token, or of the user on the unix socket. */
+  readonly caller: string;
+  /** Whether the caller may change anything. */
+  readonly mayControl: boolean;
+  /** Peer id of the daemon that answers. */
+  readonly self: string;
+  /** Name of its host. */
+  readonly host: string;
+  readonly role: 'node' | 'seeder';
+  readonly zone: string;
+  readonly version: string;
+  readonly startedAtMs: number;
+  /** Reads from Glance are paused, and a seeder sends no new pieces. */
+  readonly isPaused: boolean;
+  readonly limits: LimitsView;
+}
+
+/** Limits in bytes per second, or number of reads. Null: no limit. */
+export interface LimitsView {
+  /** Limits on what this node sends to other nodes, and receives from them. */
+  readonly uploadBytesPerSecond: number | null;
+  readonly downloadBytesPerSecond: number | null;
+  /** Limits for the whole cluster, as this node knows them. */
+  readonly originBytesPerSecond: number | null;
+  readonly originReads: number | null;
+}
+
+/** The caller, for access decisions and the audit log. */
+export type Caller =
+  /** Only the owner can open the socket. The user name is not verified. */
+  | { readonly via: 'socket'; readonly ownerUid: number; readonly claimedUser: string | undefined }
+  /** The verified token, by name, and its role. */
+  | {
+      readonly via: 'https';
+      readonly token: string;
+      readonly role: 'public' | 'view' | 'control';
+      readonly address: string;
+    }
+  /** Another node, with its verified peer id. `for` is what that node says about its own caller. */
+  | { readonly via: 'swarm'; readonly peer: string; readonly for?: string };
+
+/**
+ * One line of the audit log. Each change has two: the request, written before the change is made, and its result. A
+ * refused attempt has only the second.
+ */
+export interface AuditEntry {
+  /** ISO 8601, UTC, by this host's clock. */
+  readonly at: string;
+  /** The same number in both lines of a change. It grows with each change. */
+  readonly change: number;
+  readonly phase: 'asked' | 'done' | 'failed';
+  /** `limits`, `ban`, `token/create`, ... */
+  readonly action: string;
+  readonly who: Caller;
+  /** The request without secrets. A long one is cut. */
+  readonly what: unknown;
+  /** The value that was changed, if there is one. */
+  readonly before?: unknown;
+  readonly after?: unknown;
+  readonly error?: { readonly code: string; readonly message: string };
+}
+
+export interface ClusterView {
+  /** Peer id of the daemon that answers. */
+  readonly self: string;
+  /** Including this daemon. */
+  readonly members: readonly MemberView[];
+}
+
+/** The state that an operator has set. */
+export type OwnState = 'ok' | 'draining' | 'paused';
+
+/** A member as the answering daemon knows it. */
+export interface MemberView {
+  readonly peer: string;
+  /** The name or address of the host. Empty: unknown. */
+  readonly host: string;
+  readonly zone: string;
+  readonly role: 'node' | 'seeder';
+  readonly state: OwnState | 'banned' | 'silent';
+  /** Why it is banned. */
+  readonly reason?: string;
+  /** The figures that the member reported. Null: not requested yet, or not available. */
+  readonly figures: MemberFigures | null;
+}
+
+export interface MemberFigures {
+  readonly state: OwnState;
+  readonly version: string;
+  readonly atMs: number;
+  /** Uncompressed size of the chunks, and the maximum. */
+  readonly presentBytes: number;
+  readonly maxBytes: number;
+  readonly sentBytesPerSecond: number;
+  readonly receivedBytesPerSecond: number;
+  /** Rate of reads from Glance for this member. */
+  readonly originBytesPerSecond: number;
+  /** Number of running downloads. */
+  readonly fetches: number;
+  readonly rssBytes: number;
+}
+
+/** Data that the answering daemon read from Glance: one sample per `everyMs`, the oldest first. */
+export interface EgressView {
+  readonly everyMs: number;
+  readonly bytes: readonly number[];
+}
+
+/** Uncompressed data by source. */
+export interface BytesBySource {
+  readonly local: number;
+  readonly peer: number;
+  readonly seeder: number;
+  readonly origin: number;
+}
+
+/** Adds the name or address of the host that downloads. Empty: unknown. */
+export type WithHost<T extends { readonly node: string }> = T & { readonly host: string };
+
+/** A running download. */
+export interface TransferView {
+  readonly fetch: string;
+  readonly image: string;
+  /** Peer id of the node that fetches. */
+  readonly node: string;
+  readonly zone: string;
+  readonly via: string;
+  readonly beganAtMs: number;
+  readonly doneBytes: number;
+  readonly totalBytes: number | null;
+  readonly bytesBySource: BytesBySource;
+  readonly bytesPerSecond: number;
+  readonly etaMs: number | null;
+}
+
+/** A download that has ended. */
+export interface FetchSummary {
+  readonly fetch: string;
+  readonly image: string;
+  readonly node: string;
+  readonly zone: string;
+  readonly via: string;
+  readonly beganAtMs: number;
+  readonly durationMs: number;
+  readonly isOk: boolean;
+  readonly error: string | null;
+  readonly imageBytes: number;
+  readonly bytesBySource: BytesBySource;
+  /** What took most of the time, in a few words, such as `waiting for the seeder`. Of a failed download: why it failed. */
+  readonly cause: string;
+}
+
+/** A download with its explanation. */
+export interface FetchExplanation extends FetchSummary {
+  /** One or more sentences. */
+  readonly words: readonly string[];
+  /** Duration of each cause. Together they are the duration of the download. */
+  readonly waits: readonly { readonly cause: string; readonly ms: number }[];
+  /** The events in order. Times are in milliseconds since the start. */
+  readonly timeline: readonly {
+    readonly fromMs: number;
+    readonly toMs: number;
+    readonly what: string;
+    readonly from: string | null;
+    readonly bytes: number;
+  }[];
+}
+
+export interface HealthView {
+  /** The worst of the findings. */
+  readonly level: FindingLevel;
+  readonly findings: readonly FindingView[];
+}
+
+export type FindingLevel = 'ok' | 'warning' | 'error';
+
+export interface FindingView {
+  /** The name of the check: `disk-space`, `glance`, `clock`, ... */
+  readonly check: string;
+  readonly level: FindingLevel;
+  /** The result in one sentence. */
+  readonly says: string;
+  /** What the operator should do. Empty: nothing. */
+  readonly advice: string;
+}
+
+export interface ImageListing {
+  readonly image: string;
+  /** The id, if the image has no name. */
+  readonly name: string;
+  readonly imageBytes: number;
+  readonly domain: string;
+  readonly hash?: string | undefined;
+  readonly publisher: string;
+  readonly isTrusted: boolean;
+  /** Bytes of the image that are on this host. Undefined: the chunks of the image are unknown here. */
+  readonly localBytes?: number | undefined;
+  readonly isPinned: boolean;
+  /** Requests per day. */
+  readonly perDay: number;
+}

@@ -1,10 +1,10 @@
 /** All settings and metrics: those of the core, and those that each feature declares. */
 import type { ConfigKey } from './config/config.ts';
-import type { Setting } from './config/value-kind.ts';
 import { coreSettings } from './config/settings.ts';
+import type { Setting } from './config/value-kind.ts';
 import { features } from './features/index.ts';
 import { coreMetrics } from './metrics/core-metrics.ts';
-import type { MetricTable } from './metrics/metric-spec.ts';
+import type { MetricTable } from './metrics/core-metrics.ts';
 
 /** Every setting by its key. Validation, `--help` and docs/reference/settings.md are generated from this table. */
 const settings: ReadonlyMap<string, Setting<unknown>> = new Map([

@@ -3,7 +3,7 @@
  * named by the user. The only place that knows all kinds of origin.
  */
 import { readFileSync } from 'node:fs';
-import { realpath, stat } from 'node:fs/promises';
+import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { imageRef } from '@quarry/content';
 import type { ImageRecord, ImageRef, Origin, SkippedItem } from '@quarry/content';
@@ -20,12 +20,12 @@ import {
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
 import { createLifecycle, systemClock, systemRandom } from '@quarry/runtime';
 import type { Lifecycle, Waiting } from '@quarry/runtime';
+import { ConfigError } from './config/config.ts';
 import type { Config } from './config/config.ts';
 import { DaemonError, messageOf } from './daemon-error.ts';
 import type { CallerHeaders } from './exports.ts';
 import type { SeedSource } from './images/seed-images.ts';
 import type { SkippedItems } from './images/skipped-items.ts';
-import { authoritiesOf, tokenFrom } from './open-origin.ts';
 import type { ScanDeps, ScanSource } from './scan/scan-images.ts';
 import type { Abortable } from './waiting.ts';
 
@@ -231,4 +231,41 @@ export function createGlanceCheck(origin: Origin): (record: ImageRecord, waiting
       return false; // deleted, deactivated, not visible with this token, or Glance does not answer
     }
   };
+}
+
+/**
+ * The Keystone token for Glance. With credentials it comes from `keystone`; otherwise the file is read for each
+ * request, so that a renewed token needs no restart. Undefined with credentials but without `keystone`.
+ */
+export function tokenFrom(
+  { tokenFile }: Config['origin'],
+  keystone?: KeystoneTokens,
+): ((refused?: string) => Promise<string>) | undefined {
+  if (keystone) return (refused) => keystone.token(refused);
+  if (tokenFile === '') return undefined;
+  return async () => {
+    try {
+      return (await readFile(tokenFile, 'utf8')).trim();
+    } catch (cause) {
+      throw new ConfigError(
+        'CONFIG_UNREADABLE',
+        `cannot read the token in ${tokenFile} (origin.tokenFile): ${messageOf(cause)}`,
+        { cause },
+      );
+    }
+  };
+}
+
+/** Authorities that vouch for Glance and Keystone; undefined: those of the system. */
+function authoritiesOf({ caFile }: Config['origin']): string | undefined {
+  if (caFile === '') return undefined;
+  try {
+    return readFileSync(caFile, 'utf8');
+  } catch (cause) {
+    throw new ConfigError(
+      'CONFIG_UNREADABLE',
+      `cannot read ${caFile} (origin.caFile). It must be a file with certificates in PEM format`,
+      { cause },
+    );
+  }
 }

@@ -6,4 +6,3 @@ export { createControlClient } from './control/control-client.ts';
 export type { ControlClient } from './control/control-client.ts';
 export { startPrefetch } from './features/prefetch/api.ts';
 export type { DaemonStatus } from './daemon.ts';
-export * from './fetch-records/api.ts';

@@ -1,9 +1,8 @@
 #!/usr/bin/env node
 /** The `quarry` command. Ctrl-C or SIGTERM begins a clean stop. A second one ends the process at once. */
 import { systemClock } from '@quarry/runtime';
-import { createCleanStop } from './commands/clean-stop.ts';
 import { exitCodes } from './cli/exit-codes.ts';
-import { runCli } from './commands/run-cli.ts';
+import { createCleanStop, runCli } from './commands/run-cli.ts';
 
 const END_WITHIN_MS = 2000;
 

@@ -4,14 +4,13 @@ import { request as httpRequest } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { domain, imageRef } from '@quarry/content';
+import type { GlanceImage } from '@quarry/gateway';
 import { CodedError, createLifecycle, createVirtualClock, systemRandom } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { serveExports } from '../src/control/export-server.ts';
-import type { GlanceImage } from '@quarry/gateway';
 import { createExports } from '../src/exports.ts';
 import type { ExportedImage, Exports, ExportsDeps } from '../src/exports.ts';
-import { groupIdOf } from '../src/group-id.ts';
+import { groupIdOf, serveExports } from '../src/open-exports.ts';
 
 const image = '8f1c6c1e-0f1d-4c39-9d5d-6d1f2a3b4c5d';
 const secret = 'gAAAA-a-token-nobody-may-see';

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
 import { configKeys, settingOf } from '../src/catalogue.ts';
-import { changedSettings, withSettings } from '../src/config/compare-configs.ts';
+import { changedSettings, withSettings } from '../src/config/config.ts';
 import { parseHostAndPort } from '../src/config/value-kind.ts';
 import { loadConfig } from '../src/load-config.ts';
 

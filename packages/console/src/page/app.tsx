@@ -1,8 +1,8 @@
 import type { ComponentType, VNode } from 'preact';
 import { useCallback, useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { viewPaths } from '../views.ts';
-import type { SessionView } from '../views.ts';
-import type { ApiClient, ApiError } from './api-client.ts';
+import { viewPaths } from '../index.ts';
+import type { SessionView } from '../index.ts';
+import type { ApiClient, ApiError, TokenKeeper } from './api-client.ts';
 import { AuditSection } from './audit-section.tsx';
 import type { PageClock } from './browser-clock.ts';
 import { DownloadsSection } from './downloads-section.tsx';
@@ -13,7 +13,6 @@ import { LimitsSection } from './limits-section.tsx';
 import { OverviewSection } from './overview-section.tsx';
 import { PageProvider, usePage, useView } from './page.tsx';
 import type { PageContext, View } from './page.tsx';
-import type { TokenKeeper } from './token-keeper.ts';
 
 interface Section {
   readonly name: string;

@@ -1,5 +1,5 @@
 import type { VNode } from 'preact';
-import type { AuditEntry, Caller } from '../views.ts';
+import type { AuditEntry, Caller } from '../index.ts';
 import { formatDateTime } from './format.ts';
 import { ReadOnly, Shown, Table, usePage, useView } from './page.tsx';
 import type { Column } from './page.tsx';

@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { viewPaths } from '../views.ts';
-import type { BytesBySource, FetchExplanation, FetchSummary, TransferView, WithHost } from '../views.ts';
+import { viewPaths } from '../index.ts';
+import type { BytesBySource, FetchExplanation, FetchSummary, TransferView, WithHost } from '../index.ts';
 import {
   formatBytes,
   formatDateTime,

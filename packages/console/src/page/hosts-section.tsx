@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { viewPaths } from '../views.ts';
-import type { ClusterView, MemberView } from '../views.ts';
+import { viewPaths } from '../index.ts';
+import type { ClusterView, MemberView } from '../index.ts';
 import { formatBytes, formatPercent, formatRate, hostName } from './format.ts';
 import { ReadOnly, Shown, Table, useChange, useView } from './page.tsx';
 import type { Column } from './page.tsx';

@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { viewPaths } from '../views.ts';
-import type { ImageListing } from '../views.ts';
+import { viewPaths } from '../index.ts';
+import type { ImageListing } from '../index.ts';
 import { formatBytes } from './format.ts';
 import { ReadOnly, Shown, Table, useChange, useView } from './page.tsx';
 import type { Column } from './page.tsx';

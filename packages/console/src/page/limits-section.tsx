@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import type { LimitsView } from '../views.ts';
+import type { LimitsView } from '../index.ts';
 import { formatCount, formatRate, parseRate } from './format.ts';
 import { ReadOnly, useChange, usePage } from './page.tsx';
 

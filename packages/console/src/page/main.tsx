@@ -1,8 +1,7 @@
 import { render } from 'preact';
-import { createApiClient } from './api-client.ts';
+import { createApiClient, createTokenKeeper } from './api-client.ts';
 import { App } from './app.tsx';
 import { browserClock } from './browser-clock.ts';
-import { createTokenKeeper } from './token-keeper.ts';
 
 const token = createTokenKeeper({ location, history, storage: sessionStorage });
 const client = createApiClient({ fetch: (...what) => fetch(...what), token: token.get });

@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
-import { viewPaths } from '../views.ts';
-import type { ClusterView, EgressView, FindingLevel, HealthView, TransferView } from '../views.ts';
+import { viewPaths } from '../index.ts';
+import type { ClusterView, EgressView, FindingLevel, HealthView, TransferView } from '../index.ts';
 import { formatCount, formatRate, withShortPeers } from './format.ts';
 import { sentence, Shown, usePage, useView } from './page.tsx';
 

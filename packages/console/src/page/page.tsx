@@ -2,7 +2,7 @@
 import { createContext } from 'preact';
 import type { ComponentChildren, Provider, VNode } from 'preact';
 import { useContext, useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import type { SessionView } from '../views.ts';
+import type { SessionView } from '../index.ts';
 import { ApiError } from './api-client.ts';
 import type { ApiClient } from './api-client.ts';
 import type { PageClock } from './browser-clock.ts';

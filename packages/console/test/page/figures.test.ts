@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
+import { createTokenKeeper } from '../../src/page/api-client.ts';
 import { formatBytes, formatCount, formatDuration, formatPercent, parseRate } from '../../src/page/format.ts';
-import { createTokenKeeper } from '../../src/page/token-keeper.ts';
 
 describe('figures', () => {
   test('have units, and as many digits as can be read', () => {

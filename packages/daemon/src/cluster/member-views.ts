@@ -5,7 +5,7 @@ import type { QuarrySwarm, SwarmCounters } from '@quarry/swarm';
 import type { ControlView } from '../daemon.ts';
 import { version } from '../version.ts';
 import type { Abortable } from '../waiting.ts';
-import type { RateRing } from './rate-ring.ts';
+import type { RateRing } from './transfer-rates.ts';
 
 /** The reports that members give to authorised peers. The names are part of the protocol and must not change. */
 type MemberViewName = 'figures' | 'fetches' | 'fetch' | 'transfers' | 'demand' | 'link' | 'names';

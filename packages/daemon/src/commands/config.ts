@@ -1,9 +1,9 @@
 import { resolve } from 'node:path';
-import type { Config } from '../config/config.ts';
 import { configDocs, configKeys, settingOf } from '../catalogue.ts';
 import { examples } from '../cli/command-help.ts';
-import { addConfigFlags, configOf } from './config-flags.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
+import type { Config } from '../config/config.ts';
+import { addConfigFlags, configOf } from './flags.ts';
 
 export function addKey({ program }: Cli, context: CliContext): void {
   program

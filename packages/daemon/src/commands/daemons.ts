@@ -15,12 +15,12 @@ import type { RunningDaemon, StartOptions } from '../compose.ts';
 import type { Config, ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
 import type { SeedReport } from '../daemon.ts';
-import { showJoinToken } from '../features/join/api.ts';
+import { showJoinToken } from '../features/join/index.ts';
+import { createServiceManager } from '../systemd.ts';
+import type { ServiceManager } from '../systemd.ts';
 import { untilAborted } from '../waiting.ts';
-import { addConfigFlags, configOf } from './config-flags.ts';
-import { createServiceManager } from './service-manager.ts';
-import type { ServiceManager } from './service-manager.ts';
-import { leavingLine } from './status-text.ts';
+import { addConfigFlags, configOf } from './flags.ts';
+import { leavingLine } from './status.ts';
 import { ownAsRoot, whileLocked } from './with-daemon.ts';
 
 /** Settings that `--help` lists for both daemons. */

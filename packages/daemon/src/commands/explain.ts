@@ -3,7 +3,7 @@ import { formatBytes } from '@quarry/runtime';
 import { examples } from '../cli/command-help.ts';
 import type { Cli, Names } from '../cli/feature-cli.ts';
 import { textTable } from '../cli/terminal.ts';
-import { explainFetch, listFetches } from '../fetch-records/api.ts';
+import { explainFetch, listFetches } from '../control/control-api.ts';
 
 /** Adds `explain`, which says why a download took as long as it did. Without an argument, it lists recent downloads. */
 export function addExplain(cli: Cli): void {

@@ -10,7 +10,7 @@ import * as api from '../control/control-api.ts';
 import type { ControlClient } from '../control/control-client.ts';
 import { codesOf, messageOf } from '../daemon-error.ts';
 import type { FetchImageReport } from '../daemon.ts';
-import { addConfigFlags, configOf } from './config-flags.ts';
+import { addConfigFlags, configOf } from './flags.ts';
 import { withDaemon } from './with-daemon.ts';
 
 export function addFetch({ program }: Cli, context: CliContext): void {

@@ -1,27 +1,40 @@
 import { isCodedError, systemClock } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
 import { Command, CommanderError } from 'commander';
+import { configKeys } from '../catalogue.ts';
 import { allCommands, groupCommands, helpFormat } from '../cli/command-help.ts';
 import { exitCodeFor, exitCodes, Interrupted } from '../cli/exit-codes.ts';
-import type { CliContext } from '../cli/feature-cli.ts';
+import type { Cli, CliContext, Names, Session } from '../cli/feature-cli.ts';
 import { createTerminal } from '../cli/terminal.ts';
+import { showNames } from '../control/control-api.ts';
+import type { ControlCall } from '../control/control-call.ts';
+import type { ControlClient, SendCall } from '../control/control-client.ts';
 import { codesOf, messageOf } from '../daemon-error.ts';
+import type { Progress } from '../daemon.ts';
 import { features } from '../features/index.ts';
+import { loadConfig } from '../load-config.ts';
 import { version } from '../version.ts';
-import { addAudit } from './audit.ts';
-import { addBan } from './ban.ts';
-import { addRemoteFlags } from './client-of.ts';
+import { addAudit, addConsole, addToken } from './access.ts';
 import { addCompletion } from './completion.ts';
 import { addConfig, addKey } from './config.ts';
-import { createCli } from './create-cli.ts';
-import { addNode, addSeed } from './daemons.ts';
-import { addDrain, addPause } from './drain.ts';
+import { addNode, addSeed, runNode } from './daemons.ts';
 import { addExplain } from './explain.ts';
 import { addFetch } from './fetch.ts';
-import { addLimits } from './limits.ts';
+import {
+  addClientFlags,
+  addConfigFlags,
+  addRemoteFlags,
+  clientKeys,
+  clientOf,
+  configOf,
+  flagsOf,
+  isRemote,
+} from './flags.ts';
+import { addBan, addDrain, addLimits, addPause } from './operator.ts';
 import { addScan } from './scan.ts';
 import { addStatus } from './status.ts';
 import { addGc, addImages, addPurge } from './store.ts';
-import { addConsole, addToken } from './token.ts';
+import { withDaemon } from './with-daemon.ts';
 
 /**
  * Runs a command, prints errors in one line, and returns the exit code. `stopLater` allows a clean stop to take longer.
@@ -110,4 +123,80 @@ function report(error: unknown, isJson: boolean): void {
   process.stderr.write(`quarry: ${message.replace(/(?=\n)|$/, ` [${code}]`)}\n`);
   if (exitCodeFor(error) === exitCodes.internal.code && error instanceof Error)
     process.stderr.write(`${error.stack}\n`);
+}
+
+export function createCli(program: Command, context: CliContext): Cli {
+  return {
+    program,
+    run(command, action, { hasAllSettings, settings = [], worksOffline, mayCreate = false, isLocalOnly } = {}) {
+      const addFlags = isLocalOnly ? addConfigFlags : addClientFlags;
+      const keys = hasAllSettings ? configKeys : [...clientKeys, ...settings];
+      const act = (client?: ControlClient) =>
+        action(createSession(command, context, client), command.opts(), command.args);
+      addFlags(command, keys, ['node.dataDirectory', ...settings]).action(() =>
+        worksOffline ? withDaemon(configOf(command), context, { isLocal: true, mayCreate, command }, act) : act(),
+      );
+    },
+  };
+}
+
+/** Without `connected`, each call finds the daemon anew: `quarry join` changes the configuration between calls. */
+function createSession(command: Command, context: CliContext, connected: ControlClient | undefined): Session {
+  const terminal = context.terminal();
+  const usual = { signal: context.signal, onProgress: (progress: Progress) => terminal.progress(progress) };
+  const send: SendCall = async <Result>(call: ControlCall<Result>, args = {}, options = {}) => {
+    const client = connected ?? (await clientOf(command));
+    return await client.call(call, args, { ...usual, ...options });
+  };
+  return {
+    ...context,
+    terminal,
+    send,
+    sendToStore: (call) =>
+      withDaemon(configOf(command), context, { isLocal: true, command }, (client) => client.call(call, {}, usual)),
+    async print(result, toText) {
+      const known = terminal.isJson ? undefined : await send(showNames);
+      const names: Names = { image: (id) => known?.images[id] ?? id, host: (peer) => known?.hosts[peer] || peer };
+      terminal.result(result, () => toText(result, names));
+    },
+    isRemote: isRemote(command),
+    config: () => configOf(command),
+    flags: () => flagsOf(command),
+    runNode: (file) => runNode(() => loadConfig({ file }), context),
+  };
+}
+
+/** How long closing files and connections may take. */
+const CLOSE_WITHIN_MS = 2000;
+
+interface CleanStop {
+  /** Aborts when the process is asked to stop. */
+  readonly signal: AbortSignal;
+  /** Ctrl-C or SIGTERM has come. The second one ends the process at once. */
+  readonly stop: (name: string) => void;
+  /** Sets how much longer than usual the stop may take. The time counts from the signal, or from now if that has come already. */
+  readonly allow: (ms: number) => void;
+}
+
+/** Ends the process in order: the work sees the signal first, and `end` is called only if it does not finish in time. */
+export function createCleanStop(clock: Clock, end: () => void): CleanStop {
+  const controller = new AbortController();
+  let allowedMs = 0;
+  let cancelEnd = (): void => {};
+  const endLater = (): void => {
+    cancelEnd();
+    cancelEnd = clock.after(allowedMs + CLOSE_WITHIN_MS, end);
+  };
+  return {
+    signal: controller.signal,
+    stop(name) {
+      if (controller.signal.aborted) return end();
+      endLater();
+      controller.abort(new Interrupted(`stopped by ${name} before the work was done`));
+    },
+    allow(ms) {
+      allowedMs = ms;
+      if (controller.signal.aborted) endLater();
+    },
+  };
 }

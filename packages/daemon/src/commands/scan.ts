@@ -4,11 +4,10 @@ import { exitCodes } from '../cli/exit-codes.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
 import type { ConfigKey } from '../config/config.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
-import { estimateStorm } from '../scan/estimate-storm.ts';
-import type { StormPlan } from '../scan/estimate-storm.ts';
-import { scanText } from '../scan/scan-text.ts';
-import { addConfigFlags, configOf } from './config-flags.ts';
+import { estimateStorm, scanText } from '../scan/scan-report.ts';
+import type { StormPlan } from '../scan/scan-report.ts';
 import { existingPaths } from './daemons.ts';
+import { addConfigFlags, configOf } from './flags.ts';
 
 const originKeys: readonly ConfigKey[] = [
   'origin.kind',

@@ -1,10 +1,12 @@
+import type { HealthView } from '@quarry/console';
+import { counted, formatBytes, formatDuration, formatRate } from '@quarry/runtime';
 import type { Cli, Session } from '../cli/feature-cli.ts';
+import { progressBar, textTable } from '../cli/terminal.ts';
 import * as api from '../control/control-api.ts';
 import { codesOf } from '../daemon-error.ts';
-import { showHealth } from '../features/doctor/api.ts';
+import type { DaemonStatus } from '../daemon.ts';
+import { showHealth } from '../features/doctor/index.ts';
 import { isTimeout, within } from '../waiting.ts';
-import { statusLine, statusText } from './status-text.ts';
-import type { StatusReport } from './status-text.ts';
 
 /** Glance may be slow to answer a health check. */
 const HEALTH_MS = 3000;
@@ -54,4 +56,264 @@ async function readStatus({ send, terminal, clock, signal }: Session): Promise<S
     if (isTimeout(error) || codesOf(error).includes('CONTROL_NO_ROUTE')) return { status, health: undefined };
     throw error;
   }
+}
+
+/** `health` is undefined if the checks took too long. */
+export interface StatusReport {
+  readonly status: DaemonStatus;
+  readonly health: HealthView | undefined;
+}
+
+interface Problem {
+  readonly isError: boolean;
+  readonly text: string;
+  /** What to do. */
+  readonly advice: string;
+}
+
+const WIDTH = 100;
+const LABEL_WIDTH = 11;
+const MAX_BARS = 6;
+const MAX_PROBLEMS = 5;
+const MAX_NAME = 32;
+
+export function statusText(report: StatusReport, { isVerbose }: { readonly isVerbose: boolean }): string {
+  const { status } = report;
+  const problems = problemsOf(report);
+  return [
+    ...wrap(`${headline(report, problems)} ${placeOf(status)}`, WIDTH),
+    '',
+    ...section('Now', activityLines(status)),
+    ...(status.role === 'seeder' ? section('Sent', [sentText(status)]) : section('Today', savedLines(status))),
+    ...section('Problems', problemLines(problems, isVerbose)),
+    ...section('Console', [
+      status.console ?? 'off. To open it in a browser, set control.listen ("quarry console --help")',
+    ]),
+    ...(isVerbose
+      ? ['', ...detailLines(status)]
+      : ['', 'quarry status --verbose shows addresses, limits and the other hosts.']),
+  ].join('\n');
+}
+
+/** One line for a log: `quarry status --watch` writes it when its output is not a terminal. */
+export function statusLine(report: StatusReport): string {
+  const { status } = report;
+  const [first] = activityLines(status);
+  return `${headline(report, problemsOf(report))} Now: ${first ?? ''}`;
+}
+
+function headline({ status, health }: StatusReport, problems: readonly Problem[]): string {
+  const { host } = status;
+  const errors = problems.filter(({ isError }) => isError).length;
+  const counts = [
+    ...(errors > 0 ? [counted(errors, 'error')] : []),
+    ...(problems.length > errors ? [counted(problems.length - errors, 'warning')] : []),
+  ].join(' and ');
+  if (errors > 0) return `${host} has ${counts}.`;
+  if (problems.length > 0) return `${host} works, with ${counts}.`;
+  return health ? `${host} is healthy.` : `${host} works. Its health check has not finished yet.`;
+}
+
+function placeOf({ role, zone, uptimeMs, members, peers }: DaemonStatus): string {
+  const others = members - 1;
+  const cluster =
+    others === 0 ? 'no other host is in the cluster yet' : `connected to ${peers} of ${counted(others, 'other host')}`;
+  return `${role === 'seeder' ? 'Seeder' : 'Node'} in zone ${zone}, running for ${formatDuration(uptimeMs)}, ${cluster}.`;
+}
+
+function activityLines({ role, activity, origin }: DaemonStatus): string[] {
+  const { downloads, reads, sentBytesPerSecond } = activity;
+  const rate = downloads.reduce((sum, { bytesPerSecond }) => sum + bytesPerSecond, 0);
+  const work = [
+    ...(downloads.length > 0 ? [`downloads ${counted(downloads.length, 'image')} at ${formatRate(rate)}`] : []),
+    ...(reads.length > 0 ? [`reads ${counted(reads.length, 'image')} from ${originName(origin)}`] : []),
+    ...(sentBytesPerSecond > 0 ? [`sends ${formatRate(sentBytesPerSecond)} to other hosts`] : []),
+  ];
+  const summary = work.length > 0 ? work.join(', ') : role === 'seeder' ? 'waits for requests' : 'no downloads';
+  const bars = [...downloads, ...reads];
+  const nameWidth = Math.min(MAX_NAME, Math.max(0, ...bars.map(({ name }) => name.length)));
+  const more = bars.length - MAX_BARS;
+  return [
+    summary,
+    ...bars.slice(0, MAX_BARS).map((item) => {
+      const left = 'etaMs' in item && item.etaMs !== null ? `, ${formatDuration(item.etaMs)} left` : '';
+      return `${shortened(item.name, MAX_NAME).padEnd(nameWidth)} ${progressBar(item.doneBytes, item.totalBytes, 20)}${left}`;
+    }),
+    ...(more > 0 ? [`and ${more} more`] : []),
+  ];
+}
+
+function sentText({ network, uptimeMs }: DaemonStatus): string {
+  const bytes = network.bulk.sentBytes + network.libp2p.sentBytes;
+  return `${formatBytes(bytes)} to other hosts since the start ${formatDuration(uptimeMs)} ago`;
+}
+
+function savedLines({ today, ...status }: DaemonStatus): string[] {
+  const { local, peer, seeder, origin } = today.bytesBySource;
+  const total = local + peer + seeder + origin;
+  const failed = today.failed === 0 ? [] : [`${counted(today.failed, 'download')} failed: "quarry explain" lists them`];
+  if (total === 0) return ['no images downloaded yet', ...failed];
+  const sources = [
+    [local, 'this disk'],
+    [peer, 'other hosts'],
+    [seeder, 'the seeder'],
+    [origin, originName(status.origin)],
+  ] as const;
+  const since = new Date(today.sinceMs);
+  const isWholeDay = since.getHours() + since.getMinutes() === 0;
+  const images = `${counted(today.images, 'image')} downloaded${isWholeDay ? '' : ` since ${timeOf(since)}`}`;
+  const saved = local + peer;
+  return [
+    `${images}, ${formatBytes(total)}: ${sources
+      .filter(([bytes]) => bytes > 0)
+      .map(([bytes, from]) => `${formatBytes(bytes)} from ${from}`)
+      .join(', ')}`,
+    saved > 0
+      ? `saved ${formatBytes(saved)} (${Math.floor((100 * saved) / total)} %) of reads from the image store`
+      : 'nothing saved yet, because no other host had these images',
+    ...failed,
+  ];
+}
+
+/** `kind` is the setting `origin.kind`. A node without an origin reads from Glance through its gateway. */
+function originName(kind: string): string {
+  if (kind === 'directory') return 'the image directory';
+  return kind === 'http' ? 'the origin server' : 'Glance';
+}
+
+function problemsOf({ status, health }: StatusReport): Problem[] {
+  const { warnings, offenders, skipped, control, leaving } = status;
+  const hasBanned = offenders.some(({ isBanned }) => isBanned); // each is listed below, with its name
+  const findings = (health?.findings ?? []).filter(
+    ({ level, check }) => level !== 'ok' && !(check === 'banned' && hasBanned),
+  );
+  const found: Problem[] = [
+    ...findings.map(({ level, says, advice }) => ({ isError: level === 'error', text: says, advice })),
+    // without a connection, the daemon and the health check both report the reason
+    ...warnings
+      .filter((text) => !findings.some(({ says }) => text.startsWith(says)))
+      .map((text) => ({ isError: false, text, advice: '' })),
+  ];
+  const add = (text: string, advice: string): void => void found.push({ isError: false, text, advice });
+  for (const { peer, host, isBanned, problem } of offenders) {
+    const name = host ?? peer;
+    if (isBanned) add(`${name} is banned: ${problem}`, `When it is repaired, run "quarry ban --remove ${name}".`);
+    else add(`${name} is not used for now: ${problem}`, `Look at the log of ${name}.`);
+  }
+  if (control.isPaused) add('an operator paused reads from Glance', 'To continue, run "quarry resume".');
+  if (control.isDraining) add('this host takes no new images', 'To change that, run "quarry undrain".');
+  if (leaving)
+    add(
+      `this seeder stops as soon as other hosts have its chunks: ${leavingLine(leaving.unsafePieces, leaving.needers.length)}`,
+      'It stops by itself.',
+    );
+  const [first] = skipped;
+  if (first)
+    add(
+      skipped.length === 1
+        ? `1 file or image cannot be used: ${first.name}: ${first.reason}`
+        : `${skipped.length} files or images cannot be used, such as ${first.name}: ${first.reason}`,
+      '',
+    );
+  return found.toSorted((a, b) => Number(b.isError) - Number(a.isError));
+}
+
+export function leavingLine(pieces: number, nodes: number): string {
+  return `${counted(nodes, 'node')} still need ${counted(pieces, 'piece')} that fewer than three nodes have`;
+}
+
+function problemLines(problems: readonly Problem[], isVerbose: boolean): string[] {
+  if (problems.length === 0) return ['none'];
+  const shown = isVerbose ? problems : problems.slice(0, MAX_PROBLEMS);
+  const more = problems.length - shown.length;
+  return [
+    ...shown.flatMap(({ isError, text, advice }) => [
+      `${isError ? 'ERROR' : 'warning'}: ${text}`,
+      ...(advice === '' ? [] : [`  ${advice}`]),
+    ]),
+    ...(more > 0 ? [`and ${more} more: quarry status --verbose`] : []),
+  ];
+}
+
+function detailLines(status: DaemonStatus): string[] {
+  const { store, network, limits, crossZone, skipped, swarm } = status;
+  const limit = (rate: number | null): string => (rate === null ? 'without a limit' : `at most ${formatRate(rate)}`);
+  const slow = network.libp2p.receivedBytes + network.libp2p.sentBytes;
+  return [
+    ...section('Version', [`${status.version}, hashes with ${status.digest}`]),
+    ...section('Peer id', [status.nodeId]),
+    ...section('Addresses', status.addresses),
+    ...section('Store', [
+      `${store.directory}: ${formatBytes(store.storedBytes)} of at most ${formatBytes(store.maxBytes)}`,
+    ]),
+    ...section('Memory', [formatBytes(status.memory.rssBytes)]),
+    ...section('Data', [
+      `received ${formatBytes(network.bulk.receivedBytes)}, sent ${formatBytes(network.bulk.sentBytes)}`,
+      ...(slow > 0 ? [`${formatBytes(slow)} more over the slower control port`] : []),
+      ...(crossZone.receivedBytes + crossZone.sentBytes > 0
+        ? [`other zones: received ${formatBytes(crossZone.receivedBytes)}, sent ${formatBytes(crossZone.sentBytes)}`]
+        : []),
+    ]),
+    ...section('Limits', [
+      `this host: sends ${limit(limits.uploadBytesPerSecond)}, receives ${limit(limits.downloadBytesPerSecond)}`,
+      ...originLimitLines(status.originBudget),
+    ]),
+    ...section(
+      'Skipped',
+      skipped.map(({ name, reason }) => `${name}: ${reason}`),
+    ),
+    ...(swarm.members.length === 0 ? [] : ['', hostTable(swarm)]),
+  ];
+}
+
+function originLimitLines(view: DaemonStatus['originBudget'] | null): string[] {
+  if (!view) return ['Glance: no limit'];
+  const { budget, allowance } = view;
+  const reads = budget.reads === null || budget.reads === Infinity ? '' : `, ${counted(budget.reads, 'read')} at once`;
+  const own = allowance.bytesPerSecond;
+  const now =
+    own === 0 ? 'This host reads nothing from it now' : `This host may read ${formatRate(own ?? Infinity)} now`;
+  return [`Glance: all hosts together at most ${formatRate(budget.bytesPerSecond ?? Infinity)}${reads}. ${now}`];
+}
+
+function hostTable({ members, peers }: DaemonStatus['swarm']): string {
+  const connected = new Set(peers.map(({ peer }) => peer));
+  return textTable(
+    ['host', 'role', 'zone', 'connected', 'peer id'],
+    members
+      .map(({ peer, host, role, zone }) => [host || '?', role, zone, connected.has(peer) ? 'yes' : 'no', peer])
+      .toSorted((a, b) => `${a[0]}`.localeCompare(`${b[0]}`)),
+  );
+}
+
+/** The label stands before the first line. Long lines are wrapped. */
+function section(label: string, lines: readonly string[]): string[] {
+  const wrapped = lines.flatMap((line) => wrap(line, WIDTH - LABEL_WIDTH));
+  return wrapped.map((line, index) => `${(index === 0 ? label : '').padEnd(LABEL_WIDTH)}${line}`);
+}
+
+/** The space between a number and its unit. */
+const UNIT_SPACE = /(?<=\d) (?=[KMGT]?i?B\b|m?s\b|min\b|h\b|%)/g;
+
+/** Breaks a text at spaces. Words that are longer than a line stay whole, so that they can be copied. */
+function wrap(text: string, width: number): string[] {
+  const indent = /^ */.exec(text)?.[0] ?? '';
+  const lines: string[] = [];
+  let line = text.replaceAll(UNIT_SPACE, '\u00a0');
+  while (line.length > width) {
+    const at = line.lastIndexOf(' ', width);
+    const end = at > indent.length ? at : line.indexOf(' ', width);
+    if (end < 0) break;
+    lines.push(line.slice(0, end));
+    line = `${indent}${line.slice(end + 1)}`;
+  }
+  return [...lines, line].map((part) => part.replaceAll('\u00a0', ' '));
+}
+
+function shortened(name: string, length: number): string {
+  return name.length <= length ? name : `${name.slice(0, length - 1)}…`;
+}
+
+function timeOf(time: Date): string {
+  return `${String(time.getHours()).padStart(2, '0')}:${String(time.getMinutes()).padStart(2, '0')}`;
 }

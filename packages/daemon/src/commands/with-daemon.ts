@@ -11,7 +11,7 @@ import { createControlClient } from '../control/control-client.ts';
 import type { ControlClient } from '../control/control-client.ts';
 import { codesOf, DaemonError } from '../daemon-error.ts';
 import { exists } from '../state-file.ts';
-import { findRemoteClient } from './client-of.ts';
+import { findRemoteClient } from './flags.ts';
 
 type CommandContext = Pick<CliContext, 'clock' | 'signal' | 'terminal'>;
 

@@ -2,7 +2,7 @@ import { accessSync, constants, existsSync, readdirSync, readFileSync } from 'no
 import { join } from 'node:path';
 import { parse } from 'smol-toml';
 import { messageOf } from '../daemon-error.ts';
-import { ConfigError } from './config-error.ts';
+import { ConfigError } from './config.ts';
 
 /** The configuration files that the packages install. */
 export const packagedConfig = { node: '/etc/quarry/quarry.toml', seeder: '/etc/quarry/seeder.toml' } as const;

@@ -48,7 +48,7 @@ export function remoteConnection({ url, token, ca, fingerprint }: RemoteDaemon):
     name: `https://${host}`,
     headers: { authorization: `Bearer ${token}` },
     async connect(signal) {
-      // loaded by those who need it only: see node-http.ts
+      // loaded by those who need it only: see sockets.ts
       const tls: typeof NodeTls = process.getBuiltinModule('node:tls');
       if (ca === undefined && expected === undefined) trustHostAuthorities();
       const socket = tls.connect({

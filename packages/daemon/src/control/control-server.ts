@@ -1,19 +1,66 @@
-import { chmod, rm } from 'node:fs/promises';
-import type { IncomingMessage, Server } from 'node:http';
-import { connect } from 'node:net';
+import { chmod } from 'node:fs/promises';
+import type { IncomingMessage } from 'node:http';
+import { join } from 'node:path';
 import process from 'node:process';
-import type { Lifecycle } from '@quarry/runtime';
-import { parseHostAndPort } from '../config/value-kind.ts';
-import { answerControl } from './answer-control.ts';
-import type { AccessControl } from './answer-control.ts';
-import { showMetrics } from './control-api.ts';
+import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import type { Config } from '../config/config.ts';
+import type { Warnings } from '../warnings.ts';
+import { answerControl, createRouteTable } from './answer-control.ts';
+import type { AccessControl, RouteTable } from './answer-control.ts';
+import { audited, auditRoutes } from './audit-log.ts';
+import type { AuditLog } from './audit-log.ts';
+import { createToken, listTokens, revokeToken, showMetrics } from './control-api.ts';
+import { routeOf, textOf } from './control-call.ts';
 import type { ControlAnswer, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
-import { http } from './node-http.ts';
-import type { RouteTable } from './route-table.ts';
+import { claimSocket, closeServer, http, listenAddress, listenOn } from './sockets.ts';
+import { loadTokenBook } from './token-book.ts';
+import type { TokenBook, TokenRole } from './token-book.ts';
 
-/** sockaddr_un.sun_path has 108 bytes, including the final zero. */
-const MAX_SOCKET_PATH_BYTES = 107;
+interface ControlDeps {
+  readonly routes: readonly ControlRoute[];
+  readonly audit: AuditLog;
+  /** Without a network only callers on this machine are served. */
+  readonly isOffline: boolean;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly warnings: Warnings;
+}
+
+/** The same routes on the unix socket and, where it is configured, over HTTPS. */
+export async function openControl(config: Config, deps: ControlDeps, lifecycle: Lifecycle): Promise<void> {
+  const { socket, listen, certFile, keyFile } = config.control;
+  const tokens = await loadTokenBook(join(config.node.dataDirectory, 'control-tokens.json'), deps);
+  const { audit } = deps;
+  const all = [...tokenRoutes(tokens), ...auditRoutes(audit), ...deps.routes];
+  const routes = createRouteTable(all.map((route) => audited(route, audit)));
+  await serveControl(routes, socket, lifecycle);
+  if (listen === '' || deps.isOffline) return;
+  const { serveRemoteControl } = await import('./remote-control.ts');
+  const address = await serveRemoteControl({ ...deps, routes, tokens }, { listen, certFile, keyFile }, lifecycle);
+  deps.logger.info('the HTTPS server for the console and remote commands listens', {
+    url: `https://${address}`,
+    tokens: tokens.list().length,
+  });
+  if (tokens.list().length === 0)
+    deps.logger.warn('the console needs a token to sign in. Create one with "quarry token create"');
+}
+
+/** Only the unix socket has these calls, so the holder of a token cannot make another one. */
+function tokenRoutes(tokens: TokenBook): readonly ControlRoute[] {
+  return [
+    routeOf(createToken, async ({ args }) => ({ token: await tokens.create(textOf(args, 'name'), roleOf(args)) })),
+    routeOf(revokeToken, ({ args }) => tokens.revoke(textOf(args, 'name'))),
+    routeOf(listTokens, () => tokens.list()),
+  ];
+}
+
+function roleOf({ role }: { readonly role?: unknown }): TokenRole {
+  if (role === 'view' || role === 'control') return role;
+  throw new ControlError('CONTROL_BAD_REQUEST', '"role" must be "view" or "control"');
+}
+
 /** Maximum length of a claimed user name. */
 const MAX_USER_LENGTH = 64;
 
@@ -97,63 +144,4 @@ export async function serveMetrics(
   });
   await listenOn(server, port, host);
   lifecycle.onClose('the metrics server', () => closeServer(server));
-}
-
-/** @throws ControlError CONTROL_BAD_SOCKET */
-export function listenAddress(text: string, setting: string): { readonly host: string; readonly port: number } {
-  const address = parseHostAndPort(text);
-  if (address) return address;
-  throw new ControlError('CONTROL_BAD_SOCKET', `${setting} must be host:port, not ${JSON.stringify(text)}`);
-}
-
-export async function claimSocket(path: string): Promise<void> {
-  if (Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES) {
-    throw new ControlError(
-      'CONTROL_BAD_SOCKET',
-      `the path of the control socket is longer than ${MAX_SOCKET_PATH_BYTES} bytes: ${path}. Set control.socket to a shorter one`,
-    );
-  }
-  if (await isAnswered(path))
-    throw new ControlError(
-      'CONTROL_BAD_SOCKET',
-      `another daemon uses ${path}. Stop it, or set control.socket to another path`,
-    );
-  await rm(path, { force: true });
-}
-
-function isAnswered(path: string): Promise<boolean> {
-  return new Promise((resolve) => {
-    const probe = connect(path, () => {
-      probe.destroy();
-      resolve(true);
-    });
-    probe.on('error', () => resolve(false));
-  });
-}
-
-/** Creates a unix socket with access for its owner only, because clients can connect before its mode is set. */
-export function listenOn(server: Server, ...where: [string] | [number, string]): Promise<void> {
-  return new Promise((resolve, reject) => {
-    server.once('error', (cause: Error) =>
-      reject(
-        new ControlError('CONTROL_BAD_SOCKET', `cannot listen on ${where.join(' of ')}: ${cause.message}`, {
-          cause,
-          details: { where },
-        }),
-      ),
-    );
-    const umask = process.umask(0o077); // a socket's file is made within listen()
-    try {
-      server.listen(...(where as [number, string]), resolve);
-    } finally {
-      process.umask(umask);
-    }
-  });
-}
-
-export function closeServer(server: Server): Promise<void> {
-  return new Promise((resolve) => {
-    server.close(() => resolve());
-    server.closeAllConnections();
-  });
 }

@@ -1,26 +1,28 @@
 import { join } from 'node:path';
 import type { FetchExplanation, FetchSummary } from '@quarry/console';
 import { imageRef } from '@quarry/content';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, trustHostAuthorities } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { TransferObserver } from '@quarry/swarm';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
 import { findMember } from '../cluster/member-names.ts';
 import type { MemberViews } from '../cluster/member-views.ts';
-import { textOf } from '../control/body-fields.ts';
-import { routeOf } from '../control/control-call.ts';
+import type { Config } from '../config/config.ts';
+import * as api from '../control/control-api.ts';
+import { routeOf, textOf } from '../control/control-call.ts';
 import type { ControlRoute } from '../control/control-call.ts';
 import { DaemonError } from '../daemon-error.ts';
 import type { FetchLog } from '../fetch-log.ts';
-import type { ImageLabels } from '../images/image-labels.ts';
 import { matchImages } from '../images/image-names.ts';
+import type { ImageLabels } from '../images/image-names.ts';
 import { isObject } from '../json.ts';
-import * as api from './api.ts';
+import type { Metrics } from '../metrics/metrics.ts';
+import { version } from '../version.ts';
 import { explainFetch, explanationWithHosts, summarizeFetch, summaryWithHosts } from './explain-fetch.ts';
 import type { FetchPlace } from './explain-fetch.ts';
 import { createFetchRecorder } from './fetch-recorder.ts';
 import { openFetchRecords } from './record-file.ts';
-import { notableFetches, parseRemoteFetch, parseRemoteFetches } from './said-fetches.ts';
+import { notableFetches, parseRemoteFetch, parseRemoteFetches } from './remote-fetches.ts';
 import type { TraceExport } from './trace-export.ts';
 
 /** The ended fetches of this node, with the reason for their duration. */
@@ -139,4 +141,49 @@ export function fetchRoutes({
       );
     }),
   ];
+}
+
+const WARN_EVERY_MS = 5 * 60_000;
+/** A slow collector must not delay the end of a daemon for longer. */
+const CLOSE_WITHIN_MS = 1000;
+
+/** Undefined without a collector. Then nothing of OpenTelemetry is loaded. */
+export async function openTraceExport(
+  { tracing }: Config,
+  {
+    clock,
+    logger,
+    metrics,
+    self,
+  }: {
+    readonly clock: Clock;
+    readonly logger: Logger;
+    readonly metrics: Metrics;
+    readonly self: { readonly peer: string; readonly role: string; readonly zone: string };
+  },
+  lifecycle: Lifecycle,
+): Promise<TraceExport | undefined> {
+  if (tracing.endpoint === '') return undefined;
+  const { createTraceExport } = await import('./trace-export.ts');
+  if (tracing.endpoint.startsWith('https:')) trustHostAuthorities();
+  let warnedMs = -Infinity;
+  const traces = createTraceExport({
+    ...tracing,
+    resource: {
+      'service.name': 'quarry',
+      'service.version': version,
+      'service.instance.id': self.peer,
+      'quarry.role': self.role,
+      'quarry.zone': self.zone,
+    },
+    onLost(count, error) {
+      metrics.count('quarry_trace_spans_lost_total', count);
+      if (clock.now() - warnedMs < WARN_EVERY_MS) return;
+      warnedMs = clock.now();
+      const collector = URL.parse(tracing.endpoint)?.host;
+      logger.warn('the trace collector does not accept data', { collector, error: error?.message });
+    },
+  });
+  lifecycle.onClose('traces', () => Promise.race([traces.close().catch(() => {}), clock.sleep(CLOSE_WITHIN_MS)]));
+  return traces;
 }

@@ -9,9 +9,9 @@ import type { Clock, Waiting } from '@quarry/runtime';
 import { codesOf, DaemonError, messageOf } from '../daemon-error.ts';
 import type { FetchImageReport, FetchImageRequest, Progress, Progressing, Receiving } from '../daemon.ts';
 import type { FetchLog } from '../fetch-log.ts';
-import { parseImageHash } from '../image-hash-text.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { exists } from '../state-file.ts';
+import { parseImageHash } from './image-names.ts';
 
 export interface FetchToFileDeps extends FetchImageDeps {
   /** The domain of what is ingested here from an origin that does not say whose it is. */

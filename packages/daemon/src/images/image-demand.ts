@@ -136,7 +136,7 @@ function parsed(text: string): SavedCounts {
 }
 
 /** Parses the answer of a node, and skips invalid entries. */
-export function reportedCounts(answer: unknown): ReadonlyMap<string, number> {
+function reportedCounts(answer: unknown): ReadonlyMap<string, number> {
   const images: unknown = isObject(answer) ? answer.images : [];
   const counts = Array.isArray(images) ? images.slice(0, MAX_REPORTED).filter(isCount) : [];
   return new Map(counts.map(([image, perDay]) => [image, Math.min(perDay, MAX_PER_DAY)]));

@@ -1,13 +1,87 @@
-/** Names of images, for people. Glance names an image, a directory has the file's name, which is also its id. */
+/** How people name images: by name, id or hash. Glance gives an image its name. In a directory it is that of the file. */
+import { join } from 'node:path';
 import { imageRef, publicDomain } from '@quarry/content';
-import type { ImageCatalog, ImageRef } from '@quarry/content';
+import type { ImageCatalog, ImageHash, ImageRef } from '@quarry/content';
 import { errorCode, formatBytes } from '@quarry/runtime';
-import type { Clock, Logger, Waiting } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, Waiting } from '@quarry/runtime';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
 import type { MemberViews } from '../cluster/member-views.ts';
+import type { Config } from '../config/config.ts';
 import { DaemonError } from '../daemon-error.ts';
+import { createSaver, readSaved } from '../state-file.ts';
 import { askEach } from '../waiting.ts';
-import type { ImageLabels } from './image-labels.ts';
+
+/** Names and tags of images. They come from lists of images and from answers of Glance, and survive a restart. */
+export interface ImageLabels {
+  note(ref: ImageRef, labels: Labels): void;
+  /** Without a known name, the name is the reference. */
+  of(ref: ImageRef): Labels;
+  /** The latest last. */
+  all(): readonly ImageLabel[];
+}
+
+interface Labels {
+  readonly name: string;
+  readonly tags: readonly string[];
+}
+
+type ImageLabel = readonly [image: string, name: string, tags: readonly string[]];
+
+const MAX_IMAGES = 65_536;
+
+export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange: () => void = () => {}): ImageLabels {
+  const known = new Map<string, Labels>(earlier.map(([image, name, tags]) => [image, { name, tags }]));
+  return {
+    note(ref, { name: given, tags }) {
+      const name = given.replaceAll(/\p{Cc}/gu, ' '); // a terminal obeys control characters
+      const before = known.get(ref);
+      known.delete(ref);
+      known.set(ref, { name, tags });
+      for (const oldest of known.keys()) {
+        if (known.size <= MAX_IMAGES) break;
+        known.delete(oldest);
+      }
+      if (before?.name !== name || before.tags.join('\0') !== tags.join('\0')) onChange();
+    },
+    of: (ref) => known.get(ref) ?? { name: ref, tags: [] },
+    all: () => [...known].map(([image, { name, tags }]) => [image, name, tags]),
+  };
+}
+
+/** Reads the labels from the data directory, and saves them there within a minute after a change. */
+export async function openImageLabels(
+  { config, clock, logger }: { readonly config: Config; readonly clock: Clock; readonly logger: Logger },
+  lifecycle: Lifecycle,
+): Promise<ImageLabels> {
+  const path = join(config.node.dataDirectory, 'image-names.json');
+  const onDamage = (details: Readonly<Record<string, unknown>>): void =>
+    logger.warn('the saved names of images were damaged. They are learnt again', details);
+  // Builds before 25 December 2026 saved them with the counts of requests.
+  const earlier =
+    (await readSaved(path, parsed, onDamage)) ??
+    (await readSaved(join(config.node.dataDirectory, 'demand.json'), (text) => parsed(text, 'labels'), onDamage));
+  const labels = createImageLabels(earlier, () => save());
+  const save = createSaver({ clock, logger }, lifecycle, {
+    path,
+    what: 'the names of images',
+    content: () => labels.all(),
+  });
+  return labels;
+}
+
+function parsed(text: string, field?: string): readonly ImageLabel[] {
+  const saved: unknown = JSON.parse(text);
+  const value = field === undefined ? saved : ((saved as Readonly<Record<string, unknown>>)[field] ?? []);
+  if (Array.isArray(value) && value.every(isLabel)) return value;
+  throw new TypeError('the file has invalid entries');
+}
+
+function isLabel(value: unknown): value is ImageLabel {
+  if (!Array.isArray(value)) return false;
+  const [image, name, tags]: readonly unknown[] = value;
+  const isText = (each: unknown): boolean => typeof each === 'string';
+  return isText(image) && isText(name) && Array.isArray(tags) && tags.every(isText);
+}
 
 interface NamedImage {
   readonly image: string;
@@ -120,4 +194,29 @@ function namesIn(answer: unknown): readonly (readonly [ImageRef, string])[] {
     const [ref, name]: readonly unknown[] = Array.isArray(entry) ? entry : [];
     return typeof ref === 'string' && UUID.test(ref) && typeof name === 'string' ? [[imageRef(ref), name]] : [];
   });
+}
+
+/** Hex digits of each algorithm's value. */
+const digits: Readonly<Record<ImageHash['algorithm'], number>> = {
+  sha512: 128,
+  sha256: 64,
+  sha384: 96,
+  blake2b512: 128,
+};
+
+/** `sha512:<hex>` → a hash. @throws DaemonError DAEMON_BAD_REQUEST */
+export function parseImageHash(text: string): ImageHash {
+  const [algorithm = '', value = ''] = text.split(':', 2);
+  for (const [known, length] of Object.entries(digits) as [ImageHash['algorithm'], number][]) {
+    if (known === algorithm && value.length === length && /^[0-9a-fA-F]+$/.test(value))
+      return { algorithm: known, value: value.toLowerCase() };
+  }
+  throw new DaemonError(
+    'DAEMON_BAD_REQUEST',
+    `not a hash: ${JSON.stringify(text.slice(0, 160))}. Write it as sha512:<128 hex digits> (or with sha256, sha384 or blake2b512)`,
+  );
+}
+
+export function formatImageHash(hash: ImageHash): string {
+  return `${hash.algorithm}:${hash.value}`;
 }

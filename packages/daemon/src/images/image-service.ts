@@ -9,6 +9,7 @@ import type {
   Manifest,
   ManifestId,
   Origin,
+  OriginImage,
   PackLease,
   PackStore,
   ReadTurn,
@@ -19,7 +20,8 @@ import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { ingestImage, openImage, openSharedRead } from '@quarry/image';
 import type { Compute, Trust } from '@quarry/image';
 import type { BufferPool, Clock, Logger, Random } from '@quarry/runtime';
-import { lazyOrigin } from './pinned-origin.ts';
+import { DaemonError } from '../daemon-error.ts';
+import { findLocalManifest } from './list-images.ts';
 
 interface ImageServiceDeps {
   readonly store: PackStore;
@@ -174,4 +176,49 @@ function credentialsIn(headers: Readonly<Record<string, string>>): Readonly<Reco
 /** An ingest gives the buffers of its source back to a pool. Nothing is taken from this one. */
 function givingTo(give: (bytes: Uint8Array) => void): BufferPool {
   return { bufferBytes: 0, take: () => new Uint8Array(0), give };
+}
+
+/** What is known of an image before the origin was asked for more than its record. */
+type KnownImage = Omit<OriginImage, 'version'>;
+
+/**
+ * An origin that is asked about an image only when its first byte is needed, so that a read from the store costs Glance
+ * two questions and not three. Its answer must match what was known before.
+ */
+export function lazyOrigin(
+  origin: Origin,
+  known: KnownImage,
+): { readonly origin: Origin; readonly described: OriginImage } {
+  const placeholder: OriginImage = { ...known, version: 'not asked yet' };
+  let asked: Promise<OriginImage> | undefined;
+  const describe = async (): Promise<OriginImage> => {
+    const described = await origin.describe(known.ref);
+    const isSame = described.imageBytes === known.imageBytes && described.hash?.value === known.hash?.value;
+    if (isSame) return described;
+    throw new DaemonError('DAEMON_IMAGE_CHANGED', `image ${known.ref} was replaced during the download. Try again`, {
+      details: { image: known.ref },
+      canRetry: true,
+    });
+  };
+  /** For all reads of the image: the read that asked first may end while others still wait for the answer. */
+  const described = (): Promise<OriginImage> => {
+    asked ??= describe().catch((error: unknown) => {
+      asked = undefined;
+      throw error;
+    });
+    return asked;
+  };
+  return {
+    described: placeholder,
+    origin: {
+      kind: origin.kind,
+      describe: (ref, waiting) => origin.describe(ref, waiting),
+      list: (waiting) => origin.list(waiting),
+      async *open(_, options = {}) {
+        yield* origin.open(await described(), options);
+      },
+      canRange: () => origin.canRange(placeholder),
+      async close() {},
+    },
+  };
 }

@@ -4,8 +4,8 @@ import { packsUsedOnlyBy, removeUnnamedPacks } from '@quarry/image';
 import type { Waiting } from '@quarry/runtime';
 import { DaemonError } from '../daemon-error.ts';
 import type { AffectedImages, PurgeReport, PurgeRequest } from '../daemon.ts';
-import type { ImageLabels } from './image-labels.ts';
-import { pinReason } from './pin-reasons.ts';
+import type { ImageLabels } from './image-names.ts';
+import { pinReason } from './store-budget.ts';
 
 interface PurgeDeps {
   readonly store: PackStore;

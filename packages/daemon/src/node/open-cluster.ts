@@ -1,18 +1,16 @@
-import type { Lifecycle } from '@quarry/runtime';
+import { setFlagsFromString } from 'node:v8';
+import type { Clock, Lifecycle } from '@quarry/runtime';
 import { createSwarm, parsePeerId, peerOfPublicKey, publicKeyOfPeer } from '@quarry/swarm';
 import { plainPeers } from '../cluster/daemon-swarm.ts';
 import { findLinkSpeed } from '../cluster/link-speed.ts';
 import { hostNames } from '../cluster/member-names.ts';
 import { createMemberFigures, createMemberViews } from '../cluster/member-views.ts';
 import { openNetwork } from '../cluster/open-network.ts';
-import { createRateRing } from '../cluster/rate-ring.ts';
-import { createTransferViews } from '../cluster/transfer-views.ts';
-import { openFetchHistory } from '../fetch-records/open-fetch-records.ts';
-import { openTraceExport } from '../fetch-records/open-trace-export.ts';
-import type { MetricTable } from '../metrics/metric-spec.ts';
+import { createRateRing, createTransferViews } from '../cluster/transfer-rates.ts';
+import { openFetchHistory, openTraceExport } from '../fetch-records/open-fetch-records.ts';
+import type { MetricTable } from '../metrics/core-metrics.ts';
 import { openMetrics } from '../metrics/open-metrics.ts';
-import type { OperatorState } from '../operator/open-live-control.ts';
-import { createHeapRoom } from './heap-room.ts';
+import type { OperatorState } from '../operator/operator-state.ts';
 import type { Base, Disk } from './open-disk.ts';
 
 type SwarmDeps = Base & Disk & { readonly operator: OperatorState; readonly metricSpecs: MetricTable };
@@ -120,5 +118,52 @@ export async function openCluster(deps: SwarmDeps, lifecycle: Lifecycle) {
     hostOf: (peer: string) => network.hostOf(parsePeerId(peer)),
     /** Gives the heap room for some seconds, as while pieces move. */
     growHeap,
+  };
+}
+
+const SMALL_HEAP = '--optimize-for-size';
+
+/** How eagerly V8 collects. */
+const FLAGS = {
+  /** A node that waits is a guest on the hypervisor, and its heap stays small. */
+  idle: [SMALL_HEAP, '--heap-growing-percent=0'],
+  /**
+   * The heap may double before V8 collects everything. V8 also counts the buffers of pieces, which come and go all the
+   * time. With less room four hosts spend a sixth of their CPU on garbage collection.
+   */
+  busy: ['--no-optimize-for-size', '--heap-growing-percent=100'],
+} as const;
+
+/** Time after the last piece. */
+const QUIET_MS = 10_000;
+
+/**
+ * The returned function lets the heap grow. Call it for each piece that arrives or leaves.
+ * V8 reads these flags whenever it decides how often to collect
+ * (Heap::ShouldOptimizeForMemoryUsage, MemoryController::GrowingFactor). Undefined if the process was not started with
+ * a small heap.
+ */
+export function createHeapRoom(
+  deps: { readonly clock: Clock },
+  { execArgv, setFlags = setFlagsFromString }: { execArgv: readonly string[]; setFlags?: (flags: string) => void },
+): (() => void) | undefined {
+  const { clock } = deps;
+  if (!execArgv.includes(SMALL_HEAP)) return undefined;
+  let isBusy = false;
+  let lastAtMs = 0;
+  const restAfter = (ms: number): void => {
+    clock.after(ms, () => {
+      const leftMs = lastAtMs + QUIET_MS - clock.now();
+      if (leftMs > 0) return restAfter(leftMs);
+      isBusy = false;
+      for (const flag of FLAGS.idle) setFlags(flag);
+    });
+  };
+  return () => {
+    lastAtMs = clock.now();
+    if (isBusy) return;
+    isBusy = true;
+    restAfter(QUIET_MS);
+    for (const flag of FLAGS.busy) setFlags(flag);
   };
 }

@@ -3,41 +3,93 @@
  * saved first and then applied, so it survives a restart.
  */
 import type { LimitsView } from '@quarry/console';
-import type { Logger } from '@quarry/runtime';
+import type { ImageCatalog, PackStore } from '@quarry/content';
+import type { Clock, Logger } from '@quarry/runtime';
+import { decodeOrder, parsePeerId } from '@quarry/swarm';
+import type { Libp2pNetwork } from '@quarry/swarm';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
+import { findMember } from '../cluster/member-names.ts';
+import { audited } from '../control/audit-log.ts';
 import type { AuditLog } from '../control/audit-log.ts';
+import type { ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
-import type { BannedPeer, ControlView, LimitsChange } from '../daemon.ts';
+import { limitsOf } from '../daemon.ts';
+import type { LimitsChange } from '../daemon.ts';
+import type { ImageLabels } from '../images/image-names.ts';
 import type { StateFile } from '../state-file.ts';
 import type { Warnings } from '../warnings.ts';
-import type { BannedPeers } from './banned-peers.ts';
-import { limitsOf } from './limits.ts';
-import type { OrderFile, StandingOrder } from './order-file.ts';
+import { createNodeDrain } from './drain-node.ts';
+import { liveRoutes } from './live-routes.ts';
+import { createMemberAnswerer, forwarding } from './member-routes.ts';
+import { standingOrder } from './operator-state.ts';
+import type { BannedPeers, OperatorState, OrderFile, SavedState, StandingOrder } from './operator-state.ts';
 
-/** Saved over restarts. */
-export interface OperatorState {
-  readonly isPaused: boolean;
-  readonly isDraining: boolean;
-  /** Peer ids of the hosts that may connect while the cluster is locked. Undefined: it is not. */
-  readonly admitted?: readonly string[] | undefined;
-}
-
-export function viewOf({ isPaused, isDraining, admitted }: OperatorState, { budget }: OrderFile): ControlView {
-  return { isPaused, isDraining, isLocked: admitted !== undefined, clusterBudget: budget ?? null };
-}
-
-/** Connected peers at the address of a banned one. On loopback each process is a host of its own. Pure. */
-export function othersAtSameHost(
-  banned: readonly BannedPeer[],
-  connected: readonly string[],
-  hostOf: (peer: string) => string | undefined,
-): readonly { readonly peer: string; readonly reason: string }[] {
-  return connected.flatMap((peer) => {
-    const host = hostOf(peer);
-    if (host === undefined || host === '::1' || host.startsWith('127.')) return [];
-    const known = banned.find((one) => one.host === host && one.peer !== peer);
-    return known ? [{ peer, reason: `it has the same address as the banned host ${known.peer}` }] : [];
+/**
+ * Answers what operators change while the node runs, also when they send it through another node. Call it before the swarm starts.
+ */
+export function openLiveControl(deps: {
+  readonly operator: OperatorState;
+  readonly self: { readonly peer: string; readonly zone: string; readonly host: string };
+  readonly hostNames: () => ReadonlyMap<string, string>;
+  readonly swarm: DaemonSwarm;
+  readonly network: Libp2pNetwork;
+  readonly trustsPeer: (peer: string) => boolean;
+  readonly trustsKey: (key: Uint8Array) => boolean;
+  readonly store: PackStore;
+  readonly catalog: ImageCatalog;
+  readonly labels: ImageLabels;
+  readonly warnings: Warnings;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}): readonly ControlRoute[] {
+  const { operator, self, swarm, logger } = deps;
+  const { audit, state, orders } = operator;
+  const connected = (): readonly string[] => deps.network.peers();
+  const live = createLiveControl({
+    ...operator,
+    warnings: deps.warnings,
+    self: self.peer,
+    swarm,
+    connected,
+    hangUp: (peer) => deps.network.hangUp(parsePeerId(peer)),
+    logger,
   });
+  const findPeer = (host: string): string => {
+    const members = [{ ...self, addresses: deps.network.addresses() }, ...swarm.members()];
+    // A banned host is no member any more.
+    const names = deps.hostNames();
+    const banned = operator.banned.all.map(({ peer }) => ({
+      peer,
+      zone: '',
+      host: names.get(peer) ?? '',
+      addresses: [],
+    }));
+    return findMember(host, [...members, ...banned.filter(({ peer }) => !members.some((one) => one.peer === peer))]);
+  };
+  const routes = liveRoutes({
+    ...operator,
+    live,
+    swarm,
+    connected,
+    hostOf: (peer) => deps.network.hostOf(parsePeerId(peer)),
+    drain: createNodeDrain({ ...deps, findSole: (waiting) => swarm.findSole(waiting), holding: swarm }),
+    findPeer,
+    logger,
+  });
+  swarm.setPaused(state.value.isPaused);
+  swarm.handle({
+    trustsOrders: deps.trustsKey,
+    earlierOrders: orders.all.map(({ signed }) => decodeOrder(Buffer.from(signed, 'base64'))),
+    onOrder: (order) => live.follow(standingOrder(order)),
+    onMemberRequest: createMemberAnswerer({
+      routes: routes.map((route) => audited(route, audit)),
+      trusts: deps.trustsPeer,
+      audit,
+      logger,
+    }),
+  });
+  const askMember: DaemonSwarm['askMember'] = (peer, bytes, waiting) => swarm.askMember(peer, bytes, waiting);
+  return routes.map((route) => forwarding(route, { self: self.peer, findPeer, askMember, clock: deps.clock }));
 }
 
 export interface LiveControlDeps {
@@ -45,7 +97,7 @@ export interface LiveControlDeps {
   readonly swarm: Pick<DaemonSwarm, 'rates' | 'setRates' | 'ban' | 'unban' | 'members'>;
   readonly connected: () => readonly string[];
   readonly hangUp: (peer: string) => void;
-  readonly state: StateFile<OperatorState>;
+  readonly state: StateFile<SavedState>;
   readonly orders: OrderFile;
   readonly banned: BannedPeers;
   readonly audit: AuditLog;
@@ -57,7 +109,7 @@ export interface LiveControlDeps {
 
 export type LiveControl = ReturnType<typeof createLiveControl>;
 
-export function createLiveControl(deps: LiveControlDeps) {
+function createLiveControl(deps: LiveControlDeps) {
   const { self, swarm, state, orders, banned, audit, logger } = deps;
   const limits = (): LimitsView => limitsOf(swarm.rates());
   const setLimits = (change: LimitsChange): LimitsView => {

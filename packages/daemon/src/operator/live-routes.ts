@@ -1,14 +1,14 @@
 import type { LimitsView } from '@quarry/console';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
-import { limitOf, textOf } from '../control/body-fields.ts';
 import * as api from '../control/control-api.ts';
-import { routeOf } from '../control/control-call.ts';
+import { limitOf, routeOf, textOf } from '../control/control-call.ts';
 import type { ControlRoute, WorkOptions } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
-import type { ControlView, LimitsChange } from '../daemon.ts';
+import type { BannedPeer, ControlView, LimitsChange } from '../daemon.ts';
 import type { NodeDrain } from './drain-node.ts';
-import { othersAtSameHost, viewOf } from './live-control.ts';
-import type { LiveControl, LiveControlDeps, OperatorState } from './live-control.ts';
+import type { LiveControl, LiveControlDeps } from './live-control.ts';
+import { viewOf } from './operator-state.ts';
+import type { SavedState } from './operator-state.ts';
 import type { PauseGate } from './pause-gate.ts';
 
 const MAX_REASON_BYTES = 255;
@@ -30,7 +30,7 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
   const { live, swarm, state, orders, banned, gate, drain, logger } = deps;
   const view = (): ControlView => viewOf(state.value, orders);
   const setState = async (
-    change: Partial<OperatorState>,
+    change: Partial<SavedState>,
     note: WorkOptions['note'],
     message: string,
   ): Promise<ControlView> => {
@@ -142,4 +142,18 @@ function reasonOf(args: { readonly reason?: unknown }): string {
   // oxlint-disable-next-line no-control-regex -- they are what is refused
   if (Buffer.byteLength(reason) <= MAX_REASON_BYTES && !/[\u0000-\u001f\u007f]/.test(reason)) return reason;
   throw new ControlError('CONTROL_BAD_REQUEST', `"reason" must be one line of at most ${MAX_REASON_BYTES} bytes`);
+}
+
+/** Connected peers at the address of a banned one. On loopback each process is a host of its own. Pure. */
+export function othersAtSameHost(
+  banned: readonly BannedPeer[],
+  connected: readonly string[],
+  hostOf: (peer: string) => string | undefined,
+): readonly { readonly peer: string; readonly reason: string }[] {
+  return connected.flatMap((peer) => {
+    const host = hostOf(peer);
+    if (host === undefined || host === '::1' || host.startsWith('127.')) return [];
+    const known = banned.find((one) => one.host === host && one.peer !== peer);
+    return known ? [{ peer, reason: `it has the same address as the banned host ${known.peer}` }] : [];
+  });
 }

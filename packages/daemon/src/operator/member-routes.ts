@@ -1,14 +1,13 @@
 import { isCodedError } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
-import { failureOf, parseBody } from '../control/answer-control.ts';
+import { createRouteTable, failureOf, parseBody } from '../control/answer-control.ts';
+import { actionOf } from '../control/audit-log.ts';
 import type { AuditLog } from '../control/audit-log.ts';
-import { actionOf } from '../control/audit-routes.ts';
-import { textOf } from '../control/body-fields.ts';
 import type { ControlFailure } from '../control/control-api.ts';
+import { textOf } from '../control/control-call.ts';
 import type { Body, Caller, ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
-import { createRouteTable } from '../control/route-table.ts';
 import { codesOf, messageOf } from '../daemon-error.ts';
 import { isObject } from '../json.ts';
 import { isTimeout, within } from '../waiting.ts';

@@ -6,10 +6,8 @@ import { createRateLimit, createSemaphore, errorCode, shuffled } from '@quarry/r
 import type { Clock, Random, RateLimit } from '@quarry/runtime';
 import { codesOf, messageOf } from '../daemon-error.ts';
 import type { Progressing } from '../daemon.ts';
-import { createDigestTable } from './digest-table.ts';
-import type { DigestTable } from './digest-table.ts';
-import { createScanTally } from './scan-tally.ts';
-import type { ScanReport } from './scan-tally.ts';
+import { createDigestTable, createScanTally } from './scan-tally.ts';
+import type { DigestTable, ScanReport } from './scan-tally.ts';
 
 /** An image that is to be scanned, and where it is read from. */
 export interface ScanSource {

@@ -14,14 +14,14 @@ import type {
 } from '@quarry/console';
 import type { Clock, Lifecycle } from '@quarry/runtime';
 import { hostNames } from '../cluster/member-names.ts';
-import { SAMPLE_MS } from '../cluster/rate-ring.ts';
-import { view } from '../control/control-call.ts';
+import { SAMPLE_MS } from '../cluster/transfer-rates.ts';
+import { routeOf, view } from '../control/control-call.ts';
 import type { ControlAnswer, ControlRoute } from '../control/control-call.ts';
 import { DaemonError, messageOf } from '../daemon-error.ts';
+import { limitsOf } from '../daemon.ts';
 import type { BannedPeer } from '../daemon.ts';
 import { summaryWithHosts } from '../fetch-records/explain-fetch.ts';
 import type { Core } from '../node/node.ts';
-import { limitsOf } from '../operator/limits.ts';
 import { version } from '../version.ts';
 import { createClusterFetches, createMemberAsker, createMemberWatch } from './member-watch.ts';
 

@@ -1,6 +1,6 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createRateRing } from '../../src/cluster/rate-ring.ts';
+import { createRateRing } from '../../src/cluster/transfer-rates.ts';
 
 function start(seconds = 10) {
   const clock = createVirtualClock();

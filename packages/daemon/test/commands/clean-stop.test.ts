@@ -1,7 +1,7 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createCleanStop } from '../../src/commands/clean-stop.ts';
 import { exitCodeFor } from '../../src/cli/exit-codes.ts';
+import { createCleanStop } from '../../src/commands/run-cli.ts';
 
 function create() {
   const clock = createVirtualClock();

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { statusLine, statusText } from '../../src/commands/status-text.ts';
-import type { StatusReport } from '../../src/commands/status-text.ts';
+import { statusLine, statusText } from '../../src/commands/status.ts';
+import type { StatusReport } from '../../src/commands/status.ts';
 import type { DaemonStatus } from '../../src/daemon.ts';
 
 const GIB = 2 ** 30;

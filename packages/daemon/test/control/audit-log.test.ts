@@ -1,16 +1,15 @@
-import { appendFile, chmod, mkdir, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/promises';
+import { appendFile, chmod, mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { VirtualClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { createAuditLog } from '../../src/control/audit-log.ts';
+import { audited, createAuditLog } from '../../src/control/audit-log.ts';
 import type { AuditLog, AuditLogOptions } from '../../src/control/audit-log.ts';
-import { audited } from '../../src/control/audit-routes.ts';
 import { createToken } from '../../src/control/control-api.ts';
 import { routeOf } from '../../src/control/control-call.ts';
-import { ControlError } from '../../src/control/control-error.ts';
 import type { Caller } from '../../src/control/control-call.ts';
+import { ControlError } from '../../src/control/control-error.ts';
 
 const who: Caller = { via: 'https', token: 'carl', role: 'control', address: '192.0.2.1' };
 const everything = { sinceMs: 0, limit: 1000 };

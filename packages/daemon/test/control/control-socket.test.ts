@@ -6,9 +6,10 @@ import process from 'node:process';
 import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { closeServer, listenOn, serveControl } from '../../src/control/control-server.ts';
+import { createRouteTable } from '../../src/control/answer-control.ts';
 import type { ControlRoute } from '../../src/control/control-call.ts';
-import { createRouteTable } from '../../src/control/route-table.ts';
+import { serveControl } from '../../src/control/control-server.ts';
+import { closeServer, listenOn } from '../../src/control/sockets.ts';
 
 let directory: string;
 let lifecycle: Lifecycle;

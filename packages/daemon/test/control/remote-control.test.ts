@@ -1,23 +1,23 @@
-import { chmod, mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { once } from 'node:events';
+import { chmod, mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { request as plainRequest } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect as connectTls } from 'node:tls';
 import { createLifecycle, createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { createRouteTable } from '../../src/control/answer-control.ts';
 import type { RefusedAttempt } from '../../src/control/audit-log.ts';
 import { makeCertificate } from '../../src/control/certificate.ts';
 import type { MadeCertificate } from '../../src/control/certificate.ts';
-import { remoteConnection } from '../../src/control/control-connection.ts';
-import { createControlClient } from '../../src/control/control-client.ts';
 import { evictPacks, fetchImage } from '../../src/control/control-api.ts';
 import { routeOf, view } from '../../src/control/control-call.ts';
-import { createRouteTable } from '../../src/control/route-table.ts';
+import { createControlClient } from '../../src/control/control-client.ts';
+import { remoteConnection } from '../../src/control/control-connection.ts';
 import { serveRemoteControl } from '../../src/control/remote-control.ts';
-import { createWarnings } from '../../src/warnings.ts';
 import { loadTokenBook } from '../../src/control/token-book.ts';
 import type { TokenBook } from '../../src/control/token-book.ts';
+import { createWarnings } from '../../src/warnings.ts';
 
 const lifecycle = createLifecycle();
 const clock = createVirtualClock();

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { othersAtSameHost } from '../../src/operator/live-control.ts';
+import { othersAtSameHost } from '../../src/operator/live-routes.ts';
 
 test('other peer ids at the address of a banned host are found, but not on loopback', () => {
   const hosts: Record<string, string> = { spare: '192.0.2.1', honest: '192.0.2.2', local: '127.0.0.1' };

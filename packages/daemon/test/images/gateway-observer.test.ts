@@ -2,8 +2,8 @@ import type { AuditEntry } from '@quarry/gateway';
 import { silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import type { FetchEnd } from '../../src/fetch-log.ts';
-import { createGatewayObserver } from '../../src/images/gateway-observer.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
+import { createGatewayObserver } from '../../src/open-gateway.ts';
 
 function recorded(entry: Partial<AuditEntry>): readonly FetchEnd[] {
   const ends: FetchEnd[] = [];

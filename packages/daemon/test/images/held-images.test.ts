@@ -15,8 +15,7 @@ import type { FetchReport, ImageRecord, Manifest, PackDescriptor, Swarm } from '
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createHeldImages } from '../../src/images/held-images.ts';
-import { createHoldOwners } from '../../src/images/hold-owners.ts';
+import { createHeldImages, createHoldOwners } from '../../src/images/held-images.ts';
 import { createSigner } from '../support/signer.ts';
 
 const CHUNK = 64 * 1024;

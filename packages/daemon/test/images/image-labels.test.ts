@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { createLifecycle, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { openImageLabels } from '../../src/images/image-labels.ts';
-import type { ImageLabels } from '../../src/images/image-labels.ts';
+import { openImageLabels } from '../../src/images/image-names.ts';
+import type { ImageLabels } from '../../src/images/image-names.ts';
 import { loadConfig } from '../../src/load-config.ts';
 
 let directory: string;

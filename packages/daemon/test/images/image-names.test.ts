@@ -5,12 +5,10 @@ import { createMemoryImageCatalog } from '@quarry/content/memory';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { parsePeerId } from '@quarry/swarm';
 import { expect, test } from 'vitest';
-import { createImageLabels } from '../../src/images/image-labels.ts';
-import type { ImageLabels } from '../../src/images/image-labels.ts';
-import { createImageNames, matchImages } from '../../src/images/image-names.ts';
-import type { ImageNames } from '../../src/images/image-names.ts';
 import { createMemberViews } from '../../src/cluster/member-views.ts';
 import type { MemberViews } from '../../src/cluster/member-views.ts';
+import { createImageLabels, createImageNames, matchImages } from '../../src/images/image-names.ts';
+import type { ImageLabels, ImageNames } from '../../src/images/image-names.ts';
 
 const DEBIAN = '0a770000-0000-4000-8000-000000000001';
 const OTHER_DEBIAN = '0a77ffff-0000-4000-8000-000000000002';

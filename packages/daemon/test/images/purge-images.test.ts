@@ -6,10 +6,10 @@ import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content
 import { ingestImage, removeImage, removeUnnamedPacks } from '@quarry/image';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createImageLabels } from '../../src/images/image-labels.ts';
+import { createImageLabels } from '../../src/images/image-names.ts';
 import { listImages } from '../../src/images/list-images.ts';
 import { previewPurge, purgeImages } from '../../src/images/purge-images.ts';
-import { pinReason } from '../../src/images/pin-reasons.ts';
+import { pinReason } from '../../src/images/store-budget.ts';
 import { createSigner } from '../support/signer.ts';
 
 const ref = imageRef('private');

@@ -1,10 +1,10 @@
-import { createChunkSet, addChunk, imageRef, publicDomain } from '@quarry/content';
+import { addChunk, createChunkSet, imageRef, publicDomain } from '@quarry/content';
 import type { Origin } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryOrigin, createMemoryPackStore } from '@quarry/content/memory';
 import { createCompute, removeImage } from '@quarry/image';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createImageLabels } from '../../src/images/image-labels.ts';
+import { createImageLabels } from '../../src/images/image-names.ts';
 import { createSeeding } from '../../src/images/seed-images.ts';
 import { createSkippedItems } from '../../src/images/skipped-items.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';

@@ -2,10 +2,9 @@ import { createVirtualClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import type { TransferEvent } from '@quarry/swarm';
 import { describe, expect, test } from 'vitest';
-import { createBoundedLabel } from '../../src/images/gateway-observer.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
-import { createLoopWatch, openFileLimit } from '../../src/metrics/open-metrics.ts';
-import { createTransferTally } from '../../src/metrics/transfer-tally.ts';
+import { createLoopWatch, createTransferTally, openFileLimit } from '../../src/metrics/open-metrics.ts';
+import { createBoundedLabel } from '../../src/open-gateway.ts';
 
 describe('the watch of the event loop', () => {
   test('tells the worst of the last half to whole minute, then forgets it', async () => {

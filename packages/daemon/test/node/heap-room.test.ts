@@ -1,6 +1,6 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createHeapRoom } from '../../src/node/heap-room.ts';
+import { createHeapRoom } from '../../src/node/open-cluster.ts';
 
 function create() {
   const clock = createVirtualClock();

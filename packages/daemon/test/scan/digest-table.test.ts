@@ -1,8 +1,8 @@
-import fc from 'fast-check';
 import { createSeededRandom } from '@quarry/runtime';
+import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { createDigestTable } from '../../src/scan/digest-table.ts';
-import type { DigestTable } from '../../src/scan/digest-table.ts';
+import { createDigestTable } from '../../src/scan/scan-tally.ts';
+import type { DigestTable } from '../../src/scan/scan-tally.ts';
 
 interface Image {
   readonly domain: number;

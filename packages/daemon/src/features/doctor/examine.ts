@@ -7,8 +7,8 @@ import { checkBudget, checkGlance, checkOrigin, describeGlance } from './checks/
 import { checkMembers, checkReachability, checkVersions } from './checks/members.ts';
 import { checkClock, checkKernel, checkPorts, checkResources } from './checks/resources.ts';
 import { checkClusterKey, checkExposure, checkTrust } from './checks/trust.ts';
-import { findingsOf, healthOf } from './patient.ts';
-import type { ExaminedHost } from './patient.ts';
+import { findingsOf, healthOf } from './host.ts';
+import type { ExaminedHost } from './host.ts';
 
 export { keyReader } from '../../cluster/open-network.ts';
 

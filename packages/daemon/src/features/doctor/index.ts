@@ -1,11 +1,22 @@
 /** `quarry doctor`: finds what is wrong with this host, and says what to do about it. `examine.ts` lists the checks. */
-import type { HealthView } from '@quarry/console';
+import { viewPaths } from '@quarry/console';
+import type { FindingView, HealthView } from '@quarry/console';
+import { counted, formatBytes, systemRandom } from '@quarry/runtime';
+import { examples } from '../../cli/command-help.ts';
+import type { Cli, Session } from '../../cli/feature-cli.ts';
+import { verifyStore } from '../../control/control-api.ts';
+import { view, work } from '../../control/control-call.ts';
+import { codesOf } from '../../daemon-error.ts';
+import { limitsOf } from '../../daemon.ts';
 import type { Core, Feature } from '../../node/node.ts';
-import { limitsOf } from '../../operator/limits.ts';
 import { version } from '../../version.ts';
-import { examineHost, showHealth } from './api.ts';
-import { addCommands } from './cli.ts';
-import type { DaemonFacts } from './patient.ts';
+import { healthOf } from './host.ts';
+import type { DaemonFacts } from './host.ts';
+
+/** Examines the daemon's host. `isThorough` includes checks that take seconds, write to the disk or connect to other hosts. */
+export const examineHost = work<HealthView, { isThorough: boolean }>('/v1/doctor', { isRecorded: false });
+/** The quick checks, for the console. */
+export const showHealth = view<HealthView>(viewPaths.health);
 
 /** The console polls in every open browser. Glance is not asked each time. */
 const MAX_AGE_MS = 15_000;
@@ -60,4 +71,94 @@ async function factsOf({ config, store, swarm, network, libp2p, networkFigures }
     maxBytes: config.store.maxBytes,
     pinnedPacks,
   } satisfies Omit<DaemonFacts, 'uptimeMs' | 'checks'>;
+}
+
+/** Scripts can tell from the exit code how bad the worst finding is. */
+const exitCodes: Readonly<Record<HealthView['level'], number>> = { ok: 0, warning: 1, error: 2 };
+
+interface DoctorFlags {
+  readonly quick?: boolean;
+  readonly verify?: boolean;
+  readonly verbose?: boolean;
+}
+
+export function addCommands(cli: Cli): void {
+  const command = cli.program
+    .command('doctor')
+    .description('Find problems of this host, and say how to solve them')
+    .option('--quick', 'Skip the checks that take seconds')
+    .option('--verify', 'Also read the whole store, and drop damaged chunks')
+    .option('--verbose', 'Also show the checks that found no problem')
+    .addHelpText(
+      'after',
+      `${examples('quarry doctor -c /etc/quarry/quarry.toml', 'quarry doctor --verify')}\n\nReturns 0 without findings, 1 with warnings, 2 with errors.`,
+    );
+  cli.run(
+    command,
+    async (session, { quick, verify, verbose }: DoctorFlags) => {
+      const { terminal } = session;
+      const isThorough = quick !== true;
+      const findings = [...(await examine(session, isThorough)).findings];
+      if (verify) findings.push(await examineChunks(session));
+      const health = healthOf(findings);
+      terminal.result(health, (result) => toText(result, verbose === true));
+      process.exitCode = exitCodes[health.level];
+    },
+    { hasAllSettings: true },
+  );
+}
+
+/** Runs the checks in the daemon, or in this process if no daemon runs. */
+async function examine({ send, isRemote, config, clock, signal }: Session, isThorough: boolean): Promise<HealthView> {
+  try {
+    return await send(examineHost, { isThorough });
+  } catch (error) {
+    // A command such as `quarry gc` answers on the socket while it runs, but has no features.
+    const isAbsent = codesOf(error).some((code) => code === 'CONTROL_NO_DAEMON' || code === 'CONTROL_NO_ROUTE');
+    if (isRemote || !isAbsent) throw error;
+  }
+  const checks = await import('./examine.ts');
+  const host = {
+    config: config(),
+    role: undefined,
+    daemon: undefined,
+    clock,
+    random: systemRandom,
+    root: '/',
+    keys: checks.keyReader,
+  };
+  return await checks.examine(host, { signal, isThorough });
+}
+
+/** Hashes every chunk in the store. */
+async function examineChunks({ sendToStore }: Session): Promise<FindingView> {
+  const { checkedBytes, badChunks } = await sendToStore(verifyStore);
+  const says = `checked ${formatBytes(checkedBytes)}, ${badChunks.length} bad chunks`;
+  return badChunks.length === 0
+    ? { check: 'chunks', level: 'ok', says, advice: '' }
+    : {
+        check: 'chunks',
+        level: 'error',
+        says,
+        advice:
+          'Quarry deleted the damaged chunks, and downloads them again when they are needed. Check the disk and the memory of this host',
+      };
+}
+
+const MARKS: Readonly<Record<FindingView['level'], string>> = { ok: 'ok     ', warning: 'WARNING', error: 'ERROR  ' };
+
+function toText({ findings }: HealthView, isVerbose: boolean): string {
+  const count = (level: FindingView['level']): number => findings.filter((finding) => finding.level === level).length;
+  const shown = findings.filter(({ level }) => isVerbose || level !== 'ok');
+  const lines = shown.flatMap(({ check, level, says, advice }) => [
+    `${MARKS[level]} ${check}: ${says}`,
+    ...(advice === '' ? [] : [`        ${advice}`]),
+  ]);
+  const [errors, warnings] = [count('error'), count('warning')];
+  const sum =
+    errors + warnings === 0 ? 'No problems found' : `${counted(errors, 'error')}, ${counted(warnings, 'warning')}`;
+  return [
+    ...lines,
+    `${sum}. ${counted(count('ok'), 'check')} passed${isVerbose ? '' : ' (--verbose shows them)'}`,
+  ].join('\n');
 }

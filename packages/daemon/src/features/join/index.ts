@@ -1,10 +1,16 @@
 /** `quarry join`: makes this host a node of a cluster with one token, which a seeder prints. */
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
+import { view } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
-import { showJoinToken } from './api.ts';
 import type { JoinOptions } from './join-cluster.ts';
+
+/** The token for new hosts, and the command that uses it. Only on the unix socket, because it contains the cluster key. */
+export const showJoinToken = view<{ readonly token: string; readonly command: string }>('/v1/join', {
+  role: 'control',
+  isLocalOnly: true,
+});
 
 export const join: Feature = {
   name: 'join',

@@ -16,7 +16,7 @@ import type {
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import { DaemonError } from '../../daemon-error.ts';
-import { findDescriptors } from '../../images/find-descriptors.ts';
+import { findDescriptors } from '../../images/list-images.ts';
 import { fits, optional } from '../../json.ts';
 import type { MemberLink, PlanFacts, PlanImage, PlanMember } from './api.ts';
 import { listOfChunks, planPackOf } from './pack-runs.ts';
@@ -191,7 +191,7 @@ async function findImage(deps: PlanningDeps, image: string, signal: AbortSignal 
 }
 
 /** Checks what another node reported. Null: it is not valid. */
-export function memberLinkFrom(answer: unknown): MemberLink | null {
+function memberLinkFrom(answer: unknown): MemberLink | null {
   const rate = optional((value) => typeof value === 'number' && value > 0);
   const link = { linkBytesPerSecond: rate, uploadBytesPerSecond: rate, downloadBytesPerSecond: rate };
   return fits<MemberLink>(answer, link) ? answer : null;

@@ -1,10 +1,102 @@
 /** Estimates how long a batch will take: by simulation if it finishes in time, else by a formula. */
-import { chunksPerPieceFor } from '@quarry/content';
+import { chunksPerPieceFor, limits } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { boundOf } from '@quarry/scenario';
-import type { Storm, StormRun } from '@quarry/scenario';
+import type { Storm, StormHolding, StormHost, StormPack, StormRun } from '@quarry/scenario';
 import { isTimeout, within } from '../../waiting.ts';
+import type { PackRuns } from './api.ts';
+import type { PlanInput, PlanLinks } from './batch.ts';
 import type { PlanOptions } from './make-plan.ts';
+import { bytesOfChunks, chunksOfRuns } from './pack-runs.ts';
+
+/**
+ * Converts the batch into a storm for the lower bound and the simulator. It contains the hosts that unshelve and those
+ * that hold some of the chunks.
+ *
+ * A storm only has uncompressed chunks of 64 KiB. If the real chunks are smaller or compressed, the links are faster by
+ * the same factor instead.
+ */
+export function planStorm({ facts, unshelves }: PlanInput, links: PlanLinks, options: PlanOptions): Storm {
+  const unshelving = new Set(unshelves.map(({ host }) => host));
+  const members = [...facts.members.keys()].filter((i) => {
+    const member = facts.members[i];
+    return unshelving.has(i) || (member?.role === 'node' && (member.holds?.length ?? 0) > 0);
+  });
+  const placeOf = new Map(members.map((member, place) => [member, place]));
+  const zones = [...new Set(members.map((member) => facts.members[member]?.zone ?? ''))];
+  const packs: StormPack[] = facts.packs.map(({ chunkCount }) => ({ chunks: chunkCount }));
+  const images = facts.images.map((image) => ({
+    name: image.image,
+    runs: image.kind === 'known' ? image.chunks.flatMap(stormRuns) : runsOfWhole(image.imageBytes, packs),
+  }));
+  const speedUp = speedUpOf({ facts, unshelves });
+  const rate = (bytesPerSecond: number): number => bytesPerSecond * speedUp;
+  const host = (member: number): StormHost => ({
+    name: facts.members[member]?.peer ?? '',
+    zone: zones.indexOf(facts.members[member]?.zone ?? ''),
+    upBytesPerSecond: rate(links.hosts[member]?.upBytesPerSecond ?? 0),
+    downBytesPerSecond: rate(links.hosts[member]?.downBytesPerSecond ?? 0),
+    diskWriteBytesPerSecond: Infinity,
+  });
+  const seeders = facts.members.filter(({ role, holds }) => role === 'seeder' && holds !== null).length;
+  const { originBytesPerSecond, originReads } = facts.limits;
+  const uplink = zones.length > 1 ? rate(links.zoneBytesPerSecond) : Infinity;
+  return {
+    name: 'plan',
+    about: 'What is planned.',
+    seed: 1,
+    hosts: members.map(host),
+    zones: zones.map((name) => ({ name, upBytesPerSecond: uplink, downBytesPerSecond: uplink })),
+    origin: {
+      bytesPerSecond: rate(links.originBytesPerSecond),
+      seeders,
+      isReadable: seeders === 0,
+      readDelayMs: options.readDelayMs,
+      budgetBytesPerSecond: rate(originBytesPerSecond ?? Infinity),
+      budgetReads: originReads ?? Infinity,
+    },
+    control: { hopMs: options.hopMs, verifyMs: options.verifyMs, jitterMs: 0, gossipLoss: 0 },
+    packs,
+    images,
+    unshelves: unshelves.map(({ image, host: member, atMs }) => ({ host: placeOf.get(member) ?? 0, image, atMs })),
+    shelves: [],
+    holdings: members.flatMap((member, place): StormHolding[] =>
+      (facts.members[member]?.holds ?? []).flatMap(stormRuns).map((run) => ({ host: place, run })),
+    ),
+    faults: [],
+    limitMs: Infinity,
+  };
+}
+
+function stormRuns({ pack, runs }: PackRuns): StormRun[] {
+  const list: StormRun[] = [];
+  for (let i = 0; i + 1 < runs.length; i += 2)
+    list.push({ pack, firstChunk: runs[i] ?? 0, chunkCount: runs[i + 1] ?? 0 });
+  return list;
+}
+
+/** Makes up packs that no node holds, for an image with unknown chunks. */
+function runsOfWhole(imageBytes: number, packs: StormPack[]): StormRun[] {
+  const list: StormRun[] = [];
+  for (let left = Math.ceil(imageBytes / limits.fixedChunkBytes); left > 0; left -= limits.maxChunksPerPack) {
+    const chunks = Math.min(left, limits.maxChunksPerPack);
+    list.push({ pack: packs.push({ chunks }) - 1, firstChunk: 0, chunkCount: chunks });
+  }
+  return list;
+}
+
+/** Uncompressed bytes per byte on the link. */
+function speedUpOf({ facts, unshelves }: PlanInput): number {
+  let chunks = 0;
+  let bytes = 0;
+  for (const image of new Set(unshelves.map((unshelve) => unshelve.image))) {
+    const of = facts.images[image];
+    if (of?.kind !== 'known') continue;
+    bytes += bytesOfChunks(chunksOfRuns(of.chunks, facts.packs), facts.packs);
+    for (const { runs } of of.chunks) for (let i = 1; i < runs.length; i += 2) chunks += runs[i] ?? 0;
+  }
+  return bytes === 0 ? 1 : (chunks * limits.fixedChunkBytes) / (bytes * facts.wireRatio);
+}
 
 interface ExpectedTime {
   readonly how: ExpectedBy;

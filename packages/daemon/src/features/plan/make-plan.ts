@@ -5,11 +5,9 @@ import { hostNames } from '../../cluster/member-names.ts';
 import { finiteOrNull } from '../../json.ts';
 import { batchNeeds, bestHosts } from './batch-needs.ts';
 import type { HostNeed, ImageHosts } from './batch-needs.ts';
-import type { PlanInput } from './batch.ts';
-import { expectedTime } from './expected-time.ts';
+import type { PlanInput, PlanLinks } from './batch.ts';
+import { expectedTime, planStorm } from './expected-time.ts';
 import type { ExpectedBy } from './expected-time.ts';
-import type { PlanLinks } from './plan-links.ts';
-import { planStorm } from './plan-storm.ts';
 
 /**
  * The forecast. Bytes are uncompressed, times are seconds after the start of the batch. Null: it never ends, or there

@@ -1,10 +1,10 @@
 /** What other programs see of this feature: control calls, and what they send and return. */
 import { viewPaths } from '@quarry/console';
+import type { HoldState } from '@quarry/swarm';
 import { view, work } from '../../control/control-call.ts';
 import type { Progress } from '../../daemon.ts';
-import { counter, gauge } from '../../metrics/metric-spec.ts';
 import type { PrefetchTargets } from '../../images/choose-holders.ts';
-import type { HoldState } from '@quarry/swarm';
+import { counter, gauge } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
   quarry_prefetch_plans_total: counter('Prefetches that ended, by result: complete, incomplete, cancelled.', 'result'),

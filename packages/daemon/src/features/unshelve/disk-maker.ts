@@ -5,7 +5,7 @@ import type { ChunkedImage, StreamDeps } from '@quarry/image';
 import { CLUSTER_BYTES, encodeDisk, Qcow2Error, readClusterMap } from '@quarry/qcow2';
 import type { Waiting } from '@quarry/runtime';
 import type { BaseDigests } from './base-digests.ts';
-import { planDisk } from './decide-disk.ts';
+import { planDisk } from './decide.ts';
 
 export interface DiskMakerDeps extends StreamDeps {
   readonly baseDigests: Pick<BaseDigests, 'find'>;

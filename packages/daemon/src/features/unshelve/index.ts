@@ -1,10 +1,20 @@
 /** Prepares the disks of unshelved instances, so that Nova need not download their snapshots. Documentation: docs/unshelve.md. */
 import { join } from 'node:path';
 import { trustHostAuthorities } from '@quarry/runtime';
+import { collect, examples } from '../../cli/command-help.ts';
+import type { Cli } from '../../cli/feature-cli.ts';
 import { text } from '../../config/value-kind.ts';
+import { counter, histogram } from '../../metrics/core-metrics.ts';
 import type { Feature } from '../../node/node.ts';
-import { metrics } from './api.ts';
-import { addCommands } from './cli.ts';
+import type { PlacerOptions } from './placer/run-placer.ts';
+
+export const metrics = {
+  quarry_unshelve_disks_total: counter(
+    'Disks of unshelved instances, by result: prepared by Quarry, or downloaded by Nova as a whole snapshot.',
+    'result',
+  ),
+  quarry_unshelve_seconds: histogram('Time to prepare the disk of an unshelved instance.'),
+};
 
 const settings = {
   nova: {
@@ -35,14 +45,9 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
   async open(node) {
     const { nova: novaUrl, instancesPath, placer: socketPath } = node.settings;
     if (novaUrl === '') return;
-    const [{ createBaseDigests }, { checkPlacer }, { createNovaApi }, { createPlacerClient }, { createPreparer }] =
-      await Promise.all([
-        import('./base-digests.ts'),
-        import('./check-placer.ts'),
-        import('./nova-api.ts'),
-        import('./placer-client.ts'),
-        import('./preparer.ts'),
-      ]);
+    const { createBaseDigests } = await import('./base-digests.ts');
+    const { checkPlacer, createPlacerClient } = await import('./placer-client.ts');
+    const { createNovaApi, createPreparer } = await import('./preparer.ts');
     if (novaUrl.startsWith('https:')) trustHostAuthorities();
     const nova = createNovaApi({ url: novaUrl });
     const placer = createPlacerClient({ socketPath });
@@ -62,3 +67,27 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
     );
   },
 };
+
+export function addCommands(cli: Cli): void {
+  const command = cli.program
+    .command('placer')
+    .description('Write the disks of unshelved instances, as the user of nova-compute')
+    .option('--listen <path>', 'Listen here, if systemd provides no socket')
+    .option('--nova-config <file>', 'Configuration of Nova. Repeat it for more files', collect)
+    .option('--nova-set <key=value>', 'A setting of Nova, such as libvirt.images_type=qcow2', collect)
+    .addHelpText(
+      'after',
+      examples(
+        'systemctl enable --now quarry-placer.socket',
+        'sudo -u nova quarry placer --listen /run/quarry/placer.sock',
+      ),
+    );
+  cli.run(
+    command,
+    async (session, options: PlacerOptions) => {
+      const { runPlacer } = await import('./placer/run-placer.ts');
+      await runPlacer(options, session);
+    },
+    { isLocalOnly: true },
+  );
+}

@@ -1,12 +1,17 @@
 import { once } from 'node:events';
+import { constants } from 'node:fs';
+import { access, readdir } from 'node:fs/promises';
 import type { ClientRequest, IncomingMessage } from 'node:http';
+import { join } from 'node:path';
 import { json } from 'node:stream/consumers';
+import type { FindingView } from '@quarry/console';
+import { errorCode } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
-import { http } from '../../control/node-http.ts';
+import { http } from '../../control/sockets.ts';
 import { messageOf } from '../../daemon-error.ts';
-import { PlacerError } from './placer/placer-error.ts';
-import type { PlacerErrorCode } from './placer/placer-error.ts';
-import type { BaseAdded, Outlook, Placer, PlacerStatus } from './placer/placer.ts';
+import { PlacerError } from './placer/placer.ts';
+import type { BaseAdded, Outlook, Placer, PlacerErrorCode, PlacerStatus } from './placer/placer.ts';
+import type { NovaApi } from './preparer.ts';
 
 /**
  * Calls the process `quarry placer` through its unix socket. systemd starts it with the first request.
@@ -87,4 +92,73 @@ async function answerOf<Result>(request: ClientRequest): Promise<Result> {
   if (response.statusCode === 200) return value as Result;
   const { code, message } = value as { readonly code: PlacerErrorCode; readonly message: string };
   throw new PlacerError(code, message);
+}
+
+/** For `quarry doctor`: whether disks of unshelved instances can be prepared on this host. */
+export async function checkPlacer(
+  {
+    placer,
+    nova,
+    instancesPath,
+  }: {
+    readonly placer: Pick<Placer, 'status'>;
+    readonly nova: Pick<NovaApi, 'check'>;
+    readonly instancesPath: string;
+  },
+  waiting: Waiting,
+): Promise<readonly FindingView[]> {
+  const warning = (says: string, advice: string): FindingView => ({
+    check: 'unshelve',
+    level: 'warning',
+    says: `unshelved instances need a full download: ${says}`,
+    advice,
+  });
+  const status = await placer.status(waiting).catch((error: unknown) => {
+    waiting.signal?.throwIfAborted();
+    return error instanceof Error ? error : new Error(String(error));
+  });
+  if (status instanceof Error)
+    return [
+      warning(
+        status.message,
+        'Run "systemctl enable --now quarry-placer.socket". The log is in "journalctl -u quarry-placer".',
+      ),
+    ];
+  const findings = status.problems.map(({ says, advice }) => warning(says, advice));
+  if (status.instancesPath !== instancesPath)
+    findings.push(
+      warning(
+        `instances_path of Nova is ${status.instancesPath}, but unshelve.instancesPath is ${instancesPath}`,
+        'Set unshelve.instancesPath to the same directory.',
+      ),
+    );
+  await nova.check(waiting).catch((error: unknown) => {
+    waiting.signal?.throwIfAborted();
+    findings.push(warning('Quarry cannot ask Nova', messageOf(error)));
+  });
+  const unreadable = await findUnreadable(status.baseDirectory);
+  if (unreadable !== undefined)
+    findings.push(
+      warning(
+        `this daemon cannot read ${unreadable}`,
+        'Its user needs access to the original images of Nova. Check the mode of this file and of the directories above it.',
+      ),
+    );
+  if (findings.length > 0) return findings;
+  const says = 'disks of unshelved instances can be prepared on this host';
+  return [{ check: 'unshelve', level: 'ok', says, advice: '' }];
+}
+
+/** The directory or a file in it that this process may not read. Nova creates the directory with the first instance. */
+async function findUnreadable(directory: string): Promise<string | undefined> {
+  let path = directory;
+  try {
+    for (const name of await readdir(directory)) {
+      path = join(directory, name);
+      await access(path, constants.R_OK);
+    }
+    return undefined;
+  } catch (error) {
+    return errorCode(error) === 'ENOENT' ? undefined : `${path} (${errorCode(error)})`;
+  }
 }

@@ -1,18 +1,18 @@
 import type { ImageRecord, ImageRef } from '@quarry/content';
 import type { Caller, GlanceImage, PreparedDisks, ReadableImage } from '@quarry/gateway';
 import { createSingleFlight, errorCode } from '@quarry/runtime';
+import type { Waiting } from '@quarry/runtime';
 import { messageOf } from '../../daemon-error.ts';
 import type { FetchLog } from '../../fetch-log.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import { within } from '../../waiting.ts';
 import type { Abortable } from '../../waiting.ts';
-import type { metrics } from './api.ts';
 import { chooseProof, findObstacle, isSnapshot, withoutUnchecked } from './decide.ts';
 import type { Publishers, Snapshot } from './decide.ts';
 import { makeDisk } from './disk-maker.ts';
 import type { DiskMakerDeps, MadeDisk } from './disk-maker.ts';
-import type { NovaApi } from './nova-api.ts';
-import { PlacerError } from './placer/placer-error.ts';
+import type { metrics } from './index.ts';
+import { PlacerError } from './placer/placer.ts';
 import type { Placer } from './placer/placer.ts';
 
 export interface PreparerDeps extends Publishers, DiskMakerDeps {
@@ -181,5 +181,42 @@ function createDiskWriter(deps: PreparerDeps) {
     const startedMs = clock.wallMs() - (clock.now() - startedAtMs);
     await placer.place({ snapshot: ref, instance, startedMs }, bytes(), waiting);
     return disk;
+  };
+}
+
+const TOKENS = ['x-auth-token', 'x-service-token'];
+
+export type NovaApi = ReturnType<typeof createNovaApi>;
+
+/** Asks with the tokens of the download, which Nova on this host has sent. */
+export function createNovaApi({ url }: { readonly url: string }) {
+  const base = url.replace(/\/+$/, '');
+  const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: Waiting) => {
+    try {
+      return await fetch(`${base}${path}`, { headers, redirect: 'error', ...(signal && { signal }) });
+    } catch (cause) {
+      signal?.throwIfAborted();
+      throw new Error(`Nova does not answer at ${base}. Check unshelve.nova`, { cause });
+    }
+  };
+  return {
+    /**
+     * The image from which an instance is started. Only Nova sets it. The properties of an image prove nothing: a user who
+     * makes an image can write any instance into them.
+     */
+    async imageOf(instance: string, { headers }: Caller, waiting: Waiting): Promise<string | undefined> {
+      const tokens = Object.entries(headers).filter(([name]) => TOKENS.includes(name));
+      const response = await get(`/servers/${instance}`, Object.fromEntries(tokens), waiting);
+      if (!response.ok) {
+        await response.body?.cancel();
+        throw new Error(`Nova does not show the instance (HTTP ${response.status})`);
+      }
+      const { server } = (await response.json()) as { readonly server?: { readonly image?: { readonly id?: string } } };
+      return server?.image?.id;
+    },
+    /** Rejects if nothing answers at this URL. */
+    async check(waiting: Waiting): Promise<void> {
+      await (await get('', {}, waiting)).body?.cancel();
+    },
   };
 }

@@ -1,7 +1,7 @@
 /** What other programs see of this feature: control calls, and what they return. */
 import type { WatchedImage } from '@quarry/seeder';
 import { view, work } from '../../control/control-call.ts';
-import { counter, gauge } from '../../metrics/metric-spec.ts';
+import { counter, gauge } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
   quarry_watch_images: gauge('Images in the list of the watched store, by stage: queued, seeded, skipped.', 'stage'),

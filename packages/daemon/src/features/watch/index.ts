@@ -1,8 +1,14 @@
 /** `quarry watch`: a seeder that follows the image store, and reads and drops images as it changes. Documentation: docs/planning.md. */
+import { formatBytes, formatDuration } from '@quarry/runtime';
+import { Argument } from 'commander';
+import { CliError } from '../../cli/cli-error.ts';
+import { examples } from '../../cli/command-help.ts';
+import type { Cli } from '../../cli/feature-cli.ts';
+import { textTable } from '../../cli/terminal.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
 import { confirmGone, listNow, metrics, showWatch } from './api.ts';
-import { addCommands } from './cli.ts';
+import type { PassView, WatchView } from './api.ts';
 import type { Watcher } from './watcher.ts';
 
 const STAGES = ['queued', 'seeded', 'skipped'] as const;
@@ -16,7 +22,7 @@ export const watch: Feature<{}, typeof metrics> = {
   async open({ config, self, origin, operator, ...node }) {
     let opened: Watcher | undefined;
     if (config.watch.everyMs > 0 && self.role === 'seeder' && origin) {
-      const { openWatcher } = await import('./watcher.ts');
+      const { openWatcher } = await import('./open-watcher.ts');
       const watcher = await openWatcher({ ...node, origin, isPaused: () => operator.view().isPaused }, config);
       opened = watcher;
       node.watchedGlance?.watchWith(watcher);
@@ -54,3 +60,64 @@ export const watch: Feature<{}, typeof metrics> = {
     });
   },
 };
+
+export function addCommands(cli: Cli): void {
+  const command = cli.program
+    .command('watch')
+    .addArgument(
+      new Argument(
+        '[action]',
+        '"now" lists the images of Glance again; "confirm" also drops all that Glance no longer has',
+      )
+        .choices(['status', 'now', 'confirm'])
+        .default('status'),
+    )
+    .description('Show which images this seeder reads, and which it skips')
+    .option('--stage <stage>', 'Also list the images that are "queued", "seeded" or "skipped"')
+    .option('--limit <number>', 'Maximum number of images to list', '50')
+    .addHelpText('after', examples('quarry watch', 'quarry watch --stage skipped --limit 500', 'quarry watch now'));
+  cli.run(command, async ({ send, terminal }, { stage, limit }: { stage?: string; limit: string }, [action]) => {
+    if (!/^\d{1,5}$/.test(limit)) throw new CliError('CLI_BAD_ARGUMENT', '--limit must be a whole number from 0');
+    const relist = action === 'now' ? listNow : action === 'confirm' ? confirmGone : undefined;
+    const view = await (relist ? send(relist) : send(showWatch, { stage, limit: Number(limit) }));
+    terminal.result(view, watchText);
+    if (view.lastPass?.error !== undefined)
+      throw new CliError('CLI_INCOMPLETE', `cannot list the images of the origin: ${view.lastPass.error}`);
+  });
+}
+
+function watchText(view: WatchView): string {
+  const { counts, lastPass, nextPassMs, held, reads, skipped, images } = view;
+  const state = view.isPaused ? 'paused' : view.mayRead ? 'reading' : 'waits for watch.hours';
+  return [
+    `watching  ${view.store}, ${state}`,
+    `images    ${counts.seeded} seeded (${formatBytes(view.seededBytes)}), ${counts.queued} to read (${formatBytes(view.queuedBytes)}), ${counts.skipped} skipped`,
+    `read      ${formatBytes(view.readBytes)} since this daemon started`,
+    `listed    ${lastPass ? passText(lastPass) : 'not yet'}${nextPassMs === undefined ? '' : `; again in ${formatDuration(nextPassMs)}`}`,
+    ...(held
+      ? [
+          `HELD      ${held.images} of ${held.ofKnown} images are missing in Glance, but this seeder keeps them: ${held.reason}. To delete them, run "quarry watch confirm"`,
+        ]
+      : []),
+    ...reads.map(
+      (read) =>
+        `reading   ${read.name}: ${formatBytes(read.doneBytes)} of ${formatBytes(read.totalBytes)}, for ${formatDuration(read.tookMs)}`,
+    ),
+    ...skipped.map(({ reason, images: count }) => `skipped   ${count}: ${reason}`),
+    ...(images.length === 0
+      ? []
+      : [
+          '',
+          textTable(
+            ['image', 'name', 'size', 'stage', 'why'],
+            images.map((image) => [image.ref, image.name, formatBytes(image.imageBytes), image.stage, image.reason]),
+          ),
+        ]),
+  ].join('\n');
+}
+
+function passText({ isWhole, atMs, tookMs, listed, added, changed, dropped, error }: PassView): string {
+  const when = `${new Date(atMs).toISOString()}, ${isWhole ? 'everything' : 'what had changed'}`;
+  if (error !== undefined) return `${when}: failed, so nothing changed: ${error}`;
+  return `${when}: ${listed} in ${formatDuration(tookMs)}, ${added} new, ${changed} changed, ${dropped} dropped`;
+}

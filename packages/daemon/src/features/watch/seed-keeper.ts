@@ -17,8 +17,8 @@ import type { WatchedImage } from '@quarry/seeder';
 import { DaemonError } from '../../daemon-error.ts';
 import { isOfImage } from '../../images/node-images.ts';
 import type { NodeImages } from '../../images/node-images.ts';
-import { readImage } from '../../images/read-image.ts';
-import type { ReadImageDeps } from '../../images/read-image.ts';
+import { readImage } from '../../images/seed-images.ts';
+import type { ReadImageDeps } from '../../images/seed-images.ts';
 import type { Abortable } from '../../waiting.ts';
 
 export interface SeedKeeperDeps extends ReadImageDeps {

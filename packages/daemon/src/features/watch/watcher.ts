@@ -3,33 +3,23 @@
  * The process may be killed at any time. The book is saved after each action, and an action that was not saved is found
  * again by the next list, without reading an image twice.
  */
-import { join } from 'node:path';
 import type { ImageRef, OriginImage } from '@quarry/content';
-import type { GlanceOrigin } from '@quarry/origin';
-import { createRateLimit, createSemaphore } from '@quarry/runtime';
+import { createSemaphore } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import { createWatchBook, defaultPolicy, parseHourSpan, parsePolicy, takeAll } from '@quarry/seeder';
 import type { HeldBack, HourSpan, WatchBook, WatchedImage, WatchStage } from '@quarry/seeder';
-import { ConfigError } from '../../config/config-error.ts';
-import { readToml } from '../../config/config-files.ts';
-import type { Config } from '../../config/config.ts';
 import { messageOf } from '../../daemon-error.ts';
-import type { ImageLabels } from '../../images/image-labels.ts';
-import type { SkippedItems } from '../../images/skipped-items.ts';
+import type { ImageLabels } from '../../images/image-names.ts';
 import type { GlanceWatch } from '../../images/sweep-images.ts';
 import type { MetricName } from '../../metrics/core-metrics.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import type { metrics, PassView, WatchView } from './api.ts';
-import { listGlance, listOrigin } from './image-lister.ts';
 import type { ImageLister, ListedEntry } from './image-lister.ts';
-import { createSeedKeeper } from './seed-keeper.ts';
-import type { SeedKeeper, SeedKeeperDeps } from './seed-keeper.ts';
+import type { WatchFile } from './open-watcher.ts';
+import type { SeedKeeper } from './seed-keeper.ts';
 import { createSeedQueue } from './seed-queue.ts';
 import type { SeedQueue } from './seed-queue.ts';
-import { createWatchFile } from './watch-file.ts';
-import type { WatchFile } from './watch-file.ts';
 
-interface WatcherDeps {
+export interface WatcherDeps {
   readonly book: WatchBook;
   readonly file: WatchFile;
   readonly lister: ImageLister;
@@ -301,45 +291,4 @@ function viewOf(
     skipped: [...reasons].map(([reason, images]) => ({ reason, images })).sort((a, b) => b.images - a.images),
     images: all.filter((image) => image.stage === stage).slice(0, limit),
   };
-}
-
-/**
- * Opens the watcher with its policy and saved state.
- * @throws ConfigError, SeederError SEEDER_BAD_POLICY
- */
-export async function openWatcher(
-  deps: Omit<SeedKeeperDeps, 'rate' | 'storeMaxBytes'> &
-    Omit<WatcherDeps, 'book' | 'file' | 'lister' | 'keeper'> & {
-      /** Undefined if the origin is not Glance. */
-      readonly glance: GlanceOrigin | undefined;
-      readonly skipped: SkippedItems;
-    },
-  { node, store, watch, origin: { kind } }: Config,
-): Promise<Watcher> {
-  const { origin, glance, clock } = deps;
-  const { policyFile } = watch;
-  const usual = glance ? defaultPolicy : takeAll;
-  const policy = policyFile === '' ? usual : parsePolicy(readToml(policyFile, 'watch.policyFile'), policyFile);
-  const hours = watch.hours.map(spanOf);
-  const file = createWatchFile(deps, join(node.dataDirectory, 'watch', 'state.json'));
-  const book = createWatchBook(await file.load(), policy);
-  const rate = createRateLimit(clock, watch.bytesPerSecond);
-  const keeper = createSeedKeeper({ ...deps, rate, storeMaxBytes: store.maxBytes });
-  const lister = glance
-    ? listGlance(glance, { isReadHere: kind === 'glance' }, deps.skipped)
-    : listOrigin(origin, deps.domain, deps.skipped);
-  return createWatcher(
-    { ...deps, book, file, lister, keeper },
-    { store: kind, everyMs: watch.everyMs, reads: watch.reads, hours },
-  );
-}
-
-function spanOf(text: string): HourSpan {
-  const span = parseHourSpan(text);
-  if (span) return span;
-  throw new ConfigError(
-    'CONFIG_BAD_VALUE',
-    `watch.hours has ${JSON.stringify(text)}, but must have times such as "22:00-06:00"`,
-    { details: { key: 'watch.hours', value: text } },
-  );
 }

@@ -10,7 +10,7 @@ import { generateClusterKey } from '@quarry/swarm';
 import { keyReader } from '../../../src/cluster/open-network.ts';
 import type { ConfigKey } from '../../../src/config/config.ts';
 import { examine } from '../../../src/features/doctor/examine.ts';
-import type { DaemonFacts, ExaminedHost } from '../../../src/features/doctor/patient.ts';
+import type { DaemonFacts, ExaminedHost } from '../../../src/features/doctor/host.ts';
 import { loadConfig } from '../../../src/load-config.ts';
 
 /** A host that is well, as far as this machine is: a test makes it ill in one place. */

@@ -6,7 +6,7 @@ import { createIdentity, encodeJoinToken, generateClusterKey } from '@quarry/swa
 import { expect, onTestFinished, test } from 'vitest';
 import { createTerminal } from '../../../src/cli/terminal.ts';
 import { createProgram } from '../../../src/commands/run-cli.ts';
-import { readJoinedSettings } from '../../../src/features/join/node-config.ts';
+import { readJoinedSettings } from '../../../src/features/join/join-cluster.ts';
 
 async function createHost() {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-join-'));

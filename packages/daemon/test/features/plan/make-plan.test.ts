@@ -1,13 +1,12 @@
 import { systemClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import type { PlanFacts } from '../../../src/features/plan/api.ts';
-import { factorFor, partsFor } from '../../../src/features/plan/expected-time.ts';
+import { planLinks } from '../../../src/features/plan/batch.ts';
+import type { GivenLinks } from '../../../src/features/plan/batch.ts';
+import { factorFor, partsFor, planStorm } from '../../../src/features/plan/expected-time.ts';
 import { makePlan, planDefaults } from '../../../src/features/plan/make-plan.ts';
 import type { Plan } from '../../../src/features/plan/make-plan.ts';
-import { planLinks } from '../../../src/features/plan/plan-links.ts';
-import type { GivenLinks } from '../../../src/features/plan/plan-links.ts';
-import { planStorm } from '../../../src/features/plan/plan-storm.ts';
-import { planText } from '../../../src/features/plan/plan-text.ts';
+import { planText } from '../../../src/features/plan/run-plan.ts';
 import { factsOf, image, link, node, seeder } from './support/sample-facts.ts';
 
 const whole = { pack: 0, runs: [0, 1024] };

@@ -1,6 +1,5 @@
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { checkPlacer } from '../../../src/features/unshelve/check-placer.ts';
-import { createPlacerClient } from '../../../src/features/unshelve/placer-client.ts';
+import { checkPlacer, createPlacerClient } from '../../../src/features/unshelve/placer-client.ts';
 import type { PlacerStatus } from '../../../src/features/unshelve/placer/placer.ts';
 import { createNovaHost } from './nova-host.ts';
 import type { NovaHost } from './nova-host.ts';

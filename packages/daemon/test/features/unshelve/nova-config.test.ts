@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest';
-import { findConfigProblems } from '../../../src/features/unshelve/placer/find-problems.ts';
-import { parseNovaConfig } from '../../../src/features/unshelve/placer/nova-config.ts';
+import { findConfigProblems, parseNovaConfig } from '../../../src/features/unshelve/placer/nova-config.ts';
 
 const problemsOf = (...texts: readonly string[]): readonly string[] =>
   findConfigProblems({ ...parseNovaConfig(texts), unreadable: [] }).map(({ says }) => says);

@@ -6,14 +6,14 @@ import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { closeServer, listenOn } from '../../../src/control/control-server.ts';
+import { describeWith } from '../../../../../test/setup/describe-with.ts';
+import { closeServer, listenOn } from '../../../src/control/sockets.ts';
 import { createPlacerClient } from '../../../src/features/unshelve/placer-client.ts';
 import { openPlacer } from '../../../src/features/unshelve/placer/open-placer.ts';
 import type { PlacerProcess } from '../../../src/features/unshelve/placer/open-placer.ts';
 import type { Placer } from '../../../src/features/unshelve/placer/placer.ts';
-import { createPlacerServer } from '../../../src/features/unshelve/placer/serve-placer.ts';
+import { createPlacerServer } from '../../../src/features/unshelve/placer/run-placer.ts';
 import { createStandIn, isStandIn } from '../../../src/features/unshelve/placer/stand-in.ts';
-import { describeWith } from '../../../../../test/setup/describe-with.ts';
 import { createNovaHost, instance, original, snapshot } from './nova-host.ts';
 import type { NovaHost } from './nova-host.ts';
 

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { silentLogger } from '@quarry/runtime';
 import { emptyState } from '@quarry/seeder';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { createWatchFile } from '../../../src/features/watch/watch-file.ts';
+import { createWatchFile } from '../../../src/features/watch/open-watcher.ts';
 
 describe('the file of a watched store', () => {
   let directory: string;

@@ -7,12 +7,12 @@ import type { Clock } from '@quarry/runtime';
 import { createWatchBook, emptyState, parsePolicy } from '@quarry/seeder';
 import type { HourSpan } from '@quarry/seeder';
 import { expect, test } from 'vitest';
-import { createImageLabels } from '../../../src/images/image-labels.ts';
-import { createMetrics } from '../../../src/metrics/metrics.ts';
 import type { ImageLister } from '../../../src/features/watch/image-lister.ts';
 import { createSeedKeeper } from '../../../src/features/watch/seed-keeper.ts';
 import { createWatcher } from '../../../src/features/watch/watcher.ts';
 import type { Watcher } from '../../../src/features/watch/watcher.ts';
+import { createImageLabels } from '../../../src/images/image-names.ts';
+import { createMetrics } from '../../../src/metrics/metrics.ts';
 import { createSigner } from '../../support/signer.ts';
 
 const IMAGE_BYTES = 256 * 1024;

@@ -3,8 +3,8 @@ import { dirname, join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { errorCode, formatBytes, formatRate } from '@quarry/runtime';
 import type { Abortable } from '../../../waiting.ts';
-import { findingsOf } from '../patient.ts';
-import type { ExaminedHost } from '../patient.ts';
+import { findingsOf } from '../host.ts';
+import type { ExaminedHost } from '../host.ts';
 
 const MIN_FREE_BYTES = 2 ** 30;
 const MIN_FREE_PART = 0.03;

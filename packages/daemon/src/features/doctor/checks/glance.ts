@@ -4,12 +4,12 @@ import type * as NodeHttps from 'node:https';
 import process from 'node:process';
 import type { FindingView } from '@quarry/console';
 import { errorCode, formatRate, trustHostAuthorities } from '@quarry/runtime';
-import { http } from '../../../control/node-http.ts';
+import { http } from '../../../control/sockets.ts';
 import { messageOf } from '../../../daemon-error.ts';
-import { tokenFrom } from '../../../open-origin.ts';
+import { tokenFrom } from '../../../image-sources.ts';
 import type { Abortable } from '../../../waiting.ts';
-import { findingsOf } from '../patient.ts';
-import type { ExaminedHost } from '../patient.ts';
+import { findingsOf } from '../host.ts';
+import type { ExaminedHost } from '../host.ts';
 
 export type GlanceProbe =
   | { readonly kind: 'none' }

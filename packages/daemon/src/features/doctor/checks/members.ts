@@ -3,8 +3,8 @@ import { counted, formatDuration, shuffled } from '@quarry/runtime';
 import { explainConnection, probePort, tcpOf } from '../../../cluster/explain-connection.ts';
 import { version as ownVersion } from '../../../version.ts';
 import type { Abortable } from '../../../waiting.ts';
-import { findingsOf } from '../patient.ts';
-import type { DaemonFacts, ExaminedHost } from '../patient.ts';
+import { findingsOf } from '../host.ts';
+import type { DaemonFacts, ExaminedHost } from '../host.ts';
 
 /** Older attempts of hosts with another cluster key are not reported: the operator may have corrected them. */
 const RECENT_MS = 10 * 60_000;

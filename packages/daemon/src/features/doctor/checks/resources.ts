@@ -12,8 +12,8 @@ import { findLinkSpeed } from '../../../cluster/link-speed.ts';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { openFileLimit } from '../../../metrics/open-metrics.ts';
 import type { Abortable } from '../../../waiting.ts';
-import { findingsOf } from '../patient.ts';
-import type { ExaminedHost } from '../patient.ts';
+import { findingsOf } from '../host.ts';
+import type { ExaminedHost } from '../host.ts';
 import type { GlanceProbe } from './glance.ts';
 
 /** Memory for the program, its libraries and the index of packs, besides pieces in flight. */

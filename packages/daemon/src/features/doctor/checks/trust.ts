@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { counted, errorCode } from '@quarry/runtime';
 import { messageOf } from '../../../daemon-error.ts';
-import { findingsOf } from '../patient.ts';
-import type { ExaminedHost } from '../patient.ts';
+import { findingsOf } from '../host.ts';
+import type { ExaminedHost } from '../host.ts';
 
 /** Checks which publishers this node trusts. */
 export async function checkTrust({ config, role, daemon, keys }: ExaminedHost): Promise<readonly FindingView[]> {

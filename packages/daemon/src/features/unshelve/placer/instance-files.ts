@@ -1,9 +1,11 @@
 import { createHash } from 'node:crypto';
-import { lstat, readdir, readFile } from 'node:fs/promises';
+import { lstat, open, readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { pipeline } from 'node:stream/promises';
 import { errorCode } from '@quarry/runtime';
+import type { Waiting } from '@quarry/runtime';
 import type { NovaConfig } from './nova-config.ts';
-import { PlacerError } from './placer-error.ts';
+import { PlacerError } from './placer.ts';
 
 const UUID = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 /** Files that the placer has not finished. Nova ignores them. */
@@ -80,4 +82,38 @@ export async function findUnfinished({ instancesPath, baseDirectory }: NovaConfi
 
 export function ignoreMissing(error: unknown): undefined {
   if (errorCode(error) !== 'ENOENT') throw error;
+}
+
+/** As qemu-img and Nova create their files. */
+const MODE = 0o644;
+const BUFFER_BYTES = 2 ** 20;
+/** While data arrives, the disk writes what has come before. Little is left to write at the end. */
+const SYNC_BYTES = 16 * 2 ** 20;
+
+/** Creates a file, and writes it to the disk. Rejects if the file exists. Leaves no incomplete file behind. */
+export async function writeNewFile(path: string, bytes: AsyncIterable<Uint8Array>, { signal }: Waiting): Promise<void> {
+  const handle = await open(path, 'wx', MODE);
+  async function* syncing(): AsyncGenerator<Uint8Array> {
+    let unsyncedBytes = 0;
+    for await (const part of bytes) {
+      yield part;
+      unsyncedBytes += part.length;
+      if (unsyncedBytes < SYNC_BYTES) continue;
+      unsyncedBytes = 0;
+      handle.datasync().catch(() => {}); // the last one reports errors
+    }
+  }
+  try {
+    const file = handle.createWriteStream({ highWaterMark: BUFFER_BYTES, flush: true });
+    await (signal ? pipeline(syncing, file, { signal }) : pipeline(syncing, file));
+  } catch (error) {
+    await rm(path, { force: true });
+    throw error;
+  }
+}
+
+/** Writes a file, or the names in a directory, to the disk. */
+export async function sync(path: string): Promise<void> {
+  await using handle = await open(path, 'r');
+  await handle.sync();
 }

@@ -1,6 +1,9 @@
-import { readdir, readFile } from 'node:fs/promises';
-import { join } from 'node:path';
+import { constants } from 'node:fs';
+import { access, readdir, readFile, realpath, stat, statfs } from 'node:fs/promises';
+import { join, sep } from 'node:path';
 import { errorCode } from '@quarry/runtime';
+import { ignoreMissing } from './instance-files.ts';
+import type { HostProblem } from './placer.ts';
 
 /** The settings of nova-compute that decide whether a disk can be prepared. */
 export interface NovaConfig {
@@ -89,4 +92,80 @@ function parseIni(text: string): (readonly [string, string])[] {
     else if (name !== undefined) settings.push([`${section}.${name}`, value]);
   }
   return settings;
+}
+
+/** File systems that other hosts may write to: statfs(2), `f_type`. */
+const NETWORK_FILE_SYSTEMS: ReadonlyMap<number, string> = new Map([
+  [0x6969, 'NFS'],
+  [0xff534d42, 'CIFS'],
+  [0xfe534d42, 'SMB'],
+  [0x00c36400, 'CephFS'],
+  [0x65735546, 'FUSE'],
+  [0x01021997, '9P'],
+  [0x0bd00bd0, 'Lustre'],
+  [0x47504653, 'GPFS'],
+  [0x19830326, 'BeeGFS'],
+  [0x7461636f, 'OCFS2'],
+  [0x01161970, 'GFS2'],
+]);
+const SERVICE = 'quarry-placer.service';
+
+/** Why no disk can be prepared on a host with these settings of Nova. */
+export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
+  const { imagesType, forceRawImages, verifiesSignatures, unreadable } = nova;
+  const problems: HostProblem[] = [];
+  const add = (says: string, advice: string): void => void problems.push({ says, advice });
+  if (unreadable.length > 0)
+    add(
+      `cannot read the configuration of Nova: ${unreadable.join(', ')}`,
+      `Run the placer as the user of nova-compute (User= in ${SERVICE}), or give it the settings with --nova-set.`,
+    );
+  if (imagesType !== 'qcow2')
+    add(`images_type is ${imagesType}`, 'Only hosts with images_type=qcow2 in the section [libvirt] can do this.');
+  if (!forceRawImages)
+    add('force_raw_images is False', 'Only hosts whose base images are raw can do this: the default of Nova.');
+  if (verifiesSignatures)
+    add('Nova verifies signatures of images', 'Hosts with verify_glance_signatures need the data of each image.');
+  return problems;
+}
+
+/** Also examines the directories of Nova. */
+export async function findProblems(nova: NovaConfig): Promise<readonly HostProblem[]> {
+  return [...findConfigProblems(nova), ...(await findDirectoryProblems(nova))];
+}
+
+async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfig): Promise<readonly HostProblem[]> {
+  const problem = (says: string, advice: string): readonly HostProblem[] => [{ says, advice }];
+  try {
+    const { type } = await statfs(instancesPath);
+    const network = NETWORK_FILE_SYSTEMS.get(type);
+    if (network !== undefined)
+      return problem(`${instancesPath} is on ${network}`, 'Only hosts with instances on a local disk can do this.');
+    const { uid } = await stat(instancesPath);
+    const ownUid = process.getuid?.();
+    if (uid !== ownUid)
+      return problem(
+        `${instancesPath} belongs to user ${uid}, but the placer runs as user ${ownUid}`,
+        `Set User= in ${SERVICE} to the user of nova-compute ("systemctl edit ${SERVICE}").`,
+      );
+    await access(instancesPath, constants.W_OK);
+    await access(baseDirectory, constants.W_OK).catch(ignoreMissing);
+    if (!(await isInside(baseDirectory, instancesPath)))
+      return problem(`${baseDirectory} is a link to another directory`, 'Mount the other directory there instead.');
+    return [];
+  } catch (error) {
+    const code = errorCode(error) ?? String(error);
+    return problem(
+      `cannot write to ${instancesPath}: ${code}`,
+      code === 'EROFS'
+        ? `Add ReadWritePaths=${instancesPath} to ${SERVICE} ("systemctl edit ${SERVICE}").`
+        : 'Check instances_path in the configuration of Nova, and the owner and mode of this directory.',
+    );
+  }
+}
+
+/** Whether a path is missing, or below `directory` after all links are followed. */
+export async function isInside(path: string, directory: string): Promise<boolean> {
+  const target = await realpath(path).catch(ignoreMissing);
+  return target === undefined || target.startsWith((await realpath(directory)) + sep);
 }

@@ -1,19 +1,24 @@
 import { execFile } from 'node:child_process';
-import { link, rename, rm, stat, writeFile } from 'node:fs/promises';
+import { link, open, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
-import { findProblems, isInside } from './find-problems.ts';
-import { formatOf } from './image-format.ts';
-import { baseFilesOf, diskFormatOf, exists, findUnfinished, ignoreMissing, instanceFilesOf } from './instance-files.ts';
+import {
+  baseFilesOf,
+  diskFormatOf,
+  exists,
+  findUnfinished,
+  ignoreMissing,
+  instanceFilesOf,
+  sync,
+  writeNewFile,
+} from './instance-files.ts';
 import type { BaseFiles, InstanceFiles } from './instance-files.ts';
+import { findProblems, isInside } from './nova-config.ts';
 import type { NovaConfig } from './nova-config.ts';
-import { PlacerError } from './placer-error.ts';
+import { PlacerError } from './placer.ts';
 import type { Placer, Wanted } from './placer.ts';
-import { createStandIn, isStandIn } from './stand-in.ts';
-import { createStandIns } from './stand-ins.ts';
-import { findMarked, markUnused, removeIfUnused } from './unused-disk.ts';
-import { sync, writeNewFile } from './write-file.ts';
+import { createStandIn, createStandIns, findMarked, isStandIn, markUnused, removeIfUnused } from './stand-in.ts';
 
 /** How long Nova may take to open its download after it has received the headers. */
 const OPEN_MS = 5000;
@@ -171,4 +176,58 @@ function refused(reason: string): PlacerError {
 
 function ignoreExisting(error: unknown): void {
   if (errorCode(error) !== 'EEXIST') throw error;
+}
+
+const HEAD_BYTES = 36_864;
+const TAIL_BYTES = 512;
+
+/** Where formats have their names. Each could make qemu-img read other files of this host, or is none that Nova takes. */
+const SIGNATURES: readonly (readonly [format: string, offset: number, text: string])[] = [
+  ['qcow2', 0, 'QFI\xfb'],
+  ['qed', 0, 'QED\0'],
+  ['vmdk', 0, 'KDMV'],
+  ['vmdk', 0, 'COWD'],
+  ['vmdk', 0, '# Disk DescriptorFile'],
+  ['vhd', 0, 'conectix'],
+  ['vhdx', 0, 'vhdxfile'],
+  ['luks', 0, 'LUKS\xba\xbe'],
+  ['parallels', 0, 'WithoutFreeSpace'],
+  ['parallels', 0, 'WithouFreSpacExt'],
+  ['bochs', 0, 'Bochs Virtual HD Image'],
+  ['cloop', 0, '#!/bin/sh\n#V2.0 Format'],
+  ['vdi', 64, '\x7f\x10\xda\xbe'],
+  ['iso', 32_769, 'CD001'],
+];
+const TAIL_SIGNATURES: readonly (readonly [format: string, text: string])[] = [
+  ['vhd', 'conectix'],
+  ['dmg', 'koly'],
+];
+
+/** Incompatible features of qcow2 that are safe: the file was not closed, is corrupt, or is compressed with zstd. */
+const SAFE_FEATURES = 0b1011n;
+
+/**
+ * Reads the format of an image file from its content. Returns `unsafe qcow2` if qemu-img would also read other files:
+ * a backing file or a data file (CVE-2024-32498).
+ */
+async function formatOf(path: string): Promise<string> {
+  await using file = await open(path, 'r');
+  const { size } = await file.stat();
+  const head = Buffer.alloc(HEAD_BYTES);
+  await file.read(head, 0, HEAD_BYTES, 0);
+  const tail = Buffer.alloc(TAIL_BYTES);
+  await file.read(tail, 0, TAIL_BYTES, Math.max(0, size - TAIL_BYTES));
+  const [format] =
+    SIGNATURES.find(([, offset, text]) => head.toString('latin1', offset, offset + text.length) === text) ??
+    TAIL_SIGNATURES.find(([, text]) => tail.toString('latin1', 0, text.length) === text) ??
+    [];
+  return format === 'qcow2' && !isSafeQcow2(head) ? 'unsafe qcow2' : (format ?? 'raw');
+}
+
+function isSafeQcow2(head: Buffer): boolean {
+  const version = head.readUInt32BE(4);
+  const features = version === 2 ? 0n : head.readBigUInt64BE(72);
+  const isEncrypted = head.readUInt32BE(32) !== 0;
+  const hasBackingFile = head.readBigUInt64BE(8) !== 0n;
+  return (version === 2 || version === 3) && !hasBackingFile && !isEncrypted && (features & ~SAFE_FEATURES) === 0n;
 }

@@ -1,13 +1,81 @@
+/** Options that commands share: settings, and the daemon to talk to. */
 import { readFile, stat } from 'node:fs/promises';
+import { errorCode } from '@quarry/runtime';
 import { Option } from 'commander';
 import type { Command } from 'commander';
-import { errorCode } from '@quarry/runtime';
-import type { ConfigKey } from '../config/config.ts';
+import { configKeys, settingOf } from '../catalogue.ts';
+import { CliError } from '../cli/cli-error.ts';
+import { collect, fullName } from '../cli/command-help.ts';
+import type { GivenSettings } from '../cli/feature-cli.ts';
+import { findConfig, findPackagedConfig } from '../config/config-files.ts';
+import type { Config, ConfigKey } from '../config/config.ts';
+import { textList } from '../config/value-kind.ts';
 import { createControlClient } from '../control/control-client.ts';
 import type { ControlClient } from '../control/control-client.ts';
-import { CliError } from '../cli/cli-error.ts';
-import { fullName } from '../cli/command-help.ts';
-import { addConfigFlags, clientKeys, configOf } from './config-flags.ts';
+import { loadConfig } from '../load-config.ts';
+
+/** Settings that a command needs to find the daemon of this host. */
+export const clientKeys: readonly ConfigKey[] = ['node.dataDirectory', 'control.socket'];
+
+/**
+ * Gives the command `--config` and a flag for each of `keys`. `--help` lists the flags of `shown` only.
+ * A command that takes all settings also has `--set`.
+ */
+export function addConfigFlags(
+  command: Command,
+  keys: readonly ConfigKey[] = configKeys,
+  shown: readonly ConfigKey[] = ['node.dataDirectory'],
+): Command {
+  command.option(
+    '-c, --config <file>',
+    'Configuration file; default: /etc/quarry/quarry.toml, for `quarry seed` seeder.toml',
+  );
+  for (const key of [...shown, ...keys.filter((other) => !shown.includes(other))]) {
+    const { flag, doc, kind } = settingOf(key);
+    const option = new Option(`--${flag} <value>`, firstSentence(doc)).hideHelp(!shown.includes(key));
+    if ((kind as unknown) === textList)
+      option.argParser((value: string, earlier?: string) => (earlier === undefined ? value : `${earlier},${value}`));
+    command.addOption(option);
+  }
+  if (keys === configKeys)
+    command.option('--set <key=value>', 'Any setting of "quarry config docs". Repeat it for more', collect);
+  return command;
+}
+
+/**
+ * Without --config, the packaged configuration of this host is used, if there is one.
+ * @throws ConfigError
+ */
+export function configOf(command: Command): Config {
+  const { config, show, set } = command.opts<{ config?: string; show?: boolean; set?: readonly string[] }>();
+  // `quarry join --show` talks to the seeder of this host, which may also have a node.
+  const role = command.name() === 'seed' || show === true ? 'seeder' : 'node';
+  // `quarry join` creates the file.
+  const file = command.name() === 'join' && config !== undefined ? findConfig(config) : config;
+  return loadConfig({ file: file ?? findPackagedConfig(role), flags: flagsOf(command), set });
+}
+
+/** The settings that the command line names. Lists are split, as in a configuration file. Nothing else is parsed yet. */
+export function flagsOf(command: Command): GivenSettings {
+  const values: Readonly<Record<string, unknown>> = command.opts();
+  const flags: Partial<Record<ConfigKey, unknown>> = {};
+  for (const key of configKeys) {
+    const { flag, kind } = settingOf(key);
+    const value = values[camelCase(flag)];
+    // an option of the command can have the same name, such as --watch
+    if (typeof value === 'string') flags[key] = (kind as unknown) === textList ? textList.parse(value) : value;
+  }
+  return flags;
+}
+
+function firstSentence(text: string): string {
+  return text.replace(/[.] .*|[.]$/s, '');
+}
+
+/** As commander names a flag's value: `store-size` → `storeSize`. */
+function camelCase(flag: string): string {
+  return flag.replace(/-([a-z])/g, (_, letter: string) => letter.toUpperCase());
+}
 
 interface RemoteFlags {
   readonly url?: string;

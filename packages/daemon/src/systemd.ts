@@ -1,6 +1,7 @@
+/** What the daemon exchanges with systemd: its state, and sockets that already listen. */
 import { execFile } from 'node:child_process';
 import type { Clock, Logger } from '@quarry/runtime';
-import { unlessAborted, within } from '../waiting.ts';
+import { unlessAborted, within } from './waiting.ts';
 
 interface ServiceManagerDeps {
   readonly clock: Clock;
@@ -61,4 +62,37 @@ function systemdNotify(words: readonly string[]): Promise<void> {
   return new Promise((resolve, reject) => {
     execFile('systemd-notify', words, { timeout: 5000 }, (error) => (error ? reject(error) : resolve()));
   });
+}
+
+/** A socket that was opened by whoever started this process, and listens already. */
+interface InheritedSocket {
+  readonly fd: number;
+  /** `FileDescriptorName=` of its unit; `unknown` where none was given. */
+  readonly name: string;
+}
+
+const FIRST_FD = 3;
+const MAX_SOCKETS = 64;
+
+/**
+ * The sockets that systemd passes, sd_listen_fds(3): `LISTEN_FDS` of them from descriptor 3 on, if `LISTEN_PID` is this
+ * process. Otherwise the variables were meant for another process, and the descriptors may be anything.
+ */
+export function parseListenFds(
+  environment: Readonly<Record<string, string | undefined>>,
+  pid: number,
+): readonly InheritedSocket[] {
+  const { LISTEN_PID, LISTEN_FDS, LISTEN_FDNAMES } = environment;
+  if (LISTEN_PID !== String(pid) || LISTEN_FDS === undefined || !/^\d{1,3}$/.test(LISTEN_FDS)) return [];
+  const count = Math.min(Number(LISTEN_FDS), MAX_SOCKETS);
+  const names = LISTEN_FDNAMES?.split(':') ?? [];
+  return Array.from({ length: count }, (_, i) => ({ fd: FIRST_FD + i, name: names[i] || 'unknown' }));
+}
+
+/** The socket of that name; where nothing has a name and there is one socket only, that one. */
+export function findInheritedSocket(sockets: readonly InheritedSocket[], name: string): InheritedSocket | undefined {
+  const named = sockets.find((socket) => socket.name === name);
+  if (named) return named;
+  const [only] = sockets;
+  return sockets.length === 1 && only?.name === 'unknown' ? only : undefined;
 }

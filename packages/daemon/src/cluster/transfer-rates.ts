@@ -1,6 +1,67 @@
+/** Current rates of this node: of all its traffic, and of each download. */
 import type { TransferView } from '@quarry/console';
 import type { Clock } from '@quarry/runtime';
 import type { QuarrySwarm } from '@quarry/swarm';
+
+/** Counters that only grow. */
+type Counters<Name extends string> = Readonly<Record<Name, number>>;
+
+/** What counters grew by in each of the last seconds. */
+export interface RateRing<Name extends string> {
+  /** One for each known second, the oldest first. */
+  samples(name: Name): readonly number[];
+  /** Mean of the last `seconds`, per second. */
+  rate(name: Name, seconds?: number): number;
+  stop(): void;
+}
+
+export const SAMPLE_MS = 1000;
+
+/**
+ * Takes a sample once a second, also while no console is open, so that a console shows what happened before. A sample
+ * reads a few numbers. If it comes late, its bytes are spread over the missed seconds, so the ring follows the clock.
+ */
+export function createRateRing<Name extends string>(
+  clock: Clock,
+  read: () => Counters<Name>,
+  { seconds }: { readonly seconds: number },
+): RateRing<Name> {
+  let last = read();
+  const names = Object.keys(last) as Name[];
+  const rings = new Map(names.map((name) => [name, new Float64Array(seconds)]));
+  let lastSecond = Math.floor(clock.now() / SAMPLE_MS);
+  let known = 0;
+  let cancel = (): void => {};
+  const sample = (): void => {
+    const second = Math.floor(clock.now() / SAMPLE_MS);
+    const passed = second - lastSecond;
+    if (passed > 0) {
+      const next = read();
+      for (const [name, ring] of rings) {
+        const each = Math.max(0, next[name] - last[name]) / passed;
+        for (let ago = Math.min(passed, seconds) - 1; ago >= 0; ago -= 1) ring[(second - 1 - ago) % seconds] = each;
+      }
+      known = Math.min(seconds, known + passed);
+      [last, lastSecond] = [next, second];
+    }
+    cancel = clock.after((second + 1) * SAMPLE_MS - clock.now(), sample);
+  };
+  sample();
+  return {
+    samples: (name) =>
+      Array.from({ length: known }, (_, index) =>
+        Math.round(rings.get(name)?.[(lastSecond - known + index) % seconds] ?? 0),
+      ),
+    rate(name, over = 5) {
+      const count = Math.min(known, over);
+      const ring = rings.get(name);
+      let sum = 0;
+      for (let ago = 1; ago <= count; ago += 1) sum += ring?.[(lastSecond - ago) % seconds] ?? 0;
+      return count === 0 ? 0 : sum / count;
+    },
+    stop: () => cancel(),
+  };
+}
 
 export interface TransferViewsDeps {
   readonly clock: Clock;

@@ -1,0 +1,204 @@
+/** Commands that change a running daemon: `limits`, `drain`, `pause` and `ban`. */
+import type { LimitsView } from '@quarry/console';
+import { formatRate } from '@quarry/runtime';
+import { settingOf } from '../catalogue.ts';
+import { badOption, CliError } from '../cli/cli-error.ts';
+import { examples } from '../cli/command-help.ts';
+import { addConfirmFlags, confirm } from '../cli/confirm.ts';
+import type { ConfirmFlags } from '../cli/confirm.ts';
+import type { Cli, GivenSettings, Names } from '../cli/feature-cli.ts';
+import { textTable } from '../cli/terminal.ts';
+import type { ConfigKey } from '../config/config.ts';
+import * as api from '../control/control-api.ts';
+import type { BannedPeer, ClusterReport, DrainView } from '../daemon.ts';
+import { finiteOrNull } from '../json.ts';
+
+/** The text of `--help` for each limit. */
+const limitHelp: readonly (readonly [keyof LimitsView, string])[] = [
+  ['uploadBytesPerSecond', 'What this host sends to others, such as 100MiB/s or unlimited'],
+  ['downloadBytesPerSecond', 'What this host receives from others'],
+  ['originBytesPerSecond', 'What all hosts together read from Glance'],
+  ['originReads', 'Number of reads from Glance at the same time, of all hosts together'],
+];
+
+/** Adds `limits`, which changes the given limits and prints all. */
+export function addLimits(cli: Cli): void {
+  const command = cli.program.command('limits').description('Show or change the limits of the running daemon');
+  for (const [name, about] of limitHelp) command.option(`--${settingOf(`limits.${name}`).flag} <value>`, about);
+  command
+    .option('--cluster', 'Set the limits on Glance on all hosts that trust this one, also after restarts')
+    .option('--reset', 'With --cluster: each host uses its configured limits again')
+    .option('--node <host>', 'Another host, which must trust this one')
+    .addHelpText('after', examples('quarry limits', 'quarry limits --origin-rate 300MB/s --cluster'));
+  cli.run(command, async ({ send, print, flags }, options: { cluster?: boolean; reset?: boolean; node?: string }) => {
+    const change = Object.fromEntries(limitHelp.map(([name]) => [name, parseLimit(`limits.${name}`, flags())]));
+    const { cluster: isClusterWide, reset: isReset, node } = options;
+    if (isReset && !isClusterWide) throw new CliError('CLI_BAD_ARGUMENT', '--reset needs --cluster');
+    const request = { ...change, isClusterWide, isReset, node };
+    // callers who may only look can see the limits, too
+    const isChange = Object.values(request).some((value) => value !== undefined);
+    const now: LimitsView & { readonly cluster?: ClusterReport } = isChange
+      ? await send(api.changeLimits, request)
+      : (await send(api.showStatus)).limits;
+    await print(now, (view, names) =>
+      [
+        `sending    ${rateText(view.uploadBytesPerSecond)}`,
+        `receiving  ${rateText(view.downloadBytesPerSecond)}`,
+        `origin     ${rateText(view.originBytesPerSecond)}, ${view.originReads ?? 'any number of'} reads, for all hosts together`,
+        ...(view.cluster ? [clusterLine(view.cluster, names)] : []),
+      ].join('\n'),
+    );
+  });
+}
+
+/** Null: no limit. Undefined: the option was not given. */
+function parseLimit(key: ConfigKey, given: GivenSettings): number | null | undefined {
+  if (given[key] === undefined) return undefined;
+  const { kind, flag } = settingOf(key);
+  const value = kind.parse(given[key]);
+  if (typeof value !== 'number') throw badOption(`--${flag}`, given[key], kind.says);
+  return finiteOrNull(value);
+}
+
+function rateText(bytesPerSecond: number | null): string {
+  return formatRate(bytesPerSecond ?? Infinity);
+}
+
+const ROUND_MS = 2000;
+
+/** Adds `drain` and `undrain`, for hosts that leave service. */
+export function addDrain(cli: Cli): void {
+  const drain = addConfirmFlags(
+    cli.program
+      .command('drain')
+      .description('Prepare a host for removal: seeders copy what only it has')
+      .option('--node <host>', 'Another host, which must trust this one')
+      .option('--no-wait', 'Do not wait until the seeders have copied everything'),
+  ).addHelpText('after', examples('quarry drain --dry-run', 'quarry drain --node compute-7'));
+  cli.run(drain, async (session, flags: ConfirmFlags & { node?: string; wait: boolean }) => {
+    const { send, terminal, clock, signal } = session;
+    const { node, wait } = flags;
+    const question = (list: string): string => `The host will take no new images. Seeders copy ${list}`;
+    if (!(await confirm(session, flags, () => send(api.previewDrain, { node }), question))) return;
+    let view = await send(api.drain, { node });
+    while (wait && !view.isSafe && view.underWay > 0) {
+      terminal.note(drainText(view));
+      await clock.sleep(ROUND_MS, { signal });
+      view = await send(api.continueDrain, { node });
+    }
+    terminal.result(view, drainText);
+    if (wait && !view.isSafe)
+      throw new CliError(
+        'CLI_INCOMPLETE',
+        'Some images are only on the drained host, and no seeder copies them. If Glance has them, other hosts can read them there. The log shows which seeder refused, and why',
+      );
+  });
+  const undrain = cli.program
+    .command('undrain')
+    .description('Let a drained host take images again')
+    .option('--node <host>', 'Another host, which must trust this one')
+    .addHelpText('after', examples('quarry undrain', 'quarry undrain --node compute-7'));
+  cli.run(undrain, async ({ send, terminal }, { node }: { node?: string }) =>
+    terminal.result(await send(api.undrain, { node }), () => 'This host takes new images again.'),
+  );
+}
+
+function drainText({ isSafe, underWay, untaken, orphanPacks }: DrainView): string {
+  if (isSafe) return 'Drained: seeders have everything that this host has.';
+  return [
+    `Only this host has parts of ${underWay + untaken} images. Seeders are copying ${underWay} of them.`,
+    ...(orphanPacks === 0 ? [] : [`${orphanPacks} packs belong to no known image and are not copied.`]),
+  ].join(' ');
+}
+
+const pauseCommands = [
+  {
+    name: 'pause',
+    call: api.pause,
+    done: 'Paused: this host does not read from Glance.',
+    about: 'Stop reading from Glance until "quarry resume"',
+  },
+  {
+    name: 'resume',
+    call: api.resume,
+    done: 'Resumed: this host reads from Glance again.',
+    about: 'Read from Glance again after "quarry pause"',
+  },
+];
+
+export function addPause(cli: Cli): void {
+  for (const { name, call, about, done } of pauseCommands) {
+    const command = cli.program
+      .command(name)
+      .description(about)
+      .option('--node <host>', 'Another host, which must trust this one')
+      .addHelpText('after', examples(`quarry ${name}`, `quarry ${name} --node compute-7`));
+    cli.run(command, async ({ send, terminal }, { node }: { node?: string }) =>
+      terminal.result(await send(call, { node }), () => done),
+    );
+  }
+}
+
+interface BanFlags {
+  readonly reason?: string;
+  readonly remove?: boolean;
+  readonly cluster?: boolean;
+  readonly lock?: boolean;
+  readonly unlock?: boolean;
+  readonly node?: string;
+}
+
+/** Adds `ban`, which also ends bans and locks the cluster. Without a host, it lists the banned ones. */
+export function addBan(cli: Cli): void {
+  const command = cli.program
+    .command('ban')
+    .alias('bans')
+    .argument('[host]', 'Host name, address, peer id or a part of it')
+    .description('Disconnect a host from the cluster, or list banned hosts')
+    .option('--reason <text>', 'Why, for other operators')
+    .option('--remove', 'End the ban. While the cluster is locked, this also admits a new host')
+    .option('--cluster', 'On all hosts that trust this one')
+    .option('--lock', 'Admit no new hosts, so that a banned host cannot return with a new peer id')
+    .option('--unlock', 'Admit every host with the cluster key again')
+    .option('--node <host>', 'Make the change on another host, which must trust this one')
+    .addHelpText('after', examples('quarry ban compute-7 --reason "broken disk" --cluster', 'quarry ban --lock'));
+  cli.run(command, async ({ send, print }, flags: BanFlags, [peer]) => {
+    const { reason = '', remove, cluster: isClusterWide, lock, unlock, node } = flags;
+    if (lock === true || unlock === true) {
+      if (peer !== undefined || lock === unlock)
+        throw new CliError('CLI_BAD_ARGUMENT', '--lock and --unlock change the whole cluster: use one, without a host');
+      const report = await send(api.lock, { isLocked: lock === true, node });
+      return await print(
+        report,
+        (_, names) => `The cluster is ${lock ? 'locked' : 'unlocked'}. ${clusterLine(report, names)}`,
+      );
+    }
+    if (peer === undefined) return await print(await send(api.listBans), bansText);
+    if (remove !== true && reason === '')
+      throw new CliError('CLI_BAD_ARGUMENT', '--reason is missing: say why the host is banned');
+    const request = { peer, isClusterWide, node };
+    const done = await (remove ? send(api.unban, request) : send(api.ban, { ...request, reason }));
+    const state = remove ? (done.wasBanned === false ? 'was not banned' : 'is no longer banned') : 'is banned';
+    await print(done, (_, known) =>
+      [`${known.host(done.peer)} ${state}.`, ...(done.cluster ? [clusterLine(done.cluster, known)] : [])].join(' '),
+    );
+  });
+}
+
+function bansText(bans: readonly BannedPeer[], names: Names): string {
+  if (bans.length === 0) return 'No host is banned.';
+  const rows = bans.map(({ peer, host, sinceMs, reason }) => [
+    names.host(peer) === peer ? (host ?? '') : names.host(peer),
+    peer,
+    new Date(sinceMs).toISOString().slice(0, 16),
+    reason,
+  ]);
+  return textTable(['host', 'peer id', 'since', 'reason'], rows);
+}
+
+function clusterLine({ taken, notTaken }: ClusterReport, names: Names): string {
+  const all = taken.length + notTaken.length;
+  const refused = notTaken.map((peer) => names.host(peer)).join(', ');
+  const hint = notTaken.length === 0 ? '' : ` Refused by ${refused}: add this host to their trust.publishers.`;
+  return `Applied by ${taken.length} of ${all} connected hosts. Others follow when they connect.${hint}`;
+}

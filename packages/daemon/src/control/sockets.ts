@@ -1,0 +1,76 @@
+/** Opens and closes the sockets of HTTP servers. */
+import { rm } from 'node:fs/promises';
+import type { Server } from 'node:http';
+import type * as NodeHttp from 'node:http';
+import { connect } from 'node:net';
+import process from 'node:process';
+import { parseHostAndPort } from '../config/value-kind.ts';
+import { ControlError } from './control-error.ts';
+
+/**
+ * `node:http` without an `import`. An import reads every exported name, and reading `WebSocket` loads Node's own undici
+ * and http2: 3 MB of an idle node.
+ */
+export const http: typeof NodeHttp = process.getBuiltinModule('node:http');
+
+/** sockaddr_un.sun_path has 108 bytes, including the final zero. */
+const MAX_SOCKET_PATH_BYTES = 107;
+
+/** @throws ControlError CONTROL_BAD_SOCKET */
+export function listenAddress(text: string, setting: string): { readonly host: string; readonly port: number } {
+  const address = parseHostAndPort(text);
+  if (address) return address;
+  throw new ControlError('CONTROL_BAD_SOCKET', `${setting} must be host:port, not ${JSON.stringify(text)}`);
+}
+
+export async function claimSocket(path: string): Promise<void> {
+  if (Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES) {
+    throw new ControlError(
+      'CONTROL_BAD_SOCKET',
+      `the path of the control socket is longer than ${MAX_SOCKET_PATH_BYTES} bytes: ${path}. Set control.socket to a shorter one`,
+    );
+  }
+  if (await isAnswered(path))
+    throw new ControlError(
+      'CONTROL_BAD_SOCKET',
+      `another daemon uses ${path}. Stop it, or set control.socket to another path`,
+    );
+  await rm(path, { force: true });
+}
+
+function isAnswered(path: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const probe = connect(path, () => {
+      probe.destroy();
+      resolve(true);
+    });
+    probe.on('error', () => resolve(false));
+  });
+}
+
+/** Creates a unix socket with access for its owner only, because clients can connect before its mode is set. */
+export function listenOn(server: Server, ...where: [string] | [number, string]): Promise<void> {
+  return new Promise((resolve, reject) => {
+    server.once('error', (cause: Error) =>
+      reject(
+        new ControlError('CONTROL_BAD_SOCKET', `cannot listen on ${where.join(' of ')}: ${cause.message}`, {
+          cause,
+          details: { where },
+        }),
+      ),
+    );
+    const umask = process.umask(0o077); // a socket's file is made within listen()
+    try {
+      server.listen(...(where as [number, string]), resolve);
+    } finally {
+      process.umask(umask);
+    }
+  });
+}
+
+export function closeServer(server: Server): Promise<void> {
+  return new Promise((resolve) => {
+    server.close(() => resolve());
+    server.closeAllConnections();
+  });
+}

@@ -1,0 +1,110 @@
+import { mkdir } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import type { GlanceOrigin } from '@quarry/origin';
+import { createRateLimit } from '@quarry/runtime';
+import type { Logger } from '@quarry/runtime';
+import {
+  createWatchBook,
+  decodeWatchState,
+  defaultPolicy,
+  emptyState,
+  encodeWatchState,
+  parseHourSpan,
+  parsePolicy,
+  takeAll,
+} from '@quarry/seeder';
+import type { HourSpan, WatchState } from '@quarry/seeder';
+import { readToml } from '../../config/config-files.ts';
+import { ConfigError } from '../../config/config.ts';
+import type { Config } from '../../config/config.ts';
+import type { SkippedItems } from '../../images/skipped-items.ts';
+import { readSaved, replaceFile } from '../../state-file.ts';
+import { listGlance, listOrigin } from './image-lister.ts';
+import { createSeedKeeper } from './seed-keeper.ts';
+import type { SeedKeeperDeps } from './seed-keeper.ts';
+import { createWatcher } from './watcher.ts';
+import type { Watcher, WatcherDeps } from './watcher.ts';
+
+/**
+ * Opens the watcher with its policy and saved state.
+ * @throws ConfigError, SeederError SEEDER_BAD_POLICY
+ */
+export async function openWatcher(
+  deps: Omit<SeedKeeperDeps, 'rate' | 'storeMaxBytes'> &
+    Omit<WatcherDeps, 'book' | 'file' | 'lister' | 'keeper'> & {
+      /** Undefined if the origin is not Glance. */
+      readonly glance: GlanceOrigin | undefined;
+      readonly skipped: SkippedItems;
+    },
+  { node, store, watch, origin: { kind } }: Config,
+): Promise<Watcher> {
+  const { origin, glance, clock } = deps;
+  const { policyFile } = watch;
+  const usual = glance ? defaultPolicy : takeAll;
+  const policy = policyFile === '' ? usual : parsePolicy(readToml(policyFile, 'watch.policyFile'), policyFile);
+  const hours = watch.hours.map(spanOf);
+  const file = createWatchFile(deps, join(node.dataDirectory, 'watch', 'state.json'));
+  const book = createWatchBook(await file.load(), policy);
+  const rate = createRateLimit(clock, watch.bytesPerSecond);
+  const keeper = createSeedKeeper({ ...deps, rate, storeMaxBytes: store.maxBytes });
+  const lister = glance
+    ? listGlance(glance, { isReadHere: kind === 'glance' }, deps.skipped)
+    : listOrigin(origin, deps.domain, deps.skipped);
+  return createWatcher(
+    { ...deps, book, file, lister, keeper },
+    { store: kind, everyMs: watch.everyMs, reads: watch.reads, hours },
+  );
+}
+
+function spanOf(text: string): HourSpan {
+  const span = parseHourSpan(text);
+  if (span) return span;
+  throw new ConfigError(
+    'CONFIG_BAD_VALUE',
+    `watch.hours has ${JSON.stringify(text)}, but must have times such as "22:00-06:00"`,
+    { details: { key: 'watch.hours', value: text } },
+  );
+}
+
+export type WatchFile = ReturnType<typeof createWatchFile>;
+
+export function createWatchFile({ logger }: { readonly logger: Logger }, path: string) {
+  let writing: Promise<void> | undefined;
+  let next: Promise<void> | undefined;
+  const write = async (state: WatchState): Promise<void> => {
+    try {
+      await mkdir(dirname(path), { recursive: true, mode: 0o700 });
+      await replaceFile(path, encodeWatchState(state));
+    } catch (error) {
+      logger.warn('cannot save the list of images. After a restart it is created again', { path, error });
+    }
+  };
+  const begin = (state: () => WatchState): Promise<void> => {
+    const done = write(state()).finally(() => {
+      if (writing === done) writing = undefined;
+    });
+    writing = done;
+    return done;
+  };
+  return {
+    /**
+     * Loads the last state. A file that cannot be read is renamed, and the store is listed again. Images that are seeded
+     * already are not read again.
+     */
+    load: async (): Promise<WatchState> =>
+      (await readSaved(path, decodeWatchState, (details) =>
+        logger.warn('the saved list of images was damaged. It is created again', details),
+      )) ?? emptyState,
+    /**
+     * Resolves when this state or a later one is durable. Never rejects: without the file a restart only costs a list.
+     */
+    save(state: () => WatchState): Promise<void> {
+      if (!writing) return begin(state);
+      next ??= writing.then(() => {
+        next = undefined;
+        return begin(state);
+      });
+      return next;
+    },
+  };
+}

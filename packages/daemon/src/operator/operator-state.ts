@@ -1,0 +1,189 @@
+import { join } from 'node:path';
+import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
+import { decodeOrder, encodeOrder, peerOfPublicKey, subjectOf } from '@quarry/swarm';
+import type { Order } from '@quarry/swarm';
+import type { PlainOrder } from '../cluster/daemon-swarm.ts';
+import type { Config } from '../config/config.ts';
+import { createAuditLog } from '../control/audit-log.ts';
+import { limitsOf } from '../daemon.ts';
+import type { BannedPeer, ControlView } from '../daemon.ts';
+import { finiteOrNull, fits, listOf, optional } from '../json.ts';
+import { openStateFile } from '../state-file.ts';
+import type { Warnings } from '../warnings.ts';
+import { createPauseGate } from './pause-gate.ts';
+
+/** What operators set in earlier runs, and the log of what they change. */
+export type OperatorState = Awaited<ReturnType<typeof openOperatorState>>;
+
+export async function openOperatorState(
+  deps: {
+    readonly config: Config;
+    readonly clock: Clock;
+    readonly logger: Logger;
+    readonly warnings: Warnings;
+  },
+  lifecycle: Lifecycle,
+) {
+  const { config, logger, warnings } = deps;
+  const { dataDirectory } = config.node;
+  const banned = await loadBannedPeers(join(dataDirectory, 'banned.json'), deps);
+  lifecycle.onClose('the list of banned peers', () => banned.settled());
+  const audit = createAuditLog(deps, { path: join(dataDirectory, 'audit.jsonl') });
+  lifecycle.onClose('the audit log', () => audit.close());
+  const state = await openStateFile<SavedState>(join(dataDirectory, 'operator.json'), {
+    absent: { isPaused: false, isDraining: false },
+    isValid: (value) =>
+      fits<SavedState>(value, { isPaused: 'boolean', isDraining: 'boolean', admitted: optional(listOf('string')) }),
+    loss: 'this host is now neither paused nor drained, and accepts every host with the cluster key',
+    warnings,
+  });
+  const orders = await openOrderFile(dataDirectory, warnings);
+  const gate = createPauseGate();
+  gate.setShut(state.value.isPaused);
+  const { budget } = orders;
+  let configured = config.limits;
+  if (state.value.isPaused || state.value.isDraining || budget)
+    logger.warn('earlier changes by an operator (pause, drain or limits) are still in effect', {
+      ...state.value,
+      clusterBudget: budget,
+    });
+  return {
+    banned,
+    audit,
+    state,
+    orders,
+    /** Shut while reads from the origin are paused. */
+    gate,
+    /** The configured limits, or the budget that an operator set for the whole cluster. */
+    get limits(): Config['limits'] {
+      if (!orders.budget) return configured;
+      const { bytesPerSecond, reads } = orders.budget;
+      return { ...configured, originBytesPerSecond: bytesPerSecond ?? Infinity, originReads: reads ?? Infinity };
+    },
+    configured: () => limitsOf(configured),
+    /** Replaces the configured limits. The caller applies them. */
+    configure: (limits: Config['limits']): void => void (configured = limits),
+    view: (): ControlView => viewOf(state.value, orders),
+    /** Whether the peer may connect. All may, unless an operator has locked the cluster. */
+    admits(peer: string): boolean {
+      const { admitted } = state.value;
+      if (!admitted || admitted.includes(peer)) return true;
+      const remedy = `If it is a new host of yours, run "quarry ban --remove ${peer} --cluster" on a seeder`;
+      warnings.set('lock', `the cluster is locked, so ${peer} cannot connect. ${remedy}`);
+      return false;
+    },
+  };
+}
+
+/** Saved over restarts. */
+export interface SavedState {
+  readonly isPaused: boolean;
+  readonly isDraining: boolean;
+  /** Peer ids of the hosts that may connect while the cluster is locked. Undefined: it is not. */
+  readonly admitted?: readonly string[] | undefined;
+}
+
+export function viewOf({ isPaused, isDraining, admitted }: SavedState, { budget }: OrderFile): ControlView {
+  return { isPaused, isDraining, isLocked: admitted !== undefined, clusterBudget: budget ?? null };
+}
+
+export type BannedPeers = Awaited<ReturnType<typeof loadBannedPeers>>;
+
+/**
+ * Peers that sent a wrong byte. They stay banned after a restart. The file is JSON, so that an operator can read it,
+ * and can remove a peer while the daemon is stopped.
+ * @throws DaemonError DAEMON_DIRECTORY_UNUSABLE
+ */
+async function loadBannedPeers(
+  path: string,
+  deps: { readonly clock: Clock; readonly logger: Logger; readonly warnings: Warnings },
+) {
+  const file = await openStateFile<readonly BannedPeer[]>(path, {
+    absent: [],
+    isValid: (value) => fits<readonly BannedPeer[]>(value, listOf({ peer: 'string', reason: 'string' })),
+    loss: 'no host is banned now. Quarry bans hosts that send wrong data again by itself. For the others, run "quarry ban" again',
+    warnings: deps.warnings,
+  });
+  const all = [...file.value];
+  let lastWrite: Promise<void> = Promise.resolve();
+  const save = (): Promise<void> => (lastWrite = file.set([...all]));
+  return {
+    all: all as readonly BannedPeer[],
+    add(peer: string, reason: string, host?: string): void {
+      if (all.some((banned) => banned.peer === peer)) return;
+      all.push({ peer, reason, host, sinceMs: Math.floor(deps.clock.wallMs()) });
+      save().catch((error: unknown) => deps.logger.error('cannot save the list of banned hosts', { path, error }));
+    },
+    /** Resolves when the file is written, to whether the peer was banned. Rejects if the file cannot be written. */
+    async remove(peer: string): Promise<boolean> {
+      const at = all.findIndex((banned) => banned.peer === peer);
+      if (at < 0) return false;
+      all.splice(at, 1);
+      await save();
+      return true;
+    },
+    /** Rejects when what was added last could not be written. */
+    saved: (): Promise<void> => lastWrite,
+    /** Resolves when what was added is on disk, or could not be brought there. */
+    settled: (): Promise<void> => lastWrite.catch(() => {}),
+  };
+}
+
+/** A signed order, as the swarm carries it. */
+export interface StandingOrder {
+  readonly word: PlainOrder;
+  /** Peer id. */
+  readonly issuer: string;
+  /** What the order changes. Of two orders about the same thing the later one counts. */
+  readonly subject: string;
+  /** The signed order as it is sent to peers, base64. */
+  readonly signed: string;
+}
+
+export type OrderFile = Awaited<ReturnType<typeof openOrderFile>>;
+
+/**
+ * The orders that this node follows, over restarts: it passes them on, and a grantor of the budget must not come back with another.
+ */
+async function openOrderFile(directory: string, warnings: Warnings) {
+  const isValid = (value: unknown): value is readonly string[] =>
+    Array.isArray(value) && value.every((item) => typeof item === 'string' && readOrder(item) !== undefined);
+  const loss = 'this host uses its configuration until another host sends it the settings of the cluster again';
+  const options = { absent: [], isValid, loss, warnings };
+  const file = await openStateFile<readonly string[]>(join(directory, 'orders.json'), options);
+  const all = new Map(file.value.flatMap((signed) => readOrder(signed) ?? []).map((order) => [order.subject, order]));
+  return {
+    get all(): readonly StandingOrder[] {
+      return [...all.values()];
+    },
+    /** The ordered budget. Undefined: each host uses the one of its configuration. Null stands for no limit. */
+    get budget(): NonNullable<ControlView['clusterBudget']> | undefined {
+      const word = [...all.values()].find((order) => order.word.kind === 'budget')?.word;
+      if (word?.kind !== 'budget') return undefined;
+      return { bytesPerSecond: finiteOrNull(word.budget.bytesPerSecond), reads: finiteOrNull(word.budget.reads) };
+    },
+    async keep(order: StandingOrder): Promise<void> {
+      const others = [...all.values()].filter(({ subject }) => subject !== order.subject);
+      await file.set([...others, order].map(({ signed }) => signed));
+      all.set(order.subject, order);
+    },
+  };
+}
+
+export function standingOrder(order: Order): StandingOrder {
+  return {
+    word: order.word,
+    issuer: peerOfPublicKey(order.issuer),
+    subject: subjectOf(order),
+    signed: Buffer.from(encodeOrder(order)).toString('base64'),
+  };
+}
+
+/** Returns undefined for text that is not a signed order. */
+function readOrder(signed: string): StandingOrder | undefined {
+  try {
+    return standingOrder(decodeOrder(Buffer.from(signed, 'base64')));
+  } catch {
+    return undefined;
+  }
+}
