@@ -41,16 +41,8 @@ export function createCallScope(clock: Clock, idleTimeoutMs: number, kind: strin
         };
         const cancelTimer = clock.after(idleTimeoutMs, () => {
           settle();
-          reject(
-            new OriginError(
-              'ORIGIN_STALLED',
-              `${what}: no data for ${idleTimeoutMs / 1000} s. Check the load of the origin and its storage`,
-              {
-                details: { idleTimeoutMs },
-                canRetry: true,
-              },
-            ),
-          );
+          const message = `${what}: no data for ${idleTimeoutMs / 1000} s. Check the load of the origin and its storage`;
+          reject(new OriginError('ORIGIN_STALLED', message, { details: { idleTimeoutMs }, canRetry: true }));
         });
         if (signal.aborted) onAbort();
         else signal.addEventListener('abort', onAbort, { once: true });

@@ -1,13 +1,11 @@
 import type { ImageRef, ListOptions, Origin, OriginImage, SkippedItem } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
-import { rangeOf } from './image-file.ts';
 import { createCallScope, type Call } from './call-scope.ts';
-import { changedError } from './directory-origin.ts';
-import { checksumIn, imageOf, isGlanceId, notARecord, parseGlanceRecord } from './glance-record.ts';
-import type { GlanceRecord } from './glance-record.ts';
-import { createHttpClient, type HttpResponse, httpStatus } from './http-client.ts';
-import { originDefaults, OriginError } from './options.ts';
-import { createRangeMemory, failed, readBody } from './read-body.ts';
+import { checksumIn, imageOf, isGlanceId, notARecord, parseGlanceRecord, type GlanceRecord } from './glance-record.ts';
+import { createHttpClient, httpStatus, type HttpResponse } from './http-client.ts';
+import { rangeOf } from './image-file.ts';
+import { changedError, originDefaults, OriginError } from './options.ts';
+import { createRangeMemory, failed, readBody, readJson } from './read-body.ts';
 
 export interface GlanceOriginDeps {
   readonly clock: Clock;
@@ -92,7 +90,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
     const getJson = async (path: string, what: string, call: Call): Promise<unknown> => {
       const response = await get(path, what, { accept: 'application/json' }, call);
       if (response.status !== httpStatus.ok) throw await failed(response, what, { url: client.url });
-      return await readJson(response, what);
+      return await readJson(response, what, 'Glance');
     };
     const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => {
       checkId(ref);
@@ -110,30 +108,17 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
       } else if ((await describe(image.ref, call)).version !== image.version) throw changedError(image);
     };
 
-    async function* pages(
-      first: string,
-      call: Call,
-      onSkipped: ListOptions['onSkipped'],
-    ): AsyncGenerator<GlanceRecord, void, undefined> {
-      const what = 'the image list of Glance';
-      let path: string | undefined = first;
-      while (path !== undefined) {
-        const page = parsePage(await getJson(path, what, call));
-        for (const json of page.images) {
-          const record = recordOrSkipped(json);
-          if ('reason' in record) onSkipped?.(record);
-          else yield record;
-        }
-        path = page.images.length > 0 ? page.next : undefined;
-      }
-    }
-
     return {
       kind,
       describe: (ref, { signal } = {}) => scope.run(signal, (call) => describe(ref, call)),
       list: ({ signal, onSkipped } = {}) =>
         scope.stream(signal, async function* list(call) {
-          for await (const record of pages(`?status=active&${inOrder(originDefaults.pageImages)}`, call, onSkipped)) {
+          for await (const record of listPages(
+            getJson,
+            `?status=active&${inOrder(originDefaults.pageImages)}`,
+            call,
+            onSkipped,
+          )) {
             if (record.status !== 'active') continue;
             if (record.problem === undefined) yield imageOf(record);
             else onSkipped?.({ name: record.name, reason: record.problem });
@@ -143,7 +128,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
         scope.stream(signal, async function* list(call) {
           const order = inOrder(originDefaults.watchPageImages);
           for (const filter of filtersFor(changedSinceMs))
-            for await (const record of pages(`?${filter}${order}`, call, onSkipped)) {
+            for await (const record of listPages(getJson, `?${filter}${order}`, call, onSkipped)) {
               const canBeRead = record.status === 'active' && record.problem === undefined;
               yield { record, image: canBeRead ? imageOf(record) : undefined };
             }
@@ -212,28 +197,6 @@ function checkId(ref: ImageRef): void {
   });
 }
 
-async function readJson(response: HttpResponse, what: string): Promise<unknown> {
-  const parts: Uint8Array[] = [];
-  let bytes = 0;
-  for await (const part of response.read()) {
-    bytes += part.length;
-    if (bytes > originDefaults.maxRecordBytes)
-      throw notARecord(`the answer has more than ${originDefaults.maxRecordBytes} bytes`);
-    parts.push(part);
-  }
-  try {
-    return JSON.parse(Buffer.concat(parts).toString('utf8'));
-  } catch (cause) {
-    throw new OriginError(
-      'ORIGIN_BAD_ANSWER',
-      `${what}: the answer is not JSON. Check that the URL is the one of Glance`,
-      {
-        cause,
-      },
-    );
-  }
-}
-
 function recordOrSkipped(json: unknown): GlanceRecord | SkippedItem {
   try {
     return parseGlanceRecord(json);
@@ -250,4 +213,24 @@ function parsePage(json: unknown): { readonly images: readonly unknown[]; readon
   if (next !== undefined && !next.startsWith('/v2/images?'))
     throw notARecord(`the address of the next page is ${JSON.stringify(next.slice(0, 200))}`);
   return { images: json.images, next: next?.slice('/v2/images'.length) };
+}
+
+/** The records of a list, page after page. */
+async function* listPages(
+  getJson: (path: string, what: string, call: Call) => Promise<unknown>,
+  first: string,
+  call: Call,
+  onSkipped: ListOptions['onSkipped'],
+): AsyncGenerator<GlanceRecord, void, undefined> {
+  const what = 'the image list of Glance';
+  let path: string | undefined = first;
+  while (path !== undefined) {
+    const page = parsePage(await getJson(path, what, call));
+    for (const json of page.images) {
+      const record = recordOrSkipped(json);
+      if ('reason' in record) onSkipped?.(record);
+      else yield record;
+    }
+    path = page.images.length > 0 ? page.next : undefined;
+  }
 }

@@ -1,12 +1,5 @@
-import {
-  domain,
-  imageRef,
-  publicDomain,
-  type Domain,
-  type ImageHash,
-  type ImageRef,
-  type OriginImage,
-} from '@quarry/content';
+import { domain, imageRef, publicDomain } from '@quarry/content';
+import type { Domain, ImageHash, ImageRef, OriginImage } from '@quarry/content';
 import { OriginError } from './options.ts';
 
 /** The record of an image (`GET /v2/images/{id}`). */

@@ -3,7 +3,7 @@ import type { Readable } from 'node:stream';
 import { errorCode, readOverHttp, trustHostAuthorities } from '@quarry/runtime';
 import type { errors, Pool } from 'undici';
 import type { Call } from './call-scope.ts';
-import { originDefaults, OriginError } from './options.ts';
+import { originDefaults, OriginError, type OriginErrorCode } from './options.ts';
 
 export interface HttpRequest {
   readonly method: 'GET' | 'HEAD' | 'POST';
@@ -28,6 +28,7 @@ export interface HttpResponse {
 }
 
 export interface HttpClient {
+  readonly url: string;
   /**
    * Resolves after the headers, with any status. Rejects with ORIGIN_UNAVAILABLE, ORIGIN_STALLED or ORIGIN_BAD_ANSWER.
    */
@@ -45,10 +46,7 @@ const TLS_ERROR = /CERT|TLS|SSL|SELF_SIGNED|UNABLE_TO/;
  * server. The number of connections is not limited: a request that waits for a connection would look like a silent
  * origin. `ca`: certificate authorities (PEM) instead of those of the system.
  */
-export function createHttpClient(
-  baseUrl: string,
-  { ca }: { readonly ca?: string | undefined } = {},
-): HttpClient & { readonly url: string } {
+export function createHttpClient(baseUrl: string, { ca }: { readonly ca?: string | undefined } = {}): HttpClient {
   const base = parseBaseUrl(baseUrl);
   const prefix = base.pathname.replace(/\/+$/, '');
   const isTls = base.protocol === 'https:';
@@ -79,40 +77,35 @@ export function createHttpClient(
         cause instanceof httpErrors.HTTPParserError || cause instanceof httpErrors.HeadersOverflowError;
       const ending = new AbortController();
       const sentHeaders = { 'accept-encoding': 'identity', 'user-agent': 'quarry', ...headers };
-      if (dataBytes >= MIN_OWN_CONNECTION_BYTES) {
-        const asked = readOverHttp({
-          host,
-          port: Number(base.port) || (isTls ? 443 : 80),
-          tls: isTls ? { servername: isIP(host) ? '' : host, ...(ca !== undefined && { ca }) } : undefined,
-          path: prefix + path,
-          headers: Object.entries({ host: base.host, ...sentHeaders }).flat(),
-          signal: AbortSignal.any([ending.signal, closing.signal]),
-        });
-        try {
-          const answer = await call.wait(asked, what);
-          if (answer)
-            return responseOf(answer.status, headersOf(answer.rawHeaders), answer.body, { what, call, isNotHttp });
-        } catch (cause) {
-          ending.abort();
-          throw requestError(cause, base.origin, { what, call, isNotHttp });
-        }
-      }
-      const sent = pool.request({
-        method,
-        path: prefix + path,
-        headers: sentHeaders,
-        signal: ending.signal,
-        ...(sentBody !== undefined && { body: sentBody }),
-        reset: false, // otherwise undici closes the connection after each HEAD request
-        highWaterMark: originDefaults.bodyBufferBytes,
-      });
+      const exchange = { what, call, isNotHttp };
       try {
+        if (dataBytes >= MIN_OWN_CONNECTION_BYTES) {
+          const asked = readOverHttp({
+            host,
+            port: Number(base.port) || (isTls ? 443 : 80),
+            tls: isTls ? { servername: isIP(host) ? '' : host, ...(ca !== undefined && { ca }) } : undefined,
+            path: prefix + path,
+            headers: Object.entries({ host: base.host, ...sentHeaders }).flat(),
+            signal: AbortSignal.any([ending.signal, closing.signal]),
+          });
+          const answer = await call.wait(asked, what);
+          if (answer) return responseOf(answer.status, headersOf(answer.rawHeaders), answer.body, exchange);
+        }
+        const sent = pool.request({
+          method,
+          path: prefix + path,
+          headers: sentHeaders,
+          signal: ending.signal,
+          ...(sentBody !== undefined && { body: sentBody }),
+          reset: false, // otherwise undici closes the connection after each HEAD request
+          highWaterMark: originDefaults.bodyBufferBytes,
+        });
         const { statusCode, headers: answered, body } = await call.wait(sent, what);
         body.on('error', () => {}); // the reader of the body gets this error
-        return responseOf(statusCode, answered, body, { what, call, isNotHttp });
+        return responseOf(statusCode, answered, body, exchange);
       } catch (cause) {
         ending.abort();
-        throw requestError(cause, base.origin, { what, call, isNotHttp });
+        throw requestError(cause, base.origin, exchange);
       }
     },
     async close() {
@@ -225,19 +218,7 @@ function parseBaseUrl(text: string): URL {
 }
 
 /** Status codes that origins check. */
-export const httpStatus: Readonly<
-  Record<
-    | 'ok'
-    | 'created'
-    | 'noContent'
-    | 'partialContent'
-    | 'badRequest'
-    | 'unauthorized'
-    | 'methodNotAllowed'
-    | 'notImplemented',
-    number
-  >
-> = Object.freeze({
+export const httpStatus = {
   ok: 200,
   created: 201,
   noContent: 204,
@@ -246,11 +227,11 @@ export const httpStatus: Readonly<
   unauthorized: 401,
   methodNotAllowed: 405,
   notImplemented: 501,
-});
+} as const;
 
 /** Returns the error for a status that is no success. `what` is the requested object, for the message. */
 export function statusError(status: number, what: string, details: Readonly<Record<string, unknown>>): OriginError {
-  const error = (code: ConstructorParameters<typeof OriginError>[0], says: string, canRetry = false): OriginError =>
+  const error = (code: OriginErrorCode, says: string, canRetry = false): OriginError =>
     new OriginError(code, `${what}: ${says} (HTTP ${status})`, { details: { ...details, status }, canRetry });
   switch (status) {
     case httpStatus.noContent:

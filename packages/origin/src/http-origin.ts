@@ -1,12 +1,10 @@
 import type { ImageRef, Origin, OriginImage } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
-import { rangeOf } from './image-file.ts';
 import { createCallScope, type Call } from './call-scope.ts';
-import { changedError } from './directory-origin.ts';
-import { createHttpClient, type HttpResponse, httpStatus } from './http-client.ts';
-import { originDefaults, OriginError } from './options.ts';
-import { createRangeMemory, failed, readBody } from './read-body.ts';
-import type { BodySource } from './read-body.ts';
+import { createHttpClient, httpStatus, type HttpResponse } from './http-client.ts';
+import { rangeOf } from './image-file.ts';
+import { changedError, originDefaults, OriginError } from './options.ts';
+import { createRangeMemory, failed, readBody, type BodySource } from './read-body.ts';
 
 export interface HttpOriginOptions {
   /** URL before the names of images: `https://mirror/images`. */

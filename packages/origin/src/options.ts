@@ -1,52 +1,36 @@
+import type { OriginImage } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 
 /** Defaults of all origins. Times are in milliseconds, sizes in bytes. */
-export const originDefaults: Readonly<
-  Record<
-    | 'idleTimeoutMs'
-    | 'maxDiscardBytes'
-    | 'fileBufferBytes'
-    | 'bodyBufferBytes'
-    | 'maxRecordBytes'
-    | 'pageImages'
-    | 'watchPageImages'
-    | 'maxTokenBytes'
-    | 'renewBeforeMs'
-    | 'refusedMs'
-    | 'maxKnownImages',
-    number
-  >
-> = Object.freeze({
+export const originDefaults = {
   /**
    * Maximum time without data. If a file of the store is too short, Glance stops sending but keeps the connection open.
    */
   idleTimeoutMs: 30_000,
   /** Maximum number of bytes that `open` reads and discards to reach an offset. Longer: ORIGIN_NO_RANGE. */
-  maxDiscardBytes: 64 * 2 ** 20,
+  maxDiscardBytes: 67_108_864,
   /** Size of one read from a file. */
-  fileBufferBytes: 2 ** 20,
+  fileBufferBytes: 1_048_576,
   /** Read-ahead of each HTTP stream. */
-  bodyBufferBytes: 2 ** 20,
+  bodyBufferBytes: 1_048_576,
   /**
    * Maximum size of an answer without image data. A record of Glance has about 1 KiB, and a page of 100 records 100
    * KiB.
    */
-  maxRecordBytes: 4 * 2 ** 20,
+  maxRecordBytes: 4_194_304,
   /** Images per page of Glance's list. Glance's own default is 25. */
   pageImages: 100,
   /**
    * Images per page when the whole list is read again and again. Even records of 16 KiB fit. Glance's maximum is 1,000.
    */
   watchPageImages: 250,
-  /** Maximum size of Keystone's answer with a token. With a service catalog it has about 20 KiB. */
-  maxTokenBytes: 2 ** 20,
   /** A token is renewed this time before it expires, or when less than a tenth of its lifetime remains. */
   renewBeforeMs: 120_000,
   /** Time after which rejected credentials are tried again. */
   refusedMs: 60_000,
   /** Number of images for which an origin remembers whether ranges work. */
   maxKnownImages: 10_000,
-});
+};
 
 export type OriginErrorCode =
   /** The image does not exist, or not for this account (404). */
@@ -82,3 +66,8 @@ export type OriginErrorCode =
 
 /** All errors of origins, except wrong arguments (TypeError) and the signal's reason. Never contains a token. */
 export class OriginError extends CodedError<OriginErrorCode> {}
+
+export function changedError(image: OriginImage): OriginError {
+  const message = `image ${image.ref} changed while Quarry read it. Try again`;
+  return new OriginError('ORIGIN_CHANGED', message, { details: { ref: image.ref, version: image.version } });
+}

@@ -1,7 +1,6 @@
 import type { ImageRef, OriginImage } from '@quarry/content';
+import { httpStatus, statusError, type HttpResponse } from './http-client.ts';
 import type { ByteRange } from './image-file.ts';
-import type { HttpResponse } from './http-client.ts';
-import { httpStatus, statusError } from './http-client.ts';
 import { originDefaults, OriginError } from './options.ts';
 
 /** Remembers for which images the origin supports ranges. */
@@ -164,5 +163,24 @@ async function* exactly(
       details: { expected: imageBytes, actual: at },
       canRetry: true,
     });
+  }
+}
+
+/** `server` names what should have answered, for the message. @throws OriginError ORIGIN_BAD_ANSWER */
+export async function readJson(response: HttpResponse, what: string, server: 'Glance' | 'Keystone'): Promise<unknown> {
+  const { maxRecordBytes } = originDefaults;
+  const bad = (why: string, cause?: unknown): OriginError =>
+    new OriginError('ORIGIN_BAD_ANSWER', `${what}: ${why}. Check that the URL is the one of ${server}`, { cause });
+  const parts: Uint8Array[] = [];
+  let bytes = 0;
+  for await (const part of response.read()) {
+    bytes += part.length;
+    if (bytes > maxRecordBytes) throw bad(`the answer has more than ${maxRecordBytes} bytes`);
+    parts.push(part);
+  }
+  try {
+    return JSON.parse(Buffer.concat(parts).toString('utf8'));
+  } catch (cause) {
+    throw bad('the answer is not JSON', cause);
   }
 }

@@ -2,13 +2,11 @@
  * Gets tokens from Keystone's API v3 with a password or an application credential. Renews a token before it expires,
  * and when Glance rejects it. There is no maintained client in the npm registry.
  */
-import { createSingleFlight } from '@quarry/runtime';
-import type { Clock } from '@quarry/runtime';
+import { createSingleFlight, type Clock } from '@quarry/runtime';
 import { createCallScope } from '../call-scope.ts';
-import type { Call } from '../call-scope.ts';
-import { createHttpClient, httpStatus, statusError } from '../http-client.ts';
-import type { HttpResponse } from '../http-client.ts';
+import { createHttpClient, httpStatus, statusError, type HttpClient } from '../http-client.ts';
 import { originDefaults, OriginError } from '../options.ts';
+import { readJson } from '../read-body.ts';
 import type { KeystoneCredentials } from './keystone-credentials.ts';
 
 export interface KeystoneTokens {
@@ -34,13 +32,13 @@ export function createKeystoneTokens(
   options: { readonly ca?: string | undefined; readonly idleTimeoutMs?: number } = {},
 ): KeystoneTokens {
   const scope = createCallScope(clock, options.idleTimeoutMs ?? originDefaults.idleTimeoutMs, 'keystone');
-  const clients = new Map<string, ReturnType<typeof createHttpClient>>();
+  const clients = new Map<string, HttpClient>();
   const flight = createSingleFlight<HeldToken>();
   let held: HeldToken | undefined;
   /** Too many attempts with a wrong password could lock the account. */
   let refusal: { readonly identity: string; readonly untilMs: number; readonly error: OriginError } | undefined;
 
-  const clientAt = (url: string): ReturnType<typeof createHttpClient> => {
+  const clientAt = (url: string): HttpClient => {
     const client = clients.get(url) ?? createHttpClient(url, { ca: options.ca });
     clients.set(url, client);
     return client;
@@ -78,7 +76,7 @@ export function createKeystoneTokens(
           `${what}: the answer has no token. Check that OS_AUTH_URL is the one of Keystone`,
         );
       }
-      const lifeMs = lifeOf(await readSmall(response, call, what));
+      const lifeMs = lifeOf(await readJson(response, what, 'Keystone'));
       const marginMs = Math.min(lifeMs / 2, Math.max(originDefaults.renewBeforeMs, lifeMs / 10));
       return { text, renewAtMs: askedAtMs + lifeMs - marginMs };
     });
@@ -107,21 +105,4 @@ function lifeOf(json: unknown): number {
   const lifeMs = ms(token?.expires_at) - ms(token?.issued_at);
   if (lifeMs > 0) return lifeMs;
   throw new OriginError('ORIGIN_BAD_ANSWER', 'Keystone sent a token without an expiry time');
-}
-
-async function readSmall(response: HttpResponse, call: Call, what: string): Promise<unknown> {
-  const parts: Uint8Array[] = [];
-  let bytes = 0;
-  for await (const part of response.read()) {
-    call.signal.throwIfAborted();
-    bytes += part.length;
-    if (bytes > originDefaults.maxTokenBytes)
-      throw new OriginError('ORIGIN_BAD_ANSWER', `${what}: the answer is too long`);
-    parts.push(part);
-  }
-  try {
-    return JSON.parse(Buffer.concat(parts).toString('utf8'));
-  } catch (cause) {
-    throw new OriginError('ORIGIN_BAD_ANSWER', `${what}: the answer is not JSON`, { cause });
-  }
 }

@@ -3,9 +3,10 @@ import { readdir } from 'node:fs/promises';
 import { extname } from 'node:path';
 import { imageRef, type ImageRef, type ListOptions, type Origin, type OriginImage } from '@quarry/content';
 import { errorCode, findHoles, isCodedError, type Clock } from '@quarry/runtime';
-import { rangeOf, foreignFile, openImageFile, readImageFile } from './image-file.ts';
 import { createCallScope, type Call } from './call-scope.ts';
-import { originDefaults, OriginError } from './options.ts';
+import { isGlanceId } from './glance-record.ts';
+import { foreignFile, openImageFile, rangeOf, readImageFile } from './image-file.ts';
+import { changedError, originDefaults, OriginError } from './options.ts';
 
 export interface DirectoryOriginOptions {
   /** Its regular files are the images. Subdirectories are reported as skipped. */
@@ -23,12 +24,8 @@ const FORMATS = new Set(['qcow2', 'raw', 'vmdk', 'vdi', 'vhd', 'vhdx', 'iso']);
  * Images in a directory, with their file names. Ignores names that begin with a dot, which are often unfinished
  * uploads. Users should move complete files there: reads of a file that changes end with ORIGIN_CHANGED.
  */
-export function createDirectoryOrigin(
-  { clock }: { readonly clock: Clock },
-  { directory, idleTimeoutMs = originDefaults.idleTimeoutMs }: DirectoryOriginOptions,
-): Origin {
-  const kind = 'directory';
-  const scope = createCallScope(clock, idleTimeoutMs, kind);
+export function createDirectoryOrigin({ clock }: { readonly clock: Clock }, options: DirectoryOriginOptions): Origin {
+  const { directory } = options;
 
   const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => {
     const { handle, ...file } = await openImageFile(directory, fileNameOf(ref, directory), call);
@@ -38,16 +35,91 @@ export function createDirectoryOrigin(
     return { ref, name: ref, ...file, hash: undefined, format };
   };
 
+  return createFileOrigin(clock, options, { kind: 'directory', fileNameOf, describe });
+}
+
+function fileNameOf(ref: ImageRef, directory: string): string {
+  if (!/[/\\]/.test(ref) && !ref.startsWith('.')) return ref;
+  const message = `${JSON.stringify(ref)} is not the name of a file in ${directory}. Subdirectories are not searched`;
+  throw new OriginError('ORIGIN_NOT_FOUND', message, { details: { ref, directory } });
+}
+
+export interface GlanceStoreOriginDeps {
+  readonly clock: Clock;
+  /**
+   * Glance, for names, hashes, sizes and permissions. Without it only the file is known, and an unfinished upload looks
+   * like an image.
+   */
+  readonly records?: Pick<Origin, 'describe'> | undefined;
+}
+
+/**
+ * Reads images directly from the file store of Glance (`filesystem_store_datadir`), on the same host or over a shared
+ * file system. The name of each file is the id of its image.
+ */
+export function createGlanceStoreOrigin(
+  { clock, records }: GlanceStoreOriginDeps,
+  options: DirectoryOriginOptions,
+): Origin {
+  const { directory } = options;
+
+  const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => {
+    checkId(ref, directory);
+    const record = await records?.describe(ref, { signal: call.signal });
+    const file = await openImageFile(directory, ref, call).catch((cause: unknown) => {
+      if (!record || !(cause instanceof OriginError && cause.code === 'ORIGIN_NOT_FOUND')) throw cause;
+      // In this case, Glance returns 204.
+      const message = `Glance has image ${ref}, but ${directory} has no file for it. The file was lost, or the image is in another Glance store`;
+      throw new OriginError('ORIGIN_NO_DATA', message, { details: { ref, directory }, cause });
+    });
+    await file.handle.close();
+    const { imageBytes, version, writtenAtMs } = file;
+    if (!record) return { ref, name: ref, imageBytes, hash: undefined, format: undefined, version, writtenAtMs };
+    if (imageBytes !== record.imageBytes) throw sizeError(record, imageBytes, directory);
+    return { ...record, version: `${record.version} ${version}` };
+  };
+
+  return createFileOrigin(clock, options, { kind: 'glance-store', fileNameOf: checkId, describe });
+}
+
+function checkId(ref: ImageRef, directory: string): string {
+  if (isGlanceId(ref)) return ref;
+  const message = `${JSON.stringify(ref)} is not a Glance image id, so ${directory} has no file for it`;
+  throw new OriginError('ORIGIN_NOT_FOUND', message, { details: { ref, directory } });
+}
+
+function sizeError(record: OriginImage, actual: number, directory: string): OriginError {
+  const details = { ref: record.ref, directory, expected: record.imageBytes, actual };
+  const says = `image ${record.ref} has ${record.imageBytes} bytes in Glance, but its file in ${directory} has ${actual}`;
+  return actual < record.imageBytes
+    ? new OriginError('ORIGIN_TRUNCATED', `${says}. The file is incomplete`, { details })
+    : new OriginError('ORIGIN_CHANGED', `${says}. The file belongs to another image`, { details });
+}
+
+/** How the files of a directory become images. */
+interface FileNaming {
+  readonly kind: string;
+  /** @throws OriginError ORIGIN_NOT_FOUND if no file can have this name */
+  readonly fileNameOf: (ref: ImageRef, directory: string) => string;
+  readonly describe: (ref: ImageRef, call: Call) => Promise<OriginImage>;
+}
+
+function createFileOrigin(
+  clock: Clock,
+  { directory, idleTimeoutMs = originDefaults.idleTimeoutMs }: DirectoryOriginOptions,
+  { kind, fileNameOf, describe }: FileNaming,
+): Origin {
+  const scope = createCallScope(clock, idleTimeoutMs, kind);
   return {
     kind,
     describe: (ref, { signal } = {}) => scope.run(signal, (call) => describe(ref, call)),
     list: ({ signal, onSkipped } = {}) =>
-      scope.stream(signal, (call) => listFiles({ directory, describe, onSkipped }, call)),
+      scope.stream(signal, (call) => listFiles(directory, describe, onSkipped, call)),
     open(image, { offset, length, signal, pool } = {}) {
       const range = rangeOf(image, { offset, length });
       return scope.stream(signal, async function* read(call) {
         const file = await openImageFile(directory, fileNameOf(image.ref, directory), call);
-        if (file.version !== image.version) {
+        if (file.version !== foreignFile(directory, image).state) {
           await file.handle.close();
           throw changedError(image);
         }
@@ -75,16 +147,10 @@ export function createDirectoryOrigin(
 const FATAL = new Set(['ORIGIN_CLOSED', 'ORIGIN_STALLED', 'ORIGIN_UNAUTHORIZED', 'ORIGIN_BAD_CREDENTIALS']);
 
 /** Describes each file of a directory, sorted by name. Calls `onSkipped` for files that are no images. */
-export async function* listFiles(
-  {
-    directory,
-    describe,
-    onSkipped,
-  }: {
-    readonly directory: string;
-    readonly describe: (ref: ImageRef, call: Call) => Promise<OriginImage>;
-    readonly onSkipped: ListOptions['onSkipped'];
-  },
+async function* listFiles(
+  directory: string,
+  describe: FileNaming['describe'],
+  onSkipped: ListOptions['onSkipped'],
   call: Call,
 ): AsyncGenerator<OriginImage, void, undefined> {
   for (const entry of await entriesOf(directory, call)) {
@@ -127,15 +193,4 @@ async function entriesOf(directory: string, call: Call): Promise<Dirent[]> {
     throw new OriginError('ORIGIN_UNAVAILABLE', message, { details: { directory }, cause, canRetry: true });
   }
   return entries.filter(({ name }) => !name.startsWith('.')).toSorted((a, b) => (a.name < b.name ? -1 : 1));
-}
-
-export function changedError(image: OriginImage): OriginError {
-  const message = `image ${image.ref} changed while Quarry read it. Try again`;
-  return new OriginError('ORIGIN_CHANGED', message, { details: { ref: image.ref, version: image.version } });
-}
-
-function fileNameOf(ref: ImageRef, directory: string): string {
-  if (!/[/\\]/.test(ref) && !ref.startsWith('.')) return ref;
-  const message = `${JSON.stringify(ref)} is not the name of a file in ${directory}. Subdirectories are not searched`;
-  throw new OriginError('ORIGIN_NOT_FOUND', message, { details: { ref, directory } });
 }
