@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { createTee, freeBuffer } from '../src/tee.ts';
+import { freeBuffer, Tee } from '../src/tee.ts';
 
 describe('a buffer that is freed', () => {
   it('is empty, and its memory is given back', () => {
@@ -24,7 +24,7 @@ describe('a tee', () => {
     const freed: number[] = [];
     const options = { maxAheadBytes: 1 << 20 };
     const onDone = ([number = -1]: Uint8Array): void => void freed.push(number);
-    return { freed, tee: createTee(source(count), {}, { ...options, onDone }) };
+    return { freed, tee: new Tee(source(count), {}, { ...options, onDone }) };
   };
 
   it('is done with a buffer when both readers are, whoever is first', async () => {
@@ -33,13 +33,13 @@ describe('a tee', () => {
     for await (const bytes of tee.first) ofFirst?.push(bytes);
     for await (const bytes of tee.second) ofSecond?.push(bytes);
     const at = (list: Uint8Array[] | undefined, i: number): Uint8Array => list?.[i] ?? expect.fail('there are three');
-    tee.doneByFirst(at(ofFirst, 0));
-    tee.doneBySecond(at(ofSecond, 1));
+    tee.done(at(ofFirst, 0));
+    tee.done(at(ofSecond, 1));
     expect(freed).toEqual([]);
-    tee.doneBySecond(at(ofSecond, 0));
-    tee.doneByFirst(at(ofFirst, 1));
+    tee.done(at(ofSecond, 0));
+    tee.done(at(ofFirst, 1));
     expect(freed).toEqual([0, 1]);
-    tee.doneByFirst(Uint8Array.of(9)); // none of its own
+    tee.done(Uint8Array.of(9)); // none of its own
     expect(freed).toEqual([0, 1]);
   });
 
@@ -50,9 +50,9 @@ describe('a tee', () => {
     const held = (await tee.second[Symbol.asyncIterator]().next()).value as Uint8Array;
     tee.drop(new Error('too slow'));
     for await (const bytes of tee.first) ofFirst.push(bytes);
-    for (const bytes of ofFirst) tee.doneByFirst(bytes);
+    for (const bytes of ofFirst) tee.done(bytes);
     expect(freed).toEqual([1, 2, 3]);
-    tee.doneBySecond(held);
+    tee.done(held);
     expect(freed).toEqual([1, 2, 3, 0]);
   });
 });

@@ -5,7 +5,7 @@ import { silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { openSpool, type Spool } from '../src/spool.ts';
-import { createTee } from '../src/tee.ts';
+import { Tee } from '../src/tee.ts';
 
 const OPTIONS = { maxAheadBytes: 10_000 };
 const MIB = 2 ** 20;
@@ -35,7 +35,7 @@ const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve)
 
 describe('a tee', () => {
   test('gives both readers everything', async () => {
-    const { first, second } = createTee(chunksOf(50), {}, OPTIONS);
+    const { first, second } = new Tee(chunksOf(50), {}, OPTIONS);
     const [one, two] = await Promise.all([drain(first), drain(second)]);
     expect(one).toEqual(await drain(chunksOf(50)));
     expect(two).toEqual(one);
@@ -47,7 +47,7 @@ describe('a tee', () => {
       asked += 1;
       yield Buffer.alloc(1);
     })();
-    const tee = createTee(source, {}, OPTIONS);
+    const tee = new Tee(source, {}, OPTIONS);
     const second = drain(tee.second);
     await turn();
     expect(asked).toBe(0);
@@ -56,7 +56,7 @@ describe('a tee', () => {
   });
 
   test('keeps in a file what a second reader takes only when the first has everything', async () => {
-    const tee = createTee(chunksOf(100), withFile, { maxAheadBytes: 60_000 });
+    const tee = new Tee(chunksOf(100), withFile, { maxAheadBytes: 60_000 });
     expect((await drain(tee.first)).length).toBe(100_000);
     while (spool.usedBytes === 0) await turn();
     expect(await drain(tee.second)).toEqual(await drain(chunksOf(100)));
@@ -66,7 +66,7 @@ describe('a tee', () => {
   test('on a busy host gives the second reader nothing before the first has ended, unless it is urgent', async () => {
     const load = { isBusy: async () => true };
     for (const isUrgent of [false, true]) {
-      const tee = createTee(chunksOf(3), { ...withFile, load }, { ...OPTIONS, isUrgent: () => isUrgent });
+      const tee = new Tee(chunksOf(3), { ...withFile, load }, { ...OPTIONS, isUrgent: () => isUrgent });
       let seen = 0;
       const second = (async () => {
         for await (const _ of tee.second) seen += 1;
@@ -81,20 +81,20 @@ describe('a tee', () => {
   });
 
   test('without a file leaves a second reader behind that does not read', async () => {
-    const tee = createTee(chunksOf(100), {}, OPTIONS);
+    const tee = new Tee(chunksOf(100), {}, OPTIONS);
     expect((await drain(tee.first)).length).toBe(100_000);
     await expect(drain(tee.second)).rejects.toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
   });
 
   test('leaves the second reader behind if there is no room for the file', async () => {
     const full = await openSpool({ logger: silentLogger }, { directory, maxBytes: 0, reserveBytes: 0 });
-    const tee = createTee(chunksOf(100), { openFile: () => full.create(undefined) }, OPTIONS);
+    const tee = new Tee(chunksOf(100), { openFile: () => full.create(undefined) }, OPTIONS);
     expect((await drain(tee.first)).length).toBe(100_000);
     await expect(drain(tee.second)).rejects.toThrow();
   });
 
   test('goes on alone where the second reader fails', async () => {
-    const tee = createTee(chunksOf(100), withFile, { maxAheadBytes: 60_000 });
+    const tee = new Tee(chunksOf(100), withFile, { maxAheadBytes: 60_000 });
     const failing = (async () => {
       for await (const _ of tee.second) throw new Error('the disk is full');
     })();
@@ -104,7 +104,7 @@ describe('a tee', () => {
   });
 
   test('does not end well for the second where the first leaves in the middle', async () => {
-    const tee = createTee(chunksOf(5), {}, OPTIONS);
+    const tee = new Tee(chunksOf(5), {}, OPTIONS);
     const second = drain(tee.second);
     const refused = expect(second).rejects.toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
     let seen = 0;
@@ -113,17 +113,17 @@ describe('a tee', () => {
   });
 
   test('tells the second reader why it was dropped, but not when the first has everything', async () => {
-    const early = createTee(chunksOf(5), {}, OPTIONS);
+    const early = new Tee(chunksOf(5), {}, OPTIONS);
     early.drop(new Error('Glance said no'));
     await expect(drain(early.second)).rejects.toThrow('Glance said no');
-    const late = createTee(chunksOf(3), {}, OPTIONS);
+    const late = new Tee(chunksOf(3), {}, OPTIONS);
     await drain(late.first);
     late.drop(new Error('Glance said no'));
     expect((await drain(late.second)).length).toBe(3000);
   });
 
   test('removes the file of a second reader that never began', async () => {
-    const tee = createTee(chunksOf(100, 200), withFile, OPTIONS);
+    const tee = new Tee(chunksOf(100, 200), withFile, OPTIONS);
     await drain(tee.first);
     tee.close();
     while (spool.usedBytes > 0) await turn();
@@ -153,7 +153,7 @@ describe('a tee', () => {
               yield chunk;
             }
           })();
-          const tee = createTee(source, withFile, OPTIONS);
+          const tee = new Tee(source, withFile, OPTIONS);
           const read = async (
             bytes: AsyncIterable<Uint8Array>,
             turns: readonly number[],

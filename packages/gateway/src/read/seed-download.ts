@@ -2,7 +2,7 @@ import { errorCode, type Clock } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
 import { GatewayError, messageOf } from '../gateway-error.ts';
 import type { GlanceImage, SeenImage } from '../ports.ts';
-import { createTee, freeBuffer } from '../tee.ts';
+import { freeBuffer, Tee } from '../tee.ts';
 import type { ByteSource } from './byte-source.ts';
 import { downloadBytes, type Download } from './download-bytes.ts';
 
@@ -38,7 +38,7 @@ export function seedDownload(
   const onDone = (buffer: Uint8Array): void => {
     if (isFromGlance()) freeBuffer(buffer);
   };
-  const tee = createTee(bytes, { openFile, load }, { maxAheadBytes: numbers.teeBytes, isUrgent: isAwaited, onDone });
+  const tee = new Tee(bytes, { openFile, load }, { maxAheadBytes: numbers.teeBytes, isUrgent: isAwaited, onDone });
   const { hash, imageBytes } = image;
   const confirm = async (seen: SeenImage): Promise<void> => checkSeen(image, seen);
   const take = async (): Promise<void> => {
@@ -49,7 +49,7 @@ export function seedDownload(
         algorithm,
         confirm,
         signal,
-        onDone: tee.doneBySecond,
+        onDone: tee.done,
       });
     } catch (error) {
       if (signal.aborted) return;
@@ -64,7 +64,7 @@ export function seedDownload(
       tee.close();
     }
   };
-  return { bytes: tee.first, done: tee.doneByFirst, ended: take() };
+  return { bytes: tee.first, done: tee.done, ended: take() };
 }
 
 /** Compares the stored image with Glance's hash and size before other hosts may read it. */

@@ -1,5 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Clock } from '@quarry/runtime';
+import { hasBody } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { createStallWatch } from '../stall-watch.ts';
 
@@ -37,8 +38,7 @@ export function createClientBody(
   { clock }: { readonly clock: Clock },
   { idleMs }: { readonly idleMs: number },
 ): ClientBody {
-  const isEmpty =
-    request.headers['transfer-encoding'] === undefined && !(Number(request.headers['content-length']) > 0);
+  const isEmpty = !hasBody(request);
   const waitsToSend = !isEmpty && request.headers.expect?.toLowerCase() === '100-continue';
   let isContinued = false;
   let readBytes = 0;

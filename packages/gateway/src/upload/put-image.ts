@@ -1,26 +1,59 @@
+import { errorCode } from '@quarry/runtime';
+import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
+import type { ImageRecord, ShownImage } from '../glance/image-record.ts';
 import { readAnswer, type GlanceDeps, type UpstreamAnswer } from '../glance/upstream.ts';
-import { endToEndHeaders, type RawHeaders } from '../headers.ts';
+import { endToEndHeaders } from '../headers.ts';
+import { freeBuffer, Tee } from '../tee.ts';
+import type { ClientBody } from './client-body.ts';
+import type { Seeding } from './seeding.ts';
+
+/** One upload, as both ways of passing it on see it. */
+export interface Upload {
+  readonly exchange: Exchange;
+  readonly client: ClientBody;
+  /** What Glance said of the image before; undefined where it did not say. */
+  readonly shown: ShownImage | undefined;
+  /** Asks Glance what the image is now, with the client's headers. */
+  readonly show: (waiting: { readonly signal: AbortSignal }) => Promise<ShownImage>;
+  /** Begins to seed the image from bytes that pass by. Not before the last one has ended. */
+  readonly seed: (
+    record: ImageRecord,
+    bytes: AsyncIterable<Uint8Array>,
+    onDone?: (bytes: Uint8Array) => void,
+  ) => Seeding;
+  /** Runs when the client has its answer and the seeding has ended. */
+  readonly onEnd: (run: () => Promise<void>) => void;
+}
+
+/** Passes the data on as it comes. */
+export async function streamUpload(deps: HandlerDeps, upload: Upload, source: UploadSource): Promise<PutAnswer> {
+  const { exchange, client, shown, seed } = upload;
+  const { overflow, load, numbers } = deps;
+  if (client.isEmpty) return await putImage(deps, exchange, undefined);
+  const openFile = overflow && (() => overflow.create(undefined));
+  const teeOptions = { maxAheadBytes: numbers.teeBytes, onDone: freeBuffer };
+  const tee = shown?.record && new Tee(source.read(), { openFile, load }, teeOptions);
+  if (tee && shown?.record) void seed(shown.record, tee.second, tee.done).ended.then(() => tee.close());
+  try {
+    return await putImage(deps, exchange, {
+      read: () => tee?.first ?? source.read(),
+      stop: (reason) => source.stop(reason),
+      onDone: tee?.done ?? freeBuffer,
+    });
+  } finally {
+    tee?.drop(new GatewayError('GATEWAY_TEE_DROPPED', 'the upload has ended'));
+  }
+}
 
 /** The data of an image, wherever it comes from. */
 export interface UploadSource {
+  /** Called with each buffer that is sent and no longer needed here. */
+  readonly onDone?: (bytes: Uint8Array) => void;
   /** From its beginning, unless it can be read once only. */
   read(): AsyncIterable<Uint8Array>;
   /** Ends a `read` that waits: it rejects with `reason`. */
   stop(reason: unknown): void;
-}
-
-export interface PutRequest {
-  readonly path: string;
-  /** The client's. */
-  readonly rawHeaders: RawHeaders;
-  /** Undefined where the client sends nothing. */
-  readonly source: UploadSource | undefined;
-  /** Called with each buffer that is sent and no longer needed here. */
-  readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
-  readonly signal: AbortSignal;
-  /** Glance has got everything; only its answer is missing. */
-  readonly onSent?: () => void;
 }
 
 /** Glance's answer, whole. */
@@ -32,15 +65,20 @@ export interface PutAnswer {
 /**
  * Tries once to send an image's data to Glance. The source is read only when Glance has answered `100 Continue`, or
  * nothing for `continueMs`, since Glance refuses most uploads by their headers. If Glance answers before the end, the
- * source is stopped.
+ * source is stopped. `source` is undefined if the client sends no body.
  * @throws GatewayError as Upstream.request and readAnswer; GATEWAY_BAD_ANSWER if Glance reports success without having
  * received all; GATEWAY_STALLED if it does not answer within `uploadAnswerMs`; the error of the source
  */
-export async function putImage(deps: GlanceDeps, request: PutRequest, expects = true): Promise<PutAnswer> {
+export async function putImage(
+  deps: GlanceDeps,
+  exchange: Exchange,
+  source: UploadSource | undefined,
+  expects = true,
+): Promise<PutAnswer> {
   const { upstream, clock, numbers } = deps;
-  const { path, rawHeaders, source } = request;
+  const { url: path = '', rawHeaders } = exchange.request;
   const ending = new AbortController();
-  const signal = AbortSignal.any([request.signal, ending.signal]);
+  const { signal } = ending;
   const going = Promise.withResolvers<void>();
   going.promise.catch(() => {}); // an unused promise must not end the process
   const sent = Promise.withResolvers<void>();
@@ -54,7 +92,6 @@ export async function putImage(deps: GlanceDeps, request: PutRequest, expects = 
   const onSent = (): void => {
     hasSent = true;
     sent.resolve();
-    request.onSent?.();
     cancelAnswer = clock.after(numbers.uploadAnswerMs, () => {
       const message = `Glance received the whole image, but did not answer for ${numbers.uploadAnswerMs / 1000} s`;
       ending.abort(new GatewayError('GATEWAY_STALLED', message));
@@ -65,6 +102,17 @@ export async function putImage(deps: GlanceDeps, request: PutRequest, expects = 
     yield* from.read();
     onSent();
   };
+  // If the client leaves in the middle, the upload ends and Glance resets the image to queued. If Glance has received
+  // everything, it accepts the image in any case, so its answer is still awaited.
+  let cancelGrace: (() => void) | undefined;
+  const onAbort = (): void => {
+    const end = (): void => ending.abort(exchange.signal.reason);
+    if (hasSent && errorCode(exchange.signal.reason) === 'GATEWAY_CLIENT_GONE')
+      cancelGrace = clock.after(numbers.stallMs, end);
+    else end();
+  };
+  if (exchange.signal.aborted) onAbort();
+  else exchange.signal.addEventListener('abort', onAbort);
   const cancelWait = clock.after(expects ? numbers.continueMs : 0, go);
   try {
     const answer = await upstream.request({
@@ -75,15 +123,15 @@ export async function putImage(deps: GlanceDeps, request: PutRequest, expects = 
         ...(source && expects ? ['Expect', '100-continue'] : []),
       ],
       body: source && bytes(source),
-      onDone: request.onDone,
+      onDone: source?.onDone,
       signal,
       onContinue: go,
     });
-    // 100 Continue is a hop's affair, and a server of HTTP/1.0 between us and Glance may refuse to hear of it.
+    // An HTTP/1.0 proxy in front of Glance may refuse `Expect`.
     if (answer.status === 417 && source && expects && !wasAsked) {
       answer.body.destroy();
       going.reject(new GatewayError('GATEWAY_BAD_ANSWER', 'Glance or a proxy does not support 100-continue'));
-      return await putImage(deps, request, false);
+      return await putImage(deps, exchange, source, false);
     }
     const body = await readAnswer(deps, answer);
     if (source && !hasSent && answer.status < 300) {
@@ -97,6 +145,8 @@ export async function putImage(deps: GlanceDeps, request: PutRequest, expects = 
     }
     return { answer, body };
   } finally {
+    exchange.signal.removeEventListener('abort', onAbort);
+    cancelGrace?.();
     cancelWait();
     cancelAnswer?.();
     if (!hasSent) {

@@ -5,9 +5,8 @@ import { errorCode } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
 import type { Spool, SpoolFile } from '../spool.ts';
 import { tokenExpires } from '../token-expiry.ts';
-import { putImage, type PutAnswer, type UploadSource } from './put-image.ts';
+import { putImage, streamUpload, type PutAnswer, type Upload, type UploadSource } from './put-image.ts';
 import type { Seeding } from './seeding.ts';
-import { leavingSignal, streamUpload, type Upload } from './stream-upload.ts';
 
 type SpoolUploadDeps = HandlerDeps & { readonly spool: Spool };
 
@@ -118,7 +117,7 @@ async function deliver(
 ): Promise<PutAnswer> {
   const { clock, random, logger, numbers } = deps;
   const { exchange, show, seed } = upload;
-  const { request, route, signal } = exchange;
+  const { route, signal } = exchange;
   const endMs = clock.now() + numbers.spoolRetryMs;
   let isSeeding = seeding !== undefined;
   for (let attempt = 1; ; attempt += 1) {
@@ -128,25 +127,16 @@ async function deliver(
       isSeeding = true; // Glance was away when the upload began
       seed(shown.record, file.read());
     }
-    const leaving = leavingSignal(deps, signal);
     let put: PutAnswer | undefined;
     let failure: unknown;
     try {
-      put = await putImage(deps, {
-        path: request.url ?? '',
-        rawHeaders: request.rawHeaders,
-        source: { read: () => file.read(), stop: () => {} },
-        signal: leaving.signal,
-        onSent: () => leaving.stay(),
-      });
+      put = await putImage(deps, exchange, { read: () => file.read(), stop: () => {} });
       // A try of ours that Glance did take, or has not cleared away yet, is in the way of this one.
       if (put.answer.status === 409 && attempt > 1) put = await afterConflict(upload, file, put);
       if (put && !AWAY.has(put.answer.status)) return put;
     } catch (error) {
       if (signal.aborted || !BROKEN_OFF.has(errorCode(error) ?? '')) throw error;
       failure = error;
-    } finally {
-      leaving.end();
     }
     const pauseMs =
       (0.5 + random.next() / 2) *

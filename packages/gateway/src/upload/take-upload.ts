@@ -10,11 +10,10 @@ import { GatewayError } from '../gateway-error.ts';
 import { askBefore, showImage } from '../glance/image-record.ts';
 import { answerError, writeHeadOf } from '../respond.ts';
 import { createClientBody, type ClientBody } from './client-body.ts';
-import type { PutAnswer } from './put-image.ts';
+import { streamUpload, type PutAnswer, type Upload } from './put-image.ts';
 import { uploadAnswer, type UploadMark } from './repeated-uploads.ts';
 import { startSeeding, type Seeding, type SeedingEnd } from './seeding.ts';
 import { spoolUpload } from './spool-upload.ts';
-import { streamUpload, type Upload } from './stream-upload.ts';
 
 const NOT_SEEDED: SeedingEnd = { isSeeded: false, reason: undefined };
 
