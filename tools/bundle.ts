@@ -20,7 +20,7 @@ const root = join(import.meta.dirname, '..');
 
 const ENTRIES: Readonly<Record<string, string>> = {
   quarry: 'packages/daemon/src/main.ts',
-  // started by packages/image/src/threads/start-thread.ts, which looks for them beside itself
+  // started by packages/image/src/threads/compute.ts, which looks for them beside itself
   'compute-worker': 'packages/image/src/threads/compute-worker.ts',
   'hash-worker': 'packages/image/src/threads/hash-worker.ts',
 };

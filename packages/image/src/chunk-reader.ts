@@ -1,11 +1,35 @@
-import { addChunk, addRun, chunkDigest, chunkLength, createChunkSet, digestEquals, digestOf } from '@quarry/content';
-import { hasChunk, minus } from '@quarry/content';
-import type { ChunkSet, Manifest, PackDescriptor, PackId, PackStore, PackWant, PieceSource } from '@quarry/content';
-import type { Swarm } from '@quarry/content';
-import type { Logger } from '@quarry/runtime';
-import { errorCode } from '@quarry/runtime';
+import {
+  addChunk,
+  addRun,
+  chunkDigest,
+  chunkLength,
+  chunkOffset,
+  createChunkSet,
+  digestEquals,
+  digestOf,
+  fullPieceMask,
+  hasChunk,
+  limits,
+  maskedBytes,
+  minus,
+  pieceChunks,
+} from '@quarry/content';
+import type {
+  ChunkSet,
+  LentPart,
+  Manifest,
+  PackDescriptor,
+  PackId,
+  PackStore,
+  PackWant,
+  PieceSource,
+  Swarm,
+} from '@quarry/content';
+import { errorCode, type Logger, type Waiting } from '@quarry/runtime';
 import { ImageError, messageOf, storeFailure } from './image-error.ts';
 import type { ImageStep, StepPart } from './image-steps.ts';
+import type { Compute } from './threads/compute.ts';
+import type { CopyPart } from './threads/copy-chunks.ts';
 
 /** Chunks of a part that cannot be used as they are. */
 interface Problem {
@@ -112,7 +136,7 @@ function addNeeds(chunks: ChunkSet, { extents, packs }: Manifest, pack: PackId):
 }
 
 /** Hashes each chunk of `bytes`; the numbers of those that do not have their digest. */
-export function badChunks(part: StepPart, bytes: Uint8Array): number[] {
+function badChunks(part: StepPart, bytes: Uint8Array): number[] {
   const { descriptor, firstChunk, count } = part;
   const bad: number[] = [];
   let at = 0;
@@ -137,4 +161,76 @@ function unhealed(descriptor: PackDescriptor, chunks: readonly number[], problem
   return problem.kind === 'absent'
     ? new ImageError('IMAGE_CHUNKS_ABSENT', `the store does not have ${which}. ${advice}`, options)
     : new ImageError('IMAGE_CHUNK_BAD', `the store has damaged data for ${which}. ${advice}`, options);
+}
+
+/**
+ * Copies a step from the store's file into the image's file on another thread, which hashes every chunk. False if it
+ * failed for any reason; a part may have been written then.
+ */
+export function copyLent(
+  deps: { readonly store: Pick<PackStore, 'lendChunks'>; readonly compute: Pick<Compute, 'copy'> },
+  step: ImageStep,
+  to: number,
+  options: Waiting,
+): Promise<boolean> {
+  const copy = (from: number, parts: readonly CopyPart[]): Promise<boolean | undefined> =>
+    deps.compute.copy({ from, to, parts });
+  return eachLent(deps.store, step, step.offset, copy, options);
+}
+
+/** Reads a step into shared memory (exactly step.length bytes) on another thread, likewise. */
+export function readLent(
+  deps: { readonly store: Pick<PackStore, 'lendChunks'>; readonly compute: Pick<Compute, 'read'> },
+  step: ImageStep,
+  into: Uint8Array,
+  options: Waiting,
+): Promise<boolean> {
+  const read = (from: number, parts: readonly CopyPart[]): Promise<boolean | undefined> =>
+    deps.compute.read({ from, into, parts });
+  return eachLent(deps.store, step, 0, read, options);
+}
+
+/** `start` is where the step goes. */
+async function eachLent(
+  store: Pick<PackStore, 'lendChunks'>,
+  step: ImageStep,
+  start: number,
+  take: (from: number, parts: readonly CopyPart[]) => Promise<boolean | undefined>,
+  options: Waiting,
+): Promise<boolean> {
+  const takePart = async (part: StepPart): Promise<boolean> => {
+    const { descriptor, firstChunk, count } = part;
+    const copied = await store.lendChunks?.(
+      descriptor.id,
+      firstChunk,
+      count,
+      ({ fd, parts }) => {
+        const offset = start + part.at - chunkOffset(descriptor, firstChunk);
+        return take(
+          fd,
+          parts.map((lent) => copyPartOf(descriptor, lent, offset)),
+        );
+      },
+      options,
+    );
+    return copied ?? false;
+  };
+  const results = await Promise.allSettled(step.parts.map(takePart));
+  return results.every((result) => result.status === 'fulfilled' && result.value);
+}
+
+/** `offset` is where the pack's first byte would go. */
+function copyPartOf(descriptor: PackDescriptor, lent: LentPart, offset: number): CopyPart {
+  const { firstChunk, count, position, frameBytes } = lent;
+  const digests = new Uint8Array(count * limits.digestBytes);
+  const lengths = Array.from({ length: count }, (_, i) => {
+    digests.set(chunkDigest(descriptor, firstChunk + i), i * limits.digestBytes);
+    return chunkLength(descriptor, firstChunk + i);
+  });
+  const start = chunkOffset(descriptor, firstChunk);
+  const shared = { position, frameBytes, lengths, digests, offset: offset + start };
+  if (frameBytes === 0) return { ...shared, plainBytes: 0, skippedBytes: 0 };
+  const piece = Math.floor(firstChunk / descriptor.chunksPerPiece);
+  const plainBytes = maskedBytes(descriptor, piece, fullPieceMask(descriptor, piece));
+  return { ...shared, plainBytes, skippedBytes: start - chunkOffset(descriptor, pieceChunks(descriptor, piece).first) };
 }

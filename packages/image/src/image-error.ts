@@ -33,8 +33,6 @@ export type ImageErrorCode =
   | 'IMAGE_DESTINATION_EXISTS'
   /** The destination cannot be written. `details.systemCode` has the reason. */
   | 'IMAGE_DESTINATION_UNUSABLE'
-  /** A file is not the expected image. `details.offset` is the first chunk that differs. */
-  | 'IMAGE_FILE_DIFFERS'
   /** No host and no origin sent the next bytes in time. */
   | 'IMAGE_STALLED'
   /** The requested part is outside of the image. */

@@ -1,7 +1,28 @@
-import { chunkLength } from '@quarry/content';
-import type { Manifest, PackDescriptor } from '@quarry/content';
-import type { DescriptorCache } from './descriptor-cache.ts';
-import { ImageError } from './image-error.ts';
+import { chunkLength, packMisuse } from '@quarry/content';
+import type { Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import type { Waiting } from '@quarry/runtime';
+import { ImageError, storeFailure } from './image-error.ts';
+import { imageDefaults } from './options.ts';
+
+/** Bytes [from, to) of an image. */
+export interface ImageRange {
+  readonly from: number;
+  readonly to: number;
+}
+
+/** `length` bytes from `offset` on; default: all of them. @throws ImageError IMAGE_BAD_RANGE */
+export function rangeOf(
+  imageBytes: number,
+  options: { readonly offset?: number | undefined; readonly length?: number | undefined } = {},
+): ImageRange {
+  const { offset = 0, length = imageBytes - offset } = options;
+  const to = offset + length;
+  if (Number.isSafeInteger(offset) && Number.isSafeInteger(length) && offset >= 0 && length >= 0 && to <= imageBytes) {
+    return { from: offset, to };
+  }
+  const message = `an image of ${imageBytes} bytes has no range of ${length} bytes at ${offset}`;
+  throw new ImageError('IMAGE_BAD_RANGE', message, { details: { offset, length, imageBytes } });
+}
 
 /**
  * A part of an image that is read at once: zeros of any length, or chunks that lie next to each other in the image,
@@ -12,6 +33,11 @@ export interface ImageStep {
   readonly length: number;
   /** Empty: zeros. */
   readonly parts: readonly StepPart[];
+}
+
+/** A step whose chunks were read and hashed. `bytes` is undefined for zeros. */
+export interface VerifiedStep extends Omit<ImageStep, 'parts'> {
+  readonly bytes: Uint8Array | undefined;
 }
 
 /** Consecutive chunks of one pack. */
@@ -25,16 +51,15 @@ export interface StepPart {
 }
 
 /**
- * Divides an image into steps of at most `maxBytes` of data (but at least one chunk), from the chunk with byte `from`
+ * Divides an image into steps of at most `stepBytes` of data (but at least one chunk), from the chunk with byte `from`
  * to the one with byte `to - 1`. Checks that the manifest fits its packs. @throws ImageError IMAGE_BAD_MANIFEST, and
- * the errors of the cache
+ * the errors of `descriptorOf`
  */
 export async function* imageSteps(
   manifest: Manifest,
-  descriptors: DescriptorCache,
-  options: { readonly maxBytes: number; readonly from: number; readonly to: number },
+  descriptorOf: (pack: PackId) => PackDescriptor | Promise<PackDescriptor>,
+  { from, to }: ImageRange = rangeOf(manifest.imageBytes),
 ): AsyncGenerator<ImageStep, void, undefined> {
-  const { maxBytes, from, to } = options;
   const { offsets, packs, firstChunks, chunkCounts } = manifest.extents;
   let parts: StepPart[] = [];
   let start = 0;
@@ -55,7 +80,7 @@ export async function* imageSteps(
       yield { offset, length: end - offset, parts: [] };
       continue;
     }
-    const descriptor = await descriptors.get(pack);
+    const descriptor = await descriptorOf(pack);
     const first = firstChunks[extent] ?? 0;
     const count = chunkCounts[extent] ?? 0;
     checkExtent(manifest, descriptor, { index: extent, first, count, length: end - offset });
@@ -65,7 +90,7 @@ export async function* imageSteps(
       if (at + bytes > from) {
         // A piece is decoded as a whole: one that lay in two steps would be decoded twice.
         const together = chunk % descriptor.chunksPerPiece === 0 ? pieceBytes(descriptor, chunk, first + count) : bytes;
-        if (length > 0 && length + together > maxBytes) yield takeStep();
+        if (length > 0 && length + together > imageDefaults.stepBytes) yield takeStep();
         if (length === 0) start = at;
         addToParts(parts, { descriptor, firstChunk: chunk, count: 1, at: length, length: bytes });
         length += bytes;
@@ -114,4 +139,43 @@ function checkExtent(
   throw new ImageError('IMAGE_BAD_MANIFEST', message, {
     details: { manifest: manifest.id, pack: descriptor.id, extent: extent.index },
   });
+}
+
+/**
+ * Looks up descriptors in the store, and keeps the most recently used ones in memory.
+ * @throws ImageError IMAGE_UNKNOWN_PARTS if the store does not know the pack, and as checkUse
+ */
+export function createDescriptorCache(
+  deps: { readonly store: Pick<PackStore, 'findPack'> },
+  manifest: Manifest,
+  options: Waiting = {},
+): (pack: PackId) => Promise<PackDescriptor> {
+  const { signal } = options;
+  const kept = new Map<PackId, PackDescriptor>();
+  const load = async (pack: PackId): Promise<PackDescriptor> => {
+    const descriptor = await deps.store.findPack(pack, { signal }).catch((error: unknown) => {
+      throw storeFailure('a pack was looked up', error, signal);
+    });
+    const details = { manifest: manifest.id, pack };
+    if (!descriptor) {
+      const message = `the store does not have pack ${pack} of manifest ${manifest.id}. Download the image first`;
+      throw new ImageError('IMAGE_UNKNOWN_PARTS', message, { details });
+    }
+    return checkUse(manifest, descriptor);
+  };
+  return async (pack) => {
+    const descriptor = kept.get(pack) ?? (await load(pack));
+    kept.delete(pack);
+    kept.set(pack, descriptor);
+    const [oldest] = kept.keys();
+    if (kept.size > imageDefaults.maxDescriptorsInMemory && oldest !== undefined) kept.delete(oldest);
+    return descriptor;
+  };
+}
+
+/** Returns the descriptor. @throws ImageError IMAGE_BAD_MANIFEST if the image may not use this pack */
+export function checkUse(manifest: Manifest, descriptor: PackDescriptor): PackDescriptor {
+  const misuse = packMisuse(manifest, descriptor);
+  if (misuse === undefined) return descriptor;
+  throw new ImageError('IMAGE_BAD_MANIFEST', misuse, { details: { manifest: manifest.id, pack: descriptor.id } });
 }

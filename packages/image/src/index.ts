@@ -1,19 +1,34 @@
 /**
- * image: images to packs and back. `ingestImage` cuts an image and publishes it. `fetchImage` gets its chunks onto this
- * host. `rebuildImage` and `readImage` put it together again and hash every chunk. Uses only ports.
+ * image: images to packs and back. Uses only ports.
+ * - ingest/ cuts an image into chunks, stores them and publishes the image.
+ * - fetch/ finds an image and gets its chunks onto this host.
+ * - file/ writes a fetched image to a file.
+ * - stream/ reads an image in order while it is fetched, for the gateway.
+ * - threads/ hashes, compresses and copies on other threads.
  */
-export { openSharedRead } from './await-turn.ts';
-export { openChunkedImage } from './chunked-image.ts';
-export type { ChunkedImage } from './chunked-image.ts';
-export type { StreamDeps } from './stream-image.ts';
-export { digestImage } from './digest-image.ts';
-export type { DigestedBatch, DigestedImage } from './digest-image.ts';
-export { ImageError } from './image-error.ts';
-export type { ImageErrorCode } from './image-error.ts';
-export { handOverImage } from './image-file.ts';
-export { ingestFromOrigin } from './ingest-from-origin.ts';
-export type { OriginIngestOptions } from './ingest-from-origin.ts';
-export { ingestImage } from './ingest-image.ts';
+export type { ChunkReaderDeps } from './chunk-reader.ts';
+export { openSharedRead } from './fetch/await-turn.ts';
+export type { Trust } from './fetch/choose-record.ts';
+export { fetchImage } from './fetch/fetch-image.ts';
+export type {
+  FetchedImage,
+  FetchImageDeps,
+  FetchImageOptions,
+  FetchImageProgress,
+  FetchImageReport,
+} from './fetch/fetch-image.ts';
+export { originPieceSource } from './fetch/origin-piece-source.ts';
+export { planFetch, type FetchPlan, type LocalCopy, type PackCopies } from './fetch/plan-fetch.ts';
+export { checkRoom, findDestination } from './file/destination.ts';
+export { createPartFile, type PartFile } from './file/part-file.ts';
+export { handOverImage, rebuildImage, sendImage } from './file/rebuild-image.ts';
+export type { RebuildDeps, RebuildOptions, RebuildProgress, RebuildReport } from './file/rebuild-image.ts';
+export { ImageError, type ImageErrorCode } from './image-error.ts';
+export { dataBytesOf } from './image-layout.ts';
+export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/cut-image.ts';
+export { ingestFromOrigin, openSparse } from './ingest/ingest-from-origin.ts';
+export type { OriginIngestOptions, SparseSource } from './ingest/ingest-from-origin.ts';
+export { ingestImage } from './ingest/ingest-image.ts';
 export type {
   ImageSource,
   IngestDeps,
@@ -22,36 +37,11 @@ export type {
   IngestReport,
   IngestResult,
   SeenImage,
-} from './ingest-image.ts';
-export { createCompute } from './threads/compute.ts';
-export type { Compute, ComputeOptions } from './threads/compute.ts';
+} from './ingest/ingest-image.ts';
 export { imageDefaults } from './options.ts';
-export type { ImageDefaults } from './options.ts';
-export { openSparse } from './sparse-source.ts';
-export type { SparseSource } from './sparse-source.ts';
-export { readImage } from './read-image.ts';
-export type { ReadOptions } from './read-image.ts';
-export { rebuildImage } from './rebuild-image.ts';
-export type { RebuildDeps, RebuildOptions, RebuildProgress, RebuildReport } from './rebuild-image.ts';
-export { checkRoom, createPartFile, dataBytesOf, findDestination } from './part-file.ts';
-export type { PartFile } from './part-file.ts';
-export { sendImage } from './send-image.ts';
-export { openImage } from './open-image.ts';
-export type { OpenedImage, OpenImageDeps, OpenImageOptions, OpenTarget } from './open-image.ts';
-export { removeImage, removeUnnamedPacks } from './remove-image.ts';
-export type { RemovedImage } from './remove-image.ts';
-export { verifyImageFile } from './verify-image-file.ts';
-export type { ChunkReaderDeps } from './chunk-reader.ts';
-export type { Trust } from './choose-record.ts';
-export { fetchImage } from './fetch-image.ts';
-export type {
-  FetchedImage,
-  FetchImageDeps,
-  FetchImageOptions,
-  FetchImageProgress,
-  FetchImageReport,
-} from './fetch-image.ts';
-export { originPieceSource } from './origin-piece-source.ts';
-export { packsUsedOnlyBy } from './packs-used-only-by.ts';
-export { planFetch } from './plan-fetch.ts';
-export type { FetchPlan, LocalCopy, PackCopies } from './plan-fetch.ts';
+export { packsUsedOnlyBy, removeImage, removeUnnamedPacks, type RemovedImage } from './remove-image.ts';
+export { openChunkedImage, type ChunkedImage } from './stream/chunked-image.ts';
+export { openImage } from './stream/open-image.ts';
+export type { OpenedImage, OpenImageDeps, OpenImageOptions, OpenTarget } from './stream/open-image.ts';
+export type { StreamDeps } from './stream/stream-image.ts';
+export { createCompute, type Compute, type ComputeOptions } from './threads/compute.ts';

@@ -7,7 +7,7 @@ import type {
   PackId,
   PackStore,
 } from '@quarry/content';
-import { packsUsedOnlyBy, withoutThoseInUse } from './packs-used-only-by.ts';
+import type { Waiting } from '@quarry/runtime';
 
 export interface RemovedImage {
   /** Records that went. */
@@ -52,7 +52,7 @@ export async function removeImage(
  */
 export async function removeUnnamedPacks(
   { store, catalog }: { readonly store: Pick<PackStore, 'evict' | 'inventory'>; readonly catalog: ImageCatalog },
-  options: { readonly signal?: AbortSignal | undefined } = {},
+  options: Waiting = {},
 ): Promise<EvictionReport> {
   const packs = Array.from(store.inventory(), ({ pack }) => pack);
   const unnamed = new Set<PackId>();
@@ -69,4 +69,34 @@ export async function removeUnnamedPacks(
   } finally {
     forget();
   }
+}
+
+/** The packs of these manifests that no other manifest uses of which the catalog has a record. Unknown manifests have none. */
+export async function packsUsedOnlyBy(
+  catalog: Pick<ImageCatalog, 'findManifest' | 'listRecords'>,
+  manifests: Iterable<ManifestId>,
+  options: Waiting = {},
+): Promise<readonly PackId[]> {
+  const ids = new Set(manifests);
+  const packs = new Set<PackId>();
+  for (const id of ids) for (const pack of (await catalog.findManifest(id, options))?.packs ?? []) packs.add(pack);
+  return withoutThoseInUse(catalog, packs, { ...options, exceptManifests: ids });
+}
+
+/** Those of the packs that no manifest with a record uses, apart from the exceptions. One manifest at a time is in memory. */
+export async function withoutThoseInUse(
+  catalog: Pick<ImageCatalog, 'findManifest' | 'listRecords'>,
+  packs: Iterable<PackId>,
+  options: Waiting & { readonly exceptManifests?: ReadonlySet<ManifestId> } = {},
+): Promise<readonly PackId[]> {
+  const { signal } = options;
+  const unused = new Set(packs);
+  const seen = new Set(options.exceptManifests);
+  for await (const { manifest: id } of catalog.listRecords({ signal })) {
+    if (unused.size === 0) break;
+    if (seen.has(id)) continue;
+    seen.add(id);
+    for (const pack of (await catalog.findManifest(id, { signal }))?.packs ?? []) unused.delete(pack);
+  }
+  return [...unused];
 }

@@ -2,7 +2,7 @@
 import { domain, publicDomain } from '@quarry/content';
 import type { FinishedPack, ImageReads } from '@quarry/content';
 import { expect, test } from 'vitest';
-import { awaitTurn, openSharedRead } from '../src/await-turn.ts';
+import { awaitTurn, openSharedRead } from '../src/fetch/await-turn.ts';
 import { createFetchNode } from './support/fetch-node.ts';
 import type { FetchNode } from './support/fetch-node.ts';
 import { image, opened, seederOf, settle, targetOf } from './support/open-images.ts';

@@ -2,11 +2,11 @@ import { cdc64k, createManifestBuilder, limits, publicDomain } from '@quarry/con
 import type { ManifestBuilder, PackStore } from '@quarry/content';
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
-import { createChunkPlacer } from '../src/chunk-placer.ts';
+import { ChunkPlacer } from '../src/ingest/chunk-placer.ts';
 import { createCompute } from '../src/threads/compute.ts';
 
 const compute = createCompute({ maxThreads: 0 });
-const options = { domain: publicDomain, domains: [publicDomain] };
+const options = { domain: publicDomain };
 
 /** Eight bytes that no other number has. */
 function chunk(number: number): Buffer {
@@ -48,7 +48,7 @@ describe('a chunk placer', () => {
       while (store.usage().packs === 0) await new Promise((resolve) => setImmediate(resolve));
       await new Promise((resolve) => setImmediate(resolve));
     };
-    const placer = createChunkPlacer({ store: slowToAnswer(store, untilFinished), compute }, options);
+    const placer = new ChunkPlacer({ store: slowToAnswer(store, untilFinished), compute }, options);
     for (let number = 0; number < limits.maxChunksPerPack; number += 1) placer.add([chunk(number)]);
     await placer.endBatch(() => {});
     placer.add([chunk(7)]); // asked for while its pack is not yet begun
@@ -63,7 +63,7 @@ describe('a chunk placer', () => {
 
   test('goes on from pack to pack, and finds again what lies in each of them', async () => {
     const store = createMemoryPackStore();
-    const placer = createChunkPlacer({ store, compute }, options);
+    const placer = new ChunkPlacer({ store, compute }, options);
     const numbers = [...Array.from({ length: 9000 }, (_, i) => i), 3, 5000, 8999, 4095, 4096];
     for (const [i, number] of numbers.entries()) {
       placer.add([chunk(number)]);
@@ -78,7 +78,7 @@ describe('a chunk placer', () => {
   });
 
   test('says when the bytes of a batch are no longer needed, also of one that has nothing new', async () => {
-    const placer = createChunkPlacer({ store: createMemoryPackStore(), compute }, options);
+    const placer = new ChunkPlacer({ store: createMemoryPackStore(), compute }, options);
     const written: string[] = [];
     for (const [name, number] of [
       ['new', 1],

@@ -3,8 +3,7 @@ import fc from 'fast-check';
 import { createVirtualClock } from '@quarry/runtime';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { createCompute } from '../src/threads/compute.ts';
-import type { Compute } from '../src/threads/compute.ts';
+import { createCompute, type Compute } from '../src/threads/compute.ts';
 import { noise } from './support/any-image.ts';
 
 async function anyCompute(maxThreads: number): Promise<Compute> {

@@ -1,10 +1,11 @@
 import { createHash } from 'node:crypto';
 import { imageRef, limits, publicDomain } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
-import { ingestImage, readImage, removeImage } from '../src/index.ts';
+import { ingestImage, removeImage } from '../src/index.ts';
+import { readImage } from './support/read-image.ts';
 import type { ImageSource, IngestOptions } from '../src/index.ts';
 import { diskImage, noise } from './support/any-image.ts';
-import { collect, streamOf } from './support/streams.ts';
+import { streamOf } from './support/streams.ts';
 import { anyRef, createTestNode, ingestBytes } from './support/test-node.ts';
 import type { TestNode } from './support/test-node.ts';
 
@@ -43,7 +44,7 @@ describe('an ingest that has to be confirmed', () => {
     const value = createHash('sha512').update(image).digest('hex');
     expect(seen).toEqual([{ imageBytes: image.length, hash: { algorithm: 'sha512', value } }]);
     expect(await node.catalog.findRecords(imageRef('snapshot'))).toEqual([record]);
-    expect((await collect(readImage(node, manifest))).equals(image)).toBe(true);
+    expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 
   test('leaves what was there before and nothing else when it is refused', async () => {
@@ -67,7 +68,7 @@ describe('an ingest that has to be confirmed', () => {
     const [record] = await node.catalog.findRecords(imageRef('the same'));
     const manifest = record && (await node.catalog.findManifest(record.manifest));
     if (!manifest) throw new Error('the other image is there');
-    expect((await collect(readImage(node, manifest))).equals(image)).toBe(true);
+    expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 
   test.for<readonly [string, boolean]>([
@@ -100,7 +101,7 @@ describe('an ingest that has to be confirmed', () => {
     const { manifest } = await ingest(node, streamOf(snapshot), {
       confirm: async () => expect((await removeImage(node, anyRef)).packs).toHaveLength(1),
     });
-    expect((await collect(readImage(node, manifest))).equals(snapshot)).toBe(true);
+    expect((await readImage(node, manifest)).equals(snapshot)).toBe(true);
     expect(node.store.usage().packs).toBe(2);
   });
 

@@ -4,12 +4,13 @@ import { createMemoryPackStore } from '@quarry/content/memory';
 import { createSeededRandom } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { ingestImage, readImage } from '../src/index.ts';
+import { ingestImage } from '../src/index.ts';
+import { readImage } from './support/read-image.ts';
 import type { IngestResult } from '../src/index.ts';
-import { createPackWriter } from '../src/pack-writer.ts';
+import { PackWriter } from '../src/ingest/pack-writer.ts';
 import { createCompute } from '../src/threads/compute.ts';
 import { anyImage } from './support/any-image.ts';
-import { collect, streamOf } from './support/streams.ts';
+import { streamOf } from './support/streams.ts';
 import { anyRef, createTestNode } from './support/test-node.ts';
 import type { TestNode } from './support/test-node.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
@@ -91,7 +92,7 @@ describe('a pack writer that encodes pieces', () => {
   ] as const)('stages frames that are exactly pieces in %s', async ([, chunks, isSizeKnown]) => {
     const { store, packs } = recording(createMemoryPackStore());
     let left = chunks;
-    const writer = createPackWriter(
+    const writer = new PackWriter(
       { store, compute: createCompute({ maxThreads: 0 }) },
       {
         domain: publicDomain,
@@ -130,7 +131,7 @@ describe('an ingest that encodes pieces', () => {
           const expected = await ingestImage(plainly, source);
           const { manifest, report } = await ingestEncoded({ ...encoded, compute } as TestNode, image, isSizeKnown);
           expect(manifest).toEqual(expected.manifest);
-          expect((await collect(readImage(encoded, manifest))).equals(image)).toBe(true);
+          expect((await readImage(encoded, manifest)).equals(image)).toBe(true);
           expect(expected.report).toMatchObject({ storedBytes: expected.report.newBytes, encodedPieces: 0 });
           expect(report.storedBytes).toBeLessThanOrEqual(report.newBytes);
           expect(report.storedBytes < report.newBytes).toBe(report.encodedPieces > 0);

@@ -4,11 +4,12 @@ import type { ImageHash, ImageRecord, ManifestId, PackId } from '@quarry/content
 import { createMemoryOrigin } from '@quarry/content/memory';
 import type { MemoryOriginOptions } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
-import { fetchImage, ingestImage, readImage } from '../src/index.ts';
+import { fetchImage, ingestImage } from '../src/index.ts';
+import { readImage } from './support/read-image.ts';
 import type { FetchImageProgress } from '../src/index.ts';
 import { diskImage, noise } from './support/any-image.ts';
 import { connect, createFetchNode, createKnowingPeer } from './support/fetch-node.ts';
-import { collect, streamOf } from './support/streams.ts';
+import { streamOf } from './support/streams.ts';
 import { createTurns } from './support/turns.ts';
 import { createBrokenOrigin, watchOrigin } from './support/watched-origin.ts';
 import type { WatchedOrigin } from './support/watched-origin.ts';
@@ -86,7 +87,7 @@ describe('whose word counts', () => {
       });
       const { report, manifest } = await fetchImage(node, anyRef, { ...now, ingestInto: publicDomain });
       expect(report.route).toBe('ingest');
-      expect((await collect(readImage(node, manifest))).equals(bytes)).toBe(true);
+      expect((await readImage(node, manifest)).equals(bytes)).toBe(true);
     }
   });
 
@@ -258,7 +259,7 @@ describe('where an image comes from', () => {
       bytesBySource: { local: 0, peer: 0, seeder: 0, origin: image.length },
     });
     expect(origin.reads.map(({ length }) => length / 65536)).toEqual([4, 4, 4, 4, 4]);
-    expect((await collect(readImage(node, manifest))).equals(image)).toBe(true);
+    expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 
   test('the whole stream of an origin without ranges, as the very last resort and only as far as needed', async () => {
@@ -270,7 +271,7 @@ describe('where an image comes from', () => {
     const { report } = await fetchImage(node, anyRef, now);
     expect(report.bytesBySource.origin).toBe(28 * 65536);
     expect(origin.reads).toEqual([{ offset: 0, length: long.length }]);
-    expect((await collect(readImage(node, manifest))).equals(long)).toBe(true);
+    expect((await readImage(node, manifest)).equals(long)).toBe(true);
   });
 
   test('nowhere, when peers know how it is made but nobody has all of it', async () => {
@@ -395,7 +396,7 @@ describe('the image of a project', () => {
     const node = createFetchNode(seeder, [seeder]);
     const fetched = await fetchImage(node, anyRef, now);
     expect(fetched.manifest).toEqual(manifest);
-    expect((await collect(readImage(node, fetched.manifest))).equals(image)).toBe(true);
+    expect((await readImage(node, fetched.manifest)).equals(image)).toBe(true);
     for (const [pack, secret] of manifest.secrets) expect(node.store.access(pack)).toEqual({ kind: 'secret', secret });
   });
 
@@ -413,6 +414,6 @@ describe('the image of a project', () => {
     await expect(fetchImage(connect(node, [forger], [forger]), fields.ref, now)).rejects.toMatchObject({
       code: 'IMAGE_BAD_MANIFEST',
     });
-    await expect(collect(readImage(node, forged))).rejects.toMatchObject({ code: 'IMAGE_BAD_MANIFEST' });
+    await expect(readImage(node, forged)).rejects.toMatchObject({ code: 'IMAGE_BAD_MANIFEST' });
   });
 });

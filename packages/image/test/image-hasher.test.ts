@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import type { ImageHash } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
-import { createImageHasher } from '../src/image-hasher.ts';
+import { createImageHasher } from '../src/threads/image-hasher.ts';
 import { noise } from './support/any-image.ts';
 
 const MIB = 1024 * 1024;

@@ -6,11 +6,11 @@ import { createMemoryPackStore } from '@quarry/content/memory';
 import { CodedError, createBufferStock } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { ingestImage, readImage } from '../src/index.ts';
-import { createCompute } from '../src/threads/compute.ts';
-import type { Compute } from '../src/threads/compute.ts';
+import { ingestImage } from '../src/index.ts';
+import { readImage } from './support/read-image.ts';
+import { createCompute, type Compute } from '../src/threads/compute.ts';
 import { anyImage, diskImage, noise } from './support/any-image.ts';
-import { collect, streamOf } from './support/streams.ts';
+import { streamOf } from './support/streams.ts';
 import { anyRef, createTestNode, ingestBytes } from './support/test-node.ts';
 import type { TestNode } from './support/test-node.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
@@ -30,7 +30,7 @@ describe('an ingested image', () => {
       fc.asyncProperty(anyImage, anySplit, async (image, lengths) => {
         const node = createTestNode();
         const { manifest, report } = await ingestBytes(node, image, { lengths });
-        expect((await collect(readImage(node, manifest))).equals(image)).toBe(true);
+        expect((await readImage(node, manifest)).equals(image)).toBe(true);
         expect(report.zeroBytes + report.knownBytes + report.repeatedBytes + report.newBytes).toBe(image.length);
         expect(report.newBytes).toBe(node.store.usage().presentBytes);
       }),
@@ -83,7 +83,7 @@ describe('an ingested image', () => {
         }
         const given = { ref: anyRef, domain: publicDomain, imageBytes: image.length };
         const { manifest } = await ingestImage(node, { ...given, bytes: source(), pool: spoiling });
-        expect((await collect(readImage(node, manifest))).equals(image)).toBe(true);
+        expect((await readImage(node, manifest)).equals(image)).toBe(true);
       }),
       { numRuns: propertyRuns(25) },
     );
@@ -114,7 +114,7 @@ describe('an ingested image', () => {
     const { manifest, report } = await ingestBytes(node, image);
     expect(report.chunks).toBe(chunks);
     expect(manifest.imageBytes).toBe(image.length);
-    expect((await collect(readImage(node, manifest))).equals(image)).toBe(true);
+    expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 
   test('shares what it has in common with an earlier one, in long runs', async () => {
@@ -183,7 +183,7 @@ describe('an ingested image', () => {
     expect(manifest.packs).toHaveLength(3);
     expect(manifest.secrets.size).toBe(2);
     for (const [pack, secret] of before.manifest.secrets) expect(manifest.secrets.get(pack)).toEqual(secret);
-    expect((await collect(readImage(node, manifest))).equals(image)).toBe(true);
+    expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 
   test('of a project uses no chunk of a pack of an older build, which nobody would be given', async () => {
@@ -213,7 +213,7 @@ describe('an ingested image', () => {
     const again = await ingestBytes(node, image);
     expect(again.report).toMatchObject({ knownBytes: 0, newBytes: image.length });
     expect(again.manifest.id).toBe(manifest.id);
-    expect((await collect(readImage(node, again.manifest))).equals(image)).toBe(true);
+    expect((await readImage(node, again.manifest)).equals(image)).toBe(true);
   });
 
   test('is published with a record that its publisher has signed', async () => {
@@ -255,7 +255,7 @@ describe('an ingest with several threads', () => {
     const source = { ref: anyRef, domain: publicDomain, bytes: streamOf(bytes, [100_000]), imageBytes: bytes.length };
     const node = createTestNode();
     const result = await ingestImage({ ...node, compute }, source);
-    expect((await collect(readImage(node, result.manifest))).equals(bytes)).toBe(true);
+    expect((await readImage(node, result.manifest)).equals(bytes)).toBe(true);
     return result;
   }
 

@@ -2,7 +2,7 @@ import { imageRef } from '@quarry/content';
 import type { PackDescriptor, PackStore } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { noteParts } from '../src/note-parts.ts';
+import { noteParts } from '../src/fetch/descriptors.ts';
 import { diskImage } from './support/any-image.ts';
 import { createTestNode, ingestBytes } from './support/test-node.ts';
 

@@ -4,7 +4,7 @@ import { createMemoryOrigin } from '@quarry/content/memory';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { imageDefaults, originPieceSource } from '../src/index.ts';
-import type { OriginReadOptions } from '../src/origin-piece-source.ts';
+import type { OriginReadOptions } from '../src/fetch/origin-piece-source.ts';
 import { anyImage, diskImage, noise } from './support/any-image.ts';
 import { anyRef, createTestNode, ingestBytes } from './support/test-node.ts';
 import { watchOrigin } from './support/watched-origin.ts';

@@ -2,7 +2,7 @@ import { chunkDigest, digestOf, limits, publicDomain } from '@quarry/content';
 import type { PackId } from '@quarry/content';
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
-import { createPackWriter } from '../src/pack-writer.ts';
+import { PackWriter } from '../src/ingest/pack-writer.ts';
 import { createCompute } from '../src/threads/compute.ts';
 
 const compute = createCompute({ maxThreads: 0 });
@@ -18,7 +18,7 @@ describe('a pack writer', () => {
   test('fills packs one after another, in the order in which chunks are added', async () => {
     const store = createMemoryPackStore();
     const held: PackId[] = [];
-    const writer = createPackWriter({ store, compute }, { ...options, onPack: (pack) => held.push(pack) });
+    const writer = new PackWriter({ store, compute }, { ...options, onPack: (pack) => held.push(pack) });
     const count = 2 * limits.maxChunksPerPack + 100;
     for (let number = 0; number < count; number += 1) {
       const { key, bytes, digest } = chunk(number);
@@ -41,7 +41,7 @@ describe('a pack writer', () => {
 
   test('begins with small packs where peers wait for them', async () => {
     const store = createMemoryPackStore();
-    const writer = createPackWriter({ store, compute }, { ...options, beginsSmall: true, onPack: () => {} });
+    const writer = new PackWriter({ store, compute }, { ...options, beginsSmall: true, onPack: () => {} });
     for (let number = 0; number < 4000; number += 1) {
       const { key, bytes, digest } = chunk(number);
       writer.add(key, digest, bytes, 0);
@@ -54,7 +54,7 @@ describe('a pack writer', () => {
 
   test('knows a chunk until it is told that the store does', async () => {
     const store = createMemoryPackStore();
-    const writer = createPackWriter({ store, compute }, { ...options, onPack: () => {} });
+    const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < limits.maxChunksPerPack; number += 1) {
       const { key, bytes, digest } = chunk(number);
       writer.add(key, digest, bytes, 0);
@@ -70,7 +70,7 @@ describe('a pack writer', () => {
   });
 
   test('tells when what was added is written, in order', async () => {
-    const writer = createPackWriter({ store: createMemoryPackStore(), compute }, { ...options, onPack: () => {} });
+    const writer = new PackWriter({ store: createMemoryPackStore(), compute }, { ...options, onPack: () => {} });
     const written: string[] = [];
     writer.whenWritten(() => written.push('nothing'));
     expect(written).toEqual(['nothing']);
@@ -86,7 +86,7 @@ describe('a pack writer', () => {
 
   test('leaves finished packs and drops the one that is not full when it is discarded', async () => {
     const store = createMemoryPackStore();
-    const writer = createPackWriter({ store, compute }, { ...options, onPack: () => {} });
+    const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < limits.maxChunksPerPack + 5; number += 1) {
       const { key, bytes, digest } = chunk(number);
       writer.add(key, digest, bytes, 0);
@@ -98,7 +98,7 @@ describe('a pack writer', () => {
 
   test('with nothing added makes no pack', async () => {
     const store = createMemoryPackStore();
-    const writer = createPackWriter({ store, compute }, { ...options, onPack: () => {} });
+    const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });
     expect(await writer.finish()).toEqual([]);
     expect(store.usage().packs).toBe(0);
   });

@@ -3,8 +3,7 @@ import type { PackStore } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
-import { planFetch } from '../src/plan-fetch.ts';
-import type { FetchPlan } from '../src/plan-fetch.ts';
+import { planFetch, type FetchPlan } from '../src/fetch/plan-fetch.ts';
 
 const wanted = samplePack({ seed: 1, chunkCount: 1001 });
 

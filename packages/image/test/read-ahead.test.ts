@@ -1,8 +1,7 @@
 import { createBufferStock } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { gatherBlocks } from '../src/gather-blocks.ts';
-import { readAhead } from '../src/read-ahead.ts';
+import { gatherBlocks, readAhead } from '../src/ingest/source-blocks.ts';
 import { noise } from './support/any-image.ts';
 import { collect, streamOf } from './support/streams.ts';
 

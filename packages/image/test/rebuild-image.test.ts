@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import { countChunks, createManifestBuilder, fixed64k, publicDomain } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { destinationFailure } from '../src/destination-failure.ts';
-import { checkRoom, dataBytesOf, rebuildImage, sendImage, verifyImageFile } from '../src/index.ts';
+import { destinationFailure } from '../src/file/destination.ts';
+import { checkRoom, dataBytesOf, rebuildImage, sendImage } from '../src/index.ts';
 import { diskImage, noise } from './support/any-image.ts';
 import { connect, createFetchNode, createKnowingPeer } from './support/fetch-node.ts';
 import { plantRotten } from './support/rotten-pack.ts';
@@ -71,31 +71,6 @@ describe('a rebuilt image', () => {
       onProgress: ({ rebuiltBytes }) => seen.push(rebuiltBytes / CHUNK),
     });
     expect(seen).toEqual([3, 43, 48, 55]);
-  });
-
-  test('is passed by verifyImageFile, which names the first byte of a chunk that differs', async () => {
-    const node = createTestNode();
-    const { manifest } = await ingestBytes(node, image);
-    const destination = join(directory, 'image');
-    await rebuildImage(node, manifest, destination);
-    expect(await verifyImageFile(node, manifest, destination)).toEqual({ checkedBytes: image.length });
-    for (const [at, offset] of [
-      [2 * CHUNK + 9, 2 * CHUNK],
-      [20 * CHUNK + 9, 20 * CHUNK + 9],
-    ] as const) {
-      const bad = Buffer.from(image);
-      bad[at] = 1 + (bad[at] ?? 0);
-      await writeFile(destination, bad);
-      await expect(verifyImageFile(node, manifest, destination)).rejects.toMatchObject({
-        code: 'IMAGE_FILE_DIFFERS',
-        details: { offset },
-      });
-    }
-    await writeFile(destination, image.subarray(0, -1));
-    await expect(verifyImageFile(node, manifest, destination)).rejects.toMatchObject({ code: 'IMAGE_FILE_DIFFERS' });
-    await expect(verifyImageFile(node, manifest, join(directory, 'none'))).rejects.toMatchObject({
-      code: 'IMAGE_DESTINATION_UNUSABLE',
-    });
   });
 });
 

@@ -3,7 +3,7 @@ import type { Origin, ZeroRun } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { expect, test } from 'vitest';
 import { ingestFromOrigin, ingestImage } from '../src/index.ts';
-import { planSparse } from '../src/sparse-source.ts';
+import { planSparse } from '../src/ingest/ingest-from-origin.ts';
 import { noise } from './support/any-image.ts';
 import { streamOf } from './support/streams.ts';
 import { anyRef, createTestNode } from './support/test-node.ts';

@@ -1,8 +1,8 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import type { Arrivals } from '../src/arrivals.ts';
 import type { ImageStep } from '../src/image-steps.ts';
-import { streamedSteps } from '../src/streamed-steps.ts';
+import type { Arrivals } from '../src/stream/arrivals.ts';
+import { streamedSteps } from '../src/stream/streamed-steps.ts';
 
 const STALL_MS = 10_000;
 

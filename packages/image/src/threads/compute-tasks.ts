@@ -1,7 +1,7 @@
+import { writeSync } from 'node:fs';
 import { digestOf, freeBytes, isZero } from '@quarry/content/chunk-bytes';
+import { imageDefaults } from '../options.ts';
 import type { CopyTask, ReadTask } from './copy-chunks.ts';
-import { writeViews } from './write-views.ts';
-import type { WriteFailure, WriteTask } from './write-views.ts';
 
 /** What can be done on another thread. Bytes lie in shared memory, which the thread reads where it is. */
 export type ComputeTask = DigestTask | EncodeTask | EncodeAgainTask | CopyTask | ReadTask | WriteTask;
@@ -55,9 +55,9 @@ export function perform(
     case 'encodeAgain':
       return encodeAgain(task);
     case 'copy':
-      return copy(task);
+      return import('./copy-chunks.ts').then(({ copyChunks }) => copyChunks(task));
     case 'read':
-      return read(task);
+      return import('./copy-chunks.ts').then(({ readChunks }) => readChunks(task));
     case 'write':
       return writeViews(task);
   }
@@ -104,16 +104,6 @@ function joined(parts: readonly Uint8Array[]): Uint8Array {
   return scratch.subarray(0, length);
 }
 
-async function copy(task: CopyTask): Promise<boolean> {
-  const { copyChunks } = await import('./copy-chunks.ts');
-  return copyChunks(task);
-}
-
-async function read(task: ReadTask): Promise<boolean> {
-  const { readChunks } = await import('./copy-chunks.ts');
-  return readChunks(task);
-}
-
 async function encodeAgain({ frame: whole, pieceBytes }: EncodeAgainTask): Promise<PieceBytes[]> {
   const { decodePiece, encodePiece } = await import('@quarry/content/piece-encoding');
   const plain = decodePiece(
@@ -129,4 +119,37 @@ async function encodeAgain({ frame: whole, pieceBytes }: EncodeAgainTask): Promi
   });
   freeBytes(plain);
   return pieces;
+}
+
+/** Bytes in shared memory to be written one after another. For other threads: it waits for the disk. */
+export interface WriteTask {
+  readonly kind: 'write';
+  /** File descriptors are the process's, not the thread's. */
+  readonly fd: number;
+  readonly position: number;
+  readonly parts: readonly Uint8Array[];
+}
+
+/** What the system said; errors lose their codes between threads. */
+export interface WriteFailure {
+  readonly code: string;
+  readonly message: string;
+}
+
+/** Undefined when all is written. */
+function writeViews({ fd, position, parts }: WriteTask): WriteFailure | undefined {
+  try {
+    let at = position;
+    for (const part of parts) {
+      for (let done = 0; done < part.length; ) {
+        const count = Math.min(imageDefaults.writeBytes, part.length - done);
+        done += writeSync(fd, part, done, count, at + done);
+      }
+      at += part.length;
+    }
+    return undefined;
+  } catch (error) {
+    const { code = '', message } = error as NodeJS.ErrnoException;
+    return { code, message };
+  }
 }

@@ -1,7 +1,6 @@
 // A thread behind createCompute: takes { id, task }, answers { id, reply } or { id, error }, and says 'ready' first.
 import { parentPort } from 'node:worker_threads';
-import { perform } from './compute-tasks.ts';
-import type { ComputeTask } from './compute-tasks.ts';
+import { perform, type ComputeTask } from './compute-tasks.ts';
 
 const port = parentPort;
 if (!port) throw new TypeError('compute-worker runs as a worker thread only');

@@ -1,13 +1,11 @@
 import { availableParallelism } from 'node:os';
-import { createBufferStock, createThreadPool } from '@quarry/runtime';
-import type { BufferStock, Clock, ThreadPool } from '@quarry/runtime';
+import { Worker } from 'node:worker_threads';
+import { createBufferStock, createThreadPool, type BufferStock, type Clock, type ThreadPool } from '@quarry/runtime';
 import { ImageError, messageOf } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import { DIGEST_BYTES, perform } from './compute-tasks.ts';
-import type { ComputeReplies, ComputeTask, PieceBytes } from './compute-tasks.ts';
+import type { ComputeReplies, ComputeTask, PieceBytes, WriteFailure, WriteTask } from './compute-tasks.ts';
 import type { CopyTask, ReadTask } from './copy-chunks.ts';
-import type { WriteFailure, WriteTask } from './write-views.ts';
-import { startThread } from './start-thread.ts';
 
 /**
  * Hashing, compression and copying for ingests and rebuilds: on other threads if the bytes are in shared memory and a
@@ -176,4 +174,10 @@ function adjacentRuns(chunks: readonly Uint8Array[]): { bytes: Uint8Array; reado
     } else runs.push({ bytes: chunk, lengths: [byteLength] });
   }
   return runs;
+}
+
+/** Starts a script beside this file. It is TypeScript in the sources, and JavaScript after a build or in the bundle. */
+export function startThread(script: 'compute-worker' | 'hash-worker', workerData?: unknown): Worker {
+  const extension = import.meta.url.endsWith('.ts') ? 'ts' : 'js';
+  return new Worker(new URL(`./${script}.${extension}`, import.meta.url), { workerData, name: script });
 }

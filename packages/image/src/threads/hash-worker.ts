@@ -1,7 +1,6 @@
 // The thread behind createImageHasher. Takes a HashTask, gives its buffer back when it is hashed, and at { finish } the digest.
 import { parentPort, workerData } from 'node:worker_threads';
-import { createHashing } from './hash-tasks.ts';
-import type { HashTask } from './hash-tasks.ts';
+import { createHashing, type HashTask } from './hash-tasks.ts';
 
 const port = parentPort;
 if (!port) throw new TypeError('hash-worker runs as a worker thread only');

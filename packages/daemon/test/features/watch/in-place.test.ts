@@ -3,12 +3,13 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { domain, imageRef } from '@quarry/content';
-import { createCompute, readImage, removeImage } from '@quarry/image';
+import { createCompute, removeImage } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { createRateLimit, createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
 import type { DiskStore } from '@quarry/store';
 import { afterEach, beforeEach, expect, test } from 'vitest';
+import { readImage } from '../../../../image/test/support/read-image.ts';
 import { createMetrics } from '../../../src/metrics/metrics.ts';
 import { createSeedKeeper } from '../../../src/features/watch/seed-keeper.ts';
 import type { SeedKeeper } from '../../../src/features/watch/seed-keeper.ts';
@@ -71,9 +72,7 @@ async function rebuilt(name: string): Promise<Buffer> {
   const [record] = await store.images.findRecords(imageRef(name));
   const manifest = record && (await store.images.findManifest(record.manifest));
   if (!manifest) throw new Error(`${name} is not here`);
-  const parts: Uint8Array[] = [];
-  for await (const part of readImage({ ...base, store: store.packs }, manifest)) parts.push(Uint8Array.from(part));
-  return Buffer.concat(parts);
+  return await readImage({ ...base, store: store.packs }, manifest);
 }
 
 test('images that share chunks take no room, and one outlives the file in which the other lay', async () => {

@@ -1,0 +1,83 @@
+import type { Stats } from 'node:fs';
+import { lstat, realpath, stat, statfs } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { errorCode, formatBytes } from '@quarry/runtime';
+import { ImageError, messageOf } from '../image-error.ts';
+
+/**
+ * The file that is meant, and what is there now. Symbolic links are followed, as by `cp`.
+ * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE
+ */
+export async function findDestination(
+  destination: string,
+  mayOverwrite: boolean,
+): Promise<{ readonly path: string; readonly replaced: Stats | undefined }> {
+  const failed = (cause: unknown): ImageError => destinationFailure(destination, 'checking it', cause);
+  const because = (code: string, message: string): ImageError => failed(Object.assign(new Error(message), { code }));
+  let path = destination;
+  let stats = await lstat(path).catch((cause: unknown) => {
+    if (errorCode(cause) === 'ENOENT') return undefined;
+    throw failed(cause);
+  });
+  if (!stats) {
+    await stat(dirname(path)).catch((cause: unknown) => {
+      throw failed(cause);
+    });
+    return { path, replaced: undefined };
+  }
+  if (!mayOverwrite && !stats.isDirectory()) throw destinationExists(destination);
+  if (stats.isSymbolicLink()) {
+    path = await realpath(path).catch((cause: unknown) => {
+      throw errorCode(cause) === 'ENOENT' ? because('ELOOP', 'it is a link to a missing file') : failed(cause);
+    });
+    stats = await lstat(path);
+  }
+  if (stats.isDirectory()) throw because('EISDIR', 'it is a directory');
+  if (!stats.isFile()) throw because('EINVAL', 'it is a device, a pipe or a socket');
+  return { path, replaced: stats };
+}
+
+/** Refuses before anything is written: a full disk also stops the guests and programs that write there. */
+export async function checkRoom(destination: string, neededBytes: number): Promise<void> {
+  const free = await statfs(dirname(destination)).catch((cause: unknown) => {
+    throw destinationFailure(destination, 'checking its file system', cause);
+  });
+  const freeBytes = free.bavail * free.bsize;
+  if (neededBytes <= freeBytes || free.blocks === 0) return; // some file systems do not say how large they are
+  const message = `${destination} needs ${formatBytes(neededBytes)}, but its file system has only ${formatBytes(freeBytes)} free. Free some space, or choose another file system`;
+  throw new ImageError('IMAGE_NO_SPACE', message, { details: { destination, neededBytes, freeBytes } });
+}
+
+export function destinationExists(destination: string): ImageError {
+  const message = `${destination} exists. To replace it, use --overwrite`;
+  return new ImageError('IMAGE_DESTINATION_EXISTS', message, { details: { destination } });
+}
+
+const ADVICE: Readonly<Record<string, string>> = {
+  EISDIR: 'it is a directory. Name a file in it',
+  ENOTDIR: 'a part of the path is not a directory',
+  ELOOP: 'it is a link to a missing file. Remove the link, or name the file',
+  EACCES: 'this user may not write there',
+  EPERM: 'this user may not write there',
+  EROFS: 'the file system is read-only',
+  EFBIG: 'the file is too large for this file system',
+  EINVAL: 'it is not a regular file',
+};
+
+/** What the file system said while an image was put together, as one of our errors. */
+export function destinationFailure(destination: string, doing: string, cause: unknown): ImageError {
+  const systemCode = errorCode(cause);
+  const details = { destination, systemCode };
+  if (systemCode === 'ENOSPC' || systemCode === 'EDQUOT') {
+    const message = `the disk is full, so ${destination} cannot be written. Free some space on its file system`;
+    return new ImageError('IMAGE_NO_SPACE', message, { details, cause, canRetry: true });
+  }
+  const advice =
+    systemCode === 'ENOENT'
+      ? `the directory ${dirname(destination)} does not exist`
+      : (ADVICE[systemCode ?? ''] ?? messageOf(cause));
+  return new ImageError('IMAGE_DESTINATION_UNUSABLE', `cannot write ${destination} (${doing}): ${advice}`, {
+    details,
+    cause,
+  });
+}

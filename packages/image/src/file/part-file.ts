@@ -1,0 +1,256 @@
+import { constants, type Stats } from 'node:fs';
+import { link, open, readdir, rename, unlink, type FileHandle } from 'node:fs/promises';
+import { basename, dirname, join } from 'node:path';
+import { digestHex, isZero } from '@quarry/content';
+import { errorCode, type Random } from '@quarry/runtime';
+import { ImageError } from '../image-error.ts';
+import { checkRoom, destinationExists, destinationFailure, findDestination } from './destination.ts';
+
+/** A file that takes its name only when it is whole. */
+export interface PartFile {
+  /** For who writes into it on another thread; until `publish` or `discard`, before which such writes must have ended. */
+  readonly fd: number;
+  /** Positional; calls may overlap. */
+  write(bytes: Uint8Array, offset: number): Promise<void>;
+  /**
+   * Replaces the part file by a whole file of the store. Returns false if that is impossible, for example because the
+   * file is on another file system. Then the part file stays as it is.
+   */
+  adopt(path: string): Promise<boolean>;
+  /** Makes everything durable (unless told otherwise) and gives the file its name. */
+  publish(): Promise<void>;
+  /** Removes the file; idempotent, does nothing after `publish`, never rejects. */
+  discard(): Promise<void>;
+}
+
+export interface PartFileOptions {
+  readonly fileBytes: number;
+  /** Bytes that will be written. The rest of the file stays a hole. */
+  readonly dataBytes: number;
+  readonly mayOverwrite: boolean;
+  readonly isDurable: boolean;
+}
+
+/** NAME_MAX of every file system that matters. */
+const MAX_NAME_BYTES = 255;
+const RANDOM_BYTES = 6;
+const MAX_PID_DIGITS = 7;
+const COPY_BYTES = 64 * 1024;
+/** Unit of `Stats.blocks`. */
+const STAT_BLOCK_BYTES = 512;
+/** Files that this process is writing. */
+const active = new Set<string>();
+
+/**
+ * Creates `.<name>.quarry-<pid>-<random>.part` beside the destination, a hole of the full size. Removes the files that killed runs
+ * left there for the same destination. A file that is replaced keeps its owner and mode, and a symbolic link is followed.
+ * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE
+ */
+export async function createPartFile(
+  deps: { readonly random: Random },
+  named: string,
+  options: PartFileOptions,
+): Promise<PartFile> {
+  const { path: destination, replaced } = await findDestination(named, options.mayOverwrite);
+  const directory = dirname(destination);
+  const prefix = partPrefix(basename(destination));
+  const failed = (doing: string, cause: unknown): ImageError => destinationFailure(destination, doing, cause);
+  await removeLeftovers(directory, prefix).catch((cause: unknown) => {
+    throw failed('reading its directory', cause);
+  });
+  await checkRoom(destination, options.dataBytes);
+  const random = Buffer.from(deps.random.bytes(RANDOM_BYTES)).toString('hex');
+  const path = join(directory, `${prefix}${process.pid}-${random}.part`);
+  active.add(path);
+  let file: FileHandle | undefined;
+  const discard = async (): Promise<void> => {
+    await file?.close().catch(() => {});
+    file = undefined;
+    if (active.delete(path)) await unlink(path).catch(() => {});
+  };
+  try {
+    file = await open(path, 'wx+');
+    await file.truncate(options.fileBytes);
+  } catch (cause) {
+    await discard();
+    throw failed('creating a temporary file in its directory', cause);
+  }
+  let opened = file;
+  const mustKeepFile = replaced !== undefined && !(await takeOwner(opened, replaced));
+  if (mustKeepFile) {
+    // The image is copied over the old file at the end, so both need room.
+    await checkRoom(destination, 2 * options.dataBytes - replaced.blocks * STAT_BLOCK_BYTES).catch(async (error) => {
+      await discard();
+      throw error;
+    });
+  }
+  return {
+    async adopt(from) {
+      const own = await opened.stat();
+      const whole = await openTaken(from, options.fileBytes);
+      if (!whole) return false;
+      try {
+        if (wouldLockOut(await whole.stat(), own)) throw new Error('the daemon needs the file');
+        await whole.chown(own.uid, own.gid);
+        await whole.chmod(own.mode & 0o7777);
+        await rename(from, path);
+      } catch {
+        await whole.close();
+        return false;
+      }
+      await opened.close();
+      file = whole;
+      opened = whole;
+      return true;
+    },
+    get fd() {
+      return opened.fd;
+    },
+    async write(bytes, offset) {
+      try {
+        for (let at = 0; at < bytes.length; ) {
+          const { bytesWritten } = await opened.write(bytes, at, bytes.length - at, offset + at);
+          at += bytesWritten;
+        }
+      } catch (cause) {
+        throw failed('writing', cause);
+      }
+    },
+    async publish() {
+      try {
+        if (mustKeepFile) {
+          await copyInto(opened, destination, options);
+          return await discard();
+        }
+        if (options.isDurable) await opened.sync();
+        await opened.close();
+        file = undefined;
+        await takeName(path, destination, options.mayOverwrite);
+        active.delete(path);
+        if (options.isDurable) await syncDirectory(directory);
+      } catch (cause) {
+        throw cause instanceof ImageError ? cause : failed('renaming the temporary file', cause);
+      }
+    },
+    discard,
+  };
+}
+
+/**
+ * Opens a file that a daemon hands over. A command of root must not trust the path: a hijacked daemon could name any file of
+ * this host. Returns undefined if it is not a file of a store, or has another size.
+ */
+async function openTaken(path: string, fileBytes: number): Promise<FileHandle | undefined> {
+  if (!path.endsWith('.taken')) return undefined;
+  const file = await open(path, constants.O_RDWR | constants.O_NOFOLLOW).catch(() => undefined);
+  const stats = await file?.stat();
+  if (stats?.isFile() && stats.size === fileBytes) return file;
+  await file?.close();
+  return undefined;
+}
+
+/** Whether the store has the same file under another name, and its user could not read it with the new owner and mode. */
+function wouldLockOut(taken: Stats, { uid, mode }: Stats): boolean {
+  return taken.nlink > 1 && taken.uid !== 0 && taken.uid !== uid && (mode & 0o004) === 0;
+}
+
+/** Where a name is too long to have ours around it, its digest stands for it. */
+function partPrefix(name: string): string {
+  const prefix = `.${name}.quarry-`;
+  if (Buffer.byteLength(prefix) + MAX_PID_DIGITS + 1 + 2 * RANDOM_BYTES + '.part'.length <= MAX_NAME_BYTES)
+    return prefix;
+  return `.${digestHex(Buffer.from(name)).slice(0, 32)}.quarry-`;
+}
+
+/** False: the owner of the old file cannot be given to another file, so the old one has to be written itself. */
+async function takeOwner(file: FileHandle, { uid, gid, mode }: Stats): Promise<boolean> {
+  try {
+    const own = await file.stat();
+    if (own.uid !== uid || own.gid !== gid) await file.chown(uid, gid);
+    await file.chmod(mode & 0o7777);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/**
+ * Writes the whole image over the old file, which keeps its inode. Zeros become holes. The file has its full size only at
+ * the end, and none if the copy fails, so that a part never looks like the whole image.
+ */
+async function copyInto(
+  from: FileHandle,
+  destination: string,
+  { fileBytes, isDurable }: Pick<PartFileOptions, 'fileBytes' | 'isDurable'>,
+): Promise<void> {
+  const to = await open(destination, 'r+');
+  try {
+    await to.truncate(0);
+    const buffer = Buffer.alloc(COPY_BYTES);
+    for (let at = 0; at < fileBytes; ) {
+      const { bytesRead } = await from.read(buffer, 0, COPY_BYTES, at);
+      if (bytesRead === 0) throw new Error(`the new file has only ${at} of ${fileBytes} bytes`);
+      const bytes = buffer.subarray(0, bytesRead);
+      if (!isZero(bytes))
+        for (let done = 0; done < bytesRead; )
+          done += (await to.write(bytes, done, bytesRead - done, at + done)).bytesWritten;
+      at += bytesRead;
+    }
+    await to.truncate(fileBytes);
+    if (isDurable) await to.sync();
+  } catch (error) {
+    await to.truncate(0).catch(() => {});
+    throw error;
+  } finally {
+    await to.close();
+  }
+}
+
+async function removeLeftovers(directory: string, prefix: string): Promise<void> {
+  for (const name of await readdir(directory)) {
+    const path = join(directory, name);
+    if (!name.startsWith(prefix) || !name.endsWith('.part') || active.has(path)) continue;
+    const pid = Number(/^(\d+)-/.exec(name.slice(prefix.length))?.[1] ?? 0);
+    if (pid !== process.pid && isRunning(pid)) continue;
+    await unlink(path).catch((cause: unknown) => {
+      if (errorCode(cause) !== 'ENOENT') throw cause;
+    });
+  }
+}
+
+function isRunning(pid: number): boolean {
+  if (pid === 0) return false;
+  try {
+    return process.kill(pid, 0);
+  } catch (error) {
+    return errorCode(error) === 'EPERM';
+  }
+}
+
+/**
+ * Without permission to overwrite, `link` makes the name: it fails if a file with this name was created in the
+ * meantime.
+ */
+async function takeName(path: string, destination: string, mayOverwrite: boolean): Promise<void> {
+  if (mayOverwrite) return rename(path, destination);
+  try {
+    await link(path, destination);
+  } catch (cause) {
+    const code = errorCode(cause);
+    if (code === 'EEXIST') throw destinationExists(destination);
+    if (code === 'EPERM' || code === 'ENOTSUP' || code === 'EOPNOTSUPP' || code === 'ENOSYS') {
+      return rename(path, destination); // a file system without hard links
+    }
+    throw cause;
+  }
+  await unlink(path);
+}
+
+async function syncDirectory(directory: string): Promise<void> {
+  const handle = await open(directory, 'r');
+  try {
+    await handle.sync();
+  } finally {
+    await handle.close();
+  }
+}

@@ -1,0 +1,161 @@
+// An image in the store becomes a file: this process writes it, the store hands it over, or another process writes it.
+import type { ImageExtent, ImageHash, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import type { Random, Waiting } from '@quarry/runtime';
+import type { ChunkReaderDeps } from '../chunk-reader.ts';
+import { storeFailure } from '../image-error.ts';
+import { chunkPlaces, dataBytesOf, NOWHERE } from '../image-layout.ts';
+import { createCompute, type Compute } from '../threads/compute.ts';
+import { copySteps, readSteps, writeStep } from './copy-steps.ts';
+import { createPartFile } from './part-file.ts';
+
+export interface RebuildDeps extends ChunkReaderDeps {
+  readonly random: Random;
+  /** Where chunks are hashed. Default: one of its own, which ends with the rebuild. */
+  readonly compute?: Compute | undefined;
+}
+
+export interface RebuildOptions {
+  readonly signal?: AbortSignal | undefined;
+  /** Called once per step (about 1 MiB of data, or a hole); must not throw. */
+  readonly onProgress?: ((progress: RebuildProgress) => void) | undefined;
+  /**
+   * The expected hash of the whole image. Checking it reads every byte again: for images whose publisher is not
+   * trusted, or on request.
+   */
+  readonly expectedHash?: ImageHash | undefined;
+  /** Whether an existing file may be replaced. Default false. */
+  readonly mayOverwrite?: boolean;
+  /** Whether the image is on the disk, and not only with the operating system, when this resolves. Default true. */
+  readonly isDurable?: boolean;
+}
+
+export interface RebuildProgress {
+  readonly rebuiltBytes: number;
+  readonly imageBytes: number;
+}
+
+export interface RebuildReport {
+  readonly imageBytes: number;
+  readonly writtenBytes: number;
+  readonly holeBytes: number;
+  /** Chunks that were bad or gone in the store, and fetched anew. */
+  readonly healedChunks: number;
+}
+
+/**
+ * Writes an image into a sparse file and hashes every chunk. The file gets its name only when it is complete. If the
+ * process is killed, the next run for this destination removes the hidden file that it left.
+ * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE, IMAGE_CHUNK_BAD,
+ * IMAGE_CHUNKS_ABSENT, IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST, IMAGE_HASH_MISMATCH, IMAGE_STORE_FAILED; the signal's
+ * reason
+ */
+export async function rebuildImage(
+  deps: RebuildDeps,
+  manifest: Manifest,
+  destination: string,
+  options: RebuildOptions = {},
+): Promise<RebuildReport> {
+  const { signal, expectedHash, mayOverwrite = false, isDurable = true } = options;
+  signal?.throwIfAborted();
+  const lease = deps.store.lease(manifest.packs);
+  const compute = deps.compute ?? createCompute();
+  try {
+    const fileBytes = manifest.imageBytes;
+    const file = await createPartFile(deps, destination, {
+      fileBytes,
+      dataBytes: dataBytesOf(manifest),
+      mayOverwrite,
+      isDurable,
+    });
+    try {
+      const { writtenBytes, healedChunks } = expectedHash
+        ? await readSteps(deps, manifest, options, (bytes, offset) => writeStep(file, bytes, offset))
+        : await copySteps({ ...deps, compute, file }, manifest, options);
+      signal?.throwIfAborted();
+      await file.publish();
+      return { imageBytes: fileBytes, writtenBytes, holeBytes: fileBytes - writtenBytes, healedChunks };
+    } finally {
+      await file.discard();
+    }
+  } finally {
+    lease.release();
+    if (!deps.compute) await compute.close();
+  }
+}
+
+/**
+ * Begins a file in the store into which the chunks of an image are written as they arrive, so that it need not be put together afterwards.
+ * @throws ImageError IMAGE_NO_SPACE, IMAGE_STORE_FAILED; the signal's reason
+ */
+export async function beginImageFile(
+  { store }: { readonly store: PackStore },
+  manifest: Manifest,
+  descriptorOf: (pack: PackId) => PackDescriptor,
+  { signal }: Waiting,
+): Promise<void> {
+  // A pack can only lie in the file if the image has all of its chunks.
+  const places = [...chunkPlaces(manifest, descriptorOf).values()].filter(
+    ({ positions }) => !positions.includes(NOWHERE),
+  );
+  await store.beginImage?.(extentOf(manifest), places, { signal }).catch((error: unknown) => {
+    throw storeFailure(`the file of image ${manifest.id} was begun`, error, signal);
+  });
+}
+
+/**
+ * Completes that file, or writes one, and returns a path from which the caller moves it away. What this process hashed on
+ * arrival is not read again. Undefined if the store has no files: `rebuildImage` makes one then.
+ * @throws ImageError as rebuildImage; the signal's reason
+ */
+export async function handOverImage(
+  deps: RebuildDeps,
+  manifest: Manifest,
+  { signal, expectedHash, onProgress }: Pick<RebuildOptions, 'signal' | 'expectedHash' | 'onProgress'> = {},
+): Promise<string | undefined> {
+  const { store } = deps;
+  const lease = store.lease(manifest.packs);
+  const compute = deps.compute ?? createCompute();
+  try {
+    return await store.handOverImage?.(
+      extentOf(manifest),
+      async (file) => {
+        await copySteps({ ...deps, compute, file }, manifest, { signal, onProgress });
+        if (expectedHash) await readSteps(deps, manifest, { expectedHash, signal });
+        signal?.throwIfAborted();
+      },
+      { signal },
+    );
+  } catch (error) {
+    throw storeFailure(`the file of image ${manifest.id} was completed`, error, signal);
+  } finally {
+    lease.release();
+    if (!deps.compute) await compute.close();
+  }
+}
+
+function extentOf(manifest: Manifest): ImageExtent {
+  return { name: manifest.id, imageBytes: manifest.imageBytes, dataBytes: dataBytesOf(manifest) };
+}
+
+export interface SendOptions {
+  readonly signal?: AbortSignal | undefined;
+  /** The whole image is read and hashed before the first byte is sent, because what was sent cannot be taken back. */
+  readonly expectedHash?: ImageHash | undefined;
+  /** Receives the bytes in order. Zeros are left out. The buffer is used again after the promise has resolved. */
+  readonly onData: (bytes: Uint8Array, offset: number) => Promise<void>;
+}
+
+/**
+ * Hands out an image that another process writes. Every chunk is checked first.
+ * @throws ImageError as rebuildImage, without those of a destination; what `onData` throws; the signal's reason
+ */
+export async function sendImage(deps: ChunkReaderDeps, manifest: Manifest, options: SendOptions): Promise<void> {
+  const { signal, expectedHash, onData } = options;
+  const lease = deps.store.lease(manifest.packs);
+  try {
+    if (expectedHash) await readSteps(deps, manifest, { expectedHash, signal });
+    await readSteps(deps, manifest, { signal }, onData);
+  } finally {
+    lease.release();
+  }
+}

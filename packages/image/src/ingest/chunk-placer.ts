@@ -1,0 +1,267 @@
+import { chunkDigest, digestEquals, limits, publicDomain } from '@quarry/content';
+import type { ChunkLocation, ManifestBuilder, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import { storeFailure } from '../image-error.ts';
+import { imageDefaults } from '../options.ts';
+import type { Compute } from '../threads/compute.ts';
+import type { ChunkSink } from './cut-image.ts';
+import type { IngestReport } from './ingest-image.ts';
+import { createKnownChunks, type FoundChunks, type KnownChunks } from './known-chunks.ts';
+import { PackWriter, type OwnLocation, type PackWriterOptions } from './pack-writer.ts';
+
+interface Batch {
+  readonly chunks: readonly Uint8Array[];
+  /** The question to the store, once it was asked. */
+  readonly asked: Promise<Asked>;
+  readonly onWritten: () => void;
+  readonly zeroBytes: number;
+}
+
+interface Asked {
+  /** 32 bytes for each chunk, all zero for a chunk of zeros. */
+  readonly digests: Buffer;
+  /** About those that are not zeros. */
+  readonly found: Promise<FoundChunks>;
+  /** How many of our own packs the store knew when it was asked: their chunks are in its answer, those of others are not. */
+  readonly finishedPacks: number;
+}
+
+/**
+ * Finds a place for each chunk of an image, in image order. Zeros need none. A chunk that the store has, or that this
+ * image added to a pack lately, stays there. Any other is added to a new pack. Works in batches with one question to
+ * the store for each; the next batches are looked up and hashed meanwhile. The place of a chunk depends only on the
+ * image and the store, not on the batches.
+ */
+export class ChunkPlacer implements ChunkSink {
+  readonly #deps: { readonly store: PackStore; readonly compute: Compute };
+  readonly #signal: AbortSignal | undefined;
+  readonly #known: KnownChunks;
+  readonly #writer: PackWriter;
+  readonly #ownPacks = new Set<PackId>();
+  readonly #log = new PlacementLog();
+  readonly #sums = { zeroBytes: 0, knownBytes: 0, repeatedBytes: 0, newBytes: 0, chunks: 0 };
+  readonly #pending: Batch[] = [];
+  #expected = { imageBytes: Infinity, minChunkBytes: 1 };
+  /** Position of the next chunk in the image. */
+  #position = 0;
+  /** Where the last chunk lies, if in a pack that the store knows, and that pack. */
+  #previous: { readonly location: ChunkLocation; readonly descriptor: PackDescriptor | undefined } | undefined;
+  #chunks: Uint8Array[] = [];
+  #hashing: Promise<Uint8Array>[] = [];
+
+  constructor(
+    deps: { readonly store: PackStore; readonly compute: Compute },
+    options: Omit<PackWriterOptions, 'onPack' | 'maxChunksToCome'>,
+  ) {
+    const { domain, signal } = options;
+    this.#deps = deps;
+    this.#signal = signal;
+    const domains = domain === publicDomain ? [publicDomain] : [domain, publicDomain];
+    this.#known = createKnownChunks(deps, { domains, signal });
+    this.#writer = new PackWriter(deps, {
+      ...options,
+      onPack: (pack) => {
+        this.#ownPacks.add(pack);
+        this.#known.hold(pack);
+      },
+      maxChunksToCome: () => Math.ceil((this.#expected.imageBytes - this.#position) / this.#expected.minChunkBytes) + 1,
+    });
+  }
+
+  get newBytes(): number {
+    return this.#sums.newBytes;
+  }
+
+  get newPacks(): readonly PackId[] {
+    return this.#writer.newPacks;
+  }
+
+  expect(imageBytes: number, minChunkBytes: number): void {
+    this.#expected = { imageBytes, minChunkBytes };
+  }
+
+  add(chunks: readonly Uint8Array[]): void {
+    if (chunks.length === 0) return;
+    const digests = this.#deps.compute.digests(chunks);
+    digests.catch(() => {}); // awaited when the batch is placed
+    this.#hashing.push(digests);
+    for (const chunk of chunks) this.#chunks.push(chunk);
+  }
+
+  async endBatch(onWritten: () => void, zeroBytes = 0): Promise<void> {
+    const asked = this.#ask(this.#hashing, this.#pending.at(-1)?.asked);
+    asked.catch(() => {}); // awaited when the batch is placed
+    this.#pending.push({ chunks: this.#chunks, asked, onWritten, zeroBytes });
+    this.#chunks = [];
+    this.#hashing = [];
+    while (this.#pending.length > imageDefaults.batchesUnderWay) await this.#placeFirstBatch();
+  }
+
+  /** Finishes the last pack and adds all chunks to the manifest. */
+  async finish(builder: ManifestBuilder): Promise<Omit<IngestReport, 'imageBytes' | 'cutter' | 'durationMs'>> {
+    while (this.#pending.length > 0) await this.#placeFirstBatch();
+    const ids = await this.#writer.finish();
+    for (const pack of this.#log.replay(builder, ids)) {
+      const access = this.#deps.store.access(pack);
+      if (access?.kind === 'secret') builder.addSecret(pack, access.secret);
+    }
+    return { ...this.#sums, ...this.#writer.staged, newPacks: ids.length };
+  }
+
+  /** Drops the pack that is not full; never rejects. */
+  async discard(): Promise<void> {
+    for (const { asked } of this.#pending) await asked.then(({ found }) => found).catch(() => {});
+    await this.#writer.discard();
+  }
+
+  /** Allows the store to evict the packs of the image again. */
+  release(): void {
+    this.#known.release();
+  }
+
+  /** Questions go out in the order of the batches, so that none knows fewer of our packs than the one before. */
+  async #ask(hashes: readonly Promise<Uint8Array>[], before: Promise<Asked> | undefined): Promise<Asked> {
+    const digests = Buffer.concat(await Promise.all(hashes));
+    await before;
+    const { finishedPacks } = this.#writer;
+    const asked = withoutZeros(digests);
+    const found = asked.length > 0 ? this.#known.find(asked) : Promise.resolve(NOTHING_FOUND);
+    found.catch(() => {}); // seen when the batch is settled, or never, if one before it fails
+    return { digests, found, finishedPacks };
+  }
+
+  async #placeFirstBatch(): Promise<void> {
+    const { chunks: placed, asked, onWritten, zeroBytes } = this.#pending[0] as Batch;
+    const { digests, found: finding, finishedPacks } = await asked;
+    let found: FoundChunks;
+    try {
+      found = await finding;
+    } catch (error) {
+      throw storeFailure('known chunks were searched', error, this.#signal);
+    }
+    this.#pending.shift();
+    let next = 0;
+    for (const [i, bytes] of placed.entries()) {
+      const digest = digestAt(digests, i);
+      if (isNothing(digest)) {
+        this.#sums.zeroBytes += bytes.length;
+        this.#log.addZeros(bytes.length);
+      } else this.#placeOne(bytes, digest, found, next++);
+      this.#position += bytes.length;
+    }
+    if (zeroBytes > 0) {
+      this.#sums.zeroBytes += zeroBytes;
+      this.#log.addZeros(zeroBytes);
+      this.#position += zeroBytes;
+    }
+    this.#writer.whenWritten(onWritten);
+    this.#writer.forget(finishedPacks);
+    await this.#writer.room();
+  }
+
+  #placeOne(bytes: Uint8Array, digest: Buffer, found: FoundChunks, index: number): void {
+    const length = bytes.length;
+    this.#sums.chunks += 1;
+    const key = digest.toString('latin1'); // 32 characters of one byte each: the cheapest map key that a digest makes
+    const own = this.#writer.find(key);
+    if (own) {
+      this.#sums.repeatedBytes += length;
+      return this.#logOwn(own, length);
+    }
+    const location = this.#follow(digest) ?? found.locations[index];
+    if (!location) {
+      const added = this.#writer.add(key, digest, bytes, this.#position);
+      this.#sums.newBytes += length;
+      return this.#logOwn(added, length);
+    }
+    const { pack } = location;
+    if (this.#ownPacks.has(pack)) this.#sums.repeatedBytes += length;
+    else this.#sums.knownBytes += length;
+    this.#log.addChunk(pack, location.chunk, length);
+    const descriptor = this.#previous?.location.pack === pack ? this.#previous.descriptor : found.descriptors.get(pack);
+    this.#previous = { location, descriptor };
+  }
+
+  #logOwn({ packNumber, chunk }: OwnLocation, length: number): void {
+    this.#previous = undefined;
+    this.#log.addChunk(packNumber, chunk, length);
+  }
+
+  /**
+   * The next chunk of the same pack, if it has this digest. Many chunks lie in more than one pack. Staying in one pack
+   * keeps the extents of a manifest long, and later the reads of a rebuild.
+   */
+  #follow(digest: Uint8Array): ChunkLocation | undefined {
+    if (!this.#previous?.descriptor) return undefined;
+    const { location, descriptor } = this.#previous;
+    const chunk = location.chunk + 1;
+    if (chunk >= descriptor.chunkCount || !digestEquals(chunkDigest(descriptor, chunk), digest)) return undefined;
+    const next = { pack: location.pack, chunk };
+    return this.#known.isHere(next) ? next : undefined;
+  }
+}
+
+const NOTHING_FOUND: FoundChunks = { locations: [], descriptors: new Map() };
+
+function digestAt(digests: Buffer, index: number): Buffer {
+  return digests.subarray(index * limits.digestBytes, (index + 1) * limits.digestBytes);
+}
+
+const NOTHING = Buffer.alloc(limits.digestBytes);
+
+/** Said of zeros instead of a digest. */
+function isNothing(digest: Buffer): boolean {
+  return digest[0] === 0 && digest.equals(NOTHING);
+}
+
+function withoutZeros(digests: Buffer): Uint8Array {
+  const kept = Buffer.allocUnsafeSlow(digests.length);
+  let length = 0;
+  for (let at = 0; at < digests.length; at += limits.digestBytes) {
+    if (isNothing(digests.subarray(at, at + limits.digestBytes))) continue;
+    length += digests.copy(kept, length, at, at + limits.digestBytes);
+  }
+  return kept.subarray(0, length);
+}
+
+const ZEROS = -1;
+
+/**
+ * The place of each chunk in image order. The manifest has to wait, because a new pack has no id until it is full.
+ * Takes 24 bytes per chunk (8 MB for 20 GB of data); a run of zeros is one entry.
+ */
+class PlacementLog {
+  /** Numbers the packs. A key that is a number stands for a new pack. */
+  readonly #indexes = new Map<PackId | number, number>();
+  /** Three values for each entry: index of the pack or ZEROS, chunk, and length. */
+  #entries = new Float64Array(3 * 1024);
+  #end = 0;
+
+  addZeros(length: number): void {
+    if (this.#entries[this.#end - 3] !== ZEROS) this.#append(ZEROS, 0, length);
+    else this.#entries[this.#end - 1] = (this.#entries[this.#end - 1] ?? 0) + length;
+  }
+
+  addChunk(pack: PackId | number, chunk: number, length: number): void {
+    const index = this.#indexes.get(pack) ?? this.#indexes.size;
+    this.#indexes.set(pack, index);
+    this.#append(index, chunk, length);
+  }
+
+  /** Adds all entries to a manifest, and returns the packs that they use. */
+  replay(builder: ManifestBuilder, newPacks: readonly PackId[]): readonly PackId[] {
+    const packs = [...this.#indexes.keys()].map((key) => (typeof key === 'number' ? (newPacks[key] as PackId) : key));
+    for (let at = 0; at < this.#end; at += 3) {
+      const [index = ZEROS, chunk = 0, length = 0] = this.#entries.subarray(at, at + 3);
+      if (index === ZEROS) builder.addZeros(length);
+      else builder.addChunk(packs[index] as PackId, chunk, length);
+    }
+    return packs;
+  }
+
+  #append(...entry: [index: number, chunk: number, length: number]): void {
+    if (this.#end === this.#entries.length)
+      this.#entries = new Float64Array(this.#entries.buffer.transfer(2 * this.#entries.byteLength));
+    this.#entries.set(entry, this.#end);
+    this.#end += 3;
+  }
+}

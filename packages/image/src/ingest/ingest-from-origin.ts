@@ -1,0 +1,106 @@
+import { limits } from '@quarry/content';
+import type { Domain, ImageHash, Origin, OriginImage, OriginRead, ZeroRun } from '@quarry/content';
+import type { BufferPool } from '@quarry/runtime';
+import { ingestImage, type IngestDeps, type IngestOptions, type IngestResult } from './ingest-image.ts';
+
+export interface OriginIngestOptions extends IngestOptions {
+  readonly domain: Domain;
+  /** Overrides the hash that the origin gives. */
+  readonly expectedHash?: ImageHash | undefined;
+  /** Computed and published where no hash is expected. */
+  readonly hash?: ImageHash['algorithm'] | undefined;
+  /** The budget under which the origin is read; released by the caller. */
+  readonly read?: OriginRead | undefined;
+}
+
+/**
+ * Ingests an image as it streams from its origin, and holds it against the size and hash that the origin gives for it.
+ * @throws as ingestImage; an error of the origin is the `cause` of IMAGE_SOURCE_FAILED
+ */
+export async function ingestFromOrigin(
+  deps: IngestDeps & { readonly origin: Origin },
+  image: OriginImage,
+  options: OriginIngestOptions,
+): Promise<IngestResult> {
+  const { domain, signal, expectedHash = image.hash } = options;
+  const pool = deps.compute?.blocks.openPool();
+  const sparse = await openSparse(deps.origin, image, { signal, pool });
+  const source = {
+    ref: image.ref,
+    domain,
+    skipped: sparse.skipped,
+    bytes: paced(sparse.bytes, options),
+    pool,
+    imageBytes: image.imageBytes,
+    expectedHash,
+    hash: expectedHash ? undefined : options.hash,
+  };
+  return await ingestImage(deps, source, options);
+}
+
+async function* paced(
+  bytes: AsyncIterable<Uint8Array>,
+  { read, signal }: OriginIngestOptions,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  for await (const block of bytes) {
+    await read?.take(block.length, { signal });
+    yield block;
+  }
+}
+
+/** Zeros that are left out of a stream. */
+export interface SkippedZeros {
+  /** They may be added as soon as the stream has given this many bytes, and at most `WITHIN_BYTES` more. */
+  readonly afterBytes: number;
+  /** A multiple of every chunk size that a run of zeros is cut into. */
+  readonly length: number;
+}
+
+export interface SparseSource {
+  readonly bytes: AsyncIterable<Uint8Array>;
+  readonly skipped: readonly SkippedZeros[];
+}
+
+/**
+ * This much of a hole is read all the same. After two of the largest chunks the cutter only sees zeros, and cuts them evenly: whole chunks
+ * can be left out there without a change to any other chunk. The rest is room for the blocks in which a stream is read.
+ */
+const READ_BYTES = 16 * 2 ** 20;
+const SETTLED_BYTES = 2 * limits.maxChunkBytes;
+
+/** Reads an image without the inside of its large holes, where the origin knows them. */
+export async function openSparse(
+  origin: Origin,
+  image: OriginImage,
+  options: { readonly signal?: AbortSignal | undefined; readonly pool?: BufferPool | undefined },
+): Promise<SparseSource> {
+  // an image that cannot be read fails when it is opened
+  const holes = (await origin.holesOf?.(image, options).catch(() => [])) ?? [];
+  const { ranges, skipped } = planSparse(image.imageBytes, holes);
+  if (skipped.length === 0) return { bytes: origin.open(image, options), skipped };
+  async function* read(): AsyncGenerator<Uint8Array, void, undefined> {
+    for (const range of ranges) yield* origin.open(image, { ...options, ...range });
+  }
+  return { bytes: read(), skipped };
+}
+
+/** Which ranges are read, and where zeros are left out between them. Pure. */
+export function planSparse(
+  imageBytes: number,
+  holes: readonly ZeroRun[],
+): { readonly ranges: readonly ZeroRun[]; readonly skipped: readonly SkippedZeros[] } {
+  const ranges: ZeroRun[] = [];
+  const skipped: SkippedZeros[] = [];
+  let [at, streamed] = [0, 0];
+  for (const { offset, length } of holes) {
+    const left = Math.floor((length - READ_BYTES) / limits.maxChunkBytes) * limits.maxChunkBytes;
+    if (left <= 0) continue;
+    const end = offset + READ_BYTES;
+    skipped.push({ afterBytes: streamed + offset - at + SETTLED_BYTES, length: left });
+    ranges.push({ offset: at, length: end - at });
+    streamed += end - at;
+    at = end + left;
+  }
+  if (at < imageBytes) ranges.push({ offset: at, length: imageBytes - at });
+  return { ranges, skipped };
+}

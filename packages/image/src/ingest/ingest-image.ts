@@ -1,0 +1,256 @@
+import { createManifestBuilder, packSalt, publicDomain, signImageRecord } from '@quarry/content';
+import type {
+  CutterSpec,
+  Domain,
+  ForeignFile,
+  ImageCatalog,
+  ImageHash,
+  ImageRecord,
+  ImageRef,
+  Manifest,
+  PackId,
+  PackStore,
+  Signer,
+} from '@quarry/content';
+import { errorCode, type BufferPool, type Clock, type Logger } from '@quarry/runtime';
+import { ImageError, messageOf, storeFailure } from '../image-error.ts';
+import { withoutThoseInUse } from '../remove-image.ts';
+import { createCompute, threadsForIngest, type Compute } from '../threads/compute.ts';
+import { createImageHasher } from '../threads/image-hasher.ts';
+import { ChunkPlacer } from './chunk-placer.ts';
+import { cutImage, sizeMismatch } from './cut-image.ts';
+import type { SkippedZeros } from './ingest-from-origin.ts';
+import { beginLater } from './source-blocks.ts';
+
+export interface IngestDeps {
+  readonly store: PackStore;
+  readonly catalog: ImageCatalog;
+  readonly signer: Signer;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Where chunks are hashed and encoded. Default: one of its own, which ends with the ingest. */
+  readonly compute?: Compute | undefined;
+}
+
+export interface ImageSource {
+  readonly ref: ImageRef;
+  readonly domain: Domain;
+  /** The image from its first byte to its last, in buffers that are the ingest's from then on. Ends early only by throwing. */
+  readonly bytes: AsyncIterable<Uint8Array>;
+  /** Zeros that `bytes` leaves out. */
+  readonly skipped?: readonly SkippedZeros[] | undefined;
+  /** Where the buffers come from, if they may be used again. Each is given back when its bytes are written or known. */
+  readonly pool?: BufferPool | undefined;
+  /** Undefined where it is known at the end only. Another size is IMAGE_SIZE_MISMATCH. */
+  readonly imageBytes?: number | undefined;
+  /**
+   * The file with these bytes, if it stays where it is. Then new chunks are neither copied nor compressed. Ignored by a
+   * store without files.
+   */
+  readonly file?: ForeignFile | undefined;
+  /** The expected hash of the whole image. Another hash is IMAGE_HASH_MISMATCH. */
+  readonly expectedHash?: ImageHash | undefined;
+  /** Computed and published where nothing is expected. */
+  readonly hash?: ImageHash['algorithm'] | undefined;
+  /** See ImageRecord. */
+  readonly instance?: string | undefined;
+}
+
+export interface IngestOptions {
+  readonly signal?: AbortSignal | undefined;
+  /** Called once per batch (about 4 MiB); must not throw. */
+  readonly onProgress?: ((progress: IngestProgress) => void) | undefined;
+  /** Whether everything is on the disk, and not only with the operating system, before the image is published. Default true. */
+  readonly isDurable?: boolean;
+  /** Whether pieces of new packs are kept as zstd frames where that makes them smaller. Ids do not depend on it. Default 'off'. */
+  readonly encoding?: 'off' | 'zstd' | undefined;
+  /**
+   * Called when the whole image is stored and hashed, before it is published. If it rejects, the ingest rejects with
+   * the same error, and nothing of the image remains.
+   */
+  readonly confirm?: ((seen: SeenImage) => Promise<void>) | undefined;
+  /** Whether peers fetch the image while it is ingested: the first packs are small then. Default false. */
+  readonly isAwaited?: boolean | undefined;
+  /**
+   * Whether new packs are also deleted after any other failure: for images that the caller may not have been allowed to
+   * read. Default false: a second try finds them.
+   */
+  readonly discardOnFailure?: boolean | undefined;
+}
+
+/** An image that has gone by. */
+export interface SeenImage {
+  readonly imageBytes: number;
+  /** Undefined where none was expected or asked for. */
+  readonly hash: ImageHash | undefined;
+}
+
+export interface IngestProgress {
+  readonly readBytes: number;
+  readonly imageBytes: number | undefined;
+  readonly newBytes: number;
+  /** Packs that the ingest has added to the store, in order; the last one may still be being written. */
+  readonly newPacks: readonly PackId[];
+}
+
+export interface IngestReport {
+  readonly imageBytes: number;
+  readonly zeroBytes: number;
+  /** Found in packs that were here before. */
+  readonly knownBytes: number;
+  /** Found again within the image itself. */
+  readonly repeatedBytes: number;
+  /** Put into new packs. */
+  readonly newBytes: number;
+  readonly newPacks: number;
+  /** What the new chunks take as they were handed to the store: less than `newBytes` where pieces are encoded. */
+  readonly storedBytes: number;
+  readonly encodedPieces: number;
+  /** Chunks that are not zeros. */
+  readonly chunks: number;
+  readonly cutter: CutterSpec['name'];
+  readonly durationMs: number;
+}
+
+export interface IngestResult {
+  readonly record: ImageRecord;
+  readonly manifest: Manifest;
+  readonly report: IngestReport;
+}
+
+/**
+ * Cuts an image, writes new chunks into new packs, and publishes manifest and signed record. The same image on the same
+ * packs gives the same new packs and manifest. After a failure nothing is published, and the source is ended
+ * (`return`). Full packs stay without a name until they are evicted or a second try finds them, unless `confirm`
+ * rejected or `discardOnFailure` is set.
+ * @throws ImageError IMAGE_SOURCE_FAILED, IMAGE_SIZE_MISMATCH, IMAGE_HASH_MISMATCH, IMAGE_TOO_LARGE, IMAGE_NO_SPACE,
+ * IMAGE_STORE_FAILED, IMAGE_THREAD_FAILED; the signal's reason
+ */
+export async function ingestImage(
+  deps: IngestDeps,
+  source: ImageSource,
+  options: IngestOptions = {},
+): Promise<IngestResult> {
+  const { store, catalog, signer, clock, logger } = deps;
+  const { signal, onProgress, encoding = 'off' } = options;
+  const startedAtMs = clock.now();
+  const reading = beginLater(source.bytes);
+  checkHashes(source);
+  const algorithm = source.expectedHash?.algorithm ?? source.hash;
+  const salt = source.domain === publicDomain ? undefined : await packSalt(signer, source.domain);
+  const compute = deps.compute ?? createCompute({ maxThreads: threadsForIngest(encoding) });
+  const file = store.referPack && source.file;
+  const packOptions = { domain: source.domain, salt, encoding, file, beginsSmall: options.isAwaited, signal };
+  const placer = new ChunkPlacer({ store, compute }, packOptions);
+  const onBatch = (readBytes: number): void =>
+    onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: placer.newBytes, newPacks: placer.newPacks });
+  const hasher = algorithm === undefined ? undefined : createImageHasher(algorithm);
+  let isRefused = false;
+  try {
+    const cutOptions = { signal, hasher, onBatch };
+    const { imageBytes, cutter } = await cutImage(compute, { ...source, bytes: reading }, placer, cutOptions);
+    const hash = await hasher?.finish();
+    checkSize(source, imageBytes);
+    checkHash(source, hash);
+    const builder = createManifestBuilder({ domain: source.domain, cutter, hash });
+    const { newPacks, ...sums } = await placer.finish(builder);
+    const manifest = builder.build();
+    const record = await signImageRecord(
+      {
+        ref: source.ref,
+        domain: source.domain,
+        imageBytes,
+        hash,
+        manifest: manifest.id,
+        publishedAtMs: await nextPublishTime(catalog, source.ref, clock),
+        instance: source.instance,
+      },
+      signer,
+    );
+    signal?.throwIfAborted();
+    // A manifest is a promise to serve what it names.
+    const syncing = (options.isDurable ?? true) ? store.sync() : Promise.resolve();
+    syncing.catch(() => {}); // seen below, or another error is the first
+    await options.confirm?.({ imageBytes, hash }).catch((error: unknown) => {
+      isRefused = true;
+      throw error;
+    });
+    try {
+      await syncing;
+      await catalog.putManifest(manifest, { signal });
+      if (hash) await catalog.markVerified(manifest.id, hash, { signal, isDurable: false });
+      await catalog.putRecord(record, { signal });
+      await keepShared(store, manifest);
+    } catch (error) {
+      throw storeFailure(`image ${source.ref} was published`, error, signal);
+    }
+    const report = { imageBytes, ...sums, newPacks, cutter: cutter.name, durationMs: clock.now() - startedAtMs };
+    logger.info('image ingested', { image: source.ref, manifest: manifest.id, ...report });
+    return { record, manifest, report };
+  } catch (error) {
+    await placer.discard();
+    reading.end();
+    if (isRefused || options.discardOnFailure) {
+      placer.release();
+      await discardNew(deps, placer.newPacks);
+    }
+    throw error;
+  } finally {
+    placer.release();
+    await hasher?.discard();
+    if (!deps.compute) await compute.close();
+  }
+}
+
+/** No clock is ahead by more than this year. A later record is forged or damaged, and must not keep new ones from being published. */
+const MAX_AHEAD_MS = 365 * 24 * 3_600_000;
+
+/**
+ * Later than every record that is known here. The latest record counts everywhere, and a clock that was ahead once, here or on
+ * another seeder, would otherwise keep its old version in force.
+ */
+async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, clock: Clock): Promise<number> {
+  const nowMs = Math.floor(clock.wallMs());
+  const known = (await catalog.findRecords(ref)).map(({ publishedAtMs }) => publishedAtMs);
+  return Math.max(nowMs, ...known.filter((atMs) => atMs < nowMs + MAX_AHEAD_MS).map((atMs) => atMs + 1));
+}
+
+/** An image that was removed meanwhile may have taken packs along that this one shares: they are still held, and wanted again. */
+async function keepShared(store: PackStore, { packs }: Manifest): Promise<void> {
+  for (const pack of packs) {
+    const descriptor = store.present(pack) ? undefined : await store.findPack(pack);
+    if (descriptor) await store.addPack(descriptor);
+  }
+}
+
+/** Deletes the new packs that no other image has begun to use. */
+async function discardNew({ store, catalog, logger }: IngestDeps, packs: readonly PackId[]): Promise<void> {
+  try {
+    if (packs.length > 0) await store.discard(await withoutThoseInUse(catalog, packs));
+  } catch (error) {
+    logger.warn('could not delete the data of an incomplete image. A later regular check deletes it', {
+      packs: packs.length,
+      error: errorCode(error) ?? messageOf(error),
+    });
+  }
+}
+
+function checkHashes({ expectedHash, hash }: ImageSource): void {
+  if (expectedHash && hash && expectedHash.algorithm !== hash) {
+    throw new TypeError(`the expected hash is ${expectedHash.algorithm}, so ${hash} cannot be calculated as well`);
+  }
+}
+
+function checkSize(source: ImageSource, imageBytes: number): void {
+  const expected = source.imageBytes ?? imageBytes;
+  if (expected !== imageBytes) throw sizeMismatch(source, expected, `${imageBytes}`);
+}
+
+function checkHash({ ref, expectedHash }: ImageSource, hash: ImageHash | undefined): void {
+  if (expectedHash === undefined || expectedHash.value === hash?.value) return;
+  const message = `image ${ref} has the ${expectedHash.algorithm} hash ${hash?.value} instead of ${expectedHash.value}: it changed, or was damaged in transfer`;
+  throw new ImageError('IMAGE_HASH_MISMATCH', message, {
+    details: { ref, algorithm: expectedHash.algorithm, expected: expectedHash.value, actual: hash?.value },
+    canRetry: true,
+  });
+}

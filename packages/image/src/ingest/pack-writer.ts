@@ -1,0 +1,318 @@
+import { chunksPerPieceFor, createPackDescriptor, limits } from '@quarry/content';
+import type { Domain, ForeignFile, PackDescriptor, PackId, PackStage, PackStore } from '@quarry/content';
+import { storeFailure } from '../image-error.ts';
+import { imageDefaults } from '../options.ts';
+import type { Compute } from '../threads/compute.ts';
+import { appendView, createEncodedStage, createPieceEncoder } from './piece-encoder.ts';
+import type { PieceEncoder, StagedSums } from './piece-encoder.ts';
+
+export interface OwnLocation {
+  readonly packNumber: number;
+  readonly chunk: number;
+}
+
+/** A pack that an ingest fills. */
+export interface NewPack {
+  readonly packNumber: number;
+  readonly digests: Uint8Array;
+  readonly lengths: number[];
+  readonly chunks: Map<string, OwnLocation>;
+  /** Added and not yet handed to the store. */
+  readonly unsent: Uint8Array[];
+  /** Instead of `unsent`, where pieces are encoded. */
+  readonly encoder: PieceEncoder | undefined;
+  readonly groupChunks: number;
+  readonly isCertain: boolean;
+  /** Where the chunks lie in the image. */
+  readonly positions: number[];
+  readonly maxChunks: number;
+  /** No chunk is added any more. */
+  isFull: boolean;
+}
+
+export interface PackWriterDeps {
+  readonly store: PackStore;
+  readonly compute: Pick<Compute, 'encode' | 'encodeAgain' | 'isThreaded' | 'write'>;
+}
+
+export interface PackWriterOptions {
+  readonly domain: Domain;
+  /** The salt of the packs of a project. Undefined for public packs. */
+  readonly salt?: Uint8Array | undefined;
+  /** The image, where its chunks are to stay in it: nothing is written then. */
+  readonly file?: ForeignFile | undefined;
+  readonly signal?: AbortSignal | undefined;
+  /** Called before a pack becomes evictable, so that the ingest can lease it. */
+  readonly onPack: (pack: PackId) => void;
+  /** Whether pieces are encoded where that makes them smaller. */
+  readonly encoding?: 'off' | 'zstd' | undefined;
+  /** How many chunks may still be added, at most. */
+  readonly maxChunksToCome: () => number;
+  /**
+   * Whether the first packs are small, so that peers can have them soon: a pack has an eighth of the chunks before it
+   * then, 256 at least.
+   */
+  readonly beginsSmall?: boolean | undefined;
+}
+
+const SMALL_PACK_CHUNKS = 256;
+
+/**
+ * Writes an ingest's new chunks into new packs, in the order in which they are added. Adding only notes the bytes. A
+ * loop in the background passes them to the store and finishes each full pack, while the next chunks are hashed.
+ * A pack has no id before it is full, so chunks refer to the number of the pack: 0 is the first pack of this writer.
+ */
+export class PackWriter {
+  readonly #deps: PackWriterDeps;
+  readonly #options: PackWriterOptions;
+  /** The packs whose chunks `find` knows. The last one takes chunks unless it is full. */
+  readonly #packs: NewPack[] = [];
+  /** The packs that the loop has not begun to write. */
+  readonly #queue: NewPack[] = [];
+  readonly #stages = new Set<PackStage>();
+  readonly #running: Promise<void>;
+  #isComplete = false;
+  #failure: { readonly error: unknown } | undefined;
+  #wake: (() => void) | undefined;
+  #wakeCaller: (() => void) | undefined;
+  readonly #waitingForWrites: { readonly addedBytes: number; readonly callback: () => void }[] = [];
+  #packCount = 0;
+  #chunkCount = 0;
+  #addedBytes = 0;
+  #writtenBytes = 0;
+  /** Pieces that were staged as frames, and the bytes of all that was staged, as it was. */
+  readonly staged: StagedSums = { encodedPieces: 0, storedBytes: 0 };
+  /** By number of the pack. */
+  readonly #ids: PackId[] = [];
+  /** The packs that were finished and not known before. */
+  readonly newPacks: PackId[] = [];
+  /** How many packs the store knows by now, with all their chunks. */
+  finishedPacks = 0;
+
+  constructor(deps: PackWriterDeps, options: PackWriterOptions) {
+    this.#deps = deps;
+    this.#options = options;
+    this.#running = this.#run().catch(this.#fail('a pack was begun'));
+  }
+
+  /** Where an added chunk lies, unless its pack was forgotten. */
+  find(key: string): OwnLocation | undefined {
+    return this.#packs.find(({ chunks }) => chunks.has(key))?.chunks.get(key);
+  }
+
+  /** Forgets the chunks of the first `count` packs, which the store finds by now. */
+  forget(count: number): void {
+    while (this.#packs[0] && this.#packs[0].packNumber < count) this.#packs.shift();
+  }
+
+  /** `position` is that of the chunk in the image. `bytes` must not change until a later `whenWritten` calls back. */
+  add(key: string, digest: Uint8Array, bytes: Uint8Array, position: number): OwnLocation {
+    const last = this.#packs.at(-1);
+    const pack = last && !last.isFull ? last : this.#start();
+    const location: OwnLocation = { packNumber: pack.packNumber, chunk: pack.lengths.length };
+    pack.digests.set(digest, pack.lengths.length * limits.digestBytes);
+    pack.lengths.push(bytes.length);
+    pack.chunks.set(key, location);
+    this.#addedBytes += bytes.length;
+    if (this.#options.file) {
+      pack.positions.push(position);
+      this.#writtenBytes += bytes.length;
+    } else if (pack.encoder) pack.encoder.add(bytes);
+    else appendView(pack.unsent, bytes);
+    this.#chunkCount += 1;
+    if (pack.lengths.length === pack.maxChunks) pack.isFull = true;
+    this.#wake?.();
+    return location;
+  }
+
+  /** Calls back when all chunks so far are written. */
+  whenWritten(callback: () => void): void {
+    if (this.#writtenBytes === this.#addedBytes) callback();
+    else this.#waitingForWrites.push({ addedBytes: this.#addedBytes, callback });
+  }
+
+  /** Resolves when at most `maxUnwrittenBytes` wait. Rejects with the error of the loop. */
+  async room(): Promise<void> {
+    while (!this.#failure && this.#addedBytes - this.#writtenBytes > imageDefaults.maxUnwrittenBytes)
+      await new Promise<void>((resolve) => (this.#wakeCaller = resolve));
+    if (this.#failure) throw this.#failure.error;
+  }
+
+  /** Finishes the last pack. Returns the ids of all packs, by number. */
+  async finish(): Promise<readonly PackId[]> {
+    this.#packs.at(-1)?.encoder?.end();
+    this.#isComplete = true;
+    this.#wake?.();
+    await this.#running;
+    if (this.#failure) throw this.#failure.error;
+    return this.#ids;
+  }
+
+  /** Drops what is not finished; never rejects. */
+  async discard(): Promise<void> {
+    this.#isComplete = true;
+    this.#failure ??= { error: new TypeError('this pack writer was discarded') };
+    this.#wake?.();
+    await this.#running;
+    for (const stage of this.#stages) await stage.discard();
+    this.#stages.clear();
+  }
+
+  #start(): NewPack {
+    const { file, encoding, beginsSmall, maxChunksToCome } = this.#options;
+    const { maxChunksPerPack } = limits;
+    const maxChunks = beginsSmall
+      ? Math.min(maxChunksPerPack, Math.max(SMALL_PACK_CHUNKS, this.#chunkCount >> 3))
+      : maxChunksPerPack;
+    const groupChunks = chunksPerPieceFor(Math.min(maxChunksToCome(), maxChunks));
+    const pack: NewPack = {
+      packNumber: this.#packCount,
+      digests: new Uint8Array(limits.maxChunksPerPack * limits.digestBytes),
+      lengths: [],
+      chunks: new Map(),
+      unsent: [],
+      encoder: file || encoding !== 'zstd' ? undefined : createPieceEncoder(this.#deps, { groupChunks }),
+      groupChunks,
+      isCertain: groupChunks === chunksPerPieceFor(1),
+      positions: [],
+      maxChunks,
+      isFull: false,
+    };
+    this.#packCount += 1;
+    this.#packs.push(pack);
+    this.#queue.push(pack);
+    return pack;
+  }
+
+  #onWritten(bytes: number): void {
+    this.#writtenBytes += bytes;
+    const waiting = this.#waitingForWrites;
+    while (waiting[0] && waiting[0].addedBytes <= this.#writtenBytes) waiting.shift()?.callback();
+    this.#wakeCaller?.();
+  }
+
+  #fail(doing: string): (error: unknown) => void {
+    return (error) => {
+      this.#failure ??= { error: storeFailure(doing, error, this.#options.signal) };
+      this.#wake?.();
+      this.#wakeCaller?.();
+    };
+  }
+
+  /** Resolves when there is more to write, or the pack has ended. */
+  #more(): Promise<void> {
+    return new Promise((resolve) => (this.#wake = resolve));
+  }
+
+  async #run(): Promise<void> {
+    const { store } = this.#deps;
+    const { file, signal } = this.#options;
+    let finishing: Promise<void> = Promise.resolve();
+    while (!this.#failure) {
+      const pack = this.#queue.shift();
+      if (!pack) {
+        if (this.#isComplete) break;
+        await this.#more();
+        continue;
+      }
+      const stage = file ? undefined : await store.stagePack({ signal });
+      if (stage) this.#stages.add(stage);
+      if (!stage) while (!this.#failure && !pack.isFull && !this.#isComplete) await this.#more();
+      else if (pack.encoder)
+        await this.#encodeAll(pack, pack.encoder, stage).catch(this.#fail('new chunks were encoded and written'));
+      else await this.#writeAll(pack, stage);
+      await finishing; // one at a time, while the next pack is being written
+      if (this.#failure) break;
+      finishing = this.#finishPack(pack, stage).catch(this.#fail('a pack was finished'));
+    }
+    await finishing;
+  }
+
+  async #encodeAll(pack: NewPack, encoder: PieceEncoder, stage: PackStage): Promise<void> {
+    const { groupChunks, isCertain } = pack;
+    const { compute } = this.#deps;
+    const { signal } = this.#options;
+    const encoded = createEncodedStage({ stage, compute, sums: this.staged }, { groupChunks, isCertain, signal });
+    while (!this.#failure) {
+      const group = encoder.take();
+      if (!group) {
+        if (pack.isFull || this.#isComplete) break;
+        await this.#more();
+        continue;
+      }
+      await encoded.put({ ...group, frame: await group.frame });
+      this.#onWritten(group.lengths.reduce((sum, length) => sum + length, 0));
+    }
+    if (!this.#failure) await encoded.end();
+  }
+
+  async #writeAll(pack: NewPack, stage: PackStage): Promise<void> {
+    const { compute } = this.#deps;
+    const { signal } = this.#options;
+    const underWay: Promise<void>[] = [];
+    while (!this.#failure) {
+      const isElsewhere = compute.isThreaded && stage.appendBy !== undefined && isShared(pack.unsent[0]);
+      const maxBytes = isElsewhere ? imageDefaults.threadWriteBytes : imageDefaults.writeBytes;
+      const buffers = takeFirst(pack.unsent, maxBytes, isElsewhere);
+      if (buffers.length === 0) {
+        if (pack.isFull || this.#isComplete) break;
+        await this.#more();
+        continue;
+      }
+      const bytes = buffers.reduce((sum, { length }) => sum + length, 0);
+      this.staged.storedBytes += bytes;
+      const appending = isElsewhere
+        ? stage.appendBy?.(bytes, ({ fd, position }) => compute.write({ fd, position, parts: buffers }), { signal })
+        : stage.append(buffers, { signal });
+      const writing = appending?.catch(this.#fail('new chunks were written'));
+      const before = underWay.at(-1);
+      underWay.push(Promise.all([writing, before]).then(() => this.#onWritten(bytes)));
+      if (underWay.length >= imageDefaults.concurrentWrites) await underWay.shift();
+    }
+    await Promise.all(underWay);
+  }
+
+  /** `stage`: undefined if the chunks stay in the file of the image. */
+  async #finishPack(pack: NewPack, stage: PackStage | undefined): Promise<void> {
+    const { store } = this.#deps;
+    const { domain, salt, file, signal, onPack } = this.#options;
+    const digests = pack.digests.subarray(0, pack.lengths.length * limits.digestBytes);
+    const descriptor: PackDescriptor = createPackDescriptor({ domain, salt, digests, lengths: pack.lengths });
+    this.#ids[pack.packNumber] = descriptor.id;
+    const isNew = store.present(descriptor.id) === undefined;
+    onPack(descriptor.id);
+    if (isNew) this.newPacks.push(descriptor.id); // before it is there: a failure may come after
+    if (stage) {
+      await stage.finish(descriptor, { signal });
+      this.#stages.delete(stage);
+    } else if (file) await store.referPack?.(descriptor, { ...file, positions: pack.positions }, { signal });
+    this.finishedPacks += 1;
+  }
+}
+
+function isShared(view: Uint8Array | undefined): boolean {
+  return view?.buffer instanceof SharedArrayBuffer;
+}
+
+/**
+ * Takes views from the front: at most `maxBytes`, but at least one; a larger one is split. With `onlyShared` it ends
+ * before the first view that is not shared.
+ */
+function takeFirst(views: Uint8Array[], maxBytes: number, onlyShared: boolean): Uint8Array[] {
+  const taken: Uint8Array[] = [];
+  let room = maxBytes;
+  let count = 0;
+  for (const view of views) {
+    if (room === 0 || (onlyShared && !isShared(view))) break;
+    if (view.length > room) {
+      taken.push(view.subarray(0, room));
+      views[count] = view.subarray(room);
+      break;
+    }
+    taken.push(view);
+    room -= view.length;
+    count += 1;
+  }
+  views.splice(0, count);
+  return taken;
+}

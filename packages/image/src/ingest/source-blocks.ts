@@ -1,0 +1,167 @@
+import { limits, type ImageRef } from '@quarry/content';
+import type { BufferPool } from '@quarry/runtime';
+import { ImageError, messageOf } from '../image-error.ts';
+import { imageDefaults } from '../options.ts';
+
+/** An image's bytes from the first to the last, and where their buffers go back to. */
+export interface SourceBytes {
+  readonly ref: ImageRef;
+  readonly bytes: AsyncIterable<Uint8Array>;
+  readonly pool?: BufferPool | undefined;
+}
+
+/**
+ * The source in blocks of convenient size, the first of which holds all that the cutter is chosen by; its errors are ours.
+ * @throws ImageError IMAGE_SOURCE_FAILED; the signal's reason
+ */
+export async function* sourceBlocks(
+  source: SourceBytes,
+  pool: BufferPool,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const ahead = readAhead(source.bytes, { maxBytes: imageDefaults.maxReadAheadBytes, signal });
+  let head: Uint8Array[] | undefined = [];
+  let headBytes = 0;
+  try {
+    for await (const block of gatherBlocks(ahead, pool, (buffer) => source.pool?.give(buffer))) {
+      if (!head) {
+        yield block;
+        continue;
+      }
+      head.push(block);
+      headBytes += block.length;
+      if (headBytes < limits.cutterHeadBytes) continue;
+      yield joined(head);
+      head = undefined;
+    }
+    if (head && headBytes > 0) yield joined(head);
+  } catch (cause) {
+    if (signal?.aborted) throw signal.reason;
+    throw new ImageError('IMAGE_SOURCE_FAILED', `cannot read image ${source.ref}: ${messageOf(cause)}`, {
+      cause,
+      details: { ref: source.ref },
+      canRetry: true,
+    });
+  }
+}
+
+function joined(blocks: readonly Uint8Array[]): Uint8Array {
+  const [only] = blocks;
+  return only && blocks.length === 1 ? only : Buffer.concat(blocks);
+}
+
+/**
+ * Combines a source's small buffers into blocks of the pool's size. Buffers of at least half a block pass without a
+ * copy. A network delivers 16 KiB at a time, and each block costs CPU time in later steps.
+ */
+export async function* gatherBlocks(
+  source: AsyncIterable<Uint8Array>,
+  pool: BufferPool,
+  onCopied: (buffer: Uint8Array) => void,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const { bufferBytes } = pool;
+  let block: Uint8Array | undefined;
+  let filled = 0;
+  for await (const buffer of source) {
+    if (buffer.length >= bufferBytes / 2) {
+      if (block) yield block.subarray(0, filled);
+      block = undefined;
+      yield buffer;
+      continue;
+    }
+    for (let at = 0; at < buffer.length; ) {
+      if (!block) {
+        block = pool.take();
+        filled = 0;
+      }
+      const count = Math.min(bufferBytes - filled, buffer.length - at);
+      block.set(buffer.subarray(at, at + count), filled);
+      filled += count;
+      at += count;
+      if (filled < bufferBytes) continue;
+      yield block;
+      block = undefined;
+    }
+    onCopied(buffer);
+  }
+  if (block) yield block.subarray(0, filled);
+}
+
+/**
+ * Reads a source ahead while its reader works: at most `maxBytes` wait in between. Buffers are passed on unchanged and
+ * in order. An error is thrown after everything that was read before it. If the reader stops early, the source is ended
+ * (`return`) but not waited for, because a source that hangs in `next` never returns.
+ */
+export async function* readAhead(
+  source: AsyncIterable<Uint8Array>,
+  options: { readonly maxBytes: number; readonly signal?: AbortSignal | undefined },
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const { maxBytes, signal } = options;
+  const iterator = source[Symbol.asyncIterator]();
+  const ready: Uint8Array[] = [];
+  let readyBytes = 0;
+  let isReading = false;
+  let isOver = false;
+  let failure: { readonly error: unknown } | undefined;
+  let wake: (() => void) | undefined;
+  const readOne = async (): Promise<void> => {
+    isReading = true;
+    try {
+      const { done, value } = await iterator.next();
+      if (done === true) isOver = true;
+      else {
+        ready.push(value);
+        readyBytes += value.length;
+      }
+    } catch (error) {
+      failure = { error };
+    }
+    isReading = false;
+    readOn();
+    wake?.();
+  };
+  const readOn = (): void => {
+    if (!isReading && !isOver && !failure && !signal?.aborted && readyBytes < maxBytes) void readOne();
+  };
+  const onAbort = (): void => wake?.();
+  signal?.addEventListener('abort', onAbort, { once: true });
+  try {
+    for (;;) {
+      signal?.throwIfAborted();
+      readOn();
+      const next = ready.shift();
+      if (next) {
+        readyBytes -= next.length;
+        readOn();
+        yield next;
+      } else if (failure) throw failure.error;
+      else if (isOver) return;
+      else await new Promise<void>((resolve) => (wake = resolve));
+    }
+  } finally {
+    signal?.removeEventListener('abort', onAbort);
+    const isUnfinished = !isOver && !failure;
+    isOver = true;
+    if (isUnfinished) void Promise.resolve(iterator.return?.()).catch(() => {});
+  }
+}
+
+/** A source that can be ended before it is read. Otherwise a writer would wait for a reader. */
+export interface EndableSource extends AsyncIterable<Uint8Array> {
+  /** Does nothing once reading has begun: then it is the reader's to end. */
+  end(): void;
+}
+
+export function beginLater(source: AsyncIterable<Uint8Array>): EndableSource {
+  let hasBegun = false;
+  const begin = (): AsyncIterator<Uint8Array> => {
+    hasBegun = true;
+    return source[Symbol.asyncIterator]();
+  };
+  return {
+    [Symbol.asyncIterator]: begin,
+    end() {
+      if (!hasBegun) void Promise.resolve(begin().return?.()).catch(() => {});
+    },
+  };
+}

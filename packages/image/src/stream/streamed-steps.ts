@@ -1,0 +1,170 @@
+import type { Clock } from '@quarry/runtime';
+import { ImageError, messageOf } from '../image-error.ts';
+import type { ImageStep, VerifiedStep } from '../image-steps.ts';
+import { imageDefaults } from '../options.ts';
+import type { Arrivals } from './arrivals.ts';
+
+export interface StreamedStepsDeps {
+  readonly clock: Clock;
+  readonly arrivals: Arrivals;
+  /** Grows as long as something of the image comes, be it a part of a piece. */
+  readonly comes: () => number;
+  /** Grows with that, and while there is reason to believe that more will come. */
+  readonly moves: () => number;
+  /** The bytes of a step whose chunks are all here, hashed. */
+  readonly load: (step: ImageStep) => Promise<Uint8Array>;
+  /** The bytes from elsewhere, hashed. */
+  readonly rescue: ((step: ImageStep) => Promise<Uint8Array>) | undefined;
+  /** These are waited for. */
+  readonly hurry: (steps: readonly ImageStep[]) => void;
+  /** Called when it ends, for whatever reason: aborts the signal that all of the above listen to, and ends the arrivals. */
+  readonly stop: () => void;
+}
+
+interface UnderWay {
+  readonly step: ImageStep;
+  readonly loading: Promise<Uint8Array | undefined>;
+  readonly turn: Turn;
+}
+
+/** Resolves when a step is being loaded or was given up. Then the next step may be loaded. */
+type Turn = PromiseWithResolvers<void>;
+
+const LATE = Symbol('late');
+
+/**
+ * The steps of an image that is being fetched, in order, each as soon as its chunks are here. Some steps are read
+ * ahead, but none before the steps in front of it are here, so that data waits on disk and not in memory.
+ * If the next step does not come, and nothing else of the image does for `stallMs`, it is read from the origin, with
+ * the same time limit; then IMAGE_STALLED. After each such stall the limit is shorter, until a step arrives by itself,
+ * so that a reader that depends on the origin makes progress. The first step never comes from the origin: a reader
+ * without any data can go there itself. When this ends, no work is under way.
+ */
+export async function* streamedSteps(
+  deps: StreamedStepsDeps,
+  steps: AsyncIterable<ImageStep>,
+  options: { readonly stallMs: number; readonly signal: AbortSignal },
+): AsyncGenerator<VerifiedStep, void, undefined> {
+  const { clock, arrivals, comes, moves, rescue } = deps;
+  const { stallMs, signal } = options;
+  const underWay: UnderWay[] = [];
+  const abandoned: Promise<unknown>[] = [];
+  let isFirst = true;
+  let firstStep: ImageStep | undefined;
+  const firstTaken = Promise.withResolvers<void>();
+  let stalls = 0;
+
+  const begin = async (step: ImageStep, before: Turn | undefined, turn: Turn): Promise<Uint8Array | undefined> => {
+    try {
+      if (step.parts.length > 0) await arrivals.until(step.parts);
+      await before?.promise;
+      turn.resolve();
+      return step.parts.length === 0 ? undefined : await deps.load(step);
+    } catch (error) {
+      turn.resolve();
+      if (!rescue || step === firstStep) throw error;
+      await firstTaken.promise;
+      if (signal.aborted) throw error;
+      return await rescue(step).catch((cause: unknown) => {
+        if (signal.aborted) throw cause;
+        throw error;
+      });
+    }
+  };
+  /** What comes first: the step by itself, or from the origin. */
+  const getAnyhow = async ({ step, loading }: UnderWay): Promise<Uint8Array | undefined> => {
+    let cause: unknown;
+    const ways: Promise<Uint8Array | undefined>[] = [loading];
+    if (rescue) {
+      const rescuing = rescue(step);
+      rescuing.catch((error: unknown) => (cause = error));
+      abandoned.push(rescuing);
+      ways.push(rescuing);
+    }
+    const got = await within(clock, Promise.any(ways), stallMs).catch((): typeof LATE => LATE);
+    signal.throwIfAborted();
+    if (got === LATE) throw stalled(step, stallMs, cause);
+    return got;
+  };
+  const takeFirst = async (): Promise<VerifiedStep> => {
+    const first = underWay[0] as UnderWay;
+    const { step, loading } = first;
+    let count = moves();
+    let cancelHurry = (): void => {};
+    /** Only where nothing comes: each is a fetch of its own, which twenty hosts at 20 Mbit/s spent more CPU on than on all else. */
+    const hurryWhenQuiet = (seen: number): void => {
+      cancelHurry = clock.after(stallMs / HURRY_SHARE, () => {
+        if (seen === comes()) deps.hurry(underWay.map((each) => each.step));
+        else hurryWhenQuiet(comes());
+      });
+    };
+    hurryWhenQuiet(comes());
+    try {
+      let bytes = await within(clock, loading, stallMs / 2 ** Math.min(stalls, MAX_HALVINGS));
+      // Pieces come in any order: over a slow link the next one may come last. Hosts that read it from the origin
+      // meanwhile would overload the store.
+      while (bytes === LATE && count !== moves()) {
+        count = moves();
+        bytes = await within(clock, loading, stallMs);
+      }
+      if (bytes !== LATE) stalls = 0;
+      else if (isFirst) throw stalled(step, stallMs, undefined);
+      else {
+        stalls += 1;
+        abandoned.push(loading);
+        bytes = await getAnyhow(first);
+      }
+      isFirst = false;
+      firstTaken.resolve();
+      first.turn.resolve();
+      underWay.shift();
+      return { offset: step.offset, length: step.length, bytes };
+    } finally {
+      cancelHurry();
+    }
+  };
+
+  try {
+    for await (const step of steps) {
+      signal.throwIfAborted();
+      firstStep ??= step;
+      const turn = Promise.withResolvers<void>();
+      const loading = begin(step, underWay.at(-1)?.turn, turn);
+      loading.catch(() => {}); // seen when its turn comes, or never, if one before it fails
+      underWay.push({ step, loading, turn });
+      while (underWay.length >= imageDefaults.stepsAhead) yield await takeFirst();
+    }
+    while (underWay.length > 0) {
+      signal.throwIfAborted();
+      yield await takeFirst();
+    }
+  } finally {
+    deps.stop();
+    firstTaken.resolve();
+    await Promise.allSettled([...underWay.map(({ loading }) => loading), ...abandoned]);
+  }
+}
+
+/** After this part of the time that may pass, the swarm is asked for what is waited for ahead of the rest. */
+const HURRY_SHARE = 4;
+const MAX_HALVINGS = 4;
+
+async function within<T>(clock: Clock, work: Promise<T>, ms: number): Promise<T | typeof LATE> {
+  let cancel = (): void => {};
+  const late = new Promise<typeof LATE>((resolve) => (cancel = clock.after(ms, () => resolve(LATE))));
+  try {
+    return await Promise.race([work, late]);
+  } finally {
+    cancel();
+  }
+}
+
+function stalled(step: ImageStep, stallMs: number, cause: unknown): ImageError {
+  const why = cause === undefined ? '' : `. The origin answered: ${messageOf(cause)}`;
+  const message = `${step.length} bytes at ${step.offset} did not arrive within ${stallMs / 1000} s${why}`;
+  return new ImageError('IMAGE_STALLED', message, {
+    details: { offset: step.offset, length: step.length, stallMs },
+    cause,
+    canRetry: true,
+  });
+}
