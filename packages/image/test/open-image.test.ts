@@ -5,7 +5,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { OpenImageOptions, OpenTarget } from '../src/index.ts';
 import { anyImage, diskImage } from './support/any-image.ts';
-import { connect, createFetchNode } from './support/fetch-node.ts';
+import { connect, createFetchNode, createKnowingPeer } from './support/fetch-node.ts';
 import type { FetchNode } from './support/fetch-node.ts';
 import { collect } from './support/streams.ts';
 import { anyRef, createTestNode, ingestBytes } from './support/test-node.ts';
@@ -440,4 +440,18 @@ describe('an image of a publisher who is not trusted', () => {
     const other = createFetchNode(stranger, [await seederOf(empty)]);
     expect((await collect((await opened(other, targetOf(empty))).bytes)).length).toBe(0);
   });
+});
+
+test('a range that lies in a later pack comes from the origin if no peer has it', async () => {
+  const seeder = createTestNode();
+  const first = diskImage(16, 1);
+  const whole = Buffer.concat([first, diskImage(16, 2)]);
+  await ingestBytes(seeder, first, { ref: imageRef('first') });
+  const { manifest } = await ingestBytes(seeder, whole, { hash: 'sha512' });
+  expect(manifest.packs).toHaveLength(2);
+  const node = createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]);
+  const origin = originWith(whole);
+  const offset = first.length + MIB / 2;
+  const stream = await opened(node, targetOf(whole), { offset, origin, described: await origin.describe(anyRef) });
+  expect((await collect(stream.bytes)).equals(whole.subarray(offset))).toBe(true);
 });

@@ -81,7 +81,7 @@ export async function prepareFetch(
   const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
   const plan = await planFetch(deps, await rangeNeeds(manifest, descriptorOf, range), descriptorOf, { signal });
   await noteParts(deps, found, descriptors, { signal });
-  return { manifest: needed, plan, descriptorOf };
+  return { manifest, plan, descriptorOf };
 }
 
 /**
