@@ -8,9 +8,9 @@ import type { ImageHash } from '../src/image-key.ts';
 import type { ImageRecordFields } from '../src/image-record.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';
 import type { Manifest } from '../src/manifest.ts';
-import { unsalted } from '../src/conformance/sample-pack.ts';
 import { createPackDescriptor } from '../src/pack-codec.ts';
 import type { PackDescriptor } from '../src/pack-descriptor.ts';
+import { unsalted } from './conformance/sample-pack.ts';
 
 export const anyDomain: fc.Arbitrary<Domain> = fc.oneof(
   fc.constant(publicDomain),

@@ -1,14 +1,14 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { digestHex, digestOf } from '../src/digest.ts';
-import { unsalted } from '../src/conformance/sample-pack.ts';
 import { domain, publicDomain } from '../src/ids.ts';
 import type { PackId } from '../src/ids.ts';
 import { limits } from '../src/limits.ts';
 import { createPackDescriptor, decodePackDescriptor, encodePackDescriptor } from '../src/pack-codec.ts';
-import type { PackDescriptor } from '../src/pack-descriptor.ts';
 import { chunkLength, packAccess, packBytes } from '../src/pack-descriptor.ts';
+import type { PackDescriptor } from '../src/pack-descriptor.ts';
 import { packLocator } from '../src/pack-secret.ts';
+import { unsalted } from './conformance/sample-pack.ts';
 import { anyDescriptor, bitFlips, damaged, digests, truncations } from './arbitraries.ts';
 import { allocatedBytes, refusal, unlessRefused } from './hostile.ts';
 

@@ -77,7 +77,7 @@ export interface PeerEvents {
 }
 
 /**
- * Carries messages between the nodes of a cluster: libp2p, or memory in tests and in the simulator. It knows nothing
+ * Carries messages between the nodes of a cluster: libp2p, or memory in tests. It knows nothing
  * about packs. Laws:
  * - Only members of the cluster can connect. `author` and `peer` are verified.
  * - `publish` resolves when the message was sent to the neighbours in the topic, even if there are none. Messages may

@@ -2,7 +2,7 @@ import { createMemoryPackStore } from '@quarry/content/memory';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createInventory } from '../../src/inventory/inventory.ts';
-import { createMemoryHub } from '../../src/memory/index.ts';
+import { createMemoryHub } from '../memory/memory-network.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 import { decodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import { topics } from '../../src/protocol/protocol-names.ts';

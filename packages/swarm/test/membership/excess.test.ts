@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { createSeededRandom, createVirtualClock } from '@quarry/runtime';
 import { createExcess } from '../../src/membership/neighbour-links.ts';
-import { createMemoryHub } from '../../src/memory/index.ts';
+import { createMemoryHub } from '../memory/memory-network.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 
 const [A, B] = ['a', 'b'] as unknown as [PeerId, PeerId];

@@ -1,6 +1,6 @@
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createMemoryHub } from '../../src/memory/index.ts';
+import { createMemoryHub } from '../memory/memory-network.ts';
 import { createMembership } from '../../src/membership/membership.ts';
 import { isFirstOf } from '../../src/membership/neighbours.ts';
 import { swarmDefaults } from '../../src/options.ts';

@@ -1,6 +1,6 @@
 import { createSeededRandom, createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createMemoryHub } from '../../src/memory/index.ts';
+import { createMemoryHub } from '../memory/memory-network.ts';
 import { createMemberGossip } from '../../src/membership/member-gossip.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 

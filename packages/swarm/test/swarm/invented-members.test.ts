@@ -1,6 +1,6 @@
 // One host invents members: gossip only proves who signed a message, and every host can create identities.
 import { afterEach, expect, test } from 'vitest';
-import type { MemoryNetwork } from '../../src/memory/index.ts';
+import type { MemoryNetwork } from '../memory/memory-network.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 import { encodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import { encodeKnownMembers, encodeMemberRecord } from '../../src/protocol/member-messages.ts';

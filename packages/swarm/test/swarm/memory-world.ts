@@ -14,8 +14,8 @@ import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/ru
 import type { VirtualClock } from '@quarry/runtime';
 import { createSwarm } from '../../src/create-swarm.ts';
 import type { QuarrySwarm } from '../../src/quarry-swarm.ts';
-import { createMemoryHub } from '../../src/memory/index.ts';
-import type { MemoryHub, MemoryHubOptions, MemoryNetwork, MemoryNodeOptions } from '../../src/memory/index.ts';
+import { createMemoryHub } from '../memory/memory-network.ts';
+import type { MemoryHub, MemoryHubOptions, MemoryNetwork, MemoryNodeOptions } from '../memory/memory-network.ts';
 import type { ChosenSwarmOptions, SwarmHandlers } from '../../src/options.ts';
 import type { TransferObserver } from '../../src/transfer/transfer-events.ts';
 import type { PeerId } from '../../src/ports/network.ts';

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { chunksOf, createChunkSet, fullChunkSet } from '../../chunk-set.ts';
-import { domain, publicDomain } from '../../ids.ts';
-import type { PackStore } from '../../ports/pack-store.ts';
+import { chunksOf, createChunkSet, fullChunkSet } from '../../../src/chunk-set.ts';
+import { domain, publicDomain } from '../../../src/ids.ts';
+import type { PackStore } from '../../../src/ports/pack-store.ts';
 import { digestsOf, samplePack, unsalted } from '../sample-pack.ts';
 import { addWhole, expectBytes, knownIds } from './subject.ts';
 import type { Laws, PackStoreSubject } from './subject.ts';

@@ -1,9 +1,9 @@
-import { fixed64k } from '../cutter.ts';
-import { imageRef, publicDomain } from '../ids.ts';
-import type { ImageRecord } from '../image-record.ts';
-import { limits } from '../limits.ts';
-import { createManifestBuilder } from '../manifest-builder.ts';
-import type { Manifest } from '../manifest.ts';
+import { fixed64k } from '../../src/cutter.ts';
+import { imageRef, publicDomain } from '../../src/ids.ts';
+import type { ImageRecord } from '../../src/image-record.ts';
+import { limits } from '../../src/limits.ts';
+import { createManifestBuilder } from '../../src/manifest-builder.ts';
+import type { Manifest } from '../../src/manifest.ts';
 import { samplePack } from './sample-pack.ts';
 
 /** A small manifest with zeros and chunks. The same seed returns the same manifest. */

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { CodedError } from '@quarry/runtime';
-import type { ImageRef } from '../ids.ts';
-import type { Origin, OriginImage } from '../ports/origin.ts';
+import type { ImageRef } from '../../src/ids.ts';
+import type { Origin, OriginImage } from '../../src/ports/origin.ts';
 
 export interface MemoryOrigin extends Origin {
   /** Adds or replaces an image. Copies the bytes. */

@@ -1,7 +1,7 @@
 import type { Clock } from '@quarry/runtime';
-import type { Answer, AnswerBuffers, PeerId, RequestOptions } from '../ports/network.ts';
-import { SwarmError } from '../swarm-error.ts';
-import { watchForStall } from '../network/deadlines.ts';
+import type { Answer, AnswerBuffers, PeerId, RequestOptions } from '../../src/ports/network.ts';
+import { SwarmError } from '../../src/swarm-error.ts';
+import { watchForStall } from '../../src/network/deadlines.ts';
 import type { HubInside, MemoryNetwork } from './memory-network.ts';
 
 /** Maximum number of slices between sender and receiver, as in the buffers of a socket. */

@@ -1,11 +1,18 @@
-import { addPieceMask, chunksOf, createChunkSet, hasChunk, pieceMask, removeChunk } from '../chunk-set.ts';
-import type { ChunkSet } from '../chunk-set.ts';
-import { digestEquals, digestOf } from '../digest.ts';
-import { chunkDigest, chunkLength, chunkOffset, fullPieceMask, maskedBytes, pieceChunks } from '../pack-descriptor.ts';
-import type { PackDescriptor } from '../pack-descriptor.ts';
-import { decodePiece } from '../piece-encoding.ts';
-import type { StoredPiece } from '../ports/pack-store.ts';
-import type { VerifiedPiece } from '../verified-piece.ts';
+import { addPieceMask, chunksOf, createChunkSet, hasChunk, pieceMask, removeChunk } from '../../src/chunk-set.ts';
+import type { ChunkSet } from '../../src/chunk-set.ts';
+import { digestEquals, digestOf } from '../../src/digest.ts';
+import {
+  chunkDigest,
+  chunkLength,
+  chunkOffset,
+  fullPieceMask,
+  maskedBytes,
+  pieceChunks,
+} from '../../src/pack-descriptor.ts';
+import type { PackDescriptor } from '../../src/pack-descriptor.ts';
+import { decodePiece } from '../../src/piece-encoding.ts';
+import type { StoredPiece } from '../../src/ports/pack-store.ts';
+import type { VerifiedPiece } from '../../src/verified-piece.ts';
 import { MemoryStoreError } from './memory-store-error.ts';
 
 /** One pack of a memory store. Each piece has either its chunks or the frame of all of them. */

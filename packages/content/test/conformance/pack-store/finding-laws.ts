@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { domain, publicDomain } from '../../ids.ts';
+import { domain, publicDomain } from '../../../src/ids.ts';
 import { digestsOf, samplePack, unsalted } from '../sample-pack.ts';
 import { addWhole } from './subject.ts';
 import type { Laws } from './subject.ts';

@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, test } from 'vitest';
-import type { ImageCatalog } from '../ports/image-catalog.ts';
-import { imageRef, manifestId } from '../ids.ts';
-import type { ImageHash } from '../image-key.ts';
-import type { ImageRecord } from '../image-record.ts';
+import type { ImageCatalog } from '../../src/ports/image-catalog.ts';
+import { imageRef, manifestId } from '../../src/ids.ts';
+import type { ImageHash } from '../../src/image-key.ts';
+import type { ImageRecord } from '../../src/image-record.ts';
 import { expectCode } from './pack-store/subject.ts';
 import { sampleManifest, sampleRecord } from './sample-image.ts';
 

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { addChunk, chunksOf, createChunkSet, fullChunkSet } from '../../chunk-set.ts';
-import type { ChunkSet } from '../../chunk-set.ts';
-import { publicDomain } from '../../ids.ts';
-import type { VerifyProgress } from '../../ports/pack-store.ts';
+import { addChunk, chunksOf, createChunkSet, fullChunkSet } from '../../../src/chunk-set.ts';
+import type { ChunkSet } from '../../../src/chunk-set.ts';
+import { publicDomain } from '../../../src/ids.ts';
+import type { VerifyProgress } from '../../../src/ports/pack-store.ts';
 import { digestsOf, samplePack } from '../sample-pack.ts';
 import { addWhole, expectBytes, expectCode } from './subject.ts';
 import type { Laws, PackStoreHarness } from './subject.ts';

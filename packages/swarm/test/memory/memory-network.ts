@@ -1,7 +1,15 @@
 import { shuffled } from '@quarry/runtime';
 import type { Clock, Random } from '@quarry/runtime';
-import type { Answer, GossipMessage, GossipVerdict, Network, PeerEvents, PeerId, Request } from '../ports/network.ts';
-import { SwarmError } from '../swarm-error.ts';
+import type {
+  Answer,
+  GossipMessage,
+  GossipVerdict,
+  Network,
+  PeerEvents,
+  PeerId,
+  Request,
+} from '../../src/ports/network.ts';
+import { SwarmError } from '../../src/swarm-error.ts';
 import { createMemoryLink, exchangeOver, FOREVER, isStalled, unreachable, waitFor, carry } from './memory-transfer.ts';
 import type { MemoryLink } from './memory-transfer.ts';
 

@@ -1,10 +1,10 @@
 import { createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { addChunk, addRun, chunksOf, createChunkSet, hasChunk } from '../../chunk-set.ts';
-import type { PackStore } from '../../ports/pack-store.ts';
+import { addChunk, addRun, chunksOf, createChunkSet, hasChunk } from '../../../src/chunk-set.ts';
+import type { PackStore } from '../../../src/ports/pack-store.ts';
 import { samplePack } from '../sample-pack.ts';
 import type { SamplePack, SamplePackOptions } from '../sample-pack.ts';
-import { fullPieceMask, pieceChunks } from '../../pack-descriptor.ts';
+import { fullPieceMask, pieceChunks } from '../../../src/pack-descriptor.ts';
 import { expectBytes, expectCode } from './subject.ts';
 import type { Laws, PackStoreHarness } from './subject.ts';
 

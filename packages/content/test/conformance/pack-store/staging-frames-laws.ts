@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { countChunks } from '../../chunk-set.ts';
-import { encodePiece } from '../../piece-encoding.ts';
-import type { PackStage, PackStore } from '../../ports/pack-store.ts';
+import { countChunks } from '../../../src/chunk-set.ts';
+import { encodePiece } from '../../../src/piece-encoding.ts';
+import type { PackStage, PackStore } from '../../../src/ports/pack-store.ts';
 import { samplePack } from '../sample-pack.ts';
 import type { SamplePack } from '../sample-pack.ts';
 import { expectBytes } from './subject.ts';

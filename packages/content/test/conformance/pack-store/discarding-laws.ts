@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { countChunks } from '../../chunk-set.ts';
-import { publicDomain } from '../../ids.ts';
-import type { PackId } from '../../ids.ts';
-import type { PackStore } from '../../ports/pack-store.ts';
+import { countChunks } from '../../../src/chunk-set.ts';
+import { publicDomain } from '../../../src/ids.ts';
+import type { PackId } from '../../../src/ids.ts';
+import type { PackStore } from '../../../src/ports/pack-store.ts';
 import { digestsOf, samplePack } from '../sample-pack.ts';
 import type { SamplePack } from '../sample-pack.ts';
 import { addWhole, expectBytes, expectCode, knownIds } from './subject.ts';

@@ -1,9 +1,9 @@
 import { readSync, writeSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import type { PackDescriptor } from '../../pack-descriptor.ts';
-import { chunkOffset, fullPieceMask, maskedBytes, pieceChunks } from '../../pack-descriptor.ts';
-import { decodePiece } from '../../piece-encoding.ts';
-import type { LentChunks, PackStore } from '../../ports/pack-store.ts';
+import { chunkOffset, fullPieceMask, maskedBytes, pieceChunks } from '../../../src/pack-descriptor.ts';
+import type { PackDescriptor } from '../../../src/pack-descriptor.ts';
+import { decodePiece } from '../../../src/piece-encoding.ts';
+import type { LentChunks, PackStore } from '../../../src/ports/pack-store.ts';
 import { samplePack } from '../sample-pack.ts';
 import { addWhole, expectBytes, expectCode } from './subject.ts';
 import type { Laws } from './subject.ts';

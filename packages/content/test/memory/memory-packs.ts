@@ -1,8 +1,8 @@
-import { hasChunk, pieceMask } from '../chunk-set.ts';
-import type { Domain, PackId } from '../ids.ts';
-import { chunkDigest, fullPieceMask } from '../pack-descriptor.ts';
-import type { PackDescriptor } from '../pack-descriptor.ts';
-import type { ChunkLocation } from '../ports/pack-store.ts';
+import { hasChunk, pieceMask } from '../../src/chunk-set.ts';
+import type { Domain, PackId } from '../../src/ids.ts';
+import { chunkDigest, fullPieceMask } from '../../src/pack-descriptor.ts';
+import type { PackDescriptor } from '../../src/pack-descriptor.ts';
+import type { ChunkLocation } from '../../src/ports/pack-store.ts';
 import type { StagedPiece } from './memory-pack-stage.ts';
 import { createMemoryPack } from './memory-pack.ts';
 import type { MemoryPack } from './memory-pack.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { chunksOf, countChunks } from '../../chunk-set.ts';
+import { chunksOf, countChunks } from '../../../src/chunk-set.ts';
 import { samplePack } from '../sample-pack.ts';
 import { addWhole, expectBytes, expectCode } from './subject.ts';
 import type { Laws } from './subject.ts';

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { createChunkSet } from '../../chunk-set.ts';
-import { publicDomain } from '../../ids.ts';
-import type { PackStore, Waiting } from '../../ports/pack-store.ts';
+import { createChunkSet } from '../../../src/chunk-set.ts';
+import { publicDomain } from '../../../src/ids.ts';
+import type { PackStore, Waiting } from '../../../src/ports/pack-store.ts';
 import { samplePack } from '../sample-pack.ts';
 import { addWhole, expectBytes, expectCode } from './subject.ts';
 import type { Laws } from './subject.ts';

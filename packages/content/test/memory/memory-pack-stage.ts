@@ -1,7 +1,7 @@
-import { chunkOffset, packBytes, pieceChunks } from '../pack-descriptor.ts';
-import type { PackDescriptor } from '../pack-descriptor.ts';
-import { decodePiece, encodePiece } from '../piece-encoding.ts';
-import type { PackStage } from '../ports/pack-store.ts';
+import { chunkOffset, packBytes, pieceChunks } from '../../src/pack-descriptor.ts';
+import type { PackDescriptor } from '../../src/pack-descriptor.ts';
+import { decodePiece, encodePiece } from '../../src/piece-encoding.ts';
+import type { PackStage } from '../../src/ports/pack-store.ts';
 import { MemoryStoreError } from './memory-store-error.ts';
 
 export interface StagedPiece {

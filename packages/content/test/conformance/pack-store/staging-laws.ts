@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { countChunks, isEmpty } from '../../chunk-set.ts';
-import { publicDomain } from '../../ids.ts';
-import type { PackStore } from '../../ports/pack-store.ts';
+import { countChunks, isEmpty } from '../../../src/chunk-set.ts';
+import { publicDomain } from '../../../src/ids.ts';
+import type { PackStore } from '../../../src/ports/pack-store.ts';
 import { digestsOf, samplePack } from '../sample-pack.ts';
 import type { SamplePack } from '../sample-pack.ts';
 import { expectBytes, expectCode, knownIds } from './subject.ts';

@@ -1,8 +1,8 @@
-import { chunksOf, copyChunkSet, countChunks } from '../chunk-set.ts';
-import { limits } from '../limits.ts';
-import { chunkOffset, fullPieceMask, maskedBytes, packAccess, pieceChunks } from '../pack-descriptor.ts';
-import type { PackDescriptor } from '../pack-descriptor.ts';
-import type { ChunkLocation, PackStore, VerifyReport } from '../ports/pack-store.ts';
+import { chunksOf, copyChunkSet, countChunks } from '../../src/chunk-set.ts';
+import { limits } from '../../src/limits.ts';
+import { chunkOffset, fullPieceMask, maskedBytes, packAccess, pieceChunks } from '../../src/pack-descriptor.ts';
+import type { PackDescriptor } from '../../src/pack-descriptor.ts';
+import type { ChunkLocation, PackStore, VerifyReport } from '../../src/ports/pack-store.ts';
 import { createMemoryPackStage } from './memory-pack-stage.ts';
 import { MemoryPacks, sum } from './memory-packs.ts';
 

@@ -1,9 +1,9 @@
 import { createBufferStock } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterEach, describe, expect, test } from 'vitest';
-import { imageRef } from '../ids.ts';
-import type { ImageRef } from '../ids.ts';
-import type { Origin, OriginImage } from '../ports/origin.ts';
+import { imageRef } from '../../src/ids.ts';
+import type { ImageRef } from '../../src/ids.ts';
+import type { Origin, OriginImage } from '../../src/ports/origin.ts';
 import { expectBytes, expectCode } from './pack-store/subject.ts';
 
 /** An origin without images. */

@@ -1,6 +1,6 @@
 import { afterEach, expect } from 'vitest';
-import type { PackId } from '../../ids.ts';
-import type { PackStore } from '../../ports/pack-store.ts';
+import type { PackId } from '../../../src/ids.ts';
+import type { PackStore } from '../../../src/ports/pack-store.ts';
 import { samplePack } from '../sample-pack.ts';
 import type { SamplePack, SamplePackOptions } from '../sample-pack.ts';
 

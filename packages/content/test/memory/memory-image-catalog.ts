@@ -1,8 +1,8 @@
-import type { ImageRef, ManifestId } from '../ids.ts';
-import type { ImageHash } from '../image-key.ts';
-import type { ImageRecord } from '../image-record.ts';
-import type { Manifest } from '../manifest.ts';
-import type { ImageCatalog } from '../ports/image-catalog.ts';
+import type { ImageRef, ManifestId } from '../../src/ids.ts';
+import type { ImageHash } from '../../src/image-key.ts';
+import type { ImageRecord } from '../../src/image-record.ts';
+import type { Manifest } from '../../src/manifest.ts';
+import type { ImageCatalog } from '../../src/ports/image-catalog.ts';
 import { MemoryStoreError } from './memory-store-error.ts';
 
 export interface MemoryImageCatalog extends ImageCatalog {

@@ -1,14 +1,14 @@
 import { createSeededRandom } from '@quarry/runtime';
-import { digestOf } from '../digest.ts';
-import { publicDomain } from '../ids.ts';
-import type { Domain } from '../ids.ts';
-import { limits } from '../limits.ts';
-import { createPackDescriptor, decodePackDescriptor, encodePackDescriptor } from '../pack-codec.ts';
-import { chunkOffset, pieceChunks } from '../pack-descriptor.ts';
-import type { PackDescriptor } from '../pack-descriptor.ts';
-import { encodePiece } from '../piece-encoding.ts';
-import { verifyFrame, verifyPiece } from '../verified-piece.ts';
-import type { VerifiedPiece } from '../verified-piece.ts';
+import { digestOf } from '../../src/digest.ts';
+import { publicDomain } from '../../src/ids.ts';
+import type { Domain } from '../../src/ids.ts';
+import { limits } from '../../src/limits.ts';
+import { createPackDescriptor, decodePackDescriptor, encodePackDescriptor } from '../../src/pack-codec.ts';
+import { chunkOffset, pieceChunks } from '../../src/pack-descriptor.ts';
+import type { PackDescriptor } from '../../src/pack-descriptor.ts';
+import { encodePiece } from '../../src/piece-encoding.ts';
+import { verifyFrame, verifyPiece } from '../../src/verified-piece.ts';
+import type { VerifiedPiece } from '../../src/verified-piece.ts';
 
 export interface SamplePackOptions {
   /** The same seed returns the same chunks. */
