@@ -1,5 +1,6 @@
-import { BLOCK_OFFSET_BYTES } from './allocate-block.ts';
+import { BLOCK_OFFSET_BYTES } from './buffer-pool.ts';
 import type { Clock } from './clock.ts';
+import { abortable } from './concurrency.ts';
 
 /**
  * Reuses buffers of any size, and limits their total memory. Rules:
@@ -59,16 +60,13 @@ const HEAD_ROOM_BYTES = 4096;
 const SMALLEST_BYTES = 4096;
 
 export function createBufferBank(deps: { readonly clock: Clock }, options: BufferBankOptions): BufferBank {
-  const { clock } = deps;
   const { maxBytes, idleMs = IDLE_MS } = options;
   if (!(maxBytes > 0)) throw new TypeError(`maxBytes must be above 0, not ${maxBytes}`);
-  /** By size. The buffer that was returned last is at the end. */
-  const free = new Map<number, Free[]>();
+  const free = createFreeBuffers(deps.clock, idleMs);
   const out = new Map<ArrayBufferLike, number>();
   const dropped = new WeakSet<ArrayBufferLike>();
   const queue = new Set<Waiter>();
-  let [takenBytes, freeBytes] = [0, 0];
-  let isSweeping = false;
+  let takenBytes = 0;
 
   const mayTake = (bytes: number): boolean => takenBytes === 0 || takenBytes + bytes <= maxBytes;
   const enter = (bytes: number, signal: AbortSignal | undefined): Promise<void> => {
@@ -77,21 +75,13 @@ export function createBufferBank(deps: { readonly clock: Clock }, options: Buffe
       takenBytes += bytes;
       return Promise.resolve();
     }
-    return new Promise((resolve, reject) => {
-      const leave = (): void => {
+    return abortable(signal, (admit) => {
+      const waiter: Waiter = { bytes, admit };
+      queue.add(waiter);
+      return () => {
         queue.delete(waiter);
         admitWaiting(); // a smaller request may fit now
-        reject(signal?.reason);
       };
-      const waiter: Waiter = {
-        bytes,
-        admit: () => {
-          signal?.removeEventListener('abort', leave);
-          resolve();
-        },
-      };
-      signal?.addEventListener('abort', leave, { once: true });
-      queue.add(waiter);
     });
   };
   const admitWaiting = (): void => {
@@ -107,13 +97,73 @@ export function createBufferBank(deps: { readonly clock: Clock }, options: Buffe
     admitWaiting();
   };
 
-  const takeFree = (size: number): ArrayBuffer | undefined => {
+  return {
+    async take(bytes, { signal, besidesBytes = 0 } = {}) {
+      const size = sizeFor(BLOCK_OFFSET_BYTES + bytes);
+      const counted = size + besidesBytes;
+      await enter(counted, signal);
+      const known = free.take(size);
+      free.shrinkTo(Math.max(0, maxBytes - takenBytes));
+      const memory = known ?? new ArrayBuffer(size);
+      out.set(memory, counted);
+      return new Uint8Array(memory, BLOCK_OFFSET_BYTES, bytes);
+    },
+    give({ buffer: memory }) {
+      const counted = out.get(memory);
+      if (!(memory instanceof ArrayBuffer) || (counted === undefined && !dropped.delete(memory))) return;
+      out.delete(memory);
+      if (counted !== undefined) takenBytes -= counted;
+      if (takenBytes + free.bytes() + memory.byteLength <= maxBytes) free.keep(memory);
+      admitWaiting();
+    },
+    drop({ buffer: memory }) {
+      const counted = out.get(memory);
+      if (counted === undefined) return;
+      out.delete(memory);
+      dropped.add(memory);
+      leave(counted);
+    },
+    async reserve(bytes, { signal } = {}) {
+      await enter(bytes, signal);
+      free.shrinkTo(Math.max(0, maxBytes - takenBytes));
+      let isBack = false;
+      return () => {
+        if (isBack) return;
+        isBack = true;
+        leave(bytes);
+      };
+    },
+    view: () => ({ maxBytes, takenBytes, freeBytes: free.bytes(), waiting: queue.size }),
+  };
+}
+
+/**
+ * Size classes are powers of two and the values between them, plus room for a header. At most a third of a buffer is
+ * unused.
+ */
+function sizeFor(bytes: number): number {
+  let size = SMALLEST_BYTES;
+  while (size + HEAD_ROOM_BYTES < bytes) {
+    if (size * 1.5 + HEAD_ROOM_BYTES >= bytes) return size * 1.5 + HEAD_ROOM_BYTES;
+    size *= 2;
+  }
+  return size + HEAD_ROOM_BYTES;
+}
+
+/** Unused buffers. Each is freed after `idleMs`. */
+function createFreeBuffers(clock: Clock, idleMs: number) {
+  /** By size. The buffer that was returned last is at the end. */
+  const free = new Map<number, Free[]>();
+  let freeBytes = 0;
+  let isSweeping = false;
+
+  const take = (size: number): ArrayBuffer | undefined => {
     const found = free.get(size)?.pop();
     if (found) freeBytes -= size;
     return found?.memory;
   };
   /** Frees unused buffers, the oldest first, until at most `bytes` remain. */
-  const makeRoom = (bytes: number): void => {
+  const shrinkTo = (bytes: number): void => {
     while (freeBytes > bytes) {
       let oldest: { readonly size: number; readonly buffers: Free[]; readonly sinceMs: number } | undefined;
       for (const [size, buffers] of free) {
@@ -141,63 +191,11 @@ export function createBufferBank(deps: { readonly clock: Clock }, options: Buffe
   };
   const keep = (memory: ArrayBuffer): void => {
     const size = memory.byteLength;
-    if (takenBytes + freeBytes + size > maxBytes) return;
     const buffers = free.get(size) ?? [];
     free.set(size, buffers);
     buffers.push({ memory, sinceMs: clock.now() });
     freeBytes += size;
     sweepLater();
   };
-
-  return {
-    async take(bytes, { signal, besidesBytes = 0 } = {}) {
-      const size = sizeFor(BLOCK_OFFSET_BYTES + bytes);
-      const counted = size + besidesBytes;
-      await enter(counted, signal);
-      const known = takeFree(size);
-      makeRoom(Math.max(0, maxBytes - takenBytes));
-      const memory = known ?? new ArrayBuffer(size);
-      out.set(memory, counted);
-      return new Uint8Array(memory, BLOCK_OFFSET_BYTES, bytes);
-    },
-    give({ buffer: memory }) {
-      const counted = out.get(memory);
-      if (!(memory instanceof ArrayBuffer) || (counted === undefined && !dropped.delete(memory))) return;
-      out.delete(memory);
-      if (counted !== undefined) takenBytes -= counted;
-      keep(memory);
-      admitWaiting();
-    },
-    drop({ buffer: memory }) {
-      const counted = out.get(memory);
-      if (counted === undefined) return;
-      out.delete(memory);
-      dropped.add(memory);
-      leave(counted);
-    },
-    async reserve(bytes, { signal } = {}) {
-      await enter(bytes, signal);
-      makeRoom(Math.max(0, maxBytes - takenBytes));
-      let isBack = false;
-      return () => {
-        if (isBack) return;
-        isBack = true;
-        leave(bytes);
-      };
-    },
-    view: () => ({ maxBytes, takenBytes, freeBytes, waiting: queue.size }),
-  };
-}
-
-/**
- * Size classes are powers of two and the values between them, plus room for a header. At most a third of a buffer is
- * unused.
- */
-function sizeFor(bytes: number): number {
-  let size = SMALLEST_BYTES;
-  while (size + HEAD_ROOM_BYTES < bytes) {
-    if (size * 1.5 + HEAD_ROOM_BYTES >= bytes) return size * 1.5 + HEAD_ROOM_BYTES;
-    size *= 2;
-  }
-  return size + HEAD_ROOM_BYTES;
+  return { take, keep, shrinkTo, bytes: () => freeBytes };
 }

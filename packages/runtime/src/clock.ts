@@ -1,6 +1,5 @@
-export interface Waiting {
-  readonly signal?: AbortSignal | undefined;
-}
+import { abortable } from './concurrency.ts';
+import type { Waiting } from './concurrency.ts';
 
 /** The time is an argument, so that tests can use a virtual clock. */
 export interface Clock {
@@ -33,20 +32,7 @@ function startTimer(ms: number, keepsAlive: boolean, callback: () => void): () =
 export const systemClock: Clock = {
   now: () => performance.now(),
   wallMs: () => Date.now(),
-  sleep(ms, { signal } = {}) {
-    return new Promise((resolve, reject) => {
-      if (signal?.aborted) return reject(signal.reason);
-      const cancel = startTimer(ms, true, () => {
-        signal?.removeEventListener('abort', onAbort);
-        resolve();
-      });
-      const onAbort = (): void => {
-        cancel();
-        reject(signal?.reason);
-      };
-      signal?.addEventListener('abort', onAbort, { once: true });
-    });
-  },
+  sleep: (ms, { signal } = {}) => abortable(signal, (wake) => startTimer(ms, true, wake)),
   after: (ms, callback) => startTimer(ms, false, callback),
 };
 

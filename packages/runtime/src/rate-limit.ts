@@ -1,4 +1,6 @@
-import type { Clock, Waiting } from './clock.ts';
+import type { Clock } from './clock.ts';
+import { abortable } from './concurrency.ts';
+import type { Waiting } from './concurrency.ts';
 
 /**
  * Limits the sum of several flows to a rate. Callers are served in order, one slice after the other, and so share the
@@ -79,7 +81,7 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
       return Math.min(bytes, most);
     },
     take(bytes, { signal } = {}) {
-      if (!(bytes >= 0)) throw new TypeError(`bytes must be 0 or more, not ${bytes}`); // NaN would remain in the sum
+      checkAmount('bytes', bytes);
       if (signal?.aborted) return Promise.reject(signal.reason);
       if (rate === Infinity) return undefined;
       settle();
@@ -88,22 +90,14 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
         usedAtMs = atMs;
         return undefined;
       }
-      return new Promise((resolve, reject) => {
-        const leave = (): void => {
-          queue.delete(taker);
-          admitWaiting();
-          reject(signal?.reason);
-        };
-        const taker: Taker = {
-          bytes,
-          admit: () => {
-            signal?.removeEventListener('abort', leave);
-            resolve();
-          },
-        };
-        signal?.addEventListener('abort', leave, { once: true });
+      return abortable(signal, (admit) => {
+        const taker: Taker = { bytes, admit };
         queue.add(taker);
         if (queue.size === 1) admitWaiting();
+        return () => {
+          queue.delete(taker);
+          admitWaiting();
+        };
       });
     },
     setRate(next) {
@@ -121,4 +115,44 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
 function checked(bytesPerSecond: number): number {
   if (!(bytesPerSecond > 0)) throw new TypeError(`a rate must be above 0, not ${bytesPerSecond}`);
   return bytesPerSecond;
+}
+
+/** A rate limit as a calculation. `take` may go below zero, and then returns how long the caller must wait. */
+export interface TokenBucket {
+  /** Takes `tokens` at `nowMs`. Returns the milliseconds to wait; 0: none. Later callers wait longer. */
+  take(nowMs: number, tokens: number): number;
+  /** Takes `tokens` only if they are available at `nowMs`. Returns whether it did. */
+  tryTake(nowMs: number, tokens: number): boolean;
+}
+
+/** `burst`: maximum number of unused tokens. The bucket starts full. */
+export function createTokenBucket(options: {
+  readonly tokensPerSecond: number;
+  readonly burst: number;
+  readonly nowMs: number;
+}): TokenBucket {
+  const rate = checked(options.tokensPerSecond);
+  let level = checkAmount('burst', options.burst);
+  let at = options.nowMs;
+  const take = (nowMs: number, tokens: number): number => {
+    checkAmount('tokens', tokens);
+    if (rate === Infinity) return 0;
+    if (nowMs > at) level = Math.min(options.burst, level + ((nowMs - at) * rate) / 1000);
+    at = Math.max(at, nowMs);
+    level -= tokens;
+    return level >= 0 ? 0 : (-level / rate) * 1000;
+  };
+  return {
+    take,
+    tryTake(nowMs, tokens) {
+      if (take(nowMs, tokens) === 0) return true;
+      level += tokens;
+      return false;
+    },
+  };
+}
+
+function checkAmount(name: string, amount: number): number {
+  if (!(amount >= 0)) throw new TypeError(`${name} must be 0 or more, not ${amount}`); // NaN would remain in the level
+  return amount;
 }

@@ -3,7 +3,7 @@ import type { OnReadOpts, Socket } from 'node:net';
 import process from 'node:process';
 import { Readable } from 'node:stream';
 import type * as NodeTls from 'node:tls';
-import { allocateBlock } from './allocate-block.ts';
+import { allocateBlock } from './buffer-pool.ts';
 
 export interface DataRequest {
   readonly host: string;

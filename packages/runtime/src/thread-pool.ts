@@ -52,7 +52,7 @@ interface Task {
 
 interface Thread {
   readonly worker: Worker;
-  readonly underWay: Map<number, Task>;
+  readonly running: Map<number, Task>;
   isReady: boolean;
   /** Resolves when the thread is ready, or has died. */
   readonly started: Promise<void>;
@@ -90,69 +90,44 @@ export function createThreadPool({ start, maxThreads, diedError, idle }: ThreadP
     });
   };
   const settle = (thread: Thread, message: Exclude<Message, 'ready'>): void => {
-    const task = thread.underWay.get(message.id);
-    thread.underWay.delete(message.id);
-    if (thread.underWay.size === 0) release(thread);
+    const task = thread.running.get(message.id);
+    thread.running.delete(message.id);
+    if (thread.running.size === 0) release(thread);
     if ('error' in message) task?.reject(message.error);
     else task?.resolve(message.reply);
-    sendOn();
+    dispatch();
   };
-  const bury = (thread: Thread): void => {
+  const onExit = (thread: Thread): void => {
     thread.cancelEnd();
     if (!threads.delete(thread)) return;
     cannotStart ||= !thread.isReady;
     const error = diedError(thread.failure);
-    for (const task of thread.underWay.values()) task.reject(error);
+    for (const task of thread.running.values()) task.reject(error);
     // Waiting tasks go to another thread. If there is none, this script may never start.
     if (isClosed || threads.size === 0)
       for (const task of [...first.splice(0), ...waiting.splice(0)]) task.reject(error);
   };
   const begin = (): Thread => {
-    const worker = start();
-    const { promise: started, resolve: onStarted } = Promise.withResolvers<void>();
-    const thread: Thread = {
-      worker,
-      underWay: new Map(),
-      isReady: false,
-      started,
-      failure: undefined,
-      cancelEnd: () => {},
-    };
+    const thread = watchThread(start(), settle, onExit);
     threads.add(thread);
-    worker.unref();
-    worker.on('message', (message: Message) => {
-      if (message === 'ready') {
-        thread.isReady = true;
-        onStarted();
-      } else settle(thread, message);
-    });
-    worker.on('error', (error) => (thread.failure = error));
-    worker.on('messageerror', (error) => {
-      thread.failure = error;
-      void worker.terminate();
-    });
-    worker.on('exit', () => {
-      bury(thread);
-      onStarted();
-    });
     return thread;
   };
   /** The thread that runs tasks with this `turn`. */
   const threadOfTurn = (turn: unknown): Thread | undefined => {
     for (const thread of threads) {
-      for (const task of thread.underWay.values()) if (task.turn === turn) return thread;
+      for (const task of thread.running.values()) if (task.turn === turn) return thread;
     }
     return undefined;
   };
   const leastBusy = (): Thread | undefined => {
     let best: Thread | undefined;
-    for (const thread of threads) if (!best || thread.underWay.size < best.underWay.size) best = thread;
+    for (const thread of threads) if (!best || thread.running.size < best.running.size) best = thread;
     return best;
   };
   const threadFor = ({ turn }: Task): Thread | undefined => {
     const bound = turn === undefined ? undefined : threadOfTurn(turn);
     const thread = bound ?? leastBusy();
-    if (thread && thread.underWay.size < TASKS_PER_THREAD) return thread;
+    if (thread && thread.running.size < TASKS_PER_THREAD) return thread;
     return bound || threads.size >= maxThreads ? undefined : begin();
   };
   /** Returns the first task that can start now. Skips tasks whose `turn` is busy. */
@@ -169,7 +144,7 @@ export function createThreadPool({ start, maxThreads, diedError, idle }: ThreadP
     }
     return undefined;
   };
-  const sendOn = (): void => {
+  const dispatch = (): void => {
     while (!isClosed) {
       const next = takeNext();
       if (!next) return;
@@ -180,7 +155,7 @@ export function createThreadPool({ start, maxThreads, diedError, idle }: ThreadP
         task.reject(error); // the task cannot be cloned
         continue;
       }
-      thread.underWay.set(task.id, task);
+      thread.running.set(task.id, task);
       thread.cancelEnd();
       thread.worker.ref();
     }
@@ -191,7 +166,7 @@ export function createThreadPool({ start, maxThreads, diedError, idle }: ThreadP
         if (isClosed) return reject(diedError(undefined));
         lastId += 1;
         (goesFirst ? first : waiting).push({ id: lastId, task, transfer, turn, resolve, reject });
-        sendOn();
+        dispatch();
       }),
     async warmUp() {
       if (threads.size === 0 && !isClosed && !cannotStart) begin();
@@ -199,11 +174,10 @@ export function createThreadPool({ start, maxThreads, diedError, idle }: ThreadP
       if (!thread) return;
       thread.worker.ref();
       await thread.started;
-      if (threads.has(thread) && thread.underWay.size === 0) release(thread);
+      if (threads.has(thread) && thread.running.size === 0) release(thread);
     },
     get isReady() {
-      for (const thread of threads) if (thread.isReady) return true;
-      return false;
+      return threads.values().some(({ isReady }) => isReady);
     },
     async close() {
       isClosed = true;
@@ -211,4 +185,37 @@ export function createThreadPool({ start, maxThreads, diedError, idle }: ThreadP
       await Promise.all([...ending, ...Array.from(threads, ({ worker }) => worker.terminate())]);
     },
   };
+}
+
+function watchThread(
+  worker: Worker,
+  onReply: (thread: Thread, message: Exclude<Message, 'ready'>) => void,
+  onExit: (thread: Thread) => void,
+): Thread {
+  const { promise: started, resolve: onStarted } = Promise.withResolvers<void>();
+  const thread: Thread = {
+    worker,
+    running: new Map(),
+    isReady: false,
+    started,
+    failure: undefined,
+    cancelEnd: () => {},
+  };
+  worker.unref();
+  worker.on('message', (message: Message) => {
+    if (message === 'ready') {
+      thread.isReady = true;
+      onStarted();
+    } else onReply(thread, message);
+  });
+  worker.on('error', (error) => (thread.failure = error));
+  worker.on('messageerror', (error) => {
+    thread.failure = error;
+    void worker.terminate();
+  });
+  worker.on('exit', () => {
+    onExit(thread);
+    onStarted();
+  });
+  return thread;
 }

@@ -1,4 +1,5 @@
 import type { Clock } from './clock.ts';
+import { abortable } from './concurrency.ts';
 
 export interface VirtualClock extends Clock {
   /**
@@ -40,20 +41,7 @@ export function createVirtualClock(startWallMs: number = 1_750_000_000_000): Vir
     now: () => nowMs,
     wallMs: () => startWallMs + nowMs,
     after: schedule,
-    sleep(ms, { signal } = {}) {
-      return new Promise((resolve, reject) => {
-        if (signal?.aborted) return reject(signal.reason);
-        const cancel = schedule(ms, () => {
-          signal?.removeEventListener('abort', onAbort);
-          resolve();
-        });
-        const onAbort = (): void => {
-          cancel();
-          reject(signal?.reason);
-        };
-        signal?.addEventListener('abort', onAbort, { once: true });
-      });
-    },
+    sleep: (ms, { signal } = {}) => abortable(signal, (wake) => schedule(ms, wake)),
     async advance(ms) {
       const limit = nowMs + ms;
       await settle();

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest';
-import { allocateBlock } from '../src/allocate-block.ts';
+import { allocateBlock, createBufferStock } from '../src/buffer-pool.ts';
 import { createBufferBank } from '../src/buffer-bank.ts';
-import { createBufferStock } from '../src/buffer-pool.ts';
 import { createVirtualClock } from '../src/virtual-clock.ts';
 
 const MIB = 2 ** 20;

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { createSemaphore } from '../src/semaphore.ts';
+import { createSemaphore } from '../src/concurrency.ts';
 
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 

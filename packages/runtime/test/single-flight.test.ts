@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { createSingleFlight } from '../src/single-flight.ts';
+import { createSingleFlight } from '../src/concurrency.ts';
 
 /** Work that the test completes. */
 function createWork(): {

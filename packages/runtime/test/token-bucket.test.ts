@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { createTokenBucket } from '../src/token-bucket.ts';
+import { createTokenBucket } from '../src/rate-limit.ts';
 
 const bucketOf = (tokensPerSecond: number, burst: number): ReturnType<typeof createTokenBucket> =>
   createTokenBucket({ tokensPerSecond, burst, nowMs: 0 });
@@ -44,31 +44,18 @@ describe('a token bucket', () => {
     );
   });
 
-  test('takes back what was not used, up to its burst', () => {
+  test('takes nothing for a request that it refuses', () => {
     const bucket = bucketOf(1000, 100);
-    bucket.take(0, 300);
-    bucket.refund(250);
-    expect(bucket.take(0, 50)).toBe(0);
-    bucket.refund(1_000_000);
-    expect(bucket.take(0, 101)).toBe(1);
+    expect(bucket.tryTake(0, 101)).toBe(false);
+    expect(bucket.tryTake(0, 100)).toBe(true);
+    expect(bucket.tryTake(0, 1)).toBe(false);
+    expect(bucket.tryTake(1, 1)).toBe(true);
   });
 
-  test('keeps its debt when the rate changes, and has it paid at the new one', () => {
-    const bucket = bucketOf(1000, 0);
-    expect(bucket.take(0, 1000)).toBe(1000);
-    bucket.setRate(500, 100);
-    expect(bucket.tokensPerSecond).toBe(100);
-    expect(bucket.take(500, 0)).toBe(5000);
-  });
-
-  test('without a limit makes nobody wait, and forgets old debt', () => {
-    const bucket = bucketOf(1000, 10);
-    bucket.take(0, 5000);
-    bucket.setRate(0, Infinity);
+  test('without a limit makes no caller wait', () => {
+    const bucket = bucketOf(Infinity, 10);
     expect(bucket.take(0, 1e12)).toBe(0);
     expect(bucket.take(1, 1e12)).toBe(0);
-    bucket.setRate(2, 1000);
-    expect(bucket.take(2, 10)).toBe(0);
   });
 
   test('gives nothing away when the clock stands still or goes back', () => {
@@ -80,11 +67,10 @@ describe('a token bucket', () => {
 
   test.for([0, -1, Number.NaN])('does not take %d for a rate or an amount', (wrong) => {
     expect(() => bucketOf(wrong, 1)).toThrow(TypeError);
-    expect(() => bucketOf(1, 1).setRate(0, wrong)).toThrow(TypeError);
     if (wrong !== 0) {
       expect(() => bucketOf(1, wrong)).toThrow(TypeError);
       expect(() => bucketOf(1, 1).take(0, wrong)).toThrow(TypeError);
-      expect(() => bucketOf(1, 1).refund(wrong)).toThrow(TypeError);
+      expect(() => bucketOf(1, 1).tryTake(0, wrong)).toThrow(TypeError);
     }
   });
 });

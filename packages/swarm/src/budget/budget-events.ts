@@ -94,3 +94,7 @@ export function withinBudget(answer: BudgetAnswer, budget: OriginBudget): Budget
 export function isDemand(ask: Pick<BudgetAsk, 'wantsReads' | 'heldReads' | 'sends'>): boolean {
   return ask.wantsReads > 0 || ask.heldReads > 0 || ask.sends;
 }
+
+export function isSameAllowance(a: OriginAllowance, b: OriginAllowance): boolean {
+  return a.bytesPerSecond === b.bytesPerSecond && a.reads === b.reads && a.keepReads === b.keepReads;
+}

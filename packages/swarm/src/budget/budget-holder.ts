@@ -1,6 +1,6 @@
 import type { PeerId } from '../ports/network.ts';
 import type { BudgetAnswer, BudgetAsk, OriginBudget } from '../protocol/origin-budget.ts';
-import { budgetDefaults, isDemand, promiseMsFor, withinBudget } from './budget-events.ts';
+import { budgetDefaults, isDemand, promiseMsFor, withinBudget, isSameAllowance } from './budget-events.ts';
 import type { Allowance, BudgetHolderAction, BudgetHolderEvent, BudgetOptions } from './budget-events.ts';
 import { createGrantorChoice } from './grantor-choice.ts';
 import { createHeldLease, nothingAllowed, createLingeringDemand, noDemand } from './holder-state.ts';
@@ -211,7 +211,7 @@ export function createBudgetHolder(
         send('probe', better, { ...noDemand, lends: false, token: 0 }, nowMs);
       }
       const allowance = lease.at(nowMs);
-      if (isSame(allowance, allowed)) return actions;
+      if (isSameAllowance(allowance, allowed) && allowance.untilMs === allowed.untilMs) return actions;
       allowed = allowance;
       // `allow` comes first, because a request to this node itself is answered before the next action.
       return [{ kind: 'allow', ...allowance }, ...actions];
@@ -231,13 +231,4 @@ export function createBudgetHolder(
       members,
     }),
   };
-}
-
-function isSame(a: Allowance, b: Allowance): boolean {
-  return (
-    a.bytesPerSecond === b.bytesPerSecond &&
-    a.reads === b.reads &&
-    a.keepReads === b.keepReads &&
-    a.untilMs === b.untilMs
-  );
 }

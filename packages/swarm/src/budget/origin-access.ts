@@ -1,10 +1,11 @@
 import type { OriginRead } from '@quarry/content';
+import { abortable } from '@quarry/runtime';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import { unlimitedAllowance } from '../scheduler/fetch-events.ts';
 import type { OriginAllowance, Role } from '../scheduler/fetch-events.ts';
 import type { Membership } from '../membership/membership.ts';
 import type { Network } from '../ports/network.ts';
-import { budgetDefaults } from './budget-events.ts';
+import { budgetDefaults, isSameAllowance } from './budget-events.ts';
 import type { BudgetOptions } from './budget-events.ts';
 import { createOriginBudgetKeeper } from './origin-budget-keeper.ts';
 import type { OriginBudgetKeeper } from './origin-budget-keeper.ts';
@@ -15,11 +16,11 @@ import type { OriginBudgetKeeper } from './origin-budget-keeper.ts';
  * single read alternates.
  */
 export interface OriginReads {
-  /** Resolves when one read more may be under way. Rejects with the signal's reason. */
+  /** Resolves when one more read may start. Rejects with the signal's reason. */
   open(waiting: { readonly signal: AbortSignal }): Promise<OriginRead>;
   /** What the fetches would read, and are reading. */
   fetcherDemand(wantsReads: number, heldReads: number): void;
-  /** While it is held no read begins, none goes on. */
+  /** Pauses all reads, or resumes them. */
   setHeld(isHeld: boolean): void;
   /** Sets the reads that this node may make now. */
   allow(allowance: OriginAllowance): void;
@@ -28,10 +29,6 @@ export interface OriginReads {
 /** A fetch whose turn it is, and which does not read, loses it. */
 const TURN_MS = 1000;
 
-interface Waiter {
-  readonly admit: () => void;
-}
-
 export function createOriginReads(deps: {
   readonly clock: Clock;
   readonly keeper: () => OriginBudgetKeeper;
@@ -39,10 +36,10 @@ export function createOriginReads(deps: {
   /** Aborts when the swarm closes: nothing more may be read then. */
   readonly closing: AbortSignal;
 }): OriginReads {
-  const waiters: Waiter[] = [];
-  /** In order of their beginnings: when less may be under way, the last are the first to stand still. */
+  const waiters: (() => void)[] = [];
+  /** Oldest first. If fewer reads are allowed, the newest ones pause. */
   const open = new Set<OriginRead>();
-  const standing = new Set<() => void>();
+  const paused = new Set<() => void>();
   let allowance: OriginAllowance = unlimitedAllowance;
   let fetcher = { wantsReads: 0, heldReads: 0 };
   let isFetchersTurn = false;
@@ -52,18 +49,14 @@ export function createOriginReads(deps: {
   let cancelTurn = (): void => {};
 
   const reads = (): number => (allowance.bytesPerSecond > 0 && !isHeld ? allowance.reads : 0);
-  /** How many of the reads may be those from outside. */
+  /** Maximum number of reads of passing downloads. */
   const most = (): number => {
     if (fetcher.wantsReads === 0) return reads();
     return reads() >= 2 ? reads() - 1 : isFetchersTurn ? 0 : reads();
   };
   const settle = (isNews = false): void => {
-    while (open.size < most() && open.size + fetcher.heldReads < reads()) {
-      const next = waiters.shift();
-      if (!next) break;
-      next.admit();
-    }
-    for (const look of standing) look();
+    while (waiters.length > 0 && open.size < most() && open.size + fetcher.heldReads < reads()) waiters.shift()?.();
+    for (const check of paused) check();
     const kept = Math.min(waiters.length, Math.max(0, most() - open.size));
     tell(kept, isNews);
   };
@@ -76,12 +69,7 @@ export function createOriginReads(deps: {
       reads: Math.max(0, reads() - open.size - kept),
       keepReads: isHeld ? 0 : Math.max(0, allowance.keepReads - open.size),
     };
-    const hasChanged =
-      isNews ||
-      next.bytesPerSecond !== toldFetcher.bytesPerSecond ||
-      next.reads !== toldFetcher.reads ||
-      next.keepReads !== toldFetcher.keepReads;
-    if (hasChanged) {
+    if (isNews || !isSameAllowance(next, toldFetcher)) {
       toldFetcher = next;
       deps.tellFetcher(next);
     }
@@ -89,7 +77,7 @@ export function createOriginReads(deps: {
     told = demand;
     deps.keeper().demand(demand.wantsReads, demand.heldReads);
   };
-  const changeHands = (): void => {
+  const giveFetcherTurn = (): void => {
     cancelTurn();
     isFetchersTurn = fetcher.wantsReads > 0;
     if (!isFetchersTurn) return;
@@ -113,12 +101,12 @@ export function createOriginReads(deps: {
           joined = { caller, signal: caller ? AbortSignal.any([caller, closing]) : closing };
         const { signal: ending } = joined;
         ending.throwIfAborted();
-        if (!mayGoOn(read)) await lookUntil(() => mayGoOn(read), standing, ending);
+        if (!mayGoOn(read)) await waitUntil(() => mayGoOn(read), paused, ending);
         await deps.keeper().take(bytes, { signal: ending });
       },
       release() {
         if (!open.delete(read)) return;
-        changeHands();
+        giveFetcherTurn();
         settle();
       },
     };
@@ -127,25 +115,16 @@ export function createOriginReads(deps: {
   };
 
   return {
-    open({ signal }) {
-      return new Promise((resolve, reject) => {
-        if (signal.aborted) return reject(signal.reason);
-        const waiter: Waiter = {
-          admit: () => {
-            signal.removeEventListener('abort', onAbort);
-            resolve(begin());
-          },
-        };
-        const onAbort = (): void => {
-          waiters.splice(waiters.indexOf(waiter), 1);
-          settle();
-          reject(signal.reason);
-        };
-        signal.addEventListener('abort', onAbort, { once: true });
-        waiters.push(waiter);
+    open: ({ signal }) =>
+      abortable(signal, (resolve) => {
+        const admit = (): void => resolve(begin());
+        waiters.push(admit);
         settle();
-      });
-    },
+        return () => {
+          waiters.splice(waiters.indexOf(admit), 1);
+          settle();
+        };
+      }),
     fetcherDemand(wantsReads, heldReads) {
       fetcher = { wantsReads, heldReads };
       if (heldReads > 0 || wantsReads === 0) {
@@ -165,24 +144,16 @@ export function createOriginReads(deps: {
   };
 }
 
-/** Resolves when `isMet` returns true. It is called each time that the functions in `looks` are called. */
-function lookUntil(isMet: () => boolean, looks: Set<() => void>, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const end = (): void => {
-      looks.delete(look);
-      signal.removeEventListener('abort', onAbort);
-    };
-    const look = (): void => {
+/** Resolves when `isMet` returns true. It is called each time that the functions in `checks` are called. */
+function waitUntil(isMet: () => boolean, checks: Set<() => void>, signal: AbortSignal): Promise<void> {
+  return abortable(signal, (resolve) => {
+    const check = (): void => {
       if (!isMet()) return;
-      end();
+      checks.delete(check);
       resolve();
     };
-    const onAbort = (): void => {
-      end();
-      reject(signal.reason);
-    };
-    looks.add(look);
-    signal.addEventListener('abort', onAbort, { once: true });
+    checks.add(check);
+    return () => checks.delete(check);
   });
 }
 

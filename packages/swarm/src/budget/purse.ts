@@ -1,5 +1,6 @@
-import type { Allowance } from './budget-events.ts';
+import { abortable } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
+import type { Allowance } from './budget-events.ts';
 
 /**
  * Releases bytes at the rate that a lease allows, in the order of the requests. A request waits until all its bytes are
@@ -125,19 +126,16 @@ export function createByteTakers(clock: Clock): ByteTakers {
       };
       if (onWait) reportLater();
       purse.take(id, bytes, clock.now());
-      return new Promise((resolve, reject) => {
-        const onAbort = (): void => {
-          takers.delete(id);
-          purse.cancel(id, clock.now());
-          cancelReport();
-          reject(signal.reason);
-        };
-        signal.addEventListener('abort', onAbort, { once: true });
+      return abortable(signal, (resolve) => {
         takers.set(id, () => {
-          signal.removeEventListener('abort', onAbort);
           cancelReport();
           resolve();
         });
+        return () => {
+          takers.delete(id);
+          purse.cancel(id, clock.now());
+          cancelReport();
+        };
       });
     },
     wakeAtMs: () => purse.wakeAtMs(),

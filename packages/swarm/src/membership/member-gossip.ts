@@ -28,11 +28,7 @@ export function createMemberGossip(deps: {
   const waiting = new Set<{ readonly message: GossipMessage; readonly atMs: number; readonly deliver: () => void }>();
   let waitingBytes = 0;
 
-  const mayPass = (message: GossipMessage): boolean => {
-    if (bucket.take(clock.now(), memoryOf(message)) === 0) return true;
-    bucket.refund(memoryOf(message));
-    return false;
-  };
+  const mayPass = (message: GossipMessage): boolean => bucket.tryTake(clock.now(), memoryOf(message));
   const wait = ({ author, bytes }: GossipMessage, onMessage: (message: GossipMessage) => void): void => {
     // A copy, because the bytes are part of a packet that may be much larger.
     const message = { author, bytes: new Uint8Array(bytes) };

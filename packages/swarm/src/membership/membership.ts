@@ -7,16 +7,16 @@ import type { MemberRecord } from '../protocol/member-messages.ts';
 import { topics } from '../protocol/protocol-names.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
 import { SwarmError } from '../swarm-error.ts';
+import { subscribeTo } from '../protocol/message.ts';
 import { createAdmission, createPresentPeers } from './admission.ts';
 import { createBelievedMembers, createMemberTable } from './member-table.ts';
-import { createGreetings, createMemberSurvey } from './greetings.ts';
 import type { Member, MemberTable } from './member-table.ts';
+import { createGreetings, createMemberSurvey } from './greetings.ts';
 import { createNeighbourLinks } from './neighbour-links.ts';
 import type { NeighbourLinksOptions } from './neighbour-links.ts';
 import type { Neighbour } from './neighbours.ts';
 import { createSelfAnnouncer } from './self-announcer.ts';
 import { createSuspects } from './suspects.ts';
-import { subscribeTo } from '../protocol/message.ts';
 
 export interface MembershipOptions extends NeighbourLinksOptions {
   readonly role: Role;
@@ -283,8 +283,6 @@ function createAnnouncementFilter(
     if (record.peer !== author) return 'reject';
     const known = table.find(author)?.record.sequence;
     if (known !== undefined) return record.sequence > known ? 'accept' : 'ignore';
-    if (newMembers.take(clock.now(), 1) === 0) return 'accept';
-    newMembers.refund(1);
-    return 'ignore';
+    return newMembers.tryTake(clock.now(), 1) ? 'accept' : 'ignore';
   };
 }

@@ -1,5 +1,5 @@
+import { isCodedError, abortable } from '@quarry/runtime';
 import type { Clock, Logger, Random } from '@quarry/runtime';
-import { isCodedError } from '@quarry/runtime';
 import type { Network, PeerId, PeerEvents } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { parseAddress, peerOfAddress, peerIdOf, toLibp2pPeerId } from './addresses.ts';
@@ -182,7 +182,7 @@ export interface KeepDiallingOptions {
   readonly signal: AbortSignal;
 }
 
-/** the signal aborted */
+/** Keeps a connection to the address until the signal aborts. Never rejects. */
 export async function keepDialling(
   deps: KeepDiallingDeps,
   address: string,
@@ -255,22 +255,15 @@ export function createConnectedPeers(): ConnectedPeers {
     },
     listen,
     disconnected: (peer, signal) =>
-      new Promise((resolve, reject) => {
-        if (signal.aborted) return reject(signal.reason);
-        if (!all.has(peer)) return resolve();
-        const forget = listen({
-          peerDisconnected(gone) {
-            if (gone !== peer) return;
-            forget();
-            signal.removeEventListener('abort', onAbort);
-            resolve();
-          },
-        });
-        const onAbort = (): void => {
+      abortable(signal, (resolve) => {
+        const check = (): void => {
+          if (all.has(peer)) return;
           forget();
-          reject(signal.reason);
+          resolve();
         };
-        signal.addEventListener('abort', onAbort, { once: true });
+        const forget = listen({ peerDisconnected: check });
+        check();
+        return forget;
       }),
   };
 }

@@ -18,8 +18,6 @@ export function createRequestLimit(
     buckets.delete(peer);
     buckets.set(peer, bucket);
     if (buckets.size > MAX_PEERS) for (const oldest of [...buckets.keys()].slice(0, 1)) buckets.delete(oldest);
-    if (bucket.take(nowMs, 1) === 0) return true;
-    bucket.refund(1);
-    return false;
+    return bucket.tryTake(nowMs, 1);
   };
 }

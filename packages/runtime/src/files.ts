@@ -1,4 +1,8 @@
+import { mkdir } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import type { BigIntStats } from 'node:fs';
+import { errorCode } from './coded-error.ts';
 
 export interface FileHole {
   readonly offset: number;
@@ -25,7 +29,7 @@ export async function findHoles(
 ): Promise<readonly FileHole[]> {
   const { size, blocks } = await file.stat();
   if (size - blocks * 512 < MIN_HOLE_BYTES) return [];
-  const text = await run(file.fd, signal);
+  const text = await listDataRuns(file.fd, signal);
   if (text === undefined) return [];
   const holes: FileHole[] = [];
   let endBytes = 0;
@@ -37,7 +41,7 @@ export async function findHoles(
   return holes;
 }
 
-async function run(fd: number, signal: AbortSignal): Promise<string | undefined> {
+async function listDataRuns(fd: number, signal: AbortSignal): Promise<string | undefined> {
   const { spawn } = await import('node:child_process'); // most processes start no other
   return await new Promise((resolve) => {
     const perl = spawn('perl', ['-e', FIND_DATA], { stdio: ['ignore', 'pipe', 'ignore', fd], signal });
@@ -46,4 +50,27 @@ async function run(fd: number, signal: AbortSignal): Promise<string | undefined>
     perl.on('error', () => resolve(undefined));
     perl.on('close', (code) => resolve(code === 0 ? text : undefined));
   });
+}
+
+/**
+ * Identifies the content of a file by inode, size and time of the last write. Takes the result of `stat` with `bigint:
+ * true`.
+ */
+export function fileState({ ino, size, mtimeNs }: Pick<BigIntStats, 'ino' | 'size' | 'mtimeNs'>): string {
+  return `file:${ino}-${size}-${mtimeNs}`;
+}
+
+/**
+ * Creates a directory and its parents, if they do not exist. Node's recursive `mkdir` reports ENOENT for a read-only
+ * file system. This function rejects with the error of the first directory that cannot be created, here EROFS.
+ */
+export async function makeDirectory(path: string, options: { readonly mode?: number } = {}): Promise<void> {
+  try {
+    await mkdir(path, { ...options, recursive: true });
+  } catch (error) {
+    const parent = dirname(path);
+    if (errorCode(error) !== 'ENOENT' || parent === path) throw error;
+    await makeDirectory(parent, options);
+    await mkdir(path, options);
+  }
 }

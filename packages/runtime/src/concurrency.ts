@@ -1,0 +1,137 @@
+export interface Waiting {
+  readonly signal?: AbortSignal | undefined;
+}
+
+/**
+ * Waits for a callback, or rejects with the signal's reason. `start` registers `resolve`, and returns a function that is
+ * called if the signal aborts first. `start` is not called if the signal has aborted already.
+ */
+export function abortable<T = void>(
+  signal: AbortSignal | undefined,
+  start: (resolve: (value: T) => void) => () => void,
+): Promise<T> {
+  return new Promise((resolve, reject) => {
+    if (signal?.aborted) return reject(signal.reason);
+    let isResolved = false;
+    const onAbort = (): void => {
+      cancel();
+      reject(signal?.reason);
+    };
+    const cancel = start((value) => {
+      isResolved = true;
+      signal?.removeEventListener('abort', onAbort);
+      resolve(value);
+    });
+    if (isResolved) return;
+    if (signal?.aborted) onAbort();
+    else signal?.addEventListener('abort', onAbort, { once: true });
+  });
+}
+
+/** Runs at most `limit` functions at the same time. The others wait in the order of their calls. */
+export interface Semaphore {
+  run<T>(work: () => Promise<T>, options?: { readonly signal?: AbortSignal | undefined }): Promise<T>;
+  readonly active: number;
+  readonly waiting: number;
+}
+
+export function createSemaphore(limit: number): Semaphore {
+  if (!Number.isInteger(limit) || limit < 1)
+    throw new TypeError(`the limit of a semaphore must be a whole number above 0, not ${limit}`);
+  let active = 0;
+  const queue = new Set<() => void>();
+  const enter = (signal: AbortSignal | undefined): Promise<void> => {
+    signal?.throwIfAborted();
+    if (active < limit) {
+      active += 1;
+      return Promise.resolve();
+    }
+    return abortable(signal, (admit) => {
+      queue.add(admit);
+      return () => queue.delete(admit);
+    });
+  };
+  const exit = (): void => {
+    const [next] = queue;
+    if (next) {
+      queue.delete(next);
+      next(); // `active` stays the same
+    } else active -= 1;
+  };
+  return {
+    async run(work, { signal } = {}) {
+      await enter(signal);
+      try {
+        return await work();
+      } finally {
+        exit();
+      }
+    },
+    get active() {
+      return active;
+    },
+    get waiting() {
+      return queue.size;
+    },
+  };
+}
+
+/**
+ * Calls with the same key at the same time share one piece of work (like groupcache's singleflight). The work is
+ * cancelled when all callers have cancelled. After its end the signal does not abort any more, because the result may
+ * still use it.
+ */
+export interface SingleFlight<T> {
+  run(
+    key: string,
+    work: (signal: AbortSignal) => Promise<T>,
+    options?: { readonly signal?: AbortSignal | undefined },
+  ): Promise<T>;
+  readonly size: number;
+}
+
+interface Flight<T> {
+  readonly result: Promise<T>;
+  readonly controller: AbortController;
+  callers: number;
+  hasEnded: boolean;
+}
+
+export function createSingleFlight<T>(): SingleFlight<T> {
+  const flights = new Map<string, Flight<T>>();
+  const start = (key: string, work: (signal: AbortSignal) => Promise<T>): Flight<T> => {
+    const controller = new AbortController();
+    const result = work(controller.signal).finally(() => {
+      flight.hasEnded = true;
+      if (flights.get(key)?.controller === controller) flights.delete(key);
+    });
+    result.catch(() => {}); // all callers may have cancelled before
+    const flight: Flight<T> = { result, controller, callers: 0, hasEnded: false };
+    flights.set(key, flight);
+    return flight;
+  };
+  return {
+    async run(key, work, { signal } = {}) {
+      signal?.throwIfAborted();
+      const running = flights.get(key);
+      const flight = running && !running.controller.signal.aborted ? running : start(key, work);
+      flight.callers += 1;
+      let leave: (() => void) | undefined;
+      try {
+        if (!signal) return await flight.result;
+        const left = new Promise<never>((_, reject) => {
+          leave = () => reject(signal.reason);
+          signal.addEventListener('abort', leave, { once: true });
+        });
+        return await Promise.race([flight.result, left]);
+      } finally {
+        if (leave) signal?.removeEventListener('abort', leave);
+        flight.callers -= 1;
+        if (flight.callers === 0 && !flight.hasEnded) flight.controller.abort(signal?.reason);
+      }
+    },
+    get size() {
+      return flights.size;
+    },
+  };
+}
