@@ -1,6 +1,7 @@
 import { BLOCK_OFFSET_BYTES } from './buffer-pool.ts';
 import type { Clock } from './clock.ts';
 import { abortable } from './concurrency.ts';
+import type { Waiting } from './concurrency.ts';
 
 /**
  * Reuses buffers of any size, and limits their total memory. Rules:
@@ -20,7 +21,7 @@ export interface BufferBank {
    */
   drop(buffer: Uint8Array): void;
   /** Reserves memory that the caller allocates itself. The returned function releases it. */
-  reserve(bytes: number, options?: { readonly signal?: AbortSignal | undefined }): Promise<() => void>;
+  reserve(bytes: number, options?: Waiting): Promise<() => void>;
   view(): BufferBankView;
 }
 

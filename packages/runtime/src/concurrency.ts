@@ -30,7 +30,7 @@ export function abortable<T = void>(
 
 /** Runs at most `limit` functions at the same time. The others wait in the order of their calls. */
 export interface Semaphore {
-  run<T>(work: () => Promise<T>, options?: { readonly signal?: AbortSignal | undefined }): Promise<T>;
+  run<T>(work: () => Promise<T>, options?: Waiting): Promise<T>;
   readonly active: number;
   readonly waiting: number;
 }
@@ -82,11 +82,7 @@ export function createSemaphore(limit: number): Semaphore {
  * still use it.
  */
 export interface SingleFlight<T> {
-  run(
-    key: string,
-    work: (signal: AbortSignal) => Promise<T>,
-    options?: { readonly signal?: AbortSignal | undefined },
-  ): Promise<T>;
+  run(key: string, work: (signal: AbortSignal) => Promise<T>, options?: Waiting): Promise<T>;
   readonly size: number;
 }
 

@@ -37,7 +37,7 @@ export type { BudgetGrantor, GrantorStatus } from './budget/budget-grantor.ts';
 export { createBudgetHolder } from './budget/budget-holder.ts';
 export type { BudgetHolder, HolderStatus } from './budget/budget-holder.ts';
 export { createMemberRoll, rankGrantors } from './budget/grantor-choice.ts';
-export type { MemberRoll, MemberRollOptions } from './budget/grantor-choice.ts';
+export type { MemberRoll } from './budget/grantor-choice.ts';
 export { createPurse, PURSE_BURST_BYTES, PURSE_LATE_MS } from './budget/purse.ts';
 export type { Purse } from './budget/purse.ts';
 export type { PeerId } from './ports/network.ts';

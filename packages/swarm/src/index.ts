@@ -34,7 +34,7 @@ export type { Order, OrderWord } from './protocol/orders.ts';
 export type { SolePack, AskedAbout } from './inventory/have-survey.ts';
 export type { IssueReport, OrderOptions } from './orders/order-keeper.ts';
 export type { OnMemberRequest, ViewsOptions } from './orders/member-requests.ts';
-export type { ImagesOptions } from './images/images-options.ts';
+export type { ImagesOptions } from './images/image-deps.ts';
 export type { SealedStore } from './images/sealed-images.ts';
 export type { MayIssue } from './images/tickets.ts';
 export { swarmDefaults } from './options.ts';

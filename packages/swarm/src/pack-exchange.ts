@@ -1,6 +1,6 @@
 import type { PackId } from '@quarry/content';
 import { createBufferBank, createRateLimit } from '@quarry/runtime';
-import type { BufferBank, Clock } from '@quarry/runtime';
+import type { BufferBank, RateLimit } from '@quarry/runtime';
 import { createInventory } from './inventory/inventory.ts';
 import type { Inventory } from './inventory/inventory.ts';
 import { createLookAgain } from './inventory/have-survey.ts';
@@ -12,11 +12,11 @@ import { isOtherZone } from './membership/neighbours.ts';
 import type { SwarmHandlers, SwarmOptions } from './options.ts';
 import { createOriginAccess } from './budget/origin-access.ts';
 import type { OriginAccess } from './budget/origin-access.ts';
-import type { Network, PeerId } from './ports/network.ts';
+import type { PeerId } from './ports/network.ts';
 import type { SwarmDeps } from './quarry-swarm.ts';
 import { createLinkPace } from './scheduler/link-pace.ts';
 import { createServers } from './servers.ts';
-import type { ServedParts, Servers } from './servers.ts';
+import type { Servers } from './servers.ts';
 import type { SwarmRates } from './swarm-status.ts';
 import { createBlobFinder } from './transfer/find-blob.ts';
 import type { BlobFinder } from './transfer/find-blob.ts';
@@ -25,21 +25,20 @@ import type { Fetcher } from './transfer/fetcher.ts';
 import { createHolderChecks } from './transfer/judge-answer.ts';
 import type { HolderChecks } from './transfer/judge-answer.ts';
 import { peersOf } from './membership/lookup.ts';
-import type { LookupDeps } from './membership/lookup.ts';
+import type { LookupDeps, LookupWaiting } from './membership/lookup.ts';
 import { createPeerNews } from './transfer/peer-news.ts';
 import type { PeerNews } from './transfer/peer-news.ts';
 import { createReceiving } from './transfer/pacing.ts';
 import { createTrafficCounts } from './transfer/accounts.ts';
 import type { TrafficCounts } from './transfer/accounts.ts';
+import type { ManifestRights } from './images/tickets.ts';
+import { createScope } from './scope.ts';
+import type { Scope } from './scope.ts';
 
 /** Exchanges packs with the other members: knows who has what, fetches what this node needs, and serves what it has. */
 export interface PackExchange {
-  start(serving: Pick<ServedParts, 'images'>): void;
+  start(rights: ManifestRights): void;
   stop(): void;
-  /** Announces that this node leaves. */
-  leave(): Promise<void>;
-  /** A network whose subscribers only receive messages of members. */
-  readonly memberNetwork: Network;
   readonly membership: Membership;
   readonly inventory: Inventory;
   readonly fetcher: Fetcher;
@@ -48,12 +47,9 @@ export interface PackExchange {
   readonly receivingBuffers: BufferBank;
   readonly traffic: TrafficCounts;
   readonly checks: HolderChecks;
-  readonly lookups: LookupDeps;
+  /** Subscribers of this network only receive messages of members. */
+  readonly lookups: LookupDeps & Scope;
   readonly blobs: BlobFinder;
-  /** Connected peers that are no seeders. */
-  nodes(): readonly PeerId[];
-  /** Connected peers that are seeders. */
-  seeders(): readonly PeerId[];
   readonly banned: ReadonlyMap<PeerId, string>;
   readonly ban: (peer: PeerId, reason: string) => void;
   unban(peer: PeerId): void;
@@ -66,16 +62,18 @@ const LOOK_AGAIN_MS = 5000;
 /** Time that a new node waits for its first peer before it fetches. */
 const SETTLE_MS = 1000;
 
+export interface PackExchangeDeps extends SwarmDeps {
+  /** Joins the signal of a lookup with the end of the swarm. */
+  readonly waiting: (signal: AbortSignal | undefined) => LookupWaiting;
+  readonly startedAtMs: () => number | undefined;
+  /** A connected peer can be asked from now on. */
+  readonly onReady: (peer: PeerId) => void;
+  /** Aborts when the swarm closes. */
+  readonly closing: AbortSignal;
+}
+
 export function createPackExchange(
-  deps: SwarmDeps & {
-    /** Joins the signal of a lookup with the end of the swarm. */
-    readonly waiting: (signal: AbortSignal | undefined) => { readonly timeoutMs: number; readonly signal: AbortSignal };
-    readonly startedAtMs: () => number | undefined;
-    /** A connected peer can be asked from now on. */
-    readonly onReady: (peer: PeerId) => void;
-    /** Aborts when the swarm closes. */
-    readonly closing: AbortSignal;
-  },
+  deps: PackExchangeDeps,
   options: SwarmOptions,
   handlers: SwarmHandlers,
 ): PackExchange {
@@ -97,41 +95,43 @@ export function createPackExchange(
   const receivingBuffers = createBufferBank({ clock }, { maxBytes: options.memoryBytes / 2 });
   const downloadLimit = createRateLimit(clock, options.downloadBytesPerSecond);
 
-  const { banned, ban, unban } = createBans(network, (peer, reason) => {
+  const banned = new Map<PeerId, string>();
+  const ban = (peer: PeerId, reason: string): void => {
+    if (banned.has(peer)) return;
+    banned.set(peer, reason);
     handlers.onBanned(peer, reason); // before the address of the peer is forgotten
     network.ban(peer, reason);
     membership.forget(peer);
     inventory.drop(peer);
-  });
+  };
+  const scope = createScope({ ...deps, network: memberGossip.network }, closing);
   const news = createPeerNews(
     {
       ...deps,
+      ...scope,
       membership,
       inventory: () => inventory,
       fetcher: () => fetcher,
       isBanned: (peer) => banned.has(peer),
-      signal: closing,
     },
     options,
   );
   const inventory = createInventory(
     {
-      ...deps,
-      network: memberGossip.network,
+      ...scope,
+      store,
       members: () => membership.count,
       pace,
       holders: (pack, piece) => fetcher.holders(pack, piece),
       isWanted: (pack) => fetcher.wants(pack) !== undefined,
       ban,
       onHaves: (peer, changed) => news.haves(peer, changed),
-      onWants: (changed) => {
-        for (const pack of changed === undefined ? fetcher.wanted() : [changed]) news.wanters(pack);
-      },
+      onWants: (pack) => news.wanters(pack),
     },
     options,
   );
-  const lookups: LookupDeps = {
-    ...deps,
+  const lookups: LookupDeps & Scope = {
+    ...scope,
     ready: () => membership.ready(),
     connect: (peer, waiting) => membership.connect(peer, waiting),
     ban,
@@ -139,7 +139,7 @@ export function createPackExchange(
   const holders = (pack: PackId): PeerId[] => inventory.holders(pack);
   const blobs = createBlobFinder({ lookups, store, holders, waiting: deps.waiting }, options);
 
-  const search = createHaveSearch({ ...deps, membership, inventory, news, fetcher: () => fetcher });
+  const search = createHaveSearch({ ...deps, ...scope, membership, inventory, news, fetcher: () => fetcher });
   const fetcher = createFetcher(
     {
       ...deps,
@@ -159,77 +159,60 @@ export function createPackExchange(
   );
   const checks = createHolderChecks({ ...deps, ban });
 
-  const rates = createRates(options, ({ downloadBytesPerSecond, originBytesPerSecond, originReads }) => {
-    downloadLimit.setRate(downloadBytesPerSecond);
-    fetcher.dispatch({ kind: 'rates', downloadBytesPerSecond });
-    origin.budget.setBudget({ bytesPerSecond: originBytesPerSecond, reads: originReads });
-  });
-
   const parts = { news, origin, servers, inventory, traffic };
   return {
     ...parts,
-    memberNetwork: memberGossip.network,
     membership,
     fetcher,
     receivingBuffers,
     checks,
     lookups,
     blobs,
-    nodes: () => news.nodes(),
-    seeders: () => peersOf(lookups, 'seeder'),
     banned,
     ban,
-    unban,
-    start({ images }) {
+    unban(peer) {
+      banned.delete(peer);
+      network.unban(peer);
+    },
+    start(rights) {
       const isConnected = (peer: PeerId): boolean => membership.ready().has(peer);
-      servers.start({ images, fetcher, checks, isConnected, onPacksAsked: handlers.onPacksAsked });
-      fetcher.dispatch({ kind: 'rates', downloadBytesPerSecond: rates.now().downloadBytesPerSecond });
+      servers.start({ rights, fetcher, checks, isConnected, onPacksAsked: handlers.onPacksAsked });
+      fetcher.dispatch({ kind: 'rates', downloadBytesPerSecond: downloadLimit.bytesPerSecond });
       origin.budget.start();
       inventory.start();
-      membership.start(
-        memberEvents({ ...parts, askForWanted: search.askForWanted, memberGossip, onReady: deps.onReady }),
-      );
+      membership.start(memberEvents({ ...parts, search, memberGossip, onReady: deps.onReady }));
       search.start();
     },
     stop() {
-      search.stop();
-      news.stop();
       fetcher.close();
       origin.budget.stop();
-      inventory.stop();
       servers.stop();
       checks.stop();
     },
-    leave: () => membership.stop(),
-    rates: () => ({ ...rates.now(), uploadBytesPerSecond: servers.pacer.bytesPerSecond }),
-    setRates({ uploadBytesPerSecond, ...others }) {
-      if (uploadBytesPerSecond !== undefined) servers.pacer.setRate(uploadBytesPerSecond);
-      rates.set(others);
-    },
+    ...createRateControl({ servers, fetcher, origin, downloadLimit }, options),
   };
 }
 
 /** Asks connected nodes which wanted packs they have: before a fetch, and again while no peer has a missing piece. */
-function createHaveSearch(deps: {
-  readonly clock: Clock;
-  readonly membership: Membership;
-  readonly inventory: Inventory;
-  readonly news: PeerNews;
-  readonly fetcher: () => Fetcher;
-  readonly startedAtMs: () => number | undefined;
-  readonly closing: AbortSignal;
-}) {
+function createHaveSearch(
+  deps: Scope & {
+    readonly membership: Membership;
+    readonly inventory: Inventory;
+    readonly news: PeerNews;
+    readonly fetcher: () => Fetcher;
+    readonly startedAtMs: () => number | undefined;
+  },
+) {
   const { clock, membership, inventory, news, fetcher } = deps;
   const look = createLookAgain({ firstMs: LOOK_AGAIN_MS });
-  let cancel = (): void => {};
   const askForWanted = (peers: readonly PeerId[]): void => {
     inventory.ask([...fetcher().wanted()], peers, deps.closing).catch(() => {});
   };
   const start = (): void => {
     if (look.isDue(fetcher().load().unmetPieces > 0, clock.now()))
-      askForWanted(news.nodes().filter((peer) => inventory.isSilent(peer, LOOK_AGAIN_MS)));
+      askForWanted(peersOf(membership, 'node').filter((peer) => inventory.isSilent(peer, LOOK_AGAIN_MS)));
     news.refresh();
-    cancel = clock.after(LOOK_AGAIN_MS, start);
+    clock.after(LOOK_AGAIN_MS, start);
   };
   return {
     askForWanted,
@@ -240,10 +223,9 @@ function createHaveSearch(deps: {
       const settledAtMs = (deps.startedAtMs() ?? 0) + SETTLE_MS;
       while (membership.ready().size === 0 && clock.now() < settledAtMs)
         await clock.sleep(Math.min(20, settledAtMs - clock.now()), { signal });
-      await inventory.ask(added, news.nodes(), signal);
+      await inventory.ask(added, peersOf(membership, 'node'), signal);
     },
     start,
-    stop: () => cancel(),
   };
 }
 
@@ -252,17 +234,17 @@ function memberEvents(
   parts: Pick<PackExchange, 'origin' | 'servers' | 'inventory' | 'traffic'> & {
     readonly news: PeerNews;
     readonly memberGossip: MemberGossip;
-    readonly askForWanted: (peers: readonly PeerId[]) => void;
+    readonly search: ReturnType<typeof createHaveSearch>;
     readonly onReady: (peer: PeerId) => void;
   },
 ): MembershipEvents {
-  const { news, origin, servers, inventory, traffic, memberGossip, askForWanted, onReady } = parts;
+  const { news, origin, servers, inventory, traffic, memberGossip, search, onReady } = parts;
   return {
     peerReady(peer, role) {
       news.ready(peer, role);
       onReady(peer);
       if (role === 'seeder') origin.budget.membersChanged();
-      else askForWanted([peer]);
+      else search.askForWanted([peer]);
     },
     peerLost(peer) {
       news.lost(peer);
@@ -285,36 +267,21 @@ function memberEvents(
   };
 }
 
-/** The banned peers and the reasons. `onBan` is called once for each. */
-function createBans(network: Network, onBan: (peer: PeerId, reason: string) => void) {
-  const banned = new Map<PeerId, string>();
+/** Passes changed limits to the parts that enforce them. */
+function createRateControl(
+  parts: Pick<PackExchange, 'servers' | 'fetcher' | 'origin'> & { readonly downloadLimit: RateLimit },
+  { downloadBytesPerSecond, originBytesPerSecond, originReads }: SwarmRates,
+): Pick<PackExchange, 'rates' | 'setRates'> {
+  const { servers, fetcher, origin, downloadLimit } = parts;
+  let rates = { downloadBytesPerSecond, originBytesPerSecond, originReads };
   return {
-    banned,
-    ban: (peer: PeerId, reason: string): void => {
-      if (banned.has(peer)) return;
-      banned.set(peer, reason);
-      onBan(peer, reason);
-    },
-    unban: (peer: PeerId): void => {
-      banned.delete(peer);
-      network.unban(peer);
-    },
-  };
-}
-
-type OtherRates = Omit<SwarmRates, 'uploadBytesPerSecond'>;
-
-/** The limits except that of uploads. `onChange` is called with all of them. */
-function createRates(
-  { downloadBytesPerSecond, originBytesPerSecond, originReads }: OtherRates,
-  onChange: (rates: OtherRates) => void,
-) {
-  let rates: OtherRates = { downloadBytesPerSecond, originBytesPerSecond, originReads };
-  return {
-    now: (): OtherRates => rates,
-    set(next: Partial<OtherRates>): void {
-      rates = { ...rates, ...next };
-      onChange(rates);
+    rates: () => ({ ...rates, uploadBytesPerSecond: servers.pacer.bytesPerSecond }),
+    setRates({ uploadBytesPerSecond, ...others }) {
+      if (uploadBytesPerSecond !== undefined) servers.pacer.setRate(uploadBytesPerSecond);
+      rates = { ...rates, ...others };
+      downloadLimit.setRate(rates.downloadBytesPerSecond);
+      fetcher.dispatch({ kind: 'rates', downloadBytesPerSecond: rates.downloadBytesPerSecond });
+      origin.budget.setBudget({ bytesPerSecond: rates.originBytesPerSecond, reads: rates.originReads });
     },
   };
 }

@@ -1,7 +1,6 @@
 import type { PackId } from '@quarry/content';
 import { createBufferBank } from '@quarry/runtime';
 import type { BufferBank } from '@quarry/runtime';
-import type { PrivateImages } from './images/private-images.ts';
 import type { SwarmOptions } from './options.ts';
 import type { PeerId } from './ports/network.ts';
 import type { SwarmDeps } from './quarry-swarm.ts';
@@ -18,13 +17,13 @@ import { createDescriptorCache } from './transfer/read-for-sending.ts';
 import { serveAsks } from './transfer/serve-asks.ts';
 import type { AskServer } from './transfer/serve-asks.ts';
 import { serveBlobs, serveNeeds } from './transfer/serve-lookups.ts';
-import { serveRecords } from './images/public-records.ts';
 import { servePieces } from './transfer/serve-pieces.ts';
 import type { TrafficCounts } from './transfer/accounts.ts';
 import { createUploadPacer } from './transfer/pacing.ts';
 import type { UploadPacer } from './transfer/pacing.ts';
+import type { ManifestRights } from './images/tickets.ts';
 
-/** Answers requests of other nodes for records, manifests, descriptors and pieces. */
+/** Answers requests of other nodes for manifests, descriptors and pieces. */
 export interface Servers {
   start(parts: ServedParts): void;
   stop(): void;
@@ -39,7 +38,7 @@ export interface Servers {
 }
 
 export interface ServedParts {
-  readonly images: Pick<PrivateImages, 'trustsPublisher' | 'rights'>;
+  readonly rights: ManifestRights;
   readonly fetcher: Fetcher;
   readonly checks: HolderChecks;
   readonly isConnected: (peer: PeerId) => boolean;
@@ -72,14 +71,10 @@ export function createServers(
     pacer,
     slots,
     buffers,
-    start({ images, fetcher, checks, isConnected, onPacksAsked }) {
+    start({ rights, fetcher, checks, isConnected, onPacksAsked }) {
       const serving = { ...deps, gate, descriptors, pacer, buffers };
       stops.push(
-        serveRecords({ ...serving, isTrusted: images.trustsPublisher }),
-        serveBlobs(
-          { ...serving, rights: images.rights, isConnected },
-          { redirects: isSeeder, blobGives: options.blobGives },
-        ),
+        serveBlobs({ ...serving, rights, isConnected }, { redirects: isSeeder, blobGives: options.blobGives }),
       );
       if (isSeeder) {
         asks = serveAsks({ ...serving, checks, onPacksAsked }, createSeederLedger(options.ledger));

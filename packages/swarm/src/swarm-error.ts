@@ -25,3 +25,8 @@ export type SwarmErrorCode =
   | 'SWARM_BAD_ADDRESS';
 
 export class SwarmError extends CodedError<SwarmErrorCode> {}
+
+/** Whether a peer broke the protocol, which is a reason to ban it. */
+export function isBadMessage(error: unknown): error is SwarmError {
+  return error instanceof SwarmError && error.code === 'SWARM_BAD_MESSAGE';
+}

@@ -7,7 +7,7 @@ import type { LeaveStatus, Drain } from './transfer/drain.ts';
 import type { FetchView } from './transfer/running-fetches.ts';
 import type { OriginBudgetStatus } from './budget/origin-budget-keeper.ts';
 import type { TrafficView } from './transfer/accounts.ts';
-import type { PrivateImages } from './images/private-images.ts';
+import type { ClusterImages } from './images/cluster-images.ts';
 import type { PackExchange } from './pack-exchange.ts';
 import type { ImageFigures } from './images/image-news.ts';
 
@@ -110,7 +110,7 @@ export interface ViewedParts extends ExchangeParts {
   readonly self: PeerId;
   readonly role: Role;
   readonly clock: Clock;
-  readonly images: PrivateImages;
+  readonly images: ClusterImages;
   readonly drain: Drain;
 }
 

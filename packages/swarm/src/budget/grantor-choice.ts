@@ -95,16 +95,12 @@ export interface MemberRoll {
   wakeAtMs(): number | undefined;
 }
 
-export interface MemberRollOptions {
-  readonly vanishedMs: number;
-  /** Longer than any promise of a share. */
-  readonly goodbyeMs: number;
-}
+/** Time for which a member that vanished still counts. */
+export const VANISHED_MS = 300_000;
+/** Time for which a member that said goodbye still counts. Longer than any promise of a share. */
+const GOODBYE_MS = 60_000;
 
-export const memberRollDefaults: MemberRollOptions = Object.freeze({ vanishedMs: 300_000, goodbyeMs: 60_000 });
-
-export function createMemberRoll(self: PeerId, chosen: Partial<MemberRollOptions> = {}): MemberRoll {
-  const options = { ...memberRollDefaults, ...chosen };
+export function createMemberRoll(self: PeerId): MemberRoll {
   /** For each member, the time until which it counts. */
   const untilMs = new Map<PeerId, number>();
   const saidGoodbye = new Map<PeerId, number>();
@@ -115,7 +111,7 @@ export function createMemberRoll(self: PeerId, chosen: Partial<MemberRollOptions
       for (const [peer, until] of untilMs) {
         if (until !== Infinity || here.has(peer)) continue;
         const saidAtMs = saidGoodbye.get(peer);
-        untilMs.set(peer, saidAtMs === undefined ? nowMs + options.vanishedMs : saidAtMs + options.goodbyeMs);
+        untilMs.set(peer, saidAtMs === undefined ? nowMs + VANISHED_MS : saidAtMs + GOODBYE_MS);
       }
       saidGoodbye.clear();
     },

@@ -1,10 +1,10 @@
 import type { OriginRead } from '@quarry/content';
 import { abortable } from '@quarry/runtime';
-import type { Clock, Logger, Random } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
 import { unlimitedAllowance } from '../scheduler/fetch-events.ts';
 import type { OriginAllowance, Role } from '../scheduler/fetch-events.ts';
 import type { Membership } from '../membership/membership.ts';
-import type { Network } from '../ports/network.ts';
+import type { BaseDeps } from '../scope.ts';
 import { budgetDefaults, isSameAllowance } from './budget-events.ts';
 import type { BudgetOptions } from './budget-events.ts';
 import { createOriginBudgetKeeper } from './origin-budget-keeper.ts';
@@ -164,11 +164,7 @@ export interface OriginAccess {
 }
 
 export function createOriginAccess(
-  deps: {
-    readonly network: Network;
-    readonly clock: Clock;
-    readonly random: Random;
-    readonly logger: Logger;
+  deps: BaseDeps & {
     readonly membership: Membership;
     readonly tellFetcher: (allowance: OriginAllowance) => void;
     /** Aborts when the swarm closes. */

@@ -1,4 +1,4 @@
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocols } from '../protocol/protocols.ts';
 
 /** Encryption of bulk connections. `plain` is only used if both nodes are configured for a trusted network. */
 export type BulkMode = 'tls' | 'plain';

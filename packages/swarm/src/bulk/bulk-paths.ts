@@ -7,13 +7,12 @@ import { withDeadline } from '../network/deadlines.ts';
 import type { PeerId } from '../ports/network.ts';
 import { decodeBulkOffer, encodeBulkAsk } from '../protocol/bulk-offer.ts';
 import type { BulkOffer } from '../protocol/bulk-offer.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';
-import { connectBulk } from './bulk-connect.ts';
-import type { BulkOptions } from './bulk-options.ts';
 import { createConnectionBook } from '../network/connection-limits.ts';
 import type { ConnectionBook } from '../network/connection-limits.ts';
+import { connectBulk } from './bulk-connect.ts';
+import type { BulkOptions } from './bulk-options.ts';
 
 /** No bulk connection is available now. The request was not sent, and takes the libp2p connection instead. */
 export class NoBulkPath extends Error {}

@@ -9,9 +9,10 @@ import { createExchangeClient } from '../network/exchange-client.ts';
 import type { Service } from '../network/exchange-server.ts';
 import type { Libp2pNetwork } from '../network/libp2p-network.ts';
 import { createTrafficMeter } from '../network/traffic.ts';
+import type { Bytes, Traffic, TrafficMeter } from '../network/traffic.ts';
 import type { PeerId } from '../ports/network.ts';
 import { decodeBulkAsk, encodeBulkOffer } from '../protocol/bulk-offer.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocols } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { bulkAddressOf, parseBulkAddress } from './bulk-connect.ts';
 import { bulkOptions } from './bulk-options.ts';
@@ -19,7 +20,6 @@ import type { ChosenBulkOptions } from './bulk-options.ts';
 import { createBulkPaths, NoBulkPath } from './bulk-paths.ts';
 import { createBulkSecrets } from './bulk-secrets.ts';
 import { createBulkServer } from './bulk-server.ts';
-import type { Bytes, Traffic, TrafficMeter } from '../network/traffic.ts';
 
 export interface BulkDeps {
   readonly clock: Clock;

@@ -1,7 +1,6 @@
 import { publicDomain, verifyImageRecord } from '@quarry/content';
 import type { ImageRecord, Manifest, ManifestId } from '@quarry/content';
-import type { Clock, Logger } from '@quarry/runtime';
-import type { Network, PeerId } from '../ports/network.ts';
+import type { PeerId } from '../ports/network.ts';
 import {
   decodeHoldMessage,
   decodeHoldReply,
@@ -12,11 +11,13 @@ import {
   encodeSteerMessage,
   STEER_BYTES,
 } from '../protocol/hold-messages.ts';
-import type { HoldAnswer, HoldMessage, HoldReply, HoldState, SteerMessage } from '../protocol/hold-messages.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import type { HoldAnswer, HoldReply, HoldState, SteerMessage } from '../protocol/hold-messages.ts';
+import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';
-import { requestFrom } from '../membership/lookup.ts';
+import { requestFrom, decodeOrBan } from '../membership/lookup.ts';
+import type { LookupDeps } from '../membership/lookup.ts';
+import { setRecent } from '../peer-limits.ts';
+import type { ImageDeps } from './image-deps.ts';
 
 /**
  * Another member asks this node to fetch and keep the image. The record is signed and fits the manifest. Whether its
@@ -40,42 +41,17 @@ export interface HoldingOptions {
   readonly onSteer: (message: SteerMessage, from: PeerId) => boolean;
 }
 
-/** Keeps images for other nodes, and asks others to keep images of this one. */
-export interface Holding {
-  start(): void;
-  stop(): void;
-  ask(peer: PeerId, image: Omit<HoldRequest, 'from'>, waiting: { readonly signal: AbortSignal }): Promise<HoldAnswer>;
-  status(peer: PeerId, manifest: ManifestId, waiting: { readonly signal: AbortSignal }): Promise<HoldState | undefined>;
-  /** Resolves to whether this changed anything on the member. */
-  steer(peer: PeerId, message: SteerMessage, waiting: { readonly signal: AbortSignal }): Promise<boolean>;
-}
-
 /** Maximum number of (image, asker) pairs to remember. The oldest request is forgotten first. */
 const MAX_ASKERS = 16_384;
-const ANSWER = { maxBytes: MAX_HOLD_ANSWER_BYTES } as const;
-
-export function createHolding(
-  deps: {
-    readonly network: Network;
-    readonly clock: Clock;
-    readonly logger: Logger;
-    readonly connect: (peer: PeerId, waiting: { readonly signal: AbortSignal }) => Promise<void>;
-    readonly isWithdrawn: (record: ImageRecord) => boolean;
-    readonly admits: (peer: PeerId) => boolean;
-    readonly ban: (peer: PeerId, reason: string) => void;
-  },
+/** Keeps images for other nodes. */
+export function serveHolding(
+  deps: ImageDeps & { readonly isWithdrawn: (record: ImageRecord) => boolean },
   options: HoldingOptions,
-): Holding {
+): void {
   const { network, logger } = deps;
-  const askers = new Set<string>();
-  let stop = (): void => {};
+  const askers = new Map<string, true>();
 
   const nameOf = (manifest: ManifestId, peer: PeerId): string => `${manifest} ${peer}`;
-  const remember = (name: string): void => {
-    askers.delete(name);
-    askers.add(name);
-    if (askers.size > MAX_ASKERS) for (const oldest of [...askers].slice(0, 1)) askers.delete(oldest);
-  };
   const decide = async (request: HoldRequest): Promise<HoldAnswer> => {
     const { record, manifest, from } = request;
     verifyImageRecord(record);
@@ -83,7 +59,7 @@ export function createHolding(
     if (deps.isWithdrawn(record)) return { kind: 'refused', reason: 'the image was withdrawn' };
     const answer = await options.onHold(request);
     logger.info('another host asks to store an image here', { image: record.ref, peer: from, answer: answer.kind });
-    if (answer.kind === 'accepted') remember(nameOf(manifest.id, from));
+    if (answer.kind === 'accepted') setRecent(askers, nameOf(manifest.id, from), true, MAX_ASKERS);
     return answer;
   };
   const answer = async (peer: PeerId, bytes: Uint8Array): Promise<HoldReply> => {
@@ -102,55 +78,44 @@ export function createHolding(
     const mayBe = message.kind === 'release' ? askers.delete(name) : askers.has(name) || deps.admits(peer);
     return { kind: mayBe && options.onSteer(message, peer) ? 'accepted' : 'absent' };
   };
-  const exchange = async (peer: PeerId, message: HoldMessage, signal: AbortSignal): Promise<HoldReply> => {
-    const bytes = encodeHoldMessage(message);
-    if (bytes.length > protocolLimits.maxHoldBytes) {
-      throw new SwarmError('SWARM_TOO_LARGE', 'the manifest is too large to send to another host', {
-        details: { bytes: bytes.length, maxBytes: protocolLimits.maxHoldBytes },
-      });
-    }
-    return replyFrom(peer, await requestFrom(deps, peer, protocols.hold, bytes, { signal, ...ANSWER }));
-  };
-  const replyFrom = (peer: PeerId, reply: Uint8Array): HoldReply => {
-    try {
-      return decodeHoldReply(reply);
-    } catch (error) {
-      deps.ban(peer, error instanceof Error ? error.message : String(error));
-      throw error;
-    }
-  };
+  network.handle(protocols.hold, { maxRequestBytes: protocolLimits.maxHoldBytes }, async ({ peer, bytes }) =>
+    encodeHoldReply(await answer(peer, bytes)),
+  );
+  network.handle(protocols.steerHold, { maxRequestBytes: STEER_BYTES }, async ({ peer, bytes }) =>
+    encodeHoldReply(steer(peer, bytes)),
+  );
+}
 
+/** A member that keeps images for this node. QuarrySwarm describes the calls. */
+export interface RemoteHolder {
+  ask(image: Omit<HoldRequest, 'from'>): Promise<HoldAnswer>;
+  status(manifest: ManifestId): Promise<HoldState | undefined>;
+  steer(message: SteerMessage): Promise<boolean>;
+}
+
+export function remoteHolder(deps: LookupDeps, peer: PeerId, signal: AbortSignal): RemoteHolder {
+  const request = async (protocol: string, bytes: Uint8Array): Promise<HoldReply> => {
+    const reply = await requestFrom(deps, peer, protocol, bytes, { signal, maxBytes: MAX_HOLD_ANSWER_BYTES });
+    return decodeOrBan(deps, peer, reply, decodeHoldReply);
+  };
   return {
-    start() {
-      const { maxHoldBytes: maxRequestBytes } = protocolLimits;
-      const stopHolding = network.handle(protocols.hold, { maxRequestBytes }, async ({ peer, bytes }) =>
-        encodeHoldReply(await answer(peer, bytes)),
-      );
-      const stopSteering = network.handle(protocols.steerHold, { maxRequestBytes: STEER_BYTES }, async (request) =>
-        encodeHoldReply(steer(request.peer, request.bytes)),
-      );
-      stop = () => {
-        stopHolding();
-        stopSteering();
-      };
-    },
-    stop: () => stop(),
-    async ask(peer, image, { signal }) {
-      const reply = await exchange(peer, { kind: 'hold', ...image }, signal);
+    async ask(image) {
+      const bytes = encodeHoldMessage({ kind: 'hold', ...image });
+      if (bytes.length > protocolLimits.maxHoldBytes) {
+        throw new SwarmError('SWARM_TOO_LARGE', 'the manifest is too large to send to another host', {
+          details: { bytes: bytes.length, maxBytes: protocolLimits.maxHoldBytes },
+        });
+      }
+      const reply = await request(protocols.hold, bytes);
       if (reply.kind === 'accepted' || reply.kind === 'refused') return reply;
       throw unexpected(peer, reply);
     },
-    async steer(peer, message, { signal }) {
-      const bytes = encodeSteerMessage(message);
-      const answered = await requestFrom(deps, peer, protocols.steerHold, bytes, { signal, ...ANSWER });
-      return replyFrom(peer, answered).kind === 'accepted';
-    },
-    async status(peer, manifest, { signal }) {
-      const reply = await exchange(peer, { kind: 'status', manifest }, signal);
-      if (reply.kind === 'absent') return undefined;
+    async status(manifest) {
+      const reply = await request(protocols.hold, encodeHoldMessage({ kind: 'status', manifest }));
       if (reply.kind === 'accepted' || reply.kind === 'refused') throw unexpected(peer, reply);
-      return reply;
+      return reply.kind === 'absent' ? undefined : reply;
     },
+    steer: async (message) => (await request(protocols.steerHold, encodeSteerMessage(message))).kind === 'accepted',
   };
 }
 

@@ -6,18 +6,20 @@ import {
   verifyImageRecord,
   verifyTicket,
 } from '@quarry/content';
-import type { ImageKey, ImageRecord, ImageCatalog, ImageLocator, PackStore } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageLocator, Swarm, ImageRef } from '@quarry/content';
 import { shuffled, createSingleFlight } from '@quarry/runtime';
 import type { PeerId } from '../ports/network.ts';
 import { decodeTicketAnswer, encodeGetTicket, MAX_TICKET_ANSWER_BYTES } from '../protocol/image-messages.ts';
 import type { TicketAnswer } from '../protocol/image-messages.ts';
-import { protocols } from '../protocol/protocol-names.ts';
-import { askPeer, isReachable, peersOf, firstOf } from '../membership/lookup.ts';
-import type { LookupDeps } from '../membership/lookup.ts';
+import { protocols } from '../protocol/protocols.ts';
+import { askPeer, isReachable, peersOf, firstOf, cancellingRest } from '../membership/lookup.ts';
+import type { LookupWaiting } from '../membership/lookup.ts';
+import { within } from '../network/deadlines.ts';
 import { findRecords, latestFirst } from './public-records.ts';
 import { locatorOf } from './record-index.ts';
 import type { TicketBox } from './tickets.ts';
-import type { SealedImages } from './sealed-images.ts';
+import type { ImageDeps } from './image-deps.ts';
+import { findSealed } from './sealed-images.ts';
 
 /** Number of the latest announcers that are asked first. Some of them may lie, or have left. */
 const ANNOUNCERS = 4;
@@ -26,21 +28,23 @@ const OTHERS = 8;
 /** Maximum number of announcers that are asked for all records. Only one of them is honest about a snapshot. */
 const MAX_ANNOUNCERS = 16;
 
-type FindDeps = LookupDeps & { readonly tickets: TicketBox };
-
-interface AskOptions {
-  /** Peers that announced the image, the latest first. */
-  readonly announcers: readonly PeerId[];
-  readonly timeoutMs: number;
-  readonly signal: AbortSignal;
+export interface FindDeps extends ImageDeps {
+  readonly tickets: TicketBox;
+  /** Members that issue tickets for the image, latest first. */
+  readonly announcers: (locator: ImageLocator) => readonly PeerId[];
+  /** Whether the image was withdrawn from the cluster. */
+  readonly isGone: (key: ImageKey) => boolean;
+  readonly isWithdrawn: (record: ImageRecord) => boolean;
+  /** Time after which further peers are asked. */
+  readonly hedgeMs: number;
 }
 
 /** Finds the records of all peers that have published a private image, as far as they answer in time. */
-export async function findAllWithKey(deps: FindDeps, key: ImageKey, options: AskOptions): Promise<ImageRecord[]> {
+async function findAllWithKey(deps: FindDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord[]> {
   const ask = createAsk(deps, key);
-  const peers = new Set([...options.announcers.slice(0, MAX_ANNOUNCERS), ...peersOf(deps, 'seeder')]);
+  const peers = new Set([...deps.announcers(imageLocator(key)).slice(0, MAX_ANNOUNCERS), ...peersOf(deps, 'seeder')]);
   peers.delete(deps.network.peerId);
-  const records = await Promise.all([...peers].map((peer) => ask(peer, options)));
+  const records = await Promise.all([...peers].map((peer) => ask(peer, waiting)));
   return records.filter((record) => record !== undefined);
 }
 
@@ -48,49 +52,28 @@ export async function findAllWithKey(deps: FindDeps, key: ImageKey, options: Ask
  * Finds the record of a private image at a node that issues a ticket for it. Keeps the ticket, which is needed for the
  * manifest. Undefined: no reachable node issues one.
  */
-export async function findWithKey(
-  deps: FindDeps,
-  key: ImageKey,
-  options: AskOptions & { readonly hedgeMs: number },
-): Promise<ImageRecord | undefined> {
-  const { network, clock, random } = deps;
-  const done = new AbortController();
-  const signal = AbortSignal.any([options.signal, done.signal]);
-  const asked = new Set<PeerId>([network.peerId]);
-  const ask = createAsk(deps, key);
-
+async function findWithKey(deps: FindDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord | undefined> {
+  const announcers = deps.announcers(imageLocator(key));
   const groups: readonly (() => readonly PeerId[])[] = [
-    () => options.announcers.slice(0, ANNOUNCERS),
+    () => announcers.slice(0, ANNOUNCERS),
     () => peersOf(deps, 'seeder'),
-    () => options.announcers.slice(ANNOUNCERS),
-    () => shuffled(peersOf(deps, 'node'), random).slice(0, OTHERS),
+    () => announcers.slice(ANNOUNCERS),
+    () => shuffled(peersOf(deps, 'node'), deps.random).slice(0, OTHERS),
   ];
-  let found: ImageRecord | undefined;
-  const firstFound = Promise.withResolvers<void>();
-  const askAll = async (peers: readonly PeerId[]): Promise<void> => {
-    await Promise.all(
-      peers.map(async (peer) => {
-        asked.add(peer);
-        found ??= await ask(peer, { timeoutMs: options.timeoutMs, signal });
-        if (found) firstFound.resolve();
-      }),
-    );
-  };
-  const underWay: Promise<void>[] = [];
-  try {
-    for (const group of groups) {
-      const peers = group().filter((peer) => !asked.has(peer));
-      if (peers.length === 0) continue;
-      const answers = askAll(peers);
-      underWay.push(answers);
-      await Promise.race([firstFound.promise, answers, clock.sleep(options.hedgeMs, { signal })]);
-      if (found) return found;
-    }
-    await Promise.race([firstFound.promise, Promise.all(underWay)]);
-    return found;
-  } finally {
-    done.abort(new Error('over'));
+  const ask = createAsk(deps, key);
+  const asked = new Set<PeerId>([deps.network.peerId]);
+  const answers: Promise<ImageRecord | undefined>[] = [];
+  for (const group of groups) {
+    const peers = group().filter((peer) => !asked.has(peer));
+    if (peers.length === 0) continue;
+    for (const peer of peers) asked.add(peer);
+    const ofGroup = firstOf(peers.map((peer) => ask(peer, waiting)));
+    answers.push(ofGroup);
+    // Late answers of earlier groups count, but only this group delays the next one.
+    const found = await Promise.race([firstOf(answers), ofGroup, deps.clock.sleep(deps.hedgeMs, waiting)]);
+    if (found) return found;
   }
+  return firstOf(answers);
 }
 
 /** Asks a peer for the record of a private image. The ticket that comes with it is kept for the manifest. */
@@ -107,7 +90,7 @@ function createAsk(deps: FindDeps, key: ImageKey) {
       throw new Error('the peer answered with a ticket that was not asked for');
     }
   };
-  return async (peer: PeerId, waiting: Pick<AskOptions, 'timeoutMs' | 'signal'>): Promise<ImageRecord | undefined> => {
+  return async (peer: PeerId, waiting: LookupWaiting): Promise<ImageRecord | undefined> => {
     if (!(await isReachable(deps, peer, waiting))) return undefined;
     const bytes = encodeGetTicket({ locator, proof: makeImageProof(secret, network.peerId, peer) });
     const request = { ...waiting, protocol: protocols.ticket, bytes, maxBytes: MAX_TICKET_ANSWER_BYTES };
@@ -121,103 +104,62 @@ function createAsk(deps: FindDeps, key: ImageKey) {
   };
 }
 
-export interface LookupWaiting {
-  readonly timeoutMs: number;
-  readonly signal: AbortSignal;
-}
-
-/** Finds the records of images on other nodes. */
-export interface ImageFinder {
-  /** Finds the public records of a reference, and the private one with this key. `allPrivate`: those of all publishers. */
-  find(key: ImageKey, where: SearchedRecords, waiting: LookupWaiting): Promise<readonly ImageRecord[]>;
-}
-
-export type SearchedRecords = 'anywhere' | 'private' | 'allPrivate';
-
 /** Timeout for each node that may keep sealed parts, in milliseconds. Nova waits meanwhile. */
 const SEALED_MS = 1500;
 /** Timeout for each publisher if the records of all of them are wanted, in milliseconds. */
 const ALL_MS = 1500;
 
-export function createImageFinder(
-  deps: {
-    readonly lookups: LookupDeps;
-    readonly catalog: Pick<ImageCatalog, 'putManifest'>;
-    readonly store: Pick<PackStore, 'addPack'>;
-    readonly tickets: TicketBox;
-    readonly sealed: Pick<SealedImages, 'find'>;
-    /** Members that issue tickets for the image, latest first. */
-    readonly announcers: (locator: ImageLocator) => readonly PeerId[];
-    /** Whether the image was withdrawn from the cluster. */
-    readonly isGone: (key: ImageKey) => boolean;
-    readonly isWithdrawn: (record: ImageRecord) => boolean;
-  },
-  { hedgeMs }: { readonly hedgeMs: number },
-): ImageFinder {
-  const { lookups, catalog, store, tickets, sealed, isWithdrawn } = deps;
-  const { clock } = lookups;
+/** Needed when the host that has the image is dead. Keeps the manifest and the descriptors that it finds. */
+async function restoreSealed(deps: FindDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord | undefined> {
+  const parts = await findSealed(deps, key, { ...waiting, timeoutMs: Math.min(waiting.timeoutMs, SEALED_MS) });
+  if (!parts) return undefined;
+  for (const descriptor of parts.descriptors) await deps.store.addPack(descriptor, waiting);
+  await deps.catalog.putManifest(parts.manifest, waiting);
+  return parts.record;
+}
+
+async function findPrivate(deps: FindDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord[]> {
+  if (deps.isGone(key)) return [];
+  const found = await cancellingRest(waiting, (asking) => {
+    const byTicket = findWithKey(deps, key, asking);
+    const early = Promise.race([byTicket, deps.clock.sleep(deps.hedgeMs, asking)]);
+    return firstOf([byTicket, early.then((record) => (record ? undefined : restoreSealed(deps, key, asking)))]);
+  });
+  return found ? [found] : [];
+}
+
+/** Searches for public and private records at once. When one search has a result, the other gets little more time. */
+async function findBoth(deps: FindDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord[]> {
+  const found: ImageRecord[] = [];
+  const searches = [findRecords(deps, key.ref, waiting), findPrivate(deps, key, waiting)].map((search) =>
+    search.then((records) => void found.push(...records)),
+  );
+  const both = Promise.all(searches);
+  await Promise.race([both, ...searches]);
+  await (found.length > 0 ? within(deps.clock, deps.hedgeMs, both) : both);
+  return latestFirst(found);
+}
+
+/** `Swarm.findRecords`. Several calls for the same private image share their requests. */
+export type ImageFinder = (
+  ref: ImageRef,
+  query: NonNullable<Parameters<Swarm['findRecords']>[1]>,
+  waiting: LookupWaiting,
+) => Promise<readonly ImageRecord[]>;
+
+export function createImageFinder(deps: FindDeps): ImageFinder {
   const flights = createSingleFlight<readonly ImageRecord[]>();
-
-  /** Needed when the host that has the image is dead. Keeps the manifest and the descriptors that it finds. */
-  const findSealed = async (key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord | undefined> => {
-    const parts = await sealed.find(key, { ...waiting, timeoutMs: Math.min(waiting.timeoutMs, SEALED_MS) });
-    if (!parts) return undefined;
-    for (const descriptor of parts.descriptors) await store.addPack(descriptor, waiting);
-    await catalog.putManifest(parts.manifest, waiting);
-    return parts.record;
+  const find: ImageFinder = async (ref, { imageBytes, hash, domain, isFromAll }, waiting) => {
+    if (domain === publicDomain) return findRecords(deps, ref, waiting);
+    if (imageBytes === undefined || !hash) return domain === undefined ? findRecords(deps, ref, waiting) : [];
+    const key = { ref, imageBytes, hash };
+    const where = domain === undefined ? 'anywhere' : isFromAll ? 'allPrivate' : 'private';
+    const search = async (signal: AbortSignal): Promise<readonly ImageRecord[]> => {
+      if (where === 'anywhere') return cancellingRest({ ...waiting, signal }, (asking) => findBoth(deps, key, asking));
+      const all = where === 'allPrivate' ? await findAllWithKey(deps, key, { timeoutMs: ALL_MS, signal }) : [];
+      return all.length > 0 ? latestFirst(all) : findPrivate(deps, key, { ...waiting, signal });
+    };
+    return flights.run(`${where} ${imageLocator(key)}`, search, waiting);
   };
-  const findPrivate = async (key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord | undefined> => {
-    if (deps.isGone(key)) return undefined;
-    const announcers = deps.announcers(imageLocator(key));
-    const done = new AbortController();
-    const asking = { ...waiting, signal: AbortSignal.any([waiting.signal, done.signal]) };
-    try {
-      const byTicket = findWithKey({ ...lookups, tickets }, key, { ...asking, announcers, hedgeMs });
-      const bySealedParts = async (): Promise<ImageRecord | undefined> => {
-        const record = await Promise.race([byTicket, clock.sleep(hedgeMs, asking)]);
-        return record ? undefined : await findSealed(key, asking);
-      };
-      return await firstOf([byTicket, bySealedParts()]);
-    } finally {
-      done.abort(new Error('over'));
-    }
-  };
-  /** Runs both lookups at once. When one has a result, the other gets little more time. */
-  const findBoth = async (key: ImageKey, waiting: LookupWaiting): Promise<readonly ImageRecord[]> => {
-    const done = new AbortController();
-    const signal = AbortSignal.any([waiting.signal, done.signal]);
-    const found: ImageRecord[] = [];
-    const searches = [
-      findRecords(lookups, key.ref, { ...waiting, signal }).then((records) => found.push(...records)),
-      findPrivate(key, { ...waiting, signal }).then((record) => record && found.push(record)),
-    ];
-    try {
-      const firstFound = searches.map(async (search) => {
-        if ((await search) || found.length > 0) await clock.sleep(hedgeMs, { signal });
-        else await Promise.all(searches);
-      });
-      await Promise.race([Promise.all(searches), ...firstFound]);
-    } finally {
-      done.abort(new Error('over'));
-    }
-    return latestFirst(found).filter((record) => !isWithdrawn(record));
-  };
-
-  return {
-    find: (key, where, waiting) =>
-      flights.run(
-        `${where} ${imageLocator(key)}`,
-        async (signal) => {
-          if (where === 'anywhere') return await findBoth(key, { ...waiting, signal });
-          if (where === 'allPrivate') {
-            const asking = { announcers: deps.announcers(imageLocator(key)), timeoutMs: ALL_MS, signal };
-            const records = latestFirst(await findAllWithKey({ ...lookups, tickets }, key, asking));
-            if (records.length > 0) return records.filter((record) => !isWithdrawn(record));
-          }
-          const record = await findPrivate(key, { ...waiting, signal });
-          return record && !isWithdrawn(record) ? [record] : [];
-        },
-        { signal: waiting.signal },
-      ),
-  };
+  return async (ref, query, waiting) => (await find(ref, query, waiting)).filter((record) => !deps.isWithdrawn(record));
 }

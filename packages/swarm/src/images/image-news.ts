@@ -1,18 +1,23 @@
-import { isGoneVoucher, makeGoneVoucher } from '@quarry/content';
+import { makeGoneVoucher } from '@quarry/content';
 import type { ImageLocator } from '@quarry/content';
-import type { Clock, Logger } from '@quarry/runtime';
-import type { Network, PeerId } from '../ports/network.ts';
-import { decodeImagesMessage, encodeImagesMessage } from '../protocol/image-messages.ts';
-import type { ImageNews } from '../protocol/image-messages.ts';
+import type { PeerId } from '../ports/network.ts';
+import {
+  decodeImagesMessage,
+  encodeImagesMessage,
+  decodeGetKnownImages,
+  decodeKnownImages,
+  encodeGetKnownImages,
+  encodeKnownImages,
+  GET_KNOWN_IMAGES_BYTES,
+} from '../protocol/image-messages.ts';
+import type { ImageNews, RelayedNews } from '../protocol/image-messages.ts';
 import { subscribeTo } from '../protocol/message.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { topics } from '../protocol/protocol-names.ts';
+import { protocolLimits, topics, protocols } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { createAuthoredTable, createWithdrawals } from './withdrawals.ts';
-import type { WithdrawnRecord } from './withdrawals.ts';
-import { createEarlierNews } from './earlier-news.ts';
-import type { ImagesOptions } from './images-options.ts';
-import type { IndexedImage, RecordIndex } from './record-index.ts';
+import type { WithdrawnRecord, AuthoredEntry, AuthoredTable, GoneTable, WithdrawalsDeps } from './withdrawals.ts';
+import type { ImagesOptions, ImageDeps } from './image-deps.ts';
+import type { IndexedImage } from './record-index.ts';
 
 /** Number of known announcements about private images. */
 export interface ImageFigures {
@@ -36,7 +41,6 @@ const EXPIRE_EVERY_MS = 60_000;
  */
 export interface ImageNewsKeeper {
   start(): void;
-  stop(): void;
   /** A peer has connected. The first few are asked for earlier announcements. */
   peerReady(peer: PeerId): void;
   /** This node has an image, or another record of it. */
@@ -50,21 +54,9 @@ export interface ImageNewsKeeper {
   readonly figures: ImageFigures;
 }
 
-export interface ImageNewsDeps {
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly index: RecordIndex;
-  /** Whether this node believes the peer that an image was deleted, whoever published it. */
-  readonly trusts: (peer: PeerId) => boolean;
-  /** Records of an image that this node has were withdrawn. Called once for each record. */
-  readonly onGone: (image: IndexedImage, publishers: readonly Uint8Array[], author: PeerId) => void;
-  /** A peer that this node need not believe says that an image was deleted. It knows the key of the image. */
-  readonly onDoubted: (image: IndexedImage, author: PeerId) => void;
+export interface ImageNewsDeps extends ImageDeps, WithdrawalsDeps {
   /** Own images have just been announced. */
   readonly onAnnounced: () => void;
-  /** Whether the peer may ask now; takes one of what it may ask for. */
-  readonly admits: (peer: PeerId) => boolean;
 }
 
 export function createImageNews(deps: ImageNewsDeps, options: ImagesOptions): ImageNewsKeeper {
@@ -75,13 +67,11 @@ export function createImageNews(deps: ImageNewsDeps, options: ImagesOptions): Im
   const here = createAuthoredTable<undefined>({ ...sizes, maxEntries: options.maxHere });
   const gone = createAuthoredTable<Uint8Array>({ ...sizes, maxEntries: options.maxGone });
   const unannounced = new Set<ImageLocator>();
-  const stopping = new AbortController();
-  const stops: (() => void)[] = [];
   let isStarted = false;
   let hasMet = false;
   let cancelAnnounce: (() => void) | undefined;
 
-  const withdrawals = createWithdrawals({ ...deps, self, gone });
+  const withdrawals = createWithdrawals(deps, gone, options);
 
   const publish = async (news: readonly ImageNews[]): Promise<void> => {
     const { maxImagesNews } = protocolLimits;
@@ -91,7 +81,7 @@ export function createImageNews(deps: ImageNewsDeps, options: ImagesOptions): Im
   };
   const publishQuietly = (news: readonly ImageNews[]): void => {
     publish(news).catch((error: unknown) => {
-      if (!stopping.signal.aborted) logger.debug('cannot announce images', { error: String(error) });
+      if (!deps.closing.aborted) logger.debug('cannot announce images', { error: String(error) });
     });
   };
   /** Stores the announcement like those of other nodes, so that it is passed on to new nodes. */
@@ -127,55 +117,30 @@ export function createImageNews(deps: ImageNewsDeps, options: ImagesOptions): Im
 
   const receive = (author: PeerId, news: ImageNews, ageMs: number, isRelayed: boolean): void => {
     const heardAtMs = clock.now() - ageMs;
-    if (news.kind === 'here') {
-      if (author === self) return;
-      const untilMs = heardAtMs + Math.min(news.ttlMs, options.hereTtlMs);
-      if (untilMs > clock.now())
-        here.put({ locator: news.locator, author, value: undefined, heardAtMs, untilMs }, { isRelayed });
-      return;
-    }
-    const { locator, voucher } = news;
-    const image = index.find(locator);
-    if (image && !isGoneVoucher(voucher, image.secret, author)) {
-      logger.warn('ignored a message that an image was deleted, because the sender does not have the image', {
-        peer: author,
-      });
-      return;
-    }
-    const untilMs = heardAtMs + options.goneMs;
-    if (untilMs <= clock.now()) return;
-    const isBelieved = withdrawals.take({ locator, author, value: voucher, heardAtMs, untilMs }, { isRelayed }, image);
-    if (image && !isBelieved) deps.onDoubted(image, author);
+    if (news.kind === 'gone')
+      return withdrawals.receive({ locator: news.locator, author, value: news.voucher, heardAtMs }, isRelayed);
+    const untilMs = heardAtMs + Math.min(news.ttlMs, options.hereTtlMs);
+    if (author !== self && untilMs > clock.now())
+      here.put({ locator: news.locator, author, value: undefined, heardAtMs, untilMs }, { isRelayed });
   };
-  const earlier = createEarlierNews(
-    {
-      ...deps,
-      here,
-      gone,
-      onNews: ({ author, ageMs, news }) => receive(author, news, ageMs, true),
-      signal: stopping.signal,
-    },
-    options,
-  );
+  const onNews = ({ author, ageMs, news }: RelayedNews): void => receive(author, news, ageMs, true);
+  const earlier = createEarlierNews({ ...deps, here, gone, onNews }, options);
   const repeat = (everyMs: number, work: () => void): void => {
-    let cancel = clock.after(everyMs, function again() {
+    clock.after(everyMs, () => {
       work();
-      cancel = clock.after(everyMs, again);
+      repeat(everyMs, work);
     });
-    stops.push(() => cancel());
   };
 
   return {
     start() {
       isStarted = true;
-      stops.push(
-        subscribeTo(network, topics.images, decodeImagesMessage, {
-          onMessage(all, author) {
-            for (const news of all) receive(author, news, 0, false);
-          },
-        }),
-        earlier.serve(),
-      );
+      subscribeTo(network, topics.images, decodeImagesMessage, {
+        onMessage(all, author) {
+          for (const news of all) receive(author, news, 0, false);
+        },
+      });
+      earlier.serve();
       repeat(options.hereTtlMs / 3, publishAll);
       repeat(EXPIRE_EVERY_MS, () => {
         here.expire(clock.now());
@@ -183,14 +148,9 @@ export function createImageNews(deps: ImageNewsDeps, options: ImagesOptions): Im
       });
       for (const { locator, isOwnPrivate } of index.all()) if (isOwnPrivate) announceSoon(locator);
     },
-    stop() {
-      stopping.abort(new SwarmError('SWARM_CLOSED', 'the swarm is closing'));
-      cancelAnnounce?.();
-      for (const stop of stops.splice(0)) stop();
-    },
     peerReady(peer) {
       // Earlier announcements reached no node. Repeat them when the neighbours know which nodes take part in the topic.
-      if (!hasMet) stops.push(clock.after(JOIN_MS, publishAll));
+      if (!hasMet) clock.after(JOIN_MS, publishAll);
       hasMet = true;
       earlier.peerReady(peer);
     },
@@ -201,13 +161,81 @@ export function createImageNews(deps: ImageNewsDeps, options: ImagesOptions): Im
     isWithdrawn: (image, record) => withdrawals.isWithdrawn(image, record),
     async withdraw(locator, secret) {
       const voucher = makeGoneVoucher(secret, self);
-      const heardAtMs = clock.now();
-      const untilMs = heardAtMs + options.goneMs;
-      withdrawals.take({ locator, author: self, value: voucher, heardAtMs, untilMs }, {}, index.find(locator));
+      withdrawals.receive({ locator, author: self, value: voucher, heardAtMs: clock.now() }, false);
       await publish([{ kind: 'gone', locator, voucher }]);
     },
     get figures() {
       return { here: here.size, gone: gone.size };
+    },
+  };
+}
+
+/** Passes earlier announcements about images on to new nodes. A new node asks the first peers that it connects to. */
+interface EarlierNews {
+  serve(): void;
+  peerReady(peer: PeerId): void;
+}
+
+function createEarlierNews(
+  deps: ImageDeps & {
+    readonly here: AuthoredTable<undefined>;
+    readonly gone: GoneTable;
+    readonly onNews: (news: RelayedNews) => void;
+  },
+  options: ImagesOptions,
+): EarlierNews {
+  const { network, clock, logger, here, gone, closing: signal } = deps;
+  let asked = 0;
+
+  const answer = (after: number): Uint8Array => {
+    const nowMs = clock.now();
+    const { maxImagesNews: limit } = protocolLimits;
+    const relayed = <T>(entry: AuthoredEntry<T>, news: ImageNews): RelayedNews & { readonly serial: number } => ({
+      serial: entry.serial,
+      author: entry.author,
+      ageMs: Math.max(0, Math.round(nowMs - entry.heardAtMs)),
+      news,
+    });
+    const page = [
+      ...gone
+        .after(after, limit, nowMs)
+        .map((entry) => relayed(entry, { kind: 'gone', locator: entry.locator, voucher: entry.value })),
+      ...here
+        .after(after, limit, nowMs)
+        .map((entry) => relayed(entry, { kind: 'here', locator: entry.locator, ttlMs: options.hereTtlMs })),
+    ]
+      .sort((a, b) => a.serial - b.serial)
+      .slice(0, limit);
+    return encodeKnownImages({ next: page.length < limit ? 0 : (page.at(-1)?.serial ?? 0), news: page });
+  };
+  const ask = async (peer: PeerId): Promise<void> => {
+    const maxPages = Math.ceil((options.maxGone + options.maxHere) / protocolLimits.maxImagesNews);
+    for (let after = 0, pages = 0; pages < maxPages; pages += 1) {
+      const bytes = await network.request(peer, protocols.knownImages, encodeGetKnownImages(after), {
+        signal,
+        maxBytes: protocolLimits.maxKnownImagesBytes,
+      });
+      const { next, news } = decodeKnownImages(bytes);
+      for (const one of news) deps.onNews(one);
+      if (next <= after) return;
+      after = next;
+    }
+  };
+  return {
+    serve: () =>
+      network.handle(protocols.knownImages, { maxRequestBytes: GET_KNOWN_IMAGES_BYTES }, async ({ peer, bytes }) => {
+        const after = decodeGetKnownImages(bytes);
+        if (!deps.admits(peer)) throw new SwarmError('SWARM_REFUSED', 'the peer asks too often');
+        return answer(after);
+      }),
+    peerReady(peer) {
+      if (asked >= options.newcomerAsks) return;
+      asked += 1;
+      ask(peer).catch((error: unknown) => {
+        asked -= 1;
+        if (!signal.aborted)
+          logger.debug('cannot ask a peer for announcements of images', { peer, error: String(error) });
+      });
     },
   };
 }

@@ -1,8 +1,7 @@
 import { imageLocator, imageSecret, makeImageProof, isImageProof } from '@quarry/content';
-import type { ImageKey, ImageLocator, ImageReads, PackStore, FinishedPack, PackId, ReadTurn } from '@quarry/content';
-import type { Clock, Random } from '@quarry/runtime';
+import type { ImageKey, ImageLocator, ImageReads, FinishedPack, PackId, ReadTurn } from '@quarry/content';
 import type { PeerId } from '../ports/network.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocols, protocolLimits } from '../protocol/protocols.ts';
 import {
   decodeReaderAnswer,
   decodeReaderAsk,
@@ -13,17 +12,10 @@ import {
 } from '../protocol/reader-messages.ts';
 import type { ReaderAnswer, ReaderAsk } from '../protocol/reader-messages.ts';
 import { askPeer, isReachable } from '../membership/lookup.ts';
-import type { LookupDeps } from '../membership/lookup.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
 import { createReaderChoice, rankDeciders } from './reader-choice.ts';
+import type { ImageDeps } from './image-deps.ts';
 
-export interface ImageReadersDeps {
-  readonly lookups: LookupDeps;
-  readonly store: Pick<PackStore, 'access'>;
-  /** This node and all members that it knows. Only connected seeders count as seeders. */
-  readonly members: () => readonly { readonly peer: PeerId; readonly isSeeder: boolean }[];
-  /** Whether the peer may ask now; each call uses up one of its questions. */
-  readonly admits: (peer: PeerId) => boolean;
+export interface ImageReadersDeps extends ImageDeps {
   /** Whether the cluster has an origin budget. */
   readonly isLimited: () => boolean;
   /** Whether the image was withdrawn: then no node publishes it, and waiting for one is of no use. */
@@ -37,7 +29,6 @@ export interface ImageReadersDeps {
  */
 export interface ImageReaders extends Pick<ImageReads, 'awaitTurn'> {
   start(): void;
-  stop(): void;
 }
 
 /**
@@ -68,12 +59,10 @@ const MIN_BYTES_PER_SECOND = 4_000_000;
 const MAX_DECIDERS = 3;
 
 export function createImageReaders(deps: ImageReadersDeps): ImageReaders {
-  const { lookups, store, members, admits, isGone } = deps;
-  const { network, clock } = lookups;
+  const { network, clock, members, admits, isGone } = deps;
   const self = network.peerId;
   const choice = createReaderChoice(clock);
-  const readings = createOwnReadings({ self, store, clock, random: lookups.random });
-  let stop = (): void => {};
+  const readings = createOwnReadings(deps);
 
   const answer = (peer: PeerId, ask: ReaderAsk): ReaderAnswer => {
     if (ask.kind === 'who')
@@ -82,10 +71,10 @@ export function createImageReaders(deps: ImageReadersDeps): ImageReaders {
   };
   const ask = async (peer: PeerId, question: ReaderAsk, signal: AbortSignal): Promise<ReaderAnswer | undefined> => {
     const waiting = { timeoutMs: ANSWER_MS, signal };
-    if (!(await isReachable(lookups, peer, waiting))) return undefined;
+    if (!(await isReachable(deps, peer, waiting))) return undefined;
     const bytes = encodeReaderAsk(question);
     const request = { ...waiting, protocol: protocols.reader, bytes, maxBytes: MAX_READER_ANSWER_BYTES };
-    return askPeer(lookups, peer, request, decodeReaderAnswer);
+    return askPeer(deps, peer, request, decodeReaderAnswer);
   };
   /**
    * The members to ask, best first. A node that no configuration names may give wrong names for ever, so after each reader
@@ -157,11 +146,10 @@ export function createImageReaders(deps: ImageReadersDeps): ImageReaders {
   return {
     start() {
       const maxRequestBytes = MAX_READER_ASK_BYTES;
-      stop = network.handle(protocols.reader, { maxRequestBytes }, async ({ peer, bytes }) =>
+      network.handle(protocols.reader, { maxRequestBytes }, async ({ peer, bytes }) =>
         encodeReaderAnswer(answer(peer, decodeReaderAsk(bytes))),
       );
     },
-    stop: () => stop(),
     async awaitTurn(image, options) {
       const locator = imageLocator(image);
       let instead: PeerId | undefined;
@@ -206,13 +194,9 @@ const FIRST_BYTES_MS = 60_000;
 /** How long a node counts as waiting after its last question, in milliseconds. */
 const AWAITED_MS = 15_000;
 
-export function createOwnReadings(deps: {
-  readonly self: PeerId;
-  readonly store: Pick<PackStore, 'access'>;
-  readonly clock: Clock;
-  readonly random: Random;
-}): OwnReadings {
-  const { self, store, clock } = deps;
+function createOwnReadings(deps: ImageDeps): OwnReadings {
+  const { store, clock } = deps;
+  const self = deps.network.peerId;
   const readings = new Map<ImageLocator, Reading>();
   /** Used for unknown images, so that the answer takes the same time. */
   const randomSecret = deps.random.bytes(32);

@@ -1,9 +1,8 @@
 import { verifyImageRecord, publicDomain } from '@quarry/content';
-import type { ImageRecord, ImageRef, ImageCatalog } from '@quarry/content';
+import type { ImageRecord, ImageRef } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
-import type { Network, PeerId } from '../ports/network.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import type { PeerId } from '../ports/network.ts';
+import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import {
   decodeRecordsAnswer,
   encodeFindRecords,
@@ -13,19 +12,19 @@ import {
   encodeRecordsAnswer,
 } from '../protocol/record-messages.ts';
 import { askPeer, peersOf } from '../membership/lookup.ts';
-import type { LookupDeps } from '../membership/lookup.ts';
+import type { LookupDeps, LookupWaiting } from '../membership/lookup.ts';
+import type { ImageDeps } from './image-deps.ts';
 
-/** Nodes asked when no seeder knows. */
+/** Number of nodes that are asked if no seeder has a record. */
 const BREADTH = 8;
 const PAGE = 128;
 
-interface Waiting {
-  readonly timeoutMs: number;
-  readonly signal?: AbortSignal | undefined;
-}
-
 /** Records with good signatures, latest first: of all connected seeders, and when they have none of some nodes. */
-export async function findRecords(deps: LookupDeps, ref: ImageRef, waiting: Waiting): Promise<readonly ImageRecord[]> {
+export async function findRecords(
+  deps: LookupDeps,
+  ref: ImageRef,
+  waiting: LookupWaiting,
+): Promise<readonly ImageRecord[]> {
   const bytes = encodeFindRecords(ref);
   const ask = async (peers: readonly PeerId[]): Promise<ImageRecord[]> => {
     const answers = await Promise.all(
@@ -43,14 +42,14 @@ export async function findRecords(deps: LookupDeps, ref: ImageRef, waiting: Wait
 }
 
 /** All records that connected seeders know, or some nodes where there is no seeder. */
-export async function listRecords(deps: LookupDeps, waiting: Waiting): Promise<readonly ImageRecord[]> {
+export async function listRecords(deps: LookupDeps, waiting: LookupWaiting): Promise<readonly ImageRecord[]> {
   const seeders = peersOf(deps, 'seeder');
   const peers = seeders.length > 0 ? seeders : shuffled(peersOf(deps, 'node'), deps.random).slice(0, BREADTH);
   const lists = await Promise.all(peers.map((peer) => listOf(deps, peer, waiting)));
   return latestFirst(lists.flat());
 }
 
-async function listOf(deps: LookupDeps, peer: PeerId, waiting: Waiting): Promise<ImageRecord[]> {
+async function listOf(deps: LookupDeps, peer: PeerId, waiting: LookupWaiting): Promise<ImageRecord[]> {
   const all: ImageRecord[] = [];
   for (let after: ImageRef | undefined; ; ) {
     const bytes = encodeListRecords({ after, limit: PAGE });
@@ -80,7 +79,7 @@ function readRecords(bytes: Uint8Array, belongs: (record: ImageRecord) => boolea
   return records;
 }
 
-/** Of one publisher's records for one reference the latest counts. */
+/** Keeps the latest record of each publisher and reference. */
 export function latestFirst(records: readonly ImageRecord[]): ImageRecord[] {
   const latest = new Map<string, ImageRecord>();
   for (const record of records) {
@@ -93,38 +92,30 @@ export function latestFirst(records: readonly ImageRecord[]): ImageRecord[] {
 /** Maximum number of records in an answer about one reference. Usually there is one. */
 const MAX_RECORDS_PER_REF = 16;
 
-/** Sends records of public images. Private ones need a ticket: images/tickets.ts. */
-export function serveRecords(deps: {
-  readonly network: Network;
-  readonly catalog: ImageCatalog;
-  /** Whether this node trusts the publisher. Other hosts can publish any number of records, with any date. */
-  readonly isTrusted: (publisher: Uint8Array) => boolean;
-}): () => void {
-  const { network, catalog } = deps;
-  const stops = [
-    network.handle(protocols.findRecords, { maxRequestBytes: 512 }, async ({ bytes, signal }) => {
-      const records = (await catalog.findRecords(decodeFindRecords(bytes), { signal })).filter(isPublic);
-      const trusted = records.filter(({ publisher }) => deps.isTrusted(publisher));
-      const others = records.filter((record) => !trusted.includes(record));
-      return encodeRecordsAnswer([...trusted, ...others].slice(0, MAX_RECORDS_PER_REF));
-    }),
-    network.handle(protocols.listRecords, { maxRequestBytes: 512 }, async ({ bytes, signal }) => {
-      const { after, limit } = decodeListRecords(bytes);
-      const records: ImageRecord[] = [];
-      for await (const record of catalog.listRecords({ signal })) {
-        if (!isPublic(record)) continue;
-        if (after !== undefined && Buffer.compare(Buffer.from(record.ref), Buffer.from(after)) <= 0) continue;
-        // A page ends between two references, or the rest of one reference's records would be lost.
-        if (records.length >= limit && records.at(-1)?.ref !== record.ref) break;
-        records.push(record);
-        if (records.length >= protocolLimits.maxRecords) break;
-      }
-      return encodeRecordsAnswer(records);
-    }),
-  ];
-  return () => {
-    for (const stop of stops) stop();
-  };
+/**
+ * Sends records of public images, those of trusted publishers first: other hosts can publish any number of records, with
+ * any date. Private ones need a ticket (tickets.ts).
+ */
+export function serveRecords({ network, catalog }: ImageDeps, isTrusted: (publisher: Uint8Array) => boolean): void {
+  network.handle(protocols.findRecords, { maxRequestBytes: 512 }, async ({ bytes, signal }) => {
+    const records = (await catalog.findRecords(decodeFindRecords(bytes), { signal })).filter(isPublic);
+    const trusted = records.filter(({ publisher }) => isTrusted(publisher));
+    const others = records.filter((record) => !trusted.includes(record));
+    return encodeRecordsAnswer([...trusted, ...others].slice(0, MAX_RECORDS_PER_REF));
+  });
+  network.handle(protocols.listRecords, { maxRequestBytes: 512 }, async ({ bytes, signal }) => {
+    const { after, limit } = decodeListRecords(bytes);
+    const records: ImageRecord[] = [];
+    for await (const record of catalog.listRecords({ signal })) {
+      if (!isPublic(record)) continue;
+      if (after !== undefined && Buffer.compare(Buffer.from(record.ref), Buffer.from(after)) <= 0) continue;
+      // A page ends between two references, or the rest of one reference's records would be lost.
+      if (records.length >= limit && records.at(-1)?.ref !== record.ref) break;
+      records.push(record);
+      if (records.length >= protocolLimits.maxRecords) break;
+    }
+    return encodeRecordsAnswer(records);
+  });
 }
 
 function isPublic(record: ImageRecord): boolean {

@@ -2,6 +2,7 @@ import type { ImageLocator, PackId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import type { PeerId } from '../ports/network.ts';
 import { memberKey, pieceScore } from '../scheduler/rendezvous.ts';
+import { setRecent } from '../peer-limits.ts';
 
 /** Chooses for other nodes which of them reads an image from its origin. */
 export interface ReaderChoice {
@@ -52,9 +53,7 @@ export function createReaderChoice(clock: Clock): ReaderChoice {
       for (const [peer, atMs] of replacedAtMs) if (clock.now() - atMs >= REPLACED_MS) replacedAtMs.delete(peer);
       const peer = chooseReader(current, { ...question, wasReplaced: replacedAtMs.has(question.asker) });
       if (current !== undefined && peer !== current) replacedAtMs.set(current, clock.now());
-      readers.delete(locator);
-      readers.set(locator, { peer, replacedAtMs });
-      if (readers.size > MAX_READERS) for (const oldest of [...readers.keys()].slice(0, 1)) readers.delete(oldest);
+      setRecent(readers, locator, { peer, replacedAtMs }, MAX_READERS);
       return peer;
     },
   };

@@ -1,13 +1,13 @@
 import { imageKeyOf, imageLocator, openParts, SEAL_NONCE_BYTES, sealParts } from '@quarry/content';
 import type { ImageKey, ImageLocator, ImageParts } from '@quarry/content';
 import type { PeerId } from '../ports/network.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import { decodeSealedAsk, encodeSealedAsk, MAX_SEALED_ASK_BYTES, SEALED_KEPT } from '../protocol/reader-messages.ts';
 import type { SealedAsk } from '../protocol/reader-messages.ts';
-import { askPeer, firstOf, isReachable } from '../membership/lookup.ts';
-import type { LookupDeps } from '../membership/lookup.ts';
+import { askPeer, firstOf, isReachable, cancellingRest } from '../membership/lookup.ts';
+import type { LookupDeps, LookupWaiting } from '../membership/lookup.ts';
 import { rankDeciders } from './reader-choice.ts';
+import type { ImageDeps } from './image-deps.ts';
 
 /** Keeps sealed parts of private images for other nodes. This node cannot read them. */
 export interface SealedStore {
@@ -17,24 +17,6 @@ export interface SealedStore {
   find(locator: ImageLocator, index: number): Promise<Uint8Array | undefined>;
 }
 
-/**
- * Keeps it known what a private image consists of when its host dies. The host gives the parts of the image to a few other
- * nodes, sealed with a key that is derived from what Glance shows to callers that may read the image.
- */
-export interface SealedImages {
-  start(): void;
-  stop(): void;
-  /** Gives the parts to other nodes. Resolves to how many keep them. */
-  share(parts: ImageParts, waiting: Waiting): Promise<number>;
-  /** Asks the nodes that should have the parts. */
-  find(key: ImageKey, waiting: Waiting): Promise<ImageParts | undefined>;
-}
-
-interface Waiting {
-  readonly timeoutMs: number;
-  readonly signal: AbortSignal;
-}
-
 /** Nodes that are given the parts of an image: seeders first. All nodes choose the same ones, and so find them again. */
 const KEEPERS = 3;
 /** Nodes that are asked. It is more than `KEEPERS`, because the members may have changed. */
@@ -42,83 +24,60 @@ const ASKED = 5;
 /** Versions by different authors that are tried for each node. */
 const VERSIONS = 3;
 
-export function createSealedImages(
-  deps: {
-    readonly lookups: LookupDeps;
-    /** This node and all members that it knows. */
-    readonly members: () => readonly { readonly peer: PeerId; readonly isSeeder: boolean }[];
-    /** Whether the peer may send a request now. Each call uses up one of its requests. */
-    readonly admits: (peer: PeerId) => boolean;
-  },
-  handlers: { readonly sealed: SealedStore | undefined },
-): SealedImages {
-  const { lookups } = deps;
-  const { network, random, logger } = lookups;
-  let stop = (): void => {};
+export function serveSealed({ network, admits }: ImageDeps, store: SealedStore | undefined): void {
+  network.handle(protocols.sealed, { maxRequestBytes: MAX_SEALED_ASK_BYTES }, async ({ peer, bytes }) => {
+    const ask = decodeSealedAsk(bytes);
+    if (!store || !admits(peer)) return new Uint8Array();
+    if (ask.kind === 'get') return (await store.find(ask.locator, ask.index)) ?? new Uint8Array();
+    return (await store.put(ask.locator, peer, ask.body)) ? SEALED_KEPT : new Uint8Array();
+  });
+}
 
-  const keepersOf = (locator: ImageLocator, count: number): readonly PeerId[] =>
-    rankDeciders(deps.members(), locator)
-      .filter((peer) => peer !== network.peerId)
-      .slice(0, count);
-  const answer = async (peer: PeerId, ask: SealedAsk): Promise<Uint8Array> => {
-    const { sealed } = handlers;
-    if (!sealed || !deps.admits(peer)) return new Uint8Array();
-    if (ask.kind === 'get') return (await sealed.find(ask.locator, ask.index)) ?? new Uint8Array();
-    return (await sealed.put(ask.locator, peer, ask.body)) ? SEALED_KEPT : new Uint8Array();
-  };
-  const request = async (peer: PeerId, ask: SealedAsk, waiting: Waiting): Promise<Uint8Array | undefined> => {
-    if (!(await isReachable(lookups, peer, waiting))) return undefined;
-    const maxBytes = ask.kind === 'get' ? protocolLimits.maxSealedBytes : SEALED_KEPT.length;
-    const bytes = encodeSealedAsk(ask);
-    const answered = await askPeer(
-      lookups,
-      peer,
-      { ...waiting, protocol: protocols.sealed, bytes, maxBytes },
-      (it) => it,
-    );
-    return answered?.length === 0 ? undefined : answered;
-  };
-  /** A node that keeps the parts cannot check them, so wrong ones say nothing about this node. */
-  const findAt = async (peer: PeerId, key: ImageKey, waiting: Waiting): Promise<ImageParts | undefined> => {
+/**
+ * Sends the record, manifest and descriptors of a private image to a few other nodes, so that they survive this host.
+ * They are sealed with a key that is derived from what Glance shows to callers that may read the image. Resolves to the
+ * number of nodes that keep them.
+ */
+export async function shareSealed(deps: ImageDeps, parts: ImageParts, waiting: LookupWaiting): Promise<number> {
+  const key = imageKeyOf(parts.record);
+  if (!key) return 0;
+  const body = sealParts(parts, deps.random.bytes(SEAL_NONCE_BYTES));
+  if (body.length > protocolLimits.maxSealedBytes) return 0;
+  const ask: SealedAsk = { kind: 'put', locator: imageLocator(key), body };
+  const answers = keepersOf(deps, ask.locator, KEEPERS).map((peer) => request(deps, peer, ask, waiting));
+  return (await Promise.all(answers)).filter((kept) => kept !== undefined).length;
+}
+
+/** Asks the nodes that should have the parts. */
+export function findSealed(deps: ImageDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageParts | undefined> {
+  const locator = imageLocator(key);
+  const findAt = async (peer: PeerId, asking: LookupWaiting): Promise<ImageParts | undefined> => {
     for (let index = 0; index < VERSIONS; index += 1) {
-      const sealed = await request(peer, { kind: 'get', locator: imageLocator(key), index }, waiting);
+      const sealed = await request(deps, peer, { kind: 'get', locator, index }, asking);
       if (!sealed) return undefined;
       try {
         return openParts(sealed, key);
       } catch (error) {
-        logger.info('ignored backup data that does not belong to the image', { image: key.ref, peer, error });
+        // The peer is not banned, because it cannot check the parts that it keeps.
+        deps.logger.info('ignored backup data that does not belong to the image', { image: key.ref, peer, error });
       }
     }
     return undefined;
   };
+  const peers = keepersOf(deps, locator, ASKED);
+  return cancellingRest(waiting, (asking) => firstOf(peers.map((peer) => findAt(peer, asking))));
+}
 
-  return {
-    start() {
-      stop = network.handle(protocols.sealed, { maxRequestBytes: MAX_SEALED_ASK_BYTES }, ({ peer, bytes }) =>
-        answer(peer, decodeSealedAsk(bytes)),
-      );
-    },
-    stop: () => stop(),
-    async share(parts, waiting) {
-      const key = imageKeyOf(parts.record);
-      if (!key) return 0;
-      const sealed = sealParts(parts, random.bytes(SEAL_NONCE_BYTES));
-      if (sealed.length > protocolLimits.maxSealedBytes) return 0;
-      const locator = imageLocator(key);
-      const asks = keepersOf(locator, KEEPERS).map((peer) =>
-        request(peer, { kind: 'put', locator, body: sealed }, waiting),
-      );
-      return (await Promise.all(asks)).filter((kept) => kept !== undefined).length;
-    },
-    async find(key, waiting) {
-      const done = new AbortController();
-      const signal = AbortSignal.any([waiting.signal, done.signal]);
-      const peers = keepersOf(imageLocator(key), ASKED);
-      try {
-        return await firstOf(peers.map((peer) => findAt(peer, key, { ...waiting, signal })));
-      } finally {
-        done.abort(new Error('another node answered'));
-      }
-    },
-  };
+function keepersOf({ members, network }: ImageDeps, locator: ImageLocator, count: number): readonly PeerId[] {
+  return rankDeciders(members(), locator)
+    .filter((peer) => peer !== network.peerId)
+    .slice(0, count);
+}
+
+/** Resolves to undefined if the answer is missing or empty. */
+async function request(deps: LookupDeps, peer: PeerId, ask: SealedAsk, waiting: LookupWaiting) {
+  if (!(await isReachable(deps, peer, waiting))) return undefined;
+  const maxBytes = ask.kind === 'get' ? protocolLimits.maxSealedBytes : SEALED_KEPT.length;
+  const question = { ...waiting, protocol: protocols.sealed, bytes: encodeSealedAsk(ask), maxBytes };
+  return askPeer(deps, peer, question, (answer) => (answer.length === 0 ? undefined : answer));
 }

@@ -9,33 +9,25 @@ import {
   manifestIdFrom,
   verifyTicket,
 } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, Signer, ManifestId, Ticket, Manifest } from '@quarry/content';
-import type { Clock, Logger, Random } from '@quarry/runtime';
-import type { Network, PeerId } from '../ports/network.ts';
+import type { ImageRecord, Signer, ManifestId, Ticket, Manifest } from '@quarry/content';
+import type { Clock } from '@quarry/runtime';
+import type { PeerId } from '../ports/network.ts';
 import { decodeGetTicket, encodeTicketAnswer, GET_TICKET_BYTES } from '../protocol/image-messages.ts';
 import type { TicketAnswer } from '../protocol/image-messages.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocols } from '../protocol/protocols.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
+import { setRecent } from '../peer-limits.ts';
 import type { ImageNewsKeeper } from './image-news.ts';
-import type { ImagesOptions } from './images-options.ts';
+import type { ImagesOptions, ImageDeps } from './image-deps.ts';
 import { isSameKey, locatorOf } from './record-index.ts';
 import type { IndexedImage, RecordIndex } from './record-index.ts';
 
 /** Decides whether to issue a ticket. Must end when the signal aborts. */
 export type MayIssue = (record: ImageRecord, waiting: { readonly signal: AbortSignal }) => Promise<boolean>;
 
-export interface ServeTicketsDeps {
-  readonly network: Network;
-  readonly catalog: ImageCatalog;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-  readonly signer: Signer;
+export interface TicketDeps extends ImageDeps {
   readonly index: RecordIndex;
   readonly news: ImageNewsKeeper;
-  /** Whether the peer may ask now. Each call uses up one of its questions. */
-  readonly admits: (peer: PeerId) => boolean;
-  readonly mayIssue: MayIssue;
 }
 
 /**
@@ -43,9 +35,12 @@ export interface ServeTicketsDeps {
  * A node without the key of the image always gets the same answer after the same work, whether the image is here or
  * not.
  */
-export function serveTickets(deps: ServeTicketsDeps, options: ImagesOptions & { readonly role: Role }): () => void {
+export function serveTickets(
+  deps: TicketDeps & { readonly signer: Signer; readonly mayIssue: MayIssue },
+  options: ImagesOptions & { readonly role: Role },
+): void {
   const { network, catalog, clock, logger, signer, index, news } = deps;
-  const nobodysSecret = deps.random.bytes(32);
+  const randomSecret = deps.random.bytes(32);
 
   /** Prefers a record of this node, because the asker may not know that this node is a seeder. */
   const recordOf = async (image: IndexedImage, signal: AbortSignal): Promise<ImageRecord | undefined> => {
@@ -76,11 +71,11 @@ export function serveTickets(deps: ServeTicketsDeps, options: ImagesOptions & { 
     return { record, ticket: await signTicket({ manifest: record.manifest, bearer, expiresAtMs }, signer) };
   };
 
-  return network.handle(protocols.ticket, { maxRequestBytes: GET_TICKET_BYTES }, async ({ peer, bytes, signal }) => {
+  network.handle(protocols.ticket, { maxRequestBytes: GET_TICKET_BYTES }, async ({ peer, bytes, signal }) => {
     const { locator, proof } = decodeGetTicket(bytes);
     const isAdmitted = deps.admits(peer);
     const image = index.find(locator);
-    const knowsKey = isImageProof(proof, image?.secret ?? nobodysSecret, peer, network.peerId);
+    const knowsKey = isImageProof(proof, image?.secret ?? randomSecret, peer, network.peerId);
     return encodeTicketAnswer(image && knowsKey && isAdmitted ? await issue(image, peer, signal) : undefined);
   });
 }
@@ -102,16 +97,19 @@ export interface TicketBox {
   knows(manifest: ManifestId): boolean;
 }
 
-export function createTicketBox(clock: Clock, options: { readonly maxTickets: number }): TicketBox {
+/** Maximum number of tickets to remember, including expired ones. */
+const MAX_TICKETS = 4096;
+
+export function createTicketBox(clock: Clock): TicketBox {
   const kept = new Map<ManifestId, KeptTicket>();
   return {
     keep(ticket, issuer) {
-      kept.delete(ticket.manifest);
-      for (const manifest of kept.keys()) {
-        if (kept.size < options.maxTickets) break;
-        kept.delete(manifest);
-      }
-      kept.set(ticket.manifest, { bytes: encodeTicket(ticket), issuer, expiresAtMs: ticket.expiresAtMs });
+      setRecent(
+        kept,
+        ticket.manifest,
+        { bytes: encodeTicket(ticket), issuer, expiresAtMs: ticket.expiresAtMs },
+        MAX_TICKETS,
+      );
     },
     find(manifest) {
       const ticket = kept.get(manifest);
@@ -121,12 +119,7 @@ export function createTicketBox(clock: Clock, options: { readonly maxTickets: nu
   };
 }
 
-export interface ManifestRightsDeps {
-  readonly catalog: ImageCatalog;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly index: RecordIndex;
-  readonly news: ImageNewsKeeper;
+export interface ManifestRightsDeps extends TicketDeps {
   /**
    * Whether tickets signed with this key count although its owner published no record of the image. True for seeders.
    */

@@ -1,10 +1,11 @@
 import { isGoneVoucher } from '@quarry/content';
-import type { Clock } from '@quarry/runtime';
 import type { ImageLocator } from '@quarry/content';
 import { publicKeyOfPeer } from '../network/addresses.ts';
 import type { PeerId } from '../ports/network.ts';
+import type { BaseDeps } from '../scope.ts';
 import { isSameKey } from './record-index.ts';
-import type { IndexedImage } from './record-index.ts';
+import type { IndexedImage, RecordIndex } from './record-index.ts';
+import type { ImagesOptions } from './image-deps.ts';
 
 /** The facts about a record that decide whether it was withdrawn. */
 export type WithdrawnRecord = Omit<IndexedImage['records'][number], 'manifest'>;
@@ -16,28 +17,25 @@ export type GoneTable = AuthoredTable<Uint8Array>;
 export interface Withdrawals {
   isWithdrawn(image: Pick<IndexedImage, 'locator' | 'secret'>, record: WithdrawnRecord): boolean;
   withdrawnOf(image: IndexedImage): IndexedImage['records'];
-  /**
-   * Remembers an announcement, and reports the records of this node that it withdraws. Returns false if there are none.
-   */
-  take(
-    entry: Parameters<GoneTable['put']>[0],
-    options: Parameters<GoneTable['put']>[1],
-    image: IndexedImage | undefined,
-  ): boolean;
+  /** Checks and remembers an announcement, and reports the records of this node that it withdraws. */
+  receive(entry: Omit<AuthoredEntry<Uint8Array>, 'serial' | 'untilMs'>, isRelayed: boolean): void;
   /** Applies earlier announcements to a new image. Returns false if all its records were withdrawn. */
   appeared(image: IndexedImage): boolean;
 }
 
-export function createWithdrawals(deps: {
-  readonly self: PeerId;
-  readonly clock: Clock;
-  readonly gone: GoneTable;
+export interface WithdrawalsDeps extends BaseDeps {
+  readonly index: RecordIndex;
   /** Whether this node believes the peer that an image was deleted, whoever published it. */
   readonly trusts: (peer: PeerId) => boolean;
   /** Records of an image that this node has were withdrawn. Called once for each record. */
   readonly onGone: (image: IndexedImage, publishers: readonly Uint8Array[], author: PeerId) => void;
-}): Withdrawals {
-  const { self, clock, gone } = deps;
+  /** A peer that this node need not believe says that an image was deleted. It knows the key of the image. */
+  readonly onDoubted: (image: IndexedImage, author: PeerId) => void;
+}
+
+export function createWithdrawals(deps: WithdrawalsDeps, gone: GoneTable, { goneMs }: ImagesOptions): Withdrawals {
+  const { clock, logger } = deps;
+  const self = deps.network.peerId;
   const isWithdrawnBy = (
     { author, value, heardAtMs }: AuthoredEntry<Uint8Array>,
     secret: Uint8Array,
@@ -59,13 +57,24 @@ export function createWithdrawals(deps: {
   return {
     isWithdrawn,
     withdrawnOf,
-    take(entry, options, image) {
+    receive(entry, isRelayed) {
+      const { locator, author: peer, value } = entry;
+      const image = deps.index.find(locator);
+      if (image && !isGoneVoucher(value, image.secret, peer)) {
+        logger.warn('ignored a message that an image was deleted, because the sender does not have the image', {
+          peer,
+        });
+        return;
+      }
+      const untilMs = entry.heardAtMs + goneMs;
+      if (untilMs <= clock.now()) return;
       const before = image ? withdrawnOf(image) : [];
-      gone.put(entry, options);
-      if (!image) return false;
+      gone.put({ ...entry, untilMs }, { isRelayed });
+      if (!image) return;
       const fresh = withdrawnOf(image).filter((record) => !before.includes(record));
-      report(image, fresh, entry.author);
-      return fresh.length + before.length > 0;
+      report(image, fresh, peer);
+      const isOwn = peer === self && !isRelayed;
+      if (!isOwn && fresh.length + before.length === 0) deps.onDoubted(image, peer);
     },
     appeared(image) {
       const { locator, secret, records } = image;

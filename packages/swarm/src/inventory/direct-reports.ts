@@ -1,16 +1,15 @@
 import type { PackId } from '@quarry/content';
-import type { Clock, Random } from '@quarry/runtime';
 import { isFirstOf } from '../membership/neighbours.ts';
-import type { Network, PeerId } from '../ports/network.ts';
+import type { PeerId } from '../ports/network.ts';
 import { encodeHavesMessage } from '../protocol/haves-message.ts';
-import { decodeHavesExchange } from '../protocol/get-haves.ts';
 import type { PackHave } from '../protocol/haves-message.ts';
+import { decodeHavesExchange } from '../protocol/get-haves.ts';
 import type { HavesAnswer } from '../protocol/get-haves.ts';
 import type { PieceSet } from '../protocol/piece-set.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import type { NewsDelay } from '../scheduler/link-pace.ts';
 import { createReportTimes } from '../scheduler/report-times.ts';
+import type { Scope } from '../scope.ts';
 
 /**
  * Reports changes of packs directly to the peers that asked for them. Gossip would sign, check and forward each change
@@ -27,7 +26,6 @@ export interface DirectReports {
   /** The peers that receive changes of a pack, because they are fetching it. */
   listeners(pack: PackId): Iterable<PeerId>;
   drop(peer: PeerId): void;
-  stop(): void;
 }
 
 interface Listener {
@@ -38,25 +36,23 @@ interface Listener {
   readonly reportsFirst: boolean;
 }
 
+export interface DirectReportsDeps extends Omit<Scope, 'logger' | 'onClose'> {
+  readonly read: (pack: PackId) => PieceSet;
+  readonly nextSequence: () => number;
+  /** Called when the listeners of a pack change. */
+  readonly onListeners: (pack: PackId) => void;
+  /** Called with the changes in a peer's answer. */
+  readonly onNews: (peer: PeerId, news: HavesAnswer) => void;
+}
+
 export function createDirectReports(
-  deps: {
-    readonly network: Network;
-    readonly clock: Clock;
-    readonly random: Random;
-    readonly read: (pack: PackId) => PieceSet;
-    readonly nextSequence: () => number;
-    /** Called when the listeners of a pack change. */
-    readonly onListeners: (pack: PackId) => void;
-    /** Called with the changes in a peer's answer. */
-    readonly onNews: (peer: PeerId, news: HavesAnswer) => void;
-  },
+  deps: DirectReportsDeps,
   options: { readonly maxPacksPerPeer: number },
 ): DirectReports {
   const { network, clock } = deps;
   const listeners = new Map<PeerId, Listener>();
   const byPack = new Map<PackId, Set<PeerId>>();
   const times = createReportTimes<PeerId>(deps.random, (peer) => listeners.get(peer)?.reportsFirst === true);
-  const stopping = new AbortController();
   let cancelFlush: (() => void) | undefined;
   let flushAtMs = 0;
 
@@ -70,7 +66,7 @@ export function createDirectReports(
   };
   const schedule = (): void => {
     const { nextMs } = times;
-    if (nextMs === undefined || stopping.signal.aborted || (cancelFlush && flushAtMs <= nextMs)) return;
+    if (nextMs === undefined || deps.closing.aborted || (cancelFlush && flushAtMs <= nextMs)) return;
     cancelFlush?.();
     flushAtMs = nextMs;
     cancelFlush = clock.after(Math.max(0, nextMs - clock.now()), flush);
@@ -116,7 +112,7 @@ export function createDirectReports(
     if (packs.length === 0) return;
     const message = encodeHavesMessage({ sequence: deps.nextSequence(), packs, wants: undefined });
     const answer = await network.request(peer, protocols.exchangeHaves, message, {
-      signal: stopping.signal,
+      signal: deps.closing,
       maxBytes: protocolLimits.maxExchangeBytes,
     });
     const { unwanted, ...news } = decodeHavesExchange(answer);
@@ -158,10 +154,6 @@ export function createDirectReports(
       for (const pack of listeners.get(peer)?.packs ?? []) unsubscribe(peer, pack);
       listeners.delete(peer);
       times.reported(peer);
-    },
-    stop() {
-      stopping.abort(new Error('closing'));
-      cancelFlush?.();
     },
   };
 }

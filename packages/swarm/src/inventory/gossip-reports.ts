@@ -1,13 +1,11 @@
 import type { PackId, PackStore } from '@quarry/content';
-import type { Clock, Logger, Random } from '@quarry/runtime';
 import { repeatLessOften } from '../membership/trickle.ts';
 import type { Repeater, TrickleBounds } from '../membership/trickle.ts';
-import type { Network } from '../ports/network.ts';
 import type { PieceSet } from '../protocol/piece-set.ts';
-import { topics } from '../protocol/protocol-names.ts';
+import { topics, protocolLimits } from '../protocol/protocols.ts';
 import { encodeHavesMessage, wantName } from '../protocol/haves-message.ts';
 import type { PackHave } from '../protocol/haves-message.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
+import type { Scope } from '../scope.ts';
 
 /**
  * Reports to the whole cluster which packs this node has and wants. Connected nodes get changes directly, or ask when they
@@ -15,7 +13,6 @@ import { protocolLimits } from '../protocol/protocol-limits.ts';
  */
 export interface GossipReports {
   start(): void;
-  stop(): void;
   /** `isWanted`: a fetch of this node needs the pack now, so it will change often. */
   changed(pack: PackId, isWanted: boolean): void;
   setWants(packs: readonly PackId[]): void;
@@ -52,23 +49,19 @@ export function announceMs(members: number): number {
   return Math.max(MIN_ANNOUNCE_MS, members * ANNOUNCE_MS_PER_MEMBER);
 }
 
-export function createGossipReports(deps: {
-  readonly network: Network;
-  readonly store: Pick<PackStore, 'inventory'>;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-  /** Number of members, including this node. */
-  readonly members: () => number;
-  readonly read: (pack: PackId) => PieceSet;
-  readonly isClosed: (pack: PackId) => boolean;
-  /** Called after each complete report, with the current limits of the interval. */
-  readonly onComplete: (interval: TrickleBounds) => void;
-}): GossipReports {
+export function createGossipReports(
+  deps: Scope & {
+    readonly store: Pick<PackStore, 'inventory'>;
+    /** Number of members, including this node. */
+    readonly members: () => number;
+    readonly read: (pack: PackId) => PieceSet;
+    readonly isClosed: (pack: PackId) => boolean;
+    /** Called after each complete report, with the current limits of the interval. */
+    readonly onComplete: (interval: TrickleBounds) => void;
+  },
+): GossipReports {
   const { network, store, clock, random, logger, isClosed } = deps;
   const messages = createReportMessages(deps, { firstSequence: Math.floor(clock.wallMs()) * 1000 });
-  const stops: (() => void)[] = [];
-  let isStopped = false;
   let complete: Repeater | undefined;
   let changes: Repeater | undefined;
   let cancelWants: (() => void) | undefined;
@@ -81,7 +74,7 @@ export function createGossipReports(deps: {
   const publish = (reports: readonly Uint8Array[]): void => {
     for (const report of reports) {
       network.publish(topics.haves, report).catch((error: unknown) => {
-        if (!isStopped) logger.debug('cannot announce what this node has', { error: String(error) });
+        if (!deps.closing.aborted) logger.debug('cannot announce what this node has', { error: String(error) });
       });
     }
   };
@@ -94,23 +87,16 @@ export function createGossipReports(deps: {
   return {
     start() {
       // The first report waits a little, because no peer is connected yet.
-      stops.push(clock.after(MIN_ANNOUNCE_MS + random.next() * 1000, publishAll));
+      clock.after(MIN_ANNOUNCE_MS + random.next() * 1000, publishAll);
       const completeInterval = (): TrickleBounds => intervalFrom(COMPLETE_MS, COMPLETE_MS_PER_MEMBER);
-      complete = repeatLessOften({ clock, random }, completeInterval, () => {
+      complete = repeatLessOften(deps, completeInterval, () => {
         publishAll();
         deps.onComplete(completeInterval());
       });
       const changesInterval = (): TrickleBounds => intervalFrom(CHANGES_MS, ANNOUNCE_MS_PER_MEMBER);
-      changes = repeatLessOften({ clock, random }, changesInterval, () => {
+      changes = repeatLessOften(deps, changesInterval, () => {
         if (hasUnconnected()) publish(messages.takeChanges());
       });
-    },
-    stop() {
-      isStopped = true;
-      cancelWants?.();
-      complete?.stop();
-      changes?.stop();
-      for (const stop of stops.splice(0)) stop();
     },
     changed(pack, isWanted) {
       messages.changed(pack);
@@ -122,7 +108,7 @@ export function createGossipReports(deps: {
     },
     setWants(packs) {
       messages.setWants(packs);
-      if (!messages.hasNewWants || cancelWants || isStopped) return;
+      if (!messages.hasNewWants || cancelWants) return;
       cancelWants = clock.after(announceMs(deps.members()), () => {
         cancelWants = undefined;
         if (!messages.hasNewWants) return;

@@ -1,40 +1,41 @@
 import { addPieceMask, createChunkSet } from '@quarry/content';
 import type { PackId, PackStore, ChunkSet } from '@quarry/content';
-import type { Clock } from '@quarry/runtime';
-import type { Network, PeerId } from '../ports/network.ts';
+import type { PeerId } from '../ports/network.ts';
 import { decodeHavesAnswer, encodeGetHaves, decodeNeedsAnswer, encodeGetNeeds } from '../protocol/get-haves.ts';
 import type { HavesAnswer } from '../protocol/get-haves.ts';
 import { emptyPieceSet, masksFrom } from '../protocol/piece-set.ts';
 import type { PieceSet } from '../protocol/piece-set.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import type { LinkPace } from '../scheduler/link-pace.ts';
-import { SwarmError } from '../swarm-error.ts';
 import { bitCount, masksOf, shapeFor } from '../scheduler/piece-masks.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
-import { requestFrom } from '../membership/lookup.ts';
+import { requestFrom, decodeOrBan } from '../membership/lookup.ts';
+import type { LookupDeps } from '../membership/lookup.ts';
+import type { Scope } from '../scope.ts';
+import { within } from '../network/deadlines.ts';
 import type { Inventory } from './inventory.ts';
-
-/** Asks connected peers what they have of some packs. From then on they report changes of these packs. */
-export interface HaveSurvey {
-  /** Resolves when all peers have answered, or after 200 ms. Late answers still count. */
-  ask(packs: readonly PackId[], peers: readonly PeerId[], signal?: AbortSignal): Promise<void>;
-}
 
 /** Time that a fetch waits for the answers. */
 const ANSWER_MS = 200;
 
-export function createHaveSurvey(deps: {
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly pace: LinkPace;
-  readonly ban: (peer: PeerId, reason: string) => void;
-  readonly onAnswer: (peer: PeerId, answer: HavesAnswer) => void;
-  /** Aborts when the swarm closes. */
-  readonly signal: AbortSignal;
-}): HaveSurvey {
+/**
+ * Asks connected peers what they have of some packs. From then on they report changes of these packs. Resolves when all
+ * peers have answered, or after 200 ms. Late answers still count.
+ */
+export async function askForHaves(
+  deps: Scope &
+    Pick<LookupDeps, 'ban'> & {
+      readonly pace: LinkPace;
+      readonly onAnswer: (peer: PeerId, answer: HavesAnswer) => void;
+    },
+  packs: readonly PackId[],
+  peers: readonly PeerId[],
+  caller: AbortSignal | undefined,
+): Promise<void> {
+  if (packs.length === 0 || peers.length === 0) return;
   const { network, clock, pace } = deps;
-  const askOne = async (peer: PeerId, packs: readonly PackId[], signal: AbortSignal): Promise<void> => {
+  const signal = caller ? AbortSignal.any([deps.closing, caller]) : deps.closing;
+  const askOne = async (peer: PeerId): Promise<void> => {
     for (let from = 0; from < packs.length; from += protocolLimits.maxGetHavesPacks) {
       const asked = packs.slice(from, from + protocolLimits.maxGetHavesPacks);
       const askedAtMs = clock.now();
@@ -43,29 +44,14 @@ export function createHaveSurvey(deps: {
         maxBytes: protocolLimits.maxHavesBytes,
       });
       pace.roundTrip(clock.now() - askedAtMs, clock.now());
-      try {
-        const { sequence, packs: reported } = decodeHavesAnswer(bytes);
-        const named = new Map(reported.map((have) => [have.pack, have]));
-        // A missing pack means that the peer has nothing of it, which may be a change.
-        deps.onAnswer(peer, { sequence, packs: asked.map((pack) => named.get(pack) ?? { pack, set: emptyPieceSet }) });
-      } catch (error) {
-        if (error instanceof SwarmError && error.code === 'SWARM_BAD_MESSAGE') deps.ban(peer, error.message);
-        throw error;
-      }
+      const { sequence, packs: reported } = decodeOrBan(deps, peer, bytes, decodeHavesAnswer);
+      const named = new Map(reported.map((have) => [have.pack, have]));
+      // A missing pack means that the peer has nothing of it, which may be a change.
+      deps.onAnswer(peer, { sequence, packs: asked.map((pack) => named.get(pack) ?? { pack, set: emptyPieceSet }) });
     }
   };
-  return {
-    async ask(packs, peers, signal) {
-      if (packs.length === 0 || peers.length === 0) return;
-      const late = new AbortController();
-      const cancel = clock.after(ANSWER_MS, () => late.abort(new Error('late')));
-      const ending = AbortSignal.any([deps.signal, ...(signal ? [signal] : [])]);
-      const answers = Promise.allSettled(peers.map((peer) => askOne(peer, packs, ending)));
-      await Promise.race([answers, new Promise((resolve) => late.signal.addEventListener('abort', resolve))]);
-      cancel();
-      signal?.throwIfAborted();
-    },
-  };
+  await within(clock, ANSWER_MS, Promise.allSettled(peers.map(askOne)));
+  caller?.throwIfAborted();
 }
 
 /** A pack of which this node has chunks that no seeder has. */
@@ -150,11 +136,7 @@ export interface AskedAbout {
  * packs, and report every piece to it. Rejects like Network.request. An invalid answer bans the peer.
  */
 export async function askHoldings(
-  deps: {
-    readonly network: Network;
-    readonly connect: (peer: PeerId, waiting: { readonly signal: AbortSignal }) => Promise<void>;
-    readonly ban: (peer: PeerId, reason: string) => void;
-  },
+  deps: LookupDeps,
   member: { readonly peer: PeerId; readonly role: Role },
   packs: readonly AskedAbout[],
   signal: AbortSignal,
@@ -168,14 +150,7 @@ export async function askHoldings(
       signal,
       maxBytes: ask.maxBytes,
     });
-    let answered: ReturnType<typeof ask.decode>;
-    try {
-      answered = ask.decode(bytes);
-    } catch (error) {
-      if (error instanceof SwarmError && error.code === 'SWARM_BAD_MESSAGE') deps.ban(peer, error.message);
-      throw error;
-    }
-    for (const { pack, set } of answered) {
+    for (const { pack, set } of decodeOrBan(deps, peer, bytes, ask.decode)) {
       const chunkCount = asked.get(pack);
       if (chunkCount !== undefined) held.set(pack, chunksOfSet(set, chunkCount));
     }
@@ -191,7 +166,7 @@ interface Ask {
   readonly decode: (bytes: Uint8Array) => readonly { readonly pack: PackId; readonly set: PieceSet }[];
 }
 
-/** An answer begins with what the node needs of its own accord: half of it is left for that. */
+/** Half of an answer is reserved for the packs that the node needs, which it always reports. */
 const nodeAsk: Ask = {
   protocol: protocols.needs,
   maxPacks: protocolLimits.maxNeedsPacks / 2,

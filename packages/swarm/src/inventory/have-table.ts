@@ -47,6 +47,8 @@ export interface HaveTable {
   ): { readonly peer: PeerId; readonly pack: PackId }[];
   find(peer: PeerId, pack: PackId): PieceSet | undefined;
   holders(pack: PackId): Iterable<readonly [PeerId, PieceSet]>;
+  /** Complete pieces that the selected members have together. */
+  wholePieces(pack: PackId, counts: (peer: PeerId) => boolean): PieceSet;
   /** Members that want a pack now. */
   wanters(pack: PackId): PeerId[];
   readonly size: number;
@@ -154,6 +156,14 @@ export function createHaveTable({ maxPacksPerPeer, maxBytes = MAX_BYTES }: HaveT
     find: (peer, pack) => byPack.get(pack)?.known.get(peer)?.set,
     *holders(pack) {
       for (const [peer, { set }] of byPack.get(pack)?.known ?? []) if (!isEmptyPieceSet(set)) yield [peer, set];
+    },
+    wholePieces(pack, counts) {
+      const whole = new Uint8Array(32);
+      for (const [peer, { set }] of byPack.get(pack)?.known ?? []) {
+        if (!counts(peer)) continue;
+        for (const [i, byte] of set.whole.entries()) whole[i] = (whole[i] ?? 0) | byte;
+      }
+      return { whole, partial: [] };
     },
     wanters(pack) {
       const name = wantName(pack);

@@ -1,32 +1,26 @@
 import type { PackDescriptor, PackId, PackStore } from '@quarry/content';
-import type { Clock, Logger, Random } from '@quarry/runtime';
-import type { Network, PeerId } from '../ports/network.ts';
+import type { PeerId, Request } from '../ports/network.ts';
 import { decodeHavesMessage } from '../protocol/haves-message.ts';
-import { decodeGetHaves, encodeHavesAnswer, encodeHavesExchange } from '../protocol/get-haves.ts';
 import type { HavesMessage } from '../protocol/haves-message.ts';
+import { decodeGetHaves, encodeHavesAnswer, encodeHavesExchange } from '../protocol/get-haves.ts';
 import type { HavesAnswer } from '../protocol/get-haves.ts';
 import { changedPieces, emptyPieceSet, isEmptyPieceSet, masksFrom, pieceSetOf } from '../protocol/piece-set.ts';
 import type { PieceSet } from '../protocol/piece-set.ts';
 import { subscribeTo } from '../protocol/message.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols, topics } from '../protocol/protocol-names.ts';
+import { protocolLimits, protocols, topics } from '../protocol/protocols.ts';
 import type { PieceMask, Role } from '../scheduler/fetch-events.ts';
 import type { LinkPace } from '../scheduler/link-pace.ts';
 import { masksOf, shapeFor } from '../scheduler/piece-masks.ts';
 import type { PieceMasks } from '../scheduler/piece-masks.ts';
-import { SwarmError } from '../swarm-error.ts';
+import type { Scope } from '../scope.ts';
 import { createDirectReports } from './direct-reports.ts';
 import { createGossipReports } from './gossip-reports.ts';
-import { createHaveSurvey } from './have-survey.ts';
 import { createHaveTable } from './have-table.ts';
 import type { HaveNews } from './have-table.ts';
+import { askForHaves } from './have-survey.ts';
 
-export interface InventoryDeps {
-  readonly network: Network;
+export interface InventoryDeps extends Scope {
   readonly store: PackStore;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
   readonly members: () => number;
   readonly pace: LinkPace;
   /** Number of connected peers that have the piece. Infinity if it does not matter. */
@@ -48,7 +42,6 @@ const MAX_PACKS_PER_PEER = 8192;
 /** Keeps track of who has which packs: reports the packs of this node, and stores the reports of others. */
 export interface Inventory {
   start(): void;
-  stop(): void;
   setWants(packs: Iterable<PackId>): void;
   /** Reports changes to unconnected nodes now. Otherwise they wait for several seconds. */
   reportNow(): void;
@@ -75,7 +68,7 @@ export interface Inventory {
 }
 
 export function createInventory(deps: InventoryDeps, options: { readonly role: Role }): Inventory {
-  const { network, store, clock, random, logger } = deps;
+  const { network, store, clock } = deps;
   const table = createHaveTable({ maxPacksPerPeer: MAX_PACKS_PER_PEER });
   /** Packs that this node must not serve or mention, not even when they are deleted. */
   const closed = new Set<PackId>();
@@ -87,17 +80,10 @@ export function createInventory(deps: InventoryDeps, options: { readonly role: R
     const present = isClosed(pack) ? undefined : store.present(pack);
     return present ? pieceSetOf(masksOf(present), shapeFor(present.chunkCount)) : emptyPieceSet;
   };
-  const stopping = new AbortController();
   /** Time of the last report of each connected peer. */
   const reportedAtMs = new Map<PeerId, number>();
-  const stops: (() => void)[] = [];
   const gossip = createGossipReports({
-    network,
-    store,
-    clock,
-    random,
-    logger,
-    members: deps.members,
+    ...deps,
     read,
     isClosed,
     onComplete({ minMs, maxMs }) {
@@ -107,9 +93,7 @@ export function createInventory(deps: InventoryDeps, options: { readonly role: R
   });
   const direct = createDirectReports(
     {
-      network,
-      clock,
-      random,
+      ...deps,
       read,
       nextSequence: () => gossip.nextSequence(),
       onListeners: (pack) => deps.onWants(pack),
@@ -147,68 +131,42 @@ export function createInventory(deps: InventoryDeps, options: { readonly role: R
     receiveDirect(peer, message);
     return message.packs.map(({ pack }) => pack).filter((pack) => !deps.isWanted(pack));
   };
-  const survey = createHaveSurvey({
-    ...deps,
-    onAnswer: (peer, { sequence, packs }) => receive(peer, { sequence, packs, wants: undefined }),
-    signal: stopping.signal,
-  });
+  const onAnswer = (peer: PeerId, { sequence, packs }: HavesAnswer): void =>
+    receive(peer, { sequence, packs, wants: undefined });
+  const answerHaves = async ({ peer, bytes }: Request): Promise<Uint8Array> => {
+    const asked = decodeGetHaves(bytes);
+    if (options.role === 'node') direct.subscribe(peer, asked);
+    const packs = asked.map((pack) => ({ pack, set: read(pack) })).filter(({ set }) => !isEmptyPieceSet(set));
+    return encodeHavesAnswer({ sequence: gossip.sequence, packs });
+  };
 
   return {
     start() {
       for (const { pack } of store.inventory()) isClosed(pack);
-      stops.push(
-        network.handle(
-          protocols.haves,
-          { maxRequestBytes: protocolLimits.maxGetHavesPacks * 32 + 8 },
-          async ({ peer, bytes }) => {
-            const asked = decodeGetHaves(bytes);
-            if (options.role === 'node') direct.subscribe(peer, asked);
-            const packs = asked.map((pack) => ({ pack, set: read(pack) }));
-            return encodeHavesAnswer({
-              sequence: gossip.sequence,
-              packs: packs.filter(({ set }) => !isEmptyPieceSet(set)),
-            });
-          },
-        ),
-        network.handle(
-          protocols.exchangeHaves,
-          { maxRequestBytes: protocolLimits.maxHavesBytes },
-          async ({ peer, bytes }) => encodeHavesExchange({ unwanted: takeNews(peer, bytes), ...direct.take(peer) }),
-        ),
-        store.onPresent(changed),
-        store.onAbsent((pack) => changed(pack, 0)),
+      network.handle(protocols.haves, { maxRequestBytes: protocolLimits.maxGetHavesPacks * 32 + 8 }, answerHaves);
+      network.handle(
+        protocols.exchangeHaves,
+        { maxRequestBytes: protocolLimits.maxHavesBytes },
+        async ({ peer, bytes }) => encodeHavesExchange({ unwanted: takeNews(peer, bytes), ...direct.take(peer) }),
       );
+      deps.onClose(store.onPresent(changed));
+      deps.onClose(store.onAbsent((pack) => changed(pack, 0)));
       if (options.role === 'seeder') return;
-      stops.push(
-        subscribeTo(network, topics.haves, decodeHavesMessage, {
-          onMessage: (message, author) => receive(author, message),
-        }),
-      );
+      subscribeTo(network, topics.haves, decodeHavesMessage, {
+        onMessage: (message, author) => receive(author, message),
+      });
       gossip.start();
-    },
-    stop() {
-      stopping.abort(new SwarmError('SWARM_CLOSED', 'the swarm is closing'));
-      gossip.stop();
-      direct.stop();
-      for (const stop of stops.splice(0)) stop();
     },
     setWants: (packs) => gossip.setWants([...packs].filter((pack) => !isClosed(pack))),
     reportNow: () => gossip.reportNow(),
-    ask: (packs, peers, signal) => survey.ask(packs, peers, signal),
+    ask: (packs, peers, signal) => askForHaves({ ...deps, onAnswer }, packs, peers, signal),
     shown(peer, descriptor) {
       const set = table.find(peer, descriptor.id);
       return set && masksFrom(set, descriptor);
     },
     changed: (peer, descriptor, before) =>
       changedPieces(before, table.find(peer, descriptor.id) ?? emptyPieceSet, descriptor),
-    shownBy(descriptor, counts) {
-      const whole = new Uint8Array(32);
-      for (const [peer, set] of table.holders(descriptor.id)) {
-        if (!counts(peer)) continue;
-        for (const [i, byte] of set.whole.entries()) whole[i] = (whole[i] ?? 0) | byte;
-      }
-      return masksFrom({ whole, partial: [] }, descriptor);
-    },
+    shownBy: (descriptor, counts) => masksFrom(table.wholePieces(descriptor.id, counts), descriptor),
     holders: (pack) => [...table.holders(pack)].map(([peer]) => peer),
     wanters: (pack) => table.wanters(pack),
     seekers: (pack) => new Set([...table.wanters(pack), ...direct.listeners(pack)]),

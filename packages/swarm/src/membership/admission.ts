@@ -1,8 +1,6 @@
 import { shuffled } from '@quarry/runtime';
-import type { Clock, Logger, Random } from '@quarry/runtime';
-import { createRequestLimit } from '../network/request-limit.ts';
-import type { Network, PeerId } from '../ports/network.ts';
-import type { MemberRecord, ShortPeerName } from '../protocol/member-messages.ts';
+import { createRequestLimit } from '../peer-limits.ts';
+import type { PeerId } from '../ports/network.ts';
 import {
   decodeGetPresent,
   decodePresent,
@@ -10,12 +8,13 @@ import {
   encodePresent,
   shortPeerName,
 } from '../protocol/member-messages.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import type { MemberRecord, ShortPeerName } from '../protocol/member-messages.ts';
+import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
 import { SwarmError } from '../swarm-error.ts';
+import type { Scope } from '../scope.ts';
 import type { MemberTable } from './member-table.ts';
-import { withAnswerTimeout } from '../network/deadlines.ts';
+import { requestInTime } from './lookup.ts';
 
 /**
  * Decides which peers enter the member table. Every host can create any number of identities and announce them, and
@@ -25,7 +24,6 @@ import { withAnswerTimeout } from '../network/deadlines.ts';
  */
 export interface Admission {
   start(): void;
-  stop(): void;
   /**
    * Whether the record may enter the table now. Otherwise it waits for an answer of a seeder, and `admit` is called if the
    * peer is present.
@@ -35,11 +33,7 @@ export interface Admission {
   check(): void;
 }
 
-export interface AdmissionDeps {
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
+export interface AdmissionDeps extends Scope {
   readonly table: MemberTable;
   readonly present: PresentPeers;
   readonly isTrustedSeeder: (record: MemberRecord) => boolean;
@@ -50,7 +44,7 @@ export interface AdmissionDeps {
   readonly dismiss: (peer: PeerId) => void;
 }
 
-interface Waiting {
+interface Candidate {
   readonly record: MemberRecord;
   readonly isHearsay: boolean;
 }
@@ -66,9 +60,7 @@ const REQUEST_LIMIT = { burst: 64, perSecond: 8 };
 export function createAdmission(deps: AdmissionDeps, options: { readonly role: Role }): Admission {
   const { network, clock, random, logger, table, present } = deps;
   const checks = createPresenceChecks();
-  const waiting = new Map<PeerId, Waiting>();
-  const stopping = new AbortController();
-  let stopServing = (): void => {};
+  const waiting = new Map<PeerId, Candidate>();
   let cancelSoon: (() => void) | undefined;
   let isAsking = false;
 
@@ -80,12 +72,8 @@ export function createAdmission(deps: AdmissionDeps, options: { readonly role: R
     const [seeder] = shuffled([...deps.seeders()], random);
     if (seeder === undefined) throw new SwarmError('SWARM_UNREACHABLE', 'no trusted seeder is connected');
     const { maxPresentBytes: maxBytes } = protocolLimits;
-    const question = encodeGetPresent(peers.map(shortPeerName));
-    return decodePresent(
-      await withAnswerTimeout(clock, stopping.signal, (signal) =>
-        network.request(seeder, protocols.presentMembers, question, { signal, maxBytes }),
-      ),
-    );
+    const bytes = encodeGetPresent(peers.map(shortPeerName));
+    return decodePresent(await requestInTime(deps, seeder, { protocol: protocols.presentMembers, bytes, maxBytes }));
   };
   const use = (peer: PeerId, isPresent: boolean): void => {
     const isGone = checks.answered(peer, isPresent, clock.now());
@@ -101,15 +89,14 @@ export function createAdmission(deps: AdmissionDeps, options: { readonly role: R
     isAsking = true;
     try {
       const answers = await ask(peers);
-      if (!stopping.signal.aborted) for (const [i, peer] of peers.entries()) use(peer, answers[i] === true);
+      if (!deps.closing.aborted) for (const [i, peer] of peers.entries()) use(peer, answers[i] === true);
     } catch (error) {
-      if (!stopping.signal.aborted) logger.debug('cannot ask a seeder for its members', { error: String(error) });
+      if (!deps.closing.aborted) logger.debug('cannot ask a seeder for its members', { error: String(error) });
     } finally {
       isAsking = false;
     }
   };
   const checkSoon = (): void => {
-    if (stopping.signal.aborted) return;
     cancelSoon ??= clock.after(COLLECT_MS + COLLECT_MS_PER_MEMBER * table.size, () => {
       cancelSoon = undefined;
       void checkDue();
@@ -121,15 +108,10 @@ export function createAdmission(deps: AdmissionDeps, options: { readonly role: R
       if (!isSeeder) return;
       const admitsAsk = createRequestLimit(clock, REQUEST_LIMIT);
       const maxRequestBytes = protocolLimits.maxPresentBytes;
-      stopServing = network.handle(protocols.presentMembers, { maxRequestBytes }, async ({ peer, bytes }) => {
+      network.handle(protocols.presentMembers, { maxRequestBytes }, async ({ peer, bytes }) => {
         if (!admitsAsk(peer)) throw new SwarmError('SWARM_REFUSED', 'the peer asks too often');
         return encodePresent(decodeGetPresent(bytes).map((name) => present.hasName(name)));
       });
-    },
-    stop() {
-      stopping.abort(new SwarmError('SWARM_CLOSED', 'the swarm is closing'));
-      cancelSoon?.();
-      stopServing();
     },
     admits(record, { isHearsay } = { isHearsay: false }) {
       const { peer, ttlMs } = record;

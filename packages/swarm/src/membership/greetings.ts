@@ -1,6 +1,5 @@
 import { shuffled } from '@quarry/runtime';
-import type { Clock, Logger, Random } from '@quarry/runtime';
-import type { Network, PeerId } from '../ports/network.ts';
+import type { PeerId } from '../ports/network.ts';
 import {
   decodeHelloAnswer,
   encodeHelloAnswer,
@@ -10,39 +9,36 @@ import {
   encodeKnownMembers,
 } from '../protocol/member-messages.ts';
 import type { HelloAnswer, MemberRecord } from '../protocol/member-messages.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols } from '../protocol/protocol-names.ts';
-import { SwarmError } from '../swarm-error.ts';
-import { ANSWER_TIMEOUT_MS, withAnswerTimeout } from '../network/deadlines.ts';
+import { protocolLimits, protocols } from '../protocol/protocols.ts';
+import { SwarmError, isBadMessage } from '../swarm-error.ts';
+import type { Role } from '../scheduler/fetch-events.ts';
+import type { Scope } from '../scope.ts';
 import type { MemberTable } from './member-table.ts';
 import { isFirstOf } from './neighbours.ts';
-import type { Role } from '../scheduler/fetch-events.ts';
+import { requestInTime, ANSWER_TIMEOUT_MS } from './lookup.ts';
 
 /** Exchanges member records with connected peers. One hello informs both sides. */
 export interface Greetings {
-  /** Answers hellos until the returned function is called. */
-  serve(): () => void;
+  /** Answers hellos. */
+  serve(): void;
   /** Call it for each new connection. One of the two peers says hello, and the other does so if no hello arrives. */
   meet(peer: PeerId): void;
   /** Says hello at once. */
   greet(peer: PeerId): void;
 }
 
-export function createGreetings(deps: {
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-  readonly table: MemberTable;
-  readonly ownRecord: () => MemberRecord;
-  readonly isReady: (peer: PeerId) => boolean;
-  /** Whether the peer may send a request now. */
-  readonly admitsRequest: (peer: PeerId) => boolean;
-  readonly onRecord: (record: MemberRecord) => void;
-  readonly onAnswer: (answer: HelloAnswer) => void;
-  readonly signal: AbortSignal;
-}): Greetings {
-  const { network, clock, random, logger, table, signal } = deps;
+export function createGreetings(
+  deps: Scope & {
+    readonly table: MemberTable;
+    readonly ownRecord: () => MemberRecord;
+    readonly isReady: (peer: PeerId) => boolean;
+    /** Whether the peer may send a request now. */
+    readonly admitsRequest: (peer: PeerId) => boolean;
+    readonly onRecord: (record: MemberRecord) => void;
+    readonly onAnswer: (answer: HelloAnswer) => void;
+  },
+): Greetings {
+  const { network, clock, random, logger, table, closing } = deps;
 
   const hintsFor = (asker: PeerId): HelloAnswer['hints'] => {
     const known = [...table.all()].filter(({ record }) => record.peer !== asker && record.addresses.length > 0);
@@ -53,24 +49,22 @@ export function createGreetings(deps: {
   const sayHello = async (peer: PeerId): Promise<void> => {
     const { maxHelloBytes: maxBytes } = protocolLimits;
     const record = encodeMemberRecord(deps.ownRecord());
-    const bytes = await withAnswerTimeout(clock, signal, (ending) =>
-      network.request(peer, protocols.hello, record, { signal: ending, maxBytes }),
-    );
+    const bytes = await requestInTime(deps, peer, { protocol: protocols.hello, bytes: record, maxBytes });
     const answer = decodeHelloAnswer(bytes);
     checkIdentity(answer.record, peer);
     deps.onAnswer(answer);
   };
   const greet = (peer: PeerId): void => {
     sayHello(peer).catch((error: unknown) => {
-      if (signal.aborted || !network.peers().includes(peer)) return;
+      if (closing.aborted || !network.peers().includes(peer)) return;
       logger.debug('no answer to a hello', { peer, error: String(error) });
-      if (error instanceof SwarmError && error.code === 'SWARM_BAD_MESSAGE') return network.ban(peer, error.message);
+      if (isBadMessage(error)) return network.ban(peer, error.message);
       greetLater(peer, ANSWER_TIMEOUT_MS / 2);
     });
   };
   const greetLater = (peer: PeerId, afterMs: number): void => {
     clock.after(afterMs, () => {
-      if (!signal.aborted && network.peers().includes(peer) && !deps.isReady(peer)) greet(peer);
+      if (network.peers().includes(peer) && !deps.isReady(peer)) greet(peer);
     });
   };
   return {
@@ -97,8 +91,8 @@ function checkIdentity(record: MemberRecord, peer: PeerId): void {
  * together. A trusted seeder is asked in any case, because another peer may hide members.
  */
 export interface MemberSurvey {
-  /** Answers the questions of other nodes until the returned function is called. */
-  serve(): () => void;
+  /** Answers the questions of other nodes. */
+  serve(): void;
   /** Asks the peer, unless this node knows enough. */
   ask(peer: PeerId): Promise<void>;
   /** This node was alone, so it has to ask again. */
@@ -107,25 +101,22 @@ export interface MemberSurvey {
   readonly isAsking: boolean;
 }
 
-export function createMemberSurvey(deps: {
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-  readonly role: Role;
-  readonly table: MemberTable;
-  /** Connected peers that have sent their record. Only trusted seeders count as seeders. */
-  readonly ready: ReadonlyMap<PeerId, Role>;
-  /** Whether a member that only another peer knows may enter the table now. */
-  readonly admitsHearsay: (record: MemberRecord) => boolean;
-  /** Whether the peer may send a request now. */
-  readonly admitsRequest: (peer: PeerId) => boolean;
-  readonly onMembers: () => void;
-  /** Called after each question, with or without an answer. */
-  readonly onEnd: () => void;
-  readonly signal: AbortSignal;
-}): MemberSurvey {
-  const { network, clock, random, logger, table, ready, signal } = deps;
+export function createMemberSurvey(
+  deps: Scope & {
+    readonly role: Role;
+    readonly table: MemberTable;
+    /** Connected peers that have sent their record. Only trusted seeders count as seeders. */
+    readonly ready: ReadonlyMap<PeerId, Role>;
+    /** Whether a member that only another peer knows may enter the table now. */
+    readonly admitsHearsay: (record: MemberRecord) => boolean;
+    /** Whether the peer may send a request now. */
+    readonly admitsRequest: (peer: PeerId) => boolean;
+    readonly onMembers: () => void;
+    /** Called after each question, with or without an answer. */
+    readonly onEnd: () => void;
+  },
+): MemberSurvey {
+  const { network, clock, random, logger, table, ready, closing } = deps;
   let knowsOthers = false;
   let hasAskedSeeder = false;
   let isAsking = false;
@@ -134,9 +125,11 @@ export function createMemberSurvey(deps: {
 
   const learn = async (peer: PeerId): Promise<void> => {
     const { maxKnownMembersBytes: maxBytes } = protocolLimits;
-    const bytes = await withAnswerTimeout(clock, signal, (ending) =>
-      network.request(peer, protocols.knownMembers, new Uint8Array(), { signal: ending, maxBytes }),
-    );
+    const bytes = await requestInTime(deps, peer, {
+      protocol: protocols.knownMembers,
+      bytes: new Uint8Array(),
+      maxBytes,
+    });
     const isFromSeeder = ready.get(peer) === 'seeder';
     const isNews = ({ peer: about }: MemberRecord): boolean => {
       const known = table.find(about);
@@ -158,14 +151,14 @@ export function createMemberSurvey(deps: {
   };
   const ask = async (peer: PeerId): Promise<void> => {
     const isEnough = knowsOthers && (hasAskedSeeder || ready.get(peer) !== 'seeder');
-    if (isEnough || isAsking || deps.role === 'seeder' || signal.aborted) return;
+    if (isEnough || isAsking || deps.role === 'seeder' || closing.aborted) return;
     isAsking = true;
     try {
       await learn(peer);
     } catch (error) {
-      if (signal.aborted) return;
+      if (closing.aborted) return;
       logger.debug('cannot ask a peer for its members', { peer, error: String(error) });
-      if (error instanceof SwarmError && error.code === 'SWARM_BAD_MESSAGE') network.ban(peer, error.message);
+      if (isBadMessage(error)) network.ban(peer, error.message);
     } finally {
       isAsking = false;
       const seeder = [...ready].find(([, role]) => role === 'seeder')?.[0];

@@ -1,17 +1,13 @@
-import type { Clock, Random, Logger } from '@quarry/runtime';
 import type { Network, PeerId } from '../ports/network.ts';
-import { SwarmError } from '../swarm-error.ts';
+import { SwarmError, isBadMessage } from '../swarm-error.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
 import { withDeadline } from '../network/deadlines.ts';
+import type { BaseDeps, Scope } from '../scope.ts';
 
 /**
  * The parts that searches for records, manifests and descriptors use: the peers, and the way to punish invalid answers.
  */
-export interface LookupDeps {
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
+export interface LookupDeps extends BaseDeps {
   readonly ready: () => ReadonlyMap<PeerId, Role>;
   readonly connect: (peer: PeerId, waiting: { readonly signal: AbortSignal }) => Promise<void>;
   readonly ban: (peer: PeerId, reason: string) => void;
@@ -70,7 +66,7 @@ export async function askPeer<T>(
   }
 }
 
-export function peersOf(deps: LookupDeps, role: Role): PeerId[] {
+export function peersOf(deps: Pick<LookupDeps, 'ready'>, role: Role): PeerId[] {
   return [...deps.ready()].filter(([, other]) => other === role).map(([peer]) => peer);
 }
 
@@ -100,4 +96,54 @@ export async function firstOf<T>(results: readonly Promise<T | undefined>[]): Pr
     const settled = results.map((result) => result.then((value) => value !== undefined && resolve(value)));
     Promise.all(settled).then(() => resolve(undefined), reject);
   });
+}
+
+/** The limits of a search among peers. */
+export interface LookupWaiting {
+  /** Timeout for each peer. */
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal;
+}
+
+/** Runs a search, and cancels its remaining requests when it has a result. */
+export async function cancellingRest<T>(
+  waiting: LookupWaiting,
+  search: (waiting: LookupWaiting) => Promise<T>,
+): Promise<T> {
+  const done = new AbortController();
+  try {
+    return await search({ timeoutMs: waiting.timeoutMs, signal: AbortSignal.any([waiting.signal, done.signal]) });
+  } finally {
+    done.abort(new Error('the search has ended'));
+  }
+}
+
+/** Decodes an answer. Bans the peer and throws if the answer is invalid. */
+export function decodeOrBan<T>(
+  { ban }: Pick<LookupDeps, 'ban'>,
+  peer: PeerId,
+  bytes: Uint8Array,
+  decode: (bytes: Uint8Array) => T,
+): T {
+  try {
+    return decode(bytes);
+  } catch (error) {
+    if (isBadMessage(error)) ban(peer, error.message);
+    throw error;
+  }
+}
+
+/** Time that a peer has to answer questions about members. */
+export const ANSWER_TIMEOUT_MS = 5000;
+
+/** Sends a question about members. Rejects like Network.request, and with SWARM_STALLED after `ANSWER_TIMEOUT_MS`. */
+export function requestInTime(
+  { network, clock, closing }: Scope,
+  peer: PeerId,
+  { protocol, bytes, maxBytes }: Pick<LookupRequest, 'protocol' | 'bytes' | 'maxBytes'>,
+): Promise<Uint8Array> {
+  const late = () => new SwarmError('SWARM_STALLED', `no answer within ${ANSWER_TIMEOUT_MS} ms`, { canRetry: true });
+  return withDeadline(clock, { ms: ANSWER_TIMEOUT_MS, late, signal: closing }, (signal) =>
+    network.request(peer, protocol, bytes, { signal, maxBytes }),
+  );
 }

@@ -1,6 +1,7 @@
 import { createTokenBucket } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import type { GossipMessage, Network, PeerId } from '../ports/network.ts';
+import { overriding } from '../scope.ts';
 
 /** A network whose subscribers only receive messages of members. */
 export interface MemberGossip {
@@ -46,8 +47,7 @@ export function createMemberGossip(deps: {
       onMessage: (message) => (isMember(message.author) ? onMessage(message) : wait(message, onMessage)),
     });
   return {
-    // Everything else is inherited.
-    network: Object.create(deps.network, { subscribe: { value: subscribe } }) as Network,
+    network: overriding(deps.network, { subscribe }),
     membersChanged() {
       for (const one of waiting) {
         if (!isMember(one.message.author)) continue;

@@ -1,13 +1,15 @@
 import { createTokenBucket } from '@quarry/runtime';
-import type { Clock, Logger, Random } from '@quarry/runtime';
-import { createRequestLimit } from '../network/request-limit.ts';
-import type { GossipVerdict, Network, PeerId } from '../ports/network.ts';
+import type { Clock, Waiting } from '@quarry/runtime';
+import { createRequestLimit } from '../peer-limits.ts';
+import type { GossipVerdict, PeerId } from '../ports/network.ts';
 import { decodeMemberRecord, isNewcomer } from '../protocol/member-messages.ts';
 import type { MemberRecord } from '../protocol/member-messages.ts';
-import { topics } from '../protocol/protocol-names.ts';
+import { topics } from '../protocol/protocols.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { subscribeTo } from '../protocol/message.ts';
+import { createScope } from '../scope.ts';
+import type { BaseDeps, Scope } from '../scope.ts';
 import { createAdmission, createPresentPeers } from './admission.ts';
 import { createBelievedMembers, createMemberTable } from './member-table.ts';
 import type { Member, MemberTable } from './member-table.ts';
@@ -15,8 +17,7 @@ import { createGreetings, createMemberSurvey } from './greetings.ts';
 import { createNeighbourLinks } from './neighbour-links.ts';
 import type { NeighbourLinksOptions } from './neighbour-links.ts';
 import type { Neighbour } from './neighbours.ts';
-import { createSelfAnnouncer } from './self-announcer.ts';
-import { createSuspects } from './suspects.ts';
+import { createSelfAnnouncer, createSuspects } from './liveness.ts';
 
 export interface MembershipOptions extends NeighbourLinksOptions {
   readonly role: Role;
@@ -30,7 +31,7 @@ export interface MembershipEvents {
   readonly peerLost: (peer: PeerId) => void;
   /** A member has left, or did not announce itself in time. */
   readonly memberGone: (peer: PeerId, saidGoodbye: boolean) => void;
-  readonly membersChanged: (count: number) => void;
+  readonly membersChanged: () => void;
   /** A member has started, or was cut off, and missed all announcements. */
   readonly newcomer: () => void;
   /** When data was last exchanged with a peer. Undefined: not since it connected. */
@@ -57,7 +58,7 @@ export interface Membership {
   /** Time after the start by which a node knows all members. */
   readonly settledMs: number;
   /** Connects to a member. Rejects like Network.dial. */
-  connect(peer: PeerId, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>;
+  connect(peer: PeerId, options?: Waiting): Promise<void>;
 }
 
 /** Number of announcements after which a node knows all members. Two of them may get lost. */
@@ -72,22 +73,133 @@ const START_LIMIT = { burst: 4, perSecond: 1 / 600 };
 /** Limit on announcements of unknown peers that are passed on, for all authors together. Allows a mass start. */
 const NEW_MEMBERS = { burst: 4096, tokensPerSecond: 100 };
 
-export function createMembership(
-  deps: {
-    readonly network: Network;
-    readonly clock: Clock;
-    readonly random: Random;
-    readonly logger: Logger;
-    /** Whether a peer that claims to be a seeder counts as one. Otherwise it counts as a node. */
-    readonly trustsSeeder: (peer: PeerId) => boolean;
-  },
-  options: MembershipOptions,
-): Membership {
+export interface MembershipDeps extends BaseDeps {
+  /** Whether a peer that claims to be a seeder counts as one. Otherwise it counts as a node. */
+  readonly trustsSeeder: (peer: PeerId) => boolean;
+}
+
+export function createMembership(base: MembershipDeps, options: MembershipOptions): Membership {
+  const stopping = new AbortController();
+  const deps = { ...base, ...createScope(base, stopping.signal) };
   const { network, clock, random } = deps;
   const self: Neighbour = { peer: network.peerId, role: options.role, zone: options.zone };
-  const stopping = new AbortController();
-  const { signal } = stopping;
-  const stops: (() => void)[] = [];
+  let events: MembershipEvents | undefined;
+  const admitsRequest = createRequestLimit(clock, REQUEST_LIMIT);
+  const roster = createRoster(
+    self,
+    { ...deps, admitsRequest, events: () => events, onSurveyed: () => links.dialMissing() },
+    options,
+  );
+  const { table, members, present, ready, announcer, suspects, admission, survey, receive } = roster;
+  const links = createNeighbourLinks(
+    self,
+    {
+      ...deps,
+      table,
+      members,
+      ready,
+      lastUsedMs: (peer) => events?.lastUsedMs?.(peer),
+      onUnreachable: (peer) => suspects.unreachable(peer),
+      mayDial: () => !survey.isAsking,
+    },
+    options,
+  );
+  const greetings = createGreetings({
+    ...deps,
+    table,
+    ownRecord: () => announcer.record(),
+    isReady: (peer) => ready.has(peer),
+    admitsRequest,
+    onRecord: receive,
+    onAnswer({ record, hints }) {
+      links.addHints(hints);
+      receive(record);
+      roster.becomeReady(record.peer, members.believe(record).role);
+      links.dialMissing();
+    },
+  });
+
+  const addPresent = (peer: PeerId): void => present.add(peer, network.hostOf(peer), clock.now());
+  const check = (): void => {
+    roster.expire();
+    for (const peer of network.peers()) if (!present.has(peer)) addPresent(peer);
+    admission.check();
+    links.check();
+    // At slightly irregular intervals, because many nodes may have started together.
+    clock.after(CHECK_MS * (0.9 + 0.2 * random.next()), check);
+  };
+
+  return {
+    start(listener) {
+      events = listener;
+      greetings.serve();
+      survey.serve();
+      subscribeTo(network, topics.members, decodeMemberRecord, {
+        judge: createAnnouncementFilter(clock, table),
+        onMessage: receive,
+      });
+      network.listen({
+        peerConnected(peer) {
+          addPresent(peer);
+          links.connected(peer);
+          greetings.meet(peer);
+        },
+        peerDisconnected(peer) {
+          present.remove(peer, clock.now());
+          links.disconnected(peer);
+          if (!ready.delete(peer)) return;
+          suspects.lost(peer);
+          events?.peerLost(peer);
+        },
+      });
+      // Peers that connected before may have said hello when this node could not answer yet.
+      for (const peer of network.peers()) {
+        addPresent(peer);
+        greetings.greet(peer);
+      }
+      suspects.start();
+      admission.start();
+      announcer.start();
+      check();
+    },
+    async stop() {
+      if (stopping.signal.aborted) return;
+      stopping.abort(new SwarmError('SWARM_CLOSED', 'the swarm is closing'));
+      await announcer.leave();
+    },
+    ready: () => ready,
+    forget(peer) {
+      table.forget(peer);
+      roster.changed();
+    },
+    find: (peer) => members.find(peer),
+    all: () => members.all(),
+    isNeighbour: (peer) => links.isNeighbour(peer),
+    get isZoned() {
+      return members.isZoned;
+    },
+    get count() {
+      return table.size + 1;
+    },
+    get settledMs() {
+      return SETTLED_ANNOUNCEMENTS * announcer.minIntervalMs;
+    },
+    connect: (peer, waiting) => links.connect(peer, waiting),
+  };
+}
+
+/** Applies the records of peers: decides which peers are members and which are ready, and reports the changes. */
+function createRoster(
+  self: Neighbour,
+  deps: MembershipDeps &
+    Scope & {
+      readonly admitsRequest: (peer: PeerId) => boolean;
+      readonly events: () => MembershipEvents | undefined;
+      readonly onSurveyed: () => void;
+    },
+  options: MembershipOptions,
+) {
+  const { network, clock, events } = deps;
   const present = createPresentPeers();
   const ready = new Map<PeerId, Role>();
   const table = createMemberTable({
@@ -96,14 +208,12 @@ export function createMembership(
     isConnected: (peer) => present.has(peer),
   });
   const members = createBelievedMembers(self, table, deps.trustsSeeder);
-  const admitsRequest = createRequestLimit(clock, REQUEST_LIMIT);
   const admitsStart = createRequestLimit(clock, START_LIMIT);
-  let events: MembershipEvents | undefined;
 
-  const changed = (): void => events?.membersChanged(table.size + 1);
+  const changed = (): void => events()?.membersChanged();
   const memberGone = (peer: PeerId, saidGoodbye: boolean): void => {
     suspects.forget(peer);
-    events?.memberGone(peer, saidGoodbye);
+    events()?.memberGone(peer, saidGoodbye);
   };
   const becomeReady = (peer: PeerId, role: Role): void => {
     if (ready.get(peer) === role || !network.peers().includes(peer)) return;
@@ -114,7 +224,7 @@ export function createMembership(
     }
     ready.set(peer, role);
     suspects.forget(peer);
-    events?.peerReady(peer, role);
+    events()?.peerReady(peer, role);
     void survey.ask(peer);
   };
   const take = (record: MemberRecord): void => {
@@ -126,7 +236,7 @@ export function createMembership(
       // A node that has just started asks for all members. One that was cut off does not, so all others announce
       // themselves to it.
       if (!isNewcomer(record)) announcer.newcomer();
-      events?.newcomer();
+      events()?.newcomer();
     }
     if (change === 'joined' || change === 'left') changed();
   };
@@ -155,122 +265,22 @@ export function createMembership(
     },
     options,
   );
-  const links = createNeighbourLinks(
-    self,
-    {
-      ...deps,
-      table,
-      members: () => members.all(),
-      ready,
-      roleOf: (peer) => members.find(peer)?.record.role,
-      lastUsedMs: (peer) => events?.lastUsedMs?.(peer),
-      onUnreachable: (peer) => suspects.unreachable(peer),
-      mayDial: () => !survey.isAsking,
-      signal,
-    },
-    options,
-  );
   const survey = createMemberSurvey({
     ...deps,
     role: options.role,
     table,
     ready,
-    admitsRequest,
     admitsHearsay: (record) => admission.admits(record, { isHearsay: true }),
     onMembers: changed,
-    onEnd: () => links.dialMissing(),
-    signal,
+    onEnd: deps.onSurveyed,
   });
-  const greetings = createGreetings({
-    ...deps,
-    table,
-    ownRecord: () => announcer.record(),
-    isReady: (peer) => ready.has(peer),
-    admitsRequest,
-    onRecord: receive,
-    onAnswer({ record, hints }) {
-      links.addHints(hints);
-      receive(record);
-      becomeReady(record.peer, members.believe(record).role);
-      links.dialMissing();
-    },
-    signal,
-  });
-
-  const addPresent = (peer: PeerId): void => present.add(peer, network.hostOf(peer), clock.now());
-  const check = (): void => {
+  const expire = (): void => {
     const gone = table.expire(clock.now());
     for (const peer of gone) memberGone(peer, false);
     if (gone.length > 0) changed();
-    for (const peer of network.peers()) if (!present.has(peer)) addPresent(peer);
-    admission.check();
-    links.check();
-    // At slightly irregular intervals, because many nodes may have started together.
-    clock.after(CHECK_MS * (0.9 + 0.2 * random.next()), () => signal.aborted || check());
   };
-
-  return {
-    start(listener) {
-      events = listener;
-      stops.push(
-        greetings.serve(),
-        survey.serve(),
-        subscribeTo(network, topics.members, decodeMemberRecord, {
-          judge: createAnnouncementFilter(clock, table),
-          onMessage: receive,
-        }),
-        network.listen({
-          peerConnected(peer) {
-            addPresent(peer);
-            links.connected(peer);
-            greetings.meet(peer);
-          },
-          peerDisconnected(peer) {
-            present.remove(peer, clock.now());
-            links.disconnected(peer);
-            if (!ready.delete(peer)) return;
-            suspects.lost(peer);
-            events?.peerLost(peer);
-          },
-        }),
-      );
-      // Peers that connected before may have said hello when this node could not answer yet.
-      for (const peer of network.peers()) {
-        addPresent(peer);
-        greetings.greet(peer);
-      }
-      suspects.start();
-      admission.start();
-      announcer.start();
-      check();
-    },
-    async stop() {
-      if (signal.aborted) return;
-      stopping.abort(new SwarmError('SWARM_CLOSED', 'the swarm is closing'));
-      for (const stop of stops.splice(0)) stop();
-      suspects.stop();
-      admission.stop();
-      await announcer.stop();
-    },
-    ready: () => ready,
-    forget(peer) {
-      table.forget(peer);
-      changed();
-    },
-    find: (peer) => members.find(peer),
-    all: () => members.all(),
-    isNeighbour: (peer) => links.isNeighbour(peer),
-    get isZoned() {
-      return members.isZoned;
-    },
-    get count() {
-      return table.size + 1;
-    },
-    get settledMs() {
-      return SETTLED_ANNOUNCEMENTS * announcer.minIntervalMs;
-    },
-    connect: (peer, waiting) => links.connect(peer, waiting),
-  };
+  const parts = { table, members, present, ready, announcer, suspects, admission, survey };
+  return { ...parts, receive, becomeReady, changed, expire };
 }
 
 /** Decides which announcements of members this node passes on. */

@@ -1,9 +1,10 @@
-import type { Clock, Logger } from '@quarry/runtime';
-import type { Network, PeerId } from '../ports/network.ts';
+import type { Waiting } from '@quarry/runtime';
+import type { PeerId } from '../ports/network.ts';
 import type { MemberHint } from '../protocol/member-messages.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
+import { protocolLimits } from '../protocol/protocols.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
-import type { Member, MemberTable } from './member-table.ts';
+import type { BaseDeps, Scope } from '../scope.ts';
+import type { MemberTable, BelievedMembers } from './member-table.ts';
 import { neighboursOf, dialsFirst } from './neighbours.ts';
 import type { Neighbour } from './neighbours.ts';
 
@@ -19,7 +20,7 @@ export interface NeighbourLinks {
   disconnected(peer: PeerId): void;
   isNeighbour(peer: PeerId): boolean;
   /** Connects to a member. Rejects like Network.dial. */
-  connect(peer: PeerId, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>;
+  connect(peer: PeerId, options?: Waiting): Promise<void>;
 }
 
 export interface NeighbourLinksOptions {
@@ -37,13 +38,9 @@ const DIAL_PLAN: DialPlanOptions = { concurrentDials: 8, yieldMs: 2000, firstPau
 
 export function createNeighbourLinks(
   self: Neighbour,
-  deps: {
-    readonly network: Network;
-    readonly clock: Clock;
-    readonly logger: Logger;
+  deps: Scope & {
     readonly table: MemberTable;
-    readonly roleOf: (peer: PeerId) => Role | undefined;
-    readonly members: () => readonly Member[];
+    readonly members: BelievedMembers;
     /** Connected peers that have sent their record. */
     readonly ready: ReadonlyMap<PeerId, Role>;
     /** When data was last exchanged with a peer. */
@@ -52,49 +49,37 @@ export function createNeighbourLinks(
     readonly onUnreachable: (peer: PeerId) => void;
     /** False while this node is about to receive a list of members. Its neighbours may be others then. */
     readonly mayDial: () => boolean;
-    readonly signal: AbortSignal;
   },
   options: NeighbourLinksOptions,
 ): NeighbourLinks {
-  const { network, clock, logger, table, roleOf, ready, signal } = deps;
+  const { network, clock, logger, table, members, ready, closing: signal } = deps;
+  const roleOf = (peer: PeerId): Role | undefined => members.find(peer)?.record.role;
   const plan = createDialPlan(self, DIAL_PLAN);
-  const idleSought = createExcess({ idleMs: options.excessIdleMs });
-  const idleFormer = createExcess({ idleMs: options.formerIdleMs });
+  const own = createOwnConnections(deps, options);
   /** Addresses of members that have not announced themselves yet. */
   const hints = new Map<PeerId, readonly string[]>();
   /** Nodes that cannot be dialled, and until when other neighbours replace them. */
   const unreachableUntilMs = new Map<PeerId, number>();
-  /** Peers that this node dialled. Only it closes these connections, because the other side would dial again. */
-  const dialled = new Set<PeerId>();
-  /** Those of them that `connect` dialled. */
-  const sought = new Set<PeerId>();
   let neighbours: ReadonlySet<PeerId> = new Set();
   let neighboursVersion = -1;
 
   const refreshNeighbours = (): void => {
     if (neighboursVersion === table.version) return;
     neighboursVersion = table.version;
-    const reachable = deps
-      .members()
+    const reachable = members
+      .all()
       .map(({ record }) => record)
       .filter(({ peer }) => !unreachableUntilMs.has(peer));
     neighbours = new Set(neighboursOf(self, reachable, options));
   };
-  const isReachable = (peer: PeerId): void => {
+  const markReachable = (peer: PeerId): void => {
     if (unreachableUntilMs.delete(peer)) neighboursVersion = -1;
   };
-  const forgetDial = (peer: PeerId): void => {
-    if (network.peers().includes(peer)) return;
-    dialled.delete(peer);
-    sought.delete(peer);
-  };
   const dial = (peer: PeerId, addresses: readonly string[]): void => {
-    dialled.add(peer);
-    network.dial(peer, addresses, { signal }).then(
+    own.dial('neighbour', peer, addresses, { signal }).then(
       () => void plan.ended(peer, true, clock.now()),
       (error: unknown) => {
         const failures = plan.ended(peer, false, clock.now());
-        forgetDial(peer);
         if (failures >= MAX_DIAL_FAILURES && roleOf(peer) === 'node') {
           unreachableUntilMs.set(peer, clock.now() + UNREACHABLE_MS);
           neighboursVersion = -1;
@@ -109,12 +94,7 @@ export function createNeighbourLinks(
     // With few connections each one is useful, because some of the neighbours may not exist any more.
     if (self.role === 'seeder' || ready.size <= options.targetDegree) return;
     refreshNeighbours();
-    const others = [...ready.keys()].filter(
-      (peer) => dialled.has(peer) && !neighbours.has(peer) && roleOf(peer) === 'node',
-    );
-    const [seeks, formers] = [others.filter((peer) => sought.has(peer)), others.filter((peer) => !sought.has(peer))];
-    for (const peer of idleSought.next(seeks, clock.now(), deps.lastUsedMs)) network.hangUp(peer);
-    for (const peer of idleFormer.next(formers, clock.now(), deps.lastUsedMs)) network.hangUp(peer);
+    own.hangUpIdle([...ready.keys()].filter((peer) => !neighbours.has(peer) && roleOf(peer) === 'node'));
   };
   const dialMissing = (): void => {
     if (signal.aborted || !deps.mayDial()) return;
@@ -140,7 +120,7 @@ export function createNeighbourLinks(
   return {
     dialMissing,
     check() {
-      for (const [peer, untilMs] of unreachableUntilMs) if (untilMs <= clock.now()) isReachable(peer);
+      for (const [peer, untilMs] of unreachableUntilMs) if (untilMs <= clock.now()) markReachable(peer);
       dialMissing();
       hangUpExcess();
     },
@@ -149,20 +129,45 @@ export function createNeighbourLinks(
         if (peer !== self.peer && hints.size < protocolLimits.maxHints) hints.set(peer, addresses);
       }
     },
-    connected: isReachable,
-    disconnected: forgetDial,
+    connected: markReachable,
+    disconnected: own.forget,
     isNeighbour(peer) {
       refreshNeighbours();
       return neighbours.has(peer);
     },
-    async connect(peer, waiting = {}) {
-      dialled.add(peer);
-      sought.add(peer);
+    connect: (peer, waiting = {}) => own.dial('request', peer, table.find(peer)?.record.addresses ?? [], waiting),
+  };
+}
+
+/** The connections that this node dialled. Only it closes them, because it would dial again if the other side did. */
+function createOwnConnections(
+  { network, clock, lastUsedMs }: BaseDeps & { readonly lastUsedMs: (peer: PeerId) => number | undefined },
+  options: NeighbourLinksOptions,
+) {
+  type Purpose = 'request' | 'neighbour';
+  const purposes = new Map<PeerId, Purpose>();
+  const idle = {
+    request: createExcess({ idleMs: options.excessIdleMs }),
+    neighbour: createExcess({ idleMs: options.formerIdleMs }),
+  };
+  const forget = (peer: PeerId): void => {
+    if (!network.peers().includes(peer)) purposes.delete(peer);
+  };
+  return {
+    forget,
+    async dial(purpose: Purpose, peer: PeerId, addresses: readonly string[], waiting: Waiting): Promise<void> {
+      if (purposes.get(peer) !== 'request') purposes.set(peer, purpose);
       try {
-        await network.dial(peer, table.find(peer)?.record.addresses ?? [], waiting);
+        await network.dial(peer, addresses, waiting);
       } catch (error) {
-        forgetDial(peer);
+        forget(peer);
         throw error;
+      }
+    },
+    hangUpIdle(unneeded: readonly PeerId[]): void {
+      for (const [purpose, excess] of Object.entries(idle)) {
+        const peers = unneeded.filter((peer) => purposes.get(peer) === purpose);
+        for (const peer of excess.next(peers, clock.now(), lastUsedMs)) network.hangUp(peer);
       }
     },
   };

@@ -1,4 +1,5 @@
-import type { Clock, Random } from '@quarry/runtime';
+import type { Random } from '@quarry/runtime';
+import type { Scope } from '../scope.ts';
 
 export interface TrickleBounds {
   readonly minMs: number;
@@ -59,19 +60,14 @@ export function createTrickle(random: Random, bounds: () => TrickleBounds, nowMs
   };
 }
 
-/** Calls `send` at the times of a Trickle until it is stopped. */
+/** Calls `send` at the times of a Trickle until the scope closes. */
 export interface Repeater {
   news(): void;
-  stop(): void;
   /** Time in milliseconds for which an announcement is valid. */
   readonly validForMs: number;
 }
 
-export function repeatLessOften(
-  { clock, random }: { readonly clock: Clock; readonly random: Random },
-  bounds: () => TrickleBounds,
-  send: () => void,
-): Repeater {
+export function repeatLessOften({ clock, random }: Scope, bounds: () => TrickleBounds, send: () => void): Repeater {
   const trickle = createTrickle(random, bounds, clock.now());
   let cancel = (): void => {};
   const wait = (): void => {
@@ -90,7 +86,6 @@ export function repeatLessOften(
       cancel();
       wait();
     },
-    stop: () => cancel(),
     get validForMs() {
       return trickle.validUntilMs - clock.now();
     },

@@ -1,10 +1,11 @@
+import { Socket } from 'node:net';
 import { noise } from '@chainsafe/libp2p-noise';
 import type { NoiseComponents, NoiseExtensions } from '@chainsafe/libp2p-noise';
 import type { ConnectionEncrypter, MessageStream } from '@libp2p/interface';
 import { isMultiaddr } from '@multiformats/multiaddr';
 import { errorCode } from '@quarry/runtime';
-import { Socket } from 'node:net';
 import type { Clock } from '@quarry/runtime';
+import { setRecent } from '../peer-limits.ts';
 import { hostOfAddress } from './addresses.ts';
 import type { ClusterKey } from './cluster-key.ts';
 
@@ -134,10 +135,7 @@ export function createStrangers(clock: Clock) {
     /** Returns whether this is the first attempt of the host that is remembered. */
     add(host: string): boolean {
       const attempts = (seen.get(host)?.attempts ?? 0) + 1;
-      seen.delete(host);
-      seen.set(host, { attempts, atMs: clock.now() });
-      const [oldest] = seen.keys();
-      if (seen.size > MAX_HOSTS && oldest !== undefined) seen.delete(oldest);
+      setRecent(seen, host, { attempts, atMs: clock.now() }, MAX_HOSTS);
       return attempts === 1;
     },
     /** The latest one first. */

@@ -12,6 +12,7 @@ import { clusterNoise } from './cluster-noise.ts';
 import type { ClusterKey } from './cluster-key.ts';
 import type { Identity } from './identity.ts';
 import type { NetworkOptions } from './network-options.ts';
+import { within } from './deadlines.ts';
 
 export type Node = Libp2p<{ identify: Identify; gossip: GossipSub }>;
 
@@ -97,12 +98,13 @@ function discovery(mdns: typeof Mdns, components: MdnsComponents, { clusterKey, 
   return found;
 }
 
+const GRACE_MS = 1200;
 const AFTER_CUT_MS = 300;
 
 /**
- * Stops a libp2p node. libp2p closes all connections properly, which a peer can delay. So they are cut after `graceMs`.
+ * Stops a libp2p node. libp2p closes all connections properly, which a peer can delay. So they are cut after `GRACE_MS`.
  */
-export async function stopNode(node: Node, clock: Clock, graceMs: number, logger: Logger): Promise<void> {
+export async function stopNode(node: Node, clock: Clock, logger: Logger): Promise<void> {
   const stopped = Promise.resolve(node.stop()).then(
     () => true,
     (error: unknown) => {
@@ -110,22 +112,10 @@ export async function stopNode(node: Node, clock: Clock, graceMs: number, logger
       return true;
     },
   );
-  if (await within(clock, graceMs, stopped)) return;
+  if (await within(clock, GRACE_MS, stopped)) return;
   for (const connection of node.getConnections()) connection.abort(new Error('closing'));
   if (await within(clock, AFTER_CUT_MS, stopped)) return;
   logger.warn('the connections to other hosts did not close in time. Stopping without waiting for them');
-}
-
-async function within(clock: Clock, ms: number, done: Promise<boolean>): Promise<boolean> {
-  let cancel = (): void => {};
-  const late = new Promise<boolean>((resolve) => {
-    cancel = clock.after(ms, () => resolve(false));
-  });
-  try {
-    return await Promise.race([done, late]);
-  } finally {
-    cancel();
-  }
 }
 
 /** The private fields of a yamux stream that are needed here. */

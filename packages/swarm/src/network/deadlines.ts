@@ -1,5 +1,4 @@
 import type { Clock } from '@quarry/runtime';
-import { SwarmError } from '../swarm-error.ts';
 
 /**
  * Runs `work` with a signal that aborts with the caller's signal, or with `late()` after `ms`. Rejects with the reason.
@@ -23,20 +22,6 @@ export async function withDeadline<T>(
     cancelTimer();
     signal?.removeEventListener('abort', onAbort);
   }
-}
-
-/** Time that a peer has to answer questions about members. */
-export const ANSWER_TIMEOUT_MS = 5000;
-
-/** Like `withDeadline`, with SWARM_STALLED after `ANSWER_TIMEOUT_MS`. */
-export function withAnswerTimeout<T>(
-  clock: Clock,
-  signal: AbortSignal,
-  work: (signal: AbortSignal) => Promise<T>,
-): Promise<T> {
-  const late = (): Error =>
-    new SwarmError('SWARM_STALLED', `no answer within ${ANSWER_TIMEOUT_MS} ms`, { canRetry: true });
-  return withDeadline(clock, { ms: ANSWER_TIMEOUT_MS, late, signal }, work);
 }
 
 /** Calls `onStall` once when `touch` was not called for `idleMs`. Needs only one timer. */
@@ -68,4 +53,11 @@ export function watchForStall(clock: Clock, idleMs: number, onStall: () => void)
     },
     stop: () => cancel(),
   };
+}
+
+/** Resolves to the result of `work`, or to undefined after `ms`. The work continues then. */
+export function within<T>(clock: Clock, ms: number, work: Promise<T>): Promise<T | undefined> {
+  const late = Promise.withResolvers<undefined>();
+  const cancel = clock.after(ms, () => late.resolve(undefined));
+  return Promise.race([work, late.promise]).finally(cancel);
 }

@@ -1,5 +1,5 @@
 import { isCodedError, abortable } from '@quarry/runtime';
-import type { Clock, Logger, Random } from '@quarry/runtime';
+import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
 import type { Network, PeerId, PeerEvents } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { parseAddress, peerOfAddress, peerIdOf, toLibp2pPeerId } from './addresses.ts';
@@ -12,7 +12,7 @@ import { otherClusterMessage } from './cluster-noise.ts';
 export interface Dialler {
   readonly dial: Network['dial'];
   /** Dials an address. Resolves to the peer that answered. */
-  dialAddress(address: string, options?: { readonly signal?: AbortSignal | undefined }): Promise<PeerId>;
+  dialAddress(address: string, options?: Waiting): Promise<PeerId>;
   /** Connects to all bootstrap addresses, and keeps them connected until the network closes. */
   keepBootstrap(): void;
   /**

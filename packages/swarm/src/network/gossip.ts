@@ -1,7 +1,7 @@
 import { gossipsub, StrictSign, TopicValidatorResult } from '@libp2p/gossipsub';
 import type { GossipSub, GossipSubComponents, Message } from '@libp2p/gossipsub';
 import type { Clock } from '@quarry/runtime';
-import { createRequestLimit } from './request-limit.ts';
+import { createRequestLimit } from '../peer-limits.ts';
 import type { GossipMessage, GossipVerdict, Network, PeerId } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { peerIdOf } from './addresses.ts';

@@ -6,16 +6,19 @@
  */
 import { networkInterfaces } from 'node:os';
 import type { Connection, Stream } from '@libp2p/interface';
-import type { Clock, Logger, Random } from '@quarry/runtime';
+import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
 import type { Network, PeerId, RequestOptions } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { hostOfAddress, mostUsefulFirst, parseAddress, peerIdOf, toLibp2pPeerId } from './addresses.ts';
 import type { ClusterKey } from './cluster-key.ts';
 import { createConnectedPeers, bannedError, createDialler } from './dialler.ts';
+import type { ConnectedPeers } from './dialler.ts';
 import { createConnectionGater } from './connection-limits.ts';
 import { AGENT, createLibp2pNode, stopNode } from './create-libp2p-node.ts';
+import type { Node } from './create-libp2p-node.ts';
 import { createExchangeClient, openStream } from './exchange-client.ts';
 import { createExchangeServer } from './exchange-server.ts';
+import type { Service } from './exchange-server.ts';
 import type { FramedStream } from './framed-stream.ts';
 import { Libp2pStream } from './libp2p-stream.ts';
 import { createGossip } from './gossip.ts';
@@ -26,15 +29,15 @@ import { createStrangers } from './cluster-noise.ts';
 import type { Stranger } from './cluster-noise.ts';
 import { createTrafficMeter } from './traffic.ts';
 import type { Traffic } from './traffic.ts';
-import type { ExchangeServer, Service } from './exchange-server.ts';
-import type { ConnectedPeers } from './dialler.ts';
-import type { Node } from './create-libp2p-node.ts';
 
 /** Maximum data that may arrive between two steps of reading an answer: a few yamux frames. */
 const MAX_ANSWER_BACKLOG_BYTES = 8 * 1024 * 1024;
 
 /** Maximum number of peers whose addresses are remembered, including the connected ones. */
 const MAX_REMEMBERED_PEERS = 4096;
+
+/** Peers found by mDNS are only dialled while fewer peers than this are connected. Later gossip names better ones. */
+const MDNS_ENOUGH_PEERS = 8;
 
 export interface NetworkDeps {
   readonly identity: Identity;
@@ -51,7 +54,7 @@ export interface Libp2pNetwork extends Network {
   /** Also rejects with SWARM_STALLED if no data moves for `idleTimeoutMs`. */
   request(peer: PeerId, protocol: string, bytes: Uint8Array, options: RequestOptions): Promise<Uint8Array>;
   /** Dials an address. Resolves to the peer that answered. */
-  dialAddress(address: string, options?: { readonly signal?: AbortSignal | undefined }): Promise<PeerId>;
+  dialAddress(address: string, options?: Waiting): Promise<PeerId>;
   /** All banned peers. The caller keeps them, and passes them as `banned` after a restart. */
   banned(): readonly PeerId[];
   traffic(): Traffic;
@@ -74,15 +77,13 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const banned = new Set<PeerId>(options.banned);
   const isBanned = (peer: PeerId): boolean => banned.has(peer) || deps.admits?.(peer) === false;
   const peers = createConnectedPeers();
-  const meter = createTrafficMeter();
   const gossip = createGossip({ clock, isBanned }, options);
   const closing = new AbortController();
   const strangers = createStrangers(clock);
 
   const node = await createLibp2pNode(
     {
-      identity,
-      clusterKey: deps.clusterKey,
+      ...deps,
       gater: createConnectionGater({ ...options, isBanned }),
       gossip: gossip.service,
       onStranger(host) {
@@ -90,8 +91,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
       },
       onFound: ({ id, multiaddrs }) => {
         const peer = peerIdOf(id);
-        if (!options.dials || peers.all.size >= options.mdnsEnoughPeers || peers.all.has(peer) || isBanned(peer))
-          return;
+        if (!options.dials || peers.all.size >= MDNS_ENOUGH_PEERS || peers.all.has(peer) || isBanned(peer)) return;
         dialler.dial(peer, multiaddrs.map(String)).catch((error: unknown) => {
           logger.debug('cannot connect to a peer found by mDNS', { peer, error: String(error) });
         });
@@ -104,43 +104,15 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     { ...deps, node, self: identity.peerId, peers, isBanned, onAddresses: remember, closing: closing.signal },
     options,
   );
-  peers.listen({
-    peerConnected(peer) {
-      meter.begin(peer);
-      remember(peer);
-    },
-    peerDisconnected: (peer) => {
-      meter.forget(peer);
-      server.forget(peer);
-    },
-  });
   node.addEventListener('peer:connect', ({ detail }) => peers.add(peerIdOf(detail)));
   node.addEventListener('peer:disconnect', ({ detail }) => peers.remove(peerIdOf(detail)));
 
-  const framed = (peer: PeerId, stream: Stream, maxBacklogBytes: number): FramedStream =>
-    new Libp2pStream(stream, {
-      clock,
-      sendPartBytes: options.sendPartBytes,
-      maxBacklogBytes,
-      onSent: (byteLength) => meter.sent(peer, byteLength),
-      onReceived: (byteLength) => meter.received(peer, byteLength),
-    });
-  const connectionsOf = (peer: PeerId): Connection[] => node.getConnections(toLibp2pPeerId(peer));
-  const client = createExchangeClient(
-    {
-      clock,
-      open: async (peer, protocol, signal) => {
-        const stream = await openStream(connectionsOf(peer), { peer, protocol, signal }, options.maxStreamsPerPeer);
-        return framed(peer, stream, MAX_ANSWER_BACKLOG_BYTES);
-      },
-    },
-    options,
-  );
-  const server = createExchangeServer({ clock, logger }, options);
+  const requests = createRequests(deps, node, peers, options);
 
   const checkOpen = (): void => closing.signal.throwIfAborted();
+  const whileOpen = (undo: () => void) => () => void (closing.signal.aborted || undo());
   const cut = (peer: PeerId, error: Error): void => {
-    for (const connection of connectionsOf(peer)) connection.abort(error);
+    for (const connection of connectionsTo(node, peer)) connection.abort(error);
   };
 
   let closed: Promise<void> | undefined;
@@ -148,9 +120,8 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     closed ??= (async () => {
       const error = new SwarmError('SWARM_CLOSED', 'the network is closed');
       closing.abort(error);
-      client.close(error);
-      server.close(error);
-      await stopNode(node, clock, options.closeGraceMs, logger);
+      requests.close(error);
+      await stopNode(node, clock, logger);
       for (const peer of peers.all) peers.remove(peer);
     })();
     return closed;
@@ -160,11 +131,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     await node.start();
   } catch (cause) {
     await close();
-    throw new SwarmError(
-      'SWARM_BAD_ADDRESS',
-      `cannot listen on ${options.listen.join(', ')}. Check that no other process uses the port, and that this host has the address`,
-      { details: { listen: options.listen }, cause },
-    );
+    throw listenError(options.listen, cause);
   }
   dialler.keepBootstrap();
 
@@ -182,28 +149,16 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     },
     subscribe(topic, listener) {
       checkOpen();
-      return gossip.subscribe(topic, listener);
+      return whileOpen(gossip.subscribe(topic, listener));
     },
     async request(peer, protocol, bytes, requestOptions) {
       checkOpen();
       if (isBanned(peer)) throw bannedError(peer);
-      return await client.request(peer, protocol, bytes, requestOptions);
+      return await requests.client.request(peer, protocol, bytes, requestOptions);
     },
     handle(protocol, handleOptions, handler) {
       checkOpen();
-      const unregister = serveProtocol(
-        deps,
-        node,
-        server,
-        { protocol, ...handleOptions, handler },
-        {
-          framed,
-          maxInboundStreams: 2 * options.maxStreamsPerPeer,
-        },
-      );
-      return () => {
-        if (!closing.signal.aborted) unregister();
-      };
+      return whileOpen(requests.serve({ protocol, ...handleOptions, handler }));
     },
     hangUp: (peer) => cut(peer, new Error('hung up')),
     ban(peer, reason) {
@@ -216,19 +171,10 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     banned: () => [...banned],
     unreachable: () => dialler.unreachable,
     strangers: () => strangers.list(),
-    hostOf: (peer) => {
-      const connection = connectionsOf(peer).findLast(({ status }) => status === 'open');
-      return connection && hostOfAddress(connection.remoteAddr);
-    },
+    hostOf: (peer) => hostOf(node, peer),
     findVersion: (peer) => versionOf(node, peer),
     connections: () => countConnections(node),
-    traffic: () => ({
-      sentBytes: meter.sentBytes,
-      receivedBytes: meter.receivedBytes,
-      peers: new Map(meter.peers),
-      openRequests: client.openExchanges,
-      openServed: server.openExchanges,
-    }),
+    traffic: requests.traffic,
     close,
   };
 }
@@ -239,7 +185,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
  */
 function createPeerMemory(node: Node, peers: ConnectedPeers, logger: Logger): (peer: PeerId) => void {
   const remembered = new Set<PeerId>();
-  return (peer) => {
+  const remember = (peer: PeerId): void => {
     remembered.delete(peer);
     remembered.add(peer);
     if (remembered.size <= MAX_REMEMBERED_PEERS) return;
@@ -250,35 +196,81 @@ function createPeerMemory(node: Node, peers: ConnectedPeers, logger: Logger): (p
       logger.debug('cannot forget a peer', { peer: oldest, error: String(error) });
     });
   };
+  peers.listen({ peerConnected: remember });
+  return remember;
 }
 
-/** Registers the handler of a protocol. Returns a function that removes it. */
-function serveProtocol(
-  { logger }: Pick<NetworkDeps, 'logger'>,
-  node: Node,
-  server: ExchangeServer,
-  service: Service,
-  streams: {
-    readonly framed: (peer: PeerId, stream: Stream, maxBacklogBytes: number) => FramedStream;
-    readonly maxInboundStreams: number;
-  },
-): () => void {
-  const { protocol, maxRequestBytes } = service;
-  if (node.getProtocols().includes(protocol)) throw new TypeError(`${protocol} already has a handler`);
-  const onStream = (stream: Stream, { remotePeer }: Connection): void => {
-    const peer = peerIdOf(remotePeer);
-    void server.serve(peer, streams.framed(peer, stream, maxRequestBytes), async () => service);
-  };
-  node.handle(protocol, onStream, streams).catch((error: unknown) =>
-    logger.error('cannot register a protocol, so this host does not answer its requests', {
-      protocol,
-      error: String(error),
-    }),
+function connectionsTo(node: Node, peer: PeerId): Connection[] {
+  return node.getConnections(toLibp2pPeerId(peer));
+}
+
+/** Sends and serves requests over libp2p streams, and counts their bytes. */
+function createRequests({ clock, logger }: NetworkDeps, node: Node, peers: ConnectedPeers, options: NetworkOptions) {
+  const meter = createTrafficMeter();
+  const framed = (peer: PeerId, stream: Stream, maxBacklogBytes: number): FramedStream =>
+    new Libp2pStream(stream, {
+      clock,
+      sendPartBytes: options.sendPartBytes,
+      maxBacklogBytes,
+      onSent: (byteLength) => meter.sent(peer, byteLength),
+      onReceived: (byteLength) => meter.received(peer, byteLength),
+    });
+  const client = createExchangeClient(
+    {
+      clock,
+      open: async (peer, protocol, signal) => {
+        const stream = await openStream(
+          connectionsTo(node, peer),
+          { peer, protocol, signal },
+          options.maxStreamsPerPeer,
+        );
+        return framed(peer, stream, MAX_ANSWER_BACKLOG_BYTES);
+      },
+    },
+    options,
   );
-  return () => {
-    node
-      .unhandle(protocol)
-      .catch((error: unknown) => logger.debug('cannot drop a protocol', { protocol, error: String(error) }));
+  const server = createExchangeServer({ clock, logger }, options);
+  peers.listen({
+    peerConnected: (peer) => meter.begin(peer),
+    peerDisconnected(peer) {
+      meter.forget(peer);
+      server.forget(peer);
+    },
+  });
+  /** Registers the handler of a protocol. Returns a function that removes it. */
+  const serve = (service: Service): (() => void) => {
+    const { protocol, maxRequestBytes } = service;
+    if (node.getProtocols().includes(protocol)) throw new TypeError(`${protocol} already has a handler`);
+    const onStream = (stream: Stream, { remotePeer }: Connection): void => {
+      const peer = peerIdOf(remotePeer);
+      void server.serve(peer, framed(peer, stream, maxRequestBytes), async () => service);
+    };
+    node.handle(protocol, onStream, { maxInboundStreams: 2 * options.maxStreamsPerPeer }).catch((error: unknown) =>
+      logger.error('cannot register a protocol, so this host does not answer its requests', {
+        protocol,
+        error: String(error),
+      }),
+    );
+    return () => {
+      node
+        .unhandle(protocol)
+        .catch((error: unknown) => logger.debug('cannot drop a protocol', { protocol, error: String(error) }));
+    };
+  };
+  return {
+    client,
+    serve,
+    traffic: () => ({
+      sentBytes: meter.sentBytes,
+      receivedBytes: meter.receivedBytes,
+      peers: new Map(meter.peers),
+      openRequests: client.openExchanges,
+      openServed: server.openExchanges,
+    }),
+    close(error: SwarmError): void {
+      client.close(error);
+      server.close(error);
+    },
   };
 }
 
@@ -293,4 +285,17 @@ function countConnections(node: Node): { readonly inbound: number; readonly outb
   const open = node.getConnections().filter(({ status }) => status === 'open');
   const inbound = open.filter(({ direction }) => direction === 'inbound').length;
   return { inbound, outbound: open.length - inbound };
+}
+
+function hostOf(node: Node, peer: PeerId): string | undefined {
+  const connection = connectionsTo(node, peer).findLast(({ status }) => status === 'open');
+  return connection && hostOfAddress(connection.remoteAddr);
+}
+
+function listenError(listen: readonly string[], cause: unknown): SwarmError {
+  return new SwarmError(
+    'SWARM_BAD_ADDRESS',
+    `cannot listen on ${listen.join(', ')}. Check that no other process uses the port, and that this host has the address`,
+    { details: { listen }, cause },
+  );
 }

@@ -13,8 +13,6 @@ export interface NetworkOptions {
   readonly dials: boolean;
   /** Whether to look for members by multicast on the local network. All hosts there can see the requests. */
   readonly mdns: boolean;
-  /** Peers found by mDNS are only dialled while fewer peers than this are connected. Later gossip names better ones. */
-  readonly mdnsEnoughPeers: number;
   /** Peers that were banned in an earlier run. */
   readonly banned: readonly PeerId[];
   /** A request without progress for this time is cancelled (SWARM_STALLED). */
@@ -23,8 +21,6 @@ export interface NetworkOptions {
   /** Pause between attempts to reach a bootstrap address. It grows from the first value to the second. */
   readonly redialFirstMs: number;
   readonly redialMaxMs: number;
-  /** Time that `close` waits for connections to close properly. */
-  readonly closeGraceMs: number;
   /** Maximum number of incoming connections. Two nodes that dial each other at once hold two for a while. */
   readonly maxConnections: number;
   /** Maximum number of incoming connections whose handshake has not finished. An old one is dropped for a new one. */
@@ -51,13 +47,11 @@ export const networkDefaults: NetworkOptions = Object.freeze({
   bootstrap: [],
   dials: true,
   mdns: false,
-  mdnsEnoughPeers: 8,
   banned: [],
   idleTimeoutMs: 10_000,
   dialTimeoutMs: 8_000,
   redialFirstMs: 500,
   redialMaxMs: 30_000,
-  closeGraceMs: 1_200,
   maxConnections: 2_048,
   maxPending: 1_024,
   maxStreamsPerPeer: 8,

@@ -1,9 +1,8 @@
 import type { Signer } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
-import { createRequestLimit } from '../network/request-limit.ts';
+import { createRequestLimit } from '../peer-limits.ts';
 import { isFirstOf } from '../membership/neighbours.ts';
-import type { Network, PeerId } from '../ports/network.ts';
+import type { PeerId } from '../ports/network.ts';
 import {
   decodeOrder,
   decodeOrders,
@@ -14,11 +13,11 @@ import {
   subjectOf,
 } from '../protocol/orders.ts';
 import type { Order, OrderWord } from '../protocol/orders.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols, topics } from '../protocol/protocol-names.ts';
+import { protocolLimits, protocols, topics } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { subscribeTo } from '../protocol/message.ts';
 import { withDeadline } from '../network/deadlines.ts';
+import type { Scope } from '../scope.ts';
 
 /**
  * Distributes the orders of operators: directly to connected nodes, which confirm them, and by gossip to all others.
@@ -27,10 +26,8 @@ import { withDeadline } from '../network/deadlines.ts';
  */
 export interface OrderKeeper {
   start(): void;
-  stop(): void;
   peerReady(peer: PeerId): void;
   issue(word: OrderWord, waiting: { readonly signal: AbortSignal }): Promise<IssueReport>;
-  readonly all: readonly Order[];
 }
 
 export interface OrderOptions {
@@ -58,10 +55,7 @@ const ANSWER_MS = 3000;
 const BOUNDS = { burst: 32, perSecond: 4 };
 
 export function createOrderKeeper(
-  deps: {
-    readonly network: Network;
-    readonly clock: Clock;
-    readonly logger: Logger;
+  deps: Scope & {
     readonly signer: Signer | undefined;
     /** Connected nodes. */
     readonly ready: () => readonly PeerId[];
@@ -72,8 +66,6 @@ export function createOrderKeeper(
   const { maxOrders, maxOrdersBytes } = protocolLimits;
   const book = createOrderBook(maxOrders);
   const admits = createRequestLimit(clock, BOUNDS);
-  const stopping = new AbortController();
-  const stops: (() => void)[] = [];
   let taking: Promise<unknown> = Promise.resolve();
 
   const isBelieved = ({ issuer }: Order): boolean =>
@@ -118,7 +110,7 @@ export function createOrderKeeper(
   const send = async (peer: PeerId, order: Order, signal: AbortSignal): Promise<boolean> => {
     const late = (): Error => new SwarmError('SWARM_STALLED', 'the peer did not confirm a cluster setting in time');
     try {
-      const waiting = { ms: ANSWER_MS, late, signal: AbortSignal.any([signal, stopping.signal]) };
+      const waiting = { ms: ANSWER_MS, late, signal: AbortSignal.any([signal, deps.closing]) };
       const known = await withDeadline(clock, waiting, (ending) => exchange(peer, [order], ending));
       return known.some(({ signature }) => Buffer.compare(signature, order.signature) === 0);
     } catch (error) {
@@ -131,30 +123,24 @@ export function createOrderKeeper(
   return {
     start() {
       for (const order of options.earlierOrders) if (book.isNews(order)) book.put(order);
-      stops.push(
-        network.handle(protocols.orders, { maxRequestBytes: maxOrdersBytes }, async ({ peer, bytes }) => {
-          if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
-          await takeAll(decodeOrders(bytes));
-          return encodeOrders(book.all);
-        }),
-        subscribeTo(network, topics.orders, decodeOrder, {
-          judge(order) {
-            if (!book.isNews(order) || !isBelieved(order)) return 'ignore';
-            return isGenuine(order) ? 'accept' : 'reject';
-          },
-          onMessage: (order) =>
-            void take(order, true).catch((error: unknown) => logger.error('cannot apply a cluster setting', { error })),
-        }),
-      );
-    },
-    stop() {
-      stopping.abort(new SwarmError('SWARM_CLOSED', 'the swarm is closed'));
-      for (const stop of stops.splice(0)) stop();
+      network.handle(protocols.orders, { maxRequestBytes: maxOrdersBytes }, async ({ peer, bytes }) => {
+        if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
+        await takeAll(decodeOrders(bytes));
+        return encodeOrders(book.all);
+      });
+      subscribeTo(network, topics.orders, decodeOrder, {
+        judge(order) {
+          if (!book.isNews(order) || !isBelieved(order)) return 'ignore';
+          return isGenuine(order) ? 'accept' : 'reject';
+        },
+        onMessage: (order) =>
+          void take(order, true).catch((error: unknown) => logger.error('cannot apply a cluster setting', { error })),
+      });
     },
     peerReady(peer) {
       // Only one of the two nodes starts the exchange. Errors do not matter, because the peer may be gone again.
       if (isFirstOf(network.peerId, peer))
-        exchange(peer, book.all, stopping.signal)
+        exchange(peer, book.all, deps.closing)
           .then(takeAll)
           .catch(() => {});
     },
@@ -170,9 +156,6 @@ export function createOrderKeeper(
       );
       const taken = answers.flatMap(({ peer, isTaken }) => (isTaken ? [peer] : []));
       return { order, taken, notTaken: peers.filter((peer) => !taken.includes(peer)) };
-    },
-    get all() {
-      return book.all;
     },
   };
 }

@@ -1,3 +1,5 @@
+import type { Waiting } from '@quarry/runtime';
+
 declare const brand: unique symbol;
 /** The identity of a node as text, at most 128 characters. The network verifies it for each connection. */
 export type PeerId = string & { readonly [brand]: 'PeerId' };
@@ -106,11 +108,7 @@ export interface Network {
   /** The address or name of the host of a connected peer. Undefined: not connected, or unknown. */
   hostOf(peer: PeerId): string | undefined;
   /** Resolves when the peer is connected. Tries the given addresses and those that the network knows. */
-  dial(
-    peer: PeerId,
-    addresses: readonly string[],
-    options?: { readonly signal?: AbortSignal | undefined },
-  ): Promise<void>;
+  dial(peer: PeerId, addresses: readonly string[], options?: Waiting): Promise<void>;
   publish(topic: string, bytes: Uint8Array): Promise<void>;
   subscribe(
     topic: string,

@@ -1,6 +1,6 @@
 import { ByteWriter } from '@quarry/content';
 import { parseMessage, readList, readText } from './message.ts';
-import { protocolLimits } from './protocol-limits.ts';
+import { protocolLimits } from './protocols.ts';
 
 /** An address that accepts bulk connections. */
 export interface BulkPlace {

@@ -1,11 +1,11 @@
 import { ByteWriter, idBytes, packIdFrom } from '@quarry/content';
 import type { PackId } from '@quarry/content';
 import { parseMessage, readList } from './message.ts';
-import { protocolLimits } from './protocol-limits.ts';
+import { protocolLimits } from './protocols.ts';
 import { readAskedPacks, writeAskedPacks } from './piece-messages.ts';
 import type { AskedPack } from './piece-messages.ts';
-import type { PackHave } from './haves-message.ts';
 import { writePackHaves, readPackHaves } from './haves-message.ts';
+import type { PackHave } from './haves-message.ts';
 
 /** Asks which chunks of these packs a node has. The answer omits packs of which it has nothing. */
 export function encodeGetHaves(packs: readonly PackId[]): Uint8Array {
@@ -67,12 +67,7 @@ export function decodeHavesAnswer(bytes: Uint8Array): HavesAnswer {
 }
 
 /** Asks a node what it needs, and what it has of these packs. Sent by a seeder that wants to stop. */
-export function encodeGetNeeds(packs: readonly PackId[]): Uint8Array {
-  const writer = new ByteWriter(8 + packs.length * 32);
-  writer.varint(packs.length);
-  for (const pack of packs) writer.raw(idBytes(pack));
-  return writer.finish();
-}
+export const encodeGetNeeds: typeof encodeGetHaves = encodeGetHaves;
 
 export function decodeGetNeeds(bytes: Uint8Array): PackId[] {
   const { maxNeedsPacks } = protocolLimits;

@@ -1,9 +1,9 @@
 import { ByteWriter, idBytes, packIdFrom } from '@quarry/content';
 import type { ByteReader, PackId } from '@quarry/content';
-import { parseMessage, readList } from './message.ts';
+import { parseMessage, readList, readVersion } from './message.ts';
 import { readPieceSet, writePieceSet } from './piece-set.ts';
 import type { PieceSet } from './piece-set.ts';
-import { protocolLimits } from './protocol-limits.ts';
+import { protocolLimits } from './protocols.ts';
 
 /** All chunks that a member has of one pack. */
 export interface PackHave {
@@ -50,8 +50,7 @@ export function encodeHavesMessage(message: HavesMessage): Uint8Array {
 export function decodeHavesMessage(bytes: Uint8Array): HavesMessage {
   const { maxHavesBytes, maxHavesPacks, maxWants } = protocolLimits;
   return parseMessage('haves message', bytes, maxHavesBytes, (reader) => {
-    const version = reader.u8();
-    if (version !== VERSION) throw reader.malformed(`has the unknown version ${version}`);
+    readVersion(reader, VERSION);
     const flags = reader.u8();
     if ((flags & ~HAS_WANTS) !== 0) throw reader.malformed('has unknown flags');
     const sequence = reader.varint();

@@ -10,7 +10,7 @@ import {
 } from '@quarry/content';
 import type { ImageRecord, Manifest, ManifestId } from '@quarry/content';
 import { parseMessage, readText } from './message.ts';
-import { protocolLimits } from './protocol-limits.ts';
+import { protocolLimits } from './protocols.ts';
 
 /** Asks a node to fetch and keep an image, or how far it is with that. */
 export type HoldMessage =

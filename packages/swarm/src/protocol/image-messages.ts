@@ -9,9 +9,9 @@ import {
   encodeTicket,
 } from '@quarry/content';
 import type { ByteReader, ImageLocator, ImageRecord, Ticket } from '@quarry/content';
-import { parseMessage, readList, readPeerId } from './message.ts';
-import { protocolLimits } from './protocol-limits.ts';
 import type { PeerId } from '../ports/network.ts';
+import { parseMessage, readList, readPeerId, readVersion } from './message.ts';
+import { protocolLimits } from './protocols.ts';
 
 /** An announcement about an image. The locator only identifies it for nodes that know its key. */
 export type ImageNews =
@@ -36,8 +36,7 @@ export function encodeImagesMessage(news: readonly ImageNews[]): Uint8Array {
 export function decodeImagesMessage(bytes: Uint8Array): ImageNews[] {
   const { maxImagesNews, maxImagesBytes } = protocolLimits;
   return parseMessage('images message', bytes, maxImagesBytes, (reader) => {
-    const version = reader.u8();
-    if (version !== VERSION) throw reader.malformed(`has the unknown version ${version}`);
+    readVersion(reader, VERSION);
     return readList(reader, 'images', { max: maxImagesNews, itemBytes: MIN_ENTRY_BYTES }, () => readImageNews(reader));
   });
 }

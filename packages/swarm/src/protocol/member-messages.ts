@@ -1,10 +1,10 @@
+import { hash } from 'node:crypto';
 import { ByteWriter } from '@quarry/content';
 import type { ByteReader } from '@quarry/content';
-import { hash } from 'node:crypto';
 import type { PeerId } from '../ports/network.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
-import { parseMessage, readList, readPeerId, readText } from './message.ts';
-import { protocolLimits } from './protocol-limits.ts';
+import { parseMessage, readList, readPeerId, readText, readVersion } from './message.ts';
+import { protocolLimits } from './protocols.ts';
 
 /** The announcement of a member, in gossip (topic `members`) and in a hello. */
 export interface MemberRecord {
@@ -49,8 +49,7 @@ export function decodeMemberRecord(bytes: Uint8Array): MemberRecord {
 
 function readMemberRecord(reader: ByteReader): MemberRecord {
   const { maxZoneBytes, maxAddresses, maxAddressBytes, maxTtlMs } = protocolLimits;
-  const version = reader.u8();
-  if (version !== VERSION) throw reader.malformed(`has the unknown version ${version}`);
+  readVersion(reader, VERSION);
   const role = ROLES[reader.u8()];
   if (role === undefined) throw reader.malformed('has an unknown role');
   const peer = readPeerId(reader);
@@ -214,8 +213,7 @@ export function encodeSuspicion({ peer, sequence }: Suspicion): Uint8Array {
 
 export function decodeSuspicion(bytes: Uint8Array): Suspicion {
   return parseMessage('suspicion', bytes, MAX_SUSPICION_BYTES, (reader) => {
-    const version = reader.u8();
-    if (version !== VERSION) throw reader.malformed(`has the unknown version ${version}`);
+    readVersion(reader, VERSION);
     return { peer: readPeerId(reader), sequence: reader.varint() };
   });
 }

@@ -2,7 +2,7 @@ import { ByteReader } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 import type { GossipVerdict, Network, PeerId } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
-import { protocolLimits } from './protocol-limits.ts';
+import { protocolLimits } from './protocols.ts';
 
 /** Size of a proof that the asker knows a secret. */
 export const PROOF_BYTES = 32;
@@ -90,4 +90,10 @@ export function readList<T>(
   const items: T[] = [];
   for (let i = 0; i < count; i += 1) items.push(readItem());
   return items;
+}
+
+/** Reads the first byte of a message that has a version. */
+export function readVersion(reader: ByteReader, known: number): void {
+  const version = reader.u8();
+  if (version !== known) throw reader.malformed(`has the unknown version ${version}`);
 }

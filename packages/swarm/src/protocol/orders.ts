@@ -2,8 +2,8 @@ import { ByteWriter, isSignedBy } from '@quarry/content';
 import type { ByteReader, Signer } from '@quarry/content';
 import type { PeerId } from '../ports/network.ts';
 import type { OriginBudget } from './origin-budget.ts';
-import { parseMessage, readList, readPeerId, readText } from './message.ts';
-import { protocolLimits } from './protocol-limits.ts';
+import { parseMessage, readList, readPeerId, readText, readVersion } from './message.ts';
+import { protocolLimits } from './protocols.ts';
 
 /** A setting that an operator changes for the whole cluster. */
 export type OrderWord =
@@ -111,8 +111,7 @@ function writeStatement(writer: ByteWriter, { word, issuedAtMs, issuer }: Omit<O
 }
 
 function readOrder(reader: ByteReader): Order {
-  const version = reader.u8();
-  if (version !== VERSION) throw reader.malformed(`has the unknown version ${version}`);
+  readVersion(reader, VERSION);
   const number = reader.u8();
   const kind = KINDS[number];
   if (kind === undefined) throw reader.malformed(`is of the unknown kind ${number}`);

@@ -1,7 +1,7 @@
 import { ByteWriter } from '@quarry/content';
 import type { ByteReader } from '@quarry/content';
 import { parseMessage } from './message.ts';
-import { protocolLimits } from './protocol-limits.ts';
+import { protocolLimits } from './protocols.ts';
 
 /** The limit of the whole cluster on reads from the origin, or a part of it. Infinity: no limit. */
 export interface OriginBudget {

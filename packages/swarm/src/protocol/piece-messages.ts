@@ -1,8 +1,8 @@
 import { ByteWriter, idBytes, packIdFrom } from '@quarry/content';
 import type { Encoding, PackId, ByteReader } from '@quarry/content';
-import { parseMessage, PROOF_BYTES, readList, readPeerId } from './message.ts';
-import { protocolLimits } from './protocol-limits.ts';
 import type { PeerId } from '../ports/network.ts';
+import { parseMessage, PROOF_BYTES, readList, readPeerId } from './message.ts';
+import { protocolLimits } from './protocols.ts';
 import { readPackHaves, writePackHaves } from './haves-message.ts';
 import type { PackHave } from './haves-message.ts';
 import { readPieceSet, writePieceSet } from './piece-set.ts';

@@ -2,7 +2,7 @@ import { ByteWriter, idBytes, imageLocatorFrom, limits, locatorBytes, packIdFrom
 import type { FinishedPack, ImageLocator } from '@quarry/content';
 import type { PeerId } from '../ports/network.ts';
 import { parseMessage, PROOF_BYTES, readList, readPeerId, readText } from './message.ts';
-import { protocolLimits } from './protocol-limits.ts';
+import { protocolLimits } from './protocols.ts';
 
 /** A question about the one node that reads an image from its origin. */
 export type ReaderAsk =

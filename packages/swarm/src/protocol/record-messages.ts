@@ -2,7 +2,7 @@ import { ByteWriter, limits, decodeImageRecord, encodeImageRecord, imageRef } fr
 import type { ImageRecord, ImageRef } from '@quarry/content';
 import type { PeerId } from '../ports/network.ts';
 import { parseMessage, PROOF_BYTES, readList, readPeerId } from './message.ts';
-import { protocolLimits } from './protocol-limits.ts';
+import { protocolLimits } from './protocols.ts';
 
 /** A request for a manifest or a descriptor. The id is its hash, so the answer can be verified. */
 export interface GetBlob {

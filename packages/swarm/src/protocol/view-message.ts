@@ -1,6 +1,6 @@
 import { ByteWriter } from '@quarry/content';
 import { parseMessage, readText } from './message.ts';
-import { protocolLimits } from './protocol-limits.ts';
+import { protocolLimits } from './protocols.ts';
 
 /** Requests information from a member: the name of a view, and a query. */
 export interface ViewAsk {

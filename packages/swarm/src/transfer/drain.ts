@@ -1,15 +1,15 @@
 import type { PackId, PackStore } from '@quarry/content';
-import type { Clock, Logger, Random } from '@quarry/runtime';
-import type { Network, PeerId } from '../ports/network.ts';
+import type { PeerId } from '../ports/network.ts';
 import { decodeNeedsAnswer, encodeGetNeeds } from '../protocol/get-haves.ts';
 import { masksFrom } from '../protocol/piece-set.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import type { AskEntry } from '../scheduler/fetch-events.ts';
 import { createLeaveWatch } from '../scheduler/leave-watch.ts';
 import type { LeaveOptions, LeaveVerdict, Sample } from '../scheduler/leave-watch.ts';
 import { masksOf, shapeFor } from '../scheduler/piece-masks.ts';
-import { SwarmError } from '../swarm-error.ts';
+import { within } from '../network/deadlines.ts';
+import { isBadMessage } from '../swarm-error.ts';
+import type { BaseDeps } from '../scope.ts';
 import type { HolderChecks } from './judge-answer.ts';
 
 /** Why a seeder is still here. */
@@ -37,13 +37,9 @@ export interface Drain {
 }
 
 export function createDrain(
-  deps: {
-    readonly network: Network;
+  deps: BaseDeps & {
     readonly store: PackStore;
-    readonly clock: Clock;
-    readonly random: Random;
     readonly checks: Pick<HolderChecks, 'isHeld'>;
-    readonly logger: Logger;
     /** Connected nodes. */
     readonly nodes: () => readonly PeerId[];
     readonly ban: (peer: PeerId, reason: string) => void;
@@ -71,7 +67,7 @@ export function createDrain(
       const request = encodeGetNeeds(packs.slice(0, maxNeedsPacks));
       return entriesFrom(await network.request(node, protocols.needs, request, { signal, maxBytes }));
     } catch (error) {
-      if (error instanceof SwarmError && error.code === 'SWARM_BAD_MESSAGE') deps.ban(node, error.message);
+      if (isBadMessage(error)) deps.ban(node, error.message);
       return undefined;
     }
   };
@@ -133,14 +129,4 @@ export function createDrain(
     },
     status: () => status,
   };
-}
-
-/** Resolves when the work is done, or time is over. */
-async function within(clock: Clock, ms: number, work: Promise<unknown>): Promise<void> {
-  let cancel = (): void => {};
-  const late = new Promise<void>((resolve) => {
-    cancel = clock.after(Math.max(0, ms), resolve);
-  });
-  await Promise.race([work, late]);
-  cancel();
 }

@@ -5,10 +5,11 @@ import type { PeerId } from '../ports/network.ts';
 import { decodeBlobAnswer, encodeGetBlob } from '../protocol/record-messages.ts';
 import type { BlobAnswer } from '../protocol/record-messages.ts';
 import { askPeer, firstOf, isReachable, peersOf } from '../membership/lookup.ts';
-import type { LookupDeps } from '../membership/lookup.ts';
+import type { LookupDeps, LookupWaiting } from '../membership/lookup.ts';
 import type { KeptTicket } from '../images/tickets.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocols } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';
+import { within } from '../network/deadlines.ts';
 
 /** Number of nodes asked at once if no holder is known. */
 const BREADTH = 4;
@@ -87,9 +88,7 @@ async function askInTurn<T>(
 ): Promise<{ readonly value: T } | undefined> {
   if (peer === undefined) return undefined;
   const asked = ask(peer).then((found) => (found && 'value' in found ? found : undefined));
-  const silence = Promise.withResolvers<undefined>();
-  const cancel = deps.clock.after(NEXT_PEER_MS, () => silence.resolve(undefined));
-  const early = await Promise.race([asked, silence.promise]).finally(cancel);
+  const early = await within(deps.clock, NEXT_PEER_MS, asked);
   if (early) return early;
   return firstOf([asked, askInTurn(deps, others, ask)]);
 }
@@ -120,7 +119,7 @@ export interface BlobFinderDeps {
   /** The peers that have announced a part of the pack. */
   readonly holders: (pack: PackId) => readonly PeerId[];
   /** Joins the caller's signal with that of the swarm's end. */
-  readonly waiting: (signal: AbortSignal | undefined) => { readonly timeoutMs: number; readonly signal: AbortSignal };
+  readonly waiting: (signal: AbortSignal | undefined) => LookupWaiting;
 }
 
 export interface BlobFinder {

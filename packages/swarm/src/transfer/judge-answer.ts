@@ -5,7 +5,7 @@ import type { Clock } from '@quarry/runtime';
 import { fullMask } from '../scheduler/piece-masks.ts';
 import { SwarmError } from '../swarm-error.ts';
 import type { PeerId, Network } from '../ports/network.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocols } from '../protocol/protocols.ts';
 import { decodePieceAnswer, encodeGetPiece } from '../protocol/piece-messages.ts';
 import type { Sample } from '../scheduler/leave-watch.ts';
 

@@ -1,6 +1,6 @@
 import type { PackDescriptor, PackId } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
-import type { Clock, Logger, Random } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
 import type { HaveNews } from '../inventory/have-table.ts';
 import type { Inventory } from '../inventory/inventory.ts';
 import type { Membership } from '../membership/membership.ts';
@@ -8,19 +8,16 @@ import { isSameZone } from '../membership/neighbours.ts';
 import type { PeerId } from '../ports/network.ts';
 import type { KnownOfPack, PackChange, Role } from '../scheduler/fetch-events.ts';
 import { announceMs } from '../inventory/gossip-reports.ts';
+import type { Scope } from '../scope.ts';
+import { peersOf } from '../membership/lookup.ts';
 import type { Fetcher } from './fetcher.ts';
 
-export interface PeerNewsDeps {
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
+export interface PeerNewsDeps extends Scope {
   readonly membership: Membership;
   readonly inventory: () => Inventory;
   readonly fetcher: () => Fetcher;
   readonly isBanned: (peer: PeerId) => boolean;
   readonly startedAtMs: () => number | undefined;
-  /** Aborts when the swarm closes. */
-  readonly signal: AbortSignal;
 }
 
 /**
@@ -30,19 +27,17 @@ export interface PeerNewsDeps {
 export interface PeerNews {
   ready(peer: PeerId, role: Role): void;
   lost(peer: PeerId): void;
-  /** Members came, went, or say something else of themselves. */
+  /** Members joined, left, or changed their records. */
   membersChanged(): void;
   /** A peer reported changes of these packs. */
   haves(peer: PeerId, news: readonly HaveNews[]): void;
-  wanters(pack: PackId): void;
+  /** Other nodes want this pack now. Undefined: any pack may be affected. */
+  wanters(pack?: PackId): void;
   knownOf(descriptor: PackDescriptor): KnownOfPack;
   /** Connects to a member that shows the piece. */
   seek(pack: PackId, piece: number): void;
   /** Call this now and then: peers that were unreachable are tried again, and a node that has settled is announced. */
   refresh(): void;
-  stop(): void;
-  /** Connected peers that are no seeders. */
-  nodes(): PeerId[];
 }
 
 /** An unreachable node does not count as a holder for this time. */
@@ -51,16 +46,13 @@ const UNREACHABLE_MS = 60_000;
 export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: string }): PeerNews {
   const { clock, random, logger, membership, inventory, fetcher } = deps;
   const unreachableUntilMs = new Map<PeerId, number>();
-  const staleElsewhere = new Set<PackId>();
-  let cancelElsewhere = (): void => {};
+  const census = createCensus(deps);
   let isZoned = false;
-  let wasSettled = false;
 
-  const nodes = (): PeerId[] => [...membership.ready()].filter(([, role]) => role === 'node').map(([peer]) => peer);
-  /** Where all nodes are of one zone, zones say nothing. */
+  /** Zones only count if there are several. */
   const isNear = (peer: PeerId): boolean =>
     membership.isZoned && isSameZone(options.zone, membership.find(peer)?.record.zone);
-  /** Zone mates that fetch the pack, but for those that were lost: they bring nothing into the zone. */
+  /** Reachable nodes of this zone that fetch the pack. */
   const nearWanters = (pack: PackId): PeerId[] =>
     membership.isZoned
       ? [...inventory().seekers(pack)].filter((peer) => isNear(peer) && !unreachableUntilMs.has(peer))
@@ -72,6 +64,8 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
     membership.find(peer)?.record.role === 'node' &&
     (unreachableUntilMs.get(peer) ?? 0) <= clock.now();
 
+  const tellJoined = (peer: PeerId, role: Role) =>
+    fetcher().dispatch({ kind: 'peerJoined', peer, role, isNear: isNear(peer) });
   const tellHaves = (peer: PeerId, pack: PackId): void => {
     const descriptor = fetcher().wants(pack);
     if (!descriptor) return;
@@ -80,53 +74,32 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
       fetcher().dispatch({ kind: 'peerHas', peer, pack, masks });
     } else tellElsewhereSoon(pack);
   };
-  const tellWanters = (pack: PackId): void => {
-    if (!fetcher().wants(pack)) return;
-    fetcher().dispatch({ kind: 'wanters', pack, members: inventory().wanters(pack), near: nearWanters(pack) });
+  const tellWanters = (only?: PackId): void => {
+    for (const pack of only === undefined ? fetcher().wanted() : [only]) {
+      if (!fetcher().wants(pack)) continue;
+      fetcher().dispatch({ kind: 'wanters', pack, members: inventory().wanters(pack), near: nearWanters(pack) });
+    }
   };
   const tellElsewhere = (pack: PackId): void => {
     const descriptor = fetcher().wants(pack);
     if (descriptor)
       fetcher().dispatch({ kind: 'elsewhere', pack, masks: inventory().shownBy(descriptor, isElsewhere) });
   };
-  /** It walks all holders of the pack, and they speak often. */
-  const tellElsewhereSoon = (pack: PackId): void => {
-    if (staleElsewhere.size === 0) {
-      cancelElsewhere = clock.after(announceMs(0), () => {
-        const packs = [...staleElsewhere];
-        staleElsewhere.clear();
-        for (const stale of packs) tellElsewhere(stale);
-      });
-    }
-    staleElsewhere.add(pack);
-  };
-  const tellMembers = (): void => {
-    const members = [...membership.all()].flatMap(({ record }) => (record.role === 'node' ? [record.peer] : []));
-    const newsMs = announceMs(members.length + 1);
-    wasSettled = clock.now() - (deps.startedAtMs() ?? Infinity) >= membership.settledMs;
-    fetcher().dispatch({ kind: 'members', members, newsMs, isSettled: wasSettled });
-  };
-  const tellSeeders = (): void => {
-    let count = 0;
-    for (const { record } of membership.all()) if (record.role === 'seeder') count += 1;
-    fetcher().dispatch({ kind: 'seeders', count });
-  };
-  /** The first member of a second zone makes zone mates of those who are here, and the last one that goes strangers. */
+  /** Delayed, because it visits all holders of the pack, and they report often. */
+  const tellElsewhereSoon = batched(clock, announceMs(0), tellElsewhere);
+  /** `isNear` changes for all peers when the cluster gets a second zone, or loses it. */
   const tellZones = (): void => {
     if (isZoned === membership.isZoned) return;
     isZoned = membership.isZoned;
-    for (const [peer, role] of membership.ready()) {
-      fetcher().dispatch({ kind: 'peerJoined', peer, role, isNear: isNear(peer) });
-    }
-    for (const pack of fetcher().wanted()) tellWanters(pack);
+    for (const [peer, role] of membership.ready()) tellJoined(peer, role);
+    tellWanters();
   };
 
   return {
-    nodes,
     ready(peer, role) {
       unreachableUntilMs.delete(peer);
-      fetcher().dispatch({ kind: 'peerJoined', peer, role, isNear: isNear(peer) });
-      tellSeeders();
+      tellJoined(peer, role);
+      census.tellSeeders();
       if (role === 'seeder') return;
       for (const pack of fetcher().wanted()) {
         tellHaves(peer, pack);
@@ -140,8 +113,8 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
       fetcher().dispatch({ kind: 'peerLeft', peer });
     },
     membersChanged() {
-      tellMembers();
-      tellSeeders();
+      census.tellMembers();
+      census.tellSeeders();
       tellZones();
     },
     haves(peer, news) {
@@ -158,7 +131,7 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
     },
     wanters: tellWanters,
     knownOf: (descriptor) => ({
-      shown: nodes().flatMap((peer) => {
+      shown: peersOf(membership, 'node').flatMap((peer) => {
         const masks = inventory().shown(peer, descriptor);
         return masks ? [{ peer, masks }] : [];
       }),
@@ -168,21 +141,52 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
     }),
     seek(pack, piece) {
       const descriptor = fetcher().wants(pack);
-      const shows = inventory()
-        .holders(pack)
-        .filter((peer) => isElsewhere(peer) && descriptor && (inventory().shown(peer, descriptor)?.[piece] ?? 0) !== 0);
-      const [peer] = shuffled(shows, random);
+      const hasPiece = (peer: PeerId) => descriptor && (inventory().shown(peer, descriptor)?.[piece] ?? 0) !== 0;
+      const [peer] = shuffled(inventory().holders(pack).filter(isElsewhere).filter(hasPiece), random);
       if (peer === undefined) return tellElsewhere(pack);
-      membership.connect(peer, { signal: deps.signal }).catch((error: unknown) => {
+      membership.connect(peer, { signal: deps.closing }).catch((error: unknown) => {
         logger.debug('cannot reach a holder', { peer, pack, error: String(error) });
         unreachableUntilMs.set(peer, clock.now() + UNREACHABLE_MS);
-        if (!deps.signal.aborted) for (const wanted of fetcher().wanted()) tellElsewhereSoon(wanted);
+        if (!deps.closing.aborted) for (const wanted of fetcher().wanted()) tellElsewhereSoon(wanted);
       });
     },
     refresh() {
       for (const [peer, untilMs] of unreachableUntilMs) if (untilMs <= clock.now()) unreachableUntilMs.delete(peer);
-      if (!wasSettled) tellMembers();
+      census.refresh();
     },
-    stop: () => cancelElsewhere(),
+  };
+}
+
+/** Reports the nodes and the number of seeders of the whole cluster to the fetcher. */
+function createCensus({ clock, membership, fetcher, startedAtMs }: PeerNewsDeps) {
+  let wasSettled = false;
+  const tellMembers = (): void => {
+    const members = [...membership.all()].flatMap(({ record }) => (record.role === 'node' ? [record.peer] : []));
+    const newsMs = announceMs(members.length + 1);
+    wasSettled = clock.now() - (startedAtMs() ?? Infinity) >= membership.settledMs;
+    fetcher().dispatch({ kind: 'members', members, newsMs, isSettled: wasSettled });
+  };
+  const tellSeeders = (): void => {
+    let count = 0;
+    for (const { record } of membership.all()) if (record.role === 'seeder') count += 1;
+    fetcher().dispatch({ kind: 'seeders', count });
+  };
+  const refresh = (): void => {
+    if (!wasSettled) tellMembers();
+  };
+  return { tellMembers, tellSeeders, refresh };
+}
+
+/** Collects packs for `delayMs`, and then calls `work` once for each. */
+function batched(clock: Clock, delayMs: number, work: (pack: PackId) => void): (pack: PackId) => void {
+  const waiting = new Set<PackId>();
+  const flush = (): void => {
+    const packs = [...waiting];
+    waiting.clear();
+    for (const pack of packs) work(pack);
+  };
+  return (pack) => {
+    if (waiting.size === 0) clock.after(delayMs, flush);
+    waiting.add(pack);
   };
 }

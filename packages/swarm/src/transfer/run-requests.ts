@@ -11,8 +11,7 @@ import {
 } from '../protocol/piece-messages.ts';
 import type { AskAnswer, AskedPack } from '../protocol/piece-messages.ts';
 import { masksFrom, pieceSetOf } from '../protocol/piece-set.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import type { FetchAction, FetchEvent } from '../scheduler/fetch-events.ts';
 import { fullMask } from '../scheduler/piece-masks.ts';
 import { SwarmError } from '../swarm-error.ts';

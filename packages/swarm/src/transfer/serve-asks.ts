@@ -12,18 +12,17 @@ import {
 } from '../protocol/piece-messages.ts';
 import type { PackHave } from '../protocol/haves-message.ts';
 import { emptyPieceSet, isEmptyPieceSet, masksFrom, pieceSetOf } from '../protocol/piece-set.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import type { LedgerAction, LedgerEvent, LedgerStatus } from '../scheduler/ledger-events.ts';
 import type { SeederLedger } from '../scheduler/seeder-ledger.ts';
 import { SwarmError } from '../swarm-error.ts';
+import type { PackMasks } from '../scheduler/fetch-events.ts';
 import type { HolderChecks } from './judge-answer.ts';
 import { readForSending } from './read-for-sending.ts';
 import type { OutgoingPiece } from './read-for-sending.ts';
 import { pieceAnswer, handlePieces } from './serve-pieces.ts';
 import type { ServeDeps } from './serve-pieces.ts';
 import { OfferedPacks } from './offered-packs.ts';
-import type { PackMasks } from '../scheduler/fetch-events.ts';
 
 export interface AskServer {
   /** The peer disconnected. Its pieces may be given to others. */

@@ -6,12 +6,12 @@ import type { Answer, PeerId, Request, Network } from '../ports/network.ts';
 import type { ManifestRights } from '../images/tickets.ts';
 import { decodeGetBlob, encodeBlobHead, encodeBlobRefusal, GET_BLOB_BYTES } from '../protocol/record-messages.ts';
 import type { GetBlob } from '../protocol/record-messages.ts';
-import { protocols } from '../protocol/protocol-names.ts';
-import { protocolLimits } from '../protocol/protocol-limits.ts';
+import { protocols, protocolLimits } from '../protocol/protocols.ts';
 import type { AskedPack } from '../protocol/piece-messages.ts';
 import { decodeGetNeeds, encodeNeedsAnswer } from '../protocol/get-haves.ts';
 import { emptyPieceSet, isEmptyPieceSet, pieceSetOf } from '../protocol/piece-set.ts';
 import { masksOf, shapeFor } from '../scheduler/piece-masks.ts';
+import { setRecent } from '../peer-limits.ts';
 import type { ServeDeps } from './serve-pieces.ts';
 import type { FetcherNeed } from './running-fetches.ts';
 
@@ -39,10 +39,7 @@ export function serveBlobs(
 
   const othersToAsk = (id: string, peer: PeerId): PeerId[] => {
     const known = askers.get(id) ?? [];
-    if (known.length === 0 && askers.size >= MAX_REMEMBERED)
-      for (const oldest of [...askers.keys()].slice(0, 1)) askers.delete(oldest);
-    askers.delete(id);
-    askers.set(id, [...known.filter((other) => other !== peer), peer].slice(-MAX_ASKERS));
+    setRecent(askers, id, [...known.filter((other) => other !== peer), peer].slice(-MAX_ASKERS), MAX_REMEMBERED);
     const others = known.filter((other) => other !== peer && deps.isConnected(other));
     return others.length < options.blobGives ? [] : shuffled(others, deps.random).slice(0, NAMED_PEERS);
   };

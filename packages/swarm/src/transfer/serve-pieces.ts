@@ -1,7 +1,7 @@
 import type { Clock } from '@quarry/runtime';
 import type { Answer, Network, Request } from '../ports/network.ts';
 import { decodeGetPiece, encodePieceHead, GET_PIECE_BYTES, encodePieceRefusal } from '../protocol/piece-messages.ts';
-import { protocols } from '../protocol/protocol-names.ts';
+import { protocols } from '../protocol/protocols.ts';
 import { fullMask } from '../scheduler/piece-masks.ts';
 import type { LinkPace } from '../scheduler/link-pace.ts';
 import type { SenderSlots } from '../scheduler/sender-slots.ts';

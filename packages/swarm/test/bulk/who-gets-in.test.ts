@@ -10,7 +10,7 @@ import type { BulkNetwork } from '../../src/bulk/create-bulk-network.ts';
 import { TICKET_MARK } from '../../src/bulk/bulk-connect.ts';
 import { encodeBulkOffer } from '../../src/protocol/bulk-offer.ts';
 import type { BulkOffer } from '../../src/protocol/bulk-offer.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 import { bytes, disconnected, newClusterKey, startBulkNode, startNode, text, until } from '../network/nodes.ts';
 import { askForBulk, openBulk, startRawNode } from '../network/raw-node.ts';
 import type { RawNode } from '../network/raw-node.ts';

@@ -20,7 +20,7 @@ import {
   encodeListRecords,
 } from '../../src/protocol/record-messages.ts';
 import { decodeTicketAnswer, encodeGetTicket } from '../../src/protocol/image-messages.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 import { createPrivateWorld, imageOf, project, publicImageOf, signerOf } from './private-world.ts';
 import type { MemberNode, PrivateWorld, TestImage } from './private-world.ts';
 

@@ -3,7 +3,7 @@ import { afterEach, describe, expect, test } from 'vitest';
 import type { HoldRequest } from '../../src/images/holding.ts';
 import { decodeHoldReply, encodeHoldMessage } from '../../src/protocol/hold-messages.ts';
 import type { HoldState } from '../../src/protocol/hold-messages.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 import { createPrivateWorld, imageOf, recordOf } from './private-world.ts';
 import type { MemberNode, PrivateWorld } from './private-world.ts';
 

@@ -5,7 +5,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { chooseReader, rankDeciders } from '../../src/images/reader-choice.ts';
 import type { ChosenSwarmOptions } from '../../src/options.ts';
 import type { PeerId } from '../../src/ports/network.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 import { decodeReaderAnswer, encodeReaderAnswer, encodeReaderAsk } from '../../src/protocol/reader-messages.ts';
 import type { ReaderAnswer } from '../../src/protocol/reader-messages.ts';
 import { fill, makePack } from '../swarm/memory-world.ts';

@@ -3,7 +3,7 @@ import { imageLocator, signTicket } from '@quarry/content';
 import { afterEach, describe, expect, test } from 'vitest';
 import type { PeerId } from '../../src/ports/network.ts';
 import { decodeTicketAnswer, encodeTicketAnswer, encodeImagesMessage } from '../../src/protocol/image-messages.ts';
-import { protocols, topics } from '../../src/protocol/protocol-names.ts';
+import { protocols, topics } from '../../src/protocol/protocols.ts';
 import { createPrivateWorld, imageOf, project, publicImageOf, recordOf, signerOf } from './private-world.ts';
 import type { MemberNode, PrivateWorld } from './private-world.ts';
 

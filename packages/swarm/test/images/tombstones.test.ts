@@ -12,8 +12,7 @@ import { afterEach, describe, expect, test } from 'vitest';
 import type { ChosenSwarmOptions } from '../../src/options.ts';
 import { decodeTicketAnswer, encodeGetTicket, encodeImagesMessage } from '../../src/protocol/image-messages.ts';
 import type { ImageNews } from '../../src/protocol/image-messages.ts';
-import { protocolLimits } from '../../src/protocol/protocol-limits.ts';
-import { protocols, topics } from '../../src/protocol/protocol-names.ts';
+import { protocolLimits, protocols, topics } from '../../src/protocol/protocols.ts';
 import { createPrivateWorld, imageOf, publicImageOf, recordOf } from './private-world.ts';
 import type { MemberNode, PrivateWorld } from './private-world.ts';
 

@@ -9,7 +9,7 @@ import type { MemoryNetwork } from '../memory/memory-network.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 import { decodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import { encodeHavesExchange } from '../../src/protocol/get-haves.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 
 const [P, Q] = [1, 2].map((byte) => packIdFrom(new Uint8Array(32).fill(byte))) as [PackId, PackId];
 const within = (ms: number) => ({ fewMs: ms, allMs: ms });
@@ -30,6 +30,7 @@ let a: Node;
 let b: Node;
 
 beforeEach(async () => {
+  const closing = new AbortController();
   const hub = createMemoryHub({ clock, random: createSeededRandom(1) });
   const join = (name: string): Node => {
     const network = hub.join(name as PeerId, {});
@@ -40,6 +41,7 @@ beforeEach(async () => {
         network,
         clock,
         random: createSeededRandom(2),
+        closing: closing.signal,
         read: () => set,
         nextSequence: () => (sequence += 1),
         onListeners: () => {},
@@ -63,7 +65,7 @@ beforeEach(async () => {
   await Promise.all([a.network.dial(b.network.peerId, []), clock.advance(100)]);
   a.teller.subscribe(b.network.peerId, [P, Q]);
   b.teller.subscribe(a.network.peerId, [P, Q]);
-  return () => [a, b].forEach(({ teller }) => teller.stop());
+  return () => closing.abort();
 });
 
 test('who is told answers with its own news, and need not tell them', async () => {

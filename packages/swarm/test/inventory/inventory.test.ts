@@ -8,7 +8,7 @@ import { decodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import type { HavesMessage } from '../../src/protocol/haves-message.ts';
 import { emptyPieceSet } from '../../src/protocol/piece-set.ts';
 import type { PieceSet } from '../../src/protocol/piece-set.ts';
-import { protocolLimits } from '../../src/protocol/protocol-limits.ts';
+import { protocolLimits } from '../../src/protocol/protocols.ts';
 
 const packNo = (n: number): PackId => packIdFrom(new Uint8Array(32).fill(n & 255).fill(n >> 8, 0, 1));
 const [P, Q] = [packNo(1), packNo(2)];

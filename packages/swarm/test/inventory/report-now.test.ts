@@ -5,9 +5,10 @@ import { createInventory } from '../../src/inventory/inventory.ts';
 import { createMemoryHub } from '../memory/memory-network.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 import { decodeHavesMessage } from '../../src/protocol/haves-message.ts';
-import { topics } from '../../src/protocol/protocol-names.ts';
+import { topics } from '../../src/protocol/protocols.ts';
 import { createLinkPace } from '../../src/scheduler/link-pace.ts';
 import { fill, makePack } from '../swarm/memory-world.ts';
+import { createScope } from '../../src/scope.ts';
 
 test('who is not connected hears of what has changed when it is told to tell, not of each piece', async () => {
   const clock = createVirtualClock();
@@ -22,13 +23,11 @@ test('who is not connected hears of what has changed when it is told to tell, no
   await Promise.all([own.dial(other.peerId, []), clock.advance(100)]);
   const made = makePack(64, 1);
   const store = createMemoryPackStore();
+  const closing = new AbortController();
   const inventory = createInventory(
     {
-      network: own,
+      ...createScope({ network: own, clock, random, logger: silentLogger }, closing.signal),
       store,
-      clock,
-      random,
-      logger: silentLogger,
       members: () => 3, // one of them is not connected
       pace: createLinkPace(),
       holders: () => 0,
@@ -49,5 +48,5 @@ test('who is not connected hears of what has changed when it is told to tell, no
   inventory.reportNow();
   await clock.advance(100);
   expect(heard).toEqual([[made.descriptor.id]]);
-  inventory.stop();
+  closing.abort();
 });

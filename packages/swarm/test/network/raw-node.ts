@@ -1,4 +1,8 @@
 // A member that holds the cluster key and keeps no other rule: for what an honest node never sends.
+import { once } from 'node:events';
+import { connect as connectTcp, createServer as createTcpServer } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
+import { connect as connectTls, createServer as createTlsServer } from 'node:tls';
 import { noise } from '@chainsafe/libp2p-noise';
 import { identify } from '@libp2p/identify';
 import type { Libp2p, PrivateKey, Stream } from '@libp2p/interface';
@@ -6,10 +10,6 @@ import { tcp } from '@libp2p/tcp';
 import { yamux } from '@libp2p/yamux';
 import { multiaddr } from '@multiformats/multiaddr';
 import { createLibp2p } from 'libp2p';
-import { once } from 'node:events';
-import { connect as connectTcp, createServer as createTcpServer } from 'node:net';
-import type { AddressInfo, Socket } from 'node:net';
-import { connect as connectTls, createServer as createTlsServer } from 'node:tls';
 import { onTestFinished } from 'vitest';
 import type { BulkMode } from '../../src/bulk/bulk-options.ts';
 import { TICKET_MARK } from '../../src/bulk/bulk-connect.ts';
@@ -19,7 +19,7 @@ import { peerIdOf } from '../../src/network/addresses.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 import { decodeBulkOffer, encodeBulkAsk, encodeBulkOffer } from '../../src/protocol/bulk-offer.ts';
 import type { BulkOffer } from '../../src/protocol/bulk-offer.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 
 export interface RawNode {
   readonly peerId: PeerId;

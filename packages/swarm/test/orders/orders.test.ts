@@ -7,7 +7,7 @@ import type { SwarmHandlers } from '../../src/options.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 import { encodeOrder, encodeOrders, signOrder } from '../../src/protocol/orders.ts';
 import type { OrderWord } from '../../src/protocol/orders.ts';
-import { protocols, topics } from '../../src/protocol/protocol-names.ts';
+import { protocols, topics } from '../../src/protocol/protocols.ts';
 
 let world: PrivateWorld;
 afterEach(() => world.close());

@@ -1,21 +1,20 @@
 // Compares the limits, names, numbers and examples of PROTOCOL.md with the code.
-import { ByteReader, ByteWriter, imageLocatorFrom, packIdFrom } from '@quarry/content';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { ByteReader, ByteWriter, imageLocatorFrom, packIdFrom } from '@quarry/content';
 import { expect, test } from 'vitest';
 import { budgetDefaults } from '../../src/budget/budget-events.ts';
 import { bulkDefaults, bulkProtocols } from '../../src/bulk/bulk-options.ts';
-import { memberRollDefaults } from '../../src/budget/grantor-choice.ts';
+import { VANISHED_MS } from '../../src/budget/grantor-choice.ts';
 import { PURSE_BURST_BYTES, PURSE_LATE_MS } from '../../src/budget/purse.ts';
-import { ANNOUNCE_MS } from '../../src/membership/self-announcer.ts';
+import { ANNOUNCE_MS } from '../../src/membership/liveness.ts';
 import { swarmDefaults } from '../../src/options.ts';
 import { decodeBulkOffer, encodeBulkOffer } from '../../src/protocol/bulk-offer.ts';
 import { decodeAsk, encodeAsk, decodeGetPiece, encodeGetPiece } from '../../src/protocol/piece-messages.ts';
 import { decodeImagesMessage, encodeImagesMessage } from '../../src/protocol/image-messages.ts';
 import { decodeMemberRecord, encodeMemberRecord } from '../../src/protocol/member-messages.ts';
 import { emptyPieceSet, readPieceSet, writePieceSet } from '../../src/protocol/piece-set.ts';
-import { protocolLimits } from '../../src/protocol/protocol-limits.ts';
-import { protocols, topics } from '../../src/protocol/protocol-names.ts';
+import { protocolLimits, protocols, topics } from '../../src/protocol/protocols.ts';
 import type { RegiveReason } from '../../src/scheduler/ledger-events.ts';
 import { createLinkPace } from '../../src/scheduler/link-pace.ts';
 import { pieceScore, textKey } from '../../src/scheduler/rendezvous.ts';
@@ -90,7 +89,7 @@ test('the page states the numbers of the origin budget as they are', () => {
     `has its turn of ${turnMs / 1000} s`,
     `has no share for ${joinMs / 1000} s`,
     `max(${idleMs / 1000} s, members × ${idleMsPerMember} ms)`,
-    `without a goodbye counts for ${memberRollDefaults.vanishedMs / 60_000} minutes more`,
+    `without a goodbye counts for ${VANISHED_MS / 60_000} minutes more`,
     `at most ${PURSE_BURST_BYTES / 1024} KiB, or ${PURSE_LATE_MS} ms of it`,
   ]) {
     expect(sentences).toContain(sentence);

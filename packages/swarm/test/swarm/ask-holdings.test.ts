@@ -1,6 +1,6 @@
 import { countChunks, createChunkSet } from '@quarry/content';
 import { afterEach, expect, test } from 'vitest';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 import { createMemoryWorld, makePack, wantAll, wantRun } from './memory-world.ts';
 import type { MemoryWorld, NodeChoice } from './memory-world.ts';
 

@@ -1,11 +1,11 @@
 // Pieces that are kept and sent as zstd frames: who gets them, what they save, and who lies with them.
+import { zstdCompressSync } from 'node:zlib';
 import { createPackDescriptor, digestOf, encodePiece, maskedBytes, publicDomain } from '@quarry/content';
 import type { FetchReport, PackStore, VerifiedPiece } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, describe, expect, test } from 'vitest';
-import { zstdCompressSync } from 'node:zlib';
 import { GIVEN_HEAD_BYTES } from '../../src/protocol/piece-messages.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 import { fullMask } from '../../src/scheduler/piece-masks.ts';
 import {
   CHUNK_BYTES,

@@ -4,7 +4,7 @@ import type { MemoryNetwork } from '../memory/memory-network.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 import { encodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import { encodeKnownMembers, encodeMemberRecord } from '../../src/protocol/member-messages.ts';
-import { protocols, topics } from '../../src/protocol/protocol-names.ts';
+import { protocols, topics } from '../../src/protocol/protocols.ts';
 import { createMemoryWorld } from './memory-world.ts';
 import type { MemoryWorld, TestNode } from './memory-world.ts';
 

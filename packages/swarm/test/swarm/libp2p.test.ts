@@ -12,7 +12,7 @@ import type { Libp2pNetwork } from '../../src/network/libp2p-network.ts';
 import type { NetworkOptions } from '../../src/network/network-options.ts';
 import type { ChosenSwarmOptions } from '../../src/options.ts';
 import { encodeGetPiece } from '../../src/protocol/piece-messages.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 import { startBulkNode, startNode, until } from '../network/nodes.ts';
 
 const CHUNK_BYTES = 64 * 1024;

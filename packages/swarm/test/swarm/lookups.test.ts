@@ -1,3 +1,4 @@
+import { generateKeyPairSync, sign } from 'node:crypto';
 import {
   createManifestBuilder,
   decodePackDescriptor,
@@ -10,10 +11,9 @@ import {
 } from '@quarry/content';
 import type { ImageRecord, Manifest, Signer } from '@quarry/content';
 import { createSeededRandom, silentLogger } from '@quarry/runtime';
-import { generateKeyPairSync, sign } from 'node:crypto';
 import { afterEach, describe, expect, test } from 'vitest';
 import { findBlob } from '../../src/transfer/find-blob.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 import { contentOf, createMemoryWorld, makePack, wantAll } from './memory-world.ts';
 import type { MemoryWorld, TestNode } from './memory-world.ts';
 

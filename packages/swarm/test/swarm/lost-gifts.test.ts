@@ -1,7 +1,7 @@
 // Pieces that a seeder gave to a node and that never arrived.
 import { afterEach, expect, test } from 'vitest';
 import { decodeAsk } from '../../src/protocol/piece-messages.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 import { createMemoryWorld, LINK_BYTES_PER_SECOND, makePack, wantAll } from './memory-world.ts';
 import type { MemoryWorld, TestNode } from './memory-world.ts';
 

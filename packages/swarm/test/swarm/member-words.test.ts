@@ -1,8 +1,8 @@
 import { afterEach, expect, test, vi } from 'vitest';
-import { ANNOUNCE_MS } from '../../src/membership/self-announcer.ts';
+import { ANNOUNCE_MS } from '../../src/membership/liveness.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 import { encodeMemberRecord, encodeSuspicion } from '../../src/protocol/member-messages.ts';
-import { topics } from '../../src/protocol/protocol-names.ts';
+import { topics } from '../../src/protocol/protocols.ts';
 import { createMemoryWorld } from './memory-world.ts';
 import type { MemoryWorld, TestNode } from './memory-world.ts';
 

@@ -19,7 +19,7 @@ import type { MemoryHub, MemoryHubOptions, MemoryNetwork, MemoryNodeOptions } fr
 import type { ChosenSwarmOptions, SwarmHandlers } from '../../src/options.ts';
 import type { TransferObserver } from '../../src/transfer/transfer-events.ts';
 import type { PeerId } from '../../src/ports/network.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 
 /**
  * Small, because the tests check which node gets which chunk, and not the amount of data. A piece is a 64th of a real

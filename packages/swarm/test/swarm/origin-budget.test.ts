@@ -6,7 +6,7 @@ import { GRANTOR_TURN_MS, rankGrantors } from '../../src/budget/grantor-choice.t
 import type { ChosenSwarmOptions } from '../../src/options.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 import { encodeBudgetAnswer } from '../../src/protocol/origin-budget.ts';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 import { CHUNK_BYTES, contentOf, createMemoryWorld, makePack, totalBytes, wantAll } from './memory-world.ts';
 import type { MemoryWorld, TestNode, TestPack } from './memory-world.ts';
 

@@ -10,8 +10,8 @@ import { encodeGetBlob } from '../../src/protocol/record-messages.ts';
 import { decodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import { decodeHavesAnswer, encodeGetHaves } from '../../src/protocol/get-haves.ts';
 import { emptyPieceSet } from '../../src/protocol/piece-set.ts';
-import { protocols, topics } from '../../src/protocol/protocol-names.ts';
-import type { ProtocolName } from '../../src/protocol/protocol-names.ts';
+import { protocols, topics } from '../../src/protocol/protocols.ts';
+import type { ProtocolName } from '../../src/protocol/protocols.ts';
 import { contentOf, createMemoryWorld, makePack, sumOf, totalBytes, wantAll } from './memory-world.ts';
 import type { MemoryWorld, TestNode } from './memory-world.ts';
 

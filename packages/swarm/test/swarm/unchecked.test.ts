@@ -1,8 +1,8 @@
 // Pieces that leave as they are kept, unhashed: what disks have changed, and who lies with that.
-import type { PackStore } from '@quarry/content';
 import { hasChunk } from '@quarry/content';
+import type { PackStore } from '@quarry/content';
 import { afterEach, expect, test } from 'vitest';
-import { protocols } from '../../src/protocol/protocol-names.ts';
+import { protocols } from '../../src/protocol/protocols.ts';
 import { CHUNK_BYTES, contentOf, createMemoryWorld, isPiece, makePack, totalBytes, wantAll } from './memory-world.ts';
 import type { MemoryWorld, NodeChoice, TestNode } from './memory-world.ts';
 

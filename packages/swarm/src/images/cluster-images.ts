@@ -1,43 +1,46 @@
 import { imageKeyOf, imageLocator, imageSecret, publicDomain } from '@quarry/content';
-import type { ImageCatalog, ImageKey, ImageRecord, ManifestId, PackStore, Signer, ImageRef } from '@quarry/content';
-import type { Clock, Logger, Random } from '@quarry/runtime';
+import type {
+  ImageKey,
+  ImageRecord,
+  ManifestId,
+  Signer,
+  ImageRef,
+  ImageLocator,
+  ImageReads,
+  ImageParts,
+} from '@quarry/content';
 import { peerOfPublicKey } from '../network/addresses.ts';
-import { createRequestLimit } from '../network/request-limit.ts';
-import type { Network, PeerId } from '../ports/network.ts';
+import { createRequestLimit } from '../peer-limits.ts';
+import type { PeerId } from '../ports/network.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
-import type { LookupDeps } from '../membership/lookup.ts';
-import { createHolding } from './holding.ts';
-import type { Holding, HoldingOptions } from './holding.ts';
+import type { LookupWaiting } from '../membership/lookup.ts';
+import { serveHolding } from './holding.ts';
+import type { HoldingOptions } from './holding.ts';
 import { createImageFinder } from './image-finder.ts';
 import type { ImageFinder } from './image-finder.ts';
 import { createImageNews } from './image-news.ts';
 import type { ImageNewsKeeper } from './image-news.ts';
-import type { ImagesOptions } from './images-options.ts';
+import type { ImagesOptions, ImageDeps } from './image-deps.ts';
 import { createManifestRights, serveTickets, createTicketBox } from './tickets.ts';
 import type { ManifestRights, KeptTicket, MayIssue } from './tickets.ts';
 import { createRecordIndex, isSameKey, locatorOf } from './record-index.ts';
-import { createSealedImages } from './sealed-images.ts';
-import type { SealedImages, SealedStore } from './sealed-images.ts';
+import { shareSealed, serveSealed } from './sealed-images.ts';
+import type { SealedStore } from './sealed-images.ts';
+import { serveRecords, listRecords } from './public-records.ts';
+import { createImageReaders } from './image-readers.ts';
 
-export interface PrivateImagesDeps {
-  readonly network: Network;
-  readonly catalog: ImageCatalog;
-  readonly store: Pick<PackStore, 'addPack'>;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
+export interface ClusterImagesDeps extends Omit<ImageDeps, 'admits'> {
   /** Undefined: this node issues no tickets. */
   readonly signer: Signer | undefined;
-  readonly lookups: LookupDeps;
   /** Role that a node announced. Undefined: the node is unknown. */
   readonly roleOf: (peer: PeerId) => Role | undefined;
-  /** This node and all members that it knows. */
-  readonly members: () => readonly { readonly peer: PeerId; readonly isSeeder: boolean }[];
+  /** Whether the cluster has an origin budget. */
+  readonly isLimited: () => boolean;
   /** Called when images of this node were announced. */
   readonly onAnnounced: () => void;
 }
 
-export interface PrivateImagesHandlers extends HoldingOptions {
+export interface ClusterImagesHandlers extends HoldingOptions {
   /**
    * Decides whether this node issues a ticket for a private image to a node that knows the key of the image.
    * A seeder can ask Glance. Default: yes.
@@ -59,41 +62,33 @@ export interface PrivateImagesHandlers extends HoldingOptions {
   readonly sealed: SealedStore | undefined;
 }
 
-/** Handles private images: issues tickets for those of this node, and finds those of others with their keys. */
-export interface PrivateImages {
+/** Serves the images of this node, and finds those of others. Private ones need their key, and then a ticket. */
+export interface ClusterImages extends Pick<ImageReads, 'awaitTurn'> {
   /** Resolves when other nodes can find all images of this node. */
-  start(signal: AbortSignal): Promise<void>;
-  stop(): void;
+  start(): Promise<void>;
   peerReady(peer: PeerId): void;
-  readonly findRecords: ImageFinder['find'];
-  /** Returns the records without withdrawn images. */
-  standing(records: readonly ImageRecord[]): readonly ImageRecord[];
+  readonly findRecords: ImageFinder;
+  listRecords(waiting: LookupWaiting): Promise<readonly ImageRecord[]>;
   /**
    * How to request the manifest: from any peer, with a ticket, or not at all. The id of a private manifest is secret,
    * too.
    */
   access(manifest: ManifestId): KeptTicket | 'open' | 'closed';
   readonly rights: ManifestRights;
-  /** Whether the publisher is this node, if it is a seeder, or another seeder that it trusts. */
-  readonly trustsPublisher: (publicKey: Uint8Array) => boolean;
   withdraw(key: ImageKey): Promise<void>;
-  readonly holding: Pick<Holding, 'ask' | 'status' | 'steer'>;
-  readonly sealed: Pick<SealedImages, 'share'>;
+  shareSealed(parts: ImageParts, waiting: LookupWaiting): Promise<number>;
   readonly figures: ImageNewsKeeper['figures'];
-  /** Whether the peer may ask about images now; each call uses up one of its questions. */
-  readonly admits: (peer: PeerId) => boolean;
-  /** Whether the image was withdrawn from the cluster. */
-  readonly isGone: (image: ImageKey) => boolean;
 }
 
-export function createPrivateImages(
-  deps: PrivateImagesDeps,
+export function createClusterImages(
+  base: ClusterImagesDeps,
   { role, images }: { readonly role: Role; readonly images: ImagesOptions },
-  handlers: PrivateImagesHandlers,
-): PrivateImages {
-  const { network, catalog, clock, random, logger, signer } = deps;
-  const tickets = createTicketBox(clock, images);
+  handlers: ClusterImagesHandlers,
+): ClusterImages {
+  const { catalog, clock, logger, signer } = base;
+  const tickets = createTicketBox(clock);
   const admits = createRequestLimit(clock, { burst: images.ticketBurst, perSecond: images.ticketsPerSecond });
+  const deps = { ...base, admits };
   const index = createRecordIndex({
     catalog,
     publicKey: signer?.publicKey,
@@ -101,12 +96,8 @@ export function createPrivateImages(
   });
   const news = createImageNews(
     {
-      network,
-      clock,
-      logger,
+      ...deps,
       index,
-      admits,
-      onAnnounced: deps.onAnnounced,
       trusts: (peer) => handlers.trustsSeeder(peer),
       onGone: ({ ref, key }, publishers, author) => {
         logger.info('an image was withdrawn from the cluster', { image: ref, peer: author });
@@ -125,6 +116,7 @@ export function createPrivateImages(
     },
     images,
   );
+  /** Whether the publisher is this node, if it is a seeder, or another seeder that it trusts. */
   const isSeeder = (publicKey: Uint8Array): boolean => {
     if (isSameKey(publicKey, signer?.publicKey)) return role === 'seeder';
     try {
@@ -133,8 +125,7 @@ export function createPrivateImages(
       return false; // bytes that are no key
     }
   };
-  const rights = createManifestRights({ catalog, clock, random, index, news, trustsSigner: isSeeder }, images);
-  const stops: (() => void)[] = [];
+  const rights = createManifestRights({ ...deps, index, news, trustsSigner: isSeeder }, images);
 
   /** Whether a peer that this node trusts has withdrawn the image, whoever published it. */
   const isGone = (key: ImageKey): boolean =>
@@ -150,49 +141,32 @@ export function createPrivateImages(
     return news.isWithdrawn({ locator, secret: imageSecret(key) }, { ...record, isPublic });
   };
 
-  const { connect, ban } = deps.lookups;
-  const holding = createHolding({ network, clock, logger, connect, isWithdrawn, admits, ban }, handlers);
-  const sealed = createSealedImages({ lookups: deps.lookups, members: deps.members, admits }, handlers);
-  const finder = createImageFinder(
-    { ...deps, tickets, sealed, isGone, isWithdrawn, announcers: (locator) => news.announcers(locator) },
-    images,
-  );
+  const announcers = (locator: ImageLocator): readonly PeerId[] => news.announcers(locator);
+  const readers = createImageReaders({ ...deps, isGone });
 
   return {
     rights,
-    trustsPublisher: isSeeder,
-    holding,
-    admits,
-    isGone,
-    sealed,
-    async start(signal) {
-      if (signer) {
-        const serving = { network, catalog, clock, random, logger, signer, index, news, admits };
-        stops.push(serveTickets({ ...serving, mayIssue: handlers.mayIssue }, { ...images, role }));
-      }
-      holding.start();
-      sealed.start();
+    async start() {
+      if (signer) serveTickets({ ...deps, signer, index, news, mayIssue: handlers.mayIssue }, { ...images, role });
+      serveRecords(deps, isSeeder);
+      serveHolding({ ...deps, isWithdrawn }, handlers);
+      serveSealed(deps, handlers.sealed);
+      readers.start();
       news.start();
-      await index.start(signal);
-    },
-    stop() {
-      index.stop();
-      news.stop();
-      holding.stop();
-      sealed.stop();
-      for (const stop of stops.splice(0)) stop();
+      deps.onClose(() => index.stop());
+      await index.start(deps.closing);
     },
     peerReady: (peer) => news.peerReady(peer),
-    findRecords: (key, where, waiting) => finder.find(key, where, waiting),
-    standing: (records) => records.filter((record) => !isWithdrawn(record)),
+    findRecords: createImageFinder({ ...deps, tickets, isGone, isWithdrawn, announcers, hedgeMs: images.hedgeMs }),
+    listRecords: async (waiting) => (await listRecords(deps, waiting)).filter((record) => !isWithdrawn(record)),
+    shareSealed: (parts, waiting) => shareSealed(deps, parts, waiting),
+    awaitTurn: (image, options) => readers.awaitTurn(image, options),
     access(manifest) {
       const ticket = tickets.find(manifest);
       if (ticket) return ticket;
       return tickets.knows(manifest) || rights.isPrivate(manifest) ? 'closed' : 'open';
     },
-    withdraw(key) {
-      return news.withdraw(imageLocator(key), imageSecret(key));
-    },
+    withdraw: (key) => news.withdraw(imageLocator(key), imageSecret(key)),
     get figures() {
       return news.figures;
     },

@@ -1,3 +1,18 @@
+import type { PackStore, ImageCatalog } from '@quarry/content';
+import type { LookupDeps } from '../membership/lookup.ts';
+import type { Scope } from '../scope.ts';
+import type { PeerId } from '../ports/network.ts';
+
+/** What the parts that handle images share. */
+export interface ImageDeps extends Scope, LookupDeps {
+  readonly catalog: ImageCatalog;
+  readonly store: PackStore;
+  /** This node and all members that it knows. Only connected seeders count as seeders. */
+  readonly members: () => readonly { readonly peer: PeerId; readonly isSeeder: boolean }[];
+  /** Whether the peer may ask about images now. Each call uses up one of its questions. */
+  readonly admits: (peer: PeerId) => boolean;
+}
+
 /** Settings of image announcements and tickets. */
 export const imagesDefaults = {
   /** Validity of the announcement "I issue tickets for this image". It is repeated three times in that period. */
@@ -20,8 +35,6 @@ export const imagesDefaults = {
   // A host that unshelves 40 instances at once asks 40 times, and again while the image is being published.
   ticketBurst: 256,
   ticketsPerSecond: 32,
-  /** Maximum number of tickets to remember, including expired ones. */
-  maxTickets: 4096,
   /** Nodes that announced the image are asked first, and the others after this time. */
   hedgeMs: 500,
 } as const;

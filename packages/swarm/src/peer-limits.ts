@@ -1,6 +1,6 @@
 import { createTokenBucket } from '@quarry/runtime';
 import type { Clock, TokenBucket } from '@quarry/runtime';
-import type { PeerId } from '../ports/network.ts';
+import type { PeerId } from './ports/network.ts';
 
 const MAX_PEERS = 16_384;
 
@@ -14,10 +14,14 @@ export function createRequestLimit(
     const nowMs = clock.now();
     const bucket =
       buckets.get(peer) ?? createTokenBucket({ tokensPerSecond: options.perSecond, burst: options.burst, nowMs });
-    // The map is ordered by the last request. If it is full, forget the peer that was silent for the longest time.
-    buckets.delete(peer);
-    buckets.set(peer, bucket);
-    if (buckets.size > MAX_PEERS) for (const oldest of [...buckets.keys()].slice(0, 1)) buckets.delete(oldest);
+    setRecent(buckets, peer, bucket, MAX_PEERS);
     return bucket.tryTake(nowMs, 1);
   };
+}
+
+/** Sets an entry of a map that is ordered by last use. Removes the oldest entry if there are more than `maxSize`. */
+export function setRecent<K, V>(map: Map<K, V>, key: K, value: V, maxSize: number): void {
+  map.delete(key);
+  map.set(key, value);
+  if (map.size > maxSize) map.delete(map.keys().next().value as K);
 }
