@@ -56,7 +56,8 @@ export function readOverHttp(request: DataRequest): Promise<DataAnswer | undefin
     let missingBytes = 0;
 
     const body = new Readable({
-      highWaterMark: MAX_WAITING_BYTES,
+      objectMode: true, // otherwise Node copies all waiting blocks into a new buffer for each read
+      highWaterMark: MAX_WAITING_BYTES / BLOCK_BYTES,
       read: () => void socket.resume(),
       destroy(error, done) {
         signal.removeEventListener('abort', onAbort);
