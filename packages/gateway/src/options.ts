@@ -68,6 +68,8 @@ export const gatewayDefaults = {
   drainMs: 20_000,
   /** Maximum time that the answer to an upload waits until other hosts can find the image. Small images are ready by then. */
   publishMs: 250,
+  /** The answer does not wait if more than this is not ingested yet: hashing it takes longer than `publishMs`. */
+  publishBytes: 134_217_728,
   /** How long a slow client may delay a read of Glance for which other hosts wait, in addition to `clientShare`. */
   clientGraceMs: 2_000,
   /** Part of the time of such a read that the client may delay it. */

@@ -13,6 +13,8 @@ export interface SeedingEnd {
 
 /** The ingest of an upload that passes by. Whatever becomes of it, the upload does not suffer. */
 export interface Seeding {
+  /** Bytes that the ingest has read so far. */
+  readBytes(): number;
   /** Glance has taken the upload: the image is published once Glance shows what was seen. */
   accept(): void;
   /** Glance has not taken it, or will not: nothing of it remains. */
@@ -65,9 +67,16 @@ export function startSeeding(
     signal.throwIfAborted();
   };
 
+  let readBytes = 0;
+  const counted = async function* (): AsyncGenerator<Uint8Array> {
+    for await (const block of bytes) {
+      readBytes += block.length;
+      yield block;
+    }
+  };
   const take = async (): Promise<SeedingEnd> => {
     try {
-      await images.take(image, bytes, { algorithm, confirm, signal, onDone });
+      await images.take(image, counted(), { algorithm, confirm, signal, onDone });
       return { isSeeded: true, reason: undefined };
     } catch (error) {
       const why = signal.aborted ? (signal.reason as unknown) : error;
@@ -76,5 +85,5 @@ export function startSeeding(
       return { isSeeded: false, reason: errorCode(why) ?? 'unknown' };
     }
   };
-  return { accept, refuse: (reason) => refusing.abort(reason), ended: take() };
+  return { readBytes: () => readBytes, accept, refuse: (reason) => refusing.abort(reason), ended: take() };
 }

@@ -53,7 +53,7 @@ export function createTakeUpload(deps: HandlerDeps): Handler {
       const put = await (spool ? spoolUpload({ ...deps, spool }, upload) : streamUpload(deps, upload, client));
       if (put.answer.status < 300) {
         seeding?.accept();
-        await published(deps, seeding);
+        if (seeding && client.readBytes - seeding.readBytes() <= numbers.publishBytes) await published(deps, seeding);
       } else seeding?.refuse(notTaken(put.answer.status));
       answerWith(exchange, client, put);
     } catch (error) {
@@ -101,9 +101,9 @@ function notTaken(status: number): GatewayError {
 }
 
 /** Another host may need the image as soon as Nova has its answer. If the image is not ready soon, that host reads it from Glance. */
-async function published({ clock, numbers }: HandlerDeps, seeding: Seeding | undefined): Promise<void> {
+async function published({ clock, numbers }: HandlerDeps, seeding: Seeding): Promise<void> {
   const waited = new AbortController();
-  await Promise.race([seeding?.ended, clock.sleep(numbers.publishMs, { signal: waited.signal }).catch(() => {})]);
+  await Promise.race([seeding.ended, clock.sleep(numbers.publishMs, { signal: waited.signal }).catch(() => {})]);
   waited.abort();
 }
 

@@ -322,8 +322,11 @@ describe('the ingest of an upload', () => {
     expect(images.published.size).toBe(0);
   });
 
-  test('that needs longer than the answer may wait is published after it', async () => {
-    const { glance, images, uploaded, put } = await open({ publishMs: 20 });
+  test.for([
+    ['needs longer than the answer may wait', { publishMs: 20 }],
+    ['is too far behind for the answer to wait', { publishMs: 3_600_000, publishBytes: 1000 }],
+  ] as const)('that %s is published after it', async ([, options]) => {
+    const { glance, images, uploaded, put } = await open(options);
     const { id } = glance.add();
     let resume = (): void => {};
     const hanging = new Promise<void>((resolve) => {
