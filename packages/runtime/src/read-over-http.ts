@@ -26,8 +26,12 @@ export interface DataAnswer {
   readonly rawHeaders: readonly string[];
   /** Exactly `Content-Length` bytes, or an error. Each buffer has memory of its own. */
   readonly body: Readable;
+  /** Takes the memory of a buffer of the body for later data, which empties the buffer. False if it was not taken. */
+  readonly recycle: (bytes: Uint8Array) => boolean;
 }
 
+/** Maximum number of recycled blocks that wait for data. The kernel would have to map and clear each new block. */
+const MAX_FREE_BLOCKS = 64;
 const MAX_HEAD_BYTES = 64 * 1024;
 /** Memory of one read. */
 const BLOCK_BYTES = 128 * 1024;
@@ -54,6 +58,13 @@ export function readOverHttp(request: DataRequest): Promise<DataAnswer | undefin
     /** Bytes in `block` that the reader does not have yet. */
     let filled = 0;
     let missingBytes = 0;
+    const free: Uint8Array<ArrayBuffer>[] = [];
+    const passedOn = new WeakSet<ArrayBufferLike>();
+    const recycle = ({ buffer }: Uint8Array): boolean => {
+      if (missingBytes === 0 || free.length >= MAX_FREE_BLOCKS || !passedOn.delete(buffer)) return false;
+      free.push(new Uint8Array((buffer as ArrayBuffer).transfer(), block.byteOffset, BLOCK_BYTES));
+      return true;
+    };
 
     const body = new Readable({
       objectMode: true, // otherwise Node copies all waiting blocks into a new buffer for each read
@@ -77,7 +88,10 @@ export function readOverHttp(request: DataRequest): Promise<DataAnswer | undefin
       if (filled === 0) return true;
       const isFull = filled === block.length;
       const bytes = isFull ? block : new Uint8Array(block.subarray(0, filled));
-      if (isFull) block = allocateBlock(BLOCK_BYTES);
+      if (isFull) {
+        passedOn.add(block.buffer);
+        block = free.pop() ?? allocateBlock(BLOCK_BYTES);
+      }
       filled = 0;
       return body.push(bytes);
     };
@@ -106,7 +120,7 @@ export function readOverHttp(request: DataRequest): Promise<DataAnswer | undefin
       }
       const { bodyBytes, ...shown } = answer;
       missingBytes = bodyBytes;
-      resolve({ ...shown, body });
+      resolve({ ...shown, body, recycle });
       block.set(rest); // it came in one read, which is not larger than a block
       return onData(rest.length);
     };
@@ -143,7 +157,7 @@ function connect({ host, port, tls }: DataRequest, onread: OnReadOpts, onConnect
 }
 
 /** Undefined if the body does not simply follow, with the length that one header says. */
-function parseHead(text: string): (Omit<DataAnswer, 'body'> & { readonly bodyBytes: number }) | undefined {
+function parseHead(text: string): (Omit<DataAnswer, 'body' | 'recycle'> & { readonly bodyBytes: number }) | undefined {
   const [first = '', ...lines] = text.split('\r\n');
   const [, status, statusMessage = ''] = STATUS_LINE.exec(first) ?? [];
   const rawHeaders = lines.flatMap((line) => HEADER_LINE.exec(line)?.slice(1) ?? ['']);

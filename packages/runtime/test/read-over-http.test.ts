@@ -121,3 +121,23 @@ test('leaves a long answer in chunks over TLS to an HTTP client', async () => {
   const head = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n493e0\r\n';
   expect(await ask((socket) => socket.write(head + 'a'.repeat(300_000)), { tls })).toBeUndefined();
 });
+
+test('reuses the memory of recycled blocks, and never that of a block which the reader keeps', async () => {
+  const data = randomBytes(8_000_011);
+  const { body, recycle } = (await ask((socket) => {
+    socket.write(`HTTP/1.1 200 OK\r\nContent-Length: ${data.length}\r\n\r\n`);
+    socket.write(data);
+  })) as DataAnswer;
+  while (body.readableLength < body.readableHighWaterMark) await new Promise((resolve) => setImmediate(resolve));
+  const blocks: Uint8Array[] = [];
+  const recycled: Uint8Array[] = [];
+  for await (const block of body as AsyncIterable<Uint8Array>) {
+    const isKept = blocks.length % 2 === 0;
+    blocks.push(isKept ? block : Buffer.from(block));
+    if (isKept || !recycle(block)) continue;
+    recycled.push(block);
+    expect([block.length, recycle(block), recycle(new Uint8Array(1))]).toEqual([0, false, false]);
+  }
+  expect(recycled).not.toHaveLength(0);
+  expect(Buffer.concat(blocks).equals(data)).toBe(true);
+});

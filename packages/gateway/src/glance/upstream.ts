@@ -38,6 +38,8 @@ export interface UpstreamAnswer {
    * readBody and readAnswer.
    */
   readonly body: Readable;
+  /** See DataAnswer. */
+  readonly recycle?: (bytes: Uint8Array) => boolean;
 }
 
 export interface Upstream {

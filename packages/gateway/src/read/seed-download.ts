@@ -27,16 +27,19 @@ export function seedDownload(
     signal,
     isAwaited,
     isFromGlance,
+    recycle,
   }: {
     readonly signal: AbortSignal;
     readonly isAwaited: () => boolean;
     /** Whether all bytes so far came from Glance. Buffers of other sources must not be freed here. */
     readonly isFromGlance: () => boolean;
+    /** Offers a buffer to the connection to Glance. If that returns false, the buffer is freed. */
+    readonly recycle?: ((bytes: Uint8Array) => boolean) | undefined;
   },
 ): SeededDownload {
   const openFile = overflow && (() => overflow.create(undefined));
   const onDone = (buffer: Uint8Array): void => {
-    if (isFromGlance()) freeBuffer(buffer);
+    if (isFromGlance() && !recycle?.(buffer)) freeBuffer(buffer);
   };
   const tee = new Tee(bytes, { openFile, load }, { maxAheadBytes: numbers.teeBytes, isUrgent: isAwaited, onDone });
   const { hash, imageBytes } = image;

@@ -152,7 +152,8 @@ export class FileRequest {
       if (!allowed.range.isWhole) return await this.#writeBody(bytes);
       const isAwaited = (): boolean => read?.isAwaited?.() ?? false;
       const isFromGlance = (): boolean => this.#sources.every(({ kind }) => kind === 'glance');
-      this.#seeded = seedDownload(this.#deps, allowed.image, bytes, { signal, isAwaited, isFromGlance });
+      const { recycle } = answer;
+      this.#seeded = seedDownload(this.#deps, allowed.image, bytes, { signal, isAwaited, isFromGlance, recycle });
       await this.#writeBody(leavingSlowClient(this.#deps, download, this.#seeded, isAwaited), this.#seeded.done);
     } finally {
       if (source) source.end(new Error('the download has ended'));
