@@ -20,7 +20,9 @@ export interface ClientConnections {
   add(socket: Socket): void;
   /** Calls `begin` when all earlier requests of the connection are answered. */
   answer(request: IncomingMessage, response: ServerResponse, begin: () => void): void;
-  /** Glance has accepted the caller of the current request: its connection stays open for as long as the request takes. */
+  /**
+   * Glance has accepted the caller of the current request: its connection stays open for as long as the request takes.
+   */
   accept(socket: Socket): void;
 }
 
@@ -94,7 +96,7 @@ export function createServer(numbers: GatewayNumbers, onRequest: http.RequestLis
     // Notices clients that are gone without a word.
     keepAlive: true,
     keepAliveInitialDelay: numbers.stallMs,
-    // Glance decides what it takes; it hears every line of a repeated header.
+    // Glance decides whether a request needs a Host header.
     requireHostHeader: false,
   });
   server.on('request', onRequest);

@@ -25,8 +25,8 @@ export interface Gateway {
   /** May be called for several addresses. @throws GatewayError GATEWAY_BAD_ADDRESS, GATEWAY_CLOSED */
   listen(at: ListenAt): Promise<{ readonly host: string; readonly port: number }>;
   /**
-   * Lets requests under way end for `graceMs`, then cuts them. Until they have ended, new requests are accepted: nothing
-   * else listens for Nova. On a socket of systemd, new requests wait for the next process instead.
+   * Lets requests under way end for `graceMs`, then cuts them. Until they have ended, new requests are accepted:
+   * nothing else listens for Nova. On a socket of systemd, new requests wait for the next process instead.
    */
   close(options: { readonly graceMs: number }): Promise<void>;
 }

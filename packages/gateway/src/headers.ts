@@ -1,7 +1,7 @@
-/** Headers as they came: name, value, name, value, … in order and case, repeated ones repeated. Each character is one byte (latin1). */
+/** Name, value, name, value, … in the order and case in which they were received. A character is a byte (latin1). */
 export type RawHeaders = readonly string[];
 
-/** Of one connection, not of the message (RFC 9110, 7.6.1). `Transfer-Encoding` too: whoever sends on frames anew. */
+/** Headers of one connection (RFC 9110, 7.6.1). `Transfer-Encoding` is one, because a proxy frames the body again. */
 const HOP_BY_HOP = new Set([
   'connection',
   'keep-alive',
@@ -15,7 +15,7 @@ const HOP_BY_HOP = new Set([
 /** A `Connection` header that names these would change what the message is. */
 const NEVER_NAMED = new Set(['content-length', 'host']);
 
-/** The message's own headers, without those of the connection that it came by, nor any that `without` (lower case) names. */
+/** Removes hop-by-hop headers, and those in `without` (lower case). */
 export function endToEndHeaders(rawHeaders: RawHeaders, without: readonly string[] = []): string[] {
   const left = new Set([...HOP_BY_HOP, ...without]);
   for (const named of headerList(rawHeaders, 'connection')) if (!NEVER_NAMED.has(named)) left.add(named);

@@ -51,7 +51,10 @@ export const gatewayDefaults = {
   holdReadMs: 20_000,
   /** Smaller images pass through: the two questions that authorise a read cost Glance more than their data. */
   minImageBytes: 1_048_576,
-  /** Bytes in memory that an upload or a download may be ahead of the ingest that it feeds. The rest goes through a file. */
+  /**
+   * Bytes in memory that an upload or a download may be ahead of the ingest that it feeds. The rest goes through a
+   * file.
+   */
   teeBytes: 16_777_216,
   /** How long an upload or a deletion waits for the metadata of its image. Then it continues without. */
   showMs: 10_000,
@@ -60,13 +63,19 @@ export const gatewayDefaults = {
    * it.
    */
   continueMs: 1_000,
-  /** How long a client may send nothing in the middle of its upload; as long as Glance itself waits (client_socket_timeout). */
+  /**
+   * How long a client may send nothing in the middle of its upload; as long as Glance itself waits
+   * (client_socket_timeout).
+   */
   clientIdleMs: 900_000,
-  /** How long Glance may take to answer an upload that it has wholly got. Stores that copy or cut it up take minutes. */
+  /** Timeout for Glance's answer after the last byte of an upload. Stores that copy or split it take minutes. */
   uploadAnswerMs: 1_800_000,
   /** How long a client may continue to send a refused upload while the gateway closes. */
   drainMs: 20_000,
-  /** Maximum time that the answer to an upload waits until other hosts can find the image. Small images are ready by then. */
+  /**
+   * Maximum time that the answer to an upload waits until other hosts can find the image. Small images are ready by
+   * then.
+   */
   publishMs: 250,
   /** The answer does not wait if more than this is not ingested yet: hashing it takes longer than `publishMs`. */
   publishBytes: 134_217_728,
@@ -88,13 +97,17 @@ export const gatewayDefaults = {
   maxDiscardedBytes: 65_536,
   /** Headers of a request or an answer. Keystone's PKI tokens are the largest that are seen: some 10 KiB. */
   maxHeaderBytes: 65_536,
-  /** Maximum number of client connections. See ClientConnections for what happens to further ones. Nova opens up to 64. */
+  /**
+   * Maximum number of client connections. See ClientConnections for what happens to further ones. Nova opens up to 64.
+   */
   maxConnections: 1_024,
   /** Maximum number of requests without a body that wait for Glance to answer. Further ones wait for their turn. */
   maxUpstreamRequests: 128,
   /** Connections to Glance that are kept open while nothing uses them. */
   maxIdleUpstreamConnections: 16,
-  /** How long a client's connection is kept open between two requests, and how long the headers of a request may take. */
+  /**
+   * How long a client's connection is kept open between two requests, and how long the headers of a request may take.
+   */
   idleConnectionMs: 75_000,
   /** How long a connection to Glance is kept open between two requests. */
   idleUpstreamMs: 5_000,

@@ -20,7 +20,7 @@ export interface PendingImage {
   readonly instance: string | undefined;
 }
 
-/** What Glance has just said, to this caller, that an image is. Its content is bound by hash and size, never by its id alone. */
+/** An image as Glance has just shown it to this caller. Hash and size identify its content; the id does not. */
 export interface GlanceImage extends PendingImage {
   /** What people call it, and have tagged it with; the reference where it has no name. */
   readonly name: string;
@@ -94,7 +94,7 @@ export interface ImageService {
       readonly offset: number;
       readonly length: number;
       readonly signal: AbortSignal;
-      /** Called as bytes of the image arrive on this host, in whatever order, before the first of them can be given. Must not throw. */
+      /** Called when any part of the image arrives on this host. Must not throw. */
       readonly onProgress?: (() => void) | undefined;
     },
   ): Promise<OpenedImage | undefined>;
@@ -160,7 +160,7 @@ export type Served =
   | 'passed'
   /** With an empty body: the disk of the instance is in place. */
   | 'prepared'
-  /** It began with the one and broke off. */
+  /** The download began and then failed. */
   | 'cut';
 
 /** One line of the audit: Glance no longer sees these reads. Holds no token, nor anything made from one. */
@@ -188,7 +188,7 @@ export interface AuditEntry {
   readonly message?: string | undefined;
 }
 
-/** Hears of what the gateway has done; must not throw. */
+/** Receives the events of the gateway. Must not throw. */
 export interface GatewayObserver {
   /** Once for each answered request, whatever it was. */
   answered(route: string, status: number, durationMs: number): void;

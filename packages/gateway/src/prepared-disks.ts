@@ -67,7 +67,7 @@ export async function openAllowedImage(deps: HandlerDeps, exchange: Exchange, re
   return { image, bytes: checkedBytes(image, downloadBytes(deps, download)) };
 }
 
-/** The same bytes. If their hash is not the one in Glance, the last block is withheld and the stream ends with an error. */
+/** Passes an image on. If its hash is not the one in Glance, it throws instead of yielding the last block. */
 export async function* checkedBytes(
   { ref, hash }: GlanceImage,
   bytes: AsyncIterable<Uint8Array>,

@@ -20,14 +20,15 @@ export interface SpoolFile {
   readonly writtenBytes: number;
   /**
    * Not before the last one has resolved.
-   * @throws GatewayError GATEWAY_NO_SPOOL where there is no more room, or the disk fails. What was written before stays, and can be read.
+   * @throws GatewayError GATEWAY_NO_SPOOL where there is no more room, or the disk fails. What was written before
+   * stays, and can be read.
    */
   append(buffers: readonly Uint8Array[]): Promise<void>;
   /** All is written. */
   end(): void;
   /** Nothing more comes, and what is there is not all: readers reject with `reason`. */
   fail(reason: unknown): void;
-  /** From the first byte to the last, waiting for what is not written yet. Any number may read at once, each at its own speed. */
+  /** Reads from the first byte, and waits for data that is not written yet. Several readers may run at once. */
   read(): AsyncGenerator<Uint8Array, void, undefined>;
   /** Gives the room back as soon as no reader is in the middle of a read. Readers that are not through reject. */
   release(): Promise<void>;

@@ -18,7 +18,7 @@ export interface TeeDeps {
 export interface TeeOptions {
   /** Bytes in memory that the second reader may be behind, before the file is begun. */
   readonly maxAheadBytes: number;
-  /** Whether the second reader should not wait for CPU time to spare. Default: it waits, at most until the first has ended. */
+  /** Whether the second reader must continue although the host is busy. */
   readonly isUrgent?: (() => boolean) | undefined;
   /** Called with each buffer that both readers have released. */
   readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
@@ -122,8 +122,8 @@ export class Tee {
   }
 
   /**
-   * Lets the first reader go first: waits for one turn of the event loop, and while the host is busy. Without a file the
-   * second reader must keep up.
+   * Lets the first reader go first: waits for one turn of the event loop, and while the host is busy. Without a file
+   * the second reader must keep up.
    */
   async #rest(): Promise<void> {
     const { openFile, load } = this.#deps;

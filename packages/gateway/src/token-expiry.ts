@@ -94,7 +94,8 @@ export async function tokenExpires(
 }
 
 /**
- * When tokens expire, by their hash. Many downloads of a host come with the same token, and Keystone is busy in a storm.
+ * When tokens expire, by their hash. Many downloads of a host come with the same token, and Keystone is busy in a
+ * storm.
  */
 const ends = new WeakMap<Upstream, Map<string, Promise<number>>>();
 const MAX_KNOWN = 1024;

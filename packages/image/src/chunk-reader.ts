@@ -40,7 +40,7 @@ interface Problem {
 
 export interface ChunkReaderDeps {
   readonly store: PackStore;
-  /** Where a chunk that turns out bad or absent is fetched anew; without it, that is an error. */
+  /** Where a chunk that turns out bad or absent is fetched again; without it, that is an error. */
   readonly swarm?: Pick<Swarm, 'fetch'> | undefined;
   readonly lastResort?: PieceSource | undefined;
   readonly logger: Logger;
@@ -50,10 +50,10 @@ export interface ChunkReaderDeps {
 export interface ChunkReader {
   /**
    * Fills `into` (exactly step.length bytes). `isHashed`: all its chunks were hashed and written just now.
-   * @throws ImageError IMAGE_CHUNK_BAD or IMAGE_CHUNKS_ABSENT naming the chunk, if it could not be fetched anew
+   * @throws ImageError IMAGE_CHUNK_BAD or IMAGE_CHUNKS_ABSENT naming the chunk, if it could not be fetched again
    */
   read(step: ImageStep, into: Uint8Array, isHashed?: boolean): Promise<void>;
-  /** Chunks that were fetched anew so far. */
+  /** Chunks that were fetched again so far. */
   readonly healedChunks: number;
 }
 
@@ -101,7 +101,7 @@ export function createChunkReader(
     });
     healedChunks += chunks.length;
   };
-  /** Each chunk is fetched anew once only: a second bad copy means that something is broken here, not there. */
+  /** A chunk is fetched again only once: a second bad copy means that this host is at fault. */
   const readWhole = async (part: StepPart, into: Uint8Array, isHashed: boolean): Promise<void> => {
     const healed = new Set<number>();
     const attempt = (): Promise<Problem | undefined> => readPart(part, into, isHashed);
@@ -178,7 +178,7 @@ export function copyLent(
   return eachLent(deps.store, step, step.offset, copy, options);
 }
 
-/** Reads a step into shared memory (exactly step.length bytes) on another thread, likewise. */
+/** Like `copyLent`, but into shared memory of exactly `step.length` bytes. */
 export function readLent(
   deps: { readonly store: Pick<PackStore, 'lendChunks'>; readonly compute: Pick<Compute, 'read'> },
   step: ImageStep,

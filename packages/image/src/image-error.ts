@@ -40,9 +40,7 @@ export type ImageErrorCode =
 
 export class ImageError extends CodedError<ImageErrorCode> {}
 
-/**
- * What a store threw, as one of ours. A full disk gets the code that callers look for; an abort and our own errors pass as they are.
- */
+/** Turns an error of the store into an ImageError. An abort and an ImageError stay as they are. */
 export function storeFailure(doing: string, cause: unknown, signal: AbortSignal | undefined): unknown {
   if (signal?.aborted || cause instanceof ImageError) return cause;
   const code = errorCode(cause);

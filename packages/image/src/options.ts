@@ -45,11 +45,11 @@ export const imageDefaults = {
   /** A rebuild reads, hashes and writes about this many bytes in one step. Several steps overlap. */
   stepBytes: (1 * MIB) as number,
   concurrentSteps: 3,
-  /** Steps under way where other threads do all of it: twice as many as there may be threads, that none waits for its next. */
+  /** Steps that other threads copy at once. Two for each thread, so that no thread waits for work. */
   concurrentCopies: 8,
-  /** Steps that a stream reads ahead of who takes it, each in memory. */
+  /** Steps that a stream reads ahead and keeps in memory. */
   stepsAhead: 4,
-  /** How long the bytes that a stream needs next may stay away before they are read from the origin; and how long that may take. */
+  /** Time without data until a stream reads its next bytes from the origin. Also the timeout of that read. */
   stallMs: 10_000,
   /**
    * How long a reader without data waits while other hosts receive parts of the image. Of forty hosts on a link that

@@ -47,8 +47,8 @@ export async function removeImage(
 
 /**
  * Removes packs that belong to no image: of an ingest that failed, or of a manifest that another one has replaced.
- * Packs in use stay, and with them those of an ingest under way. If an image is published or removed meanwhile, the rest
- * stays until the next call.
+ * Packs in use stay, and with them those of an ingest under way. If an image is published or removed meanwhile, the
+ * rest stays until the next call.
  */
 export async function removeUnnamedPacks(
   { store, catalog }: { readonly store: Pick<PackStore, 'evict' | 'inventory'>; readonly catalog: ImageCatalog },
@@ -71,7 +71,7 @@ export async function removeUnnamedPacks(
   }
 }
 
-/** The packs of these manifests that no other manifest uses of which the catalog has a record. Unknown manifests have none. */
+/** The packs of these manifests that no other published manifest uses. Ignores unknown manifests. */
 export async function packsUsedOnlyBy(
   catalog: Pick<ImageCatalog, 'findManifest' | 'listRecords'>,
   manifests: Iterable<ManifestId>,
@@ -83,7 +83,7 @@ export async function packsUsedOnlyBy(
   return withoutThoseInUse(catalog, packs, { ...options, exceptManifests: ids });
 }
 
-/** Those of the packs that no manifest with a record uses, apart from the exceptions. One manifest at a time is in memory. */
+/** Filters out the packs that a published manifest uses. Only one manifest is in memory at a time. */
 export async function withoutThoseInUse(
   catalog: Pick<ImageCatalog, 'findManifest' | 'listRecords'>,
   packs: Iterable<PackId>,

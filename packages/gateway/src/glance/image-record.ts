@@ -6,7 +6,7 @@ import { endToEndHeaders, type RawHeaders } from '../headers.ts';
 import type { GlanceImage } from '../ports.ts';
 import { discardAnswer, readAnswer, type GlanceDeps, type UpstreamAnswer } from './upstream.ts';
 
-/** What Glance has just said of an image, as far as it matters here. */
+/** The current metadata of an image in Glance. */
 export interface ImageRecord extends Omit<GlanceImage, 'imageBytes' | 'hash'> {
   /** `queued`, `saving`, `active`, `deactivated`, … */
   readonly status: string;
@@ -27,7 +27,8 @@ export interface ShownImage {
 
 /**
  * Asks Glance what an image is, with the headers of a caller's request for it.
- * @throws GatewayError as Upstream.request, GATEWAY_BAD_ANSWER where a 200 is no record of this image, and the signal's reason
+ * @throws GatewayError as Upstream.request, GATEWAY_BAD_ANSWER where a 200 is no record of this image, and the signal's
+ * reason
  */
 export async function showImage(
   deps: GlanceDeps,
@@ -119,7 +120,7 @@ function domainOf(ref: ImageRef, visibility: string | undefined, owner: string |
   }
 }
 
-/** Set by whoever made the image: it may be anything. */
+/** The owner of the image sets this property, so it may contain anything. */
 function baseImageOf(text: string | undefined): ImageRef | undefined {
   return text !== undefined && /^[0-9a-f-]{36}$/.test(text) ? imageRef(text) : undefined;
 }

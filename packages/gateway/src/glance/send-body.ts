@@ -7,7 +7,7 @@ import type { Clock } from '@quarry/runtime';
 export interface BodyProgress {
   /** The other side does not take more. */
   waiting(): void;
-  /** It took what there was. */
+  /** The server accepts data again. */
   moving(): void;
   /** The system has taken a buffer, which may be changed now. */
   readonly done?: ((bytes: Uint8Array) => void) | undefined;

@@ -13,14 +13,16 @@ export interface UpstreamRequest {
   readonly method: string;
   /** Path and query as the client sent them. */
   readonly path: string;
-  /** As the client sent them; what belongs to its connection alone is left out here. */
+  /** The client's headers. Hop-by-hop headers are not sent. */
   readonly rawHeaders: RawHeaders;
-  /** Sent with the `Content-Length` among the headers, else chunked. Without one nothing is sent. Never destroyed here. */
+  /**
+   * Sent with the `Content-Length` among the headers, else chunked. Without one nothing is sent. Never destroyed here.
+   */
   readonly body?: AsyncIterable<Uint8Array> | Readable | undefined;
   /** Called with each buffer of the body when the system has taken it. */
   readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
   readonly signal: AbortSignal;
-  /** Glance says that the body is welcome (`100 Continue`). */
+  /** Called when Glance answers `100 Continue`. */
   readonly onContinue?: () => void;
   /** The answer is probably the data of an image. */
   readonly isData?: boolean | undefined;

@@ -15,7 +15,7 @@ export interface ReadRequest {
 export interface ByteRange {
   readonly offset: number;
   readonly length: number;
-  /** Not a range at all: the whole was asked for. */
+  /** Whether the request has no `Range` header. */
   readonly isWhole: boolean;
 }
 
@@ -39,7 +39,7 @@ export type AllowedRead = Extract<ReadStep, { readonly kind: 'probe' }>;
 
 /** What becomes of a read, by what Glance showed of the image. Whatever is odd is for Glance to answer. */
 export function decideRead(request: ReadRequest, shown: ShownImage, minImageBytes: number): ReadStep {
-  // Glance judges it, and says 204, 400, 403, 404 or 416 in its own words.
+  // Glance itself answers these with 204, 400, 403, 404 or 416.
   const refusal = findRefusal(request, shown, minImageBytes);
   if (refusal !== undefined) return { kind: 'pass', reason: refusal };
   const { record } = shown as { readonly record: ImageRecord };

@@ -8,7 +8,7 @@ import { continueFromGlance, glanceSource, isUnauthorized } from './continue-fro
 import { createWayBack, type WayBack } from './return-to-quarry.ts';
 
 export interface Download extends Wanted {
-  /** Of the client's request. */
+  /** Path of the client's request. */
   readonly path: string;
   readonly rawHeaders: RawHeaders;
   /** All sources so far. The last one is in use, and `downloadBytes` ends it. */

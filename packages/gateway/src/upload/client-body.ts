@@ -6,7 +6,7 @@ import { createStallWatch } from '../stall-watch.ts';
 
 /** The body that a client sends. It is read only on demand, by one reader at a time. */
 export interface ClientBody {
-  /** Whether the client has said that it sends nothing. */
+  /** Whether the request has no body. */
   readonly isEmpty: boolean;
   readonly readBytes: number;
   /** Whether the client may have begun to send: see uploadAnswer. */
@@ -43,7 +43,7 @@ export function createClientBody(
   let isContinued = false;
   let readBytes = 0;
   let hasEnded = false;
-  let turn = 0; // of the reader; whoever has an older one was stopped
+  let turn = 0; // number of the current reader; earlier readers were stopped
   let stopReason: unknown;
   let wake: (() => void) | undefined;
   const queue: Buffer[] = [];
@@ -60,7 +60,7 @@ export function createClientBody(
     onEvent();
   });
   for (const event of ['close', 'error']) request.on(event, onEvent);
-  // A request that has its answer hears no more of a connection that closes.
+  // After its response, a request emits no event when the connection closes.
   const { socket } = request;
   socket.on('close', onEvent);
 
@@ -88,7 +88,7 @@ export function createClientBody(
       watch.rest();
     }
   };
-  /** Not by `read`, which would copy what has gathered into one buffer. */
+  /** Uses events, because `read` would copy all waiting data into one buffer. */
   const listen = (): void => {
     if (isListening) return;
     isListening = true;

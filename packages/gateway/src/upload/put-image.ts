@@ -12,7 +12,7 @@ import type { Seeding } from './seeding.ts';
 export interface Upload {
   readonly exchange: Exchange;
   readonly client: ClientBody;
-  /** What Glance said of the image before; undefined where it did not say. */
+  /** The metadata before the upload. Undefined if Glance did not answer. */
   readonly shown: ShownImage | undefined;
   /** Asks Glance what the image is now, with the client's headers. */
   readonly show: (waiting: { readonly signal: AbortSignal }) => Promise<ShownImage>;

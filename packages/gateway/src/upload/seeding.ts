@@ -26,7 +26,7 @@ export interface Seeding {
 export interface SeedingDeps {
   readonly images: Pick<ImageService, 'take'>;
   readonly logger: Logger;
-  /** Asks Glance what the image is now, with the headers of who uploads it. */
+  /** Gets the current metadata from Glance, with the headers of the upload. */
   readonly show: (waiting: { readonly signal: AbortSignal }) => Promise<ShownImage>;
 }
 

@@ -30,7 +30,7 @@ export async function spoolUpload(deps: SpoolUploadDeps, upload: Upload): Promis
   const { client, shown, exchange } = upload;
   const { request, signal } = exchange;
   const length = request.headers['content-length'];
-  // Glance says why, and the client need not send its file for that.
+  // An upload that Glance will refuse is not saved first.
   const willRefuse = shown && (shown.record ? shown.record.status !== 'queued' : shown.status < 500);
   if (willRefuse || client.isEmpty) return await streamUpload(deps, upload, client);
   const tooLittle = (error: unknown): void => {

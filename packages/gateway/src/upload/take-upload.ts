@@ -100,7 +100,7 @@ function notTaken(status: number): GatewayError {
   return new GatewayError('GATEWAY_NOT_TAKEN', `Glance refused the upload (HTTP ${status})`, { details: { status } });
 }
 
-/** Another host may need the image as soon as Nova has its answer. If the image is not ready soon, that host reads it from Glance. */
+/** Waits briefly for the ingest, because another host may need the image as soon as Nova has its answer. */
 async function published({ clock, numbers }: HandlerDeps, seeding: Seeding): Promise<void> {
   const waited = new AbortController();
   await Promise.race([seeding.ended, clock.sleep(numbers.publishMs, { signal: waited.signal }).catch(() => {})]);
@@ -143,7 +143,7 @@ async function leave(
   client: ClientBody,
   { seeding, mark }: { readonly seeding: Seeding | undefined; readonly mark: UploadMark | undefined },
 ): Promise<SeedingEnd> {
-  // A reset would make the client send again as surely as a 503: who sends is let finish. Unless the gateway closes: then not for long.
+  // A reset would make the client send again, so it may finish. If the gateway closes, it gets `drainMs` for that.
   let cancel: (() => void) | undefined;
   const onClosing = (): void => {
     if (errorCode(signal.reason) === 'GATEWAY_CLIENT_GONE') return;
@@ -161,7 +161,7 @@ async function leave(
     });
   }
   if (isHeard && response.writableFinished) {
-    // It has its answer. One that has none may come again, and must not be taken at its word.
+    // The mark stays if the client got no answer, because it may then send the rest of its file.
     await mark?.remove().catch((error: unknown) => {
       logger.warn('cannot delete the saved state of an upload', { image: route.image, code: errorCode(error) });
     });

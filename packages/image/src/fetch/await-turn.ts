@@ -35,7 +35,7 @@ export async function awaitTurn(
   let isOver = false;
   const fetchPack = async ({ id, secret }: FinishedPack): Promise<void> => {
     const descriptor = (await store.findPack(id, { signal })) ?? (await swarm.findDescriptor(id, { secret, signal }));
-    // The reader's word alone must not bring chunks of another project here.
+    // The reader is not trusted, so packs of other projects are ignored.
     if (!descriptor || ![image.domain, publicDomain].includes(descriptor.domain)) return;
     if (isOver) return;
     leases.push(store.lease([id]));
@@ -70,14 +70,15 @@ export interface SharedRead {
   readonly read: OriginRead;
 }
 
-/** How long a node may wait for the origin budget, in milliseconds, before another node that wants the image gets its turn. */
+/** Time that a node may wait for the origin budget before another node gets its turn. */
 const BUDGET_MS = 60_000;
-/** How long it then stays out of the way, in milliseconds: waiting nodes notice within that time that it does not read. */
+/** Pause after giving up a turn. Waiting nodes notice within this time that the node does not read. */
 const YIELD_MS = 20_000;
 
 /**
- * Waits for this node's turn, and then for the origin budget. A node that gets no budget, for example because it is paused,
- * lets another node have its turn and waits again. Rejects with the signal's reason, and with what the budget rejects with.
+ * Waits for this node's turn, and then for the origin budget. A node that gets no budget, for example because it is
+ * paused, lets another node have its turn and waits again. Rejects with the signal's reason, and with what the budget
+ * rejects with.
  */
 export async function openSharedRead(
   deps: AwaitTurnDeps & { readonly reads: ImageReads; readonly clock: Clock },
@@ -107,8 +108,8 @@ export async function openSharedRead(
 }
 
 /**
- * As `openSharedRead`, for a caller that cannot look for the image itself: resolves to undefined once `isPublished` says
- * that peers have it. Rejects with what `isPublished` rejects with, too.
+ * As `openSharedRead`, for a caller that cannot look for the image itself: resolves to undefined once `isPublished`
+ * says that peers have it. Rejects with what `isPublished` rejects with, too.
  */
 export async function openSharedReadOrFind(
   deps: AwaitTurnDeps & { readonly reads: ImageReads; readonly clock: Clock },

@@ -1,7 +1,7 @@
 import { verifyImageRecord } from '@quarry/content';
 import type { ImageHash, ImageRecord, ImageRef, ManifestId, OriginImage } from '@quarry/content';
 
-/** Whose word is taken for what an image is made of. */
+/** The publishers whose manifests need no check against the hash of the image. */
 export interface Trust {
   /** Raw Ed25519 public keys, 32 bytes each. */
   readonly publishers: readonly Uint8Array[];

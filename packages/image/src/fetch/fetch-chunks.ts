@@ -40,7 +40,9 @@ export interface ImageParts {
   readonly described: OriginImage | undefined;
 }
 
-/** `wantedBytes` = `presentBytes` + the sum of `bytesBySource`: plain bytes of chunks, each counted once, zeros never. */
+/**
+ * `wantedBytes` = `presentBytes` + the sum of `bytesBySource`: plain bytes of chunks, each counted once, zeros never.
+ */
 export interface ChunkFetchReport {
   readonly wantedBytes: number;
   /** Here before. */

@@ -31,7 +31,7 @@ export interface FetchImageDeps extends FindDeps {
   readonly swarm: Swarm;
   /** Signs an image that is ingested from the origin because no host had it. Its own records are always trusted. */
   readonly signer: Signer;
-  /** As IngestDeps has it. */
+  /** See IngestDeps. */
   readonly compute?: Compute | undefined;
   /**
    * Limits the reads of whole images from the origin: one node for each image, within the cluster's budget. Default: no
@@ -45,7 +45,7 @@ export interface FetchImageOptions {
   /** Must not throw. */
   readonly onProgress?: ((progress: FetchImageProgress) => void) | undefined;
   /**
-   * Called when it is known how the image is made, before its chunks are fetched, and again for a newer version that takes its place.
+   * Called with the manifest before chunks are fetched, and again if a newer version replaces it.
    * If it rejects, so does the fetch. Not called where the image has to be ingested.
    */
   readonly onFound?: ((manifest: Manifest) => Promise<void>) | undefined;
@@ -53,7 +53,7 @@ export interface FetchImageOptions {
   readonly expectedHash?: ImageHash | undefined;
   /** Manifests not to use: those that turned out wrong. */
   readonly exceptManifests?: ReadonlySet<ManifestId>;
-  /** The domain of an image that has to be ingested from an origin that does not say whose it is. Undefined: nothing is ingested. */
+  /** Domain for an ingest, if the origin names no owner. Undefined: nothing is ingested. */
   readonly ingestInto?: Domain | undefined;
   /** How new packs are kept where an image has to be ingested; as of ingestImage. Default 'off'. */
   readonly encoding?: 'off' | 'zstd' | undefined;
@@ -157,7 +157,9 @@ export async function fetchImage(
   }
 }
 
-/** No node has all chunks of this version. Its seeder may have read the image again since, and published a new version. */
+/**
+ * No node has all chunks of this version. Its seeder may have read the image again since, and published a new version.
+ */
 function isLost(error: unknown): boolean {
   return error instanceof ImageError && error.code === 'IMAGE_CHUNKS_ABSENT';
 }

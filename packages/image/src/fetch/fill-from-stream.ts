@@ -14,7 +14,7 @@ interface Gathering {
 }
 
 /**
- * Takes wanted chunks out of a whole image that streams by: the way out where peers have failed and the origin cannot read from the middle.
+ * Takes wanted chunks from a stream of the whole image, if peers have failed and the origin has no ranges.
  * Stops reading after the last of them. Resolves to the bytes that were kept.
  * @throws ImageError IMAGE_SOURCE_FAILED, IMAGE_ORIGIN_DIFFERS, IMAGE_NO_SPACE, IMAGE_STORE_FAILED; the signal's reason
  */

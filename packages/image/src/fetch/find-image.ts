@@ -37,7 +37,7 @@ export interface FindOptions {
   readonly patienceMs: number;
   /** The description of the image, if the caller knows it for certain. Then the origin is not asked. */
   readonly described?: OriginImage | undefined;
-  /** Whose images peers are believed to have: records for another domain would show an image to those who may not see it. Default: any. */
+  /** Ignore records of peers for other domains: they could show the image to the wrong users. Default: any domain. */
   readonly domain?: Domain | undefined;
   /** A record that the caller has already; otherwise the catalog and the peers are asked. */
   readonly record?: ImageRecord | undefined;
@@ -47,7 +47,7 @@ export interface FindOptions {
 export interface FoundImage {
   /** Undefined: only the origin may have the image. */
   readonly found: FoundManifest | undefined;
-  /** The origin's word, where there is an origin and it answers. */
+  /** The origin's description. Undefined if there is no origin, or it does not answer. */
   readonly described: OriginImage | undefined;
   /** How many other images trusted publishers have under this name. The latest was chosen. */
   readonly rivals: number;
@@ -59,7 +59,7 @@ export interface FoundManifest extends Candidate {
   readonly manifest: Manifest;
 }
 
-/** Looks for a usable record and its manifest, here and then among the peers. Asks the origin what the image is now, where there is one. */
+/** Gets the current description from the origin, then a matching record and manifest from this host or a peer. */
 export async function findImage(deps: FindDeps, ref: ImageRef, options: FindOptions): Promise<FoundImage> {
   const { catalog, swarm } = deps;
   const { signal, patienceMs, exceptManifests = new Set<ManifestId>() } = options;
@@ -78,7 +78,7 @@ export async function findImage(deps: FindDeps, ref: ImageRef, options: FindOpti
     findManifestOf(deps, candidates, signal);
 
   const here = options.record ? [options.record] : await catalog.findRecords(ref, { signal });
-  // What the origin's word makes certain needs no second opinion; without it, a peer may know of a later version.
+  // A local record with the origin's hash is current. Otherwise a peer may know a later version.
   const certain = judge
     .choose(here)
     .filter(({ record }) => options.record || (described?.hash && record.hash?.value === described.hash.value));
@@ -164,7 +164,7 @@ export function fits(record: ImageRecord, manifest: Manifest): boolean {
   return record.imageBytes === manifest.imageBytes && record.domain === manifest.domain && sameHash;
 }
 
-/** An origin that fails is no reason to fail while peers have the image: its error is kept for the case that they have not. */
+/** Returns the error of the origin instead of throwing it: it only matters if no peer has the image. */
 async function describe(
   { origin, logger }: FindDeps,
   ref: ImageRef,

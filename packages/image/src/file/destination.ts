@@ -64,7 +64,7 @@ const ADVICE: Readonly<Record<string, string>> = {
   EINVAL: 'it is not a regular file',
 };
 
-/** What the file system said while an image was put together, as one of our errors. */
+/** Turns an error of the file system into an ImageError with advice. */
 export function destinationFailure(destination: string, doing: string, cause: unknown): ImageError {
   const systemCode = errorCode(cause);
   const details = { destination, systemCode };

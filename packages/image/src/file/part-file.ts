@@ -8,7 +8,7 @@ import { checkRoom, destinationExists, destinationFailure, findDestination } fro
 
 /** A file that takes its name only when it is whole. */
 export interface PartFile {
-  /** For who writes into it on another thread; until `publish` or `discard`, before which such writes must have ended. */
+  /** For writes on other threads. They must end before `publish` or `discard`. */
   readonly fd: number;
   /** Positional; calls may overlap. */
   write(bytes: Uint8Array, offset: number): Promise<void>;
@@ -42,8 +42,9 @@ const STAT_BLOCK_BYTES = 512;
 const active = new Set<string>();
 
 /**
- * Creates `.<name>.quarry-<pid>-<random>.part` beside the destination, a hole of the full size. Removes the files that killed runs
- * left there for the same destination. A file that is replaced keeps its owner and mode, and a symbolic link is followed.
+ * Creates `.<name>.quarry-<pid>-<random>.part` beside the destination, a hole of the full size. Removes the files that
+ * killed runs left there for the same destination. A file that is replaced keeps its owner and mode, and a symbolic
+ * link is followed.
  * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE
  */
 export async function createPartFile(
@@ -137,8 +138,8 @@ export async function createPartFile(
 }
 
 /**
- * Opens a file that a daemon hands over. A command of root must not trust the path: a hijacked daemon could name any file of
- * this host. Returns undefined if it is not a file of a store, or has another size.
+ * Opens a file that a daemon hands over. A command of root must not trust the path: a hijacked daemon could name any
+ * file of this host. Returns undefined if it is not a file of a store, or has another size.
  */
 async function openTaken(path: string, fileBytes: number): Promise<FileHandle | undefined> {
   if (!path.endsWith('.taken')) return undefined;
@@ -149,7 +150,9 @@ async function openTaken(path: string, fileBytes: number): Promise<FileHandle | 
   return undefined;
 }
 
-/** Whether the store has the same file under another name, and its user could not read it with the new owner and mode. */
+/**
+ * Whether the store has the same file under another name, and its user could not read it with the new owner and mode.
+ */
 function wouldLockOut(taken: Stats, { uid, mode }: Stats): boolean {
   return taken.nlink > 1 && taken.uid !== 0 && taken.uid !== uid && (mode & 0o004) === 0;
 }
@@ -175,8 +178,8 @@ async function takeOwner(file: FileHandle, { uid, gid, mode }: Stats): Promise<b
 }
 
 /**
- * Writes the whole image over the old file, which keeps its inode. Zeros become holes. The file has its full size only at
- * the end, and none if the copy fails, so that a part never looks like the whole image.
+ * Writes the whole image over the old file, which keeps its inode. Zeros become holes. The file has its full size only
+ * at the end, and none if the copy fails, so that a part never looks like the whole image.
  */
 async function copyInto(
   from: FileHandle,

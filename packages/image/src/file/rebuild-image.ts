@@ -38,7 +38,7 @@ export interface RebuildReport {
   readonly imageBytes: number;
   readonly writtenBytes: number;
   readonly holeBytes: number;
-  /** Chunks that were bad or gone in the store, and fetched anew. */
+  /** Chunks that were bad or gone in the store, and fetched again. */
   readonly healedChunks: number;
 }
 
@@ -84,7 +84,8 @@ export async function rebuildImage(
 }
 
 /**
- * Begins a file in the store into which the chunks of an image are written as they arrive, so that it need not be put together afterwards.
+ * Begins a file in the store into which the chunks of an image are written as they arrive, so that it need not be put
+ * together afterwards.
  * @throws ImageError IMAGE_NO_SPACE, IMAGE_STORE_FAILED; the signal's reason
  */
 export async function beginImageFile(
@@ -103,8 +104,8 @@ export async function beginImageFile(
 }
 
 /**
- * Completes that file, or writes one, and returns a path from which the caller moves it away. What this process hashed on
- * arrival is not read again. Undefined if the store has no files: `rebuildImage` makes one then.
+ * Completes that file, or writes one, and returns a path from which the caller moves it away. What this process hashed
+ * on arrival is not read again. Undefined if the store has no files: `rebuildImage` makes one then.
  * @throws ImageError as rebuildImage; the signal's reason
  */
 export async function handOverImage(

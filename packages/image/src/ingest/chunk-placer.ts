@@ -19,9 +19,9 @@ interface Batch {
 interface Asked {
   /** 32 bytes for each chunk, all zero for a chunk of zeros. */
   readonly digests: Buffer;
-  /** About those that are not zeros. */
+  /** The store's answer for the chunks that are not zeros. */
   readonly found: Promise<FoundChunks>;
-  /** How many of our own packs the store knew when it was asked: their chunks are in its answer, those of others are not. */
+  /** Number of new packs that the store knew when it was asked. Its answer covers only these. */
   readonly finishedPacks: number;
 }
 

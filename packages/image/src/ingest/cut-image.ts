@@ -103,7 +103,7 @@ function tooLarge({ ref }: SourceBytes, bytes: number): ImageError {
   });
 }
 
-/** Chunks that follow each other in the image. The bytes are theirs only until the call that they were handed to has resolved. */
+/** Consecutive chunks of an image. Their memory is reused when `onBatch` has resolved. */
 export interface DigestedBatch {
   readonly chunks: readonly Uint8Array[];
   /** 32 bytes for each, all zero for a chunk of zeros. */

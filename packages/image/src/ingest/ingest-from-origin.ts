@@ -62,8 +62,9 @@ export interface SparseSource {
 }
 
 /**
- * This much of a hole is read all the same. After two of the largest chunks the cutter only sees zeros, and cuts them evenly: whole chunks
- * can be left out there without a change to any other chunk. The rest is room for the blocks in which a stream is read.
+ * This much of a hole is read all the same. After two of the largest chunks the cutter only sees zeros, and cuts them
+ * evenly: whole chunks can be left out there without a change to any other chunk. The rest is room for the blocks in
+ * which a stream is read.
  */
 const READ_BYTES = 16 * 2 ** 20;
 const SETTLED_BYTES = 2 * limits.maxChunkBytes;

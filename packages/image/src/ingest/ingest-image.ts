@@ -35,7 +35,7 @@ export interface IngestDeps {
 export interface ImageSource {
   readonly ref: ImageRef;
   readonly domain: Domain;
-  /** The image from its first byte to its last, in buffers that are the ingest's from then on. Ends early only by throwing. */
+  /** The whole image. The ingest owns the buffers. An incomplete source must throw. */
   readonly bytes: AsyncIterable<Uint8Array>;
   /** Zeros that `bytes` leaves out. */
   readonly skipped?: readonly SkippedZeros[] | undefined;
@@ -60,9 +60,12 @@ export interface IngestOptions {
   readonly signal?: AbortSignal | undefined;
   /** Called once per batch (about 4 MiB); must not throw. */
   readonly onProgress?: ((progress: IngestProgress) => void) | undefined;
-  /** Whether everything is on the disk, and not only with the operating system, before the image is published. Default true. */
+  /** Whether the data is synced to disk before the image is published. Default true. */
   readonly isDurable?: boolean;
-  /** Whether pieces of new packs are kept as zstd frames where that makes them smaller. Ids do not depend on it. Default 'off'. */
+  /**
+   * Whether pieces of new packs are kept as zstd frames where that makes them smaller. Ids do not depend on it. Default
+   * 'off'.
+   */
   readonly encoding?: 'off' | 'zstd' | undefined;
   /**
    * Called when the whole image is stored and hashed, before it is published. If it rejects, the ingest rejects with
@@ -202,12 +205,15 @@ export async function ingestImage(
   }
 }
 
-/** No clock is ahead by more than this year. A later record is forged or damaged, and must not keep new ones from being published. */
+/**
+ * No clock is ahead by more than this year. A later record is forged or damaged, and must not keep new ones from being
+ * published.
+ */
 const MAX_AHEAD_MS = 365 * 24 * 3_600_000;
 
 /**
- * Later than every record that is known here. The latest record counts everywhere, and a clock that was ahead once, here or on
- * another seeder, would otherwise keep its old version in force.
+ * Later than every record that is known here. The latest record counts everywhere, and a clock that was ahead once,
+ * here or on another seeder, would otherwise keep its old version in force.
  */
 async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, clock: Clock): Promise<number> {
   const nowMs = Math.floor(clock.wallMs());
@@ -215,7 +221,7 @@ async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, clock: Cloc
   return Math.max(nowMs, ...known.filter((atMs) => atMs < nowMs + MAX_AHEAD_MS).map((atMs) => atMs + 1));
 }
 
-/** An image that was removed meanwhile may have taken packs along that this one shares: they are still held, and wanted again. */
+/** Adds packs again that were discarded with another image during this ingest. The lease has kept their data. */
 async function keepShared(store: PackStore, { packs }: Manifest): Promise<void> {
   for (const pack of packs) {
     const descriptor = store.present(pack) ? undefined : await store.findPack(pack);

@@ -5,7 +5,7 @@ import type { ChunkLocation, ChunkSet, Domain, PackDescriptor, PackId, PackLease
 export interface FoundChunks {
   /** For each digest a present chunk. */
   readonly locations: readonly (ChunkLocation | undefined)[];
-  /** Of the packs that the locations name. */
+  /** Descriptors of the packs in `locations`. */
   readonly descriptors: ReadonlyMap<PackId, PackDescriptor>;
 }
 

@@ -47,7 +47,7 @@ export function createPieceEncoder(
   };
 }
 
-/** Adds a view; one that continues the last makes it longer instead, so that a run of chunks of one block is one write. */
+/** Adds a view, or extends the last one if they are adjacent, so that consecutive chunks need one write. */
 export function appendView(views: Uint8Array[], view: Uint8Array): void {
   const last = views.at(-1);
   if (last && last.buffer === view.buffer && last.byteOffset + last.byteLength === view.byteOffset) {

@@ -11,7 +11,7 @@ export interface SourceBytes {
 }
 
 /**
- * The source in blocks of convenient size, the first of which holds all that the cutter is chosen by; its errors are ours.
+ * Reads the source in large blocks. The first block is large enough to choose the cutter.
  * @throws ImageError IMAGE_SOURCE_FAILED; the signal's reason
  */
 export async function* sourceBlocks(

@@ -55,8 +55,8 @@ export interface OpenImageOptions {
   /** Manifests not to use: those that turned out wrong. */
   readonly exceptManifests?: ReadonlySet<ManifestId> | undefined;
   /**
-   * If no trusted publisher vouches for the image, read and hash all of it before `openImage` resolves. Default: the hash
-   * is checked while the caller reads, so a wrong image breaks off at its end.
+   * If no trusted publisher vouches for the image, read and hash all of it before `openImage` resolves. Default: the
+   * hash is checked while the caller reads, so a wrong image breaks off at its end.
    */
   readonly isHashedFirst?: boolean | undefined;
   /** Called as chunks arrive, in whatever order; must not throw. */
@@ -73,11 +73,11 @@ export interface OpenedImage {
   readonly record: ImageRecord;
   readonly manifest: Manifest;
   /**
-   * Whether the hash of the whole image is checked while it is read, because no trusted publisher vouches for it. Then bytes
-   * that came out may be wrong, and no other source may continue where the stream breaks off.
+   * Whether the hash of the whole image is checked while it is read, because no trusted publisher vouches for it. Then
+   * bytes that came out may be wrong, and no other source may continue where the stream breaks off.
    */
   readonly isHashChecked: boolean;
-  /** Of the bytes that have come out so far. */
+  /** The bytes returned so far, by source. */
   report(): Readonly<Record<SourceKind, number>>;
   /** See ImageStream. */
   moves(): number;

@@ -41,7 +41,7 @@ export interface ImageStream {
   /** Nothing happens before the first is asked for. */
   readonly bytes: AsyncGenerator<Uint8Array, void, undefined>;
   report(): Readonly<Record<SourceKind, number>>;
-  /** Grows with every 16 KiB that come, also of pieces that are not whole yet; and, for a while, as the image spreads among others. */
+  /** Grows with every 16 KiB received, and for `spreadMs` also while other hosts receive the image. */
   moves(): number;
   recycle(bytes: Uint8Array): void;
   /** Ends what is under way; the stream then ends with an error. */
@@ -172,7 +172,7 @@ function createStepLoader(
       if (!out.delete(bytes.buffer)) return;
       isRecycling = true;
       pool?.give(bytes);
-      // at once, whoever still holds a view of it: a megabyte for each download that waits for the network
+      // Freed at once, or each download that waits for the network would keep a megabyte.
       freeBytes(bytes);
     },
   };

@@ -15,9 +15,9 @@ export interface StreamedStepsDeps {
   readonly load: (step: ImageStep) => Promise<Uint8Array>;
   /** The bytes from elsewhere, hashed. */
   readonly rescue: ((step: ImageStep) => Promise<Uint8Array>) | undefined;
-  /** These are waited for. */
+  /** Requests these steps before the rest of the image. */
   readonly hurry: (steps: readonly ImageStep[]) => void;
-  /** Called when it ends, for whatever reason: aborts the signal that all of the above listen to, and ends the arrivals. */
+  /** Called at the end, also after an error. Aborts the signal and ends the arrivals. */
   readonly stop: () => void;
 }
 
@@ -91,7 +91,7 @@ export async function* streamedSteps(
     const { step, loading } = first;
     let count = moves();
     let cancelHurry = (): void => {};
-    /** Only where nothing comes: each is a fetch of its own, which twenty hosts at 20 Mbit/s spent more CPU on than on all else. */
+    /** Hurries only if nothing arrives: the extra fetches took most of the CPU time of twenty hosts at 20 Mbit/s. */
     const hurryWhenQuiet = (seen: number): void => {
       cancelHurry = clock.after(stallMs / HURRY_SHARE, () => {
         if (seen === comes()) deps.hurry(underWay.map((each) => each.step));

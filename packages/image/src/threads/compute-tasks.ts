@@ -130,7 +130,7 @@ export interface WriteTask {
   readonly parts: readonly Uint8Array[];
 }
 
-/** What the system said; errors lose their codes between threads. */
+/** A system error as plain data, because errors lose their codes between threads. */
 export interface WriteFailure {
   readonly code: string;
   readonly message: string;

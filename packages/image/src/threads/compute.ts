@@ -13,7 +13,7 @@ import type { CopyTask, ReadTask } from './copy-chunks.ts';
  * @throws ImageError IMAGE_THREAD_FAILED
  */
 export interface Compute {
-  /** Shared memory in blocks of imageDefaults.blockBytes, for all that this does: what lies in it, its threads see without a copy. */
+  /** Shared memory in blocks of `blockBytes`, which threads can read without a copy. */
   readonly blocks: BufferStock;
   /** The digests of the chunks one after another, 32 bytes each, all zero for a chunk of zeros. */
   digests(chunks: readonly Uint8Array[]): Promise<Uint8Array>;
@@ -23,7 +23,7 @@ export interface Compute {
   encodeAgain(frame: Uint8Array, pieceBytes: readonly number[]): Promise<readonly PieceBytes[]>;
   /** Whether a thread runs. */
   readonly isThreaded: boolean;
-  /** Shared bytes into a file, one after another. Only where `isThreaded`: it waits for the disk. Rejects with the system's error. */
+  /** Writes shared memory to a file. Requires `isThreaded`, because it blocks. Rejects with the system's error. */
   write(task: Omit<WriteTask, 'kind'>): Promise<void>;
   /** Undefined where no thread runs (it begins one): copying waits for disks, which the calling thread must not. */
   copy(task: Omit<CopyTask, 'kind'>): Promise<boolean | undefined>;
@@ -38,7 +38,7 @@ export interface Compute {
 export interface ComputeOptions {
   /** 0: all work on the calling thread. Default: the number of cores, at most 4. */
   readonly maxThreads?: number | undefined;
-  /** For one that outlives its operations: ends threads that have had nothing to do for a minute. Default: they end with `close`. */
+  /** With a clock, threads end after a minute without work. Default: they end with `close`. */
   readonly clock?: Clock | undefined;
 }
 

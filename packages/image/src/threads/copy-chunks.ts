@@ -41,7 +41,7 @@ export interface CopyPart {
 
 const DIGEST_BYTES = 32;
 
-/** Whether all of it was there, had its digest and was written. Why not is for the caller to find out, who has another way. */
+/** False if reading, a digest or writing fails. The caller then repeats the copy itself and reports the error. */
 export function copyChunks({ from, to, parts }: CopyTask): boolean {
   try {
     return parts.every((part) => (part.frameBytes > 0 ? copyFrame(from, to, part) : copyPlain(from, to, part)));

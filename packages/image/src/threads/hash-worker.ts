@@ -1,4 +1,4 @@
-// The thread behind createImageHasher. Takes a HashTask, gives its buffer back when it is hashed, and at { finish } the digest.
+// The thread of createImageHasher. Returns the buffer of each HashTask, and the digest after { finish }.
 import { parentPort, workerData } from 'node:worker_threads';
 import { createHashing, type HashTask } from './hash-tasks.ts';
 

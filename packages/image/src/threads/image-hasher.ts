@@ -13,7 +13,7 @@ import { createHashing, type HashTask } from './hash-tasks.ts';
  */
 export interface ImageHasher {
   update(bytes: Uint8Array): Promise<void>;
-  /** As many zero bytes, without sending them. */
+  /** Hashes `count` zero bytes without sending them to the thread. */
   updateZeros(count: number): Promise<void>;
   /** Ends the thread. */
   finish(): Promise<ImageHash>;
@@ -28,7 +28,7 @@ type Reply = { readonly buffer: ArrayBuffer | undefined } | { readonly digest: s
 export function createImageHasher(algorithm: ImageHash['algorithm']): ImageHasher {
   const { hashBlockBytes, maxUnhashedBlocks } = imageDefaults;
   const free: ArrayBuffer[] = [];
-  /** Until there is a thread. */
+  /** Tasks that wait for the thread to start. */
   const waiting: HashTask[] = [];
   let waitingBytes = 0;
   let thread: Worker | undefined;
