@@ -117,6 +117,15 @@ const FORMS: readonly HashForm[] = [
   { algorithm: 'blake2b512', code: 4, bytes: 64 },
 ];
 
+/** Reads `os_hash_algo` and `os_hash_value`. Undefined if the algorithm is not supported or the value is invalid. */
+export function parseGlanceHash(name: string | undefined, text: string | undefined): ImageHash | undefined {
+  // Glance uses the names of Python's hashlib.
+  const form = FORMS.find(({ algorithm }) => name === (algorithm === 'blake2b512' ? 'blake2b' : algorithm));
+  const value = text?.toLowerCase();
+  if (!form || value?.length !== 2 * form.bytes || !/^[0-9a-f]+$/.test(value)) return undefined;
+  return { algorithm: form.algorithm, value };
+}
+
 /** @throws TypeError for an unknown algorithm, or a value that is not lower-case hex of its length */
 export function writeImageHash(writer: ByteWriter, hash: ImageHash | undefined): void {
   if (hash === undefined) return writer.u8(NO_HASH);

@@ -6,11 +6,11 @@ import { callerOf, route, type Exchange, type GatewayDeps, type Handler, type Ro
 import { forward, forwardDeletion } from './forward.ts';
 import { clientGone, GatewayError, messageOf } from './gateway-error.ts';
 import { createUpstream, type UpstreamOptions } from './glance/upstream.ts';
-import { createHostLoad } from './host-load.ts';
 import { withDefaults, type GatewayNumbers } from './options.ts';
 import { forwardMetadata } from './prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
 import { answerError } from './respond.ts';
+import { createHostLoad } from './tee.ts';
 import { createTakeUpload } from './upload/take-upload.ts';
 
 export interface GatewayOptions extends Partial<GatewayNumbers> {

@@ -2,10 +2,10 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import { imageRef, type ImageRef } from '@quarry/content';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import type { Upstream } from './glance/upstream.ts';
-import type { HostLoad } from './host-load.ts';
 import type { GatewayNumbers } from './options.ts';
 import type { Caller, GatewayObserver, ImageService, PreparedDisks } from './ports.ts';
 import type { Spool } from './spool.ts';
+import type { HostLoad } from './tee.ts';
 import type { UploadMarks } from './upload/repeated-uploads.ts';
 
 /** One request and its answer. */

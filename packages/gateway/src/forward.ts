@@ -2,7 +2,7 @@ import { Readable } from 'node:stream';
 import { errorCode } from '@quarry/runtime';
 import { hasBody, type Exchange, type HandlerDeps } from './exchange.ts';
 import { messageOf } from './gateway-error.ts';
-import { askBefore, boundImage } from './glance/image-record.ts';
+import { boundImage, tryShowImage } from './glance/image-record.ts';
 import { readAnswer, readBody, type GlanceDeps, type UpstreamAnswer } from './glance/upstream.ts';
 import { findHeader } from './headers.ts';
 import type { GlanceImage } from './ports.ts';
@@ -82,7 +82,7 @@ export function withHeaders(answer: UpstreamAnswer, values: Readonly<Record<stri
 export async function forwardDeletion(deps: HandlerDeps, exchange: Exchange): Promise<void> {
   // Asked before the deletion, because Glance cannot answer afterwards. If this caller cannot see the image, there is
   // nothing to forget.
-  const record = (await askBefore(deps, exchange))?.record;
+  const record = (await tryShowImage(deps, exchange))?.record;
   const image = record && boundImage(record);
   const answer = await askGlance(deps, exchange);
   if (answer.status === 204 && exchange.route.image) deps.preparedDisks?.()?.deleted(exchange.route.image);

@@ -5,9 +5,10 @@
  * The source is read only while `first` is read. Both get the same buffers: neither may write into them.
  * `second` ends without an error only if `first` was read to the end of a source that ended without an error.
  */
-import { BLOCK_OFFSET_BYTES } from '@quarry/runtime';
+import { readFile } from 'node:fs/promises';
+import { availableParallelism } from 'node:os';
+import { BLOCK_OFFSET_BYTES, type Clock } from '@quarry/runtime';
 import { GatewayError } from './gateway-error.ts';
-import type { HostLoad } from './host-load.ts';
 import type { SpoolFile } from './spool.ts';
 
 export interface TeeDeps {
@@ -190,4 +191,41 @@ export function freeBuffer({ buffer, byteOffset, byteLength }: Uint8Array): void
   if (!(buffer instanceof ArrayBuffer)) return;
   const isBlock = byteOffset === BLOCK_OFFSET_BYTES && byteOffset + byteLength === buffer.byteLength; // see allocateBlock
   if (isBlock || buffer.byteLength === byteLength) buffer.transfer(0);
+}
+
+/** Tells work that can wait whether this host has CPU time to spare. */
+export interface HostLoad {
+  /** Resolves at once if the host was not busy lately, else after the next measurement. */
+  isBusy(): Promise<boolean>;
+}
+
+const EVERY_MS = 250;
+/** A host with less idle CPU time is busy. In cores. */
+const MIN_IDLE_CORES = 0.5;
+
+/** The idle part of the CPU time between two contents of /proc/stat, from 0 to 1. */
+export function idleShare(before: string, after: string): number {
+  const [then, now] = [before, after].map((stat) => /^cpu +([\d ]+)/.exec(stat)?.[1]?.split(' ').map(Number) ?? []);
+  const spent = (now ?? []).slice(0, 8).map((ticks, i) => ticks - (then?.[i] ?? 0)); // what follows is counted twice
+  const total = spent.reduce((sum, ticks) => sum + ticks, 0);
+  return total > 0 ? ((spent[3] ?? 0) + (spent[4] ?? 0)) / total : 1;
+}
+
+export function createHostLoad({ clock }: { readonly clock: Clock }): HostLoad {
+  let last = { stat: '', atMs: -Infinity, isBusy: false };
+  let measuring: Promise<void> | undefined;
+  const measure = async (): Promise<void> => {
+    if (last.isBusy) await clock.sleep(EVERY_MS);
+    const stat = await readFile('/proc/stat', 'utf8').catch(() => '');
+    const isRecent = clock.now() - last.atMs < 4 * EVERY_MS;
+    const isBusy = isRecent && idleShare(last.stat, stat) * availableParallelism() < MIN_IDLE_CORES;
+    last = { stat, atMs: clock.now(), isBusy };
+    measuring = undefined;
+  };
+  return {
+    async isBusy() {
+      if (last.isBusy || clock.now() - last.atMs >= EVERY_MS) await (measuring ??= measure());
+      return last.isBusy;
+    },
+  };
 }

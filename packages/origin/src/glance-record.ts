@@ -1,4 +1,4 @@
-import { domain, imageRef, publicDomain } from '@quarry/content';
+import { domain, imageRef, parseGlanceHash, publicDomain } from '@quarry/content';
 import type { Domain, ImageHash, ImageRef, OriginImage } from '@quarry/content';
 import { OriginError } from './options.ts';
 
@@ -32,14 +32,6 @@ export interface GlanceRecord {
   readonly problem: string | undefined;
 }
 
-/** Names of the algorithms in Glance, as in Python's hashlib. */
-const ALGORITHMS: Readonly<Record<string, { readonly algorithm: ImageHash['algorithm']; readonly digits: number }>> = {
-  sha512: { algorithm: 'sha512', digits: 128 },
-  sha384: { algorithm: 'sha384', digits: 96 },
-  sha256: { algorithm: 'sha256', digits: 64 },
-  blake2b: { algorithm: 'blake2b512', digits: 128 },
-};
-
 /** @throws OriginError ORIGIN_BAD_ANSWER where it does not say which image it is a record of */
 export function parseGlanceRecord(json: unknown): GlanceRecord {
   if (typeof json !== 'object' || json === null) throw notARecord('the record is not an object');
@@ -68,7 +60,7 @@ export function parseGlanceRecord(json: unknown): GlanceRecord {
     name: name === undefined || name === '' ? id : name,
     status,
     imageBytes: hasSize ? size : undefined,
-    hash: hashOf(text('os_hash_algo'), text('os_hash_value')),
+    hash: parseGlanceHash(text('os_hash_algo'), text('os_hash_value')),
     checksum: /^[0-9a-f]{32}$/.exec(text('checksum')?.toLowerCase() ?? '')?.[0],
     format: text('disk_format'),
     domain: whose === 'odd' ? undefined : whose,
@@ -138,13 +130,6 @@ export function checksumIn(version: string): string | undefined {
 function versionOf({ hash, checksum, createdAt }: GlanceRecord, imageBytes: number): string {
   const content = hash ? `${hash.algorithm}=${hash.value}` : `created=${createdAt.replaceAll(/\s/g, '')}`;
   return `${content};size=${imageBytes}${checksum === undefined ? '' : `;md5=${checksum}`}`;
-}
-
-function hashOf(algorithm: string | undefined, value: string | undefined): ImageHash | undefined {
-  const known = algorithm === undefined || !Object.hasOwn(ALGORITHMS, algorithm) ? undefined : ALGORITHMS[algorithm];
-  const hex = value?.toLowerCase();
-  if (!known || hex?.length !== known.digits || !/^[0-9a-f]+$/.test(hex)) return undefined;
-  return { algorithm: known.algorithm, value: hex };
 }
 
 export function notARecord(why: string): OriginError {

@@ -1,4 +1,5 @@
-import { domain, imageRef, publicDomain, type Domain, type ImageHash, type ImageRef } from '@quarry/content';
+import { domain, imageRef, parseGlanceHash, publicDomain } from '@quarry/content';
+import type { Domain, ImageHash, ImageRef } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { GatewayError, messageOf } from '../gateway-error.ts';
@@ -54,14 +55,6 @@ const TRANSFER_HEADERS = [
   'range',
 ];
 
-/** Glance's names are those of Python's hashlib. */
-const ALGORITHMS: Readonly<Record<string, { readonly algorithm: ImageHash['algorithm']; readonly digits: number }>> = {
-  sha512: { algorithm: 'sha512', digits: 128 },
-  sha384: { algorithm: 'sha384', digits: 96 },
-  sha256: { algorithm: 'sha256', digits: 64 },
-  blake2b: { algorithm: 'blake2b512', digits: 128 },
-};
-
 /** @throws GatewayError GATEWAY_BAD_ANSWER where it is no record of the image `ref` */
 export function parseImageRecord(json: string, ref: ImageRef): ImageRecord {
   let record: Readonly<Record<string, unknown>>;
@@ -87,7 +80,7 @@ export function parseImageRecord(json: string, ref: ImageRef): ImageRecord {
     name: text('name') ?? ref,
     tags: Array.isArray(record.tags) ? record.tags.filter((tag) => typeof tag === 'string') : [],
     imageBytes: typeof size === 'number' && Number.isSafeInteger(size) && size >= 0 ? size : undefined,
-    hash: hashOf(text('os_hash_algo'), text('os_hash_value')),
+    hash: parseGlanceHash(text('os_hash_algo'), text('os_hash_value')),
     diskFormat: text('disk_format'),
     isSigned: text('img_signature') !== undefined,
     checksum: /^[0-9a-f]{32}$/.exec(text('checksum')?.toLowerCase() ?? '')?.[0],
@@ -125,13 +118,6 @@ function baseImageOf(text: string | undefined): ImageRef | undefined {
   return text !== undefined && /^[0-9a-f-]{36}$/.test(text) ? imageRef(text) : undefined;
 }
 
-function hashOf(algorithm: string | undefined, value: string | undefined): ImageHash | undefined {
-  const known = algorithm === undefined || !Object.hasOwn(ALGORITHMS, algorithm) ? undefined : ALGORITHMS[algorithm];
-  const hex = value?.toLowerCase();
-  if (!known || hex?.length !== known.digits || !/^[0-9a-f]+$/.test(hex)) return undefined;
-  return { algorithm: known.algorithm, value: hex };
-}
-
 function notARecord(ref: ImageRef, why: string): GatewayError {
   return new GatewayError('GATEWAY_BAD_ANSWER', `Glance sent an invalid record of image ${ref}: ${why}`, {
     details: { ref },
@@ -142,7 +128,7 @@ function notARecord(ref: ImageRef, why: string): GatewayError {
  * Asks Glance about an image before an upload or a deletion, with the caller's headers. Undefined if Glance refuses or
  * is slow: the request itself is passed on in any case, and Glance decides. Rejects only if the exchange ends.
  */
-export async function askBefore(deps: HandlerDeps, exchange: Exchange): Promise<ShownImage | undefined> {
+export async function tryShowImage(deps: HandlerDeps, exchange: Exchange): Promise<ShownImage | undefined> {
   const { clock, numbers, logger } = deps;
   const { signal, route, request } = exchange;
   const ref = route.image;

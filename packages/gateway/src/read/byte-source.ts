@@ -85,7 +85,7 @@ export interface FindOptions {
    * Whether the whole image will be taken in as it comes from Glance: then one host reads it, and the others wait for
    * what it publishes. Default false.
    */
-  readonly isTakenIn?: boolean;
+  readonly willIngest?: boolean;
   /** Called with the reason why Quarry cannot open the image. */
   readonly onRefusal: (reason: string) => void;
   /** Called when the download joins the queue for Glance. */
@@ -126,7 +126,7 @@ export async function findSource(deps: HandlerDeps, wanted: Wanted, options: Fin
     await Promise.race([firstRefusal.promise, headStart()]);
     signal.throwIfAborted(); // the bytes may have been found in the same moment
     options.onQueue?.();
-    return await queueForGlance(deps, { signal, image: options.isTakenIn ? wanted.image : undefined });
+    return await queueForGlance(deps, { signal, image: options.willIngest ? wanted.image : undefined });
   };
 
   const tries = [tryQuarry(), tryGlance()];

@@ -5,7 +5,7 @@ import type { RawHeaders } from '../headers.ts';
 import type { HeldAnswer } from '../token-expiry.ts';
 import { checkBlock, findSource, nextBlock, progressOf, stalled, type ByteSource, type Wanted } from './byte-source.ts';
 import { continueFromGlance, glanceSource, isUnauthorized } from './continue-from-glance.ts';
-import { createWayBack, type WayBack } from './return-to-quarry.ts';
+import { createReturnToQuarry, type ReturnToQuarry } from './return-to-quarry.ts';
 
 export interface Download extends Wanted {
   /** Path of the client's request. */
@@ -37,28 +37,28 @@ export async function* downloadBytes(
   let source: ByteSource | undefined = sources.at(-1);
   let failed: ByteSource['kind'] = 'glance';
   let at = 0;
-  let wayBack: WayBack | undefined;
+  let returning: ReturnToQuarry | undefined;
 
   const next = async (): Promise<Uint8Array> => {
     const patience = createPatience(numbers, clock.now());
     for (;;) {
       const leftMs = patience.leftMs(clock.now());
       if (leftMs <= 0) throw patience.over(clock.now());
-      const returned = wayBack?.take(at);
+      const returned = returning?.take(at);
       if (returned) {
         source?.end(new Error('Quarry sends the rest'));
         source = returned.source;
         sources.push(source);
-        wayBack = undefined;
+        returning = undefined;
         return returned.block;
       }
       if (!source) {
-        wayBack?.close();
-        wayBack = undefined;
+        returning?.close();
+        returning = undefined;
         source = await nextSource(deps, download, { at, failed, patience });
         if (!source) continue;
       }
-      if (source.kind === 'glance') wayBack ??= createWayBack(deps, download, () => at);
+      if (source.kind === 'glance') returning ??= createReturnToQuarry(deps, download, () => at);
       const silentMs = source.isProvenLast ? Infinity : numbers[source.kind === 'glance' ? 'stallMs' : 'switchMs'];
       const limitMs = Math.min(silentMs, leftMs);
       const progress = progressOf(source);
@@ -91,7 +91,7 @@ export async function* downloadBytes(
       yield block;
     }
   } finally {
-    wayBack?.close();
+    returning?.close();
     source?.end(new Error('the download has ended'));
   }
 }

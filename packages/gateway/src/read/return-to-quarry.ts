@@ -6,7 +6,7 @@ import { checkBlock, nextBlock, openQuarrySource, type ByteSource, type Wanted }
  * moment and for a short lack only. Without this check they would read the rest of the image over the store's link,
  * although its pieces are on their own disks seconds later.
  */
-export interface WayBack {
+export interface ReturnToQuarry {
   /** Hands over the source and its block at byte `at` of the download. Undefined while Quarry is behind. */
   take(at: number): { readonly source: ByteSource; readonly block: Uint8Array } | undefined;
   /** Stops the checks, and ends a source that was not taken. */
@@ -26,11 +26,11 @@ interface Offer {
  * `position`: bytes of the download sent so far. Quarry is asked every `returnMs`, and takes over when it is ahead of
  * Glance.
  */
-export function createWayBack(
+export function createReturnToQuarry(
   { images, clock, numbers }: Pick<HandlerDeps, 'images' | 'clock' | 'numbers'>,
   wanted: Wanted,
   position: () => number,
-): WayBack {
+): ReturnToQuarry {
   const closing = new AbortController();
   const signal = AbortSignal.any([wanted.signal, closing.signal]);
   let offer: Offer | undefined;

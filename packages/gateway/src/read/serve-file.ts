@@ -109,7 +109,7 @@ export class FileRequest {
   async #serveFromAnySource(allowed: Allowed, download: Download): Promise<void> {
     const { clock, numbers } = this.#deps;
     const { response, signal } = this.#exchange;
-    const search = { isTakenIn: allowed.range.isWhole, onRefusal: download.onTrouble };
+    const search = { willIngest: allowed.range.isWhole, onRefusal: download.onTrouble };
     let timing = { headStartMs: numbers.openMs, openAfterMs: 0 };
     for (;;) {
       const found = await findSource(this.#deps, download, { ...search, ...timing });

@@ -7,7 +7,7 @@ import type { ImageHash } from '@quarry/content';
 import { errorCode, isCodedError } from '@quarry/runtime';
 import type { Exchange, Handler, HandlerDeps } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { askBefore, showImage } from '../glance/image-record.ts';
+import { showImage, tryShowImage } from '../glance/image-record.ts';
 import { answerError, writeHeadOf } from '../respond.ts';
 import { createClientBody, type ClientBody } from './client-body.ts';
 import { streamUpload, type PutAnswer, type Upload } from './put-image.ts';
@@ -39,7 +39,7 @@ export function createTakeUpload(deps: HandlerDeps): Handler {
     const endings: (() => Promise<void>)[] = [];
     try {
       if (client.hasBegun) mark = await markBeginning(deps, exchange);
-      const shown = await askBefore(deps, exchange);
+      const shown = await tryShowImage(deps, exchange);
       if (shown?.record) exchange.accept();
       const upload: Upload = {
         exchange,
