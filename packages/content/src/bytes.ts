@@ -1,5 +1,5 @@
+import type { CodedErrorOptions } from '@quarry/runtime';
 import { ContentError } from './limits.ts';
-import type { ContentErrorOptions } from './limits.ts';
 
 /**
  * `ignoreBOM` keeps a byte order mark as a character. Otherwise two different byte strings would decode to the same
@@ -83,6 +83,11 @@ export class ByteReader {
     return this.bytes.subarray(this.at - length, this.at);
   }
 
+  /** Reads what `ByteWriter.sized` wrote. A view, not a copy. */
+  sized(name: string, maxBytes: number): Uint8Array {
+    return this.view(this.count(`bytes of ${name}`, maxBytes, 1));
+  }
+
   /** `slice` of a Buffer would return a view. */
   copy(length: number): Uint8Array {
     return new Uint8Array(this.view(length));
@@ -119,7 +124,7 @@ export class ByteReader {
     if (this.remaining > 0) throw this.malformed(`has ${this.remaining} extra bytes at its end`);
   }
 
-  malformed(problem: string, options: ContentErrorOptions = {}): ContentError {
+  malformed(problem: string, options: CodedErrorOptions = {}): ContentError {
     return new ContentError('CONTENT_MALFORMED', `${this.what} ${problem} (at byte ${this.at})`, {
       ...options,
       details: { what: this.what, at: this.at, bytes: this.bytes.length, ...options.details },
@@ -176,6 +181,12 @@ export class ByteWriter {
     this.#room(bytes.length);
     this.#bytes.set(bytes, this.#length);
     this.#length += bytes.length;
+  }
+
+  /** The length as a varint, then the bytes. */
+  sized(bytes: Uint8Array): void {
+    this.varint(bytes.length);
+    this.raw(bytes);
   }
 
   /** One length byte, then UTF-8. */

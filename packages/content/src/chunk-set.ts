@@ -1,4 +1,4 @@
-import { ContentError, limits } from './limits.ts';
+import { limits } from './limits.ts';
 
 /**
  * A set of chunks of one pack: one bit per chunk, chunk 0 in the lowest bit of the first byte, ceil(chunkCount / 8)
@@ -19,26 +19,6 @@ export function createChunkSet(chunkCount: number): ChunkSet {
 export function fullChunkSet(chunkCount: number): ChunkSet {
   const set = createChunkSet(chunkCount);
   addRun(set, 0, chunkCount);
-  return set;
-}
-
-/**
- * Copies a set from another node or from the disk. `encoded` must have exactly `chunkCount` bits.
- * @throws ContentError CONTENT_MALFORMED if the length is wrong, or a bit after the last chunk is set
- */
-export function chunkSetFrom(chunkCount: number, encoded: Uint8Array): ChunkSet {
-  const set = createChunkSet(chunkCount);
-  const usedBits = chunkCount & 7 || 8;
-  if (encoded.length !== set.bits.length || (encoded[encoded.length - 1] ?? 0) >> usedBits !== 0) {
-    throw new ContentError(
-      'CONTENT_MALFORMED',
-      `the chunk set is invalid (${encoded.length} bytes for ${chunkCount} chunks)`,
-      {
-        details: { chunkCount, bytes: encoded.length },
-      },
-    );
-  }
-  set.bits.set(encoded);
   return set;
 }
 
@@ -111,8 +91,9 @@ export function addPieceMask(set: ChunkSet, piece: number, chunksPerPiece: numbe
   for (let i = 0; i < chunksPerPiece; i += 1) if ((mask >> i) & 1) addChunk(set, piece * chunksPerPiece + i);
 }
 
-function popCount(byte: number): number {
+/** Number of set bits. */
+export function popCount(bits: number): number {
   let count = 0;
-  for (let rest = byte; rest !== 0; rest &= rest - 1) count += 1;
+  for (let rest = bits; rest !== 0; rest &= rest - 1) count += 1;
   return count;
 }

@@ -9,13 +9,11 @@ export type { CutterSpec, Cutter } from './cutter.ts';
 export { chooseCutter } from './choose-cutter.ts';
 export * from './chunk-set.ts';
 export { ContentError, limits } from './limits.ts';
-export type { ContentErrorCode, ContentErrorOptions } from './limits.ts';
+export type { ContentErrorCode } from './limits.ts';
 export { digestBackend, digestEquals, digestHex, digestOf, loadNativeDigest, loadPortableDigest } from './digest.ts';
 export type { DigestBackend } from './digest.ts';
 export { chunkNeeds, extentAt, extentsOf, packMisuse } from './extents.ts';
 export * from './ids.ts';
-export { readImageHash, writeImageHash } from './image-key.ts';
-export type { ImageHash } from './image-key.ts';
 export * from './image-key.ts';
 export {
   decodeImageRecord,
@@ -54,3 +52,5 @@ export type * from './ports/image-catalog.ts';
 export type * from './ports/origin.ts';
 export type * from './ports/pack-store.ts';
 export type * from './ports/swarm.ts';
+
+export type { Waiting } from '@quarry/runtime';

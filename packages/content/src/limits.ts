@@ -1,69 +1,42 @@
 import { CodedError } from '@quarry/runtime/coded-error';
-import type { CodedErrorOptions } from '@quarry/runtime/coded-error';
 
 /**
  * All limits of the format. Decoders check them before they allocate memory. FORMAT.md repeats them, and a test
  * compares both.
  */
-export const limits: Limits = Object.freeze({
+export const limits = {
   /** Bytes of a digest, a pack id or a manifest id (BLAKE3-256). */
   digestBytes: 32,
   /** Bytes of the salt of a private pack. */
   saltBytes: 32,
   /** Bytes of a `fixed-64k` chunk. The last chunk of an image may be shorter. */
-  fixedChunkBytes: 64 * 1024,
+  fixedChunkBytes: (64 * 1024) as number,
   /** Smallest, mean and largest `cdc-64k` chunk. The last chunk of an image may be smaller than the smallest. */
-  cdcMinBytes: 16 * 1024,
-  cdcMeanBytes: 64 * 1024,
-  cdcMaxBytes: 256 * 1024,
+  cdcMinBytes: (16 * 1024) as number,
+  cdcMeanBytes: (64 * 1024) as number,
+  cdcMaxBytes: (256 * 1024) as number,
   /** The largest chunk of any cutter. */
-  maxChunkBytes: 256 * 1024,
+  maxChunkBytes: (256 * 1024) as number,
   maxChunksPerPack: 4096,
   maxPiecesPerPack: 256,
   maxChunksPerPiece: 16,
   /** 16 chunks of 256 KiB. */
-  maxPieceBytes: 16 * 256 * 1024,
+  maxPieceBytes: (16 * 256 * 1024) as number,
   /** Header, domain, salt, 4,096 digests and lengths: 4,096 × (32 + 3) + 128. */
-  maxDescriptorBytes: 4096 * 35 + 128,
-  maxManifestBytes: 64 * 1024 * 1024,
-  maxManifestPacks: 1 << 17,
-  maxManifestExtents: 1 << 22,
+  maxDescriptorBytes: (4096 * 35 + 128) as number,
+  maxManifestBytes: (64 * 1024 * 1024) as number,
+  maxManifestPacks: (1 << 17) as number,
+  maxManifestExtents: (1 << 22) as number,
   /** 16 TiB. */
-  maxImageBytes: 2 ** 44,
+  maxImageBytes: (2 ** 44) as number,
   /** UTF-8 bytes of an image's reference or name. */
   maxNameBytes: 255,
   maxDomainBytes: 96,
   maxImageRecordBytes: 2048,
   maxTicketBytes: 320,
   /** Bytes at the start of an image from which its cutter is chosen. */
-  cutterHeadBytes: 1024 * 1024,
-});
-
-export interface Limits {
-  readonly digestBytes: number;
-  readonly saltBytes: number;
-  readonly fixedChunkBytes: number;
-  readonly cdcMinBytes: number;
-  readonly cdcMeanBytes: number;
-  readonly cdcMaxBytes: number;
-  readonly maxChunkBytes: number;
-  readonly maxChunksPerPack: number;
-  readonly maxPiecesPerPack: number;
-  readonly maxChunksPerPiece: number;
-  readonly maxPieceBytes: number;
-  readonly maxDescriptorBytes: number;
-  readonly maxManifestBytes: number;
-  readonly maxManifestPacks: number;
-  readonly maxManifestExtents: number;
-  readonly maxImageBytes: number;
-  readonly maxNameBytes: number;
-  readonly maxDomainBytes: number;
-  readonly maxImageRecordBytes: number;
-  readonly maxTicketBytes: number;
-  readonly cutterHeadBytes: number;
-}
-
-// Not the whole package, because worker threads load this file too.
+  cutterHeadBytes: (1024 * 1024) as number,
+} as const;
 
 export type ContentErrorCode =
   /** The data has an invalid format: truncated, out of range or an unknown version. */
@@ -78,5 +51,3 @@ export type ContentErrorCode =
   | 'CONTENT_BAD_NAME';
 
 export class ContentError extends CodedError<ContentErrorCode> {}
-
-export type ContentErrorOptions = CodedErrorOptions;

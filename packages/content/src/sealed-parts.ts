@@ -36,10 +36,10 @@ export function sealParts(parts: ImageParts, nonce: Uint8Array): Uint8Array {
   const { record, manifest, descriptors } = parts;
   if (!record.hash) throw new TypeError('an image without a hash has no key');
   const plain = new ByteWriter();
-  writeBytes(plain, encodeImageRecord(record));
-  writeBytes(plain, encodeManifest(manifest));
+  plain.sized(encodeImageRecord(record));
+  plain.sized(encodeManifest(manifest));
   plain.varint(descriptors.length);
-  for (const descriptor of descriptors) writeBytes(plain, encodePackDescriptor(descriptor));
+  for (const descriptor of descriptors) plain.sized(encodePackDescriptor(descriptor));
   const cipher = createCipheriv(CIPHER, sealKey({ ...record, hash: record.hash }), nonce);
   const sealed = Buffer.concat([cipher.update(plain.finish()), cipher.final()]);
   return Buffer.concat([Buffer.from(MAGIC, 'latin1'), nonce, cipher.getAuthTag(), sealed]);
@@ -57,16 +57,16 @@ export function openParts(bytes: Uint8Array, key: ImageKey): ImageParts {
   const nonce = head.view(SEAL_NONCE_BYTES);
   const tag = head.view(TAG_BYTES);
   const reader = new ByteReader(decrypt(head.view(head.remaining), key, nonce, tag), 'sealed image');
-  const record = decodeImageRecord(readBytes(reader, limits.maxImageRecordBytes));
+  const record = decodeImageRecord(reader.sized('a part', limits.maxImageRecordBytes));
   verifyImageRecord(record);
   const { ref, imageBytes, hash } = record;
   if (ref !== key.ref || imageBytes !== key.imageBytes || hash?.value !== key.hash.value)
     throw reader.malformed('holds the record of another image');
-  const manifest = decodeManifest(readBytes(reader, limits.maxManifestBytes), record.manifest);
+  const manifest = decodeManifest(reader.sized('a part', limits.maxManifestBytes), record.manifest);
   const count = reader.count('descriptors', manifest.packs.length, 1);
   const descriptors: PackDescriptor[] = [];
   for (let i = 0; i < count; i += 1)
-    descriptors.push(decodePackDescriptor(readBytes(reader, limits.maxDescriptorBytes)));
+    descriptors.push(decodePackDescriptor(reader.sized('a part', limits.maxDescriptorBytes)));
   reader.end();
   if (!descriptors.every(({ id }) => manifest.secrets.has(id)))
     throw reader.malformed('has descriptors of other images');
@@ -84,13 +84,4 @@ function decrypt(sealed: Uint8Array, key: ImageKey, nonce: Uint8Array, tag: Uint
 
 function sealKey({ ref, imageBytes, hash }: ImageKey): Uint8Array {
   return digestOf(Buffer.concat([CONTEXT, encodeImageKey({ ref, imageBytes, hash })]));
-}
-
-function writeBytes(writer: ByteWriter, bytes: Uint8Array): void {
-  writer.varint(bytes.length);
-  writer.raw(bytes);
-}
-
-function readBytes(reader: ByteReader, maxBytes: number): Uint8Array {
-  return reader.view(reader.count('bytes of a part', maxBytes, 1));
 }

@@ -5,7 +5,6 @@ import {
   addChunk,
   addPieceMask,
   addRun,
-  chunkSetFrom,
   chunksOf,
   copyChunkSet,
   countChunks,
@@ -19,7 +18,6 @@ import {
 } from '../src/chunk-set.ts';
 import type { ChunkSet } from '../src/chunk-set.ts';
 import { chunksPerPieceFor } from '../src/pack-descriptor.ts';
-import { refusal } from './hostile.ts';
 
 /** A set and the same as a Set: the one that is tested, and the one that is believed. */
 const anyPair = fc
@@ -119,27 +117,7 @@ describe('a chunk set', () => {
   });
 });
 
-describe('a chunk set from elsewhere', () => {
-  test('is the set that was sent, and does not share its bytes', () => {
-    fc.assert(
-      fc.property(anyPair, ({ chunkCount, left }) => {
-        const sent = setOf(chunkCount, left);
-        const given = Buffer.from(sent.bits);
-        const set = chunkSetFrom(chunkCount, given);
-        given.fill(0xff);
-        expect(set).toEqual(sent);
-      }),
-    );
-  });
-
-  test('with another length or a bit after the last chunk is malformed', () => {
-    expect(refusal(() => chunkSetFrom(9, new Uint8Array(1)))).toBe('CONTENT_MALFORMED');
-    expect(refusal(() => chunkSetFrom(8, new Uint8Array(2)))).toBe('CONTENT_MALFORMED');
-    expect(refusal(() => chunkSetFrom(9, Uint8Array.of(0, 2)))).toBe('CONTENT_MALFORMED');
-    expect(countChunks(chunkSetFrom(9, Uint8Array.of(0xff, 1)))).toBe(9);
-    expect(countChunks(chunkSetFrom(8, Uint8Array.of(0xff)))).toBe(8);
-  });
-
+describe('a copy of a chunk set', () => {
   test('does not change when the one it was copied from does', () => {
     const original = { chunkCount: 8, bits: Buffer.of(1) };
     const copy = copyChunkSet(original);

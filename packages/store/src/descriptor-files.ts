@@ -72,12 +72,8 @@ export function createDescriptorFiles(options: {
       keep(descriptor);
     },
     async sync(id) {
-      const handle = await open(descriptorFile(packs, id), 'r+');
-      try {
-        await handle.sync();
-      } finally {
-        await handle.close();
-      }
+      await using handle = await open(descriptorFile(packs, id), 'r+');
+      await handle.sync();
     },
     async remove(id) {
       forget(id);

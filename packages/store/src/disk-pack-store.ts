@@ -1,8 +1,6 @@
 import { copyChunkSet, limits, packAccess } from '@quarry/content';
-import type { PackInventory, PackStore, VerifyProgress, VerifyReport, Waiting } from '@quarry/content';
-import { createSemaphore } from '@quarry/runtime';
+import type { PackInventory, PackStore } from '@quarry/content';
 import { createCalls } from './calls.ts';
-import { discardPacks, evictPacks, findVictims } from './evict-packs.ts';
 import { closedError } from './errors.ts';
 import { dropIfChanged, keepSource } from './keep-packs.ts';
 import type { KnownPack } from './known-packs.ts';
@@ -12,28 +10,21 @@ import { openPackEngine } from './pack-engine.ts';
 import type { PackEngineDeps } from './pack-engine.ts';
 import { createPackStages } from './pack-stage.ts';
 import { createStoreReads } from './store-reads.ts';
-import { findStrayFiles, removeStrayFiles, verifyPacks } from './verify-packs.ts';
+import { findStrayFiles, verifyPacks } from './verify-packs.ts';
 import type { StrayFileUses } from './verify-packs.ts';
 import { startUpkeep } from './recover-packs.ts';
+import { createSpaceCalls } from './evict-packs.ts';
 
 /** A PackStore on disk. Each pack has a sparse file, and a record in the index. */
 export interface DiskPackStore extends PackStore {
   /** Whether the index was lost: there are pack files, but no records. */
   readonly hasLostIndex: boolean;
-  /** Like `PackStore.verify`. Can also delete files that belong to no pack. */
-  verify(options?: VerifyStoreOptions): Promise<VerifyReport>;
-}
-
-export interface VerifyStoreOptions extends Waiting {
-  readonly onProgress?: (progress: VerifyProgress) => void;
-  readonly removeStrayFiles?: boolean;
 }
 
 export async function openDiskPackStore(deps: PackEngineDeps, settings: StoreSettings): Promise<DiskPackStore> {
   const engine = await openPackEngine(deps, settings);
-  const { known, holds, roster, writer, marks, batcher, index, directory, onPresent, onAbsent } = engine;
+  const { known, roster, writer, marks, batcher, index, directory, onPresent, onAbsent } = engine;
   const calls = createCalls(() => closedError(directory.path));
-  const evicting = createSemaphore(1);
   const stages = createPackStages(engine, calls);
   let closing: Promise<void> | undefined;
   const hasLostIndex = known.size === 0 && engine.unknown.length > 0;
@@ -107,27 +98,8 @@ export async function openDiskPackStore(deps: PackEngineDeps, settings: StoreSet
     stagePack: ({ signal } = {}) => calls.run(signal, () => stages.open()),
     ...createStoreReads(engine, calls),
     sync: () => calls.run(undefined, () => batcher.sync()),
-    lease(packs) {
-      calls.check();
-      const ids = new Set(packs);
-      for (const id of ids) {
-        const pack = known.find(id);
-        if (pack) known.touch(pack);
-      }
-      return holds.lease(ids);
-    },
-    pin: (packs, reason) => calls.run(undefined, () => holds.pin(packs, reason)),
-    unpin: (reason) => calls.run(undefined, () => holds.unpin(reason)),
-    pins: () => calls.run(undefined, async () => holds.pins()),
-    evict: (maxBytes, { only, signal } = {}) =>
-      calls.run(signal, () =>
-        evicting.run(() => evictPacks(engine, { maxBytes, only }, () => calls.check(signal)), { signal }),
-      ),
-    evictable(maxBytes) {
-      calls.check();
-      return findVictims(engine, maxBytes).map(({ id }) => id);
-    },
-    verify: ({ signal, onProgress, removeStrayFiles: isRemoving = false } = {}) =>
+    ...createSpaceCalls(engine, calls),
+    verify: ({ signal, onProgress } = {}) =>
       calls.run(signal, async () => {
         const check = (): void => calls.check(signal);
         await upkeep.recovered;
@@ -137,22 +109,8 @@ export async function openDiskPackStore(deps: PackEngineDeps, settings: StoreSet
           onProgress,
         });
         const strays = await findStrayFiles(directory, uses);
-        if (isRemoving) await removeStrayFiles(strays, uses);
         return { ...report, strayFiles: strays.map(({ path }) => path) };
       }),
-    usage() {
-      calls.check();
-      let pinnedPacks = 0;
-      for (const { id } of known.all()) if (holds.isPinned(id)) pinnedPacks += 1;
-      return {
-        packs: known.size,
-        presentBytes: known.presentBytes(),
-        storedBytes: known.storedBytes(),
-        pinnedPacks,
-      };
-    },
-    discard: (packs, { signal } = {}) =>
-      calls.run(signal, () => discardPacks(engine, packs, () => calls.check(signal))),
     dropChunks: (id, chunks, { signal } = {}) =>
       calls.run(signal, async () => {
         const pack = known.find(id);

@@ -126,13 +126,13 @@ async function clearStages(directory: StoreDirectory): Promise<void> {
 export interface StoreOptions {
   /** Directory of the store, created if missing. Only one process can use it. */
   readonly directory: string;
-  /** Data is synced after this number of bytes, */
+  /** Data is synced after this number of bytes. */
   readonly syncBytes?: number;
-  /** or after this time. After a crash, unsynced data is lost. */
+  /** Data is synced after this time. After a crash, unsynced data is lost. */
   readonly syncDelayMs?: number;
-  /** If more bytes arrive within `syncDelayMs`, the sync waits, */
+  /** If more bytes arrive within `syncDelayMs`, the sync is postponed. */
   readonly busyBytes?: number;
-  /** but at most this time. */
+  /** Maximum time for which a sync is postponed. */
   readonly maxSyncDelayMs?: number;
   /** Maximum amount of unsynced data. Writers wait if the disk is slower than the network. */
   readonly maxUnsyncedBytes?: number;

@@ -1,7 +1,52 @@
-import type { EvictionReport, PackId, DiscardReport } from '@quarry/content';
 import { dirname } from 'node:path';
+import type { EvictionReport, PackId, DiscardReport, PackStore } from '@quarry/content';
+import { createSemaphore } from '@quarry/runtime';
 import type { KnownPack } from './known-packs.ts';
 import type { PackEngine } from './pack-engine.ts';
+import type { Calls } from './calls.ts';
+
+type SpaceCalls = Pick<PackStore, 'lease' | 'pin' | 'unpin' | 'pins' | 'evict' | 'evictable' | 'usage' | 'discard'>;
+
+/** The methods of the pack store that decide which packs stay. */
+export function createSpaceCalls(engine: PackEngine, calls: Calls): SpaceCalls {
+  const { known, holds } = engine;
+  const evicting = createSemaphore(1);
+  return {
+    lease(packs) {
+      calls.check();
+      const ids = new Set(packs);
+      for (const id of ids) {
+        const pack = known.find(id);
+        if (pack) known.touch(pack);
+      }
+      return holds.lease(ids);
+    },
+    pin: (packs, reason) => calls.run(undefined, () => holds.pin(packs, reason)),
+    unpin: (reason) => calls.run(undefined, () => holds.unpin(reason)),
+    pins: () => calls.run(undefined, async () => holds.pins()),
+    evict: (maxBytes, { only, signal } = {}) =>
+      calls.run(signal, () =>
+        evicting.run(() => evictPacks(engine, { maxBytes, only }, () => calls.check(signal)), { signal }),
+      ),
+    evictable(maxBytes) {
+      calls.check();
+      return findVictims(engine, maxBytes).map(({ id }) => id);
+    },
+    usage() {
+      calls.check();
+      let pinnedPacks = 0;
+      for (const { id } of known.all()) if (holds.isPinned(id)) pinnedPacks += 1;
+      return {
+        packs: known.size,
+        presentBytes: known.presentBytes(),
+        storedBytes: known.storedBytes(),
+        pinnedPacks,
+      };
+    },
+    discard: (packs, { signal } = {}) =>
+      calls.run(signal, () => discardPacks(engine, packs, () => calls.check(signal))),
+  };
+}
 
 /**
  * Evicts packs until a plan is empty. Calls `check` between two packs, which throws to stop. A pack that is used again
@@ -33,7 +78,7 @@ export async function evictPacks(
 }
 
 /** Returns the next packs to evict. Without `only`, these are the least recently used ones. */
-export function findVictims(
+function findVictims(
   { known, holds }: Pick<PackEngine, 'known' | 'holds'>,
   maxBytes: number,
   only?: ReadonlySet<PackId>,
@@ -85,7 +130,7 @@ export function planEviction<Id>(candidates: readonly EvictionCandidate<Id>[], m
 }
 
 /** Discards packs one after the other. Calls `check` in between, which throws to stop. */
-export async function discardPacks(
+async function discardPacks(
   { known, roster, images, directory }: Pick<PackEngine, 'known' | 'roster' | 'images' | 'directory'>,
   packs: Iterable<PackId>,
   check: () => void,

@@ -8,6 +8,6 @@
 export { createDiskStore, storeDefaults } from './disk-store.ts';
 export type { DiskStore, StoreOptions } from './disk-store.ts';
 export type { DiskImageCatalog } from './disk-image-catalog.ts';
-export type { DiskPackStore, VerifyStoreOptions } from './disk-pack-store.ts';
+export type { DiskPackStore } from './disk-pack-store.ts';
 export { StoreError } from './errors.ts';
 export type { StoreErrorCode } from './errors.ts';

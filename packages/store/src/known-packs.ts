@@ -88,16 +88,8 @@ export function createKnownPacks(deps: { readonly wallMs: () => number; readonly
     findAny,
     findByNumber: (number) => byNumber.get(number),
     countIn: (domain) => counts.get(domain) ?? 0,
-    get(id) {
-      const pack = byId.get(id);
-      if (pack) return pack;
-      throw unknownPackError(id);
-    },
-    getAny(id) {
-      const pack = findAny(id);
-      if (pack) return pack;
-      throw unknownPackError(id);
-    },
+    get: (id) => required(id, byId.get(id)),
+    getAny: (id) => required(id, findAny(id)),
     all: () => byId.values(),
     sourcePaths() {
       const paths = new Set<string>();
@@ -155,17 +147,14 @@ export function createKnownPacks(deps: { readonly wallMs: () => number; readonly
     get size() {
       return byId.size;
     },
-    presentBytes() {
-      let bytes = 0;
-      for (const { presence } of byId.values()) bytes += presence.presentBytes;
-      return bytes;
-    },
-    storedBytes() {
-      let bytes = 0;
-      for (const { presence } of byId.values()) bytes += presence.storedBytes;
-      return bytes;
-    },
+    presentBytes: () => byId.values().reduce((sum, { presence }) => sum + presence.presentBytes, 0),
+    storedBytes: () => byId.values().reduce((sum, { presence }) => sum + presence.storedBytes, 0),
   };
+}
+
+function required(id: PackId, pack: KnownPack | undefined): KnownPack {
+  if (!pack) throw unknownPackError(id);
+  return pack;
 }
 
 export function unknownPackError(id: PackId): StoreError {

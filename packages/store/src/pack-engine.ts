@@ -135,45 +135,24 @@ export async function openPackEngine(deps: PackEngineDeps, settings: StoreSettin
   const telling = { onWritten, onPresent: onAdded, onAbsent: tellAbsent, onUnused: tellUnused };
   const roster = createPackRoster({ ...shared, exclusively, ...telling });
 
-  const images = createImageFiles({ known, files, sources, marks, roster, batcher, holds, directory, clock });
+  const parts = { ...shared, directory, sources, roster, batcher };
+  const images = createImageFiles({ ...parts, clock });
 
-  const { cut, unknown } = await recoverPacks({ directory, database, known, logger });
+  const { cut, unknown } = await recoverPacks(parts);
   await images.sweep();
   if (cut.length > 0) {
     const report = await verifyPacks({ reader, marks, roster }, cut, { totalBytes: 0, check: () => {} });
     logger.warn('pack files became shorter. Their incomplete chunks were deleted', { chunks: report.badChunks.length });
   }
-  await indexTheRest({ database, known, roster, index });
-  return {
-    directory,
-    known,
-    holds,
-    files,
-    sources,
-    descriptors,
-    freeSpace,
-    index,
-    roster,
-    marks,
-    reader,
-    writer,
-    batcher,
-    recency,
-    images,
-    onPresent,
-    onAbsent,
-    onUnused,
-    unknown,
-  };
+  await indexTheRest(parts, database);
+  return { ...parts, reader, writer, recency, images, onPresent, onAbsent, onUnused, unknown };
 }
 
 /** Adds chunks to the index that the last process did not add. */
-async function indexTheRest({
-  database,
-  known,
-  roster,
-  index,
-}: Pick<PackEngine, 'known' | 'roster' | 'index'> & { readonly database: Database }): Promise<void> {
+async function indexTheRest(
+  { known, roster, index }: Pick<PackEngine, 'known' | 'roster' | 'index'>,
+  database: Database,
+): Promise<void> {
   for await (const { key } of database.scan(unindexedPrefix)) {
     const pack = known.find(packOfKey(key));
     const descriptor = pack && (await roster.descriptorOf(pack));

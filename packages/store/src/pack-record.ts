@@ -119,9 +119,7 @@ export function decodePackRecord(bytes: Uint8Array): PackRecord {
 }
 
 function writeSource(writer: ByteWriter, { path, state, runs }: PackSource): void {
-  const bytes = Buffer.from(path);
-  writer.varint(bytes.length);
-  writer.raw(bytes);
+  writer.sized(Buffer.from(path));
   writer.text(state);
   writer.u16(runs.length);
   for (const { chunk, position } of runs) {

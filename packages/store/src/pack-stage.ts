@@ -1,12 +1,11 @@
 import { rm, open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
+import { join } from 'node:path';
 import { ContentError, limits, packBytes } from '@quarry/content';
 import type { PackDescriptor, PackStage } from '@quarry/content';
-import { join } from 'node:path';
 import { StoreError, ioError } from './errors.ts';
 import { checkOfFrame } from './frame-table.ts';
 import type { FrameTable } from './frame-table.ts';
-import type { FreeSpace } from './free-space.ts';
 import { writeAllFully } from './handle-pool.ts';
 import { fitFrames, refitFrames } from './staged-frames.ts';
 import type { StagedFrame } from './staged-frames.ts';
@@ -21,25 +20,14 @@ export interface StagedFile {
   readonly handle: FileHandle;
 }
 
-export interface DiskPackStageDeps {
-  readonly file: StagedFile;
-  /** Creates another file for the same stage. */
-  readonly openFile: () => Promise<StagedFile>;
-  /** Called when the file was deleted or belongs to a pack. */
-  readonly onFileEnd: (file: StagedFile) => void;
-  readonly freeSpace: FreeSpace;
-  /** Runs a call of the store. Rejects if the store is closed or the signal has aborted. */
-  readonly run: <T>(signal: AbortSignal | undefined, work: () => Promise<T>) => Promise<T>;
-  /** Waits until more unsynced data is allowed. */
-  readonly room: (signal: AbortSignal | undefined) => Promise<void>;
-  /** Makes a pack of the file. Takes over the file and its handle, even after an error. */
-  readonly keep: (file: StagedFile, descriptor: PackDescriptor, frames: FrameTable) => Promise<void>;
-  /** Called when the stage has no files any more. */
-  readonly onEnd: () => void;
+/** Creates the files of stages, and knows which are in use. */
+interface StagedFiles {
+  open(): Promise<StagedFile>;
+  /** The file was deleted, or belongs to a pack now. */
+  forget(file: StagedFile): void;
 }
 
-export interface DiskPackStage {
-  readonly stage: PackStage;
+interface DiskPackStage extends PackStage {
   /** Deletes the file because the store closes. */
   abandon(): Promise<void>;
 }
@@ -47,8 +35,14 @@ export interface DiskPackStage {
 /** Writes bytes into the file. */
 type Put = (handle: FileHandle, position: number) => Promise<void>;
 
-export function createDiskPackStage(deps: DiskPackStageDeps): DiskPackStage {
-  let { file } = deps;
+/** Calls `onEnd` when the stage has no files any more. */
+async function openStage(
+  engine: PackEngine,
+  calls: Calls,
+  files: StagedFiles,
+  onEnd: () => void,
+): Promise<DiskPackStage> {
+  let file = await files.open();
   const appending = new Set<Promise<void>>();
   const frames: StagedFrame[] = [];
   let stagedBytes = 0;
@@ -61,7 +55,7 @@ export function createDiskPackStage(deps: DiskPackStageDeps): DiskPackStage {
     if (failure !== undefined) throw failure;
     if (end) throw new TypeError(`this stage was ${end}. Open another`);
     try {
-      await deps.run(signal, work);
+      await calls.run(signal, work);
     } catch (error) {
       failure ??= error;
       throw failure;
@@ -69,7 +63,7 @@ export function createDiskPackStage(deps: DiskPackStageDeps): DiskPackStage {
   };
   const write = async (put: Put, bytes: number, position: number): Promise<void> => {
     try {
-      await deps.freeSpace.claim(bytes);
+      await engine.freeSpace.claim(bytes);
       await put(file.handle, position);
     } catch (error) {
       // Set immediately, because `finish` may wait for this write.
@@ -89,8 +83,8 @@ export function createDiskPackStage(deps: DiskPackStageDeps): DiskPackStage {
     removing ??= (async () => {
       await Promise.allSettled(appending);
       await removeStagedFile(file);
-      deps.onFileEnd(file);
-      deps.onEnd();
+      files.forget(file);
+      onEnd();
     })();
     return removing;
   };
@@ -99,9 +93,9 @@ export function createDiskPackStage(deps: DiskPackStageDeps): DiskPackStage {
     const fitting = fitFrames(descriptor, frames);
     if (fitting) return fitting;
     const staged = file;
-    const refitted = await deps.openFile();
+    const refitted = await files.open();
     try {
-      const table = await refitFrames(staged, refitted, descriptor, frames, (bytes) => deps.freeSpace.claim(bytes));
+      const table = await refitFrames(staged, refitted, descriptor, frames, (bytes) => engine.freeSpace.claim(bytes));
       file = refitted;
       return table;
     } catch (error) {
@@ -109,11 +103,12 @@ export function createDiskPackStage(deps: DiskPackStageDeps): DiskPackStage {
     } finally {
       const other = file === refitted ? staged : refitted;
       await removeStagedFile(other);
-      deps.onFileEnd(other);
+      files.forget(other);
     }
   };
 
-  const stage: PackStage = {
+  return {
+    abandon: remove,
     append: (buffers, { signal } = {}) =>
       attempt(signal, async () => {
         const bytes = buffers.reduce((sum, buffer) => sum + buffer.length, 0);
@@ -145,14 +140,14 @@ export function createDiskPackStage(deps: DiskPackStageDeps): DiskPackStage {
         let table: FrameTable;
         try {
           table = await fit(descriptor);
-          await deps.room(signal);
+          await engine.batcher.room(signal);
         } catch (error) {
           await remove();
           throw error;
         }
-        await deps.keep(file, descriptor, table).finally(() => {
-          deps.onFileEnd(file);
-          deps.onEnd();
+        await keepStaged(engine, { file, descriptor, frames: table }).finally(() => {
+          files.forget(file);
+          onEnd();
         });
       }),
     async discard() {
@@ -161,7 +156,6 @@ export function createDiskPackStage(deps: DiskPackStageDeps): DiskPackStage {
       await remove();
     },
   };
-  return { stage, abandon: remove };
 }
 
 function mismatchError(descriptor: PackDescriptor, stagedBytes: number): StoreError {
@@ -215,20 +209,12 @@ export function createPackStages(engine: PackEngine, calls: Calls): PackStages {
       throw ioError(error, `creating a file in ${directory}`);
     }
   };
+  const stagedFiles: StagedFiles = { open: openFile, forget: ({ path }) => void files.delete(path) };
   return {
     async open() {
-      const stage: DiskPackStage = createDiskPackStage({
-        file: await openFile(),
-        openFile,
-        onFileEnd: ({ path }) => files.delete(path),
-        freeSpace: engine.freeSpace,
-        run: (signal, work) => calls.run(signal, work),
-        room: (signal) => engine.batcher.room(signal),
-        keep: (file, descriptor, frames) => keepStaged(engine, { file, descriptor, frames }),
-        onEnd: () => stages.delete(stage),
-      });
+      const stage: DiskPackStage = await openStage(engine, calls, stagedFiles, () => stages.delete(stage));
       stages.add(stage);
-      return stage.stage;
+      return stage;
     },
     hasFile: (path) => files.has(path),
     async abandon() {

@@ -35,7 +35,7 @@ export async function recoverPacks(deps: {
 }): Promise<{ readonly cut: readonly KnownPack[]; readonly unknown: readonly PackId[] }> {
   const { directory, database, known, logger } = deps;
   const { packs } = directory;
-  await removeDiscarded({ packs, database, logger });
+  await removeDiscarded(packs, database, logger);
   const names = await listPackFiles(packs);
   const forgotten: DatabaseWrite[] = [];
   const cut: KnownPack[] = [];
@@ -87,15 +87,7 @@ export async function recoverPacks(deps: {
 }
 
 /** Finishes interrupted removals. If a pack has a record, it was added again later. */
-async function removeDiscarded({
-  packs,
-  database,
-  logger,
-}: {
-  readonly packs: string;
-  readonly database: Database;
-  readonly logger: Logger;
-}): Promise<void> {
+async function removeDiscarded(packs: string, database: Database, logger: Logger): Promise<void> {
   const done: DatabaseWrite[] = [];
   for await (const { key } of database.scan(discardedPrefix)) {
     const id = packOfKey(key);

@@ -33,25 +33,22 @@ export const PRIVATE_FILE = 0o600;
 
 /** Creates the directory if needed, and checks its version. Does not change files of other programs. */
 export async function openStoreDirectory(path: string): Promise<StoreDirectory> {
-  const [index, packs, images, stages] = [
-    join(path, 'index'),
-    join(path, 'packs'),
-    join(path, 'images'),
-    join(path, 'stages'),
-  ];
-  const directory = { path, index, packs, images, stages };
+  const parts = {
+    index: join(path, 'index'),
+    packs: join(path, 'packs'),
+    images: join(path, 'images'),
+    stages: join(path, 'stages'),
+  };
   try {
     await makeDirectory(path, { mode: PRIVATE_DIRECTORY });
     await checkFormat(path);
     await chmod(path, PRIVATE_DIRECTORY);
-    for (const part of [index, packs, images, stages]) {
-      await makeDirectory(part, { mode: PRIVATE_DIRECTORY });
-    }
+    for (const part of Object.values(parts)) await makeDirectory(part, { mode: PRIVATE_DIRECTORY });
     await syncDirectory(path);
   } catch (error) {
     throw directoryError(error, path);
   }
-  return directory;
+  return { path, ...parts };
 }
 
 async function checkFormat(path: string): Promise<void> {
@@ -145,12 +142,8 @@ export async function lockedError(directory: StoreDirectory, cause: unknown): Pr
 
 /** Makes new names in a directory durable. */
 export async function syncDirectory(path: string): Promise<void> {
-  const handle = await open(path, 'r');
-  try {
-    await handle.sync();
-  } finally {
-    await handle.close();
-  }
+  await using handle = await open(path, 'r');
+  await handle.sync();
 }
 
 /** Returns the names in a directory, or none if it does not exist. */

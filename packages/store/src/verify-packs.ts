@@ -1,3 +1,4 @@
+import { join } from 'node:path';
 import {
   addChunk,
   chunkDigest,
@@ -13,10 +14,9 @@ import {
   maskedBytes,
   pieceChunks,
   pieceMask,
+  popCount,
 } from '@quarry/content';
 import type { ChunkLocation, ChunkSet, PackDescriptor, VerifyProgress, VerifyReport, PackId } from '@quarry/content';
-import { rm } from 'node:fs/promises';
-import { join } from 'node:path';
 import { frameBytes } from './frame-table.ts';
 import type { KnownPack } from './known-packs.ts';
 import type { PackReader } from './pack-reader.ts';
@@ -114,7 +114,7 @@ export async function verifyPacks(
       if (pack.presence.lossCount !== lossCount) continue;
       for (const chunk of found) addChunk(bad, chunk);
       if (mask === 0) return;
-      checkedChunks += maskBits(mask);
+      checkedChunks += popCount(mask);
       checkedBytes += maskedBytes(descriptor, piece, mask);
       options.onProgress?.({ checkedBytes, totalBytes: Math.max(options.totalBytes, checkedBytes) });
       return;
@@ -144,12 +144,6 @@ export async function verifyPacks(
     await deps.roster.using(pack, () => verifyPack(pack));
   }
   return { packs: checkedPacks, checkedChunks, checkedBytes, badChunks };
-}
-
-function maskBits(mask: number): number {
-  let bits = 0;
-  for (let rest = mask; rest !== 0; rest &= rest - 1) bits += 1;
-  return bits;
 }
 
 export interface StrayFile {
@@ -189,12 +183,4 @@ export async function findStrayFiles(
     else await uses.whileUnknown(stray.pack, look);
   }
   return found.sort((a, b) => (a.path < b.path ? -1 : 1));
-}
-
-export async function removeStrayFiles(strays: readonly StrayFile[], uses: StrayFileUses): Promise<void> {
-  for (const { path, pack } of strays) {
-    const remove = (): Promise<void> => rm(path, { recursive: true, force: true });
-    if (pack === undefined) await remove();
-    else await uses.whileUnknown(pack, remove);
-  }
 }

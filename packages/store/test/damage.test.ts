@@ -135,7 +135,7 @@ describe('a descriptor', () => {
 });
 
 describe('stray files', () => {
-  test('are named by verify, and removed only when it is told to', async () => {
+  test('are named by verify, and not removed', async () => {
     await writeBoth();
     const { directory } = temporary;
     const stranger = samplePack({ seed: 3 }).descriptor.id;
@@ -152,7 +152,7 @@ describe('stray files', () => {
     }
     const { packs } = temporary.store;
     expect((await packs.verify()).strayFiles).toEqual(strays);
-    expect((await packs.verify({ removeStrayFiles: true })).strayFiles).toEqual(strays);
+    for (const stray of strays) await rm(stray);
     expect(await packs.verify()).toMatchObject({ badChunks: [], strayFiles: [] });
     await expectWhole(packs, pack);
   });

@@ -1,8 +1,9 @@
+import type { Waiting } from '@quarry/runtime';
 import type { ImageRef, ManifestId } from '../ids.ts';
 import type { ImageHash } from '../image-key.ts';
 import type { ImageRecord } from '../image-record.ts';
 import type { Manifest } from '../manifest.ts';
-import type { Waiting } from './pack-store.ts';
+import type {} from './pack-store.ts';
 
 /**
  * The images that this host knows. Rules for every implementation:

@@ -1,7 +1,7 @@
-import type { BufferPool } from '@quarry/runtime';
+import type { BufferPool, Waiting } from '@quarry/runtime';
 import type { Domain, ImageRef } from '../ids.ts';
 import type { ImageHash } from '../image-key.ts';
-import type { ForeignFile, Waiting } from './pack-store.ts';
+import type { ForeignFile } from './pack-store.ts';
 
 export interface OriginImage {
   readonly ref: ImageRef;

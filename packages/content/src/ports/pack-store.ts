@@ -1,3 +1,4 @@
+import type { Waiting } from '@quarry/runtime';
 import type { ChunkSet } from '../chunk-set.ts';
 import type { Domain, PackId } from '../ids.ts';
 import type { PackAccess, PackDescriptor } from '../pack-descriptor.ts';
@@ -8,10 +9,6 @@ import type { VerifiedPiece } from '../verified-piece.ts';
 export interface ChunkLocation {
   readonly pack: PackId;
   readonly chunk: number;
-}
-
-export interface Waiting {
-  readonly signal?: AbortSignal | undefined;
 }
 
 /** The state of a file of another program when Quarry read it. */

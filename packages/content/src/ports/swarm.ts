@@ -1,3 +1,4 @@
+import type { Waiting } from '@quarry/runtime';
 import type { ChunkSet } from '../chunk-set.ts';
 import type { Domain, ImageRef, ManifestId, PackId } from '../ids.ts';
 import type { ImageHash, ImageKey } from '../image-key.ts';
@@ -5,7 +6,7 @@ import type { ImageRecord } from '../image-record.ts';
 import type { Manifest } from '../manifest.ts';
 import type { PackDescriptor } from '../pack-descriptor.ts';
 import type { VerifiedPiece } from '../verified-piece.ts';
-import type { Waiting } from './pack-store.ts';
+import type {} from './pack-store.ts';
 
 /**
  * The source of bytes, in the order in which a node prefers them. Bytes from `seeder` and `origin` use the link of the

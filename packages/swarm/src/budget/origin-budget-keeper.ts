@@ -91,7 +91,7 @@ export function createOriginBudgetKeeper(
     const sends = nowMs - sentAtMs < SENDING_MS;
     if (sends === isSending) return;
     isSending = sends;
-    exchange?.say({ kind: 'demand', ...reads, sends });
+    exchange?.dispatch({ kind: 'demand', ...reads, sends });
   };
   const wakeLater = (): void => {
     cancelWake();
@@ -112,7 +112,7 @@ export function createOriginBudgetKeeper(
     );
     allow({ bytesPerSecond: 0, reads: 0, keepReads: 0, untilMs: clock.now() });
     exchange.membersChanged();
-    exchange.say({ kind: 'demand', ...reads, sends: isSending });
+    exchange.dispatch({ kind: 'demand', ...reads, sends: isSending });
   };
   const end = (): void => {
     exchange?.stop();
@@ -143,7 +143,7 @@ export function createOriginBudgetKeeper(
     memberSaidGoodbye: (peer) => roll.saidGoodbye(peer, clock.now()),
     demand(wantsReads, heldReads) {
       reads = { wantsReads, heldReads };
-      exchange?.say({ kind: 'demand', ...reads, sends: isSending });
+      exchange?.dispatch({ kind: 'demand', ...reads, sends: isSending });
     },
     get isLimited() {
       return exchange !== undefined;
@@ -177,7 +177,7 @@ function isLimit({ bytesPerSecond, reads }: OriginBudget): boolean {
 
 /** This node's part in the exchange of leases: it asks for leases, and may grant them. Only used while there is a budget. */
 export interface BudgetExchange {
-  say(event: BudgetHolderEvent): void;
+  dispatch(event: BudgetHolderEvent): void;
   setBudget(budget: OriginBudget): void;
   membersChanged(): void;
   /** Call it at `wakeAtMs`. */
@@ -221,7 +221,7 @@ export function createBudgetExchange(
   let grantorTurn = 0;
   let isStopped = false;
 
-  const say = (event: BudgetHolderEvent): void => {
+  const dispatch = (event: BudgetHolderEvent): void => {
     if (isStopped || signal.aborted) return;
     for (const action of holder.handle(event, clock.now())) {
       if (action.kind === 'allow') deps.allow(action);
@@ -243,14 +243,14 @@ export function createBudgetExchange(
     return answer;
   };
   const ask = (peer: PeerId, request: number, asked: BudgetAsk): void => {
-    if (peer === self) return say({ kind: 'answer', request, answer: answerFor(self, asked) });
+    if (peer === self) return dispatch({ kind: 'answer', request, answer: answerFor(self, asked) });
     usedAtMs.set(peer, clock.now());
     const waiting = { signal, maxBytes: protocolLimits.maxBudgetBytes };
     requestFrom(deps, peer, protocols.originBudget, encodeBudgetAsk(asked), waiting)
-      .then((bytes) => say({ kind: 'answer', request, answer: decodeBudgetAnswer(bytes) }))
+      .then((bytes) => dispatch({ kind: 'answer', request, answer: decodeBudgetAnswer(bytes) }))
       .catch((error: unknown) => {
         if (!signal.aborted) logger.debug('no lease of the origin budget', { grantor: peer, error: String(error) });
-        say({ kind: 'failed', request });
+        dispatch({ kind: 'failed', request });
       });
   };
 
@@ -258,7 +258,7 @@ export function createBudgetExchange(
   const countMembers = (): void => {
     const count = roll.count(clock.now());
     grantor.setMembers(count);
-    say({ kind: 'members', count });
+    dispatch({ kind: 'members', count });
   };
   const membersChanged = (): void => {
     const members = deps.members();
@@ -268,7 +268,7 @@ export function createBudgetExchange(
     const seeders = [...deps.seeders(), ...(options.role === 'seeder' ? [self] : [])];
     grantorTurn = turnNow();
     const ranked = rankGrantors(self, { seeders, members: [self, ...members] }, grantorTurn);
-    say({ kind: 'grantors', ranked, areTrusted: seeders.length > 0 });
+    dispatch({ kind: 'grantors', ranked, areTrusted: seeders.length > 0 });
   };
   const stopHandling = network.handle(
     protocols.originBudget,
@@ -276,17 +276,17 @@ export function createBudgetExchange(
     async ({ peer, bytes }) => encodeBudgetAnswer(answerFor(peer, decodeBudgetAsk(bytes))),
   );
   return {
-    say,
+    dispatch,
     membersChanged,
     setBudget(next) {
       grantor.setBudget(next);
-      say({ kind: 'budget', budget: next });
+      dispatch({ kind: 'budget', budget: next });
     },
     tick() {
       const rollAtMs = roll.wakeAtMs();
       if (grantorTurn !== turnNow()) membersChanged();
       else if (rollAtMs !== undefined && rollAtMs <= clock.now()) countMembers();
-      say({ kind: 'tick' });
+      dispatch({ kind: 'tick' });
     },
     wakeAtMs() {
       const turnMs = clock.now() + GRANTOR_TURN_MS - (clock.wallMs() % GRANTOR_TURN_MS);

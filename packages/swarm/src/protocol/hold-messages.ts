@@ -46,10 +46,8 @@ export function encodeHoldMessage(message: HoldMessage): Uint8Array {
     writer.raw(idBytes(message.manifest));
     return writer.finish();
   }
-  const record = encodeImageRecord(message.record);
   writer.u8(HOLD);
-  writer.varint(record.length);
-  writer.raw(record);
+  writer.sized(encodeImageRecord(message.record));
   writer.raw(encodeManifest(message.manifest));
   return writer.finish();
 }
@@ -60,7 +58,7 @@ export function decodeHoldMessage(bytes: Uint8Array): HoldMessage {
     const kind = reader.u8();
     if (kind === STATUS) return { kind: 'status', manifest: manifestIdFrom(reader.view(limits.digestBytes)) };
     if (kind !== HOLD) throw reader.malformed(`is of the unknown kind ${kind}`);
-    const record = decodeImageRecord(reader.view(reader.count('bytes of record', limits.maxImageRecordBytes, 1)));
+    const record = decodeImageRecord(reader.sized('record', limits.maxImageRecordBytes));
     const manifest = decodeManifest(reader.view(reader.remaining), record.manifest);
     return { kind: 'hold', record, manifest };
   });

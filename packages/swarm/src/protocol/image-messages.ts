@@ -145,10 +145,8 @@ export function decodeGetTicket(bytes: Uint8Array): GetTicket {
 export function encodeTicketAnswer(answer: TicketAnswer): Uint8Array {
   if (!answer) return Uint8Array.of(ABSENT);
   const writer = new ByteWriter(1024);
-  const record = encodeImageRecord(answer.record);
   writer.u8(GIVEN);
-  writer.varint(record.length);
-  writer.raw(record);
+  writer.sized(encodeImageRecord(answer.record));
   writer.raw(encodeTicket(answer.ticket));
   return writer.finish();
 }
@@ -159,7 +157,7 @@ export function decodeTicketAnswer(bytes: Uint8Array): TicketAnswer {
     const status = reader.u8();
     if (status === ABSENT) return undefined;
     if (status !== GIVEN) throw reader.malformed(`has the unknown status ${status}`);
-    const record = decodeImageRecord(reader.view(reader.count('bytes of record', limits.maxImageRecordBytes, 1)));
+    const record = decodeImageRecord(reader.sized('record', limits.maxImageRecordBytes));
     return { record, ticket: decodeTicket(reader.view(reader.remaining)) };
   });
 }

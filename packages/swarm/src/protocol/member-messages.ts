@@ -87,9 +87,7 @@ export interface HelloAnswer {
 
 export function encodeHelloAnswer(answer: HelloAnswer): Uint8Array {
   const writer = new ByteWriter();
-  const record = encodeMemberRecord(answer.record);
-  writer.varint(record.length);
-  writer.raw(record);
+  writer.sized(encodeMemberRecord(answer.record));
   writer.varint(answer.hints.length);
   for (const hint of answer.hints) {
     writer.text(hint.peer);
@@ -102,7 +100,7 @@ export function encodeHelloAnswer(answer: HelloAnswer): Uint8Array {
 export function decodeHelloAnswer(bytes: Uint8Array): HelloAnswer {
   const { maxHelloBytes, maxMemberBytes, maxHints, maxAddresses, maxAddressBytes } = protocolLimits;
   return parseMessage('answer to a hello', bytes, maxHelloBytes, (reader) => {
-    const record = decodeMemberRecord(reader.view(reader.count('bytes of record', maxMemberBytes, 1)));
+    const record = decodeMemberRecord(reader.sized('record', maxMemberBytes));
     const hints = readList(reader, 'hints', { max: maxHints, itemBytes: 3 }, () => ({
       peer: readPeerId(reader),
       addresses: readList(reader, 'addresses', { max: maxAddresses, itemBytes: 1 }, () =>
@@ -128,10 +126,7 @@ export function encodeKnownMembers(members: readonly MemberRecord[]): Uint8Array
   }
   const writer = new ByteWriter(bytes);
   writer.varint(records.length);
-  for (const record of records) {
-    writer.varint(record.length);
-    writer.raw(record);
-  }
+  for (const record of records) writer.sized(record);
   return writer.finish();
 }
 
@@ -139,7 +134,7 @@ export function decodeKnownMembers(bytes: Uint8Array): MemberRecord[] {
   const { maxKnownMembersBytes, maxMemberBytes } = protocolLimits;
   return parseMessage('list of members', bytes, maxKnownMembersBytes, (reader) =>
     readList(reader, 'members', { max: maxKnownMembersBytes, itemBytes: 2 }, () =>
-      decodeMemberRecord(reader.view(reader.count('bytes of record', maxMemberBytes, 1))),
+      decodeMemberRecord(reader.sized('record', maxMemberBytes)),
     ),
   );
 }

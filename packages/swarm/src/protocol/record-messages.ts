@@ -35,10 +35,7 @@ export function encodeGetBlob(request: GetBlob): Uint8Array {
   const writer = new ByteWriter(33);
   writer.raw(request.id);
   writer.u8((request.insists ? INSISTS : 0) | (ticket ? HAS_TICKET : 0) | (request.proof ? HAS_PROOF : 0));
-  if (ticket) {
-    writer.varint(ticket.length);
-    writer.raw(ticket);
-  }
+  if (ticket) writer.sized(ticket);
   if (request.proof) writer.raw(request.proof);
   return writer.finish();
 }
@@ -143,11 +140,7 @@ export function decodeListRecords(bytes: Uint8Array): ListRecords {
 export function encodeRecordsAnswer(records: readonly ImageRecord[]): Uint8Array {
   const writer = new ByteWriter(16 + records.length * 512);
   writer.varint(records.length);
-  for (const record of records) {
-    const bytes = encodeImageRecord(record);
-    writer.varint(bytes.length);
-    writer.raw(bytes);
-  }
+  for (const record of records) writer.sized(encodeImageRecord(record));
   return writer.finish();
 }
 
@@ -155,7 +148,7 @@ export function decodeRecordsAnswer(bytes: Uint8Array): ImageRecord[] {
   const { maxRecords, maxRecordsBytes } = protocolLimits;
   return parseMessage('answer with records', bytes, maxRecordsBytes, (reader) =>
     readList(reader, 'records', { max: maxRecords, itemBytes: 1 }, () =>
-      decodeImageRecord(reader.view(reader.count('bytes of record', limits.maxImageRecordBytes, 1))),
+      decodeImageRecord(reader.sized('record', limits.maxImageRecordBytes)),
     ),
   );
 }

@@ -1,11 +1,13 @@
+import { timingSafeEqual } from 'node:crypto';
 import type { Clock } from '@quarry/runtime';
-import type { Answer, Network, Request } from '../ports/network.ts';
+import { checkPackProof } from '@quarry/content';
+import type { PackAccess, PackId, PackStore } from '@quarry/content';
+import type { Answer, Network, Request, PeerId } from '../ports/network.ts';
 import { decodeGetPiece, encodePieceHead, GET_PIECE_BYTES, encodePieceRefusal } from '../protocol/piece-messages.ts';
 import { protocols } from '../protocol/protocols.ts';
 import { fullMask } from '../scheduler/piece-masks.ts';
 import type { LinkPace } from '../scheduler/link-pace.ts';
 import type { SenderSlots } from '../scheduler/sender-slots.ts';
-import type { PackGate } from './pack-gate.ts';
 import { readForSending } from './read-for-sending.ts';
 import type { DescriptorCache, OutgoingPiece, ReadDeps } from './read-for-sending.ts';
 import type { TrafficCounts } from './accounts.ts';
@@ -116,5 +118,56 @@ export function servePieces(deps: ServeDeps & { readonly pace: LinkPace }, slots
   const stops = handlePieces(deps.network, serve);
   return () => {
     for (const stop of stops) stop();
+  };
+}
+
+/**
+ * Decides which packs a peer may have from this node. A peer that may not have one gets exactly the same answer, with
+ * the same effort, as if the pack were unknown.
+ */
+export interface PackGate {
+  /** `remembered`: the access rule of a pack that the store has deleted. */
+  admits(pack: PackId, peer: PeerId, proof: Uint8Array | undefined, remembered?: PackAccess): boolean;
+  /** The connection is gone. */
+  forget(peer: PeerId): void;
+}
+
+/** Maximum number of valid proofs to cache, at 64 bytes each. A node sends the same proofs with every ask. */
+const MAX_REMEMBERED = 65_536;
+/** A proof for an unknown pack is checked against this secret, so that the check takes the usual time. */
+const NO_SECRET = new Uint8Array(32);
+
+export function createPackGate(deps: { readonly store: Pick<PackStore, 'access'>; readonly self: PeerId }): PackGate {
+  const { store, self } = deps;
+  const shown = new Map<PeerId, Map<PackId, Uint8Array>>();
+  let remembered = 0;
+
+  const forget = (peer: PeerId): void => {
+    remembered -= shown.get(peer)?.size ?? 0;
+    shown.delete(peer);
+  };
+  const remember = (peer: PeerId, pack: PackId, proof: Uint8Array): void => {
+    if (remembered >= MAX_REMEMBERED) {
+      shown.clear();
+      remembered = 0;
+    }
+    const proofs = shown.get(peer) ?? new Map<PackId, Uint8Array>();
+    if (!proofs.has(pack)) remembered += 1;
+    shown.set(peer, proofs.set(pack, new Uint8Array(proof)));
+  };
+  return {
+    admits(pack, peer, proof, former) {
+      const access = store.access(pack) ?? former;
+      if (access?.kind === 'open') return true;
+      if (!proof) return false;
+      const before = shown.get(peer)?.get(pack);
+      if (access?.kind === 'secret' && before?.length === proof.length && timingSafeEqual(before, proof)) return true;
+      const secret = access?.kind === 'secret' ? access.secret : undefined;
+      const isGood = checkPackProof(proof, secret ?? NO_SECRET, { asker: peer, server: self });
+      if (!isGood || !secret) return false;
+      remember(peer, pack, proof);
+      return true;
+    },
+    forget,
   };
 }

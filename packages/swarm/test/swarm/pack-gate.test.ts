@@ -3,7 +3,7 @@ import { samplePack, unsalted } from '@quarry/content/conformance';
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { expect, test } from 'vitest';
 import type { PeerId } from '../../src/ports/network.ts';
-import { createPackGate } from '../../src/transfer/pack-gate.ts';
+import { createPackGate } from '../../src/transfer/serve-pieces.ts';
 
 const [self, friend, other] = ['self', 'friend', 'other'] as [PeerId, PeerId, PeerId];
 const everybodys = samplePack({ seed: 1, domain: publicDomain }).descriptor;

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
+import type { Waiting } from '@quarry/runtime';
 import { createChunkSet } from '../../../src/chunk-set.ts';
 import { publicDomain } from '../../../src/ids.ts';
-import type { PackStore, Waiting } from '../../../src/ports/pack-store.ts';
+import type { PackStore } from '../../../src/ports/pack-store.ts';
 import { samplePack } from '../sample-pack.ts';
 import { addWhole, expectBytes, expectCode } from './subject.ts';
 import type { Laws } from './subject.ts';
