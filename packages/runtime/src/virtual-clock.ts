@@ -23,19 +23,26 @@ interface Timer {
 export function createVirtualClock(startWallMs: number = 1_750_000_000_000): VirtualClock {
   let nowMs = 0;
   let order = 0;
-  const timers = new Set<Timer>();
+  /** The next timer is the last one. */
+  const timers: Timer[] = [];
+  /** Index of the timer, or the index at which to insert it. */
+  const placeOf = (timer: Timer): number => {
+    let [low, high] = [0, timers.length];
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      const other = timers[middle] as Timer;
+      if (other.at > timer.at || (other.at === timer.at && other.order > timer.order)) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  };
   const schedule = (ms: number, run: () => void): (() => void) => {
     const timer: Timer = { at: nowMs + (ms > 0 ? ms : 0), order: order++, run };
-    timers.add(timer);
-    return () => void timers.delete(timer);
-  };
-  const nextDue = (limit: number): Timer | undefined => {
-    let first: Timer | undefined;
-    for (const timer of timers) {
-      if (timer.at > limit) continue;
-      if (!first || timer.at < first.at || (timer.at === first.at && timer.order < first.order)) first = timer;
-    }
-    return first;
+    timers.splice(placeOf(timer), 0, timer);
+    return () => {
+      const index = placeOf(timer);
+      if (timers[index] === timer) timers.splice(index, 1);
+    };
   };
   return {
     now: () => nowMs,
@@ -45,8 +52,8 @@ export function createVirtualClock(startWallMs: number = 1_750_000_000_000): Vir
     async advance(ms) {
       const limit = nowMs + ms;
       await settle();
-      for (let due = nextDue(limit); due; due = nextDue(limit)) {
-        timers.delete(due);
+      for (let due = timers.at(-1); due && due.at <= limit; due = timers.at(-1)) {
+        timers.pop();
         nowMs = Math.max(nowMs, due.at);
         due.run();
         await settle();
@@ -54,7 +61,7 @@ export function createVirtualClock(startWallMs: number = 1_750_000_000_000): Vir
       nowMs = Math.max(nowMs, limit); // two calls may run at the same time
     },
     get pending() {
-      return timers.size;
+      return timers.length;
     },
   };
 }

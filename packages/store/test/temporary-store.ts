@@ -1,3 +1,4 @@
+import { existsSync, statfsSync } from 'node:fs';
 import { mkdtemp, open, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -6,6 +7,13 @@ import type { PackId, PackStore } from '@quarry/content';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
 import type { DiskStore, StoreOptions } from '@quarry/store';
+
+/** The quick tests keep stores in memory if there is room, because syncs to a disk take most of their time. */
+function parentDirectory(): string {
+  if (process.env.QUARRY_QUICK_TESTS === undefined || !existsSync('/dev/shm')) return tmpdir();
+  const { bavail, bsize } = statfsSync('/dev/shm');
+  return bavail * bsize >= 2 ** 30 ? '/dev/shm' : tmpdir();
+}
 
 export const deps = { clock: systemClock, logger: silentLogger };
 
@@ -18,7 +26,7 @@ export interface TemporaryStore {
 }
 
 export async function temporaryStore(options: Omit<StoreOptions, 'directory'> = {}): Promise<TemporaryStore> {
-  const directory = await mkdtemp(join(tmpdir(), 'quarry-store-'));
+  const directory = await mkdtemp(join(parentDirectory(), 'quarry-store-'));
   let store = await createDiskStore(deps, { directory, ...options });
   return {
     directory,

@@ -1,4 +1,4 @@
-import type { SamplePackOptions } from '@quarry/content/conformance';
+import type { SamplePackOptions } from '@quarry/content/sample-pack';
 
 /** Number of packs that the killed process works on. */
 export const CRASH_PACKS = 6;

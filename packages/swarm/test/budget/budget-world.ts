@@ -153,9 +153,8 @@ export class BudgetWorld {
     this.#tellDemand(node);
   }
 
-  #tellDemand({ wantsReads, reads, sends, ...node }: BudgetNode): void {
-    const event = { kind: 'demand' as const, wantsReads, heldReads: reads.length, sends };
-    this.tell(this.nodes.get(node.peer) as BudgetNode, event);
+  #tellDemand(node: BudgetNode): void {
+    this.tell(node, { kind: 'demand', wantsReads: node.wantsReads, heldReads: node.reads.length, sends: node.sends });
   }
 
   tell(node: BudgetNode, event: BudgetHolderEvent): void {

@@ -1,11 +1,12 @@
+import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { budgetDefaults } from '../../src/budget/budget-events.ts';
 import { createBudgetHolder } from '../../src/budget/budget-holder.ts';
 import type { PeerId } from '../../src/ports/network.ts';
+import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import { BudgetWorld, TICK_MS } from './budget-world.ts';
 import type { BudgetNode } from './budget-world.ts';
-import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 
 const BYTES = 1_000_000;
 const JOIN_MS = 15_000;
@@ -31,8 +32,9 @@ const stepArb: fc.Arbitrary<Step> = fc.record({
 function run(world: BudgetWorld, ms: number, reads: number): void {
   for (const endMs = world.nowMs + ms; world.nowMs < endMs; ) {
     world.step();
-    expect(world.allowedBytesPerSecond()).toBeLessThanOrEqual(BYTES);
-    expect(world.readsUnderWay()).toBeLessThanOrEqual(reads);
+    // `expect` would take longer than the step.
+    assert.ok(world.allowedBytesPerSecond() <= BYTES, 'the allowed rate is within the budget');
+    assert.ok(world.readsUnderWay() <= reads, 'the reads are within the budget');
   }
 }
 

@@ -30,7 +30,8 @@ const edgesOf = (graph: Map<PeerId, Set<PeerId>>): string[] =>
   [...graph].flatMap(([peer, others]) => [...others].map((other) => `${peer} ${other}`)).sort();
 
 function expectMutual(graph: Map<PeerId, Set<PeerId>>): void {
-  for (const [peer, others] of graph) for (const other of others) expect(graph.get(other)?.has(peer)).toBe(true);
+  const oneSided = [...graph].filter(([peer, others]) => others.values().some((other) => !graph.get(other)?.has(peer)));
+  expect(oneSided).toEqual([]);
 }
 
 function expectConnected(graph: Map<PeerId, Set<PeerId>>): void {

@@ -8,7 +8,7 @@ const PART_BYTES = 64 * 1024;
 const PARTS = 512;
 
 function bytes(count: number): Uint8Array {
-  return Uint8Array.from({ length: count }, (_, i) => (i * i) >> 3);
+  return new Uint8Array(count).map((_, i) => (i * i) >> 3);
 }
 
 function counting(pace?: AnswerBuffers['pace']): AnswerBuffers & { taken: Uint8Array[]; given: Uint8Array[] } {

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { SwarmError } from '../../src/swarm-error.ts';
-import { messageKinds } from './messages.ts';
 import { propertyRuns } from '../../../../test/setup/property-runs.ts';
+import { messageKinds } from './messages.ts';
 
 const runs = { numRuns: propertyRuns(100) };
 
@@ -18,7 +18,8 @@ function isRefused(decode: () => unknown): boolean {
 }
 
 describe.for(messageKinds)('$name', ({ arbitrary, encode, decode, withoutEnd }) => {
-  const bytesArb = arbitrary.map((message) => encode(message as never));
+  // Generating messages takes longer than decoding them, so the tests that damage messages share them.
+  const bytesArb = fc.constantFrom(...fc.sample(arbitrary, runs).map((message) => encode(message as never)));
 
   test('is itself again after it was bytes', () => {
     fc.assert(

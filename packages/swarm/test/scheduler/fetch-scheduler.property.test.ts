@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { createSeededRandom } from '@quarry/runtime';
 import type { PackDescriptor } from '@quarry/content';
@@ -115,7 +116,7 @@ class Observer {
         for (const [request, seeder] of this.asks)
           if (!this.replaced.has(request)) expect(seeder, 'keeps one ask with a seeder').not.toBe(action.seeder);
         for (const { pack, need } of action.entries) {
-          for (const [piece, mask] of need.entries()) expect(mask & ~(this.need.get(pack)?.[piece] ?? 0)).toBe(0);
+          for (const [piece, mask] of need.entries()) assert.equal(mask & ~(this.need.get(pack)?.[piece] ?? 0), 0);
         }
         this.asks.set(action.request, action.seeder);
         return;

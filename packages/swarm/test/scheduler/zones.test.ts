@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { createSeededRandom } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
@@ -276,13 +277,13 @@ test('what is counted as open to each peer is what a recount finds, whatever cha
         for (const each of peers) {
           const shown = each.packs.get(wanted)?.masks ?? none;
           const open = [...shown.keys()].filter((p) => (wanted.openTo(each, p) & (shown[p] ?? 0)) !== 0);
-          expect(each.available).toBe(open.length);
+          assert.equal(each.available, open.length);
         }
         const waits = [...none.keys()].filter((p) => wanted.crossings[p] === 0 && wanted.farMask(p) !== 0);
-        expect(wanted.waiting).toBe(waits.length);
+        assert.equal(wanted.waiting, waits.length);
         for (const p of none.keys()) {
           const near = peers.slice(0, 2).reduce((sum, each) => sum | (each.packs.get(wanted)?.masks[p] ?? 0), 0);
-          expect(wanted.nearShown[p]).toBe(near);
+          assert.equal(wanted.nearShown[p], near);
         }
       }
     }),
