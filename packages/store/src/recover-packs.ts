@@ -80,8 +80,9 @@ export async function recoverPacks(deps: {
   if (known.size >= MANY_PACKS) await database.reopen();
   if (forgotten.length > 0) await database.write(forgotten, { isDurable: true });
   if (names.others.length > 0)
-    logger.warn('the store has files that belong to no pack. "quarry doctor --verify" lists them', {
+    logger.warn('the store has files that belong to no pack. Quarry does not use them', {
       files: names.others.length,
+      examples: names.others.slice(0, 10),
     });
   return { cut, unknown: [...names.packs.union(names.descriptors)].filter((id) => !known.find(id)) };
 }

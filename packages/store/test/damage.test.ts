@@ -6,6 +6,7 @@ import { digestsOf, samplePack } from '@quarry/content/conformance';
 import type { SamplePack } from '@quarry/content/conformance';
 import { createDiskStore } from '@quarry/store';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import type { Logger } from '@quarry/runtime';
 import { deps, packPath, temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
 
@@ -155,6 +156,17 @@ describe('stray files', () => {
     for (const stray of strays) await rm(stray);
     expect(await packs.verify()).toMatchObject({ badChunks: [], strayFiles: [] });
     await expectWhole(packs, pack);
+  });
+
+  test('are named in the log when the store opens', async () => {
+    const { directory } = temporary;
+    const stray = join(directory, 'packs', 'core');
+    await temporary.store.close();
+    await writeFile(stray, 'x');
+    const warnings: unknown[] = [];
+    const logger: Logger = { ...deps.logger, child: () => logger, warn: (_, fields) => void warnings.push(fields) };
+    await (await createDiskStore({ ...deps, logger }, { directory })).close();
+    expect(warnings).toEqual([{ files: 1, examples: [stray] }]);
   });
 
   test('that carry the name of a pack are not believed when the pack is added', async () => {
