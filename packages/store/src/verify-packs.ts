@@ -15,6 +15,7 @@ import {
   pieceChunks,
   pieceMask,
   popCount,
+  packBytes,
 } from '@quarry/content';
 import type { ChunkLocation, ChunkSet, PackDescriptor, VerifyProgress, VerifyReport, PackId } from '@quarry/content';
 import { frameBytes } from './frame-table.ts';
@@ -40,7 +41,7 @@ export interface VerifyPacksOptions {
 }
 
 /**
- * Reads and hashes all chunks of some packs, one piece at a time (4 MiB of memory). Drops damaged and unreadable chunks
+ * Reads and hashes all chunks of some packs, one piece at a time (up to 4 MiB). Drops damaged and unreadable chunks
  * after each pack, so that an interruption loses no results.
  */
 export async function verifyPacks(
@@ -48,7 +49,7 @@ export async function verifyPacks(
   packs: readonly KnownPack[],
   options: VerifyPacksOptions,
 ): Promise<Omit<VerifyReport, 'strayFiles'>> {
-  const room = new Uint8Array(limits.maxPieceBytes);
+  let room = new Uint8Array(0);
   const badChunks: ChunkLocation[] = [];
   let checkedPacks = 0;
   let checkedChunks = 0;
@@ -128,6 +129,8 @@ export async function verifyPacks(
       for (const chunk of chunksOf(pack.presence.present)) badChunks.push({ pack: pack.id, chunk });
       return;
     }
+    const roomBytes = Math.min(limits.maxPieceBytes, packBytes(descriptor));
+    if (room.length < roomBytes) room = new Uint8Array(roomBytes);
     for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
       options.check();
       await verifyPiece(pack, descriptor, piece, bad);
