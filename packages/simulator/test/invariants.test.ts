@@ -1,4 +1,4 @@
-import { PURSE_BURST_BYTES } from '@quarry/swarm/scheduler';
+import { BUCKET_BURST_BYTES } from '@quarry/swarm/scheduler';
 import { describe, expect, test } from 'vitest';
 import { createInvariants } from '../src/world/invariants.ts';
 import type { InvariantReport, Invariants } from '../src/world/invariants.ts';
@@ -76,7 +76,7 @@ describe('invariants', () => {
   test('beyond the budget there may be what was saved up or on its way, and not a byte more', () => {
     const storm = tinyStorm({ origin: { ...origin, budgetBytesPerSecond: 1e6 } });
     // Two that have leases, three reads of a piece of four chunks, five slices that a seeder sends.
-    const burst = 2 * PURSE_BURST_BYTES + 3 * 4 * 65_536 + 5 * SLICE_BYTES;
+    const burst = 2 * BUCKET_BURST_BYTES + 3 * 4 * 65_536 + 5 * SLICE_BYTES;
     const report = (bytes: number): InvariantReport =>
       checked(storm, (invariants) => {
         allEnd(invariants);

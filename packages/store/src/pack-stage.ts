@@ -117,12 +117,8 @@ async function openStage(
     appendFrame: (frame, plainBytes, { signal } = {}) =>
       attempt(signal, async () => {
         checkFrame(frame, plainBytes);
-        frames.push({
-          from: stagedBytes,
-          to: stagedBytes + plainBytes,
-          bytes: frame.length,
-          check: checkOfFrame(frame),
-        });
+        const check = checkOfFrame(frame);
+        frames.push({ from: stagedBytes, to: stagedBytes + plainBytes, bytes: frame.length, check });
         await place((handle, position) => writeAllFully(handle, [frame], position), frame.length, plainBytes);
       }),
     appendBy: (bytes, put, { signal } = {}) =>

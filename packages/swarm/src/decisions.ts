@@ -4,8 +4,8 @@ export type { FetchScheduler, SchedulerLoad } from './scheduler/fetch-scheduler.
 export * from './scheduler/fetch-events.ts';
 export { createLeaveWatch, leaveDefaults } from './scheduler/leave-watch.ts';
 export type { LeaveOptions, LeaveVerdict, LeaveWatch } from './scheduler/leave-watch.ts';
-export { createLinkPace } from './scheduler/link-pace.ts';
-export type { LinkPace, NewsDelay, PaceSlots } from './scheduler/link-pace.ts';
+export { createLinkPace, createReportTimes } from './scheduler/link-pace.ts';
+export type { LinkPace, NewsDelay, PaceSlots, ReportTimes } from './scheduler/link-pace.ts';
 export { createSeederLedger } from './scheduler/seeder-ledger.ts';
 export type { SeederLedger } from './scheduler/seeder-ledger.ts';
 export type {
@@ -17,8 +17,6 @@ export type {
 } from './scheduler/ledger-events.ts';
 export { createSenderSlots } from './scheduler/sender-slots.ts';
 export type { SenderSlots, SlotVerdict } from './scheduler/sender-slots.ts';
-export { createReportTimes } from './scheduler/report-times.ts';
-export type { ReportTimes } from './scheduler/report-times.ts';
 export * from './scheduler/piece-masks.ts';
 export type { SchedulerOptions } from './scheduler/scheduler-options.ts';
 export {
@@ -38,6 +36,6 @@ export { createBudgetHolder } from './budget/budget-holder.ts';
 export type { BudgetHolder, HolderStatus } from './budget/budget-holder.ts';
 export { createMemberRoll, rankGrantors } from './budget/grantor-choice.ts';
 export type { MemberRoll } from './budget/grantor-choice.ts';
-export { createPurse, PURSE_BURST_BYTES, PURSE_LATE_MS } from './budget/purse.ts';
-export type { Purse } from './budget/purse.ts';
+export { createLeaseBucket, BUCKET_BURST_BYTES, BUCKET_LATE_MS } from './budget/lease-bucket.ts';
+export type { LeaseBucket } from './budget/lease-bucket.ts';
 export type { PeerId } from './ports/network.ts';

@@ -1,7 +1,7 @@
 import type { Clock, Random, Logger } from '@quarry/runtime';
 import type { Network } from './ports/network.ts';
 
-/** What most parts of the swarm need. */
+/** The dependencies of most parts of the swarm. */
 export interface BaseDeps {
   readonly network: Network;
   readonly clock: Clock;

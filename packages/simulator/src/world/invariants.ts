@@ -1,7 +1,7 @@
 import { chunksPerPieceFor, limits } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
 import type { Storm } from '@quarry/scenario';
-import { PURSE_BURST_BYTES, PURSE_LATE_MS } from '@quarry/swarm/scheduler';
+import { BUCKET_BURST_BYTES, BUCKET_LATE_MS } from '@quarry/swarm/scheduler';
 import { expectedToFinish } from '../expected-to-finish.ts';
 import type { BrokenInvariant, InvariantName } from '../simulation.ts';
 import { SLICE_BYTES } from './transfers.ts';
@@ -154,8 +154,8 @@ function createBudgetCheck(
    * in flight.
    */
   const burstBytes = (): number =>
-    holders.size * PURSE_BURST_BYTES +
-    Math.max(0, (budgetBytesPerSecond * PURSE_LATE_MS) / 1000 - PURSE_BURST_BYTES) +
+    holders.size * BUCKET_BURST_BYTES +
+    Math.max(0, (budgetBytesPerSecond * BUCKET_LATE_MS) / 1000 - BUCKET_BURST_BYTES) +
     mostReads * largestPieceBytes(storm) +
     mostSends * SLICE_BYTES;
   const checkSpan = (spanMs: number): void => {

@@ -2,7 +2,7 @@ import {
   createBudgetGrantor,
   createBudgetHolder,
   createMemberRoll,
-  createPurse,
+  createLeaseBucket,
   rankGrantors,
 } from '@quarry/swarm/scheduler';
 import type {
@@ -15,7 +15,7 @@ import type {
   OriginAllowance,
   OriginBudget,
   PeerId,
-  Purse,
+  LeaseBucket,
 } from '@quarry/swarm/scheduler';
 import { endpointOf, peerOf } from './sim-node.ts';
 import type { World } from './world.ts';
@@ -85,7 +85,7 @@ class LimitedSimBudget implements SimBudget {
   readonly #holder: BudgetHolder;
   readonly #grantor: BudgetGrantor;
   readonly #roll: MemberRoll;
-  readonly #purse: Purse;
+  readonly #bucket: LeaseBucket;
   readonly #takers = new Map<number, () => void>();
   #lastTaker = 0;
   #reads = { wantsReads: 0, heldReads: 0 };
@@ -107,7 +107,7 @@ class LimitedSimBudget implements SimBudget {
     this.#holder = createBudgetHolder({ self: this.#self, budget, nowMs, firstSequence }, { joinMs });
     this.#grantor = createBudgetGrantor({ budget, nowMs, firstToken });
     this.#roll = createMemberRoll(this.#self);
-    this.#purse = createPurse(nowMs);
+    this.#bucket = createLeaseBucket(nowMs);
     owner.onAllowance({ bytesPerSecond: 0, reads: 0, keepReads: 0 });
   }
 
@@ -130,14 +130,14 @@ class LimitedSimBudget implements SimBudget {
       queue.cancel(timer);
       taken();
     });
-    this.#purse.take(id, bytes, this.#nowMs);
+    this.#bucket.take(id, bytes, this.#nowMs);
     if (this.#owner.isSeeder) this.#sentAtMs = this.#nowMs;
     this.#reportDemand();
     this.#release();
     this.#wakeLater();
     return () => {
       queue.cancel(timer);
-      if (this.#takers.delete(id)) this.#purse.cancel(id, this.#nowMs);
+      if (this.#takers.delete(id)) this.#bucket.cancel(id, this.#nowMs);
     };
   }
 
@@ -189,7 +189,7 @@ class LimitedSimBudget implements SimBudget {
       }
       const { bytesPerSecond, reads, keepReads, untilMs } = action;
       this.#world.invariants.leased(this.#nowMs, this.#owner.endpoint, bytesPerSecond, untilMs);
-      this.#purse.allow({ bytesPerSecond, untilMs }, this.#nowMs);
+      this.#bucket.allow({ bytesPerSecond, untilMs }, this.#nowMs);
       this.#release();
       this.#owner.onAllowance({ bytesPerSecond, reads, keepReads });
     }
@@ -217,7 +217,7 @@ class LimitedSimBudget implements SimBudget {
   }
 
   #release(): void {
-    for (const id of this.#purse.release(this.#nowMs)) {
+    for (const id of this.#bucket.release(this.#nowMs)) {
       const taken = this.#takers.get(id);
       this.#takers.delete(id);
       taken?.();
@@ -226,7 +226,7 @@ class LimitedSimBudget implements SimBudget {
 
   #reportDemand(): void {
     const nowMs = this.#nowMs;
-    if (this.#purse.waiting > 0 && this.#owner.isSeeder) this.#sentAtMs = nowMs;
+    if (this.#bucket.waiting > 0 && this.#owner.isSeeder) this.#sentAtMs = nowMs;
     const sends = nowMs - this.#sentAtMs < SENDING_MS;
     if (sends === this.#isSending) return;
     this.#isSending = sends;
@@ -251,10 +251,10 @@ class LimitedSimBudget implements SimBudget {
     if (!this.#isAlive || this.#settlingMs !== undefined) return;
     const { queue } = this.#world;
     queue.cancel(this.#timer);
-    const sendingUntilMs = this.#isSending && this.#purse.waiting === 0 ? this.#sentAtMs + SENDING_MS : Infinity;
+    const sendingUntilMs = this.#isSending && this.#bucket.waiting === 0 ? this.#sentAtMs + SENDING_MS : Infinity;
     const wakeMs = Math.min(
       this.#holder.wakeAtMs(),
-      this.#purse.wakeAtMs(),
+      this.#bucket.wakeAtMs(),
       this.#roll.wakeAtMs() ?? Infinity,
       sendingUntilMs,
     );

@@ -14,7 +14,7 @@ import { createBudgetHolder } from './budget-holder.ts';
 import type { HolderStatus } from './budget-holder.ts';
 import { createMemberRoll, GRANTOR_TURN_MS, rankGrantors } from './grantor-choice.ts';
 import type { MemberRoll } from './grantor-choice.ts';
-import { createByteTakers } from './purse.ts';
+import { createByteTakers } from './lease-bucket.ts';
 
 export interface OriginBudgetDeps extends BaseDeps {
   readonly connect: (peer: PeerId, waiting: { readonly signal: AbortSignal }) => Promise<void>;

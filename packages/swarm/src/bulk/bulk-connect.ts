@@ -3,13 +3,13 @@ import type { OnReadOpts, Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
 import type { ConnectionOptions, SecureContextOptions } from 'node:tls';
 import { constants } from 'node:crypto';
-import type { FramedStream } from '../network/framed-stream.ts';
+import type { FramedStream } from '../network/buffered-stream.ts';
 import type { BulkOffer, BulkPlace } from '../protocol/bulk-offer.ts';
 import { SwarmError } from '../swarm-error.ts';
+import { hostOfAddress, parseAddress } from '../network/addresses.ts';
 import { nameOf } from './bulk-secrets.ts';
 import { SocketStream } from './socket-stream.ts';
 import type { SocketStreamOptions } from './socket-stream.ts';
-import { hostOfAddress, parseAddress } from '../network/addresses.ts';
 
 /** Opens an offered connection. Rejects with SWARM_UNREACHABLE or the signal's reason, and leaves nothing open. */
 export async function connectBulk(

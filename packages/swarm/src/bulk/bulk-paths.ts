@@ -1,6 +1,6 @@
 import { createSingleFlight } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import type { FramedStream } from '../network/framed-stream.ts';
+import type { FramedStream } from '../network/buffered-stream.ts';
 import type { Libp2pNetwork } from '../network/libp2p-network.ts';
 import type { TrafficMeter } from '../network/traffic.ts';
 import { withDeadline } from '../network/deadlines.ts';

@@ -11,7 +11,7 @@ import type { TLSSocket } from 'node:tls';
 import type { Clock, Logger } from '@quarry/runtime';
 import { createExchangeServer } from '../network/exchange-server.ts';
 import type { Service } from '../network/exchange-server.ts';
-import type { FramedStream } from '../network/framed-stream.ts';
+import type { FramedStream } from '../network/buffered-stream.ts';
 import { createLimitedConnections, createConnectionBook } from '../network/connection-limits.ts';
 import { watchForStall } from '../network/deadlines.ts';
 import type { StallWatch } from '../network/deadlines.ts';

@@ -7,8 +7,8 @@ import { decodeHavesExchange } from '../protocol/get-haves.ts';
 import type { HavesAnswer } from '../protocol/get-haves.ts';
 import type { PieceSet } from '../protocol/piece-set.ts';
 import { protocolLimits, protocols } from '../protocol/protocols.ts';
+import { createReportTimes } from '../scheduler/link-pace.ts';
 import type { NewsDelay } from '../scheduler/link-pace.ts';
-import { createReportTimes } from '../scheduler/report-times.ts';
 import type { Scope } from '../scope.ts';
 
 /**

@@ -1,8 +1,8 @@
 import type { ConnectionGater, MultiaddrConnection, PeerId as Libp2pPeerId } from '@libp2p/interface';
 import type { PeerId } from '../ports/network.ts';
-import { hostOfAddress, peerIdOf } from './addresses.ts';
-import type { FramedStream } from './framed-stream.ts';
 import { SwarmError } from '../swarm-error.ts';
+import { hostOfAddress, peerIdOf } from './addresses.ts';
+import type { FramedStream } from './buffered-stream.ts';
 
 /** Decides about each connection at every stage. libp2p has verified the peer id when it calls `…EncryptedConnection`. */
 export function createConnectionGater(rules: {

@@ -3,8 +3,8 @@ import type { Clock, Semaphore } from '@quarry/runtime';
 import type { Connection, Stream } from '@libp2p/interface';
 import type { PeerId, RequestOptions } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
-import { ANSWER_HEAD_BYTES, parseAnswerHead, requestFrame } from './framed-stream.ts';
-import type { FramedStream } from './framed-stream.ts';
+import { ANSWER_HEAD_BYTES, parseAnswerHead, requestFrame } from './buffered-stream.ts';
+import type { FramedStream } from './buffered-stream.ts';
 import { watchForStall } from './deadlines.ts';
 
 /**

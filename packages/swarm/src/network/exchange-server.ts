@@ -2,8 +2,8 @@ import { createSemaphore, createTokenBucket } from '@quarry/runtime';
 import type { Clock, Logger, Semaphore, TokenBucket } from '@quarry/runtime';
 import type { Answer, PeerId, Request } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
-import { answerHead, MAX_FRAME_BYTES, REQUEST_HEAD_BYTES, requestByteLength } from './framed-stream.ts';
-import type { FramedStream } from './framed-stream.ts';
+import { answerHead, MAX_FRAME_BYTES, REQUEST_HEAD_BYTES, requestByteLength } from './buffered-stream.ts';
+import type { FramedStream } from './buffered-stream.ts';
 import { watchForStall } from './deadlines.ts';
 import type { StallWatch } from './deadlines.ts';
 

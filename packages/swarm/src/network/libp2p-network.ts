@@ -19,7 +19,7 @@ import type { Node } from './create-libp2p-node.ts';
 import { createExchangeClient, openStream } from './exchange-client.ts';
 import { createExchangeServer } from './exchange-server.ts';
 import type { Service } from './exchange-server.ts';
-import type { FramedStream } from './framed-stream.ts';
+import type { FramedStream } from './buffered-stream.ts';
 import { Libp2pStream } from './libp2p-stream.ts';
 import { createGossip } from './gossip.ts';
 import type { Identity } from './identity.ts';

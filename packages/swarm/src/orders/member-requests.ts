@@ -2,8 +2,14 @@ import { createRequestLimit } from '../peer-limits.ts';
 import type { PeerId } from '../ports/network.ts';
 import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';
-import { decodeView, decodeViewAsk, encodeView, encodeViewAsk, MAX_VIEW_ASK_BYTES } from '../protocol/view-message.ts';
-import type { ViewAsk } from '../protocol/view-message.ts';
+import {
+  decodeView,
+  decodeViewAsk,
+  encodeView,
+  encodeViewAsk,
+  MAX_VIEW_ASK_BYTES,
+} from '../protocol/operator-messages.ts';
+import type { ViewAsk } from '../protocol/operator-messages.ts';
 import { requestFrom } from '../membership/lookup.ts';
 import type { LookupDeps } from '../membership/lookup.ts';
 import type { Scope } from '../scope.ts';

@@ -11,8 +11,8 @@ import {
   isGenuine,
   signOrder,
   subjectOf,
-} from '../protocol/orders.ts';
-import type { Order, OrderWord } from '../protocol/orders.ts';
+} from '../protocol/operator-messages.ts';
+import type { Order, OrderWord } from '../protocol/operator-messages.ts';
 import { protocolLimits, protocols, topics } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { subscribeTo } from '../protocol/message.ts';

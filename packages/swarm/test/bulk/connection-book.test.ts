@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { createConnectionBook } from '../../src/network/connection-limits.ts';
-import type { FramedStream } from '../../src/network/framed-stream.ts';
+import type { FramedStream } from '../../src/network/buffered-stream.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 
 const [greedy, member, other] = ['greedy', 'member', 'other'] as [PeerId, PeerId, PeerId];

@@ -5,7 +5,7 @@ import fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { systemClock } from '@quarry/runtime';
 import { SocketStream } from '../../src/bulk/socket-stream.ts';
-import type { FramedStream } from '../../src/network/framed-stream.ts';
+import type { FramedStream } from '../../src/network/buffered-stream.ts';
 import { pattern, until } from '../network/nodes.ts';
 import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 

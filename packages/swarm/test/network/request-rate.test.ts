@@ -1,7 +1,7 @@
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createExchangeServer } from '../../src/network/exchange-server.ts';
-import type { FramedStream } from '../../src/network/framed-stream.ts';
+import type { FramedStream } from '../../src/network/buffered-stream.ts';
 import type { PeerId } from '../../src/ports/network.ts';
 import { until } from './nodes.ts';
 

@@ -5,8 +5,8 @@ import { signerOf, createPrivateWorld } from '../images/private-world.ts';
 import type { MemberNode, PrivateWorld } from '../images/private-world.ts';
 import type { SwarmHandlers } from '../../src/options.ts';
 import type { PeerId } from '../../src/ports/network.ts';
-import { encodeOrder, encodeOrders, signOrder } from '../../src/protocol/orders.ts';
-import type { OrderWord } from '../../src/protocol/orders.ts';
+import { encodeOrder, encodeOrders, signOrder } from '../../src/protocol/operator-messages.ts';
+import type { OrderWord } from '../../src/protocol/operator-messages.ts';
 import { protocols, topics } from '../../src/protocol/protocols.ts';
 
 let world: PrivateWorld;

@@ -66,7 +66,16 @@ import {
   encodePresent,
   shortPeerName,
 } from '../../src/protocol/member-messages.ts';
-import { decodeOrder, decodeOrders, encodeOrder, encodeOrders } from '../../src/protocol/orders.ts';
+import {
+  decodeOrder,
+  decodeOrders,
+  encodeOrder,
+  encodeOrders,
+  decodeView,
+  decodeViewAsk,
+  encodeView,
+  encodeViewAsk,
+} from '../../src/protocol/operator-messages.ts';
 import {
   decodeHoldMessage,
   decodeHoldReply,
@@ -83,7 +92,6 @@ import {
   decodeSealedAsk,
   encodeSealedAsk,
 } from '../../src/protocol/reader-messages.ts';
-import { decodeView, decodeViewAsk, encodeView, encodeViewAsk } from '../../src/protocol/view-message.ts';
 import {
   decodeBudgetAnswer,
   decodeBudgetAsk,

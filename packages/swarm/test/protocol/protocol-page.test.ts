@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 import { budgetDefaults } from '../../src/budget/budget-events.ts';
 import { bulkDefaults, bulkProtocols } from '../../src/bulk/bulk-options.ts';
 import { VANISHED_MS } from '../../src/budget/grantor-choice.ts';
-import { PURSE_BURST_BYTES, PURSE_LATE_MS } from '../../src/budget/purse.ts';
+import { BUCKET_BURST_BYTES, BUCKET_LATE_MS } from '../../src/budget/lease-bucket.ts';
 import { ANNOUNCE_MS } from '../../src/membership/liveness.ts';
 import { swarmDefaults } from '../../src/options.ts';
 import { decodeBulkOffer, encodeBulkOffer } from '../../src/protocol/bulk-offer.ts';
@@ -90,7 +90,7 @@ test('the page states the numbers of the origin budget as they are', () => {
     `has no share for ${joinMs / 1000} s`,
     `max(${idleMs / 1000} s, members × ${idleMsPerMember} ms)`,
     `without a goodbye counts for ${VANISHED_MS / 60_000} minutes more`,
-    `at most ${PURSE_BURST_BYTES / 1024} KiB, or ${PURSE_LATE_MS} ms of it`,
+    `at most ${BUCKET_BURST_BYTES / 1024} KiB, or ${BUCKET_LATE_MS} ms of it`,
   ]) {
     expect(sentences).toContain(sentence);
   }

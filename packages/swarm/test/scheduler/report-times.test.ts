@@ -1,6 +1,6 @@
 import { createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createReportTimes } from '../../src/scheduler/report-times.ts';
+import { createReportTimes } from '../../src/scheduler/link-pace.ts';
 
 const isFirst = (): boolean => true;
 const within = (ms: number) => ({ fewMs: ms, allMs: ms });

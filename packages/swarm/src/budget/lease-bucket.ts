@@ -6,7 +6,7 @@ import type { Allowance } from './budget-events.ts';
  * Releases bytes at the rate that a lease allows, in the order of the requests. A request waits until all its bytes are
  * available. So in any period no more is released than became available in it, plus the savings and one request. Pure.
  */
-export interface Purse {
+export interface LeaseBucket {
   allow(allowance: Pick<Allowance, 'bytesPerSecond' | 'untilMs'>, nowMs: number): void;
   /** `release` returns the id when the bytes are available. */
   take(id: number, bytes: number, nowMs: number): void;
@@ -24,16 +24,16 @@ export interface Purse {
  * Maximum savings while no request waits. Large enough to hide the delay of a timer, and too small to be visible on the
  * link. With a delay of half a millisecond per slice of 64 KiB, 6 MB/s became 5.6.
  */
-export const PURSE_BURST_BYTES: number = 64 * 1024;
+export const BUCKET_BURST_BYTES: number = 64 * 1024;
 const BURST_MS = 50;
 /** Minimum savings in milliseconds, for fast leases. More becomes available between two ticks of a timer. */
-export const PURSE_LATE_MS: number = 5;
+export const BUCKET_LATE_MS: number = 5;
 
-export function createPurse(nowMs: number): Purse {
+export function createLeaseBucket(nowMs: number): LeaseBucket {
   const queue: { readonly id: number; readonly bytes: number }[] = [];
   let [rate, untilMs, level, at, releasedBytes] = [0, 0, 0, nowMs, 0];
   const burst = (): number => {
-    const spare = Math.max(Math.min(PURSE_BURST_BYTES, (rate * BURST_MS) / 1000), (rate * PURSE_LATE_MS) / 1000);
+    const spare = Math.max(Math.min(BUCKET_BURST_BYTES, (rate * BURST_MS) / 1000), (rate * BUCKET_LATE_MS) / 1000);
     return spare + (queue[0]?.bytes ?? 0);
   };
   const settle = (now: number): void => {
@@ -85,8 +85,8 @@ export function createPurse(nowMs: number): Purse {
   };
 }
 
-/** Callers that wait for bytes of a purse. */
-export interface ByteTakers extends Pick<Purse, 'waiting' | 'releasedBytes'> {
+/** Callers that wait for bytes of a bucket. */
+export interface ByteTakers extends Pick<LeaseBucket, 'waiting' | 'releasedBytes'> {
   allow(allowance: Pick<Allowance, 'bytesPerSecond' | 'untilMs'>): void;
   /** Resolves when the bytes are available. `onWait` is called every second until then. Rejects with the signal's reason. */
   take(bytes: number, waiting: { readonly signal: AbortSignal; readonly onWait?: () => void }): Promise<void>;
@@ -98,11 +98,11 @@ export interface ByteTakers extends Pick<Purse, 'waiting' | 'releasedBytes'> {
 const WAIT_REPORT_MS = 1000;
 
 export function createByteTakers(clock: Clock): ByteTakers {
-  const purse = createPurse(clock.now());
+  const bucket = createLeaseBucket(clock.now());
   const takers = new Map<number, () => void>();
   let last = 0;
   const release = (): void => {
-    for (const id of purse.release(clock.now())) {
+    for (const id of bucket.release(clock.now())) {
       const resolve = takers.get(id);
       takers.delete(id);
       resolve?.();
@@ -111,7 +111,7 @@ export function createByteTakers(clock: Clock): ByteTakers {
   return {
     release,
     allow(allowance) {
-      purse.allow(allowance, clock.now());
+      bucket.allow(allowance, clock.now());
       release();
     },
     take(bytes, { signal, onWait }) {
@@ -125,7 +125,7 @@ export function createByteTakers(clock: Clock): ByteTakers {
         });
       };
       if (onWait) reportLater();
-      purse.take(id, bytes, clock.now());
+      bucket.take(id, bytes, clock.now());
       return abortable(signal, (resolve) => {
         takers.set(id, () => {
           cancelReport();
@@ -133,17 +133,17 @@ export function createByteTakers(clock: Clock): ByteTakers {
         });
         return () => {
           takers.delete(id);
-          purse.cancel(id, clock.now());
+          bucket.cancel(id, clock.now());
           cancelReport();
         };
       });
     },
-    wakeAtMs: () => purse.wakeAtMs(),
+    wakeAtMs: () => bucket.wakeAtMs(),
     get waiting() {
-      return purse.waiting;
+      return bucket.waiting;
     },
     get releasedBytes() {
-      return purse.releasedBytes;
+      return bucket.releasedBytes;
     },
   };
 }
