@@ -92,7 +92,7 @@ describe('a manifest that does not fit its packs', () => {
     expect(needsOf(project, pack([one]), 0, one)).toBeInstanceOf(Map);
   });
 
-  test('is refused for a private pack that it names by its locator alone, as whoever heard that could', () => {
+  test('is refused if it names a private pack only by its public locator', () => {
     const ours = pack([one], project);
     const builder = createManifestBuilder({ domain: project, cutter: fixed64k });
     builder.addChunk(ours.id, 0, one);

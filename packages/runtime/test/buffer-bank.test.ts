@@ -35,7 +35,7 @@ test('a buffer given back twice, or never taken, changes nothing', async () => {
   expect(bank.view().takenBytes).toBe(0);
 });
 
-test('who comes first is served first, also before one who wants less', async () => {
+test('callers are served in order, even if a later one needs less', async () => {
   const { bank } = bankOf(3 * MIB);
   const held = [await bank.take(MIB), await bank.take(MIB)];
   const served: string[] = [];
@@ -49,7 +49,7 @@ test('who comes first is served first, also before one who wants less', async ()
   expect(served).toEqual(['large', 'small']);
 });
 
-test('who gives up lets the next one in, and who has given up takes nothing', async () => {
+test('a caller that cancels takes nothing, and the next one is served', async () => {
   const { bank } = bankOf(3 * MIB);
   const held = [await bank.take(MIB), await bank.take(MIB)];
   const leaving = new AbortController();

@@ -60,7 +60,7 @@ describe('the system clock', () => {
     expect(vi.getTimerCount()).toBe(0);
   });
 
-  test('calls nobody who has cancelled', async () => {
+  test('does not call a cancelled timer', async () => {
     let calls = 0;
     const cancel = systemClock.after(10, () => (calls += 1));
     systemClock.after(10, () => (calls += 10));

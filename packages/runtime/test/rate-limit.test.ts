@@ -94,7 +94,7 @@ test('a change counts at once, also for those who wait', async () => {
   one.stop();
 });
 
-test('who gives up has taken nothing, and those behind go on', async () => {
+test('a caller that cancels takes nothing, and later callers continue', async () => {
   const clock = createVirtualClock();
   const limit = createRateLimit(clock, 1000);
   const leaving = new AbortController();

@@ -39,7 +39,7 @@ describe('a semaphore', () => {
     expect(semaphore.active).toBe(0);
   });
 
-  test('lets who waits leave by its signal without losing a place', async () => {
+  test('loses no place when a waiting caller cancels', async () => {
     const semaphore = createSemaphore(1);
     const gate = Promise.withResolvers<void>();
     const first = semaphore.run(() => gate.promise);
@@ -56,7 +56,7 @@ describe('a semaphore', () => {
     expect([hasRun, semaphore.active, semaphore.waiting]).toEqual([false, 0, 0]);
   });
 
-  test('does not let in who has aborted already, not even where there is room', async () => {
+  test('rejects an aborted caller even if there is room', async () => {
     const semaphore = createSemaphore(1);
     const late = semaphore.run(() => Promise.resolve(), { signal: AbortSignal.abort(new Error('late')) });
     await expect(late).rejects.toThrow('late');

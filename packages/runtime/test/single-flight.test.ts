@@ -34,7 +34,7 @@ describe('single flight', () => {
     expect(flight.size).toBe(0);
   });
 
-  test('keeps keys apart, and does the work again for who asks later', async () => {
+  test('keeps keys apart, and repeats the work for a later caller', async () => {
     const flight = createSingleFlight<string>();
     const [a, b] = [createWork(), createWork()];
     const both = [flight.run('a', a.run), flight.run('b', b.run)];
@@ -87,7 +87,7 @@ describe('single flight', () => {
     expect(flight.size).toBe(0);
   });
 
-  test('starts anew for who comes while cancelled work is still ending', async () => {
+  test('starts again for a caller that arrives while cancelled work is ending', async () => {
     const flight = createSingleFlight<string>();
     const [dying, fresh] = [createWork(), createWork()];
     const controller = new AbortController();
@@ -111,7 +111,7 @@ describe('single flight', () => {
     expect(work.started[0]?.aborted).toBe(false);
   });
 
-  test('does nothing for who has aborted already', async () => {
+  test('does nothing for an aborted caller', async () => {
     const flight = createSingleFlight<string>();
     const work = createWork();
     await expect(flight.run('a', work.run, { signal: AbortSignal.abort(new Error('late')) })).rejects.toThrow('late');

@@ -20,7 +20,7 @@ describe('a token bucket', () => {
     expect(bucket.take(60_000, 1)).toBe(1);
   });
 
-  test('gives more than its burst to who waits for it', () => {
+  test('allows more than its burst to a caller that waits', () => {
     expect(bucketOf(1000, 10).take(0, 5010)).toBe(5000);
   });
 

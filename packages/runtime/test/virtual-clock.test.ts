@@ -58,7 +58,7 @@ describe('the virtual clock', () => {
     expect(clock.pending).toBe(0);
   });
 
-  test('calls nobody who has cancelled, not even from a timer of the same moment', async () => {
+  test('does not call a timer that was cancelled by another timer of the same moment', async () => {
     const clock = createVirtualClock();
     let calls = 0;
     const cancel = clock.after(10, () => (calls += 1));

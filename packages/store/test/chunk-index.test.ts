@@ -143,7 +143,7 @@ async function ownIndex(change: (database: Database) => Partial<Database>): Prom
   return { index, database, known, warnings };
 }
 
-test('what cannot be added to the index is told, and left to the next open', async () => {
+test('a failed update of the index is logged, and repeated at the next start', async () => {
   const write = (): Promise<void> => Promise.reject(new Error('no space'));
   const { index, database, known, warnings } = await ownIndex(() => ({ write }));
   const { descriptor } = pack;

@@ -75,7 +75,7 @@ async function actAtRandom(store: PackStore, below: (limit: number) => number): 
   return compared;
 }
 
-test('whatever many do to the same packs at the same time, nobody ever reads a wrong byte', async () => {
+test('concurrent calls on the same packs never read a wrong byte', async () => {
   const seed = Number(process.env.QUARRY_SEED ?? 20_260_102);
   const temporary = await temporaryStore({
     syncBytes: 100_000,

@@ -29,7 +29,7 @@ const [unshare = '', ...unshareOptions] = onSmallDisk;
 const canMount = spawnSync(unshare, [...unshareOptions, tmpdir(), 'true']).status === 0;
 
 describeIf(canMount ? [] : ['permission to mount a small disk'], 'a full disk', () => {
-  test('is said to be full, loses nothing that was present, and is no matter once there is room', async () => {
+  test('is reported, loses no present chunk, and works again when there is room', async () => {
     const mount = await mkdtemp(join(tmpdir(), 'quarry-full-'));
     try {
       const child = startChild('./fill-disk.ts', [mount], [...onSmallDisk, mount]);

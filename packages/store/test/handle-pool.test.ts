@@ -81,7 +81,7 @@ test('an adopted handle is the file of its path from then on', async () => {
   expect(await read('b', 6)).toBe('staged');
 });
 
-test('a file that is not there is made only for who writes', async () => {
+test('a missing file is created only for a write', async () => {
   await expect(read('missing', 1)).rejects.toMatchObject({ code: 'ENOENT' });
   expect(await access(file('missing')).catch(errorCode)).toBe('ENOENT');
   await write('missing', 'here');

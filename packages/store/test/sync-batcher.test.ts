@@ -114,7 +114,7 @@ test('a writer that waits leaves with the reason of its signal', async () => {
   await expect(room).rejects.toBe(reason);
 });
 
-test('a flush in the background that failed comes again, later, and sync tells of nothing when that was well', async () => {
+test('a failed background flush is retried, and sync succeeds if the retry did', async () => {
   const { batcher, clock, flushes } = setUp();
   batcher.noteWritten(10);
   await clock.advance(500);
@@ -128,7 +128,7 @@ test('a flush in the background that failed comes again, later, and sync tells o
   await batcher.sync();
 });
 
-test('what a flush in the background lost for good is told to the next sync, once', async () => {
+test('the next sync reports once that a background flush lost data', async () => {
   const { batcher, clock, flushes } = setUp();
   batcher.noteWritten(10);
   await clock.advance(500);

@@ -68,7 +68,7 @@ function readingLaws(
   harness: OriginHarness,
   { hasRanges, hasHashes }: OriginHarness['capabilities'],
 ): void {
-  test('says of an image what it is called and how large it is, and the same when asked again', async () => {
+  test('returns the name and size of an image, the same each time', async () => {
     const { origin, image } = await withImage(100_000);
     expect(image.imageBytes).toBe(100_000);
     expect(image.name).not.toBe('');
@@ -83,7 +83,7 @@ function readingLaws(
     expect(image.hash?.value).toMatch(/^[0-9a-f]{64,128}$/);
   });
 
-  test('says of what it does not have that it is not found', async () => {
+  test('reports a missing image as not found', async () => {
     const { origin } = await subject();
     for (const ref of ['b0c4ad1c-9d3f-4c44-8d7e-1f2a3b4c5d6e', 'nothing', '..', '../nothing', '/etc/passwd', '.']) {
       await expectCode(origin.describe(imageRef(ref)), 'ORIGIN_NOT_FOUND');

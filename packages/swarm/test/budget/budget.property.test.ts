@@ -309,7 +309,7 @@ describe('a liar', () => {
   });
 });
 
-test('a node without demand says one word a second, and a node that has just started uses nothing of its own', () => {
+test('a node without demand sends one message a second, and a new node does not use its own share', () => {
   const { world } = settled(4);
   const before = world.asks;
   run(world, 10_000, Infinity);

@@ -156,7 +156,7 @@ describe('a socket as a framed stream', () => {
     expect(Buffer.compare(copy, target)).toBe(0);
   });
 
-  test('is broken by who speaks out of turn', async () => {
+  test('breaks if the peer sends out of turn', async () => {
     const { one, other } = await startPair();
     const ended = new Promise((resolve) => one.onEnd(resolve));
     await other.send(new Uint8Array([1]));

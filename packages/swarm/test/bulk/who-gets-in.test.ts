@@ -60,7 +60,7 @@ function connectSilently(node: BulkNetwork): Socket {
 }
 
 describe('with TLS', () => {
-  test('a member gets in with what it was told, as often as it likes', async () => {
+  test('a member can connect with its offer any number of times', async () => {
     const { node, served } = await startServer('tls');
     const member = await startRaw();
     const offer = await askForBulk(member, node, 'tls');
@@ -69,7 +69,7 @@ describe('with TLS', () => {
     expect(served).toEqual([member.peerId, member.peerId]);
   });
 
-  test('each member is told another key, and is taken for itself', async () => {
+  test('each member gets its own key, which identifies it', async () => {
     const { node, served } = await startServer('tls');
     const [one, other] = [await startRaw(), await startRaw()];
     const offers = [await askForBulk(one, node, 'tls'), await askForBulk(other, node, 'tls')] as const;
@@ -139,7 +139,7 @@ describe('with TLS', () => {
     expect([served, node.bulk().openConnections]).toEqual([[], 0]);
   });
 
-  test('a member that comes back is told another key', async () => {
+  test('a member that reconnects gets a new key', async () => {
     const { node } = await startServer('tls');
     const member = await startRaw();
     const before = await askForBulk(member, node, 'tls');
@@ -194,7 +194,7 @@ describe('with plain TCP', () => {
     expect(answers).toEqual(['', 'hi', 'hi']);
   });
 
-  test('a ticket ends with the connection over which it was told', async () => {
+  test('a ticket ends with the connection that carried it', async () => {
     const { node, served } = await startServer('plain');
     const member = await startRaw();
     const offer = await askForBulk(member, node, 'plain');
@@ -205,7 +205,7 @@ describe('with plain TCP', () => {
     expect(served).toEqual([]);
   });
 
-  test('who wants TLS gets it from a node that would speak plainly', async () => {
+  test('a peer that wants TLS gets it from a node that prefers plain TCP', async () => {
     const { node } = await startServer('plain');
     const offer = await askForBulk(await startRaw(), node, 'tls');
     expect(offer.mode).toBe('tls');
@@ -231,7 +231,7 @@ describe.for(['tls', 'plain'] as const)('a stranger at the port (%s)', (mode) =>
     expect([served, node.bulk().openConnections]).toEqual([[], 0]);
   });
 
-  test('who says nothing, or one byte after the other, is cut in time', async () => {
+  test('a client that sends nothing, or single bytes, is disconnected in time', async () => {
     const clock = createVirtualClock();
     const { node } = await startServer(mode, { connectTimeoutMs: 2_000 }, { clock });
     const silent = connectSilently(node);
@@ -248,7 +248,7 @@ describe.for(['tls', 'plain'] as const)('a stranger at the port (%s)', (mode) =>
     expect(node.bulk().refused).toBe(2);
   });
 
-  test('who brings many others does not keep a member out', async () => {
+  test('a client with many connections does not keep a member out', async () => {
     const { node } = await startServer(mode, { maxStrangers: 8 });
     const offer = await askForBulk(await startRaw(), node, mode);
     const strangers = Array.from({ length: 40 }, () => connectSilently(node));
@@ -259,7 +259,7 @@ describe.for(['tls', 'plain'] as const)('a stranger at the port (%s)', (mode) =>
 });
 
 describe.for(['tls', 'plain'] as const)('a member at the port (%s)', (mode) => {
-  test('has only so many connections; what is over is told so', async () => {
+  test('has a limited number of connections, and further ones are refused', async () => {
     const { node } = await startServer(mode, { maxConnectionsPerPeer: 1, protocols: [PROTOCOL] });
     const member = await startRaw();
     const verdicts: (number | undefined)[] = [];
@@ -296,7 +296,7 @@ describe('an asker', () => {
     return { asker, liar };
   }
 
-  test('says nothing to whoever is at the address and does not hold the key', async () => {
+  test('sends nothing to a server that does not have the key', async () => {
     const heard: Buffer[] = [];
     const impostor = createTlsServer(
       { ciphers: 'TLS_AES_128_GCM_SHA256', pskCallback: () => new Uint8Array(32).fill(3) },
@@ -327,7 +327,7 @@ describe('an asker', () => {
     expect(asker.bulk()).toMatchObject({ fallbacks: 1, openConnections: 0 });
   });
 
-  test('does not speak plainly to who offers that unasked', async () => {
+  test('refuses an offer of plain TCP that it did not ask for', async () => {
     const asker = await startBulkNode('tls', {}, { clusterKey });
     const liar = await startNode({}, { clusterKey });
     const secrets = { id: new Uint8Array(16), secret: new Uint8Array(32) };

@@ -41,7 +41,7 @@ const authorsOf = (table: AuthoredTable<number>, image: number, nowMs = 0): stri
   table.find(locator(image), nowMs).map(({ author }) => author);
 
 describe('what members say of images', () => {
-  test('is found latest first, one word of each, until it expires', () => {
+  test('is found latest first, one entry per author, until it expires', () => {
     const table = tableOf();
     put(table, 1, 'a', { value: 1 });
     put(table, 1, 'b', { untilMs: 50 });
@@ -60,7 +60,7 @@ describe('what members say of images', () => {
     expect(authorsOf(table, 1)).toEqual(['d', 'c', 'b']);
   });
 
-  test('by one who says too much drives out his own words, and not those of others', () => {
+  test('by an author with too many entries replaces only that author’s entries', () => {
     const table = tableOf();
     for (let image = 0; image < 3; image += 1) put(table, image, 'honest');
     for (let image = 100; image < 200; image += 1) put(table, image, 'loud');
@@ -69,7 +69,7 @@ describe('what members say of images', () => {
     expect(authorsOf(table, 199)).toEqual(['loud']);
   });
 
-  test('that is relayed takes nobody’s place, and does not change what its author said here', () => {
+  test('that is relayed replaces no entry, not even one of the same author', () => {
     const table = tableOf();
     for (let image = 0; image < 8; image += 1) put(table, image, `author-${image}`, { value: 1 });
     expect(put(table, 9, 'x', { isRelayed: true })).toBe(false);

@@ -77,7 +77,7 @@ const ticketOf = (
 const isGiven = (answer: Uint8Array): boolean => decodeBlobAnswer(answer, 1 << 20).kind === 'blob';
 
 describe('who knows neither key nor ticket', () => {
-  test('is told of no private record, by reference or in a list', async () => {
+  test('receives no private record, by reference or in a list', async () => {
     await world.publish(publisher, publicImageOf('open'));
     const unknown = await askedAll(protocols.findRecords, encodeFindRecords(nobodysImage.key.ref));
     expect(await askedAll(protocols.findRecords, encodeFindRecords(secretImage.key.ref))).toEqual(unknown);
@@ -88,7 +88,7 @@ describe('who knows neither key nor ticket', () => {
     expect(Buffer.from(next).includes('open')).toBe(true);
   });
 
-  test('is given no manifest though it knows the id, and is told the same as of one that nobody has', async () => {
+  test('gets no manifest although it knows the id, and the same answer as for an unknown one', async () => {
     for (const node of [seeder, publisher, friend]) {
       const unknown = await askManifest(node, nobodysImage);
       expect(isGiven(unknown)).toBe(false);
@@ -210,7 +210,7 @@ describe('who asks too often', () => {
 });
 
 describe('who asks for a private image', () => {
-  test('tells nobody its reference where it says whose the image is', async () => {
+  test('does not reveal its reference if the domain of the image is known', async () => {
     const saying = vi.spyOn(friend.network, 'request');
     const isSaid = (): boolean =>
       saying.mock.calls.some(([, , bytes]) => Buffer.from(bytes).includes(nobodysImage.key.ref));

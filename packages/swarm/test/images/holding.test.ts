@@ -79,7 +79,7 @@ describe('a member that is asked to hold an image', () => {
     ).toMatchObject({ kind: 'refused' });
   });
 
-  test('says to others the same of what it holds and of what it does not', async () => {
+  test('answers other nodes alike, whether it holds an image or not', async () => {
     const { maker, holder, curious, states } = await start(82);
     const record = await recordOf(image, maker.signer);
     await world.until(maker.swarm.askToHold(holder.peer, { record, manifest: image.manifest }), 5000);

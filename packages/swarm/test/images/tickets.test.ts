@@ -35,7 +35,7 @@ async function clusterOf(count: number, seederOptions = {}): Promise<Cluster> {
 }
 
 describe('a private image', () => {
-  test('is found by who knows its key, with the manifest, from who published it', async () => {
+  test('is found with its key at its publisher, with the manifest', async () => {
     world = createPrivateWorld(1);
     const { publisher, others } = await clusterOf(3);
     const record = await world.publish(publisher, image);
@@ -73,7 +73,7 @@ describe('a private image', () => {
     expect(await world.manifest(asker, image)).toBeUndefined();
   });
 
-  test('is found in a cluster in which nobody has heard that it is there', async () => {
+  test('is found although no node received its announcement', async () => {
     world = createPrivateWorld(3, 1); // all gossip is lost
     const { publisher, others } = await clusterOf(4);
     const record = await world.publish(publisher, image);
@@ -81,7 +81,7 @@ describe('a private image', () => {
     expect(await world.find(others[0] as MemberNode, image.key)).toEqual([record]);
   });
 
-  test('is announced to who comes later, from whomever it hears of it', async () => {
+  test('is announced to a new node by any peer', async () => {
     world = createPrivateWorld(17);
     const publisher = await world.add();
     await world.publish(publisher, image);
@@ -103,7 +103,7 @@ describe('a private image', () => {
     expect(publisher.swarm.figures().images.here).toBe(2);
   });
 
-  test('of a dead publisher is had from a seeder that has it, and from nobody when that is dead, too', async () => {
+  test('of a dead publisher comes from a seeder that has it, and is unavailable if that is dead too', async () => {
     world = createPrivateWorld(4);
     const { seeder, publisher, others } = await clusterOf(3);
     const [first, second, third] = others as [MemberNode, MemberNode, MemberNode];
@@ -155,7 +155,7 @@ describe('a private image', () => {
     for (const bytes of given.slice(1)) expect(bytes).toBeLessThan(10_000);
   });
 
-  test('has a manifest whose id is told to nobody who does not know it', async () => {
+  test('has a manifest whose id is sent only to peers that know it', async () => {
     world = createPrivateWorld(14);
     const { seeder, publisher, others } = await clusterOf(4);
     await world.publish(publisher, image);

@@ -84,7 +84,7 @@ describe('an image that was withdrawn', () => {
     expect(publisher.withdrawn).toEqual([image.key]);
   });
 
-  test('is refused when it comes later, also by who has joined since', async () => {
+  test('is refused when it arrives later, also by nodes that joined since', async () => {
     const [publisher, second] = (await clusterOf(52, 3)) as MemberNode[] as [MemberNode, MemberNode];
     const record = await recordOf(image, publisher.signer);
     await world.until(publisher.swarm.withdraw(image.key), 1000);
@@ -99,7 +99,7 @@ describe('an image that was withdrawn', () => {
     expect(await world.find(newcomer, image.key)).toEqual([]);
   });
 
-  test('is told to a newcomer however many there are', async () => {
+  test('is reported to a new node however many there are', async () => {
     const [publisher, second] = (await clusterOf(53, 2)) as MemberNode[] as [MemberNode, MemberNode];
     const many = 2 * protocolLimits.maxImagesNews + 7;
     const images = Array.from({ length: many }, (_, i) => imageOf(`image-${i}`));

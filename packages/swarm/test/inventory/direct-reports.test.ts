@@ -68,7 +68,7 @@ beforeEach(async () => {
   return () => closing.abort();
 });
 
-test('who is told answers with its own news, and need not tell them', async () => {
+test('the receiver of a report answers with its own changes, and need not send them', async () => {
   b.teller.changed(Q, within(500));
   a.teller.changed(P, within(100));
   await clock.advance(50);
@@ -77,7 +77,7 @@ test('who is told answers with its own news, and need not tell them', async () =
   expect([a.heard, b.heard]).toEqual([[['answered', Q]], [['told', P]]]);
 });
 
-test('what changes while a peer has not answered is told together when it has', async () => {
+test('changes during an open report are sent together after its answer', async () => {
   let open = (): void => {};
   b.gate = new Promise((resolve) => (open = resolve));
   a.teller.changed(P, within(10));
@@ -95,7 +95,7 @@ test('what changes while a peer has not answered is told together when it has', 
   ]);
 });
 
-test('a peer is told no more of what it does not want', async () => {
+test('a peer gets no more reports of packs that it does not want', async () => {
   b.unwanted = [P];
   a.teller.changed(P, within(10));
   await clock.advance(50);

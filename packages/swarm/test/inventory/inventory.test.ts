@@ -24,7 +24,7 @@ const says = (sequence: number, sets: Readonly<Record<PackId, PieceSet>>, wants?
 describe('the have table', () => {
   const create = (maxPacksPerPeer = 100) => createHaveTable({ maxPacksPerPeer });
 
-  test('keeps the latest word on each pack, in whatever order words arrive', () => {
+  test('keeps the latest report of each pack, in whatever order reports arrive', () => {
     const table = create();
     expect(table.update(A, says(5, { [P]: more }), 0)).toEqual([{ pack: P, before: undefined }]);
     expect(table.update(A, says(4, { [P]: some, [Q]: some }), 1)).toEqual([{ pack: Q, before: undefined }]);
@@ -88,7 +88,7 @@ describe('the have table', () => {
 describe('the messages about packs', () => {
   const create = () => createReportMessages({ read: (pack) => (pack === P ? more : some) }, { firstSequence: 10 });
 
-  test('tells each changed pack once, as it is when it is told', () => {
+  test('reports each changed pack once, in its current state', () => {
     const reports = create();
     for (const pack of [P, Q, P]) reports.changed(pack);
     const messages = reports.takeChanges().map(decodeHavesMessage);
@@ -105,7 +105,7 @@ describe('the messages about packs', () => {
     expect(reports.takeChanges()).toEqual([]);
   });
 
-  test('repeats what it wants with what changed, for who has missed it', () => {
+  test('repeats its wants with the changes, for nodes that missed them', () => {
     const reports = create();
     reports.setWants([P]);
     reports.takeWants();
@@ -114,7 +114,7 @@ describe('the messages about packs', () => {
     expect(reports.takeChanges().map((bytes) => decodeHavesMessage(bytes).wants)).toEqual([[P.slice(0, 16)]]);
   });
 
-  test('says nothing of a fetch that ended and began again before a word of it was out', () => {
+  test('does not report a fetch that ended and began again between two messages', () => {
     const reports = create();
     reports.setWants([P]);
     expect(reports.takeWants()).toHaveLength(1);

@@ -10,7 +10,7 @@ import { createLinkPace } from '../../src/scheduler/link-pace.ts';
 import { fill, makePack } from '../swarm/memory-world.ts';
 import { createScope } from '../../src/scope.ts';
 
-test('who is not connected hears of what has changed when it is told to tell, not of each piece', async () => {
+test('unconnected nodes receive changes at reportNow, and not for each piece', async () => {
   const clock = createVirtualClock();
   const random = createSeededRandom(1);
   const hub = createMemoryHub({ clock, random });

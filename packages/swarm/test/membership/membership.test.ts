@@ -25,7 +25,7 @@ describe('the member table', () => {
   const create = (maxMembers = 100) =>
     createMemberTable({ self: 'self' as PeerId, maxMembers, isConnected: (peer) => peer.startsWith('connected') });
 
-  test('knows a member from its first word until it has been silent for its time', () => {
+  test('knows a member from its first record until that expires', () => {
     const table = create();
     expect(table.update(record('a', 1), 0)).toBe('joined');
     expect(table.update(record('a', 2), 900)).toBe('renewed');
@@ -34,7 +34,7 @@ describe('the member table', () => {
     expect(table.size).toBe(0);
   });
 
-  test('believes no older word than the last, and none about itself', () => {
+  test('ignores older records, and records about itself', () => {
     const table = create();
     table.update(record('a', 5), 0);
     expect(table.update(record('a', 5), 1)).toBe('stale');
@@ -43,7 +43,7 @@ describe('the member table', () => {
     expect(table.size).toBe(1);
   });
 
-  test('forgets at once who says goodbye, whatever arrives late, until it comes back', () => {
+  test('forgets a leaving member at once, and ignores its late records until it returns', () => {
     const table = create();
     table.update(record('a', 5), 0);
     expect(table.update(record('a', 7, { ttlMs: 0 }), 1)).toBe('left');
@@ -73,7 +73,7 @@ describe('the member table', () => {
     expect(table.suspect('nobody' as PeerId, 5, 100)).toBe(false);
   });
 
-  test('takes hearsay only of whom it does not know, and any word of their own for better', () => {
+  test('accepts hearsay only about unknown members, and prefers their own records', () => {
     const table = create();
     table.update(record('a', 5, { zone: 'rack-1' }), 0);
     table.update(record('b', 5, { ttlMs: 0 }), 0);

@@ -30,7 +30,7 @@ test.each([
   },
 );
 
-test('whoever comes hears a word within one and a half of the shortest intervals, however many come', () => {
+test('each new node receives an announcement within 1.5 of the shortest intervals, however many join', () => {
   fc.assert(
     fc.property(fc.nat(), fc.array(fc.nat(60), { minLength: 1, maxLength: 40 }), (seed, pauses) => {
       const trickle = create(seed);
@@ -54,7 +54,7 @@ test('whoever comes hears a word within one and a half of the shortest intervals
   );
 });
 
-test('what is said is good until three more words were said, and no longer than four of the longest intervals', () => {
+test('an announcement is valid until the third next one, and for at most four of the longest intervals', () => {
   fc.assert(
     fc.property(fc.nat(), fc.nat(8), fc.constantFrom(2, 4), (seed, before, growth) => {
       const trickle = create(seed, growth);

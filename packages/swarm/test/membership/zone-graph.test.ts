@@ -104,7 +104,7 @@ describe('the neighbour graph with zones', () => {
     expect(edgesOf(graphOf(nodes.map((node) => ({ ...node, zone: `of ${node.peer}` }))))).toEqual(plain);
   });
 
-  test('those who named no zone are no zone together', () => {
+  test('nodes without a zone do not form a zone', () => {
     const nodes = [...clusterOf([30]), ...clusterOf([60], 1).map((node) => ({ ...node, zone: '' }))];
     const graph = graphOf(nodes);
     expectMutual(graph);

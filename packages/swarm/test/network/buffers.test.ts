@@ -41,7 +41,7 @@ describe.for(carriers)('over $name', ({ startPair }) => {
     expectNoFallback(one, other);
   });
 
-  test('read slice by slice it is the same, and the sender waits for who does not read', async () => {
+  test('is the same if it is read in slices, and the sender waits for a slow reader', async () => {
     const [one, other] = await startPair();
     let made = 0;
     const part = bytes(PART_BYTES);

@@ -177,7 +177,7 @@ describe.for(carriers)('over $name', ({ bulk, startNode }) => {
       }
     });
 
-    test('and speaks while nobody asked has the stream reset', async () => {
+    test('and sends without a request has the stream reset', async () => {
       const [node, raw] = await startWithRaw();
       let unasked = Promise.withResolvers<void>();
       await converse.handle(raw, PROTOCOL, (stream) => {

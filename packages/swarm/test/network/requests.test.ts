@@ -65,7 +65,7 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
       await expect(answer).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
     });
 
-    test('puts its answer where it is told to, and takes that once', async () => {
+    test('puts its answer into the given buffer, which it takes once', async () => {
       const [asker, peer] = await startPair();
       const body = pattern(MIB + 3);
       serve(peer, () => body);
@@ -149,7 +149,7 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
         expect(released).toEqual(['whole', 'short', 'whole']);
       });
 
-    test('is refused by who does not handle its protocol', async () => {
+    test('is refused by a peer that does not handle its protocol', async () => {
       const [asker, peer] = await startPair();
       const answer = asker.request(peer.peerId, '/quarry/nobody/1', bytes('x'), { maxBytes: 1 });
       await expect(answer).rejects.toMatchObject({ code: 'SWARM_REFUSED' });

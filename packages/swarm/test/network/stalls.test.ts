@@ -86,7 +86,7 @@ describe.for(carriers)('over $name', ({ bulk, startNode }) => {
     expect(asker.traffic().openRequests).toBe(0);
   });
 
-  test('an answer that is made slowly is no stall of who asked, who may wait for each part', async () => {
+  test('a slow answer is no stall if each part arrives in time', async () => {
     const clock = createVirtualClock();
     const asker = await startNode();
     const peer = await startNode({ idleTimeoutMs: 4_000 }, { clock });

@@ -61,7 +61,7 @@ test('a seeder that was paused before it started gives nothing either', async ()
   await cluster.until(fetching, 30_000);
 });
 
-test('who is banned in the cluster is cut off by all within a second, and comes back when the ban ends', async () => {
+test('all nodes disconnect a banned peer within a second, and accept it again when the ban ends', async () => {
   const cluster = createPrivateWorld(33);
   world = cluster;
   const trusted = signerOf(7).publicKey;

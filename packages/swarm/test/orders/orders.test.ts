@@ -56,7 +56,7 @@ describe('an order', () => {
     expect(report.notTaken).toEqual([]);
   });
 
-  test('of somebody who is not believed is followed by nobody, though it is a member', async () => {
+  test('of an untrusted member is followed by no node', async () => {
     const { operator, followers } = await start(2);
     const [rogue, ...others] = followers;
     const report = await world.until(rogue?.swarm.issueOrder(budget(1)) ?? Promise.reject(), 5000);
@@ -86,7 +86,7 @@ describe('an order', () => {
     expect(other.followed).toEqual([]);
   });
 
-  test('reaches who was not there when it was given, also when its issuer has gone', async () => {
+  test('reaches a node that was away, even if its issuer has left', async () => {
     const { operator, followers } = await start(4);
     await world.until(operator.swarm.issueOrder(budget(3e6)), 5000);
     await operator.swarm.close();
@@ -117,7 +117,7 @@ describe('an order', () => {
     expect(order.issuedAtMs).toBe(9e15 + 1);
   });
 
-  test('that cannot be done is not passed on by who could not, and done when it is heard again', async () => {
+  test('that a node cannot apply is not passed on by it, and is applied when it arrives again', async () => {
     world = createPrivateWorld(8);
     const operator = await world.add({ seed: OPERATOR, options: { role: 'seeder' } });
     let isFull = true;
@@ -140,7 +140,7 @@ describe('an order', () => {
 });
 
 describe('a request to one member', () => {
-  test('is answered by it, and by nobody who takes none', async () => {
+  test('is answered by it, and refused by a node without a handler', async () => {
     world = createPrivateWorld(9);
     const asker = await world.add({ seed: OPERATOR });
     const heard: PeerId[] = [];

@@ -168,7 +168,7 @@ describe('a seeder may leave', () => {
     expect(watch.verdict(leaveDefaults.silentMs).mayLeave).toBe(true);
   });
 
-  test('not by the old word of a holder that is silent now, and the need of one that is silent stands', () => {
+  test('not because of an old answer of a silent holder, while the need of a silent node still counts', () => {
     const watch = create();
     const [whole, empty] = [state(15, 15), state(15, 0)];
     const nodes = cluster(whole, whole, whole, empty);

@@ -16,7 +16,7 @@ describe('the pace of a link', () => {
     expect(createLinkPace().slots).toEqual({ slots: 8, queue: 2, window: 9 });
   });
 
-  test('is what was said of the link until something was measured', () => {
+  test('is the configured speed of the link until something was measured', () => {
     const pace = createLinkPace({ linkBytesPerSecond: 2.5e6 });
     expect(pace.linkBytesPerSecond).toBe(2.5e6);
     expect(pace.slots).toEqual({ slots: 12, queue: 2, window: 13 });
@@ -89,7 +89,7 @@ describe('the pace of a link', () => {
     expect(pace.pieceMs).toBeGreaterThan(8);
   });
 
-  test('news of what hardly anybody has is told within a piece’s time, other news with more of it', () => {
+  test('rare pieces are reported within the time of a piece, and others in batches', () => {
     const pace = createLinkPace();
     receive(pace, 200, 1);
     expect(pace.reportDelay(1).fewMs).toBeCloseTo(8.39, 1);

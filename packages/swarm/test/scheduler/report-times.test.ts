@@ -5,7 +5,7 @@ import { createReportTimes } from '../../src/scheduler/link-pace.ts';
 const isFirst = (): boolean => true;
 const within = (ms: number) => ({ fewMs: ms, allMs: ms });
 
-test('who is to hear of several things hears of them by the earliest time', () => {
+test('a peer with several changes is due at the earliest of their times', () => {
   const times = createReportTimes<string>(createSeededRandom(1), isFirst);
   times.changed(new Set(['a', 'b']), 0, within(500));
   times.changed(new Set(['a']), 0, within(80));
@@ -16,7 +16,7 @@ test('who is to hear of several things hears of them by the earliest time', () =
   expect(times.nextMs).toBe(500);
 });
 
-test('who has heard everything is due no more, until something changes again', () => {
+test('a peer that has all reports is not due until the next change', () => {
   const times = createReportTimes<string>(createSeededRandom(1), isFirst);
   times.changed(new Set(['a']), 0, within(100));
   times.reported('a');
@@ -25,7 +25,7 @@ test('who has heard everything is due no more, until something changes again', (
   expect([times.nextMs, times.isDue('a', 599), times.isDue('a', 600)]).toEqual([600, false, true]);
 });
 
-test('who is due and cannot be told yet stays due, and wakes nobody', () => {
+test('a due peer that is busy stays due, and needs no timer', () => {
   const times = createReportTimes<string>(createSeededRandom(1), isFirst);
   times.changed(new Set(['busy']), 0, within(100));
   expect(times.due(100)).toEqual(['busy']);

@@ -99,7 +99,7 @@ describe('the seeder ledger', () => {
     expect(order).toEqual([first, second].flatMap(({ id }) => Array.from({ length: 10 }, (_, piece) => [id, piece])));
   });
 
-  test('gives nothing again to who gets other pieces from others, though not those that it asked for', () => {
+  test('gives nothing again to a node that receives other pieces from peers', () => {
     const ledger = createLedger();
     const gift = given(ledger.ask(B, fullMasks(large), 0).actions);
     if (!gift) throw new Error('nothing was given');
@@ -199,7 +199,7 @@ describe('the seeder ledger', () => {
     expect(given(ledger.ask(B, all, lateMs + regiveAfterMs).actions)).toMatchObject({ regive: 'unshown' });
   });
 
-  test('gives one who says nothing after it was given something longer to show it', () => {
+  test('waits longer for a node that is silent after it was given a piece', () => {
     const ledger = createLedger();
     const first = ledger.ask(A, all, 0);
     ledger.ask(B, all, 0);

@@ -53,7 +53,7 @@ test('a member that asks gets no reports of new pieces later, because it does no
   expect(new Set(reported)).toEqual(new Set(['other']));
 });
 
-test('who is not there is an error', async () => {
+test('an unreachable peer causes an error', async () => {
   world = createMemoryWorld(7);
   const node = await world.add('node');
   const gone = { peer: 'gone' as typeof node.peer, role: 'node' } as const;

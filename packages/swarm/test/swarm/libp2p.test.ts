@@ -106,7 +106,7 @@ describe('a storm on loopback', () => {
     expect(report.bytesBySource).toEqual({ local: 0, peer: pack.bytes.length, seeder: 0, origin: 0 });
   });
 
-  test('a private pack travels in bulk to who knows its secret, and not to who only knows its locator', async () => {
+  test('a private pack is sent in bulk to a node with its secret, and not to one with only its locator', async () => {
     const ours = makeRealPack(CHUNKS, 7, domain('project:red'));
     const { id, secret } = ours.descriptor;
     const bulk = (): Promise<BulkNetwork> => startBulkNode('tls', {}, {}, { protocols: bulkProtocols });

@@ -86,7 +86,7 @@ describe('finding what is not here', () => {
     expect(await world.until(asker.swarm.findDescriptor(unknown.id), 2000)).toBeUndefined();
   });
 
-  test('who answers with a record that its publisher did not sign is banned', async () => {
+  test('a peer that answers with a forged record is banned', async () => {
     world = createMemoryWorld(22);
     const record = await recordOf('debian', manifest, 5);
     const forge = (protocol: string, answer: Uint8Array): Uint8Array => {

@@ -25,7 +25,7 @@ const membersOf = ({ swarm }: TestNode): PeerId[] => swarm.members().map(({ peer
 const knowing = (nodes: readonly TestNode[], peer: PeerId): number =>
   nodes.filter((node) => membersOf(node).includes(peer)).length;
 
-test('while nobody comes or goes members say ever less, and nobody is forgotten', async () => {
+test('in a stable cluster announcements become rare, and no member is forgotten', async () => {
   const nodes = await cluster();
   const said = nodes.map(({ network }) => vi.spyOn(network, 'publish'));
   const perMinute = async (minutes: number): Promise<number> => {
@@ -41,7 +41,7 @@ test('while nobody comes or goes members say ever less, and nobody is forgotten'
   expect(await perMinute(60)).toBeLessThan(0.15); // one in ten minutes
 });
 
-test('a member that vanishes is forgotten by all within a minute, however long its word was good', async () => {
+test('all nodes forget a vanished member within a minute, however long its record is valid', async () => {
   const nodes = await cluster();
   await world.clock.advance(30 * minuteMs);
   const [victim, ...others] = nodes as [TestNode, ...TestNode[]];
@@ -54,7 +54,7 @@ test('a member that vanishes is forgotten by all within a minute, however long i
   for (const node of others) expect(membersOf(node)).toHaveLength(others.length - 1);
 });
 
-test('a member that somebody misses wrongly says that it is there, and stays', async () => {
+test('a wrongly suspected member announces itself, and stays', async () => {
   const nodes = await cluster();
   await world.clock.advance(30 * minuteMs);
   const [liar, ...others] = nodes as [TestNode, ...TestNode[]];
@@ -83,7 +83,7 @@ test('a member that claims to start again and again does not make the others spe
   expect(words / others.length / 20).toBeLessThan(0.5); // per minute
 });
 
-test('a newcomer knows all within seconds, and all know it, though nobody else says a word', async () => {
+test('a new node and all members know each other within seconds, without announcements of the others', async () => {
   const nodes = await cluster();
   await world.clock.advance(30 * minuteMs);
   const said = nodes.map(({ network }) => vi.spyOn(network, 'publish'));

@@ -39,7 +39,7 @@ test('a proof that was good stays good for this peer and this pack, and for nobo
   }
 });
 
-test('a pack that has gone is as unknown as any, but to whoever remembers whose it was and sees a proof', async () => {
+test('a removed pack counts as unknown, unless its access rule is remembered and the peer has a proof', async () => {
   const store = createMemoryPackStore();
   const gate = createPackGate({ store, self });
   await store.addPack(ours);

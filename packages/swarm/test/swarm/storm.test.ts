@@ -259,7 +259,7 @@ describe('a storm in memory, with faults', () => {
     expect(presentOf(nodes[0] as TestNode)).toBeGreaterThan(10);
   });
 
-  test('what nobody has is said within the time to give up, and named', async () => {
+  test('a fetch without a source fails in time, and names the missing chunks', async () => {
     world = createMemoryWorld(16);
     const other = makePack(64, 9);
     const holder = await world.add('a', { holds: [image] });

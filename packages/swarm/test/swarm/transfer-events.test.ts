@@ -1,6 +1,6 @@
 // The events for observers show when each piece arrived, and from where.
-import type { PieceSource, SourceKind } from '@quarry/content';
 import { verifyPiece } from '@quarry/content';
+import type { PieceSource, SourceKind } from '@quarry/content';
 import { afterEach, expect, test } from 'vitest';
 import { fullMask } from '../../src/scheduler/piece-masks.ts';
 import type { ReceivedPiece, TransferEvent } from '../../src/transfer/transfer-events.ts';
@@ -120,7 +120,7 @@ test('an observer hears of pieces that no request brought', async () => {
   expect(node.events).toEqual([{ kind: 'written' }]);
 });
 
-test('who fetches over a slow link hears of bytes long before a piece is whole', async () => {
+test('a fetch over a slow link reports bytes long before a piece is complete', async () => {
   world = createMemoryWorld(3);
   const small = makePack(4, 9); // one piece: 4 s
   const holder = await add('holder', { holds: [small], link: { upBytesPerSecond: CHUNK_BYTES } });
@@ -136,7 +136,7 @@ test('who fetches over a slow link hears of bytes long before a piece is whole',
   expect(sum).toBeLessThan(1.1 * small.bytes.length);
 });
 
-test('who gets nothing yet hears that others do', async () => {
+test('a fetch that receives nothing yet reports that other nodes do', async () => {
   world = createMemoryWorld(5);
   const far = makePack(4, 10); // no node has it
   const holder = await add('holder', { holds: [image] });

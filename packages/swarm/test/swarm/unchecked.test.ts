@@ -105,7 +105,7 @@ test('a peer that sends bad unchecked pieces costs those in flight, and must che
   expect(lies).toBe(liesBefore);
 });
 
-test('who lies when it has been told to look is banned, and nothing of it is kept', async () => {
+test('a peer that sends wrong bytes for a checked request is banned, and its data is dropped', async () => {
   world = createMemoryWorld(3);
   const tamper = (protocol: string, answer: Uint8Array): Uint8Array =>
     isPiece(protocol) && answer.length >= PIECE_BYTES ? spoilt(answer) : answer;

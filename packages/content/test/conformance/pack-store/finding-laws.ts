@@ -34,7 +34,7 @@ export function findingLaws({ open }: Laws): void {
     await expect(store.findChunks(new Uint8Array(33), { domains: [publicDomain] })).rejects.toThrow(TypeError);
   });
 
-  test('a known but absent chunk is found only by who allows absent ones', async () => {
+  test('a known but absent chunk is found only with allowAbsent', async () => {
     const store = await open();
     const pack = samplePack({ seed: 1 });
     await store.addPack(pack.descriptor);
@@ -60,7 +60,7 @@ export function findingLaws({ open }: Laws): void {
     ]);
   });
 
-  test('who may have a pack is known: everybody, who knows its secret, or nobody', async () => {
+  test('a pack is open, needs its secret, or is closed', async () => {
     const store = await open();
     const everybodys = samplePack({ seed: 1 }).descriptor;
     const secret = samplePack({ seed: 1, domain: red }).descriptor;

@@ -122,7 +122,7 @@ export function lendingLaws({ open }: Laws): void {
     },
   );
 
-  test('a stage is not closed under who writes into it', async () => {
+  test('the file of a stage stays open while a caller writes to it', async () => {
     const store = await lendingStore();
     if (!store) return;
     const stage = await store.stagePack();

@@ -32,7 +32,7 @@ export function reopeningLaws({ subject }: Laws): void {
     expectBytes(await store.readChunks(partial.descriptor.id, 4, 4), partial.run(4, 4));
   });
 
-  test('reopening keeps who may have a pack', async () => {
+  test('reopening keeps the access rule of a pack', async () => {
     const subjectStore = await subject();
     const ours = await addWhole(subjectStore.store, { seed: 1, domain: domain('project:red') });
     const older = unsalted(ours.descriptor);

@@ -184,7 +184,7 @@ export function frameConflictLaws({ open, subject }: Laws, { capabilities }: Pac
     expectBytes(await store.readPiece(id, 0, 0b1111), pack.run(0, 4));
   });
 
-  test('the one who appends a frame keeps it', async () => {
+  test('the caller may reuse a frame after appending it', async () => {
     const store = await open();
     const pack = samplePack(compressible);
     const stage = await store.stagePack();

@@ -151,7 +151,7 @@ export function stageEndLaws({ open }: Laws): void {
     await expectWhole(store, pack);
   });
 
-  test('the one who appends keeps the buffers', async () => {
+  test('the caller may reuse its buffers after appending them', async () => {
     const store = await open();
     const pack = samplePack({ seed: 1 });
     const buffer = Buffer.from(pack.bytes);

@@ -70,7 +70,7 @@ export function writingLaws({ open }: Laws): void {
     expect(store.usage().presentBytes).toBe(pack.run(0, 4).length);
   });
 
-  test('writing what is present already changes nothing and tells nobody', async () => {
+  test('writing present chunks changes nothing and calls no listener', async () => {
     const store = await open();
     const pack = await addWhole(store, { seed: 1 });
     const told: number[] = [];
