@@ -1,4 +1,4 @@
-import http, { type IncomingMessage, type ServerResponse } from 'node:http';
+import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 import { errorCode, isCodedError, type Logger } from '@quarry/runtime';
 import { createClientConnections, createServer } from './client-connections.ts';
@@ -7,7 +7,7 @@ import { forward, forwardDeletion } from './forward.ts';
 import { clientGone, GatewayError, messageOf } from './gateway-error.ts';
 import { createUpstream, type UpstreamOptions } from './glance/upstream.ts';
 import { withDefaults, type GatewayNumbers } from './options.ts';
-import { forwardMetadata } from './prepared-disks.ts';
+import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
 import { answerError } from './respond.ts';
 import { createHostLoad } from './tee.ts';
@@ -45,7 +45,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   };
   const clients = createClientConnections(numbers.maxConnections);
   /** The value is true if the socket comes from systemd. */
-  const servers = new Map<http.Server, boolean>();
+  const servers = new Map<Server, boolean>();
   const running = new Map<AbortController, Promise<void>>();
   let isClosing = false;
 
@@ -82,7 +82,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
     await answered;
   };
 
-  const listenOn = (at: ListenAt): Promise<http.Server> =>
+  const listenOn = (at: ListenAt): Promise<Server> =>
     new Promise((resolve, reject) => {
       const server = createServer(numbers, (request, response) =>
         clients.answer(request, response, () => void handle(request, response)),

@@ -3,10 +3,9 @@ import { imageRef, type ImageRef } from '@quarry/content';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import type { Upstream } from './glance/upstream.ts';
 import type { GatewayNumbers } from './options.ts';
-import type { Caller, GatewayObserver, ImageService, PreparedDisks } from './ports.ts';
+import type { Caller, GatewayObserver, ImageService, PreparedDisks, UploadMarks } from './ports.ts';
 import type { Spool } from './spool.ts';
 import type { HostLoad } from './tee.ts';
-import type { UploadMarks } from './upload/repeated-uploads.ts';
 
 /** One request and its answer. */
 export interface Exchange {

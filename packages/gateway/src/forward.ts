@@ -1,9 +1,9 @@
 import { Readable } from 'node:stream';
 import { errorCode } from '@quarry/runtime';
 import { hasBody, type Exchange, type HandlerDeps } from './exchange.ts';
-import { messageOf } from './gateway-error.ts';
-import { boundImage, tryShowImage } from './glance/image-record.ts';
-import { readAnswer, readBody, type GlanceDeps, type UpstreamAnswer } from './glance/upstream.ts';
+import { GatewayError, messageOf } from './gateway-error.ts';
+import { boundImage, showImage, type ShownImage } from './glance/image-record.ts';
+import { readBody, type GlanceDeps, type UpstreamAnswer } from './glance/upstream.ts';
 import { findHeader } from './headers.ts';
 import type { GlanceImage } from './ports.ts';
 import { writeBody, writeHeadOf, type BodyListener } from './respond.ts';
@@ -61,7 +61,7 @@ export async function withLinksToClient(
   if (location !== '' && location !== `http://${host}${request.url}`) return withHeaders(answer, { location });
   const isVersions = answer.status === 300 || /^\/versions\/?$/.test(request.url ?? '');
   if (!isVersions || request.method !== 'GET') return answer;
-  const body = await readAnswer(deps, answer);
+  const body = await deps.upstream.readAnswer(answer);
   const bytes = Buffer.from(changed(body.toString('latin1')), 'latin1');
   return { ...withHeaders(answer, { 'content-length': `${bytes.length}` }), body: Readable.from([bytes]) };
 }
@@ -106,4 +106,35 @@ function aborted(signal: AbortSignal): Promise<void> {
     if (signal.aborted) resolve();
     else signal.addEventListener('abort', () => resolve(), { once: true });
   });
+}
+
+/**
+ * Asks Glance about an image before an upload or a deletion, with the caller's headers. Undefined if Glance refuses or
+ * is slow: the request itself is passed on in any case, and Glance decides. Rejects only if the exchange ends.
+ */
+export async function tryShowImage(deps: HandlerDeps, exchange: Exchange): Promise<ShownImage | undefined> {
+  const { clock, numbers, logger } = deps;
+  const { signal, route, request } = exchange;
+  const ref = route.image;
+  if (ref === undefined) return undefined;
+  const late = new AbortController();
+  const cancel = clock.after(numbers.showMs, () => {
+    const message = `Glance did not send the metadata of the image within ${numbers.showMs / 1000} s`;
+    late.abort(new GatewayError('GATEWAY_STALLED', message));
+  });
+  try {
+    return await showImage(deps, ref, request.rawHeaders, { signal: AbortSignal.any([signal, late.signal]) });
+  } catch (error) {
+    signal.throwIfAborted();
+    const message = messageOf(error);
+    logger.info('cannot get the metadata of an image from Glance', {
+      image: ref,
+      method: request.method,
+      code: errorCode(error),
+      message,
+    });
+    return undefined;
+  } finally {
+    cancel();
+  }
 }

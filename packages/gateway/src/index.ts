@@ -10,6 +10,5 @@ export { createUpstream } from './glance/upstream.ts';
 export type { Upstream, UpstreamAnswer, UpstreamOptions, UpstreamRequest } from './glance/upstream.ts';
 export { gatewayDefaults, type GatewayNumbers } from './options.ts';
 export { openSpool, type Spool, type SpoolFile, type SpoolOptions } from './spool.ts';
-export { openUploadMarks } from './upload/repeated-uploads.ts';
-export type { UploadMark, UploadMarks, UploadMarksOptions } from './upload/repeated-uploads.ts';
+export { openUploadMarks, type UploadMarksOptions } from './upload/repeated-uploads.ts';
 export type * from './ports.ts';

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import type { Exchange, HandlerDeps } from './exchange.ts';
 import { askGlance } from './forward.ts';
-import { readAnswer, type GlanceDeps, type Upstream, type UpstreamAnswer } from './glance/upstream.ts';
+import type { GlanceDeps, Upstream, UpstreamAnswer } from './glance/upstream.ts';
 import { findHeader, type RawHeaders } from './headers.ts';
 
 /**
@@ -136,7 +136,7 @@ async function findTokenLife(deps: GlanceDeps, tokens: readonly string[]): Promi
   const { upstream, clock } = deps;
   try {
     const asked = await upstream.request({ method: 'GET', path: '/v2/images?limit=1', rawHeaders: [], signal });
-    await readAnswer(deps, asked);
+    await upstream.readAnswer(asked);
     if (asked.status === 200) return Infinity;
     const uri = KEYSTONE_URI.exec(asked.header('www-authenticate') ?? '')?.[1];
     if (uri === undefined) return undefined;
@@ -147,7 +147,7 @@ async function findTokenLife(deps: GlanceDeps, tokens: readonly string[]): Promi
         const tokenHeaders = ['X-Auth-Token', token, 'X-Subject-Token', token, 'Accept', 'application/json'];
         const path = '/v3/auth/tokens?nocatalog';
         const answer = await keystone.request({ method: 'GET', path, rawHeaders: tokenHeaders, signal });
-        const body = await readAnswer(deps, answer);
+        const body = await upstream.readAnswer(answer);
         const { token: told } = JSON.parse(body.toString()) as { readonly token?: { readonly expires_at?: string } };
         // Keystone's own clock is the better one, but not every web server sends it.
         const nowMs = Date.parse(answer.header('date') ?? '') || clock.wallMs();

@@ -2,8 +2,8 @@ import { signImageRecord, type Manifest } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { rangeOf } from '../src/image-steps.ts';
-import type { OpenImageOptions } from '../src/index.ts';
 import { streamImage } from '../src/stream/stream-image.ts';
+import type { OpenImageOptions } from '../src/index.ts';
 import { anyImage, diskImage, noise } from './support/any-image.ts';
 import { connect, createFetchNode } from './support/fetch-node.ts';
 import { plantRotten } from './support/rotten-pack.ts';
@@ -11,12 +11,16 @@ import { collect } from './support/streams.ts';
 import { anyRef, createTestNode, ingestBytes, type TestNode } from './support/test-node.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 
-async function* readImage(node: TestNode, manifest: Manifest, { signal, ...part }: OpenImageOptions = {}): AsyncGenerator<Uint8Array> {
-const { id, domain, imageBytes, hash } = manifest;
-const fields = { ref: anyRef, manifest: id, domain, imageBytes, hash, publishedAtMs: 1 };
-const record = await signImageRecord(fields, node.signer);
-const options = { range: rangeOf(imageBytes, part), patienceMs: 0, stallMs: 1000, signal };
-yield* streamImage({ ...connect(node, [], []), ...node }, { record, manifest }, options).bytes;
+async function* readImage(
+  node: TestNode,
+  manifest: Manifest,
+  { signal, ...part }: OpenImageOptions = {},
+): AsyncGenerator<Uint8Array> {
+  const { id, domain, imageBytes, hash } = manifest;
+  const fields = { ref: anyRef, manifest: id, domain, imageBytes, hash, publishedAtMs: 1 };
+  const record = await signImageRecord(fields, node.signer);
+  const options = { range: rangeOf(imageBytes, part), patienceMs: 0, stallMs: 1000, signal };
+  yield* streamImage({ ...connect(node, [], []), ...node }, { record, manifest }, options).bytes;
 }
 
 describe('the stream of an image', () => {

@@ -1,11 +1,10 @@
 import { domain, imageRef, parseGlanceHash, publicDomain } from '@quarry/content';
 import type { Domain, ImageHash, ImageRef } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
-import type { Exchange, HandlerDeps } from '../exchange.ts';
-import { GatewayError, messageOf } from '../gateway-error.ts';
+import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, type RawHeaders } from '../headers.ts';
 import type { GlanceImage } from '../ports.ts';
-import { discardAnswer, readAnswer, type GlanceDeps, type UpstreamAnswer } from './upstream.ts';
+import type { GlanceDeps, UpstreamAnswer } from './upstream.ts';
 
 /** The current metadata of an image in Glance. */
 export interface ImageRecord extends Omit<GlanceImage, 'imageBytes' | 'hash'> {
@@ -40,7 +39,7 @@ export async function showImage(
   const headers = endToEndHeaders(rawHeaders, TRANSFER_HEADERS);
   headers.push('Accept', 'application/json', 'Accept-Encoding', 'identity');
   const answer = await deps.upstream.request({ method: 'GET', path: `/v2/images/${ref}`, rawHeaders: headers, signal });
-  const body = await readAnswer(deps, answer);
+  const body = await deps.upstream.readAnswer(answer);
   return { status: answer.status, record: answer.status === 200 ? parseImageRecord(body.toString(), ref) : undefined };
 }
 
@@ -124,37 +123,6 @@ function notARecord(ref: ImageRef, why: string): GatewayError {
   });
 }
 
-/**
- * Asks Glance about an image before an upload or a deletion, with the caller's headers. Undefined if Glance refuses or
- * is slow: the request itself is passed on in any case, and Glance decides. Rejects only if the exchange ends.
- */
-export async function tryShowImage(deps: HandlerDeps, exchange: Exchange): Promise<ShownImage | undefined> {
-  const { clock, numbers, logger } = deps;
-  const { signal, route, request } = exchange;
-  const ref = route.image;
-  if (ref === undefined) return undefined;
-  const late = new AbortController();
-  const cancel = clock.after(numbers.showMs, () => {
-    const message = `Glance did not send the metadata of the image within ${numbers.showMs / 1000} s`;
-    late.abort(new GatewayError('GATEWAY_STALLED', message));
-  });
-  try {
-    return await showImage(deps, ref, request.rawHeaders, { signal: AbortSignal.any([signal, late.signal]) });
-  } catch (error) {
-    signal.throwIfAborted();
-    const message = messageOf(error);
-    logger.info('cannot get the metadata of an image from Glance', {
-      image: ref,
-      method: request.method,
-      code: errorCode(error),
-      message,
-    });
-    return undefined;
-  } finally {
-    cancel();
-  }
-}
-
 export const PROBE_ALLOWED = 416;
 
 /**
@@ -189,6 +157,6 @@ export async function findAllowedImage(
   const image = record && boundImage(record);
   if (!image) return { image, status };
   const probe = await probeImage(deps, { path: `/v2/images/${ref}/file`, rawHeaders, image }, { signal });
-  discardAnswer(deps, probe);
+  deps.upstream.discardAnswer(probe);
   return { image: probe.status === PROBE_ALLOWED ? image : undefined, status: probe.status };
 }

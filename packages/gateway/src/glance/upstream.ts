@@ -2,7 +2,6 @@ import http from 'node:http';
 import https from 'node:https';
 import type { Readable } from 'node:stream';
 import { createSemaphore, type Clock } from '@quarry/runtime';
-import type { HandlerDeps } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
 import type { RawHeaders } from '../headers.ts';
 import { gatewayDefaults, type GatewayNumbers } from '../options.ts';
@@ -54,6 +53,10 @@ export interface Upstream {
    * client may try again), the error of the body, and the signal's reason
    */
   request(request: UpstreamRequest): Promise<UpstreamAnswer>;
+  /** The whole body of a small answer. @throws GatewayError as readBody; GATEWAY_BAD_ANSWER if it is too large */
+  readAnswer(answer: UpstreamAnswer): Promise<Buffer>;
+  /** Drops an answer. A small one is read to its end, so that the connection can be used again. */
+  discardAnswer(answer: UpstreamAnswer): void;
   /** Another server of the same cloud: with the same certificate authorities and limits. It closes with this one. */
   at(url: string): Upstream;
   /** Breaks off what is under way. */
@@ -110,6 +113,12 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
         }
       }, request);
     },
+    readAnswer: (answer) => readSmall(answer, clock, limits),
+    discardAnswer(answer) {
+      const isSmall = Number(answer.header('content-length')) <= limits.maxDiscardedBytes;
+      if (isSmall) readSmall(answer, clock, limits).catch(() => {});
+      else answer.body.destroy();
+    },
     at(url) {
       const other = createUpstream({ clock }, { ...options, url });
       const close = (): void => {
@@ -128,7 +137,11 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
 }
 
 /** What a request to Glance needs. */
-export type GlanceDeps = Pick<HandlerDeps, 'upstream' | 'clock' | 'numbers'>;
+export interface GlanceDeps {
+  readonly upstream: Upstream;
+  readonly clock: Clock;
+  readonly numbers: GatewayNumbers;
+}
 
 /**
  * The body of an answer. `stallMs` limits the wait for each block; the time that the reader takes does not count.
@@ -157,8 +170,7 @@ export async function* readBody({ body }: UpstreamAnswer, clock: Clock, stallMs:
   }
 }
 
-/** The whole body of a small answer. @throws GatewayError as readBody; GATEWAY_BAD_ANSWER if it is too large */
-export async function readAnswer({ clock, numbers }: GlanceDeps, answer: UpstreamAnswer): Promise<Buffer> {
+async function readSmall(answer: UpstreamAnswer, clock: Clock, numbers: GatewayNumbers): Promise<Buffer> {
   const { maxRecordBytes, stallMs } = numbers;
   const blocks: Buffer[] = [];
   let readBytes = 0;
@@ -169,11 +181,4 @@ export async function readAnswer({ clock, numbers }: GlanceDeps, answer: Upstrea
     blocks.push(block);
   }
   return Buffer.concat(blocks);
-}
-
-/** Drops an answer. A small one is read to its end, so that the connection can be used again. */
-export function discardAnswer(deps: GlanceDeps, answer: UpstreamAnswer): void {
-  if (Number(answer.header('content-length')) <= deps.numbers.maxDiscardedBytes)
-    readAnswer(deps, answer).catch(() => {});
-  else answer.body.destroy();
 }

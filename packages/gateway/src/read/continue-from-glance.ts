@@ -1,6 +1,6 @@
 import { GatewayError } from '../gateway-error.ts';
 import { boundImage, isSameContent, showImage } from '../glance/image-record.ts';
-import { discardAnswer, type GlanceDeps, type UpstreamAnswer } from '../glance/upstream.ts';
+import type { GlanceDeps, UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { GlanceImage, OriginRead } from '../ports.ts';
 import type { ByteSource } from './byte-source.ts';
@@ -32,7 +32,7 @@ export async function continueFromGlance(
   const isWhole = offset === 0 && length === image.imageBytes;
   let answer = await ask(isWhole ? [] : ['Range', `bytes=${offset}-${end - 1}`]);
   if (answer.status === 400 && !isWhole) {
-    discardAnswer(deps, answer); // that is how Glance says that its store has no ranges
+    deps.upstream.discardAnswer(answer); // that is how Glance says that its store has no ranges
     answer = await ask([]);
   }
   try {
@@ -48,7 +48,7 @@ export async function continueFromGlance(
     checkLength(answer, image.imageBytes, image);
     return glanceSource(answer, { read, skipBytes: offset, length, signal });
   } catch (error) {
-    discardAnswer(deps, answer);
+    deps.upstream.discardAnswer(answer);
     throw error;
   }
 }

@@ -4,16 +4,16 @@ import { downloadKey, hasBody, type Exchange, type HandlerDeps } from '../exchan
 import { askGlance, relayAnswer } from '../forward.ts';
 import { messageOf } from '../gateway-error.ts';
 import { probeImage, showImage, type ShownImage } from '../glance/image-record.ts';
-import { discardAnswer, type UpstreamAnswer } from '../glance/upstream.ts';
+import type { UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { OriginRead, ReadableImage, Served } from '../ports.ts';
-import { checkedBytes, openAllowedImage } from '../prepared-disks.ts';
 import { writeBody, writeHead, writeHeadOf } from '../respond.ts';
 import { holdAnswer } from '../token-expiry.ts';
 import { checkBlock, findSource, nextBlock, sumBySource, type ByteSource } from './byte-source.ts';
 import { glanceSource } from './continue-from-glance.ts';
 import { decideByProbe, decideRead, isExpected, servedHead, type AllowedRead } from './decide-read.ts';
 import { downloadBytes, type Download } from './download-bytes.ts';
+import { checkedBytes, openAllowedImage } from './prepared-disks.ts';
 import { leavingSlowClient, seedDownload, type SeededDownload } from './seed-download.ts';
 
 /** A download that Glance has allowed. `requestId` is that of Glance's answer. */
@@ -79,7 +79,7 @@ export class FileRequest {
     const probe = await probeImage(this.#deps, { path, rawHeaders, image: read.image }, { signal });
     const verdict = decideByProbe(probe.status);
     if (verdict.kind === 'refused') return this.#relay(probe);
-    discardAnswer(this.#deps, probe);
+    this.#deps.upstream.discardAnswer(probe);
     if (verdict.kind === 'pass') return this.#passOn(verdict.reason);
     this.#exchange.accept();
     return { ...read, requestId: probe.header('x-openstack-request-id') };

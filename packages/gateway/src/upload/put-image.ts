@@ -2,7 +2,7 @@ import { errorCode } from '@quarry/runtime';
 import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
 import type { ImageRecord, ShownImage } from '../glance/image-record.ts';
-import { readAnswer, type GlanceDeps, type UpstreamAnswer } from '../glance/upstream.ts';
+import type { GlanceDeps, UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
 import { freeBuffer, Tee } from '../tee.ts';
 import type { ClientBody } from './client-body.ts';
@@ -133,7 +133,7 @@ export async function putImage(
       going.reject(new GatewayError('GATEWAY_BAD_ANSWER', 'Glance or a proxy does not support 100-continue'));
       return await putImage(deps, exchange, source, false);
     }
-    const body = await readAnswer(deps, answer);
+    const body = await upstream.readAnswer(answer);
     if (source && !hasSent && answer.status < 300) {
       // It may just be faster than the end of the client's body.
       await Promise.race([sent.promise, clock.sleep(numbers.continueMs, { signal })]);

@@ -3,6 +3,7 @@ import { mkdir, readdir, stat, unlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { errorCode, type Clock } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
+import type { UploadMarks } from '../ports.ts';
 
 /**
  * The answer to an upload that Glance did not take.
@@ -35,24 +36,6 @@ export function uploadAnswer(status: number, { hasBegun, canRenewToken }: Upload
   if (status === 503 || (status >= 300 && status < 400)) return 502;
   if (status === 401 && canRenewToken) return 502;
   return status;
-}
-
-/**
- * Remembers on disk which uploads have begun. If the daemon is killed during an upload, the connection is reset, and
- * Nova sends only the rest of its file as if it were the whole. Nova's second try has the same request id as the first;
- * another upload of the same image has a different one.
- */
-export interface UploadMarks {
-  /**
-   * Marks the beginning of an upload. Resolves to undefined if it has begun before and its client never got an answer:
-   * the body is not the whole file then.
-   */
-  begin(image: string, requestId: string): Promise<UploadMark | undefined>;
-}
-
-export interface UploadMark {
-  /** The client has its answer: it will not send again. */
-  remove(): Promise<void>;
 }
 
 export interface UploadMarksOptions {

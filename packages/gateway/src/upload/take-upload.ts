@@ -6,12 +6,14 @@
 import type { ImageHash } from '@quarry/content';
 import { errorCode, isCodedError } from '@quarry/runtime';
 import type { Exchange, Handler, HandlerDeps } from '../exchange.ts';
+import { tryShowImage } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { showImage, tryShowImage } from '../glance/image-record.ts';
+import { showImage } from '../glance/image-record.ts';
+import type { UploadMark } from '../ports.ts';
 import { answerError, writeHeadOf } from '../respond.ts';
 import { createClientBody, type ClientBody } from './client-body.ts';
 import { streamUpload, type PutAnswer, type Upload } from './put-image.ts';
-import { uploadAnswer, type UploadMark } from './repeated-uploads.ts';
+import { uploadAnswer } from './repeated-uploads.ts';
 import { startSeeding, type Seeding, type SeedingEnd } from './seeding.ts';
 import { spoolUpload } from './spool-upload.ts';
 

@@ -16,11 +16,10 @@ import { errorCode, formatBytes, type Logger, type Waiting } from '@quarry/runti
 import { ImageError, messageOf } from '../image-error.ts';
 import { packsIn, rangeNeeds } from '../image-layout.ts';
 import { rangeOf, type ImageRange } from '../image-steps.ts';
-import type { StreamDeps } from '../stream/stream-image.ts';
 import { copyLocal } from './copy-local.ts';
 import { getDescriptors, noteParts } from './descriptors.ts';
 import { fillFromStream } from './fill-from-stream.ts';
-import type { FoundManifest } from './find-image.ts';
+import type { FindDeps, FoundManifest } from './find-image.ts';
 import { originPieceSource } from './origin-piece-source.ts';
 import { bytesOf, planFetch, withWants, type FetchPlan } from './plan-fetch.ts';
 
@@ -69,7 +68,7 @@ export interface ChunkFetchProgress {
  * knows the image, also after a restart. `selection`: see StreamOptions.
  */
 export async function prepareFetch(
-  deps: StreamDeps,
+  deps: ChunkFetchDeps & Pick<FindDeps, 'catalog' | 'clock' | 'random'>,
   found: Pick<FoundManifest, 'record' | 'manifest'>,
   options: Waiting & {
     readonly patienceMs: number;

@@ -142,8 +142,11 @@ export async function digestImage(
       await before;
     },
   };
-  const cutting = cutImage(compute, { ...source, skipped: undefined }, sink, { signal });
-  const { imageBytes, cutter } = await cutting.finally(() => last.catch(() => {}));
-  await last;
-  return { imageBytes, cutter: cutter.name };
+  try {
+    const { imageBytes, cutter } = await cutImage(compute, { ...source, skipped: undefined }, sink, { signal });
+    await last;
+    return { imageBytes, cutter: cutter.name };
+  } finally {
+    await last.catch(() => {}); // no batch is under way after an error
+  }
 }

@@ -2,13 +2,13 @@
 import { createHash } from 'node:crypto';
 import { Readable } from 'node:stream';
 import type { ImageRef } from '@quarry/content';
-import { downloadKey, type Exchange, type HandlerDeps } from './exchange.ts';
-import { askGlance, relayAnswer, withHeaders, withLinksToClient } from './forward.ts';
-import { GatewayError } from './gateway-error.ts';
-import { boundImage, findAllowedImage, parseImageRecord } from './glance/image-record.ts';
-import { readAnswer, type UpstreamAnswer } from './glance/upstream.ts';
-import type { GlanceImage, ReadableImage } from './ports.ts';
-import { downloadBytes } from './read/download-bytes.ts';
+import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
+import { askGlance, relayAnswer, withHeaders, withLinksToClient } from '../forward.ts';
+import { GatewayError } from '../gateway-error.ts';
+import { boundImage, findAllowedImage, parseImageRecord } from '../glance/image-record.ts';
+import type { UpstreamAnswer } from '../glance/upstream.ts';
+import type { GlanceImage, ReadableImage } from '../ports.ts';
+import { downloadBytes } from './download-bytes.ts';
 
 const MAX_HIDDEN = 1024;
 
@@ -27,7 +27,7 @@ async function withoutHash(deps: HandlerDeps, exchange: Exchange, answer: Upstre
   const key = downloadKey(exchange);
   const isPlain = answer.status === 200 && answer.header('content-encoding') === undefined;
   if (!disks || !isPlain || key === undefined) return answer;
-  const body = await readAnswer(deps, answer);
+  const body = await deps.upstream.readAnswer(answer);
   const image = imageIn(body, exchange);
   const isHidden = image !== undefined && (await disks.expects(image, exchange));
   hiddenHashes.delete(key);
