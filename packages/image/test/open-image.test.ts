@@ -91,8 +91,8 @@ describe('what nobody can say', () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     const [record] = await seeder.catalog.findRecords(anyRef);
-    const exceptManifests = new Set([record?.manifest as ManifestId]);
-    expect(await open(node, targetOf(image), { exceptManifests })).toBeUndefined();
+    const warned = { ...node, wrongManifests: new Set([record?.manifest as ManifestId]) };
+    expect(await open(warned, targetOf(image))).toBeUndefined();
     expect(await open(node, { ...targetOf(image), domain: domain('project:a') })).toBeUndefined();
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);
   });

@@ -52,8 +52,6 @@ export interface OpenImageOptions {
   readonly patienceMs?: number | undefined;
   /** The same for the record and manifest alone. Default: `patienceMs`. */
   readonly findPatienceMs?: number | undefined;
-  /** Manifests not to use: those that turned out wrong. */
-  readonly exceptManifests?: ReadonlySet<ManifestId> | undefined;
   /**
    * If no trusted publisher vouches for the image, read and hash all of it before `openImage` resolves. Default: the
    * hash is checked while the caller reads, so a wrong image breaks off at its end.
@@ -164,13 +162,12 @@ async function find(
   deps: OpenImageDeps,
   target: OpenTarget,
   patienceMs: number,
-  { signal, exceptManifests }: OpenImageOptions,
+  { signal }: OpenImageOptions,
 ): Promise<FoundManifest | undefined> {
   const { ref, imageBytes, hash, domain } = target;
   const described: OriginImage = { ref, name: ref, imageBytes, hash, format: undefined, version: hash.value };
   const trust = { publishers: [...deps.trust.publishers, deps.signer.publicKey] };
-  const except = new Set([...(exceptManifests ?? []), ...(deps.wrongManifests ?? [])]);
-  const findOptions = { signal, patienceMs, exceptManifests: except, described, domain };
+  const findOptions = { signal, patienceMs, exceptManifests: deps.wrongManifests, described, domain };
   const { found } = await findImage({ ...deps, trust }, ref, findOptions);
   return found;
 }
