@@ -67,7 +67,9 @@ export function decodeHavesAnswer(bytes: Uint8Array): HavesAnswer {
 }
 
 /** Asks a node what it needs, and what it has of these packs. Sent by a seeder that wants to stop. */
-export const encodeGetNeeds: typeof encodeGetHaves = encodeGetHaves;
+export function encodeGetNeeds(packs: readonly PackId[]): Uint8Array {
+  return encodeGetHaves(packs);
+}
 
 export function decodeGetNeeds(bytes: Uint8Array): PackId[] {
   const { maxNeedsPacks } = protocolLimits;
