@@ -5,6 +5,8 @@ import { defineConfig } from 'vitest/config';
 const conditions = ['source', 'node', 'import', 'module', 'default'];
 
 const common = {
+  // Files share one process for each worker: loading the product anew for each file would take a quarter of the time.
+  isolate: false,
   setupFiles: ['test/setup/leaked-handles.ts'],
   // The condition is for modules that are loaded outside of vite, such as worker threads.
   // Both cores run tests: threads that collect garbage would take a tenth more CPU time.
@@ -31,12 +33,10 @@ const essentials = ['test/integration/essentials.test.ts'];
 
 /** `npm test` runs the projects `unit` and `essentials`; `npm run test:all` runs all of them. */
 const projects = [
-  // Files share one process for each worker: loading the product anew for each file would take a quarter of the time.
   {
     ...common,
     name: 'unit',
     include: ['packages/*/test/**/*.test.ts', 'test/*.test.ts', 'test/dedup/*.test.ts'],
-    isolate: false,
   },
   { ...withProcesses, name: 'essentials', include: essentials },
   {
@@ -44,6 +44,7 @@ const projects = [
     name: 'integration',
     include: ['test/integration/**/*.test.ts'],
     exclude: essentials,
+    globalSetup: [...withProcesses.globalSetup, 'test/setup/shared-keystone.ts'],
     maxWorkers: integrationWorkers,
     sequence: { groupOrder: 1 },
   },

@@ -14,7 +14,7 @@
 #   chromium                           the browser that opens the console            (81 MB to load, 360 MB on disk)
 #   aria2                              BitTorrent, with which a storm compares Quarry
 #   prometheus                         promtool, which reads and tests the alerts (332 MB on disk)
-#   lintian, debootstrap, binutils      check the package, and install it on a clean system
+#   lintian, binutils                  check the package, and strip its programs
 #   rpm                                rpmbuild and rpm, for the package of Rocky Linux
 #   ansible-core                       which reads the role in deploy/ansible
 #   systemd                            systemd-notify and systemd-analyze
@@ -28,7 +28,7 @@ set -euo pipefail
 packages=(
   glance-api python3-glanceclient keystone uwsgi-core uwsgi-plugin-python3 python3-nova
   python3-setuptools btrfs-progs haproxy nginx-light qemu-utils e2fsprogs chromium curl openssl
-  prometheus lintian debootstrap binutils rpm systemd ansible-core aria2
+  prometheus lintian binutils rpm systemd ansible-core aria2
 )
 
 is_installed() { [ "$(dpkg-query -W -f '${db:Status-Status}' "$1" 2>/dev/null)" = installed ]; }

@@ -15,7 +15,15 @@ export interface GlanceLayout {
 
 /** Environment of an OpenStack service. Variables of the caller, such as OS_* and proxies, must not change it. */
 export function serviceEnvironment(dir: string): Record<string, string> {
-  return { PATH: '/usr/bin:/bin', HOME: dir, LANG: 'C.UTF-8' };
+  return {
+    PATH: '/usr/bin:/bin',
+    HOME: dir,
+    LANG: 'C.UTF-8',
+    PYTHONPATH: resolve(import.meta.dirname, '../openstack/python'),
+    PYTHONDONTWRITEBYTECODE: '1',
+    // Each service would search all Python packages for plug-ins again.
+    XDG_CACHE_HOME: cacheDir,
+  };
 }
 
 /**

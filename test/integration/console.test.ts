@@ -1,19 +1,19 @@
 // The console as an operator opens it: over HTTPS with a token, in a real browser, from a seeder with nodes that fetch.
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { chromium } from 'playwright-core';
 import type { Browser, BrowserContext, Page } from 'playwright-core';
-import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { changeLimits, fetchImage, listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { CHROMIUM_LAUNCH, describeWithChromium } from '../browser/describe-with-chromium.ts';
-import { SECTIONS, VIEWS, axeViolations, firstPaintMs, showSection as show } from '../browser/look-at-console.ts';
+import { axeViolations, firstPaintMs, SECTIONS, showSection as show, VIEWS } from '../browser/look-at-console.ts';
 import type { View } from '../browser/look-at-console.ts';
 import { serveMadeConsole } from '../browser/made-console.ts';
 import type { MadeConsole } from '../browser/made-console.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { changeLimits, fetchImage, listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const IMAGE_BYTES = 24e6;
 /** A fetch takes five minutes at this rate, so it is under way during all tests. */
@@ -27,6 +27,8 @@ interface Inspection {
 }
 
 let browser: Browser;
+/** One for all tests, because each new window costs Chromium two seconds. The console keeps its token per tab. */
+let context: BrowserContext;
 let inspector: string;
 
 /** A page that must not log errors or load anything from another server. */
@@ -37,29 +39,26 @@ async function open<T>(
     widthPx = 1280,
     expected = /^$/,
   }: Partial<View> & { readonly url: string; readonly expected?: RegExp },
-  look: (page: Page, context: BrowserContext) => Promise<T>,
+  look: (page: Page) => Promise<T>,
 ): Promise<T> {
   const { origin } = new URL(url);
-  const context = await browser.newContext({
-    ignoreHTTPSErrors: true,
-    colorScheme: scheme,
-    viewport: { width: widthPx, height: 800 },
-  });
   const page = await context.newPage();
+  await page.emulateMedia({ colorScheme: scheme });
+  await page.setViewportSize({ width: widthPx, height: 800 });
   const complaints: string[] = [];
   page.on('console', (message) => complaints.push(`${message.type()}: ${message.text()}`));
   page.on('pageerror', (error) => complaints.push(String(error)));
-  context.on('request', (request) => {
+  page.on('request', (request) => {
     if (!request.url().startsWith('data:') && new URL(request.url()).origin !== origin)
       complaints.push(`asks ${request.url()}`);
   });
   try {
     await page.goto(url);
-    const seen = await look(page, context);
+    const seen = await look(page);
     expect(complaints.filter((complaint) => !expected.test(complaint))).toEqual([]);
     return seen;
   } finally {
-    await context.close();
+    await page.close();
   }
 }
 
@@ -77,6 +76,8 @@ describeWithChromium('the console', () => {
   beforeAll(async () => {
     inspector = await readFile(new URL('../browser/inspect-page.js', import.meta.url), 'utf8');
     browser = await chromium.launch(CHROMIUM_LAUNCH);
+    context = await browser.newContext({ ignoreHTTPSErrors: true });
+    await context.newPage(); // keeps the window open
   });
   afterAll(() => browser?.close());
 
@@ -307,9 +308,8 @@ describeWithChromium('the console', () => {
     const settings = { members: 3, images: 3, transfers: 1, fetches: 2, mayControl: false };
     const first = await serveMadeConsole(settings);
     const { url } = first;
-    const context = await browser.newContext();
+    const page = await context.newPage();
     try {
-      const page = await context.newPage();
       await page.goto(url);
       await page.locator('.tile-value').first().waitFor();
       // The head asks for itself, and may be answered later than the tiles.
@@ -327,7 +327,7 @@ describeWithChromium('the console', () => {
         await again.close();
       }
     } finally {
-      await context.close();
+      await page.close();
     }
   });
 });

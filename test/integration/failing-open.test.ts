@@ -5,23 +5,23 @@ import { randomBytes } from 'node:crypto';
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { mkdtemp, readFile, rm, stat } from 'node:fs/promises';
-import http from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import process from 'node:process';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { findFreePort, listenerCount } from '../../packages/storm/src/toolkit/free-port.ts';
 import { createShapedLink } from '../../packages/storm/src/toolkit/shaped-link.ts';
 import type { ShapedLink } from '../../packages/storm/src/toolkit/shaped-link.ts';
-import { describeWith } from '../setup/describe-with.ts';
-import { NovaError, startNovaClient } from '../openstack/nova-client.ts';
-import { findFreePort, listenerCount } from '../../packages/storm/src/toolkit/free-port.ts';
-import { daemonScript, flagWords, runQuarry } from './support/cluster.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
+import { NovaError, startNovaClient } from '../openstack/nova-client.ts';
+import { describeWith } from '../setup/describe-with.ts';
+import { daemonScript, flagWords, runQuarry } from './support/cluster.ts';
+import http from 'node:http';
+import process from 'node:process';
 
 const config = fileURLToPath(new URL('../../deploy/haproxy/haproxy.cfg', import.meta.url));
 const systemdScript = fileURLToPath(new URL('support/systemd.py', import.meta.url));
@@ -39,7 +39,7 @@ interface Part {
 function start(command: string, args: readonly string[], environment: Readonly<Record<string, string>> = {}): Part {
   const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', command, ...args], {
     stdio: ['ignore', 'pipe', 'pipe'],
-    env: { PATH: process.env.PATH ?? '', ...environment },
+    env: { PATH: process.env.PATH, NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE, ...environment },
   });
   let lastWords = '';
   child.stderr.on('data', (text: Buffer) => (lastWords = (lastWords + text.toString()).slice(-3000)));

@@ -4,29 +4,22 @@ import { createHash } from 'node:crypto';
 import { mkdtemp, rm, truncate, unlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { imageRef, type ImageRef, type Origin, type OriginImage } from '@quarry/content';
-import { originSuite, type OriginSubject } from '@quarry/content/conformance';
+import { imageRef } from '@quarry/content';
+import type { ImageRef, Origin, OriginImage } from '@quarry/content';
+import { originSuite } from '@quarry/content/conformance';
+import type { OriginSubject } from '@quarry/content/conformance';
 import { createGlanceOrigin, createGlanceStoreOrigin, originDefaults } from '@quarry/origin';
-import { createVirtualClock, systemClock, type VirtualClock } from '@quarry/runtime';
+import { createVirtualClock, systemClock } from '@quarry/runtime';
+import type { VirtualClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { startGlance, type Glance } from '../glance/start-glance.ts';
+import { startGlance } from '../glance/start-glance.ts';
+import type { Glance } from '../glance/start-glance.ts';
 
 const MIB = 2 ** 20;
 
 let dir: string;
 let glance: Glance;
-
-function startOneGlance(): void {
-  beforeAll(async () => {
-    dir = await mkdtemp(join(tmpdir(), 'quarry-glance-'));
-    glance = await startGlance({ dir });
-  });
-  afterAll(async () => {
-    await glance?.stop();
-    await rm(dir, { recursive: true, force: true });
-  });
-}
 
 async function put(bytes: Uint8Array): Promise<ImageRef> {
   return imageRef((await glance.createImage({ name: 'vm-shelved', diskFormat: 'raw', bytes })).id);
@@ -54,8 +47,16 @@ function subjectOf(origin: Origin): OriginSubject {
   };
 }
 
-describeWithGlance('the port of an origin', () => {
-  startOneGlance();
+describeWithGlance('Glance as an origin', () => {
+  beforeAll(async () => {
+    dir = await mkdtemp(join(tmpdir(), 'quarry-glance-'));
+    glance = await startGlance({ dir });
+  });
+  afterAll(async () => {
+    await glance?.stop();
+    await rm(dir, { recursive: true, force: true });
+  });
+
   originSuite('Glance over HTTP', {
     capabilities: { canList: true, hasRanges: true, hasHashes: true, isReplaceable: false },
     rangeRuns: 10,
@@ -78,10 +79,7 @@ describeWithGlance('the port of an origin', () => {
       };
     },
   });
-});
 
-describeWithGlance('Glance as an origin', () => {
-  startOneGlance();
   const origins: Origin[] = [];
   afterEach(async () => {
     for (const origin of origins.splice(0)) await origin.close();

@@ -1,13 +1,17 @@
 // A real Glance that dies, hangs or has lost data while a façade passes its bytes on: never a wrong byte, and silence not for ever.
 import { randomUUID } from 'node:crypto';
-import { get, type IncomingMessage } from 'node:http';
+import { get } from 'node:http';
+import type { IncomingMessage } from 'node:http';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { createHttpCaller } from '../openstack/http-caller.ts';
 import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
-import { startCloud, type Cloud } from '../openstack/start-cloud.ts';
-import { createCluster, type Cluster } from './support/cluster.ts';
-import { knows, startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
+import { startCloud } from '../openstack/start-cloud.ts';
+import type { Cloud } from '../openstack/start-cloud.ts';
+import { createCluster } from './support/cluster.ts';
+import type { Cluster } from './support/cluster.ts';
+import { knows, startGatewayNode } from './support/gateway-node.ts';
+import type { GatewayNode } from './support/gateway-node.ts';
 
 const STALL_MS = 1_000;
 /** More than all buffers between Glance and a client that does not read hold. */
@@ -39,16 +43,16 @@ describeWithOpenStack('a façade before a Glance in trouble', () => {
   };
   const headers = (): Record<string, string> => ({ 'x-auth-token': cloud.alice.token });
   /** Resolves when the head of the answer is there; the body waits to be read. */
-  const open = (id: string): Promise<IncomingMessage> =>
+  const openOnce = (id: string): Promise<IncomingMessage> =>
     new Promise((resolve, reject) => {
       get(`${node.url}/v2/images/${id}/file`, { headers: headers(), agent: false }, resolve).on('error', reject);
     });
-  /** Asks again after a 503, as Nova does: a Glance that has just started may answer later than the gateway waits. */
-  const openWhenBack = async (id: string, moreTries = 10): Promise<IncomingMessage> => {
-    const answer = await open(id);
+  /** Asks again after a 503, as Nova does: a new or busy Glance may answer later than the gateway waits. */
+  const open = async (id: string, moreTries = 10): Promise<IncomingMessage> => {
+    const answer = await openOnce(id);
     if (answer.statusCode !== 503 || moreTries === 0) return answer;
     answer.resume();
-    return openWhenBack(id, moreTries - 1);
+    return open(id, moreTries - 1);
   };
   /** All that comes, and whether the connection said that it was all. */
   const readAll = async (answer: IncomingMessage): Promise<{ bytes: Buffer; isWhole: boolean }> => {
@@ -73,7 +77,7 @@ describeWithOpenStack('a façade before a Glance in trouble', () => {
     await cloud.glance.stop();
     await expectCut(answer, large);
     await cloud.restartGlance();
-    const { bytes, isWhole } = await readAll(await openWhenBack(id));
+    const { bytes, isWhole } = await readAll(await open(id));
     expect(isWhole && bytes.equals(large)).toBe(true);
   });
 
@@ -103,7 +107,7 @@ describeWithOpenStack('a façade before a Glance in trouble', () => {
     await ask();
     await cloud.restartGlance();
     caller.close();
-    const { bytes, isWhole } = await readAll(await openWhenBack(id));
+    const { bytes, isWhole } = await readAll(await open(id));
     expect(isWhole && bytes.equals(makeBytes('never', 1_200_000))).toBe(true);
   });
 
@@ -116,6 +120,5 @@ describeWithOpenStack('a façade before a Glance in trouble', () => {
     await cloud.glance.stop();
     const { bytes: read, isWhole } = await readAll(answer);
     expect(isWhole && read.equals(bytes)).toBe(true);
-    await cloud.restartGlance();
   });
 });

@@ -1,8 +1,8 @@
 // The packages are installed into a clean system, upgraded and removed, and their daemons run by the command lines of their units.
 import { execFile, spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
-import { once } from 'node:events';
 import { createHash, randomBytes } from 'node:crypto';
+import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -10,19 +10,18 @@ import { basename, dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { describeIf, isInstalled } from '../setup/describe-with.ts';
 import { makeDeb } from '../../tools/package/make-deb.ts';
 import { makeRpm } from '../../tools/package/make-rpm.ts';
+import { describeIf, isInstalled } from '../setup/describe-with.ts';
 
 const run = promisify(execFile);
 const missing = [
-  ...(['binutils', 'debootstrap', 'lintian', 'rpm'] as const).filter((name) => !isInstalled(name)),
+  ...(['binutils', 'lintian', 'rpm'] as const).filter((name) => !isInstalled(name)),
   ...(process.getuid?.() === 0 ? [] : ['root']),
 ];
 
 let directory: string;
 let deb: string;
-/** Installed while the package is made and looked over: half of the time of this file. */
 let cleanSystem: Promise<CleanSystem>;
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), 'quarry-deb-test-'));
@@ -52,7 +51,17 @@ describeIf(missing, 'the packages', () => {
   });
 
   test('have no error by lintian', async () => {
-    const args = ['--allow-root', '--fail-on', 'none', '--tag-display-limit', '0', deb];
+    // The check of spelling reads all of Node.js, which takes half of the time, and it never reports an error.
+    const args = [
+      '--allow-root',
+      '--dont-check-part',
+      'binaries/spelling',
+      '--fail-on',
+      'none',
+      '--tag-display-limit',
+      '0',
+      deb,
+    ];
     // It leaves a file there.
     const { stdout } = await run('lintian', args, { env: { ...process.env, TMPDIR: directory } });
     expect(stdout.split('\n').filter((line) => line.startsWith('E:'))).toEqual([]);
@@ -68,13 +77,9 @@ describeIf(missing, 'the packages', () => {
     const text = readFileSync(join(pages, 'quarry.1'), 'utf8');
     for (const word of ['quarry\\-fetch', 'originBytesPerSecond', '.SH EXIT STATUS']) expect(text).toContain(word);
     expect(readdirSync(pages)).toContain('quarry-token-create.1');
-    for (const page of readdirSync(pages)) {
-      const { stderr } = await run('man', ['--warnings', '-E', 'UTF-8', '-l', '-Tutf8', join(pages, page)], {
-        env: { ...process.env, LC_ALL: 'C.UTF-8', MANWIDTH: '100' },
-        maxBuffer: 2 ** 24,
-      });
-      expect(stderr).toBe('');
-    }
+    // What `man --warnings` runs, but once for all pages.
+    const words = ['-k', '-mandoc', '-wmac', '-Tutf8', '-rLL=97n', '-z', ...readdirSync(pages)];
+    expect((await run('groff', words, { cwd: pages, env: { ...process.env, LC_ALL: 'C.UTF-8' } })).stderr).toBe('');
   });
 
   test('installs into a clean system, serves a fetch, and leaves neither process nor file', async () => {
@@ -216,10 +221,10 @@ interface Daemon {
   said(event: string): Promise<Readonly<Record<string, unknown>>>;
 }
 
-/** A Debian with nothing in it. Each command has a mount namespace of its own, so nothing stays mounted. */
+/** A Debian with only the packages that every Debian has. */
 async function createSystem(root: string): Promise<CleanSystem> {
   await mkdir(root, { recursive: true });
-  await run('debootstrap', ['--variant=minbase', 'stable', root], { maxBuffer: 2 ** 24 });
+  await run('bash', [join(import.meta.dirname, 'support/minimal-debian.sh'), root]);
   // One mount namespace for all that runs in it: what is mounted there goes with the last of them.
   const holding = `mount -t proc proc '${root}/proc' && echo mounted && exec sleep infinity`;
   const holder = spawn('unshare', ['--mount', '--propagation', 'private', 'sh', '-c', holding], {

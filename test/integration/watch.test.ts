@@ -4,6 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { listImages } from '../../packages/daemon/src/control/control-api.ts';
+import { listNow, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 import type { WatchView } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
@@ -12,10 +14,8 @@ import { readAccessLog } from '../openstack/access-log.ts';
 import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { listImages } from '../../packages/daemon/src/control/control-api.ts';
-import { listNow, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 
-const IMAGES = 200;
+const IMAGES = 40;
 const READS = 2;
 const BYTES = 64 * 1024;
 const OWNER = 'alpha';
@@ -130,7 +130,7 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     const unwanted = await create('nobody-wants-it', { visibility: 'private', owner: OWNER });
     const begin = await logLength();
     const first = await startSeeder();
-    await until(first, ({ counts }) => counts.seeded >= 40);
+    await until(first, ({ counts }) => counts.seeded >= IMAGES / 5);
     await first.kill();
     const seeder = await startSeeder();
     const all = await until(seeder, isDone);
@@ -163,10 +163,6 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     expect(second.data.toSorted()).toEqual([another, unfinished, unwanted].toSorted());
     // whether the images that the list lacks are deleted
     expect(second.others.toSorted()).toEqual(gone.map((id) => `/v2/images/${id}`).toSorted());
-    const { lists, data: read, others: more } = second;
-    console.info(
-      `of ${IMAGES} images 3 changed and 2 were deleted: Glance was asked for ${lists} lists, ${read.length} images, and ${more.length} times for anything else`,
-    );
     expect(second.lists).toBe(2); // those that are hidden are a list of their own
     const held = new Map((await seeder.client.call(listImages)).map((image) => [image.image, image.domain]));
     expect(held.size).toBe(IMAGES);

@@ -1,11 +1,10 @@
+import { randomBytes } from 'node:crypto';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
 export interface KeystoneLayout {
   readonly database: string;
   readonly configDir: string;
-  /** What a Keystone is besides its configuration: these, relative to its directory, make another one like it. */
-  readonly state: readonly string[];
   /** For keystone-manage. */
   readonly configArguments: readonly string[];
 }
@@ -15,7 +14,10 @@ export async function writeKeystoneConfig(dir: string, port: number): Promise<Ke
   const at = (...names: string[]): string => join(dir, ...names);
   await mkdir(at('etc', 'conf.d'), { recursive: true });
   // Keystone refuses key directories that others can read.
-  for (const name of ['fernet', 'credential']) await mkdir(at(name), { recursive: true, mode: 0o700 });
+  for (const name of ['fernet', 'credential']) {
+    await mkdir(at(name), { recursive: true, mode: 0o700 });
+    await writeFile(at(name, '0'), `${randomBytes(32).toString('base64url')}=`, { mode: 0o600 });
+  }
   const url = `http://127.0.0.1:${port}`;
   const sections: Record<string, Record<string, string | number>> = {
     DEFAULT: { use_stderr: 'true', public_endpoint: `${url}/` },
@@ -23,7 +25,9 @@ export async function writeKeystoneConfig(dir: string, port: number): Promise<Ke
     token: { provider: 'fernet' },
     fernet_tokens: { key_repository: at('fernet') },
     credential: { key_repository: at('credential') },
-    cache: { enabled: 'false' },
+    cache: { enabled: 'true', backend: 'dogpile.cache.memory' },
+    // With the policy in /etc/keystone, each request takes a second.
+    oslo_policy: { policy_file: at('etc', 'policy.yaml'), policy_dirs: at('etc', 'conf.d') },
     catalog: { driver: 'templated', template_file: at('etc', 'catalog.templates') },
     identity: { password_hash_rounds: 4 }, // bcrypt's least: these passwords guard nothing
   };
@@ -36,11 +40,11 @@ export async function writeKeystoneConfig(dir: string, port: number): Promise<Ke
     at('etc', 'catalog.templates'),
     `${[...catalog, 'catalog.RegionOne.identity.name = keystone'].join('\n')}\n`,
   );
+  await writeFile(at('etc', 'policy.yaml'), '');
   await writeFile(at('etc', 'keystone.conf'), `${lines.join('\n')}\n`);
   return {
     database: at('keystone.sqlite'),
     configDir: at('etc'),
-    state: ['keystone.sqlite', 'fernet', 'credential'],
     // The empty directory keeps /etc/keystone/keystone.conf.d out.
     configArguments: ['--config-file', at('etc', 'keystone.conf'), '--config-dir', at('etc', 'conf.d')],
   };

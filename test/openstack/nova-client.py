@@ -10,6 +10,7 @@ endpoint in its configuration, as on a compute host of its own. What goes over t
 calls what the conductor, the compute manager and the libvirt driver call, in their order.
 """
 import ctypes
+import gc
 import json
 import logging
 import os
@@ -189,6 +190,9 @@ def main():
     monitors.MonitorHandler(None)  # as nova-compute starts: it loads plug-ins
     os.write(1, b'{"ready": true}\n')
     for line in sys.stdin:
+        if json.loads(line)['do'] == 'unshelve_disk':
+            import nova.virt.libvirt.driver  # once, and not in each child
+        gc.freeze()  # a collection in the child would copy all memory
         pid = os.fork()
         if pid == 0:
             serve(line)

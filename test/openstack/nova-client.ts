@@ -1,8 +1,8 @@
 import { spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
-import type { Identity } from './keystone-client.ts';
 import { serviceEnvironment } from '../glance/glance-config.ts';
+import type { Identity } from './keystone-client.ts';
 
 /** Nova's own image code as a client. Each call runs in a process of its own, so calls run side by side. */
 export interface NovaClient {
@@ -92,8 +92,9 @@ export async function startNovaClient(
   dir: string,
   environment: Readonly<Record<string, string>> = {},
 ): Promise<NovaClient> {
+  const usual = serviceEnvironment(dir);
   const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', '/usr/bin/python3', script], {
-    env: { ...serviceEnvironment(dir), ...environment },
+    env: { ...usual, ...environment, PYTHONPATH: [usual.PYTHONPATH, environment.PYTHONPATH ?? []].flat().join(':') },
     cwd: dir,
     stdio: ['pipe', 'pipe', 'pipe'],
   });

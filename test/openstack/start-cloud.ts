@@ -1,12 +1,15 @@
 import { join } from 'node:path';
-import { createGlanceClient, type GlanceClient } from '../glance/glance-client.ts';
-import { startGlance, type Glance } from '../glance/start-glance.ts';
-import type { Identity } from './keystone-client.ts';
-import { startKeystone, type Keystone } from './start-keystone.ts';
+import { createGlanceClient } from '../glance/glance-client.ts';
+import type { GlanceClient } from '../glance/glance-client.ts';
+import { startGlance } from '../glance/start-glance.ts';
+import type { Glance } from '../glance/start-glance.ts';
+import { createKeystoneClient } from './keystone-client.ts';
+import type { Identity, KeystoneClient } from './keystone-client.ts';
 
 /** A real Glance that asks a real Keystone about every token. */
 export interface Cloud {
-  readonly keystone: Keystone;
+  /** Other test files use it at the same time: do not change its users, projects and roles. */
+  readonly keystone: KeystoneClient & { readonly url: string };
   readonly glance: Glance;
   /** Member of project alpha. */
   readonly alice: Identity;
@@ -29,36 +32,32 @@ export interface StartCloudOptions {
 }
 
 export async function startCloud({ dir, glanceConfig = '' }: StartCloudOptions): Promise<Cloud> {
-  const keystone = await startKeystone({ dir: join(dir, 'keystone') });
+  const answer = await fetch(process.env.QUARRY_TEST_KEYSTONE ?? ''); // test/setup/shared-keystone.ts
+  const url = await answer.text();
+  if (!answer.ok) throw new Error(`Keystone did not start: ${url}`);
+  const keystone = { url, ...createKeystoneClient(url) };
   const glanceDir = join(dir, 'glance');
   const extraConfig = withKeystone(keystone.url) + glanceConfig;
-  try {
-    let glance = await startGlance({ dir: glanceDir, extraConfig });
-    const [alice, bob, nova] = await Promise.all([
-      keystone.logIn('alice', 'alpha'),
-      keystone.logIn('bob', 'beta'),
-      keystone.logIn('nova', 'service'),
-    ]);
-    return {
-      keystone,
-      get glance() {
-        return glance;
-      },
-      alice,
-      bob,
-      nova,
-      as: ({ token }) => createGlanceClient(glance.url, token),
-      async restartGlance() {
-        glance = await startGlance({ dir: glanceDir, extraConfig, port: Number(new URL(glance.url).port) });
-      },
-      async stop() {
-        await Promise.all([glance.stop(), keystone.stop()]);
-      },
-    };
-  } catch (error) {
-    await keystone.stop();
-    throw error;
-  }
+  const [alice, bob, nova] = await Promise.all([
+    keystone.logIn('alice', 'alpha'),
+    keystone.logIn('bob', 'beta'),
+    keystone.logIn('nova', 'service'),
+  ]);
+  let glance = await startGlance({ dir: glanceDir, extraConfig });
+  return {
+    keystone,
+    get glance() {
+      return glance;
+    },
+    alice,
+    bob,
+    nova,
+    as: ({ token }) => createGlanceClient(glance.url, token),
+    async restartGlance() {
+      glance = await startGlance({ dir: glanceDir, extraConfig, port: Number(new URL(glance.url).port) });
+    },
+    stop: () => glance.stop(),
+  };
 }
 
 /** What Glance needs to know of its Keystone. */

@@ -7,7 +7,6 @@ const PACKAGES = {
   'ansible-core': 'ansible-playbook',
   binutils: 'strip',
   chromium: 'chromium',
-  debootstrap: 'debootstrap',
   e2fsprogs: 'mke2fs',
   'glance-api': 'glance-api',
   haproxy: 'haproxy',

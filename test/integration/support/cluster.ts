@@ -1,14 +1,16 @@
 import { spawn } from 'node:child_process';
-import { mkdir, mkdtemp, rm } from 'node:fs/promises';
+import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
+import { systemRandom } from '@quarry/runtime';
 import type { ControlClient } from '../../../packages/daemon/src/control/control-client.ts';
 import { nodeCommand } from '../../../packages/storm/src/toolkit/processes.ts';
 import type { RunningProcess } from '../../../packages/storm/src/toolkit/processes.ts';
 import { startDaemon } from '../../../packages/storm/src/toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../../../packages/storm/src/toolkit/start-daemon.ts';
+import { generateClusterKey } from '../../../packages/swarm/src/network/cluster-key.ts';
 
 /** Real daemons in processes of their own, on loopback. */
 export interface Cluster {
@@ -67,8 +69,7 @@ export async function createCluster({
     const [script = daemonScript, ...leading] = usual;
     return runQuarry([...leading, ...words], { script });
   };
-  const made = await run('key', keyFile);
-  if (made.code !== 0) throw new Error(`no cluster key: ${made.err}`);
+  await writeFile(keyFile, `${generateClusterKey(systemRandom)}\n`, { mode: 0o600 });
 
   const start = async (
     name: string,

@@ -1,6 +1,6 @@
 import { writeFile } from 'node:fs/promises';
 import { pathToFileURL } from 'node:url';
-import { mainScript } from './cluster.ts';
+import { daemonScript, mainScript } from './cluster.ts';
 
 /** Writes a script that runs a daemon with a slow disk: each large write takes `ms`. */
 export async function writeSlowDisk(path: string, ms: number): Promise<string> {
@@ -14,7 +14,7 @@ fs.write = (fd, bytes, ...given) => {
   else setTimeout(() => write(fd, bytes, ...given), ${ms});
 };
 syncBuiltinESMExports();
-await import(${JSON.stringify(pathToFileURL(mainScript).href)});
+await import(${JSON.stringify(pathToFileURL(daemonScript).href)});
 `,
   );
   return path;

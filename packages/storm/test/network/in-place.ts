@@ -27,7 +27,8 @@ export async function canReach(from: Place, to: Place): Promise<boolean> {
   const script = `
     const socket = require('node:net').connect(9, process.argv[1]);
     socket.on('error', (error) => { console.log(error.code); process.exit(); });
-    setTimeout(() => { console.log('silence'); process.exit(); }, 1500);`;
+    // On a busy machine the timer may be due before Node.js has read the answer: setImmediate runs after that.
+    setTimeout(() => setImmediate(() => { console.log('silence'); process.exit(); }), 1500);`;
   const word = await wordsOf(startInPlace(from, script, to.address));
   if (word !== 'ECONNREFUSED' && word !== 'silence') throw new Error(`${from.name} → ${to.name}: ${word}`);
   return word === 'ECONNREFUSED';

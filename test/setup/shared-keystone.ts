@@ -1,0 +1,29 @@
+// All integration tests share one Keystone, because its start takes seconds. It starts when a test first asks for it.
+import { once } from 'node:events';
+import { mkdtemp, rm } from 'node:fs/promises';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { startKeystone } from '../openstack/start-keystone.ts';
+import type { Keystone } from '../openstack/start-keystone.ts';
+
+/** A request to QUARRY_TEST_KEYSTONE returns the URL of Keystone. The returned function runs after the last file. */
+export default async function offerKeystone(): Promise<() => Promise<void>> {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-keystone-'));
+  let starting: Promise<Keystone> | undefined;
+  const server = createServer((_, response) => {
+    starting ??= startKeystone(directory);
+    starting.then(
+      ({ url }) => response.end(url),
+      (error: unknown) => response.writeHead(500).end(String(error)),
+    );
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  process.env.QUARRY_TEST_KEYSTONE = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return async () => {
+    server.close();
+    await (await starting?.catch(() => undefined))?.stop();
+    await rm(directory, { recursive: true, force: true });
+  };
+}
