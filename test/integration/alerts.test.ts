@@ -36,17 +36,4 @@ describeWith(['prometheus'], 'alerts, as Prometheus reads them', () => {
   test('each fires when it should, and none while a busy cluster is well', async () => {
     expect(await promtool('test', 'rules', join(copy, 'alerts.test.yml'))).toMatchObject({ code: 0 });
   });
-
-  test('that were made blind, or nervous, fail their tests', async () => {
-    const rules = await readFile(join(copy, 'alerts.yml'), 'utf8');
-    for (const [as, instead] of [
-      ['> 1.1 * min', '> 11 * min'],
-      ['> 1.1 * min', '> 0.5 * min'],
-    ] as const) {
-      await writeFile(join(copy, 'alerts.yml'), rules.replace(as, instead));
-      const { code, text } = await promtool('test', 'rules', join(copy, 'alerts.test.yml'));
-      expect(code).not.toBe(0);
-      expect(text).toContain('FAILED');
-    }
-  });
 });

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { changeLimits, fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import type { DaemonStatus, FetchImageReport } from '../../packages/daemon/src/daemon.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
@@ -13,29 +13,28 @@ describe('a seeder that gets SIGTERM while nodes fetch', () => {
   let image: { readonly name: string; readonly path: string };
   let fetches: readonly Promise<FetchImageReport>[];
 
-  /** Two nodes have begun to fetch 8 MiB at 4 MB/s. */
+  /** Two nodes have begun to fetch 8 MiB slowly. The test lifts the limit when it has seen the seeder wait. */
   beforeAll(async () => {
     cluster = await createCluster();
     const store = join(cluster.root, 'store');
     const [base] = await makeImages({ dir: store, seed: 7, baseBytes: 8 * 2 ** 20, snapshots: 0 });
     if (!base) throw new Error('no image was made');
     image = base;
-    seeder = await cluster.startSeeder([store], ['--upload-rate', '4000000']);
+    seeder = await cluster.startSeeder([store], ['--upload-rate', '100kB/s', '--drain', '5m']);
     const flags = ['--bootstrap', seeder.address, '--trust', seeder.id];
     const nodes = await Promise.all(['node-a', 'node-b'].map((name) => cluster.startNode(name, flags)));
-    let begin: () => void;
-    const begun = new Promise<void>((resolve) => {
-      begin = resolve;
-    });
-    fetches = nodes.map(({ client, directory }) =>
+    const begun = nodes.map(() => Promise.withResolvers<void>());
+    fetches = nodes.map(({ client, directory }, i) =>
       client.call(
         fetchImage,
         { image: image.name, destination: join(directory, 'image.qcow2') },
-        { onProgress: ({ step, doneBytes }) => (step === 'fetching' && doneBytes > 0 ? begin() : undefined) },
+        {
+          onProgress: ({ step, doneBytes }) => (step === 'fetching' && doneBytes > 0 ? begun[i]?.resolve() : undefined),
+        },
       ),
     );
     for (const fetch of fetches) fetch.catch(() => {});
-    await begun;
+    await Promise.all(begun.map(({ promise }) => promise));
   });
   afterAll(() => cluster.stop());
 
@@ -49,6 +48,7 @@ describe('a seeder that gets SIGTERM while nodes fetch', () => {
     expect(status.leaving.mayLeave).toBe(false);
     const { out } = await runQuarry(['status', '--socket', join(seeder.directory, 'control.sock')]);
     expect(out.replaceAll(/\s+/g, ' ')).toMatch(/other hosts have its chunks: \d+ nodes? still need \d+ pieces?/);
+    await seeder.client.call(changeLimits, { uploadBytesPerSecond: null });
     for (const { destination } of await Promise.all(fetches))
       expect(await countWrongBytes(image.path, destination)).toBe(0);
     await seeder.process.ended;
