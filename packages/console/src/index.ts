@@ -172,7 +172,9 @@ export interface FetchSummary {
   readonly error: string | null;
   readonly imageBytes: number;
   readonly bytesBySource: BytesBySource;
-  /** What took most of the time, in a few words, such as `waiting for the seeder`. Of a failed download: why it failed. */
+  /**
+   * What took most of the time, in a few words, such as `waiting for the seeder`. Of a failed download: why it failed.
+   */
   readonly cause: string;
 }
 

@@ -39,14 +39,14 @@ export interface ExportsDeps {
 }
 
 export interface ExportsOptions {
-  /** Must be on the file system of who takes the files, if they are to be taken by reflink or hard link. */
+  /** Must be on Nova's file system, so that Nova can take files by reflink or hard link. */
   readonly directory: string;
-  /** Whose members may take files; undefined: only the user that the daemon runs as. */
+  /** Group that may take files. Undefined: only the user of the daemon. */
   readonly groupId?: number | undefined;
 }
 
 export interface ExportedImage {
-  /** 128 bits of chance: who does not know it cannot guess it. */
+  /** 128 random bits, so that other users cannot guess the path. */
   readonly id: string;
   readonly path: string;
   readonly imageBytes: number;
@@ -59,18 +59,18 @@ export interface Exports {
    * disk of an instance, so that Nova does not need the image.
    */
   create(image: string, headers: CallerHeaders, options: Progressing & Abortable): Promise<ExportedImage | undefined>;
-  /** Removes the daemon's name of the file; `outcome` is for the log. False: there is none of that id, or no more. */
+  /** Unlinks the file. `outcome` is for the log. Resolves to false if the id is unknown. */
   giveUp(id: string, outcome: string): Promise<boolean>;
-  /** Gives up all there are. */
+  /** Deletes all files. */
   close(): Promise<void>;
 }
 
-/** A taker has the file open, linked or cloned long before: ten minutes are for one that died. */
+/** Age at which a file is deleted. A caller that is alive has taken it long before. */
 const MAX_AGE_MS = 10 * 60_000;
 const ID_BYTES = 16;
 /** The plug-in gives up after 90 s without a report. */
 const REPORT_EVERY_MS = 10_000;
-/** Ours, and the hidden ones that a killed rebuild leaves. */
+/** Names of exported files, and of the hidden files that a killed daemon leaves. */
 const NAME = /^\.?[0-9a-f]{32}\.img(\..*)?$/;
 
 /** @throws DaemonError DAEMON_DIRECTORY_UNUSABLE */

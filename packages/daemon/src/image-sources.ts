@@ -29,7 +29,7 @@ import type { SkippedItems } from './images/skipped-items.ts';
 import type { ScanDeps, ScanSource } from './scan/scan-images.ts';
 import type { Abortable } from './waiting.ts';
 
-/** Glance as its callers may see it: always asked with their headers, never with a token of this node's own. */
+/** Opens Glance with the headers of a caller, never with the token of this node. */
 export function callersGlance({ gateway }: Config, lifecycle: Lifecycle): (headers: CallerHeaders) => Origin {
   if (gateway.glance === '') {
     return () => {
@@ -42,7 +42,7 @@ export function callersGlance({ gateway }: Config, lifecycle: Lifecycle): (heade
   return (headers) => glance.askedWith(headers);
 }
 
-/** Where there are credentials: tokens are fetched with them. */
+/** Undefined if no credentials are configured. */
 function openKeystone(
   { credentialsFile, idleTimeoutMs }: Config['origin'],
   ca: string | undefined,
@@ -67,7 +67,7 @@ export function withAuthorities(config: Config): Config {
   };
 }
 
-/** `glance`: the Glance that can be listed, where the origin is one of Glance's. */
+/** `glance` is defined if the origin has the API of Glance. */
 export function openOrigin(
   config: Config['origin'],
   lifecycle: Lifecycle,
@@ -151,7 +151,7 @@ interface SourceOptions {
   readonly skipped: SkippedItems;
 }
 
-/** With an origin, what is named are its images (nothing named: all that it lists); without one, files and directories of files. */
+/** With an origin, `what` names its images (default: all). Without one, it names files and directories. */
 export async function seedSources(
   what: readonly string[],
   origin: Origin | undefined,
@@ -183,7 +183,7 @@ export async function seedSources(
   return await eachOrSkipped(what, (path) => path, sourcesAt, skipped);
 }
 
-/** What all items give together. An item that fails is skipped, unless all fail: then the first error is the result. */
+/** Collects the sources of all items, and skips items that fail. If all fail, rejects with the first error. */
 async function eachOrSkipped<Item, Source>(
   items: readonly Item[],
   nameOf: (item: Item) => string,
@@ -221,7 +221,7 @@ function renamed(origin: Origin, ref: ImageRef, name: string): Origin {
   };
 }
 
-/** A seeder with a token of its own gives a ticket only for what Glance has now, as it was. */
+/** Checks that Glance still has the same image. A seeder does this before it issues a ticket. */
 export function createGlanceCheck(origin: Origin): (record: ImageRecord, waiting: Waiting) => Promise<boolean> {
   return async ({ ref, hash, imageBytes }, { signal }) => {
     try {

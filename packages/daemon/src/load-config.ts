@@ -84,7 +84,7 @@ function nested(values: ReadonlyMap<ConfigKey, unknown>): Config {
 
 const MIN_MEMORY_BYTES = 4 * 2 ** 20;
 
-/** Works out what depends on other settings, and refuses what does not go together. */
+/** Computes defaults that depend on other settings, and rejects settings that contradict each other. */
 function finish(config: Config): Config {
   const dataDirectory = resolve(config.node.dataDirectory);
   const { kind, path } = config.origin;
@@ -189,7 +189,10 @@ function incomplete(key: ConfigKey, because: string): ConfigError {
   );
 }
 
-/** Service catalogs name Glance as `http://controller:9292/v2` or `…/v2/`; requests to Glance have the version in their path. */
+/**
+ * Service catalogs name Glance as `http://controller:9292/v2` or `…/v2/`; requests to Glance have the version in their
+ * path.
+ */
 function withoutVersion(glanceUrl: string): string {
   return glanceUrl.trim().replace(/(\/v\d+(\.\d+)?)?\/*$/, '');
 }

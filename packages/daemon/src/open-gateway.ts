@@ -31,7 +31,7 @@ export interface StartingGateway {
 
 /** `FileDescriptorName=` of the socket's systemd unit. */
 const SOCKET_NAME = 'gateway';
-/** What spooled uploads leave free on the file system: the host needs a little to stay usable. */
+/** Disk space that saved uploads leave free for the host. */
 const SPOOL_RESERVE_BYTES = 2 ** 30;
 /** How long a download waits for a node that is starting before it is read from Glance. */
 const START_MS = 10_000;
@@ -60,7 +60,7 @@ export async function openGateway(
   node.promise.catch(() => {}); // startDaemon reports why Quarry did not start
   const observe = (tell: (observer: GatewayObserver) => void): void =>
     void node.promise.then(({ observer }) => tell(observer)).catch(() => {});
-  /** Uploads pass without what cannot be opened. */
+  /** Uploads also work without their directories. */
   const unlessUnusable = async <T>(opening: Promise<T>): Promise<T | undefined> =>
     opening.catch((error: unknown) => {
       logger.error(
@@ -128,10 +128,10 @@ export async function openGateway(
   };
 }
 
-/** Codes of errors, of which there are some: each is a time series. */
+/** Maximum number of error codes in a label. Each is a time series. */
 const MAX_REASONS = 40;
 
-/** The audit lines (`"audit": true` in the log: Glance no longer sees these reads) and the metrics of the façade. */
+/** Records the metrics of the gateway, and logs each read with `"audit": true`, because Glance does not see it. */
 export function createGatewayObserver({
   metrics,
   logger,
@@ -189,7 +189,7 @@ function resultOf({ served, reason }: AuditEntry): string {
 /** Matches error codes and the daemon's own labels. Other text comes from outside and must not become a label. */
 const WORD = /^[A-Za-z][A-Za-z0-9_-]{0,47}$/;
 
-/** For a label whose values come from afar: the first `maxValues` that look like a word stay as they are, all others are `other`. */
+/** Limits a label to its first `maxValues` values. Later values and free text become `other`. */
 export function createBoundedLabel(maxValues: number): (value: string) => string {
   const seen = new Set<string>();
   return (value) => {

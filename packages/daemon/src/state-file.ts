@@ -6,10 +6,10 @@ import { DaemonError } from './daemon-error.ts';
 import { parseJson } from './json.ts';
 import type { Warnings } from './warnings.ts';
 
-/** A small file of JSON, mode 0600, that is there whole, the old one or the new one, also when the machine stops half-way. */
+/** A small JSON file with mode 0600. After a crash it has the old content or the new one. */
 export interface StateFile<T> {
   readonly value: T;
-  /** Resolves when it is on the disk; `value` is the new one then. One write after the other. */
+  /** Resolves when the file is on the disk, and `value` has changed. Writes run in the order of the calls. */
   set(next: T): Promise<void>;
 }
 
@@ -111,8 +111,8 @@ export async function readSaved<T>(
 const SAVE_EVERY_MS = 60_000;
 
 /**
- * For a file that Quarry can do without. Call the returned function after each change: it saves the file within a minute,
- * or when the node stops.
+ * For a file that Quarry can do without. Call the returned function after each change: it saves the file within a
+ * minute, or when the node stops.
  */
 export function createSaver(
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },

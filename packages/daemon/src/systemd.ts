@@ -64,7 +64,7 @@ function systemdNotify(words: readonly string[]): Promise<void> {
   });
 }
 
-/** A socket that was opened by whoever started this process, and listens already. */
+/** A listening socket that systemd passed to this process. */
 interface InheritedSocket {
   readonly fd: number;
   /** `FileDescriptorName=` of its unit; `unknown` where none was given. */
@@ -89,7 +89,7 @@ export function parseListenFds(
   return Array.from({ length: count }, (_, i) => ({ fd: FIRST_FD + i, name: names[i] || 'unknown' }));
 }
 
-/** The socket of that name; where nothing has a name and there is one socket only, that one. */
+/** Finds a socket by its name. A single socket without a name matches every name. */
 export function findInheritedSocket(sockets: readonly InheritedSocket[], name: string): InheritedSocket | undefined {
   const named = sockets.find((socket) => socket.name === name);
   if (named) return named;

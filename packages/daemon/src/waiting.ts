@@ -51,8 +51,8 @@ const CONCURRENT = 16;
 const ANSWER_MS = 5000;
 
 /**
- * Asks many hosts, a few at a time. `missed` is called for each host that fails or does not answer in time. Rejects only
- * with the signal's reason.
+ * Asks many hosts, a few at a time. `missed` is called for each host that fails or does not answer in time. Rejects
+ * only with the signal's reason.
  */
 export async function askEach<Host>(
   hosts: readonly Host[],

@@ -71,7 +71,7 @@ const createFile = async (exports: Exports): Promise<ExportedImage> => {
 };
 
 describe('exports', () => {
-  test('gives a file of its own to each who asks, and keeps nothing once it is given up', async () => {
+  test('gives each caller its own file, and deletes it when it is returned', async () => {
     const exports = await make();
     const [a, b] = await Promise.all([1, 2].map(() => exports.create(image, tokens, { signal })));
     expect(a?.path).not.toBe(b?.path);
@@ -117,7 +117,7 @@ describe('exports', () => {
     expect(readdirSync(directory)).toEqual([`${id}.img`]);
   });
 
-  test('removes after ten minutes what nobody took', async () => {
+  test('deletes a file that was not taken within ten minutes', async () => {
     const exports = await make();
     const { id } = await createFile(exports);
     await clock.advance(9 * 60_000);

@@ -93,7 +93,7 @@ describe('a book of a watched store', () => {
     expect(book.list([...many(100), ...own.slice(1)], { isWhole: true, wallMs: 2 }).gone).toHaveLength(1);
   });
 
-  test('what is gone is told again until it has been dropped', () => {
+  test('a deleted image is reported until it is dropped', () => {
     const book = bookOf();
     book.list(many(3), { isWhole: true, wallMs: 0 });
     readAll(book);
@@ -112,7 +112,7 @@ describe('a book of a watched store', () => {
     expect(book.next(3, new Set())?.content).toBe('sha512=other');
   });
 
-  test('a failed read waits longer each time, and at last for a change or a word', () => {
+  test('a failed read is retried with back-off, and finally waits for a change or an operator', () => {
     const book = bookOf();
     book.list([listedImage('a')], { isWhole: true, wallMs: 0 });
     let wallMs = 0;

@@ -16,7 +16,7 @@ describe('a policy', () => {
     expect(judged).toEqual(['public', 'shelved', 'snapshots', undefined]);
   });
 
-  test('the first rule that fits says, and its name is the reason', () => {
+  test('the first matching rule decides, and its name is the reason', () => {
     const policy = parsePolicy(
       {
         rule: [
@@ -37,7 +37,7 @@ describe('a policy', () => {
     });
   });
 
-  test('what no rule takes is told what the nearest one misses', () => {
+  test('a skipped image shows why the closest rule does not match', () => {
     const policy = parsePolicy(
       { rule: [{ name: 'fresh', tags: ['golden'], maxAge: '30d', maxSize: '1GiB' }] },
       'policy.toml',

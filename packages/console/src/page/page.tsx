@@ -88,7 +88,9 @@ export function sentence(text: string): string {
   return /[.!?…]$/.test(begun) ? begun : `${begun}.`;
 }
 
-/** Sends a change, and shows its result in `outcome`. `isOff`: another one is running, or the caller may not make any. */
+/**
+ * Sends a change, and shows its result in `outcome`. `isOff`: another one is running, or the caller may not make any.
+ */
 export interface Change {
   readonly isOff: boolean;
   readonly outcome: VNode;

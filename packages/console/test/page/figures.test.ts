@@ -22,7 +22,7 @@ describe('figures', () => {
     expect(formatCount(1234567)).toBe('1\u202f234\u202f567');
   });
 
-  test('a percentage says all only of all, and nothing only of nothing', () => {
+  test('only the whole is 100 %, and only nothing is 0 %', () => {
     expect([0, 1e-9, 0.5, 0.9999, 1, 1.2].map(formatPercent)).toEqual([
       '0\u00a0%',
       '0.1\u00a0%',

@@ -56,7 +56,7 @@ describe('asking a daemon again and again', () => {
     expect(asked).toEqual([0, 1000, 3000, 4000, 5000]);
   });
 
-  test('asks nobody while the page is not seen, and at once when it is again', async () => {
+  test('does not poll while the page is hidden, and polls at once when it is visible again', async () => {
     const { poller, asked, pass } = start((count) => count);
     await pass(1000);
     poller.setVisible(false);

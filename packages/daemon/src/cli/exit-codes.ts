@@ -18,7 +18,7 @@ export const exitCodes = {
 
 type ExitName = keyof typeof exitCodes;
 
-/** Which exit a coded error means, by the code's words; the first pattern that fits. */
+/** Maps error codes to exit codes. The first matching pattern wins. */
 const patterns: readonly (readonly [RegExp, ExitName])[] = [
   [/^CLI_(INCOMPLETE|NOT_CONNECTED)$/, 'unavailable'],
   [

@@ -13,7 +13,10 @@ export interface DaemonLog extends Logger {
   setLevel(level: Level): void;
 }
 
-/** Logs go to standard error, so that standard output carries results alone. Synchronous: the last line before an end is not lost. */
+/**
+ * Logs go to standard error, so that standard output carries results alone. Synchronous: the last line before an end is
+ * not lost.
+ */
 export function createLog(options: Config['log']): DaemonLog {
   let least = LEVELS.indexOf(options.level);
   const isOn = (level: Level): boolean => LEVELS.indexOf(level) >= least;
@@ -72,7 +75,7 @@ function asText(line: string): string {
   return `${String(time).slice(11, 23)} ${String(level).padEnd(5)} ${[msg, ...rest].join(' ')}\n`;
 }
 
-/** Names of what must never reach a log, whatever puts it into fields: the whole name, or its last word. */
+/** Matches names of log fields that contain secrets. */
 const SECRET =
   /(^|[-_.])(token|authorization|password|secret|cookie|clusterkey|privatekey|cluster[-_]key|private[-_]key|api[-_]?key)$|(Token|Password|Secret)$/i;
 /** A URL with a user in it, and a bearer's token in a header. */
@@ -86,7 +89,7 @@ const IN_TEXT: readonly (readonly [RegExp, string])[] = [
 ];
 const MAX_DEPTH = 6;
 
-/** A copy of a log field in which secrets are not: by the names of fields, and by how the usual ones look. Counts and flags stay. */
+/** Redacts secrets in a log field, by the names of fields and by known formats. Numbers and booleans stay. */
 export function withoutSecrets(value: unknown, depth = 0): unknown {
   if (typeof value === 'string') return IN_TEXT.reduce((text, [pattern, by]) => text.replace(pattern, by), value);
   if (typeof value !== 'object' || value === null) return value;

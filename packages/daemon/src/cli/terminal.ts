@@ -14,8 +14,8 @@ export interface Terminal {
   /** Writes a line for people to standard error. With `--json` it writes nothing. */
   note(line: string): void;
   /**
-   * Shows a progress bar on a terminal. If standard error is a file or a pipe, writes a line instead, at most every 10 s
-   * and every 10 %.
+   * Shows a progress bar on a terminal. If standard error is a file or a pipe, writes a line instead, at most every 10
+   * s and every 10 %.
    */
   progress(progress: Progress): void;
   /** Removes the progress bar, so that other lines can follow. */

@@ -12,7 +12,9 @@ interface ConnectionProblem {
   readonly advice: string;
 }
 
-/** Explains why this host could not connect to a seeder. `address` is the multiaddr, `error` what the network reported. */
+/**
+ * Explains why this host could not connect to a seeder. `address` is the multiaddr, `error` what the network reported.
+ */
 export function explainConnection(address: string, error: unknown): ConnectionProblem {
   const { host, port } = tcpOf(address) ?? { host: address, port: 4747 };
   const at = `${host}:${port}`;

@@ -15,8 +15,8 @@ interface KnownMember extends NamedMember {
 const LEAST_LETTERS = 6;
 
 /**
- * Finds the hosts that an operator can mean: by name, name and port, address, peer id or a part of it, or zone. All names
- * of `hostNames` fit, also if `members` are only some of the hosts.
+ * Finds the hosts that an operator can mean: by name, name and port, address, peer id or a part of it, or zone. All
+ * names of `hostNames` fit, also if `members` are only some of the hosts.
  */
 export function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
   const ways = [
@@ -77,7 +77,7 @@ function portOf(multiaddr: string): string | undefined {
   return multiaddr.split('/')[4];
 }
 
-/** What an operator knows a member by: the first address that is not its own loopback. Empty where it announces none. */
+/** The first address that is not a loopback address. Empty if there is none. */
 function shownHost(addresses: readonly string[]): string {
   return addresses.map(hostOfAddress).find((host) => !/^(127\..*|::1|)$/.test(host)) ?? '';
 }

@@ -10,7 +10,7 @@ import type { RateRing } from './transfer-rates.ts';
 /** The reports that members give to authorised peers. The names are part of the protocol and must not change. */
 type MemberViewName = 'figures' | 'fetches' | 'fetch' | 'transfers' | 'demand' | 'link' | 'names';
 
-/** Reads a view. `query` is what a stranger sent. Resolves to JSON; undefined: there is no such thing. */
+/** Returns a view as JSON, or undefined if it does not exist. `query` comes from a peer and is not checked. */
 type ReadMemberView = (query: unknown, waiting: Abortable) => unknown;
 
 /** A peer may send this number of requests at once, then one in each `REFILL_MS`: some reports are large. */
@@ -21,10 +21,7 @@ const MAX_PEERS = 4096;
 
 export type MemberViews = ReturnType<typeof createMemberViews>;
 
-/**
- * Each part of the daemon puts what it can say of itself in; members that the operator trusts ask for it.
- * `trusts`: the publishers that the operator named. Others receive no view that names images of projects.
- */
+/** Reports that parts of the daemon provide to peers. Only trusted peers receive views that name private images. */
 export function createMemberViews(deps: { readonly clock: Clock; readonly trusts: (peer: string) => boolean }) {
   const views = new Map<string, { readonly read: ReadMemberView; readonly isForAll: boolean }>();
   const spent = new Map<string, { asks: number; atMs: number }>();
@@ -50,7 +47,7 @@ export function createMemberViews(deps: { readonly clock: Clock; readonly trusts
       if (views.has(name)) throw new TypeError(`two parts say ${name}`);
       views.set(name, { read, isForAll });
     },
-    /** What the swarm asks; undefined is refused. */
+    /** Answers a request of a peer. Undefined: the request is refused. */
     async answer(
       name: string,
       query: unknown,

@@ -6,7 +6,7 @@ import type { QuarrySwarm } from '@quarry/swarm';
 /** Counters that only grow. */
 type Counters<Name extends string> = Readonly<Record<Name, number>>;
 
-/** What counters grew by in each of the last seconds. */
+/** The increase of counters in each of the last seconds. */
 export interface RateRing<Name extends string> {
   /** One for each known second, the oldest first. */
   samples(name: Name): readonly number[];

@@ -126,7 +126,10 @@ function seededText({ images, failures }: SeedReport): string {
   return [...seeded, ...failures.map(({ image, message }) => `not seeded ${image}: ${message}`)].join('\n');
 }
 
-/** Waits until nodes hold enough copies of what this seeder gave them. Never rejects, so that the daemon is closed in order. */
+/**
+ * Waits until nodes hold enough copies of what this seeder gave them. Never rejects, so that the daemon is closed in
+ * order.
+ */
 async function drain(daemon: RunningDaemon, timeoutMs: number, logger: Logger, context: CliContext): Promise<void> {
   context.stopLater(timeoutMs);
   const terminal = context.terminal();
@@ -192,7 +195,10 @@ function announceReady(daemon: RunningDaemon, config: Config, terminal: Terminal
   );
 }
 
-/** Loads the configuration again when SIGHUP arrives (`systemctl reload`). In a terminal, SIGHUP ends the daemon as usual. */
+/**
+ * Loads the configuration again when SIGHUP arrives (`systemctl reload`). In a terminal, SIGHUP ends the daemon as
+ * usual.
+ */
 function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger: DaemonLog): void {
   if (process.stderr.isTTY) return;
   const reload = async (): Promise<void> => {

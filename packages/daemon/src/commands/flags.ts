@@ -55,7 +55,9 @@ export function configOf(command: Command): Config {
   return loadConfig({ file: file ?? findPackagedConfig(role), flags: flagsOf(command), set });
 }
 
-/** The settings that the command line names. Lists are split, as in a configuration file. Nothing else is parsed yet. */
+/**
+ * The settings that the command line names. Lists are split, as in a configuration file. Nothing else is parsed yet.
+ */
 export function flagsOf(command: Command): GivenSettings {
   const values: Readonly<Record<string, unknown>> = command.opts();
   const flags: Partial<Record<ConfigKey, unknown>> = {};

@@ -8,11 +8,17 @@ import { formatBytes, systemRandom } from '@quarry/runtime';
 import type { ImageSize } from '../daemon.ts';
 
 interface ImageTarget {
-  /** Called before the first byte, and again if another version of the image is sent instead. Rejects if there is no room. */
+  /**
+   * Called before the first byte, and again if another version of the image is sent instead. Rejects if there is no
+   * room.
+   */
   readonly onFound: (size: ImageSize) => Promise<void>;
   /** Called in order. Bytes that are left out are zeros. */
   readonly onData: (bytes: Uint8Array, offset: number) => Promise<void>;
-  /** Moves a whole image here. Returns false if that fails: then the bytes have to be sent. Undefined where the target is no file. */
+  /**
+   * Moves a whole image here. Returns false if that fails: then the bytes have to be sent. Undefined where the target
+   * is no file.
+   */
   readonly takeFile?: (path: string) => Promise<boolean>;
   /** The image is whole: fills up its end, waits for the disk, and gives a file its name. */
   finish(): Promise<void>;

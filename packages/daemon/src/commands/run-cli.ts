@@ -174,11 +174,16 @@ interface CleanStop {
   readonly signal: AbortSignal;
   /** Ctrl-C or SIGTERM has come. The second one ends the process at once. */
   readonly stop: (name: string) => void;
-  /** Sets how much longer than usual the stop may take. The time counts from the signal, or from now if that has come already. */
+  /**
+   * Sets how much longer than usual the stop may take. The time counts from the signal, or from now if that has come
+   * already.
+   */
   readonly allow: (ms: number) => void;
 }
 
-/** Ends the process in order: the work sees the signal first, and `end` is called only if it does not finish in time. */
+/**
+ * Ends the process in order: the work sees the signal first, and `end` is called only if it does not finish in time.
+ */
 export function createCleanStop(clock: Clock, end: () => void): CleanStop {
   const controller = new AbortController();
   let allowedMs = 0;

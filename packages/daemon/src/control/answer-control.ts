@@ -19,11 +19,11 @@ export interface AccessControl {
   admit(request: IncomingMessage, route: ControlRoute | undefined): Caller;
   /** Whether the caller is on another machine. */
   readonly isRemote: boolean;
-  /** What every answer carries. */
+  /** Headers of every answer. */
   readonly headers: Readonly<Record<string, string>>;
 }
 
-/** Finds the route, asks the access, and only then reads what was sent; never rejects. */
+/** Answers a request. The body is only read after the caller was admitted. Never rejects. */
 export async function answerControl(
   deps: { readonly routes: RouteTable; readonly access: AccessControl; readonly closing: AbortSignal },
   request: IncomingMessage,
@@ -75,7 +75,7 @@ async function send(answer: ControlAnswer, response: ServerResponse, signal: Abo
 function sendFailure(response: ServerResponse, error: unknown): void {
   const status = statusOf(error);
   if (status === 401) response.setHeader('www-authenticate', 'Bearer realm="quarry"');
-  // what was sent and not read must not be taken for the next request
+  // An unread body must not be parsed as the next request.
   response.setHeader('connection', 'close');
   sendJson(response, status, { error: failureOf(error) });
 }
@@ -147,7 +147,7 @@ export function parseBody(bytes: Buffer): Body {
   throw new ControlError('CONTROL_BAD_REQUEST', 'the request must be a JSON object');
 }
 
-/** HTTP status by code. Whoever is the command line reads the code; the number is for browsers and proxies. */
+/** HTTP status by error code, for browsers and proxies. The command line reads the code. */
 const statuses: Partial<Record<ControlErrorCode, number>> = {
   CONTROL_BAD_REQUEST: 400,
   CONTROL_UNAUTHORIZED: 401,
@@ -158,7 +158,7 @@ const statuses: Partial<Record<ControlErrorCode, number>> = {
   CONTROL_UNRECORDED: 503,
 };
 
-/** Of an error before the answer has begun. */
+/** HTTP status for an error that occurs before the answer begins. */
 export function statusOf(error: unknown): number {
   const [code] = codesOf(error);
   if (code === undefined) return 500;
@@ -170,7 +170,7 @@ interface FoundRoute {
   readonly rest: string;
 }
 
-/** Below this only what is named is found: a page that is served for every other path must not answer for the interface. */
+/** Prefix of all control calls. A route for `/*` never matches paths below it. */
 const INTERFACE = '/v1/';
 
 export type RouteTable = ReturnType<typeof createRouteTable>;

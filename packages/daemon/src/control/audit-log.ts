@@ -12,8 +12,8 @@ import type { ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
 
 /**
- * Who changed what, and when: JSON lines, appended and brought to the disk one by one, in a file that only the daemon's user may read.
- * It tells what happened to whoever trusts this host; its root can rewrite it. Who needs more ships the lines elsewhere.
+ * Records changes as JSON lines, each synced to the disk, in a file with mode 0600. Root can rewrite the file, so
+ * operators who need proof must copy the lines to another host.
  */
 export interface AuditLog {
   /**
@@ -61,9 +61,9 @@ const auditDefaults: Omit<AuditLogOptions, 'path'> = Object.freeze({ maxBytes: 1
 /** How long the same refused attempt is not logged again. */
 const REFUSED_FOR_MS = 3_600_000;
 const MAX_REFUSED = 64;
-/** Of a request in a line. */
+/** Maximum length of a request in the log. */
 const MAX_WHAT_LENGTH = 4096;
-/** What a reader looks at, from the newest file back. */
+/** Maximum number of bytes that a query reads, from the newest file backwards. */
 const MAX_READ_BYTES = 64 * 2 ** 20;
 
 export function createAuditLog(
@@ -74,7 +74,7 @@ export function createAuditLog(
   const { path, keptFiles } = options;
   const file = createAppendedFile(options);
   let failures = 0;
-  // above what an earlier run wrote: the calendar in microseconds
+  // Unix microseconds, so that numbers also grow across restarts.
   let lastChange = Math.floor(deps.clock.wallMs()) * 1000;
   const nextChange = (): number => (lastChange = Math.max(lastChange + 1, Math.floor(deps.clock.wallMs()) * 1000));
   const refusedAtMs = new Map<string, number>();
@@ -210,7 +210,7 @@ function createAppendedFile({ path, maxBytes, keptFiles }: AuditLogOptions) {
   };
 }
 
-/** Of a killed daemon the last line may be half there: the next one begins on a line of its own. */
+/** A killed daemon may have left an incomplete line. The next entry starts on a new line. */
 async function openToAppend(path: string): Promise<{ readonly handle: FileHandle; bytes: number }> {
   const { O_APPEND, O_CREAT, O_RDWR, O_NOFOLLOW } = constants;
   const handle = await open(path, O_RDWR | O_APPEND | O_CREAT | O_NOFOLLOW, 0o600);

@@ -24,7 +24,7 @@ export interface ControlConnection {
   /** For messages. */
   readonly name: string;
   readonly headers: Readonly<Record<string, string>>;
-  /** A connection whose other end is proven: nothing was sent on it. Rejects with ControlError. */
+  /** Connects and authenticates the daemon, before anything is sent. Rejects with ControlError. */
   connect(signal: AbortSignal | undefined): Promise<Socket>;
 }
 
@@ -142,7 +142,7 @@ function unreachable(socketPath: string, cause: unknown): ControlError {
   });
 }
 
-/** A claim, for the audit log; who has no name has its number. */
+/** The name or id of this user, for the audit log. The daemon cannot verify it. */
 function userName(): string {
   try {
     return userInfo().username;

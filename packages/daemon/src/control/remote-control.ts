@@ -30,7 +30,7 @@ const KEEP_ALIVE_MS = 10_000;
 const MAX_HEADER_BYTES = 16 << 10;
 const MAX_CONNECTIONS = 256;
 
-/** Serves the routes over HTTPS, TLS 1.3 only, to who has a token. Resolves to the address listened on. Rejects with ControlError. */
+/** Serves the routes over TLS 1.3 to callers with a token. Resolves to the address. Rejects with ControlError. */
 export async function serveRemoteControl(
   deps: {
     readonly routes: RouteTable;
@@ -123,7 +123,7 @@ export const securityHeaders: Readonly<Record<string, string>> = Object.freeze({
   'cache-control': 'no-store',
 });
 
-/** Longer ones are none of ours, and are not hashed. */
+/** Longer tokens are refused without being hashed. */
 const MAX_TOKEN_LENGTH = 256;
 const MAX_WARNINGS = 1024;
 

@@ -29,7 +29,7 @@ const MAX_TOKENS = 1000;
 
 export type TokenBook = Awaited<ReturnType<typeof loadTokenBook>>;
 
-/** Who may use the control interface over the network. Only hashes are kept; the file is the daemon's, mode 0600. */
+/** Tokens for access over the network. The file has mode 0600, and contains only their hashes. */
 export async function loadTokenBook(
   path: string,
   { clock, random, warnings }: { readonly clock: Clock; readonly random: Random; readonly warnings: Warnings },
@@ -91,7 +91,7 @@ export async function loadTokenBook(
         await save(entries.filter((entry) => entry !== found));
         return shown(found);
       }),
-    /** Whose token this is; it takes as long for a wrong one as for a right one. */
+    /** Looks up a token in constant time. */
     find(token: string): TokenView | undefined {
       const hash = hashOf(token);
       let found: Entry | undefined;
@@ -109,7 +109,7 @@ function shown({ name, role, createdMs }: Entry): TokenView {
   return { name, role, createdMs };
 }
 
-/** Whoever can write the file could let himself in. */
+/** A user who can write the file could add a token. */
 async function checkMode(path: string): Promise<void> {
   const file = await stat(path).catch(() => undefined); // a file that cannot be looked at cannot be read either
   if (file && (file.mode & 0o077) !== 0)

@@ -1,4 +1,7 @@
-/** What a fetch waited for. Each moment is put down to causes in the proportion in which pieces under way waited for them. */
+/**
+ * What a fetch waited for. Each moment is put down to causes in the proportion in which pieces under way waited for
+ * them.
+ */
 export const causes = [
   'connecting',
   'seeder',
@@ -20,11 +23,11 @@ export type Cause = (typeof causes)[number];
 export type TimeByCause = Readonly<Record<Cause, number>>;
 
 interface AttributionFacts {
-  /** Whoever asked took no more, in all. */
+  /** Total time in which the client did not read. */
   readonly readerMs: number;
-  /** What this host's link carries, where that is known. */
+  /** Speed of the link of this host, if it is known. */
   readonly linkBytesPerSecond: number | undefined;
-  /** The whole image came from the origin in one stream, of which no piece tells. */
+  /** Whether the whole image came from the origin in one stream, without pieces. */
   readonly isStreamed?: boolean | undefined;
 }
 
@@ -64,7 +67,7 @@ export function attributeSlice(
   else {
     weights.peer = on.peer;
     weights.origin = on.origin;
-    // One question to a seeder stands all the time: beside pieces that are being written it is no wait.
+    // One request to a seeder is always open. It counts less while pieces are being written.
     weights.seeder = on.writing > on.seeder ? on.seeder / 4 : on.seeder;
   }
   const cpuMs = Math.min(ms, on.cpu);
@@ -77,7 +80,7 @@ export function attributeSlice(
   return spent;
 }
 
-/** All of them together; the sum is the length of the slices. */
+/** Adds up the causes of all slices. The sum is the duration of the slices. */
 export function attributeTime(slices: readonly TapeSlice[], facts: AttributionFacts): TimeByCause {
   const spent = nothing();
   const first = slices.findIndex(isActive);
@@ -90,7 +93,7 @@ export function attributeTime(slices: readonly TapeSlice[], facts: AttributionFa
     const of = attributeSlice(slice, { ...facts, phase: phaseAt(at) });
     for (const cause of causes) spent[cause] += of[cause];
   }
-  // While the reader takes nothing, nothing is read ahead: what was idle was his.
+  // Nothing is read ahead while the client does not read, so the client caused the idle time.
   let readerMs = Math.max(0, facts.readerMs);
   for (const cause of [
     'assembling',
@@ -128,7 +131,7 @@ function nothing(): Record<Cause, number> {
   return Object.fromEntries(causes.map((cause) => [cause, 0])) as Record<Cause, number>;
 }
 
-/** What pieces under way waited for: milliseconds of waiting, of all of them together; `bytes` as they crossed the link. */
+/** Each track sums the milliseconds that pieces waited for one thing. `bytes` sums their size on the link. */
 export const tracks = [
   'peer',
   'seeder',

@@ -8,10 +8,10 @@ export interface FetchPlace {
   readonly zone: string;
 }
 
-/** Faster than this nothing is to be explained. */
+/** A faster download needs no explanation. */
 const QUICK_MS = 500;
 const QUICK_BYTES_PER_SECOND = 100e6;
-/** Writing an image out more slowly is the disk's doing. */
+/** Below this rate, the disk is named as the cause of a slow write. */
 const SLOW_DISK_BYTES_PER_SECOND = 50e6;
 /** A peer that causes at least this part of the waiting for peers is named as the slow one. */
 const ONE_PEER = 0.6;
@@ -100,7 +100,7 @@ function liarOf({ peers }: FetchRecord): PeerUse | undefined {
   return peers.find(({ badPieces }) => badPieces > 0);
 }
 
-/** Who took most of the time among peers, if one did. */
+/** The peer that caused most of the waiting, if there is one. */
 function slowPeerOf({ peers }: FetchRecord): PeerUse | undefined {
   const total = peers.reduce((sum, { ms }) => sum + ms, 0);
   return peers.find(({ ms }) => ms > ONE_PEER * total);

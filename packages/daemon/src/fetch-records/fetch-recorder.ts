@@ -14,17 +14,17 @@ interface FetchRecorder extends FetchLog {
   readonly observe: TransferObserver;
 }
 
-/** A minute closely, half an hour roughly: 170 KB together, from the first piece on. */
+/** The last minute in fine slices, and half an hour in coarse ones. Both take 170 KB together. */
 const FINE = { widthMs: 50, count: 1200 };
 const COARSE = { widthMs: 1000, count: 1800 };
-/** More peers than that are not told apart. */
+/** Maximum number of peers with totals of their own. */
 const MAX_PEERS = 512;
 const MAX_RUNNING = 256;
 /** Callers measure the duration a moment before they report the end. */
 const START_TOLERANCE_MS = 1000;
 const MAX_PARTS = 40;
 const KEPT_PEERS = 6;
-/** An event loop that is busy for more of the time keeps what arrives waiting. */
+/** Above this utilization, the event loop delays arriving data. */
 const BUSY_LOOP = 0.97;
 
 type Totals = Omit<PeerUse, 'peer'>;

@@ -11,7 +11,7 @@ import type { Cause, TimeByCause } from './attribute-time.ts';
 const MAX_RECORDS = 256;
 /** When the file has this number of lines, it is written again without the old ones. */
 const MAX_LINES = 2 * MAX_RECORDS;
-/** Records that wait for a slow disk; what comes then is in memory alone. */
+/** Maximum number of records that wait for the disk. Further records are only kept in memory. */
 const MAX_WAITING = 64;
 
 /**
@@ -93,25 +93,25 @@ export interface FetchRecord
   readonly message?: string | undefined;
   /** The sum is the duration; causes without any are left out. */
   readonly waits: Readonly<Partial<TimeByCause>>;
-  /** In this order; what mattered most in each, where neighbours that have the same are one. */
+  /** Periods of the download with their main cause. Neighbours with the same cause are merged. */
   readonly parts: readonly {
     readonly fromMs: number;
     readonly toMs: number;
     readonly cause: Cause;
     readonly bytes: number;
   }[];
-  /** Those that most time went into. */
+  /** The peers that took most of the time. */
   readonly peers: readonly PeerUse[];
   /** The piece that came last. */
   readonly last: LastPiece | null;
-  /** Other fetches that ended here while it ran: what pieces waited for is known of all of them together. */
+  /** Number of other downloads that ended during this one. Their waits cannot be separated from its own. */
   readonly beside: number;
 }
 
 export interface PeerUse {
   readonly peer: string;
   readonly bytes: number;
-  /** Of requests made of it, from the question to all of the answer: of several at once each counts. */
+  /** Sum of the durations of all requests to the peer. */
   readonly ms: number;
   readonly badPieces: number;
   readonly refusals: number;

@@ -57,7 +57,7 @@ function invalidAnswer(): DaemonError {
   );
 }
 
-/** Of many fetches so many as say most: a third those that failed last, a third the slowest, the rest the latest. The newest first. */
+/** Selects `most` downloads, latest first: a third are the last failures, a third the slowest, the rest the latest. */
 export function notableFetches<T extends FetchSummary>(fetches: readonly T[], most: number): readonly T[] {
   const newest = fetches.toSorted((a, b) => endOf(b) - endOf(a));
   if (newest.length <= most) return newest;

@@ -42,7 +42,10 @@ export interface PrefetchTargets {
   readonly replicasPerZone?: number | undefined;
 }
 
-/** Which nodes a prefetch goes to. Named nodes always; of the named zones, or of all where neither is named, the percentage. Pure. */
+/**
+ * Which nodes a prefetch goes to. Named nodes always; of the named zones, or of all where neither is named, the
+ * percentage. Pure.
+ */
 export function chooseTargets(
   candidates: readonly HolderCandidate[],
   { nodes, zones, percent, replicasPerZone = Infinity }: PrefetchTargets,

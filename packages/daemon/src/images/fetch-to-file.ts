@@ -14,14 +14,14 @@ import { exists } from '../state-file.ts';
 import { parseImageHash } from './image-names.ts';
 
 export interface FetchToFileDeps extends FetchImageDeps {
-  /** The domain of what is ingested here from an origin that does not say whose it is. */
+  /** Domain of images for which the origin names no owner. */
   readonly domain: Domain;
   readonly encoding: EncodingChoice;
   readonly storeDirectory: string;
   readonly metrics: Metrics;
   /** Connected members now. */
   readonly peers: () => number;
-  /** Whether others are to be met: a bootstrap address or mDNS is configured. */
+  /** Whether a bootstrap address or mDNS is configured. */
   readonly expectsPeers: boolean;
   /** Why this host cannot connect to others, and what to do. Undefined if no connection has failed. */
   readonly whyAlone: () => string | undefined;
@@ -136,7 +136,7 @@ async function fetchAndRebuild(
           ...(bytesBySource && { bytesBySource }),
         }),
     }).catch((error: unknown) => {
-      // that no other manifest is left says less than what was wrong with the last
+      // The wrong hash of the last manifest is the more useful error.
       if (mismatch !== undefined && signal?.aborted !== true) throw mismatch;
       throw deps.peers() === 0 && deps.expectsPeers && !deps.origin && NEEDS_PEERS.has(errorCode(error))
         ? noPeers(ref, error, deps.whyAlone())
@@ -220,7 +220,8 @@ function withoutPeers(swarm: Swarm): Swarm {
 
 /**
  * Waits for a first peer: a node that has just started has none yet. Resolves to false if there is still none. If a
- * seeder refuses this host, it waits only if there is an origin: the seeder may have too many connections at the moment.
+ * seeder refuses this host, it waits only if there is an origin: the seeder may have too many connections at the
+ * moment.
  */
 async function meetPeer(deps: FetchToFileDeps, signal: AbortSignal | undefined): Promise<boolean> {
   const untilMs = deps.clock.now() + (deps.expectsPeers ? MEET_WITHIN_MS : 0);

@@ -50,9 +50,10 @@ interface HeldDeps {
   readonly swarm: Swarm;
   readonly signer: Signer;
   /**
-   * A seeder keeps copies of private images for all nodes, as long as nothing must be evicted for them. It signs no record
-   * of another node, because other nodes trust its signature. It takes public images only from peers that it trusts:
-   * all hosts would find a false record of a popular image there. A node keeps images only for peers that it trusts.
+   * A seeder keeps copies of private images for all nodes, as long as nothing must be evicted for them. It signs no
+   * record of another node, because other nodes trust its signature. It takes public images only from peers that it
+   * trusts: all hosts would find a false record of a popular image there. A node keeps images only for peers that it
+   * trusts.
    */
   readonly isSeeder: boolean;
   readonly trustsPeer: (peer: string) => boolean;
@@ -67,7 +68,7 @@ interface HeldDeps {
   readonly fetchLog?: FetchLog | undefined;
 }
 
-/** Fetches for others at once; more wait. */
+/** Maximum number of simultaneous downloads for other hosts. */
 const CONCURRENT = 2;
 /** Images waiting or under way. */
 const MAX_WAITING = 64;
@@ -269,7 +270,7 @@ interface Running {
   readonly stop: (why: Error) => void;
 }
 
-/** At most: what the image has beyond zeros and the packs that are here. */
+/** Upper limit: the size of the image without zeros and without the packs that this host has. */
 async function missingBytes(store: PackStore, manifest: Manifest): Promise<number> {
   let known = 0;
   for (const pack of manifest.packs) {
@@ -284,7 +285,7 @@ const MAX_EARLY = 1024;
 
 export type HoldOwners = ReturnType<typeof createHoldOwners>;
 
-/** Who has asked this node to hold what, and how fast each lets it come. Pure. */
+/** The peers that asked this node to keep each image, and their rate limits. */
 export function createHoldOwners() {
   const owners = new Map<ManifestId, Map<string, number>>();
   const early = new Map<string, number>();
@@ -325,7 +326,7 @@ export function createHoldOwners() {
       early.set(name, bytesPerSecond);
       if (early.size > MAX_EARLY) for (const oldest of [...early.keys()].slice(0, 1)) early.delete(oldest);
     },
-    /** What the fastest of those who asked allows; without a word from one of them there is no limit: Infinity. */
+    /** The highest limit of all peers that want the image. Infinity if one of them set none. */
     rateOf(manifest: ManifestId): number {
       const rates = [...(owners.get(manifest)?.values() ?? [])];
       return rates.length === 0 ? Infinity : Math.max(...rates);

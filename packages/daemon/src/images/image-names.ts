@@ -1,4 +1,6 @@
-/** How people name images: by name, id or hash. Glance gives an image its name. In a directory it is that of the file. */
+/**
+ * How people name images: by name, id or hash. Glance gives an image its name. In a directory it is that of the file.
+ */
 import { join } from 'node:path';
 import { imageRef, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageRef } from '@quarry/content';
@@ -90,7 +92,9 @@ interface NamedImage {
 }
 
 export interface ImageNames {
-  /** Learns the names of public images from the seeders that this node trusts. Rejects only with the signal's reason. */
+  /**
+   * Learns the names of public images from the seeders that this node trusts. Rejects only with the signal's reason.
+   */
   learn(waiting: Waiting): Promise<void>;
   /**
    * Returns the id of the image that an operator means: by its name, its id, or the first characters of the id.

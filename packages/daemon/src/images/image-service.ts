@@ -51,12 +51,13 @@ interface ImageServiceDeps {
   readonly isLonely: () => boolean;
 }
 
-/** Missing bytes are read from Glance, which takes as long at most, before the client has waited for the stall time. */
+/** A stalled read gets a third of the gateway's stall time, so that there is time left to read from Glance. */
 const STALLS = 3;
 
 /**
  * How long a node that has just started waits for peers that know an image, and how long it asks for parts of an image.
- * Nova waits meanwhile. Peers that do not know an image are asked again while this node waits for its turn to read Glance.
+ * Nova waits meanwhile. Peers that do not know an image are asked again while this node waits for its turn to read
+ * Glance.
  */
 const PATIENCE_MS = 1000;
 const GROW_EVERY_MS = 5000;
@@ -64,11 +65,11 @@ const GROW_EVERY_MS = 5000;
 export function createImageService(deps: ImageServiceDeps, options: { readonly stallMs: number }): ImageService {
   const { store, catalog, swarm } = deps;
   /**
-   * Each of them cost Nova a download that broke off at its end. A compromised node can make any number, so after the first
-   * one Nova gets no byte of an image that neither a trusted publisher nor its complete hash vouches for.
+   * Each of them cost Nova a download that broke off at its end. A compromised node can make any number, so after the
+   * first one Nova gets no byte of an image that neither a trusted publisher nor its complete hash vouches for.
    */
   const wrongManifests = new Set<ManifestId>();
-  /** Of images that this node reads from Glance for the cluster; taken out by the ingest, which then ends it. */
+  /** Turns to read an image from Glance for the cluster. The ingest removes the turn and ends it. */
   const turns = new Map<ImageLocator, ReadTurn>();
 
   return {

@@ -27,7 +27,10 @@ interface SealedFilesOptions {
 const BLOCK_BYTES = 4096;
 const roomOf = (size: number): number => Math.ceil(size / BLOCK_BYTES) * BLOCK_BYTES;
 
-/** Creates the directory if there is none. A file that a crash cut off does no harm: its reader notices, and passes it over. */
+/**
+ * Creates the directory if there is none. A file that a crash cut off does no harm: its reader notices, and passes it
+ * over.
+ */
 export async function openSealedFiles(
   { clock }: { readonly clock: Clock },
   directory: string,

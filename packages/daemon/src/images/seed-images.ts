@@ -47,8 +47,8 @@ interface Seeded {
 export type Seeding = ReturnType<typeof createSeeding>;
 
 /**
- * Ingests images one after another. A seeded image is not evicted while this process runs. One that is deleted or purged
- * is let go. An image whose chunks are lost, because a disk damaged them or the file was changed, is read again.
+ * Ingests images one after another. A seeded image is not evicted while this process runs. One that is deleted or
+ * purged is let go. An image whose chunks are lost, because a disk damaged them or the file was changed, is read again.
  */
 export function createSeeding(deps: SeedDeps) {
   const { store, catalog, metrics, logger, clock } = deps;

@@ -88,8 +88,8 @@ export function createStoreBudget(
       return allowedBytes(storedBytes, await deps.readRoom(), limits) - storedBytes;
     },
     /**
-     * Checks every few seconds from now on: downloads for Nova fill the store without asking, and so do other programs. Call
-     * it when this process holds the images that it must not evict. A second call has no effect.
+     * Checks every few seconds from now on: downloads for Nova fill the store without asking, and so do other programs.
+     * Call it when this process holds the images that it must not evict. A second call has no effect.
      */
     start(): void {
       if (!checking) check();

@@ -10,7 +10,10 @@ import { DaemonError } from '../daemon-error.ts';
 
 export interface SweepDeps {
   readonly catalog: ImageCatalog;
-  /** Glance with a token of this node's own, where it has one: then it is asked for the images that this node has read from it. */
+  /**
+   * Glance with a token of this node's own, where it has one: then it is asked for the images that this node has read
+   * from it.
+   */
   readonly glance: Pick<Origin, 'describe'> | undefined;
   /** Only records of this publisher are checked with Glance. */
   readonly publisher: Uint8Array;
@@ -30,7 +33,7 @@ export interface SweepDeps {
   readonly logger: Logger;
 }
 
-/** What is to be done with a record. Pure. `answer`: what Glance said, where it was asked. */
+/** Decides whether a record stays. `answer` is the state of the image in Glance. Pure. */
 export function judgeRecord(
   record: Pick<ImageRecord, 'domain' | 'publishedAtMs'>,
   facts: {
@@ -45,7 +48,7 @@ export function judgeRecord(
   return facts.wallMs - Math.max(record.publishedAtMs, facts.lastUseMs) > facts.privateTtlMs ? 'forget' : 'keep';
 }
 
-/** One pass over all records; an image whose turn fails has it again next time. */
+/** Checks all records once. If the check of an image fails, the next sweep tries again. */
 export async function sweepImages(
   deps: SweepDeps,
   options: {

@@ -1,4 +1,6 @@
-/** A metric as it is declared. Names follow Prometheus: `_bytes`, `_seconds`, and `_total` for a value that only grows. */
+/**
+ * A metric as it is declared. Names follow Prometheus: `_bytes`, `_seconds`, and `_total` for a value that only grows.
+ */
 export interface MetricSpec {
   readonly type: 'counter' | 'gauge' | 'histogram';
   readonly help: string;

@@ -60,7 +60,7 @@ export function createLoopWatch({ clock }: { readonly clock: Clock }) {
     cancel = clock.after(dueMs - clock.now(), () => {
       const nowMs = clock.now();
       if (nowMs >= windowEndsMs) {
-        // asleep with the machine, or stopped: an older window says nothing of now
+        // After a suspend, the previous window is out of date.
         worstBeforeMs = nowMs >= windowEndsMs + WINDOW_MS ? 0 : worstMs;
         worstMs = 0;
         windowEndsMs = nowMs + WINDOW_MS;
@@ -71,7 +71,7 @@ export function createLoopWatch({ clock }: { readonly clock: Clock }) {
   };
   sample();
   return {
-    /** The worst of the last 30 to 60 seconds, as far as samples saw it: what blocks for less than `SAMPLE_MS` is seen sometimes. */
+    /** The longest delay in the last 30 to 60 seconds. Delays below `SAMPLE_MS` can be missed. */
     worstLagMs: (): number => Math.max(worstMs, worstBeforeMs),
     close: (): void => cancel(),
   };
@@ -123,7 +123,7 @@ export function createTransferTally() {
   return tally;
 }
 
-/** Sets what is counted elsewhere, as it is now. */
+/** Copies the counters of the swarm, the store and the network into the metrics. */
 export function setFigures(
   metrics: Metrics,
   now: {

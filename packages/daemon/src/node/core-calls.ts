@@ -250,7 +250,9 @@ async function manifestOf({ catalog }: Disk, image: string): Promise<Manifest> {
   );
 }
 
-/** Answers `GET /healthz` for load balancers and monitoring: 200 if this node can do its work, else 503 with the reason. */
+/**
+ * Answers `GET /healthz` for load balancers and monitoring: 200 if this node can do its work, else 503 with the reason.
+ */
 export function createHealthCheck({ operator, expectsPeers, libp2p }: Core): HealthCheck {
   return () => {
     const problem = operator.view().isDraining

@@ -24,7 +24,9 @@ import type { Base, Disk } from './open-disk.ts';
 /** Maximum size of the sealed parts that this node keeps for others: about a thousandth of the images. */
 const MAX_SEALED_BYTES = 2 ** 30;
 
-/** What this node knows of images and does with them: their origin, names and requests, and which it keeps for others. */
+/**
+ * What this node knows of images and does with them: their origin, names and requests, and which it keeps for others.
+ */
 export type Images = Awaited<ReturnType<typeof openImages>>;
 
 export async function openImages(

@@ -26,8 +26,8 @@ interface DrainNodeDeps extends AffectedDeps {
 export type NodeDrain = ReturnType<typeof createNodeDrain>;
 
 /**
- * Copies to the seeders what only this node has. Other nodes get no copies: they could read images of projects that never ran
- * there. Each round finds these images and asks a seeder to fetch and keep them.
+ * Copies to the seeders what only this node has. Other nodes get no copies: they could read images of projects that
+ * never ran there. Each round finds these images and asks a seeder to fetch and keep them.
  */
 export function createNodeDrain(deps: DrainNodeDeps) {
   const { catalog, holding } = deps;

@@ -1,6 +1,6 @@
 /**
- * Bans, the lock and limits, which an operator changes on this host or with an order to the whole cluster. Each change is
- * saved first and then applied, so it survives a restart.
+ * Bans, the lock and limits, which an operator changes on this host or with an order to the whole cluster. Each change
+ * is saved first and then applied, so it survives a restart.
  */
 import type { LimitsView } from '@quarry/console';
 import type { ImageCatalog, PackStore } from '@quarry/content';
@@ -25,7 +25,8 @@ import { standingOrder } from './operator-state.ts';
 import type { BannedPeers, OperatorState, OrderFile, SavedState, StandingOrder } from './operator-state.ts';
 
 /**
- * Answers what operators change while the node runs, also when they send it through another node. Call it before the swarm starts.
+ * Answers what operators change while the node runs, also when they send it through another node. Call it before the
+ * swarm starts.
  */
 export function openLiveControl(deps: {
   readonly operator: OperatorState;

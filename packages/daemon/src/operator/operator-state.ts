@@ -124,7 +124,7 @@ async function loadBannedPeers(
     },
     /** Rejects when what was added last could not be written. */
     saved: (): Promise<void> => lastWrite,
-    /** Resolves when what was added is on disk, or could not be brought there. */
+    /** Resolves when the last write has ended, also if it failed. */
     settled: (): Promise<void> => lastWrite.catch(() => {}),
   };
 }
@@ -142,9 +142,7 @@ export interface StandingOrder {
 
 export type OrderFile = Awaited<ReturnType<typeof openOrderFile>>;
 
-/**
- * The orders that this node follows, over restarts: it passes them on, and a grantor of the budget must not come back with another.
- */
+/** Saves orders, so that after a restart this node still passes them on and grants the same budget. */
 async function openOrderFile(directory: string, warnings: Warnings) {
   const isValid = (value: unknown): value is readonly string[] =>
     Array.isArray(value) && value.every((item) => typeof item === 'string' && readOrder(item) !== undefined);

@@ -22,7 +22,7 @@ export interface ScanDeps {
 }
 
 export interface ScanOptions extends Progressing {
-  /** Whose an image is where its origin does not say. */
+  /** Domain of images for which the origin names no owner. */
   readonly domain: Domain;
   /** Part of the images to read, each whole; above 0, at most 1. */
   readonly sample?: number;
@@ -110,7 +110,7 @@ export async function scanImages(
   };
   const places = createSemaphore(concurrent);
   const all = chosen.map((source, number) => places.run(() => scanOne(source, number), { signal }).catch(() => {}));
-  // while all wait for the rate nothing else keeps the process
+  // Keeps the process alive while all reads wait for the rate limit.
   const over = new AbortController();
   clock.sleep(Infinity, { signal: over.signal }).catch(() => {});
   await Promise.all(all);

@@ -32,8 +32,8 @@ export interface StormEstimate extends StormPlan {
 type Scanned = Pick<ScanReport, 'images' | 'readBytes' | 'zeroBytes' | 'uniqueBytes' | 'ownBytes'>;
 
 /**
- * Estimates a storm from the averages of a scan. Upper bound for several images: all shared data once, plus the own data
- * of each image.
+ * Estimates a storm from the averages of a scan. Upper bound for several images: all shared data once, plus the own
+ * data of each image.
  */
 export function estimateStorm(scanned: Scanned, plan: StormPlan): StormEstimate {
   const { images, readBytes, zeroBytes, uniqueBytes, ownBytes } = scanned;

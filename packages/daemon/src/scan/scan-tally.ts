@@ -3,7 +3,7 @@ import type { ScanFailure } from './scan-images.ts';
 
 /** The result of a scan. Bytes are uncompressed. */
 export interface ScanReport {
-  /** Images that there are, that were to be read, and that were. */
+  /** Numbers of images that exist, that were selected, and that were read. */
   readonly images: { readonly found: number; readonly chosen: number; readonly read: number };
   /** Bytes of all images, and of those that were read. */
   readonly foundBytes: number;

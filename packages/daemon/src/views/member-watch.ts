@@ -69,7 +69,7 @@ export function createMemberWatch(deps: MemberWatchDeps) {
       const known = figures.get(peer);
       return known && isFresh(known) ? known.reported : null;
     },
-    /** Of members that reported that they fetch. */
+    /** Running downloads of the members. */
     transfers: (): readonly TransferView[] =>
       [...fetching.values()].filter(isFresh).flatMap(({ reported }) => reported),
     close: (): void => closing.abort(new Error('the daemon stops')),
@@ -135,7 +135,7 @@ export interface WatchedMember {
   readonly isConnected: boolean;
 }
 
-/** Resolves to what a member says of itself; rejects where it refuses or does not answer. */
+/** Requests a view from a member. Rejects if it refuses or does not answer. */
 type AskView = (peer: string, view: string, query: unknown, waiting: Abortable) => Promise<unknown>;
 
 interface MemberAskerDeps {
@@ -143,7 +143,7 @@ interface MemberAskerDeps {
   readonly askView: AskView;
 }
 
-/** Asks many members for one of their views, some at a time; who is not connected is not dialled for the sake of a number. */
+/** Requests a view from many members, a few at a time. Members without a connection are skipped. */
 interface MemberAsker {
   /**
    * Calls `take` with each answer. Members that refuse or do not answer are left out, and are not asked for this view
@@ -185,7 +185,7 @@ interface ClusterFetchesDeps {
 
 /** How long the answers of members are used. */
 const GOOD_MS = 10_000;
-/** Of one member, and of all that are shown: some 250 KB of JSON. */
+/** Maximum number of downloads from one member, and in total (about 250 KB of JSON). */
 const OF_ONE = 12;
 const OF_ALL = 600;
 

@@ -164,14 +164,14 @@ interface ClusterViewDeps {
   /** Of this daemon. */
   readonly addresses: () => readonly string[];
   readonly selfFigures: () => MemberFigures;
-  /** All that are known to be there, without this one. */
+  /** All other members. */
   readonly members: () => readonly PlacedMember[];
   /** The last figures that a member reported, if it was asked. */
   readonly figuresOf: (peer: string) => MemberFigures | null;
   readonly banned: () => readonly BannedPeer[];
 }
 
-/** How long one is shown that is not heard of any more: long enough to be noticed. */
+/** How long a member that disappeared is shown as silent. */
 const SHOW_SILENT_MS = 900_000;
 
 /** Works only when it is called. A member that was seen earlier and is missing now is shown as silent. */

@@ -4,7 +4,7 @@ import { createMemberViews } from '../../src/cluster/member-views.ts';
 
 const { signal } = new AbortController();
 
-test('who is not trusted hears nothing, and nothing is looked up for him', async () => {
+test('an untrusted peer gets no answer, and the view is not computed', async () => {
   let reads = 0;
   const views = createMemberViews({ clock: createVirtualClock(), trusts: (peer) => peer === 'seeder' });
   views.provide('fetches', () => (reads += 1));

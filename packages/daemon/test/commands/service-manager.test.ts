@@ -5,7 +5,7 @@ import { createServiceManager } from '../../src/systemd.ts';
 
 const quiet: Logger = { debug() {}, info() {}, warn() {}, error() {}, child: () => quiet };
 
-describe('what systemd is told', () => {
+describe('messages to systemd', () => {
   const start = (
     environment: Readonly<Record<string, string>>,
     isAlive: () => Promise<unknown> = async () => undefined,
@@ -17,7 +17,7 @@ describe('what systemd is told', () => {
   };
   const watched = { NOTIFY_SOCKET: '/run/systemd/notify', WATCHDOG_USEC: '60000000' };
 
-  test('nothing where nobody listens', async () => {
+  test('are not sent without systemd', async () => {
     const { clock, said, service } = start({ WATCHDOG_USEC: '60000000' });
     await service.ready('ready');
     await clock.advance(120_000);
@@ -25,7 +25,7 @@ describe('what systemd is told', () => {
     expect(said).toEqual([]);
   });
 
-  test('that it is ready, that it is alive twice in the watchdog’s time, and that it stops', async () => {
+  test('report the start and the stop, and ping twice in each watchdog interval', async () => {
     const { clock, said, service } = start(watched);
     await service.ready('ready');
     await clock.advance(30_000);
@@ -35,7 +35,7 @@ describe('what systemd is told', () => {
     expect(said).toEqual(['--ready --status=ready', 'WATCHDOG=1', 'WATCHDOG=1', 'STOPPING=1 STATUS=stopping']);
   });
 
-  test('nothing of its life where it does not do its work, until it does again', async () => {
+  test('do not ping while the daemon is stuck', async () => {
     let isStuck = true;
     const { clock, said, service } = start(watched, () => (isStuck ? new Promise(() => {}) : Promise.resolve()));
     await service.ready('ready');
@@ -47,7 +47,7 @@ describe('what systemd is told', () => {
     expect(said.at(-1)).toBe('WATCHDOG=1');
   });
 
-  test('a systemd that cannot be told harms nobody', async () => {
+  test('can fail without harm', async () => {
     const clock = createVirtualClock();
     const say = async (): Promise<void> => {
       throw new Error('there is no systemd-notify');

@@ -122,7 +122,7 @@ test('a file that others may read is closed to them before anything is written',
   expect((await stat(path)).mode & 0o777).toBe(0o600);
 });
 
-test('who tried what he may not is written down, and cannot push changes out of the log by trying on', async () => {
+test('refused attempts are recorded, and repeating them does not fill the log', async () => {
   const log = openLog();
   const lena: Caller = { via: 'https', token: 'lena', role: 'view', address: '192.0.2.2' };
   const error = new ControlError('CONTROL_ROLE_FORBIDDEN', 'the token "lena" may look, not change');

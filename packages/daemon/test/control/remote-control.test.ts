@@ -140,7 +140,7 @@ describe('without the right to', () => {
     expect(refusals).toMatchObject([{ action: 'gc', who: { token: 'lena', address: '127.0.0.1' } }]);
   });
 
-  test('what reads or writes files where the caller says is not to be had over the network, with any token', async () => {
+  test('calls that name files are refused over the network, with every token', async () => {
     const answer = await ask('POST', '/v1/fetch', bearer(changer), '{}');
     expect(answer.status).toBe(404);
     expect(changes).toEqual([]);

@@ -48,7 +48,7 @@ test('whatever happened, the causes add up to the duration and none is negative'
   );
 });
 
-test('in which order it is told does not matter', () => {
+test('the order of the entries does not matter', () => {
   fc.assert(
     fc.property(fc.array(wordArb, { maxLength: 40 }), fc.infiniteStream(fc.nat()), (words, keys) => {
       const shuffled = words

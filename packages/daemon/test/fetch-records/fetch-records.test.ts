@@ -100,7 +100,7 @@ test('a failed download has the reason that the command reported, and no reason 
   );
 });
 
-test('what was remembered is remembered over a restart, torn lines and all, and the file does not grow without end', async () => {
+test('records survive a restart and an incomplete line, and the size of the file is limited', async () => {
   const path = join(directory, 'fetches.jsonl');
   const record = await recordOf([received('12D3a', 0, 900)], 1000);
   const first = await openFetchRecords({ logger: silentLogger }, path);
@@ -130,7 +130,7 @@ test('a disk that takes no records costs only them', async () => {
   expect(records.find(record.fetch)).toEqual(record);
 });
 
-test('what another node says is held to its shape, and its text obeys no terminal', async () => {
+test('answers of other nodes are validated, and control characters are removed', async () => {
   const told = explainFetch(await recordOf([received('12D3a', 0, 900)], 1000), place);
   expect(parseRemoteFetch(JSON.parse(JSON.stringify(told)))).toEqual(told);
   expect(parseRemoteFetch({ ...told, words: ['\x1b[2J'] }).words).toEqual([' [2J']);

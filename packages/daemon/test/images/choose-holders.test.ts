@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { chooseTargets, rankSeeders } from '../../src/images/choose-holders.ts';
 import type { HolderCandidate } from '../../src/cluster/daemon-swarm.ts';
+import { chooseTargets, rankSeeders } from '../../src/images/choose-holders.ts';
 
 const node = (peer: string, zone: string): HolderCandidate => ({ peer, zone, role: 'node' });
 const members = [
@@ -33,7 +33,7 @@ test('a prefetch goes to the named nodes, and to so many of each zone', () => {
   expect(peers({ nodes: [], zones: [], percent: 50 })).toHaveLength(3); // one of each zone
 });
 
-test('what nobody is called is said', () => {
+test('unknown hosts and zones are reported', () => {
   expect(chooseTargets(members, { nodes: ['x'], zones: ['z', 'b'], percent: 1 }, 'i').unknown).toEqual(['x', 'z']);
 });
 

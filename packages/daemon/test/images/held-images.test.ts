@@ -217,7 +217,7 @@ test('an image that its asker wants no longer is fetched no further, unless anot
   await held.close();
 });
 
-test('an image comes as fast as the quickest of its askers lets it, said before or after', async () => {
+test('the highest rate limit of the requesting peers applies, set before or after the request', async () => {
   const owners = createHoldOwners();
   const { id } = (await sample('one', 3)).manifest;
   owners.pace(id, 'slow', 10);

@@ -7,7 +7,7 @@ import { createLoopWatch, createTransferTally, openFileLimit } from '../../src/m
 import { createBoundedLabel } from '../../src/open-gateway.ts';
 
 describe('the watch of the event loop', () => {
-  test('tells the worst of the last half to whole minute, then forgets it', async () => {
+  test('reports the longest delay of the last 30 to 60 seconds', async () => {
     const clock = createVirtualClock();
     let lateMs = 0;
     const late: Clock = { ...clock, now: () => clock.now(), after: (ms, then) => clock.after(ms + lateMs, then) };
@@ -65,7 +65,7 @@ describe('the tally of transfers', () => {
   });
 });
 
-describe('a label whose values come from afar', () => {
+describe('a label with values from outside', () => {
   test('keeps some words, and neither more of them nor text', () => {
     const label = createBoundedLabel(2);
     expect(['GATEWAY_STALLED', 'no-hash', 'third', 'GATEWAY_STALLED'].map(label)).toEqual([
@@ -79,7 +79,7 @@ describe('a label whose values come from afar', () => {
   });
 });
 
-describe('metrics that are read when somebody asks', () => {
+describe('metrics that are updated at each scrape', () => {
   test('are as they are then, and one that cannot be read does not take the others with it', async () => {
     const errors: unknown[] = [];
     const metrics = createMetrics(undefined, (error) => errors.push(error));

@@ -46,7 +46,7 @@ function start(count: number, answer: (peer: string, view: string) => Promise<un
   return { clock, watch, fetches, asked, members, most: () => most };
 }
 
-test('who looks sees what connected members said a moment ago, and the fetches of those that fetch', async () => {
+test('shows the latest figures of connected members, and their downloads', async () => {
   const { clock, watch, asked } = start(4, async (peer, view) =>
     view === 'figures' ? { ...figures, fetches: peer === 'p2' ? 1 : 0 } : [transfer],
   );
@@ -96,7 +96,7 @@ test.for([undefined, 'text', [], {}, { ...figures, rssBytes: '1' }, { ...figures
   },
 );
 
-test('who wants to know why hosts were slow sees what ended on all that tell, and ten who want to ask but once', async () => {
+test('lists ended downloads of all members, and asks them once for ten callers', async () => {
   const said = madeFetches(40);
   const { clock, fetches, asked } = start(4, async (peer) => {
     if (peer === 'p3') throw new Error('no');
@@ -126,7 +126,7 @@ test('of many fetches those that failed, the slowest and the latest are told, th
   expect(notableFetches(told, 30)).toEqual(told);
 });
 
-test('of what a member says of its fetches only what has the right shape is kept, and all of it is its own', () => {
+test('keeps only valid downloads of a member, and lists them under that member', () => {
   const member = { peer: 'me', zone: 'z' };
   expect(transfersFrom('no', member)).toEqual([]);
   const said = [transfer, { ...transfer, node: 'somebody else' }, { ...transfer, bytesBySource: { local: 1 } }, null];

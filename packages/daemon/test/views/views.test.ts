@@ -21,7 +21,7 @@ describe('the cluster', () => {
     rssBytes: 1,
   };
 
-  test('who is not heard of any more is silent for a while, who is banned is shown as that', async () => {
+  test('a member that disappeared is shown as silent for a while, and a banned one as banned', async () => {
     const clock = createVirtualClock();
     let members = [
       {

@@ -13,7 +13,10 @@ import { version } from '../../version.ts';
 import { healthOf } from './host.ts';
 import type { DaemonFacts } from './host.ts';
 
-/** Examines the daemon's host. `isThorough` includes checks that take seconds, write to the disk or connect to other hosts. */
+/**
+ * Examines the daemon's host. `isThorough` includes checks that take seconds, write to the disk or connect to other
+ * hosts.
+ */
 export const examineHost = work<HealthView, { isThorough: boolean }>('/v1/doctor', { isRecorded: false });
 /** The quick checks, for the console. */
 export const showHealth = view<HealthView>(viewPaths.health);

@@ -6,7 +6,9 @@ import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
 import type { JoinOptions } from './join-cluster.ts';
 
-/** The token for new hosts, and the command that uses it. Only on the unix socket, because it contains the cluster key. */
+/**
+ * The token for new hosts, and the command that uses it. Only on the unix socket, because it contains the cluster key.
+ */
 export const showJoinToken = view<{ readonly token: string; readonly command: string }>('/v1/join', {
   role: 'control',
   isLocalOnly: true,

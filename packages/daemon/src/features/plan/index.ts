@@ -43,7 +43,10 @@ export const plan: Feature = {
   },
 };
 
-/** Bytes on the link per byte of image, 0 to 1: measured while sending, or else estimated from the compression on this disk. */
+/**
+ * Bytes on the link per byte of image, 0 to 1: measured while sending, or else estimated from the compression on this
+ * disk.
+ */
 function wireRatioOf(swarm: Node['swarm'], store: PackStore): number {
   const { sentByEncoding, sentPlainBytes } = swarm.figures();
   if (sentPlainBytes >= ENOUGH_BYTES) return Math.min(1, (sentByEncoding.plain + sentByEncoding.zstd) / sentPlainBytes);

@@ -84,10 +84,10 @@ async function lookUp(names: readonly string[]): Promise<ReadonlyMap<string, Nam
   return new Map(found.map((host) => [host.name, host]));
 }
 
-/** Hosts shown of each image: the rest hold less. */
+/** Maximum number of hosts that are listed for an image. */
 const SHOWN_HOSTS = 5;
 
-/** A plan for people: what it comes to first, then tables, then what it rests on. */
+/** The forecast as text: the result, then tables, then the assumptions. */
 export function planText(plan: Plan, names: Pick<Names, 'host'>): string {
   const { expected, bound, unshelves, hosts } = plan;
   return [

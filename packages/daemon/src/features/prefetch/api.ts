@@ -52,8 +52,8 @@ export interface Coverage {
   readonly all: number;
   readonly zones: Readonly<Record<string, number>>;
   /**
-   * Number of other compute hosts in the cluster that have the rarest chunk of the image. Null if its chunks are unknown.
-   * Only `showPrefetch` counts it.
+   * Number of other compute hosts in the cluster that have the rarest chunk of the image. Null if its chunks are
+   * unknown. Only `showPrefetch` counts it.
    */
   readonly copies?: number | null;
 }

@@ -1,4 +1,7 @@
-/** Prepares the disks of unshelved instances, so that Nova need not download their snapshots. Documentation: docs/unshelve.md. */
+/**
+ * Prepares the disks of unshelved instances, so that Nova need not download their snapshots. Documentation:
+ * docs/unshelve.md.
+ */
 import { join } from 'node:path';
 import { trustHostAuthorities } from '@quarry/runtime';
 import { collect, examples } from '../../cli/command-help.ts';

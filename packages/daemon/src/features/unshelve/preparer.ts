@@ -36,14 +36,16 @@ interface Plan {
 
 /** Maximum time to find out whether a disk can be prepared. Nova waits for the answer. */
 const PLAN_MS = 3000;
-/** Maximum time to prepare a disk. Proxies in front of the gateway close connections that are silent for ten minutes. */
+/**
+ * Maximum time to prepare a disk. Proxies in front of the gateway close connections that are silent for ten minutes.
+ */
 const PREPARE_MS = 8 * 60_000;
 /** Maximum number of snapshots to remember. */
 const MAX_REMEMBERED = 1024;
 
 /**
- * Prepares disks while Nova waits for the download of a snapshot. If that is not possible, Nova gets the whole snapshot, and the
- * log has the reason.
+ * Prepares disks while Nova waits for the download of a snapshot. If that is not possible, Nova gets the whole
+ * snapshot, and the log has the reason.
  */
 export function createPreparer(deps: PreparerDeps): PreparedDisks {
   const { catalog, swarm, placer, nova, metrics, fetchLog, clock, logger } = deps;
@@ -58,7 +60,9 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     return await withoutUnchecked([...there, ...here], { isOwn: deps.isOwn, catalog });
   }
 
-  /** Undefined: Nova is not about to create a disk from this image. Rejects if it is, and the disk cannot be prepared. */
+  /**
+   * Undefined: Nova is not about to create a disk from this image. Rejects if it is, and the disk cannot be prepared.
+   */
   async function findPlan(image: GlanceImage, caller: Caller, waiting: Abortable): Promise<Plan | undefined> {
     if (!isSnapshot(image)) return undefined;
     const { ref, instance, baseImage } = image;
@@ -201,8 +205,8 @@ export function createNovaApi({ url }: { readonly url: string }) {
   };
   return {
     /**
-     * The image from which an instance is started. Only Nova sets it. The properties of an image prove nothing: a user who
-     * makes an image can write any instance into them.
+     * The image from which an instance is started. Only Nova sets it. The properties of an image prove nothing: a user
+     * who makes an image can write any instance into them.
      */
     async imageOf(instance: string, { headers }: Caller, waiting: Waiting): Promise<string | undefined> {
       const tokens = Object.entries(headers).filter(([name]) => TOKENS.includes(name));

@@ -21,7 +21,7 @@ export const listNow = work<WatchView>('/v1/watch/now');
 /** Lists the whole store now, and drops all images that are missing from the list, however many. */
 export const confirmGone = work<WatchView>('/v1/watch/confirm');
 
-/** What the watching seeder tells of itself. Names of images are in it: who may look at the daemon sees them. */
+/** The state of the watcher. It contains names of images, which callers with the role `view` can see. */
 export interface WatchView {
   /** Kind of the origin that is watched. */
   readonly store: string;
@@ -39,9 +39,9 @@ export interface WatchView {
   /** Images that the last whole list lacks and that are kept all the same; undefined where there are none. */
   readonly held: { readonly images: number; readonly ofKnown: number; readonly reason: string } | undefined;
   readonly reads: readonly ReadView[];
-  /** How many are skipped, by why. Most first. */
+  /** Number of skipped images by reason, the most frequent first. */
   readonly skipped: readonly { readonly reason: string; readonly images: number }[];
-  /** Those that were asked for. */
+  /** The images of the requested stage. */
   readonly images: readonly WatchedImage[];
 }
 
@@ -54,7 +54,7 @@ export interface PassView {
   readonly added: number;
   readonly changed: number;
   readonly dropped: number;
-  /** Why it failed; undefined: it did not, and nothing follows from one that did. */
+  /** Why the list failed, if it did. A failed list changes nothing. */
   readonly error: string | undefined;
 }
 

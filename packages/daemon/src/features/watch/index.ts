@@ -1,4 +1,7 @@
-/** `quarry watch`: a seeder that follows the image store, and reads and drops images as it changes. Documentation: docs/planning.md. */
+/**
+ * `quarry watch`: a seeder that follows the image store, and reads and drops images as it changes. Documentation:
+ * docs/planning.md.
+ */
 import { formatBytes, formatDuration } from '@quarry/runtime';
 import { Argument } from 'commander';
 import { CliError } from '../../cli/cli-error.ts';

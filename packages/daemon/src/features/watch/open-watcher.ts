@@ -88,8 +88,8 @@ export function createWatchFile({ logger }: { readonly logger: Logger }, path: s
   };
   return {
     /**
-     * Loads the last state. A file that cannot be read is renamed, and the store is listed again. Images that are seeded
-     * already are not read again.
+     * Loads the last state. A file that cannot be read is renamed, and the store is listed again. Images that are
+     * seeded already are not read again.
      */
     load: async (): Promise<WatchState> =>
       (await readSaved(path, decodeWatchState, (details) =>

@@ -50,7 +50,10 @@ export interface SeedKeeper {
   describe(ref: ImageRef, options: Abortable): Promise<OriginImage>;
   /** Whether the origin does not have the image. Rejects if the origin does not answer. */
   isGone(ref: ImageRef, options: Abortable): Promise<boolean>;
-  /** Tells every member that the image was deleted, and forgets it on this node. Without a hash only this node forgets it. */
+  /**
+   * Tells every member that the image was deleted, and forgets it on this node. Without a hash only this node forgets
+   * it.
+   */
   drop(image: Pick<WatchedImage, 'ref' | 'imageBytes' | 'hash'>): Promise<void>;
   close(): void;
 }

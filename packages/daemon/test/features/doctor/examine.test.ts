@@ -99,7 +99,7 @@ describe('the doctor', () => {
     expect(finding).toMatchObject({ level: 'error', says: expect.stringContaining('mode 644') });
   });
 
-  test('finds who has its port, and that nobody answers where its daemon should', async () => {
+  test('finds a port that is in use, and a daemon that does not answer', async () => {
     const other = createServer();
     await new Promise<void>((resolve) => other.listen(0, '127.0.0.1', resolve));
     const { port } = other.address() as AddressInfo;

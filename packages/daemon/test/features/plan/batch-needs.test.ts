@@ -69,7 +69,7 @@ test('a host that shelved the image needs nothing', () => {
   expect(needs).toMatchObject({ neededBytes: 0, storeBytes: 0, unshelves: [{ missingBytes: 0 }] });
 });
 
-test('an image of which nobody knows what it is made of counts whole, once for the store', () => {
+test('an image with unknown chunks counts in full, and once for the store', () => {
   const unmade = { image: 'odd', kind: 'unmade', imageBytes: 12_345_678, why: 'nobody knows it' } as const;
   const facts = factsOf({ members: [seeder(), node('a1'), node('a2')], images: [unmade] });
   const unshelves = [1, 2].map((host) => ({ image: 0, host, atMs: 0 }));
@@ -94,7 +94,7 @@ test('lengths of chunks that differ count as they are, and so does a short last 
   });
 });
 
-test('the best hosts for an image are those that hold most of it; who does not say what he has is left out', () => {
+test('the best hosts hold most of the image, and hosts that do not answer are left out', () => {
   const facts = factsOf({
     members: [
       seeder([base]),

@@ -51,7 +51,7 @@ describe('a host', () => {
     expect(named('host-9', '10.0.0.9', '10.0.0.2D3KooWzzzzefgh1')).toEqual([2]);
   });
 
-  test('is nobody with too few letters, several where they do not tell, and never a seeder', () => {
+  test('needs enough letters, can be ambiguous, and is never a seeder', () => {
     expect(named('gh1')).toEqual([]);
     expect(named('efgh1')).toEqual([]);
     expect(named('Wabcdefgh1'.slice(-6))).toEqual([1]);
@@ -60,7 +60,7 @@ describe('a host', () => {
     expect(named('store')).toEqual([]);
   });
 
-  test('that is nobody is an error that names who is there', () => {
+  test('that is unknown is an error that lists the known hosts', () => {
     const facts = factsOf({ members, images: [image('i', [])] });
     const batch = [{ image: 'i', host: 'compute-7', atMs: 0 }];
     expect(() => resolveBatch(batch, new Map(), facts)).toThrow(/compute-7.*: .*, vm$/);

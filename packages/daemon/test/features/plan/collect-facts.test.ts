@@ -116,7 +116,7 @@ function planningOf({ published = [], ...deps }: Choice = {}) {
   return { facts: (images: readonly string[]) => collectFacts(all, images, {}) };
 }
 
-test('what this daemon knows itself needs nobody; what it holds is among what members hold', async () => {
+test('a local image needs no peer, and this daemon is listed as its holder', async () => {
   const image = await sample('here', 5);
   const [store, catalog] = [createMemoryPackStore(), createMemoryImageCatalog()];
   await store.addPack(image.descriptor);
@@ -140,7 +140,7 @@ test('what this daemon knows itself needs nobody; what it holds is among what me
   ]);
 });
 
-test('a public image is known by a member whose word counts, or by the hash that Glance names', async () => {
+test('a public image is found through a trusted peer, or by its hash in Glance', async () => {
   const image = await sample('public', 2);
   const trusting = planningOf({
     published: [image],
@@ -155,7 +155,7 @@ test('a public image is known by a member whose word counts, or by the hash that
   });
 });
 
-test('a private image is known to who can ask Glance for its hash, and to nobody else', async () => {
+test('a private image is only found with its hash from Glance', async () => {
   const image = await sample('private', 2, project);
   const facts = await planningOf({ published: [image], origin: glanceWith(image) }).facts(['private']);
   expect(facts.images[0]).toMatchObject({ kind: 'known', domain: 'project:p1' });
@@ -164,7 +164,7 @@ test('a private image is known to who can ask Glance for its hash, and to nobody
   });
 });
 
-test('of an image that only Glance knows the size counts; one of which another hash is told does as well', async () => {
+test('only the size counts if no peer has the image with the hash from Glance', async () => {
   const [fresh, stale] = [await sample('image', 3), await sample('other content', 2)];
   const origin = glanceWith(fresh);
   const alone = await planningOf({ origin }).facts(['image']);

@@ -43,7 +43,7 @@ describe('a plan', () => {
     expect(plan.hosts.map(({ endSeconds }) => endSeconds)).toEqual(plan.unshelves.map(({ endSeconds }) => endSeconds));
   });
 
-  test('is bound by who alone holds it, where it was shelved', async () => {
+  test('is limited by the only host that has the snapshot', async () => {
     const facts = factsOf({
       members: [
         seeder([whole]),
@@ -118,7 +118,7 @@ describe('a plan', () => {
     expect(encoded.neededBytes).toBe(plain.neededBytes);
   });
 
-  test('of nothing that is missing takes what a rebuild takes', async () => {
+  test('without missing data takes the time to write the image', async () => {
     const facts = factsOf({ members: [seeder(), node('a1', [whole])], images: [image('base', [whole], 1e9)] });
     const plan = await planOf(facts, [[0, 1]]);
     expect(plan.neededBytes).toBe(0);

@@ -210,13 +210,13 @@ describe('a prefetch plan', () => {
     expect(nodes.said.map(({ what }) => what)).toEqual(['hold', 'release']);
   });
 
-  test('counts a node that heard, and could not say so, as one that was asked', async () => {
+  test('counts a node as asked if only its answer was lost', async () => {
     const nodes = subject({ a1: { states: [fetching, complete], isMute: true } });
     expect((await prefetch(nodes)).state).toBe('complete');
     expect(nodes.said).toHaveLength(1);
   });
 
-  test('of a daemon that ended goes on where it was with the next, and asks nobody again who has it', async () => {
+  test('continues after a restart, and does not ask nodes that have the image', async () => {
     const first = subject({ a1: { states: [complete] }, b1: { states: [fetching] } });
     const id = await first.plans.start(everywhere, {});
     const seen = new Promise<void>((resolve) => {
@@ -338,7 +338,7 @@ describe('a prefetch plan', () => {
   });
 });
 
-test('coverage by the nodes’ word is by bytes, all together and by zone; nothing wanted is covered', () => {
+test('coverage counts reported bytes, in total and by zone, and is complete if nothing is needed', () => {
   const node = (peer: string, zone: string, presentBytes: number, wantedBytes: number): PrefetchedNode => ({
     image: 'i',
     peer,

@@ -181,7 +181,9 @@ function ignoreExisting(error: unknown): void {
 const HEAD_BYTES = 36_864;
 const TAIL_BYTES = 512;
 
-/** Where formats have their names. Each could make qemu-img read other files of this host, or is none that Nova takes. */
+/**
+ * Where formats have their names. Each could make qemu-img read other files of this host, or is none that Nova takes.
+ */
 const SIGNATURES: readonly (readonly [format: string, offset: number, text: string])[] = [
   ['qcow2', 0, 'QFI\xfb'],
   ['qed', 0, 'QED\0'],

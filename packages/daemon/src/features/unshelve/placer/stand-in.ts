@@ -79,8 +79,8 @@ export function createStandIns({ clock, logger }: { readonly clock: Clock; reado
       return needed.size;
     },
     /**
-     * Removes the stand-in in these files when Nova no longer needs it for `disk`. Also removes the disk if Nova has given
-     * up.
+     * Removes the stand-in in these files when Nova no longer needs it for `disk`. Also removes the disk if Nova has
+     * given up.
      */
     add(files: BaseFiles, disk: string): void {
       needed.set(files.base, { files, disk, sinceMs: clock.now() });
