@@ -69,7 +69,7 @@ export interface TransferViewsDeps {
   readonly fetches: QuarrySwarm['fetches'];
 }
 
-/** Two samples that are closer say nothing of a rate. */
+/** Minimum time between two samples from which a rate is computed. */
 const MIN_SAMPLE_MS = 400;
 /** Rates are averages over this time. */
 const RATE_MS = 5000;

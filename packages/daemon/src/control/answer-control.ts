@@ -10,7 +10,7 @@ import type { ControlErrorCode } from './control-error.ts';
 
 const MAX_REQUEST_BYTES = 1 << 20;
 
-/** Who stands at the access of one listener. */
+/** Authenticates the callers of one listener. */
 export interface AccessControl {
   /**
    * Throws a ControlError if the caller is refused. `route` is undefined if the path does not exist: a refused caller

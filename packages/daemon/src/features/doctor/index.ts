@@ -85,7 +85,7 @@ interface DoctorFlags {
   readonly verbose?: boolean;
 }
 
-export function addCommands(cli: Cli): void {
+function addCommands(cli: Cli): void {
   const command = cli.program
     .command('doctor')
     .description('Find problems of this host, and say how to solve them')
@@ -101,7 +101,7 @@ export function addCommands(cli: Cli): void {
     async (session, { quick, verify, verbose }: DoctorFlags) => {
       const { terminal } = session;
       const isThorough = quick !== true;
-      const findings = [...(await examine(session, isThorough)).findings];
+      const findings = [...(await runChecks(session, isThorough)).findings];
       if (verify) findings.push(await examineChunks(session));
       const health = healthOf(findings);
       terminal.result(health, (result) => toText(result, verbose === true));
@@ -112,7 +112,7 @@ export function addCommands(cli: Cli): void {
 }
 
 /** Runs the checks in the daemon, or in this process if no daemon runs. */
-async function examine({ send, isRemote, config, clock, signal }: Session, isThorough: boolean): Promise<HealthView> {
+async function runChecks({ send, isRemote, config, clock, signal }: Session, isThorough: boolean): Promise<HealthView> {
   try {
     return await send(examineHost, { isThorough });
   } catch (error) {

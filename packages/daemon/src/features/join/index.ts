@@ -29,7 +29,7 @@ export const join: Feature = {
   },
 };
 
-export function addCommands(cli: Cli): void {
+function addCommands(cli: Cli): void {
   const command = cli.program
     .command('join')
     .argument('[token]', 'The token that a seeder prints')

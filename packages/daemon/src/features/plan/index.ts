@@ -74,7 +74,7 @@ const about = `
 Images and hosts are paired in order; the shorter list starts again at its end.
 Run it on a seeder, which knows all images.`;
 
-export function addCommands(cli: Cli): void {
+function addCommands(cli: Cli): void {
   const command = cli.program
     .command('plan')
     .description('Forecast how long a batch of unshelves will take')

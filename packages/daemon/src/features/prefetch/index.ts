@@ -114,7 +114,7 @@ interface TargetOptions {
   readonly detach?: boolean;
 }
 
-export function addCommands(cli: Cli): void {
+function addCommands(cli: Cli): void {
   const command = cli.program
     .command('prefetch')
     .argument('[image...]', 'Names, ids or first characters of the ids')

@@ -71,7 +71,7 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
   },
 };
 
-export function addCommands(cli: Cli): void {
+function addCommands(cli: Cli): void {
   const command = cli.program
     .command('placer')
     .description('Write the disks of unshelved instances, as the user of nova-compute')

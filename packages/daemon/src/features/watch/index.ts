@@ -64,7 +64,7 @@ export const watch: Feature<{}, typeof metrics> = {
   },
 };
 
-export function addCommands(cli: Cli): void {
+function addCommands(cli: Cli): void {
   const command = cli.program
     .command('watch')
     .addArgument(
