@@ -9,8 +9,8 @@ import type { Warnings } from './warnings.ts';
 /** A small JSON file with mode 0600. After a crash it has the old content or the new one. */
 export interface StateFile<T> {
   readonly value: T;
-  /** Resolves when the file is on the disk, and `value` has changed. Writes run in the order of the calls. */
-  set(next: T): Promise<void>;
+  /** Resolves when the new value is on the disk. Changes run one after another, each on the result of the last. */
+  update(change: (current: T) => T): Promise<void>;
 }
 
 interface StateFileOptions<T> {
@@ -33,8 +33,9 @@ export async function openStateFile<T>(path: string, options: StateFileOptions<T
     get value() {
       return value;
     },
-    set: (next) =>
+    update: (change) =>
       writing.run(async () => {
+        const next = change(value);
         await write(path, JSON.stringify(next, null, 2));
         value = next;
       }),

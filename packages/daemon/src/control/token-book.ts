@@ -44,9 +44,11 @@ export async function loadTokenBook(
   // one change after the other, or two would write over each other
   const changing = createSemaphore(1);
   const save = (entries: readonly Entry[]): Promise<void> =>
-    file.set(entries).catch((cause: unknown) => {
-      throw unusable(path, `cannot be written (${errorCode(cause) ?? String(cause)})`, cause);
-    });
+    file
+      .update(() => entries)
+      .catch((cause: unknown) => {
+        throw unusable(path, `cannot be written (${errorCode(cause) ?? String(cause)})`, cause);
+      });
   return {
     list: (): readonly TokenView[] => file.value.map(shown),
     /**

@@ -133,7 +133,7 @@ function createLiveControl(deps: LiveControlDeps) {
     await banned.saved();
   };
   const admit = async (admitted: readonly string[] | undefined): Promise<void> => {
-    await state.set({ ...state.value, admitted });
+    await state.update((saved) => ({ ...saved, admitted }));
     deps.warnings.set('lock', undefined);
     if (admitted) for (const peer of deps.connected()) if (!admitted.includes(peer)) deps.hangUp(peer);
   };

@@ -35,7 +35,7 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     message: string,
   ): Promise<ControlView> => {
     note?.({ before: view() });
-    await state.set({ ...state.value, ...change });
+    await state.update((saved) => ({ ...saved, ...change }));
     note?.({ after: view() });
     logger.info(message);
     return view();

@@ -106,7 +106,7 @@ async function loadBannedPeers(
   });
   const all = [...file.value];
   let lastWrite: Promise<void> = Promise.resolve();
-  const save = (): Promise<void> => (lastWrite = file.set([...all]));
+  const save = (): Promise<void> => (lastWrite = file.update(() => [...all]));
   return {
     all: all as readonly BannedPeer[],
     add(peer: string, reason: string, host?: string): void {
@@ -162,7 +162,7 @@ async function openOrderFile(directory: string, warnings: Warnings) {
     },
     async keep(order: StandingOrder): Promise<void> {
       const others = [...all.values()].filter(({ subject }) => subject !== order.subject);
-      await file.set([...others, order].map(({ signed }) => signed));
+      await file.update(() => [...others, order].map(({ signed }) => signed));
       all.set(order.subject, order);
     },
   };

@@ -1,0 +1,21 @@
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { silentLogger } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { isObject } from '../src/json.ts';
+import { openStateFile } from '../src/state-file.ts';
+import { createWarnings } from '../src/warnings.ts';
+
+test('two changes at the same time are both saved', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-state-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const options = { absent: {}, isValid: isObject, loss: '', warnings: createWarnings({ logger: silentLogger }) };
+  const open = () => openStateFile(join(directory, 'state.json'), options);
+  const file = await open();
+  await Promise.all([
+    file.update((saved) => ({ ...saved, admitted: ['a'] })),
+    file.update((saved) => ({ ...saved, isPaused: true })),
+  ]);
+  expect((await open()).value).toEqual({ admitted: ['a'], isPaused: true });
+});
