@@ -44,8 +44,6 @@ interface Seeded {
   isLost: boolean;
 }
 
-export type Seeding = ReturnType<typeof createSeeding>;
-
 /**
  * Ingests images one after another. A seeded image is not evicted while this process runs. One that is deleted or
  * purged is let go. An image whose chunks are lost, because a disk damaged them or the file was changed, is read again.

@@ -23,8 +23,6 @@ export function allowedBytes(storedBytes: number, { freeBytes, totalBytes }: Dis
   return Math.max(0, Math.min(limits.maxBytes, storedBytes + freeBytes - limits.minFree * totalBytes));
 }
 
-export type StoreBudget = ReturnType<typeof createStoreBudget>;
-
 /** Evicts images when the store takes more than its limit, or when others need room on its file system. */
 export function createStoreBudget(
   deps: {

@@ -41,8 +41,6 @@ const MAX_AGE_MS = 15 * 60_000;
 /** Files in `_base` that can be a stand-in: as qcow2, while Nova converts it, and as raw. */
 const NAMES = /^[0-9a-f]{40}(?:[.](?:part|converted))?$/;
 
-export type StandIns = ReturnType<typeof createStandIns>;
-
 /**
  * Stand-ins that Nova still reads. If another instance was created from the same snapshot now, its disk would be based
  * on the stand-in. So each is removed as soon as Nova has changed the disk of its instance, or deleted it: the other
