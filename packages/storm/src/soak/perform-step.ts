@@ -103,9 +103,11 @@ export function createStepPerformer(stage: Stage, cluster: Cluster, onEnding: (p
         return await download(step.host, imageId, disk, waiting);
       }
       case 'delete':
-        return void (await remove(step, waiting));
+        await remove(step, waiting);
+        return undefined;
       case 'restart':
-        return void (await restart(step.host, step.isClean, waiting));
+        await restart(step.host, step.isClean, waiting);
+        return undefined;
     }
   };
   return (step, waiting) => within(STEP_WITHIN_MS, 'it did not finish', waiting, (late) => perform(step, late));
