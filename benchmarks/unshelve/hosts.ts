@@ -13,8 +13,8 @@ import { startNovaClient } from '../../test/openstack/nova-client.ts';
 import type { UnshelvedDisk } from '../../test/openstack/nova-client.ts';
 import { startNovaApi } from '../../test/openstack/start-nova-api.ts';
 import type { BenchOptions } from '../bench.ts';
+import type { GuestDisks } from '../files.ts';
 import { bundled } from '../processes.ts';
-import type { GuestDisks } from './guest-disks.ts';
 
 /** Nova reads the snapshot from Glance or through Quarry, or Quarry prepares the disk. */
 export const ways = ['glance', 'download', 'prepared'] as const;

@@ -7,8 +7,8 @@ import { findCommand, runToEnd, usageOfTree } from '@quarry/storm';
 import { isGlanceInstalled } from '../../test/glance/start-glance.ts';
 import { median, rounded } from '../bench.ts';
 import type { Bench, BenchOptions, Report } from '../bench.ts';
-import { makeGuestDisks } from './guest-disks.ts';
-import type { GuestDisks } from './guest-disks.ts';
+import { makeGuestDisks } from '../files.ts';
+import type { GuestDisks } from '../files.ts';
 import { startHosts, ways } from './hosts.ts';
 import type { UnshelvingHost, Way } from './hosts.ts';
 

@@ -10,8 +10,7 @@ import { basename, dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { makeDeb } from '../../tools/package/make-deb.ts';
-import { makeRpm } from '../../tools/package/make-rpm.ts';
+import { makeDeb, makeRpm } from '../../tools/package/main.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
 
 const run = promisify(execFile);

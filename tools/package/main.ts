@@ -1,10 +1,155 @@
-// `npm run deb` and `npm run rpm`: a package of Quarry with its own Node.js, in deploy/dist/ or in the directory that is given.
-import { statSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join, relative, resolve } from 'node:path';
-import { makeDeb } from './make-deb.ts';
-import { makeRpm } from './make-rpm.ts';
-import { root } from './stage-files.ts';
+import { afterInstall, beforeRemove, controlFiles, description, maintainer, summary } from './control-files.ts';
+import { filesBelow, root, withStagedFiles, write, zip } from './stage-files.ts';
 
-const [kind, directory = join(root, 'deploy/dist')] = process.argv.slice(2);
-const path = await (kind === 'rpm' ? makeRpm : makeDeb)(resolve(directory));
-console.log(`${relative(process.cwd(), path)}: ${(statSync(path).size / 2 ** 20).toFixed(1)} MiB`);
+const debArchitectures: Readonly<Record<string, string>> = { x64: 'amd64', arm64: 'arm64' };
+
+/**
+ * Writes quarry_<version>_<architecture>.deb into `directory` and returns its path. Needs dpkg-deb. With `isSmall: false` this takes
+ * seconds instead of a minute.
+ */
+export function makeDeb(directory: string, { isSmall = true } = {}): Promise<string> {
+  return withStagedFiles(({ directory: stage, version, date, environment }) => {
+    zip(join(stage, 'usr/share/doc/quarry/changelog.gz'), changelog(version, date));
+    write(join(stage, 'usr/share/lintian/overrides/quarry'), overrides);
+    const files = filesBelow(stage);
+    const installedKib = Math.ceil(files.reduce((sum, file) => sum + statSync(join(stage, file)).size, 0) / 1024);
+    const architecture = debArchitectures[process.arch] ?? process.arch;
+    for (const [name, text] of Object.entries(controlFiles({ version, architecture, installedKib })))
+      write(join(stage, 'DEBIAN', name), text, text.startsWith('#!') ? 0o755 : 0o644);
+    write(join(stage, 'DEBIAN/md5sums'), files.map((file) => `${md5(join(stage, file))}  ${file}\n`).join(''));
+    mkdirSync(directory, { recursive: true });
+    const path = join(directory, `quarry_${version}_${architecture}.deb`);
+    const compression = isSmall ? ['-Zxz', '-z6'] : ['-Zgzip', '-z1'];
+    execFileSync('dpkg-deb', ['--root-owner-group', ...compression, '--build', stage, path], {
+      env: environment,
+      stdio: ['ignore', 'ignore', 'inherit'],
+    });
+    return path;
+  });
+}
+
+const overrides = `# Node.js as its authors build it: the version that Quarry is tested with, which no Debian release has
+quarry: embedded-library *usr/lib/quarry/bin/node*
+quarry: hardening-no-pie *usr/lib/quarry/bin/node*
+# the scripts are few, and guarded by whether systemd runs
+quarry: maintainer-script-calls-systemctl *
+`;
+
+function changelog(version: string, date: Date): string {
+  const day = date
+    .toUTCString()
+    .replace('GMT', '+0000')
+    .replace(/^(\w+), (\d) /, '$1, 0$2 ');
+  return `quarry (${version}) unstable; urgency=medium\n\n  * What is new for operators is in NEWS.md.gz.\n\n -- ${maintainer}  ${day}\n`;
+}
+
+function md5(path: string): string {
+  return createHash('md5').update(readFileSync(path)).digest('hex');
+}
+
+const rpmArchitectures: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' };
+
+/**
+ * Writes quarry-<version>-1.<architecture>.rpm into `directory` and returns its path. Needs rpmbuild. With `isSmall: false` this takes
+ * seconds instead of a minute.
+ */
+export function makeRpm(directory: string, { isSmall = true } = {}): Promise<string> {
+  return withStagedFiles(({ directory: stage, version, environment }) => {
+    const architecture = rpmArchitectures[process.arch] ?? process.arch;
+    const work = mkdtempSync(join(tmpdir(), 'quarry-rpm-'));
+    try {
+      // Rocky Linux has its completions for zsh elsewhere.
+      renameSync(join(stage, 'usr/share/zsh/vendor-completions'), join(stage, 'usr/share/zsh/site-functions'));
+      const licence = 'usr/share/licenses/quarry/LICENSE';
+      mkdirSync(join(stage, licence, '..'), { recursive: true });
+      cpSync(join(root, 'LICENSE'), join(stage, licence));
+      const spec = join(work, 'quarry.spec');
+      write(spec, specFile(stage, version, isSmall));
+      mkdirSync(directory, { recursive: true });
+      const defines = { _topdir: work, _rpmdir: directory, _rpmfilename: '%{name}-%{version}-%{release}.%{arch}.rpm' };
+      const words = Object.entries(defines).flatMap(([name, value]) => ['--define', `${name} ${value}`]);
+      execFileSync('rpmbuild', ['-bb', '--quiet', '--target', architecture, ...words, spec], {
+        env: environment,
+        stdio: ['ignore', 'ignore', 'inherit'],
+      });
+      return join(directory, `quarry-${version}-1.${architecture}.rpm`);
+    } finally {
+      rmSync(work, { recursive: true, force: true });
+    }
+  });
+}
+
+/** The files are ready: rpmbuild only has to copy them. The dependencies have the names of Rocky Linux 9. */
+function specFile(stage: string, version: string, isSmall: boolean): string {
+  return `%global debug_package %{nil}
+%global __os_install_post %{nil}
+%global _build_id_links none
+%global _buildhost localhost
+%global use_source_date_epoch_as_buildtime 1
+%global clamp_mtime_to_source_date_epoch 1
+%global _binary_payload ${isSmall ? 'w12.zstdio' : 'w1.zstdio'}
+
+Name: quarry
+Version: ${version}
+Release: 1
+Summary: ${summary}
+License: Apache-2.0 AND MIT
+AutoReqProv: no
+Requires: glibc >= 2.28
+Requires: libgcc
+Requires: libstdc++
+Requires(post): coreutils
+Requires(post): shadow-utils
+Recommends: openssl
+Recommends: systemd
+
+%description
+${description}
+
+%install
+cp -a ${stage}/. %{buildroot}
+
+%post
+${afterInstall}
+
+%preun
+[ "$1" -eq 0 ] || exit 0
+${beforeRemove}
+
+%postun
+if [ -d /run/systemd/system ]; then
+    systemctl daemon-reload || true
+fi
+
+%files
+%defattr(-,root,root,-)
+${[...ownDirectories(stage), ...filesBelow(stage).map(fileLine)].join('\n')}
+`;
+}
+
+/** The directories that only this package uses. They go when it is removed. */
+function ownDirectories(stage: string): readonly string[] {
+  return readdirSync(stage, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isDirectory())
+    .map((entry) => `/${relative(stage, join(entry.parentPath, entry.name))}`)
+    .filter((path) => path.split('/').includes('quarry'))
+    .sort()
+    .map((path) => `%dir "${path}"`);
+}
+
+function fileLine(file: string): string {
+  if (file.startsWith('etc/')) return `%config(noreplace) "/${file}"`;
+  return `${file.startsWith('usr/share/licenses/') ? '%license ' : ''}"/${file}"`;
+}
+
+// `npm run deb` and `npm run rpm` write into deploy/dist/, or into the directory that is given.
+if (import.meta.main) {
+  const [kind, directory = join(root, 'deploy/dist')] = process.argv.slice(2);
+  const path = await (kind === 'rpm' ? makeRpm : makeDeb)(resolve(directory));
+  console.log(`${relative(process.cwd(), path)}: ${(statSync(path).size / 2 ** 20).toFixed(1)} MiB`);
+}

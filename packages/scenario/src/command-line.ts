@@ -3,7 +3,7 @@ import { isCodedError, parseRate } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { parseScale } from './expand/expand-scenario.ts';
 import { scenarioNames } from './format/load-scenario.ts';
-import { ScenarioError } from './scenario-error.ts';
+import { ScenarioError } from './format/scenario.ts';
 
 /** docs/reference/errors.md is generated from this table. */
 export const exitCodes = {

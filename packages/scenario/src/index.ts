@@ -11,5 +11,5 @@ export { expandScenario } from './expand/expand-scenario.ts';
 export type { ExpandOptions } from './expand/expand-scenario.ts';
 export { loadScenario, scenarioFrom, scenarioNames } from './format/load-scenario.ts';
 export type { Scenario } from './format/scenario.ts';
-export { ScenarioError } from './scenario-error.ts';
-export type { ScenarioErrorCode } from './scenario-error.ts';
+export { ScenarioError } from './format/scenario.ts';
+export type { ScenarioErrorCode } from './format/scenario.ts';

@@ -1,7 +1,7 @@
 import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
+import { ScenarioError } from '../format/scenario.ts';
 import type { HostShare, Rate, Scenario, Span } from '../format/scenario.ts';
-import { ScenarioError } from '../scenario-error.ts';
 
 /** The units of relative rates and times. */
 export interface Scales {

@@ -1,9 +1,9 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { parse } from 'smol-toml';
-import { ScenarioError } from '../scenario-error.ts';
 import { faults, tables, topKeys } from './scenario-keys.ts';
 import type { Key, Keys, TableKeys } from './scenario-keys.ts';
+import { ScenarioError } from './scenario.ts';
 import type { FaultTable, ImagesTable, Scenario } from './scenario.ts';
 
 const directory = join(import.meta.dirname, '..', '..', 'scenarios');

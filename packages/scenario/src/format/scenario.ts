@@ -1,3 +1,5 @@
+import { CodedError } from '@quarry/runtime';
+
 /**
  * The content of a scenario file, parsed and checked. `expandScenario` adds the number of hosts, the link rate and
  * random choices. Each interface is one table of the file. scenario-keys.ts describes the keys.
@@ -139,3 +141,17 @@ export interface HostShare {
   readonly unit: 'part' | 'hosts';
   readonly amount: number;
 }
+
+export type ScenarioErrorCode =
+  /** There is no scenario of this name. */
+  | 'SCENARIO_NOT_FOUND'
+  /** A file cannot be read, or is no TOML. */
+  | 'SCENARIO_UNREADABLE'
+  /** The key does not exist. */
+  | 'SCENARIO_UNKNOWN_KEY'
+  /** A value has the wrong type, a key is missing, or keys do not belong together. */
+  | 'SCENARIO_BAD_VALUE'
+  /** The scenario is valid, but impossible with this number of hosts. */
+  | 'SCENARIO_IMPOSSIBLE';
+
+export class ScenarioError extends CodedError<ScenarioErrorCode> {}

@@ -1,12 +1,20 @@
+import { cp, mkdir, readdir, rm } from 'node:fs/promises';
+import { dirname, join, relative } from 'node:path';
+import { createLifecycle, errorCode } from '@quarry/runtime';
 import { bindingPart, boundOf } from '@quarry/scenario';
-import type { Storm } from '@quarry/scenario';
-import { simulate } from '@quarry/simulator';
-import type { Contestant } from '../contestant.ts';
+import type { Bound, Storm } from '@quarry/scenario';
+import { expectedToFinish, simulate } from '@quarry/simulator';
+import type { AttemptAccount, Contestant, Stage } from '../contestant.ts';
+import { startStormGlance } from '../glance/storm-glance.ts';
 import { FRAME_BYTES, FRAME_PAYLOAD_BYTES } from '../network/network-plan.ts';
+import { cleanUp } from '../site.ts';
 import type { Site } from '../site.ts';
+import { messageOf } from '../storm-error.ts';
+import { cpuSecondsOfChildren, readMachineTime, usageOfTree } from '../toolkit/process-usage.ts';
 import { findCommand } from '../toolkit/processes.ts';
-import { runContestant } from './run-contestant.ts';
-import type { StormResult } from './storm-result.ts';
+import { playStorm } from './play-storm.ts';
+import type { PlayedUnshelve } from './play-storm.ts';
+import type { ContestantResult, StormResult, UnshelveResult } from './storm-result.ts';
 
 /** Plays a storm with one contestant after the other, on one network and with the same images. @throws StormError */
 export async function runStorm(
@@ -63,4 +71,163 @@ export function onPayloadLinks(storm: Storm): Storm {
     zones: storm.zones.map(both),
     origin: { ...storm.origin, bytesPerSecond: payload(storm.origin.bytesPerSecond) },
   };
+}
+
+/**
+ * Prepares a contestant, plays the storm, and compares the images. Rejects only if the preparation fails. `logs` is a
+ * directory for the logs of all processes.
+ */
+async function runContestant(
+  contestant: Contestant,
+  site: Site,
+  { bound, logs }: { readonly bound: Bound; readonly logs: string | undefined },
+): Promise<ContestantResult> {
+  const { storm, images, clock, network, signal, note } = site;
+  const lifecycle = createLifecycle();
+  const directory = join(site.directory, 'c');
+  const received = join(site.directory, 'received');
+  await Promise.all([mkdir(directory), mkdir(received)]);
+  const fileOf = (index: number): string => join(received, String(index));
+  try {
+    await network.unshape({ signal });
+    const bare = { ...site, directory, lifecycle };
+    const stage: Stage = { ...bare, glance: await startStormGlance(bare) };
+    const attempt = await contestant.prepare(stage);
+    await network.shape({ signal });
+    const before = {
+      machine: await readMachineTime(),
+      cpuSeconds: await cpuSecondsOfChildren(process.pid),
+      originBytes: await network.originOutBytes({ signal }),
+    };
+    note(`${contestant.name}: the storm begins`);
+    const played = await playStorm(
+      storm,
+      { clock, network, glance: stage.glance, attempt },
+      {
+        fileOf,
+        limitMs: limitOf(site),
+        signal,
+        onEnded: (count) => site.progress(`${contestant.name}: ${count} of ${storm.unshelves.length} unshelves`),
+      },
+    );
+    const machine = await readMachineTime();
+    const cpuSeconds = (await cpuSecondsOfChildren(process.pid)) - before.cpuSeconds;
+    const originBytes = (await network.originOutBytes({ signal })) - before.originBytes;
+    const onHosts = attempt.processes().filter(({ host }) => host !== undefined);
+    const usages = await Promise.all(onHosts.map(({ pid }) => usageOfTree(pid)));
+    const account = await attempt.account({ signal }).catch((error: unknown): AttemptAccount => {
+      signal.throwIfAborted();
+      return { explanation: [`There is no explanation: ${messageOf(error)}`] };
+    });
+    await cleanUp(lifecycle, () => {}); // the call below reports failures
+    note(`${contestant.name}: comparing the images with their sources, byte by byte`);
+    const done = played.unshelves.filter(({ endedMs }) => endedMs !== undefined);
+    const wrongBytes = await countWrongBytes(site, played.unshelves, fileOf);
+    const seconds = done.map(({ atMs, endedMs = 0 }) => (endedMs - atMs) / 1000).toSorted((a, b) => a - b);
+    const makespanSeconds = Math.max(0, ...done.map(({ endedMs = 0 }) => endedMs / 1000));
+    const gb = done.reduce((sum, { image }) => sum + (images.files[image]?.sizeBytes ?? 0), 0) / 1e9;
+    const busySeconds = machine.busySeconds - before.machine.busySeconds;
+    const idleSeconds = machine.idleSeconds - before.machine.idleSeconds;
+    const expected = expectedOf(storm, contestant.name);
+    return {
+      name: contestant.name,
+      about: contestant.about,
+      finished: done.length,
+      expectedToFinish: expected.size,
+      makespanSeconds,
+      ratio: makespanSeconds / (bound.boundMs / 1000),
+      p50Seconds: quantile(seconds, 0.5),
+      p99Seconds: quantile(seconds, 0.99),
+      originBytes,
+      originAmplification: bound.uniqueBytes > 0 ? originBytes / bound.uniqueBytes : 0,
+      wrongBytes,
+      cpuSecondsPerGb: gb > 0 ? cpuSeconds / gb : 0,
+      peakRssMiB: Math.max(0, ...usages.map(({ peakRssMiB }) => peakRssMiB)),
+      cpuIdlePercent: (100 * idleSeconds) / (busySeconds + idleSeconds),
+      unshelves: played.unshelves.map((unshelve) => unshelveResult(storm, unshelve, account)),
+      failures: played.unshelves.flatMap(({ host, failure }, index) =>
+        failure === undefined ? [] : [{ host, failure, isExpected: expected.has(index) }],
+      ),
+      sources: account.sources,
+      explanation: account.explanation ?? [],
+      notes: played.notes,
+    };
+  } finally {
+    await cleanUp(lifecycle, note);
+    if (logs !== undefined) await copyLogs(directory, join(logs, contestant.name));
+    await Promise.all([directory, received].map((path) => rm(path, { recursive: true, force: true, maxRetries: 3 })));
+  }
+}
+
+function unshelveResult(
+  storm: Storm,
+  { host, image, atMs, endedMs }: PlayedUnshelve,
+  { causes = [] }: AttemptAccount,
+): UnshelveResult {
+  const name = storm.images[image]?.name ?? '';
+  return {
+    host: storm.hosts[host]?.name ?? '',
+    image: name,
+    startedSeconds: atMs / 1000,
+    seconds: endedMs === undefined ? undefined : (endedMs - atMs) / 1000,
+    cause: causes.find((each) => each.host === host && each.image === name)?.cause,
+  };
+}
+
+const MIN_LIMIT_MS = 120_000;
+
+/**
+ * Maximum duration: that of the scenario, but at least twice the time to send each image to each host over the link of
+ * the origin, which is what most contestants do.
+ */
+function limitOf({ storm, images }: Site): number {
+  const bytes = storm.unshelves.reduce((sum, { image }) => sum + (images.files[image]?.sizeBytes ?? 0), 0);
+  const rate = Math.min(storm.origin.bytesPerSecond, storm.origin.budgetBytesPerSecond);
+  const lastMs = Math.max(0, ...storm.unshelves.map(({ atMs }) => atMs));
+  const directMs = rate < Infinity ? (bytes / rate) * 1000 : 0;
+  return Math.max(storm.limitMs, lastMs + MIN_LIMIT_MS + 2 * directMs);
+}
+
+/**
+ * Indexes of the unshelves that must finish. For Quarry the simulator decides. For all others: those on hosts that
+ * survive, and none if a host or Glance is cut off or fails.
+ */
+function expectedOf(storm: Storm, contestant: string): ReadonlySet<number> {
+  if (contestant === 'quarry') return expectedToFinish(storm);
+  const isDisturbed = storm.faults.some((fault) => fault.kind === 'originFails' || fault.kind === 'partition');
+  const killed = new Set(storm.faults.flatMap((fault) => (fault.kind === 'kill' ? [fault.host] : [])));
+  return new Set(storm.unshelves.flatMap(({ host }, index) => (isDisturbed || killed.has(host) ? [] : [index])));
+}
+
+async function countWrongBytes(
+  { images, signal }: Site,
+  unshelves: readonly PlayedUnshelve[],
+  fileOf: (index: number) => string,
+): Promise<number> {
+  let wrong = 0;
+  for (const [index, { image, endedMs }] of unshelves.entries()) {
+    if (endedMs === undefined) continue;
+    wrong += await images.countWrongBytes(image, fileOf(index), { signal }).catch((error: unknown) => {
+      if (errorCode(error) === 'ENOENT') return images.files[image]?.sizeBytes ?? 0; // a finished unshelve without a file
+      throw error;
+    });
+    await rm(fileOf(index), { force: true });
+  }
+  return wrong;
+}
+
+async function copyLogs(from: string, to: string): Promise<void> {
+  for (const entry of await readdir(from, { recursive: true, withFileTypes: true })) {
+    const isOfLevelDb = /^\d+\.log$/.test(entry.name);
+    if (!entry.isFile() || !entry.name.endsWith('.log') || isOfLevelDb) continue;
+    const path = join(entry.parentPath, entry.name);
+    const target = join(to, relative(from, path));
+    await mkdir(dirname(target), { recursive: true });
+    await cp(path, target);
+  }
+}
+
+/** The smallest value that `part` of all values do not exceed; 0 if there are none. */
+function quantile(sorted: readonly number[], part: number): number {
+  return sorted[Math.max(0, Math.ceil(part * sorted.length) - 1)] ?? 0;
 }
