@@ -30,6 +30,7 @@ packages=(
   python3-setuptools btrfs-progs haproxy nginx-light qemu-utils e2fsprogs chromium curl openssl
   prometheus lintian binutils rpm systemd ansible-core aria2
 )
+[ $# -eq 0 ] || packages=("$@") # benchmarks/install-peers.sh needs fewer
 
 is_installed() { [ "$(dpkg-query -W -f '${db:Status-Status}' "$1" 2>/dev/null)" = installed ]; }
 
@@ -43,7 +44,7 @@ if [ ${#missing[@]} -eq 0 ]; then
 fi
 
 if [ "$(id -u)" -ne 0 ]; then
-  echo "Missing: ${missing[*]}. Only root can install them: run 'sudo $0'." >&2
+  echo "Missing: ${missing[*]}. Only root can install them: run 'sudo $0${*:+ $*}'." >&2
   exit 1
 fi
 
