@@ -130,7 +130,7 @@ export interface StoreOptions {
   readonly syncBytes?: number;
   /** Data is synced after this time. After a crash, unsynced data is lost. */
   readonly syncDelayMs?: number;
-  /** If more bytes arrive within `syncDelayMs`, the sync is postponed. */
+  /** If more bytes arrive within `syncDelayMs`, the sync is postponed. Image files are synced in steps of this size. */
   readonly busyBytes?: number;
   /** Maximum time for which a sync is postponed. */
   readonly maxSyncDelayMs?: number;

@@ -116,7 +116,7 @@ export async function openPackEngine(deps: PackEngineDeps, settings: StoreSettin
     exclusively,
     onAbsent: tellAbsent,
   });
-  const onWritten = (bytes: number): void => batcher.noteWritten(bytes);
+  const onWritten = (bytes: number, isAwaited?: boolean): void => batcher.noteWritten(bytes, isAwaited);
   const reader = createPackReader({ packs, files, sources, marks, logger });
   const writer = createPackWriter({ packs, files, freeSpace, marks, reader, onWritten });
 

@@ -44,8 +44,8 @@ export interface PackWriterDeps {
   readonly freeSpace: FreeSpace;
   readonly marks: PackMarks;
   readonly reader: PackReader;
-  /** Called after a write that the next flush must include. */
-  readonly onWritten: (bytes: number) => void;
+  /** Called after a write that the next flush must include. See `SyncBatcher.noteWritten`. */
+  readonly onWritten: (bytes: number, isAwaited?: boolean) => void;
 }
 
 export function createPackWriter(deps: PackWriterDeps): PackWriter {
@@ -109,7 +109,7 @@ export function createPackWriter(deps: PackWriterDeps): PackWriter {
       ? addFrame(presence, descriptor, piece, { bytes: frame.length, check: checkOfFrame(frame) })
       : addPresent(presence, descriptor, piece, missing);
     marks.noteWritten(pack);
-    deps.onWritten(presence.storedBytes - storedBefore);
+    deps.onWritten(presence.storedBytes - storedBefore, source !== undefined); // the hand-over of an image file syncs it
     return added;
   };
 

@@ -7,8 +7,11 @@ import type { Clock, Logger } from '@quarry/runtime';
  * that must not overlap a flush.
  */
 export interface SyncBatcher {
-  /** Reports written bytes that the next flush must include. */
-  noteWritten(bytes: number): void;
+  /**
+   * Reports written bytes that the next flush must include. `isAwaited`: a caller will wait until they are synced. Such
+   * data is flushed after every `busyBytes`, so that the disk works during the transfer and not after it.
+   */
+  noteWritten(bytes: number, isAwaited?: boolean): void;
   /** Resolves when more unsynced data is allowed. */
   room(signal?: AbortSignal): Promise<void>;
   /**
@@ -48,6 +51,8 @@ export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOpt
   const waiters = new Set<() => void>();
   let unsyncedBytes = 0;
   let writtenBytes = 0;
+  /** Awaited bytes that no flush has begun to sync. */
+  let awaitedBytes = 0;
   let isUnsynced = false;
   let hasPlanned = false;
   let cancelTimer: (() => void) | undefined;
@@ -58,6 +63,7 @@ export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOpt
     cancelTimer?.();
     cancelTimer = undefined;
     hasPlanned = false;
+    awaitedBytes = 0;
     const covered = unsyncedBytes;
     isUnsynced = false;
     try {
@@ -95,11 +101,13 @@ export function createSyncBatcher(deps: SyncBatcherDeps, options: SyncBatcherOpt
   };
 
   return {
-    noteWritten(bytes) {
+    noteWritten(bytes, isAwaited = false) {
       unsyncedBytes += bytes;
       schedule(options.syncDelayMs);
       writtenBytes += bytes;
-      if (unsyncedBytes < options.syncBytes || hasPlanned) return;
+      if (isAwaited) awaitedBytes += bytes;
+      const isDue = unsyncedBytes >= options.syncBytes || awaitedBytes >= options.busyBytes;
+      if (!isDue || hasPlanned) return;
       hasPlanned = true; // more bytes need no other flush until then
       flushInBackground();
     },

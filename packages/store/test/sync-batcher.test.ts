@@ -164,3 +164,15 @@ test('closing flushes what is left and lets waiting writers go', async () => {
   expect(flushes).toHaveLength(1);
   expect(clock.pending).toBe(0);
 });
+
+test('data that a caller will wait for is flushed while it arrives, one step at a time', async () => {
+  const { batcher, clock, flushes } = setUp();
+  const counts: number[] = [];
+  for (let i = 0; i < 4; i += 1) {
+    batcher.noteWritten(options.busyBytes / 2, true);
+    flushes.at(-1)?.resolve();
+    await clock.advance(0);
+    counts.push(flushes.length);
+  }
+  expect(counts).toEqual([0, 1, 1, 2]);
+});
