@@ -17,11 +17,7 @@ export const ingest: Bench = {
   about: 'a file into an empty store, compared with cp of the file',
   parts,
   run: (options) =>
-    againstCp(
-      'ingest',
-      options,
-      async (path) => (store, isDurable) => runOurs({ doing: 'ingest', store, path, isDurable }, options),
-    ),
+    againstCp('ingest', options, async (path) => (store) => runOurs({ doing: 'ingest', store, path }, options)),
 };
 
 /** From a store whose packs are in the page cache. */
@@ -31,15 +27,15 @@ export const rebuild: Bench = {
   run: (options) =>
     againstCp('rebuild', options, async (path) => {
       const store = `${path}-store`;
-      await runOurs({ doing: 'ingest', store, path, isDurable: true }, options);
-      return (target, isDurable) => runOurs({ doing: 'rebuild', store, path: target, isDurable }, options);
+      await runOurs({ doing: 'ingest', store, path }, options);
+      return (target) => runOurs({ doing: 'rebuild', store, path: target }, options);
     }),
 };
 
 /** Writes to `target`. */
-type Run = (target: string, isDurable: boolean) => Promise<Sample>;
+type Run = (target: string) => Promise<Sample>;
 
-/** Measures each content without and with a sync at the end. `prepare` is called once for each. */
+/** Measures each content until it is synced to the disk. `prepare` is called once for each. */
 async function againstCp(
   doing: ImageOrder['doing'],
   options: BenchOptions,
@@ -54,27 +50,18 @@ async function againstCp(
     await contents[part](image, sizeBytes, signal);
     await warm(image, signal);
     const ours = await prepare(image);
-    const cp: Run = (to, isDurable) => runCp(image, to, isDurable, signal);
-    const rows = [false, true].map((isDurable) => ({
-      isDurable,
-      suffix: `${part.replaceAll('-', ' ')}${isDurable ? ', fsync' : ''}`,
+    const cp: Run = (to) => runTimed('cp -- "$1" "$2" && sync -- "$2"', [image, to], { signal });
+    const content = part.replaceAll('-', ' ');
+    const contestants = Object.entries({ [doing]: ours, cp }).map(([name, run]) => ({
+      name: `${name} ${content}`,
+      async run() {
+        const sample = await run(target);
+        await rm(target, { recursive: true });
+        return sample;
+      },
     }));
-    const contestants = rows.flatMap(({ isDurable, suffix }) =>
-      [
-        { name: `${doing} ${suffix}`, run: ours },
-        { name: `cp ${suffix}`, run: cp },
-      ].map(({ name, run }) => ({
-        name,
-        async run() {
-          const sample = await run(target, isDurable);
-          await rm(target, { recursive: true });
-          return sample;
-        },
-      })),
-    );
     const results = resultsOf(await interleaved(contestants, options), sizeBytes);
-    const ratios = rows.map(({ suffix }, row) => [suffix, ratio(results[2 * row], results[2 * row + 1])]);
-    measured.push({ results, ratios: Object.fromEntries(ratios), notRun: [] });
+    measured.push({ results, ratios: { [content]: ratio(results[0], results[1]) }, notRun: [] });
   }
   return reportOf(merged(measured));
 }
@@ -83,13 +70,4 @@ async function againstCp(
 async function runOurs(order: ImageOrder, { signal }: BenchOptions): Promise<Sample> {
   const command = nodeCommand(join(import.meta.dirname, 'image-process.ts'), JSON.stringify(order));
   return JSON.parse((await runToEnd(command, { signal })).stdout) as Sample;
-}
-
-/**
- * The file is copied once before, outside the measured time: a virtual machine gets memory from its host page by page, and
- * the first user waits for that.
- */
-async function runCp(from: string, to: string, isDurable: boolean, signal: AbortSignal): Promise<Sample> {
-  const work = `cp -- "$1" "$2"${isDurable ? ' && sync -- "$2"' : ''}`;
-  return await runTimed(work, [from, to], { before: 'cp -- "$1" "$2" && rm -- "$2"', signal });
 }

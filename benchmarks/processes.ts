@@ -46,16 +46,13 @@ export async function bundled(directory: string, signal: AbortSignal): Promise<r
   return [...daemonFlags, script];
 }
 
-/**
- * Runs a line of shell with arguments. The shell measures its time, and the CPU time of all that it started. `before` runs
- * first, and is not measured.
- */
+/** Runs a line of shell with arguments. The shell measures its time, and the CPU time of all that it started. */
 export async function runTimed(
   work: string,
   args: readonly string[],
-  { before = ':', signal }: { readonly before?: string; readonly signal: AbortSignal },
+  { signal }: { readonly signal: AbortSignal },
 ): Promise<Sample> {
-  const script = `{ ${before}; } >/dev/null || exit; TIMEFORMAT='%R %U %S'; time { ${work}; }`;
+  const script = `TIMEFORMAT='%R %U %S'; time { ${work}; }`;
   const { stderr } = await runToEnd(['bash', '-c', script, 'bash', ...args], { signal });
   const [seconds, user, system] = (stderr.trim().split('\n').at(-1) ?? '').split(/\s+/).map(Number);
   if (seconds === undefined || user === undefined || system === undefined) throw new Error(`${work}: ${stderr}`);

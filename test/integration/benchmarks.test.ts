@@ -41,10 +41,9 @@ describe('npm run bench', () => {
     const report = JSON.parse(readFileSync(json, 'utf8')) as Figures;
     expect(jsonLine(stdout)).toEqual(report);
     checkForm(report, name);
-    const names = contents.flatMap((content) => [content, `${content}, fsync`]);
-    expect(Object.keys(report.ratios)).toEqual(names);
+    expect(Object.keys(report.ratios)).toEqual(contents);
     expect(report.results.map((result) => result.name)).toEqual(
-      names.flatMap((content) => [`${name} ${content}`, `cp ${content}`]),
+      contents.flatMap((content) => [`${name} ${content}`, `cp ${content}`]),
     );
     expect(left).toEqual([]);
   });
