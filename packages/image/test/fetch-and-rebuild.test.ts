@@ -65,7 +65,7 @@ describe('an image that is fetched and rebuilt', () => {
         expect(fetched.report).toMatchObject({ route: 'packs', wantedBytes: ingested.newBytes, presentBytes });
         expect(fetched.report.bytesBySource.peer).toBe(ingested.newBytes - presentBytes);
         expect(fetched.report.badChunks).toBe(node.swarm.banned.size);
-        const options = { mayOverwrite: true, isDurable: false, expectedHash: manifest.hash };
+        const options = { mayOverwrite: true, expectedHash: manifest.hash };
         await rebuildImage(node, fetched.manifest, destination, options);
         expect((await readFile(destination)).equals(image)).toBe(true);
       }),
@@ -122,7 +122,7 @@ describe('a node that is stopped at any instant', () => {
       swarm: interruptible(createStoreBackedSwarm(interruptible(node.store, onPoint), node.peers), onPoint),
     };
     const { manifest } = await fetchImage(watched, anyRef, { signal });
-    await rebuildImage(watched, manifest, destination, { signal, isDurable: false });
+    await rebuildImage(watched, manifest, destination, { signal });
   }
 
   async function expectResumable(node: FetchNode, destination: string): Promise<void> {
@@ -130,7 +130,7 @@ describe('a node that is stopped at any instant', () => {
     const { manifest, report } = await fetchImage(node, anyRef);
     expect(report.presentBytes).toBe(presentBefore);
     expect(report.presentBytes + report.bytesBySource.peer).toBe(report.wantedBytes);
-    await rebuildImage(node, manifest, destination, { isDurable: false });
+    await rebuildImage(node, manifest, destination);
     expect((await readFile(destination)).equals(image)).toBe(true);
   }
 

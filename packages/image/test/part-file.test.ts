@@ -19,7 +19,6 @@ const begin = () =>
     fileBytes: 5,
     dataBytes: 5,
     mayOverwrite: true,
-    isDurable: false,
   });
 
 test('a file that is handed over is moved, and gets the mode of the file that it replaces', async () => {

@@ -74,3 +74,35 @@ export async function makeDirectory(path: string, options: { readonly mode?: num
     await mkdir(path, options);
   }
 }
+
+/** Lets the disk write a file while more data arrives, so that the last sync is short. */
+export interface WriteBehind {
+  /** Counts written bytes, and starts a sync in the background after every 16 MiB, unless one is running. */
+  wrote(bytes: number): void;
+  /**
+   * Call this before the last sync. Rejects if a sync in the background failed: Linux reports lost data only once for
+   * each open file, so the last sync would succeed (Documentation/filesystems/vfs.rst, "errors during writeback").
+   */
+  settle(): Promise<void>;
+}
+
+const WRITE_BEHIND_BYTES = 16 * 2 ** 20;
+
+export function createWriteBehind(file: Pick<FileHandle, 'datasync'>): WriteBehind {
+  let unsyncedBytes = 0;
+  /** The sync that is running, or that has failed. */
+  let syncing: Promise<void> | undefined;
+  return {
+    wrote(bytes) {
+      unsyncedBytes += bytes;
+      if (unsyncedBytes < WRITE_BEHIND_BYTES || syncing) return;
+      unsyncedBytes = 0;
+      syncing = file.datasync();
+      syncing.then(
+        () => (syncing = undefined),
+        () => {}, // `settle` reports it
+      );
+    },
+    settle: async () => await syncing,
+  };
+}

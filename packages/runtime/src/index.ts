@@ -8,7 +8,7 @@ export { createBufferBank } from './buffer-bank.ts';
 export type { BufferBank, BufferBankOptions, BufferBankView } from './buffer-bank.ts';
 export { CodedError, errorCode, isCodedError } from './coded-error.ts';
 export type { CodedErrorOptions } from './coded-error.ts';
-export { fileState, findHoles, makeDirectory } from './files.ts';
+export { createWriteBehind, fileState, findHoles, makeDirectory } from './files.ts';
 export type { FileHole } from './files.ts';
 export { trustHostAuthorities } from './host-authorities.ts';
 export { createAlarm, systemClock } from './clock.ts';

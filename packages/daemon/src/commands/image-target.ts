@@ -4,7 +4,7 @@ import { open, stat } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { createPartFile, findDestination, ImageError } from '@quarry/image';
 import type { PartFile } from '@quarry/image';
-import { formatBytes, systemRandom } from '@quarry/runtime';
+import { createWriteBehind, formatBytes, systemRandom } from '@quarry/runtime';
 import type { ImageSize } from '../daemon.ts';
 
 interface ImageTarget {
@@ -64,7 +64,7 @@ async function fileTarget(destination: string, mayOverwrite: boolean): Promise<I
     async onFound({ imageBytes: fileBytes, dataBytes }) {
       const size = { fileBytes, dataBytes };
       await file?.discard();
-      file = await createPartFile({ random: systemRandom }, destination, { ...size, mayOverwrite, isDurable: true });
+      file = await createPartFile({ random: systemRandom }, destination, { ...size, mayOverwrite });
     },
     onData: async (bytes, offset) => await file?.write(bytes, offset),
     takeFile: async (path) => (await file?.adopt(path)) ?? false,
@@ -79,7 +79,11 @@ async function deviceTarget(destination: string, mayOverwrite: boolean): Promise
     throw new ImageError('IMAGE_DESTINATION_EXISTS', `${destination} is a disk: --overwrite writes the image over it`);
   // for a block device O_EXCL means: not while it is mounted or in use
   const device = await opened(destination, constants.O_RDWR | constants.O_EXCL);
-  const target = filledTarget((bytes, offset) => writeAll(device, bytes, offset));
+  const behind = createWriteBehind(device);
+  const target = filledTarget(async (bytes, offset) => {
+    await writeAll(device, bytes, offset);
+    behind.wrote(bytes.length);
+  });
   return {
     ...target,
     async onFound(size) {
@@ -92,6 +96,7 @@ async function deviceTarget(destination: string, mayOverwrite: boolean): Promise
     },
     async finish() {
       await target.finish();
+      await behind.settle();
       await device.sync();
       await device.close();
     },

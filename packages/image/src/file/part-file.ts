@@ -2,7 +2,7 @@ import { constants, type Stats } from 'node:fs';
 import { link, open, readdir, rename, unlink, type FileHandle } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { digestHex, isZero } from '@quarry/content';
-import { errorCode, type Random } from '@quarry/runtime';
+import { createWriteBehind, errorCode, type Random } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
 import { checkRoom, destinationExists, destinationFailure, findDestination } from './destination.ts';
 
@@ -17,7 +17,7 @@ export interface PartFile {
    * file is on another file system. Then the part file stays as it is.
    */
   adopt(path: string): Promise<boolean>;
-  /** Makes everything durable (unless told otherwise) and gives the file its name. */
+  /** Syncs the file and gives it its name. */
   publish(): Promise<void>;
   /** Removes the file; idempotent, does nothing after `publish`, never rejects. */
   discard(): Promise<void>;
@@ -28,7 +28,6 @@ export interface PartFileOptions {
   /** Bytes that will be written. The rest of the file stays a hole. */
   readonly dataBytes: number;
   readonly mayOverwrite: boolean;
-  readonly isDurable: boolean;
 }
 
 /** NAME_MAX of every file system that matters. */
@@ -77,6 +76,7 @@ export async function createPartFile(
     throw failed('creating a temporary file in its directory', cause);
   }
   let opened = file;
+  const behind = createWriteBehind(file);
   const mustKeepFile = replaced !== undefined && !(await takeOwner(opened, replaced));
   if (mustKeepFile) {
     // The image is copied over the old file at the end, so both need room.
@@ -113,22 +113,24 @@ export async function createPartFile(
           const { bytesWritten } = await opened.write(bytes, at, bytes.length - at, offset + at);
           at += bytesWritten;
         }
+        behind.wrote(bytes.length);
       } catch (cause) {
         throw failed('writing', cause);
       }
     },
     async publish() {
       try {
+        await behind.settle();
         if (mustKeepFile) {
-          await copyInto(opened, destination, options);
+          await copyInto(opened, destination, options.fileBytes);
           return await discard();
         }
-        if (options.isDurable) await opened.sync();
+        await opened.sync();
         await opened.close();
         file = undefined;
         await takeName(path, destination, options.mayOverwrite);
         active.delete(path);
-        if (options.isDurable) await syncDirectory(directory);
+        await syncDirectory(directory);
       } catch (cause) {
         throw cause instanceof ImageError ? cause : failed('renaming the temporary file', cause);
       }
@@ -181,11 +183,7 @@ async function takeOwner(file: FileHandle, { uid, gid, mode }: Stats): Promise<b
  * Writes the whole image over the old file, which keeps its inode. Zeros become holes. The file has its full size only
  * at the end, and none if the copy fails, so that a part never looks like the whole image.
  */
-async function copyInto(
-  from: FileHandle,
-  destination: string,
-  { fileBytes, isDurable }: Pick<PartFileOptions, 'fileBytes' | 'isDurable'>,
-): Promise<void> {
+async function copyInto(from: FileHandle, destination: string, fileBytes: number): Promise<void> {
   const to = await open(destination, 'r+');
   try {
     await to.truncate(0);
@@ -200,7 +198,7 @@ async function copyInto(
       at += bytesRead;
     }
     await to.truncate(fileBytes);
-    if (isDurable) await to.sync();
+    await to.sync();
   } catch (error) {
     await to.truncate(0).catch(() => {});
     throw error;

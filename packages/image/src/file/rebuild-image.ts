@@ -25,8 +25,6 @@ export interface RebuildOptions {
   readonly expectedHash?: ImageHash | undefined;
   /** Whether an existing file may be replaced. Default false. */
   readonly mayOverwrite?: boolean;
-  /** Whether the image is on the disk, and not only with the operating system, when this resolves. Default true. */
-  readonly isDurable?: boolean;
 }
 
 export interface RebuildProgress {
@@ -55,7 +53,7 @@ export async function rebuildImage(
   destination: string,
   options: RebuildOptions = {},
 ): Promise<RebuildReport> {
-  const { signal, expectedHash, mayOverwrite = false, isDurable = true } = options;
+  const { signal, expectedHash, mayOverwrite = false } = options;
   signal?.throwIfAborted();
   const lease = deps.store.lease(manifest.packs);
   const compute = deps.compute ?? createCompute();
@@ -65,7 +63,6 @@ export async function rebuildImage(
       fileBytes,
       dataBytes: dataBytesOf(manifest),
       mayOverwrite,
-      isDurable,
     });
     try {
       const { writtenBytes, healedChunks } = expectedHash

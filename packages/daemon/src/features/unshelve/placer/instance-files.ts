@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { lstat, open, readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
-import { errorCode } from '@quarry/runtime';
+import { createWriteBehind, errorCode } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
 import type { NovaConfig } from './nova-config.ts';
 import { PlacerError } from './placer.ts';
@@ -87,21 +87,17 @@ export function ignoreMissing(error: unknown): undefined {
 /** As qemu-img and Nova create their files. */
 const MODE = 0o644;
 const BUFFER_BYTES = 2 ** 20;
-/** While data arrives, the disk writes what has come before. Little is left to write at the end. */
-const SYNC_BYTES = 16 * 2 ** 20;
 
 /** Creates a file, and writes it to the disk. Rejects if the file exists. Leaves no incomplete file behind. */
 export async function writeNewFile(path: string, bytes: AsyncIterable<Uint8Array>, { signal }: Waiting): Promise<void> {
   const handle = await open(path, 'wx', MODE);
   async function* syncing(): AsyncGenerator<Uint8Array> {
-    let unsyncedBytes = 0;
+    const behind = createWriteBehind(handle);
     for await (const part of bytes) {
       yield part;
-      unsyncedBytes += part.length;
-      if (unsyncedBytes < SYNC_BYTES) continue;
-      unsyncedBytes = 0;
-      handle.datasync().catch(() => {}); // the last one reports errors
+      behind.wrote(part.length);
     }
+    await behind.settle();
   }
   try {
     const file = handle.createWriteStream({ highWaterMark: BUFFER_BYTES, flush: true });
