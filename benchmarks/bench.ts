@@ -1,5 +1,5 @@
-// This file defines what a benchmark is, and creates its table. Runs take turns and the median counts, because other work
-// on the machine changes its speed.
+// This file defines what a benchmark is, and creates its table. Runs take turns and the median counts, because other
+// work on the machine changes its speed.
 
 export interface BenchOptions {
   readonly sizeBytes: number;

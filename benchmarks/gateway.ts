@@ -229,7 +229,7 @@ async function uploads({ root, node, glance, options }: Setup): Promise<readonly
   return [to(names.upload, node.url, node), to(names.uploadGlance, glance.url, undefined)];
 }
 
-/** Medians in milliseconds: the first byte through the gateway, and the answers of Glance to the two requests that allow a read. */
+/** Median times in milliseconds: the first byte through the gateway, and Glance's two answers that allow a read. */
 async function firstBytes({ node, glance, imageId, image, options }: Setup): Promise<Readonly<Record<string, number>>> {
   const { signal, runs } = options;
   const { size } = await stat(image);

@@ -1,5 +1,5 @@
-// Cuts images into chunks (`ingest`) and puts them together (`rebuild`), compared with `cp` of the same file on the same
-// file system.
+// Cuts images into chunks (`ingest`) and puts them together (`rebuild`), compared with `cp` of the same file on the
+// same file system.
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { nodeCommand, runToEnd } from '@quarry/storm';

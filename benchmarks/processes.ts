@@ -39,7 +39,9 @@ export async function prepareQuarry(directory: string, signal: AbortSignal): Pro
   };
 }
 
-/** Makes a bundle in `directory` and returns the arguments of a daemon. Sets its environment for all later processes. */
+/**
+ * Makes a bundle in `directory` and returns the arguments of a daemon. Sets its environment for all later processes.
+ */
 export async function bundled(directory: string, signal: AbortSignal): Promise<readonly string[]> {
   const script = await makeDaemonBundle(join(directory, 'dist'), { signal });
   Object.assign(process.env, daemonEnvironment);

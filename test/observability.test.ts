@@ -1,4 +1,4 @@
-// Dashboard, alerts and their tests say nothing that the catalogue of metrics does not: a metric that was renamed would else fall silent.
+// The dashboard, the alerts and their tests use only metrics that exist. An alert on a renamed metric would never fire.
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';

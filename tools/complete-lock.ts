@@ -1,9 +1,9 @@
 // Completes package-lock.json after `npm install`: `npm run lock`.
 //
 // A native tool names one optional package per platform. If the registry that made the lock does not carry one of them,
-// npm leaves it out, and from then on `npm ci` refuses everywhere, because lock and package.json disagree. Such a package
-// gets an entry here. Its hash is unknown, so the entry names a processor that does not exist: npm never installs it.
-// When a registry carries the package, delete its entry and run `npm install` and `npm run lock`.
+// npm leaves it out, and from then on `npm ci` refuses everywhere, because lock and package.json disagree. Such a
+// package gets an entry here. Its hash is unknown, so the entry names a processor that does not exist: npm never
+// installs it. When a registry carries the package, delete its entry and run `npm install` and `npm run lock`.
 import { readFileSync, writeFileSync } from 'node:fs';
 
 interface Entry {

@@ -1,7 +1,7 @@
-// Installs the dependencies when they are missing or are not those of package-lock.json, and otherwise costs one comparison.
+// Installs the dependencies if they are missing or differ from package-lock.json.
 //
-// npm writes what it installed into node_modules/.package-lock.json, as the last thing it does. So comparing that file with
-// package-lock.json tells an absent, an interrupted and an outdated installation from a good one, whoever made it.
+// npm writes node_modules/.package-lock.json last. So a comparison of that file with package-lock.json finds a missing,
+// an interrupted and an outdated installation.
 import { spawn } from 'node:child_process';
 import { mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,10 +10,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 const LOCK_DIRECTORY = '.install.lock';
 const WAIT_FOR_OTHER_MS = 15 * 60_000;
 const POLL_MS = 200;
-// Between making the lock directory and writing its pid lie microseconds. A lock without a pid for this long has no owner.
+// A lock without a pid has no owner after this time. An owner writes its pid at once.
 const NAMELESS_LOCK_MS = 10_000;
 
-// Without a network npm would try for more than a minute, in silence; warnings about this Node are void, the task gets its own.
+// Without a network npm would retry silently for a minute. Warnings about the version of Node do not matter, because
+// tasks use the pinned one.
 const NPM_CI = ['ci', '--no-audit', '--no-fund', '--loglevel=error', '--fetch-retry-maxtimeout=10000'];
 
 /** What went wrong, why, and what to do about it: three sentences for a person, never a stack trace. */

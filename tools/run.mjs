@@ -72,8 +72,9 @@ function endGroup(leader) {
 }
 
 /**
- * Runs a command to its end and returns its exit code. The child leads its own session: the terminal's Ctrl-C reaches only
- * us, and we pass each signal on exactly once. We never leave before the child, so that the prompt comes back when all is over.
+ * Runs a command to its end and returns its exit code. The child leads its own session: the terminal's Ctrl-C reaches
+ * only us, and we pass each signal on exactly once. We never leave before the child, so that the prompt comes back when
+ * all is over.
  */
 function handOver(command, args, options) {
   return new Promise((resolve, reject) => {

@@ -43,7 +43,9 @@ async function untilThere(directory: string, signal: AbortSignal): Promise<void>
   while ((await readdir(directory).catch(() => [])).length === 0) await systemClock.sleep(LOOK_MS, { signal });
 }
 
-/** Starts Glance and the nodes, shelves the instance on one host, and returns a host for each way that can unshelve it. */
+/**
+ * Starts Glance and the nodes, shelves the instance on one host, and returns a host for each way that can unshelve it.
+ */
 export async function startHosts(
   { sizeBytes, only, rate, signal }: BenchOptions,
   { disks, root, lifecycle }: { readonly disks: GuestDisks; readonly root: string; readonly lifecycle: Lifecycle },
@@ -85,7 +87,8 @@ export async function startHosts(
   };
   const start = async (way: Way): Promise<UnshelvingHost> => {
     const instances = join(root, `instances-${way}`);
-    const cached = (image: string): string => join(instances, '_base', createHash('sha1').update(image).digest('hex')); // as Nova names it
+    // Nova names the files of its cache in this way.
+    const cached = (image: string): string => join(instances, '_base', createHash('sha1').update(image).digest('hex'));
     await mkdir(join(instances, '_base'), { recursive: true });
     // Other instances of the original image run on this host.
     await nova.at(glance.url, identity).unshelve(base, cached(base), { delete: false });

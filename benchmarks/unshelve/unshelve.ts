@@ -1,4 +1,4 @@
-// How long users wait for an unshelved instance: from Nova's first request until its disk is ready. Nova's own code makes the disk.
+// Measures the time from Nova's first request until the disk of an unshelved instance is ready, with Nova's own code.
 import { existsSync } from 'node:fs';
 import { mkdir, readFile, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -153,7 +153,9 @@ function reportOf(
   return { text, figures: { dataBytes, changedBytes, results: medians }, isGood: !unexpected };
 }
 
-/** Nova reads the finished download by its name, before it does anything with the disk. Prepared disks depend on that. */
+/**
+ * Nova reads the finished download by its name, before it does anything with the disk. Prepared disks depend on that.
+ */
 function isExpectedOrder(calls: readonly string[]): boolean {
   const steps = [
     calls.indexOf('write snapshot.part'),

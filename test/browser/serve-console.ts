@@ -11,7 +11,7 @@ export interface ServedConsole {
   close(): Promise<void>;
 }
 
-/** The real page over views that are made up, on loopback, without TLS and tokens, but with the headers that a browser must put up with. */
+/** Serves the real page with sample data on loopback. It sends the real headers, but needs neither TLS nor a token. */
 export async function serveConsole(routes: readonly ControlRoute[], port = 0): Promise<ServedConsole> {
   const table = createRouteTable([...pageRoutes(loadPage), ...routes]);
   const closing = new AbortController();

@@ -1,7 +1,7 @@
 /**
- * Whole numbers for the demo's images. Beside runtime's `Random` because an image's bytes are drawn by the hundred million and from
- * several seed words at once, and because they must never change: a golden test holds them. Integer arithmetic only, so that every
- * machine draws the same.
+ * Random integers for test images. Runtime's `Random` is too slow for hundreds of millions of them, and takes only one
+ * seed. The sequence must never change, which a golden test checks. Integer arithmetic makes it the same on every
+ * machine.
  */
 export interface Draws {
   /** Uniform in [0, 2^32). */

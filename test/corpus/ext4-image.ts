@@ -1,5 +1,6 @@
-// A real ext4 file system in a file, written with e2fsprogs only: no root, no mount. Everything that mke2fs or debugfs would take from
-// the machine (time, UUID, configuration, features) is given, so that the same calls make the same bytes.
+// A real ext4 file system in a file, written with e2fsprogs only: no root, no mount. Everything that mke2fs or debugfs
+// would take from the machine (time, UUID, configuration, features) is given, so that the same calls make the same
+// bytes.
 import { execFile } from 'node:child_process';
 import { open, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -14,7 +15,7 @@ export interface Ext4Image {
   edit(commands: readonly string[]): Promise<void>;
   /** The disk's blocks that hold a file (a path or `<inode>`), in the file's order. */
   blocksOf(file: string): Promise<number[]>;
-  /** Changes blocks of the disk in place, behind the file system's back, as a guest does with blocks that a file of it already owns. */
+  /** Overwrites blocks without a change to the file system, as a guest does when it rewrites a file. */
   change(blocks: readonly number[], change: (bytes: Buffer) => void): Promise<void>;
   /** Rejects if e2fsck finds anything to repair. */
   check(): Promise<void>;

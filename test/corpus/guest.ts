@@ -1,5 +1,5 @@
-// A guest that is installed, booted and used: what it does to its disk, as debugfs commands and changes in place. What is written depends
-// on the seed and on names only, so that the same package has the same files on every guest.
+// Simulates the writes of a guest that is installed, booted and used. The data depends only on the seed and on names,
+// so a package has the same files on every guest.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createDraws, type Draws } from './draws.ts';
@@ -12,7 +12,7 @@ export interface Guest {
   /** Writes a file of generated content, in place of an earlier one of this name. */
   write(path: string, kind: ContentKind, bytes: number): Promise<void>;
   remove(path: string): void;
-  /** About `bytes` of files under /usr/lib/`name`; those of a `version` above 1 differ from version 1 in every seventh file. */
+  /** Writes about `bytes` to /usr/lib/`name`. A `version` above 1 differs from version 1 in every seventh file. */
   install(name: string, bytes: number, version?: number): Promise<void>;
   /** A table of 8 KiB pages, each partly empty. */
   createDatabase(path: string, pages: number): Promise<void>;

@@ -9,8 +9,8 @@ import { createDraws, type Draws } from './draws.ts';
 export type ContentKind = 'text' | 'binary' | 'packed';
 
 /**
- * Bytes by name: the same (seed, kind, stream, index) gives the same bytes wherever they are asked for, so an image can be written in
- * one pass from a plan, and two images share what their plans share.
+ * Generates data from seed, kind, stream and index. So an image can be written in one pass from a plan, and two images
+ * share what their plans share.
  */
 export interface ImageContent {
   fill(target: Buffer, kind: ContentKind, stream: number, index: number): void;
@@ -25,7 +25,7 @@ export function createImageContent(seed: number): ImageContent {
   const keyDraws = createDraws(seed, 3);
   for (let at = 0; at < key.length; at += 4) key.writeUInt32BE(keyDraws.next32(), at);
 
-  /** AES-CTR's key stream: the fastest incompressible bytes there are in Node, and the same on every machine, whatever its byte order. */
+  /** The key stream of AES-CTR is incompressible, fast, and the same on every machine. */
   const fillPacked = (target: Buffer, stream: number, index: number): void => {
     const counter = Buffer.alloc(16);
     counter.writeUInt32BE(stream >>> 0, 0);
@@ -45,7 +45,7 @@ export function createImageContent(seed: number): ImageContent {
   };
 }
 
-/** Phrases that come back, the first ones of a window often, with a number that does not between them: logs, scripts, documents. */
+/** Text like that of logs and scripts: repeated phrases with random numbers between them. */
 function fillText(
   target: Buffer,
   from: number,
@@ -65,7 +65,7 @@ function fillText(
   }
 }
 
-/** Sections of 1 to 8 KiB as executables and libraries have them: code, strings, tables, stretches of zeros, packed data. */
+/** Sections of 1 to 8 KiB, as in programs: code, strings, tables, zeros and compressed data. */
 function fillBinary(target: Buffer, draws: Draws, phrases: Fragments, blocks: Fragments): void {
   const codeWindow = draws.below(blocks.count);
   const stringWindow = draws.below(phrases.count);

@@ -1,4 +1,4 @@
-// A small family of real disk images, for what depends on file systems and on qemu's own writer: deduplication, manifests, transfer.
+// A few related disk images with real file systems, for tests of deduplication, manifests and transfers.
 //
 //     [SCALE=n] [SEED=n] node test/corpus/make-corpus.ts DIR      SCALE 1, the default: about 0.3 GB on disk
 //
@@ -7,8 +7,8 @@
 //   app     base, booted, with packages, an access log and a database
 //   app2    app, shelved again later: a log rotated, uploads, rows of the database changed in place, a package upgraded
 //
-// Each as NAME.raw and NAME.qcow2 (`qemu-img convert`, as Nova makes snapshots); base and app as NAME.c.qcow2 too (`convert -c`).
-// Generated from the seed alone: the same on every machine with the same e2fsprogs and qemu-img.
+// Each as NAME.raw and NAME.qcow2 (`qemu-img convert`, as Nova makes snapshots); base and app as NAME.c.qcow2 too
+// (`convert -c`). Generated from the seed alone: the same on every machine with the same e2fsprogs and qemu-img.
 import { execFile } from 'node:child_process';
 import { mkdir, mkdtemp, rename, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';

@@ -1,9 +1,9 @@
-// How many bytes a host that holds some images must fetch for another one, computed without any of Quarry's code, so that it can be wrong
-// only in its own way: SHA-256 in place of BLAKE3, its own cutters, no packs, no manifest.
+// Counts the bytes that a host must download for an image if it has some other images. It shares no code with Quarry,
+// and so no bugs: it uses SHA-256 and its own cutters, and no packs or manifests.
 //
 //     node test/dedup/unique-chunks.ts [--cutter fixed-64k|cdc-64k] [--held FILE]... WANTED
 //
-// prints one line of JSON. A chunk of the wanted file counts with its own length, once, unless it is all zeros or one of the held files'.
+// prints one line of JSON. Each chunk of the wanted file counts once, unless it is all zeros or a held file has it.
 import { createHash } from 'node:crypto';
 import { parseArgs } from 'node:util';
 import { cdcChunks } from './cdc-chunks.ts';
@@ -20,8 +20,8 @@ export interface UniqueBytes {
 }
 
 /**
- * `wanted`: one file or several. `cutter`: one for all files, or the one for each path. Files that are cut differently have next to nothing
- * in common.
+ * `wanted`: one file or several. `cutter`: one for all files, or the one for each path. Files that are cut differently
+ * have next to nothing in common.
  */
 export async function uniqueBytes(
   held: readonly string[],

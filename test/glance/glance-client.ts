@@ -32,10 +32,7 @@ export interface GlanceClient {
   delete(id: string): Promise<void>;
 }
 
-/**
- * Images put in and changed as an operator would, or the user whose token it is. For tests: an unexpected answer throws, and
- * nothing is retried.
- */
+/** Creates and changes images in Glance for tests. Throws at an unexpected answer, and never retries. */
 export function createGlanceClient(url: string, token?: string): GlanceClient {
   const call = async (
     method: string,

@@ -1,6 +1,6 @@
 /**
- * A real Glance for tests: Debian's glance-api on a free loopback port, with SQLite and a file store in a scratch directory,
- * without Keystone (every caller is an administrator) unless it is configured. Nothing here imitates Glance.
+ * A real Glance for tests: Debian's glance-api on a free loopback port, with SQLite and a file store in a scratch
+ * directory, without Keystone (every caller is an administrator) unless it is configured. Nothing here imitates Glance.
  */
 import { existsSync } from 'node:fs';
 import { createGlanceClient, type GlanceClient } from './glance-client.ts';

@@ -1,4 +1,4 @@
-// What a node fetches of an image when it holds a related one, compared with a count that shares no code with the product.
+// Compares the bytes that a node downloads for a related image with an independent count.
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';

@@ -95,7 +95,7 @@ describe('quarry doctor', () => {
     expect(out).not.toContain('ok      ');
   });
 
-  // A disk in memory, mounted where only this process sees it. Takes no privileges where the kernel lets users have namespaces.
+  // A disk in memory that only this process sees. It needs no root if the kernel allows user namespaces.
   const small = [
     '--map-root-user',
     '--mount',

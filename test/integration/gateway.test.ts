@@ -1,5 +1,5 @@
-// The façade before a real Glance with a real Keystone: whatever is asked, its answer is Glance's own to the byte, whether Quarry
-// serves the data or passes it on.
+// The gateway with a real Glance and Keystone. Each answer must equal that of Glance, whether Quarry serves the data or
+// relays it.
 import { createHash, randomUUID } from 'node:crypto';
 import { mkdtemp, rm, truncate } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

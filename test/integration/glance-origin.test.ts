@@ -1,5 +1,5 @@
-// The two origins that read from Glance, against a real one. What a real one cannot be brought to do (a store without ranges, odd
-// statuses) is in packages/origin/test.
+// Tests the two origins that read from Glance with a real Glance. packages/origin/test has the cases that need a fake
+// one: a store without ranges, and unusual status codes.
 import { createHash } from 'node:crypto';
 import { mkdtemp, rm, truncate, unlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

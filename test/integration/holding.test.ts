@@ -1,4 +1,4 @@
-// Images where an operator wants them, and gone where he does not: `quarry prefetch` and `quarry purge` among real daemons.
+// Tests `quarry prefetch` and `quarry purge` with real daemons.
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';

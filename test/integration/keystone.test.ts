@@ -25,7 +25,7 @@ describeWithOpenStack('credentials for a real Keystone', () => {
     const response = await fetch(`${cloud.keystone.url}/auth/tokens`, { method: 'DELETE', headers });
     if (!response.ok) throw new Error(`a token could not be revoked: ${response.status}`);
   };
-  /** Lists, has the token in use revoked, lists again. Returns how many images there were, and how many tokens it took. */
+  /** Lists the images, revokes the token, and lists again. Returns the numbers of images and of tokens. */
   const listTwice = async (path: string): Promise<{ readonly images: number[]; readonly tokens: number }> => {
     const tokens = createKeystoneTokens({ clock: systemClock, read: () => readCredentials(path, {}) });
     const used = new Set<string>();

@@ -1,4 +1,4 @@
-// What an operator changes while daemons run: on one, on another through it, on all; over the unix socket and over HTTPS.
+// Changes to running daemons: on one host, on another one and on all, over the Unix socket and over HTTPS.
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';

@@ -21,7 +21,7 @@ const isRoot = process.getuid?.() === 0;
 /** User id for Nova. It differs from the daemon's, as on a compute host. */
 const NOBODY = 65_534;
 
-/** The temporary directory, unless it lies in one that is its owner's alone: then what other users reach is elsewhere. */
+/** A temporary directory that other users can reach. */
 function reachableDirectory(): string {
   const isOpen = (path: string): boolean =>
     (statSync(path).mode & 0o001) !== 0 && (dirname(path) === path || isOpen(dirname(path)));

@@ -1,4 +1,4 @@
-// A real Glance that dies, hangs or has lost data while a façade passes its bytes on: never a wrong byte, and silence not for ever.
+// A real Glance dies, hangs or loses data while the gateway relays it. No byte may be wrong, and no request may hang.
 import { randomUUID } from 'node:crypto';
 import { get } from 'node:http';
 import type { IncomingMessage } from 'node:http';

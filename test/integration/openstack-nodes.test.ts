@@ -1,4 +1,4 @@
-// Hosts with a façade each before one real Glance: what was shelved on one of them is unshelved on another, without Glance.
+// Several gateways with one real Glance. A snapshot from one host reaches another host without a read from Glance.
 import { randomUUID } from 'node:crypto';
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -120,12 +120,12 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     );
     const idOf = (name: string): string => ids.get(name) ?? '';
     await Promise.all(nodes.map((node, i) => knows(node, names.filter((_, n) => n % NODES === i).map(idOf))));
-    // All reads at the same moment, each on another host than the one that shelved: show and data, as Nova asks for them.
+    // Sends Nova's requests for all snapshots at once, each on a host that did not shelve it.
     await Promise.all(
       names.map((name, n) => read(nodeAt(n + 1 + (Math.floor(n / NODES) % (NODES - 1))), name, idOf(name))),
     );
     expect(await sentByGlance([...ids.values()])).toBe(0);
-    // Then Nova itself, on all hosts at once and on others again: as many processes of it as images would be another test.
+    // Then Nova itself downloads on all hosts at once, with one process for each host.
     await Promise.all(
       nodes.map(async (node, i) => {
         const theirs = names.filter((_, n) => (n + 1 + ((Math.floor(n / NODES) + 1) % (NODES - 1))) % NODES === i);

@@ -1,4 +1,4 @@
-// The same doings straight to Glance and through Quarry, recorded on the wire: nothing may differ but request ids and dates.
+// Records the same requests to Glance and to the gateway. Only request ids and dates may differ.
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startNovaClient, type NovaClient } from '../openstack/nova-client.ts';

@@ -1,4 +1,4 @@
-// The packages are installed into a clean system, upgraded and removed, and their daemons run by the command lines of their units.
+// Installs, upgrades and removes the packages in a clean system, and runs the commands of their units.
 import { execFile, spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';

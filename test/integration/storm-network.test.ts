@@ -36,7 +36,7 @@ describeWithNetwork('a network of namespaces', () => {
     let last = first;
     while (rise(last, [0, 1]) < 5e6) last = await look();
     await stop();
-    // All bytes came between the begin of the first look and the end of the last, however long a busy machine took to look.
+    // All bytes arrived between the start of the first reading and the end of the last, also on a busy machine.
     const mostSeconds = (last.toMs - first.fromMs) / 1000;
     for (const [hosts, mbit] of [
       [[0, 1], 24],

@@ -23,7 +23,7 @@ export function createHttpCaller(url: string): HttpCaller {
   const agent = new Agent({ keepAlive: true, maxSockets: 1 });
   return {
     async call(method, path, { headers = {}, body } = {}) {
-      // A body that Glance did not read makes it close the connection behind its answer, now before and now after the next request.
+      // If Glance did not read a body, it closes the connection, sometimes after the next request was sent.
       const own = body === undefined ? undefined : new Agent({ keepAlive: true, maxSockets: 1 });
       const answer = await new Promise<HttpAnswer>((resolve, reject) => {
         const { hostname, port } = new URL(url);

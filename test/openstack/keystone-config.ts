@@ -9,7 +9,7 @@ export interface KeystoneLayout {
   readonly configArguments: readonly string[];
 }
 
-/** A Keystone with SQLite and fernet tokens that knows where it and its Glance are from a file: no port is in the database. */
+/** Configures Keystone with SQLite and Fernet tokens. The catalog is a file, so the database contains no port. */
 export async function writeKeystoneConfig(dir: string, port: number): Promise<KeystoneLayout> {
   const at = (...names: string[]): string => join(dir, ...names);
   await mkdir(at('etc', 'conf.d'), { recursive: true });

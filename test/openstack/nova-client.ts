@@ -26,7 +26,10 @@ export interface NovaImages {
   /** What API and compute do with an instance of the image `base`; resolves with the snapshot's id. */
   shelve(snapshot: Snapshot): Promise<string>;
   delete(image: string): Promise<void>;
-  /** What the libvirt driver does to make the root disk of an unshelved instance. `config` must have an `instances_path`. */
+  /**
+   * What the libvirt driver does to make the root disk of an unshelved instance. `config` must have an
+   * `instances_path`.
+   */
   unshelveDisk(instance: ShelvedInstance): Promise<UnshelvedDisk>;
 }
 
@@ -52,7 +55,7 @@ export interface UnshelvedDisk {
   readonly readBytes: number;
   /** Bytes that they wrote to the disk. */
   readonly writtenBytes: number;
-  /** What they did with the snapshot's file in `_base` and with the disk, in order: `write snapshot.part`, `qemu-img rebase disk`. */
+  /** The operations on the snapshot in `_base` and on the disk, in order, such as `qemu-img rebase disk`. */
   readonly calls: readonly string[];
 }
 

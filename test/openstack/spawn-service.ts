@@ -6,7 +6,7 @@ import { serviceEnvironment } from '../glance/glance-config.ts';
 /** One of OpenStack's services as a process of its own. */
 export interface ServiceProcess {
   readonly pid: number;
-  /** Stops the process where it stands (SIGSTOP): connections are still accepted by the kernel, and then nothing comes. */
+  /** Sends SIGSTOP. The kernel still accepts connections, but they get no answer. */
   pause(): Promise<void>;
   resume(): void;
   /** Ends it at once (SIGKILL), also while paused. */

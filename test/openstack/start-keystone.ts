@@ -1,6 +1,6 @@
 /**
- * A real Keystone for tests: Debian's, under uwsgi on a free loopback port, with SQLite in a scratch directory. It has the
- * projects alpha and beta and one member of each, alice and bob, and the service users glance and nova.
+ * A real Keystone for tests: Debian's, under uwsgi on a free loopback port, with SQLite in a scratch directory. It has
+ * the projects alpha and beta and one member of each, alice and bob, and the service users glance and nova.
  */
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
@@ -45,9 +45,9 @@ async function spawnKeystone(dir: string): Promise<Keystone> {
     const layout = await writeKeystoneConfig(dir, port);
     const logFile = join(dir, 'keystone.log');
     const server = ['--plugins', 'python3', '--http-socket', `127.0.0.1:${port}`, '--buffer-size', '65535'];
-    // This server closes each connection; who is not told may send the next request into it, and Glance then answers 401.
+    // This server closes each connection. Without this header Glance may reuse one, and then answers 401.
     const close = ['--add-header', 'Connection: close'];
-    // One process and one thread: with more, SQLite meets "objects created in a thread can only be used in that same thread".
+    // One process and one thread, because SQLite objects cannot move between threads.
     const application = ['--wsgi-file', '/usr/bin/keystone-wsgi-public', '--need-app', '--enable-threads'];
     try {
       const service = await spawnService({

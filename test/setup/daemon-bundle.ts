@@ -7,7 +7,7 @@ import { promisify } from 'node:util';
 
 const root = resolve(import.meta.dirname, '../..');
 
-/** Before the first test file, for each project that wants it: the first has it made. What it returns runs after the last file. */
+/** Runs before the tests of each project; the first call makes the bundle. The result runs after the last test. */
 export default async function makeDaemonBundle(): Promise<(() => Promise<void>) | undefined> {
   if (process.env.QUARRY_TEST_DAEMON !== undefined) return undefined;
   // below node_modules, so that the native add-ons are found as they are from dist/

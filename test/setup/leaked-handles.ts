@@ -5,7 +5,7 @@ import { afterAll, beforeAll } from 'vitest';
 const CLOSING_MS = 2_000;
 const POLL_MS = 20;
 
-/** How many of each kind keep this process alive. vitest's own (its channel, this hook's timer) are in the count before, too. */
+/** Counts the handles that keep this process alive, by kind. Those of vitest are in both counts. */
 function countActive(): Map<string, number> {
   const counts = new Map<string, number>();
   for (const kind of process.getActiveResourcesInfo()) counts.set(kind, (counts.get(kind) ?? 0) + 1);

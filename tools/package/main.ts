@@ -9,8 +9,8 @@ import { filesBelow, root, withStagedFiles, write, zip } from './stage-files.ts'
 const debArchitectures: Readonly<Record<string, string>> = { x64: 'amd64', arm64: 'arm64' };
 
 /**
- * Writes quarry_<version>_<architecture>.deb into `directory` and returns its path. Needs dpkg-deb. With `isSmall: false` this takes
- * seconds instead of a minute.
+ * Writes quarry_<version>_<architecture>.deb into `directory` and returns its path. Needs dpkg-deb. With `isSmall:
+ * false` this takes seconds instead of a minute.
  */
 export function makeDeb(directory: string, { isSmall = true } = {}): Promise<string> {
   return withStagedFiles(({ directory: stage, version, date, environment }) => {
@@ -55,8 +55,8 @@ function md5(path: string): string {
 const rpmArchitectures: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' };
 
 /**
- * Writes quarry-<version>-1.<architecture>.rpm into `directory` and returns its path. Needs rpmbuild. With `isSmall: false` this takes
- * seconds instead of a minute.
+ * Writes quarry-<version>-1.<architecture>.rpm into `directory` and returns its path. Needs rpmbuild. With `isSmall:
+ * false` this takes seconds instead of a minute.
  */
 export function makeRpm(directory: string, { isSmall = true } = {}): Promise<string> {
   return withStagedFiles(({ directory: stage, version, environment }) => {

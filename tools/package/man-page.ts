@@ -7,8 +7,8 @@ type Command = ReturnType<typeof createProgram>;
 type Option = Command['options'][number];
 
 /**
- * Makes the manual from the definitions of commands and settings, in troff's man macros (man(7)): quarry(1), and a page for each command.
- * Returns the text by page name. `date`: YYYY-MM-DD.
+ * Makes the manual from the definitions of commands and settings, in troff's man macros (man(7)): quarry(1), and a page
+ * for each command. Returns the text by page name. `date`: YYYY-MM-DD.
  */
 export function manPages(program: Command, date: string): ReadonlyMap<string, string> {
   const header = (name: string): string =>

@@ -1,4 +1,4 @@
-/** The files of the packages, as they lie on a host: the bundle with a Node.js of its own, units, settings, manual and documentation. */
+/** Collects the files of the packages: the bundle, Node.js, units, settings, manual and documentation. */
 import { execFileSync } from 'node:child_process';
 import {
   chmodSync,

@@ -1,6 +1,6 @@
 /**
- * What a client and a server said to each other as text, such that two recordings of the same doings are equal if and only if
- * nothing differs but request ids, dates, ids that were made up on the way, and the address of the server.
+ * Formats requests and answers as text. Two recordings are equal if they differ only in request ids, dates, generated
+ * ids and the address of the server.
  */
 import { createHash } from 'node:crypto';
 import { headerOf, type Exchange, type Message } from './parse-exchanges.ts';

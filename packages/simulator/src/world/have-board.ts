@@ -15,8 +15,8 @@ export interface HaveBoard {
   /** Sends the asker all changes that it has not received yet. */
   answer(asker: SimNode): void;
   /**
-   * Asks neighbours what they have of these packs, and for later changes. Calls `ready` when all have answered, or after
-   * a timeout.
+   * Asks neighbours what they have of these packs, and for later changes. Calls `ready` when all have answered, or
+   * after a timeout.
    */
   lookAround(packs: readonly number[], neighbours: Iterable<number>, ready: () => void): void;
   subscribe(listener: SimNode, packs: readonly number[]): ReadonlyMap<number, PieceMasks>;

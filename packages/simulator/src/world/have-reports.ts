@@ -51,7 +51,9 @@ export class ChangeLog {
     this.#positions.clear();
   }
 
-  /** Returns all changes that the listeners have not received yet. Listeners with the same position share the result. */
+  /**
+   * Returns all changes that the listeners have not received yet. Listeners with the same position share the result.
+   */
   take(listeners: readonly SimNode[]): Map<SimNode, SimPackChange[]> {
     const byPosition = new Map<number, SimPackChange[]>();
     const taken = new Map<SimNode, SimPackChange[]>();

@@ -1,7 +1,7 @@
 /**
- * The part of Glance's image API v2 that Nova and Quarry use in a storm, with one token of one project. Run as a program,
- * it serves in the network namespace of the origin. It prints a line when it is ready. Each line on standard input sets
- * how reads of image data fail, and is confirmed with a line.
+ * The part of Glance's image API v2 that Nova and Quarry use in a storm, with one token of one project. Run as a
+ * program, it serves in the network namespace of the origin. It prints a line when it is ready. Each line on standard
+ * input sets how reads of image data fail, and is confirmed with a line.
  */
 import { createHash, randomUUID } from 'node:crypto';
 import { createReadStream, createWriteStream } from 'node:fs';

@@ -89,10 +89,9 @@ function hexByte(value: number): string {
 }
 
 /**
- * Shape of one direction of a link, for `tc qdisc … tbf`. All sizes are in bytes and include headers.
- *
- * Measured with 40 connections on two busy cores: links of 2 to 100 Mbit/s carry 99.9 to 100.3 % of their rate, and lose
- * no packet. At 1 Gbit/s it is 98 %. htb with 32 classes was worse: some connections got half as much as others.
+ * Shape of one direction of a link, for `tc qdisc … tbf`. All sizes are in bytes and include headers. Measured with 40
+ * connections on two busy cores: links of 2 to 100 Mbit/s carry 99.9 to 100.3 % of their rate, and lose no packet. At 1
+ * Gbit/s it is 98 %. htb with 32 classes was worse: some connections got half as much as others.
  */
 export interface LinkShape {
   readonly rateBytesPerSecond: number;

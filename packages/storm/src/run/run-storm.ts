@@ -208,7 +208,7 @@ async function countWrongBytes(
   for (const [index, { image, endedMs }] of unshelves.entries()) {
     if (endedMs === undefined) continue;
     wrong += await images.countWrongBytes(image, fileOf(index), { signal }).catch((error: unknown) => {
-      if (errorCode(error) === 'ENOENT') return images.files[image]?.sizeBytes ?? 0; // a finished unshelve without a file
+      if (errorCode(error) === 'ENOENT') return images.files[image]?.sizeBytes ?? 0; // every byte is missing
       throw error;
     });
     await rm(fileOf(index), { force: true });

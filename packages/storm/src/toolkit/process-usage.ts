@@ -38,8 +38,8 @@ async function cpuTicksOf(pid: number): Promise<readonly number[]> {
 }
 
 /**
- * Field 22: when the process started, in clock ticks since the machine started. Undefined if it has ended. Together with
- * the pid it identifies a process, because a pid can be used again.
+ * Field 22: when the process started, in clock ticks since the machine started. Undefined if it has ended. Together
+ * with the pid it identifies a process, because a pid can be used again.
  */
 export async function startTicksOf(pid: number): Promise<string | undefined> {
   const fields = await statOf(pid);
