@@ -105,8 +105,9 @@ export class Tee {
         if (this.#dropped) throw this.#dropped.reason;
         const bytes = this.#queue.shift();
         if (bytes) {
+          const { length } = bytes; // a freed buffer has the length 0
           yield bytes;
-          this.#aheadBytes -= bytes.length + BUFFER_COST_BYTES; // only now: until the next call the reader holds them
+          this.#aheadBytes -= length + BUFFER_COST_BYTES; // the reader held the buffer until now
         } else if (this.#file) {
           for await (const saved of (await this.#file).read()) {
             this.#users.set(saved, 1);

@@ -43,6 +43,19 @@ describe('a tee', () => {
     expect(freed).toEqual([0, 1]);
   });
 
+  it('does not count freed buffers as waiting for the second reader', async () => {
+    const blocks = async function* (): AsyncGenerator<Uint8Array> {
+      for (let i = 0; i < 20; i += 1) yield new Uint8Array(10_000);
+    };
+    const tee = new Tee(blocks(), {}, { maxAheadBytes: 50_000, onDone: freeBuffer });
+    const second = tee.second[Symbol.asyncIterator]();
+    for await (const bytes of tee.first) {
+      tee.done(bytes);
+      tee.done((await second.next()).value as Uint8Array);
+    }
+    expect(await second.next()).toMatchObject({ done: true });
+  });
+
   it('keeps nothing for a second reader that was left behind, but what that one has', async () => {
     const { tee, freed } = start(4);
     const ofFirst: Uint8Array[] = [];
