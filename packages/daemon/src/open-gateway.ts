@@ -92,6 +92,7 @@ export async function openGateway(
       observer: {
         answered: (...answer) => observe((observer) => observer.answered(...answer)),
         served: (entry, traceparent) => observe((observer) => observer.served(entry, traceparent)),
+        failedEarly: (entry, traceparent) => observe((observer) => observer.failedEarly?.(entry, traceparent)),
         uploaded: (entry) => observe((observer) => observer.uploaded(entry)),
       },
       overflow,
@@ -172,6 +173,7 @@ export function createGatewayObserver({
         traceparent,
       });
     },
+    failedEarly: (entry, traceparent) => fetchLog?.fetchEnded({ ...entry, via: 'gateway', isOk: false, traceparent }),
     uploaded(entry) {
       logger.info('image uploaded', { audit: true, ...entry });
       metrics.count('quarry_gateway_uploads_total', 1, { seeded: entry.seeded, status: String(entry.status) });

@@ -194,6 +194,8 @@ export interface GatewayObserver {
   answered(route: string, status: number, durationMs: number): void;
   /** Once for each request for an image's data that Glance allowed. `traceparent` is the header of the request. */
   served(entry: AuditEntry, traceparent?: string): void;
+  /** A download failed before its body began, here or with a 5xx of Glance. Unlike after a cut, Nova may try again. */
+  failedEarly?(entry: Pick<AuditEntry, 'image' | 'durationMs' | 'reason' | 'message'>, traceparent?: string): void;
   /** An upload has ended: whether Glance took it, and whether it was seeded here. */
   uploaded(entry: {
     readonly image: string;

@@ -171,6 +171,10 @@ describe('an image that Quarry knows', () => {
     await glance.close();
     const answer = await ask(gateway.url, FILE);
     expect(answer.status).toBe(503);
+    expect(gateway.served).toEqual([]);
+    expect(gateway.failedEarly).toMatchObject([
+      { reason: 'GATEWAY_GLANCE_UNREACHABLE', message: expect.stringContaining('connection refused') },
+    ]);
     expect(answer.headers['content-type']).toMatch(/^text\/plain/);
   });
 

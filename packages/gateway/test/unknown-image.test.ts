@@ -134,6 +134,9 @@ describe('an image that nobody knows', () => {
     const answer = await ask(gateway.url, FILE);
     expect(`${answer.status} ${answer.statusMessage} ${answer.headers['content-type']}`).toBe(`${status} ${type}`);
     expect(answer.body.toString()).toBe(body);
+    expect(gateway.failedEarly).toMatchObject(
+      answer.status < 500 ? [] : [{ message: `Glance answered HTTP ${answer.status}` }],
+    );
     expect(gateway.images.origin.held).toBe(0);
     expect(gateway.served).toEqual([]);
   });

@@ -22,3 +22,11 @@ test('a download that was cut is recorded with the message of its error', () => 
 test('the empty answer for a prepared disk is not recorded as a download of 0 bytes', () => {
   expect(recorded({ served: 'prepared' })).toEqual([]);
 });
+
+test('a download that failed before its first byte is recorded', () => {
+  const ends: FetchEnd[] = [];
+  const fetchLog = { fetchBegan() {}, fetchEnded: (end: FetchEnd) => void ends.push(end) };
+  const entry = { image: 'image', durationMs: 5, reason: 'GATEWAY_STALLED', message: 'Glance stopped answering' };
+  createGatewayObserver({ metrics: createMetrics(), logger: silentLogger, fetchLog }).failedEarly?.(entry);
+  expect(ends).toEqual([{ ...entry, via: 'gateway', isOk: false }]);
+});

@@ -37,6 +37,7 @@ export class FileRequest {
     reason: undefined as string | undefined,
     message: undefined as string | undefined,
   };
+  #isAllowed = false;
   #seeded: SeededDownload | undefined;
 
   constructor(deps: HandlerDeps, exchange: Exchange) {
@@ -82,6 +83,7 @@ export class FileRequest {
     this.#deps.upstream.discardAnswer(probe);
     if (verdict.kind === 'pass') return this.#passOn(verdict.reason);
     this.#exchange.accept();
+    this.#isAllowed = true;
     return { ...read, requestId: probe.header('x-openstack-request-id') };
   }
 
@@ -211,10 +213,11 @@ export class FileRequest {
     return this.#deps.clock.now() - this.#exchange.startedAtMs;
   }
 
-  /** Reports only downloads that Glance allowed: a refusal is in Glance's own log. */
+  /** Does not report downloads that Glance refused: they are in Glance's own log. */
   #report(): void {
     const { response, caller, client, route } = this.#exchange;
-    if (!response.headersSent || (response.statusCode !== 200 && response.statusCode !== 206)) return;
+    if (!response.headersSent || response.statusCode >= 500) return this.#reportEarlyFailure();
+    if (response.statusCode !== 200 && response.statusCode !== 206) return;
     const sum = sumBySource(this.#sources);
     const entry = {
       requestId: caller.headers['x-openstack-request-id'],
@@ -228,5 +231,16 @@ export class FileRequest {
       durationMs: this.#elapsedMs(),
     };
     this.#deps.observer.served(entry, caller.headers.traceparent);
+  }
+
+  #reportEarlyFailure(): void {
+    const { response, caller, route, signal } = this.#exchange;
+    // Otherwise a client without a token could fill the list of downloads by closing its connections.
+    if (signal.aborted && !this.#isAllowed) return;
+    const { reason, message } = response.headersSent
+      ? { reason: 'GATEWAY_GLANCE_UNREACHABLE', message: `Glance answered HTTP ${response.statusCode}` }
+      : this.#audit;
+    const entry = { image: route.image ?? 'unknown', durationMs: this.#elapsedMs(), reason, message };
+    this.#deps.observer.failedEarly?.(entry, caller.headers.traceparent);
   }
 }

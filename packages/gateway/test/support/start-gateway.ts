@@ -16,6 +16,7 @@ export interface TestGateway {
   readonly url: string;
   readonly port: number;
   readonly images: MemoryImages;
+  readonly failedEarly: Partial<AuditEntry>[];
   readonly served: AuditEntry[];
   readonly answered: { readonly route: string; readonly status: number }[];
   /** All that was logged, as text. */
@@ -32,11 +33,13 @@ export async function startGateway(
   }: { readonly clock?: Clock; readonly preparedDisks?: PreparedDisks } & Partial<GatewayOptions> = {},
 ): Promise<TestGateway> {
   const images = createMemoryImages();
+  const failedEarly: Partial<AuditEntry>[] = [];
   const served: AuditEntry[] = [];
   const answered: { route: string; status: number }[] = [];
   const log: string[] = [];
   const observer: GatewayObserver = {
     answered: (route, status) => void answered.push({ route, status }),
+    failedEarly: (entry) => void failedEarly.push(entry),
     served: (entry) => void served.push(entry),
     uploaded: () => {},
   };
@@ -55,6 +58,7 @@ export async function startGateway(
     url: `http://127.0.0.1:${port}`,
     port,
     images,
+    failedEarly,
     served,
     answered,
     log,
