@@ -27,7 +27,7 @@ export interface ClientConnections {
 }
 
 export function createClientConnections(maxConnections: number): ClientConnections {
-  /** The one that has not begun or ended a request for the longest time comes first. */
+  /** Sorted by the last start or end of a request, oldest first. */
   const connections = new Map<Socket, Connection>();
   const close = (socket: Socket): void => {
     connections.delete(socket);
@@ -93,7 +93,7 @@ export function createServer(numbers: GatewayNumbers, onRequest: http.RequestLis
     headersTimeout: numbers.idleConnectionMs,
     connectionsCheckingInterval: numbers.idleConnectionMs,
     noDelay: true,
-    // Notices clients that are gone without a word.
+    // Detects clients that vanish without closing the connection.
     keepAlive: true,
     keepAliveInitialDelay: numbers.stallMs,
     // Glance decides whether a request needs a Host header.
@@ -117,7 +117,7 @@ const REFUSALS: Readonly<Record<string, string>> = {
  * so nothing of it is logged.
  */
 function refuse(error: Error, socket: Socket & { readonly _httpMessage?: ServerResponse | null }): void {
-  // Within an answer another one would look like its body.
+  // During a response, a second response would look like a part of its body.
   if (!socket.writable || socket._httpMessage) return void socket.destroy();
   const status = REFUSALS[errorCode(error) ?? ''] ?? '400 Bad Request';
   socket.end(`HTTP/1.1 ${status}\r\nContent-Type: text/plain\r\nContent-Length: 0\r\nConnection: close\r\n\r\n`);

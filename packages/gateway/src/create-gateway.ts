@@ -122,7 +122,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       if (graceMs <= 0) cut();
       await Promise.allSettled(running.values());
       stopListening((isInherited) => !isInherited);
-      if (isCut) cut(); // also what came meanwhile
+      if (isCut) cut(); // also the requests that arrived meanwhile
       await Promise.allSettled(running.values());
       cancel();
       for (const server of servers.keys()) server.closeAllConnections();
@@ -165,6 +165,6 @@ const REPEATABLE = new Set(['GET', 'HEAD', 'OPTIONS', 'DELETE']);
  */
 function failureStatus(method: string, error: unknown): number {
   if (REPEATABLE.has(method)) return 503;
-  // Nothing was sent of the others where the connection was not made.
+  // Other requests may be repeated only if the connection was never made.
   return method !== 'PUT' && isCodedError(error) && error.canRetry ? 503 : 502;
 }

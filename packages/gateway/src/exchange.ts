@@ -80,7 +80,7 @@ export function downloadKey({ request, route }: Exchange): string | undefined {
   return typeof requestId === 'string' ? `${requestId} ${route.image}` : undefined;
 }
 
-/** What a request asks for, as far as the gateway takes a part in it. Everything else is `other` and passes through. */
+/** The kinds of request that the gateway handles. All others are `other` and are passed on to Glance. */
 export type Route =
   | { readonly kind: 'show' | 'file-get' | 'file-put' | 'delete'; readonly image: ImageRef }
   | { readonly kind: 'other'; readonly image?: undefined };
@@ -93,7 +93,7 @@ const OTHER: Route = { kind: 'other' };
  */
 const IMAGE_PATH = /^\/v2\/images\/([0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})(\/file)?(?:\?[^#]*)?$/;
 
-/** @param target the request line's, as it came */
+/** @param target path and query of the request line, unchanged */
 export function route(method: string, target: string): Route {
   const match = IMAGE_PATH.exec(target);
   if (match?.[1] === undefined) return OTHER;

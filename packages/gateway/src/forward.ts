@@ -88,10 +88,10 @@ export async function forwardDeletion(deps: HandlerDeps, exchange: Exchange): Pr
   if (answer.status === 204 && exchange.route.image) deps.preparedDisks?.()?.deleted(exchange.route.image);
   const forgotten = answer.status === 204 && image ? forget(deps, image) : undefined;
   await relayAnswer(deps, exchange, answer);
-  await Promise.race([forgotten, aborted(exchange.signal)]); // a gateway that closes waits for it, not for ever
+  await Promise.race([forgotten, aborted(exchange.signal)]); // a closing gateway waits only for its grace time
 }
 
-/** Never rejects: an image that is not forgotten is found out when it is used next, and ends with its time to live. */
+/** Never rejects. After a failure, the deletion is noticed at the next use of the image, or the image expires. */
 async function forget({ images, logger }: HandlerDeps, image: GlanceImage): Promise<void> {
   try {
     await images.forget(image);

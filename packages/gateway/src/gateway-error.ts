@@ -28,7 +28,7 @@ export type GatewayErrorCode =
   /** The gateway was closed. */
   | 'GATEWAY_CLOSED';
 
-/** What the gateway fails with. Never holds a token. */
+/** All errors of the gateway. They never contain a token. */
 export class GatewayError extends CodedError<GatewayErrorCode> {}
 
 export function clientGone(): GatewayError {

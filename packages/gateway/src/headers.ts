@@ -12,7 +12,7 @@ const HOP_BY_HOP = new Set([
   'upgrade',
 ]);
 
-/** A `Connection` header that names these would change what the message is. */
+/** These headers are kept even if `Connection` lists them, because the message would change without them. */
 const NEVER_NAMED = new Set(['content-length', 'host']);
 
 /** Removes hop-by-hop headers, and those in `without` (lower case). */
@@ -27,7 +27,7 @@ export function endToEndHeaders(rawHeaders: RawHeaders, without: readonly string
   return kept;
 }
 
-/** A header's value; of one that came more than once, the first. */
+/** Returns the first value of a header. `name` in lower case. */
 export function findHeader(rawHeaders: RawHeaders, name: string): string | undefined {
   for (let i = 0; i + 1 < rawHeaders.length; i += 2) {
     if ((rawHeaders[i] as string).toLowerCase() === name) return rawHeaders[i + 1];

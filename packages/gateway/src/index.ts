@@ -1,6 +1,10 @@
 /**
  * gateway: Glance's image API for Nova on this host. Requests are passed on to Glance. Downloads are served from
  * chunks, uploads are stored as they pass, and images deleted in Glance are forgotten. Uses only ports.
+ * - create-gateway.ts routes each request; forward.ts passes it on.
+ * - read/ answers downloads. Start at serve-file.ts.
+ * - upload/ handles uploads. Start at take-upload.ts.
+ * - glance/ is the HTTP client for Glance.
  */
 export { createGateway, type Gateway, type GatewayOptions, type ListenAt } from './create-gateway.ts';
 export type { GatewayDeps } from './exchange.ts';

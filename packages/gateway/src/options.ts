@@ -45,9 +45,9 @@ export const gatewayDefaults = {
   returnMs: 5_000,
   /** How long a download lasts before the gateway finds out when its token expires. Most have ended by then. */
   holdAfterMs: 2_000,
-  /** How long before a token expires Glance is asked for the data, so that its answer can be used afterwards. */
+  /** Time before a token expires at which the data is requested from Glance. See HeldAnswer. */
   holdBeforeMs: 60_000,
-  /** How often something is read of such an answer, so that no proxy takes its connection for dead. */
+  /** Interval of small reads from a held answer (see HeldAnswer), so that proxies keep its connection open. */
   holdReadMs: 20_000,
   /** Smaller images pass through: the two questions that authorise a read cost Glance more than their data. */
   minImageBytes: 1_048_576,
@@ -81,7 +81,7 @@ export const gatewayDefaults = {
   publishBytes: 134_217_728,
   /** How long a slow client may delay a read of Glance for which other hosts wait, in addition to `clientShare`. */
   clientGraceMs: 2_000,
-  /** Part of the time of such a read that the client may delay it. */
+  /** Fraction of the time for which a slow client may delay a read of Glance that other hosts wait for. */
   clientShare: 0.2,
   /** How long a spooled upload is tried again where Glance cannot be reached, breaks off, or answers 503. */
   spoolRetryMs: 600_000,
@@ -111,7 +111,7 @@ export const gatewayDefaults = {
   idleConnectionMs: 75_000,
   /** How long a connection to Glance is kept open between two requests. */
   idleUpstreamMs: 5_000,
-  /** What Node reads at a time, and keeps of a client that does not read, per connection. */
+  /** Size of the read buffer and of the write buffer of each connection. */
   socketBufferBytes: 1_048_576,
 };
 

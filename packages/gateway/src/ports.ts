@@ -14,15 +14,15 @@ export interface PendingImage {
   readonly ref: ImageRef;
   /** `public`, or the owner's project. */
   readonly domain: Domain;
-  /** What `base_image_ref` names: most of a snapshot is in it. */
+  /** The property `base_image_ref`. That image has most of the data of a snapshot. */
   readonly baseImage: ImageRef | undefined;
-  /** What `instance_uuid` names: earlier snapshots of the same instance share most of their chunks. */
+  /** The property `instance_uuid`. Snapshots of the same instance share most of their chunks. */
   readonly instance: string | undefined;
 }
 
 /** An image as Glance has just shown it to this caller. Hash and size identify its content; the id does not. */
 export interface GlanceImage extends PendingImage {
-  /** What people call it, and have tagged it with; the reference where it has no name. */
+  /** The name in Glance, or the id if the image has no name. */
   readonly name: string;
   readonly tags: readonly string[];
   readonly imageBytes: number;
@@ -58,13 +58,13 @@ export interface OpenedImage {
   recycle?(bytes: Uint8Array): void;
 }
 
-/** What is seen of an image that passes by. */
+/** Size and hash of the data that was ingested. */
 export interface SeenImage {
   readonly imageBytes: number;
   readonly hash: ImageHash;
 }
 
-/** Room for one read of Glance beside those of the swarm, under the budget of the whole cluster. */
+/** Permission for one read from Glance, within the origin budget of the cluster. */
 export interface OriginRead {
   /** Resolves when this number of bytes may be read over the store's link. */
   take(bytes: number, waiting: { readonly signal: AbortSignal }): Promise<void>;
@@ -102,9 +102,9 @@ export interface ImageService {
     image: PendingImage,
     bytes: AsyncIterable<Uint8Array>,
     options: {
-      /** What Glance has, if the bytes come from there; undefined for an upload. */
+      /** The image in Glance, for a download. Undefined for an upload. */
       readonly stored?: GlanceImage | undefined;
-      /** Glance's algorithm where it is known, or what it usually is (sha512). */
+      /** Glance's hash algorithm if it is known, otherwise sha512. */
       readonly algorithm: ImageHash['algorithm'];
       readonly confirm: (seen: SeenImage) => Promise<void>;
       readonly signal: AbortSignal;
@@ -156,16 +156,16 @@ export interface ReadableImage {
 export type Served =
   /** From chunks of this host and its peers. */
   | 'quarry'
-  /** By Glance, its bytes passed on. */
+  /** With data from Glance. */
   | 'passed'
   /** With an empty body: the disk of the instance is in place. */
   | 'prepared'
   /** The download began and then failed. */
   | 'cut';
 
-/** One line of the audit: Glance no longer sees these reads. Holds no token, nor anything made from one. */
+/** One line of the audit log, which is needed because Glance does not see these reads. Contains nothing of a token. */
 export interface AuditEntry {
-  /** `x-openstack-request-id` of the asker: Nova's own log has it too. */
+  /** The header `x-openstack-request-id`, which is also in Nova's log. */
   readonly requestId: string | undefined;
   /** Address and port of the connection. */
   readonly client: string;
@@ -175,12 +175,12 @@ export interface AuditEntry {
   readonly method: string;
   readonly status: number;
   readonly served: Served;
-  /** What was sent as the body. */
+  /** Bytes of the body that were sent. */
   readonly sentBytes: number;
   readonly bytesBySource: BytesBySource;
   readonly firstByteMs: number | undefined;
   readonly durationMs: number;
-  /** How long the client took no more of it; undefined where Glance's answer was passed on. */
+  /** Time spent waiting for the client to read. Not measured if Glance's answer was passed on unchanged. */
   readonly readerMs?: number | undefined;
   /** Why it was passed on, or cut: an error's code. */
   readonly reason: string | undefined;

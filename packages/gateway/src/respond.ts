@@ -7,7 +7,7 @@ import { endToEndHeaders } from './headers.ts';
 /** Status line and headers of an answer, as Glance sent them. */
 export function writeHeadOf(response: ServerResponse, answer: UpstreamAnswer): void {
   const headers = endToEndHeaders(answer.rawHeaders);
-  // Without it Nova fails on the header, not on the error, and does not try again.
+  // If an error has no Content-Type, Nova fails on the missing header and does not try again.
   if (answer.status >= 400 && answer.header('content-type') === undefined) headers.push('Content-Type', 'text/plain');
   writeHead(response, answer.status, answer.statusMessage, headers);
 }

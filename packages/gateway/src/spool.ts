@@ -6,7 +6,10 @@ import { GatewayError } from './gateway-error.ts';
 
 /** Where uploads are kept until Glance has taken them. */
 export interface Spool {
-  /** A place for one upload. @throws GatewayError GATEWAY_NO_SPOOL where `expectedBytes`, if it is known, do not fit */
+  /**
+   * Creates the file for one upload.
+   * @throws GatewayError GATEWAY_NO_SPOOL if there is no space for `expectedBytes`
+   */
   create(expectedBytes: number | undefined): Promise<SpoolFile>;
   /** Disk space of the files that are open now. */
   readonly usedBytes: number;
@@ -19,27 +22,26 @@ export interface Spool {
 export interface SpoolFile {
   readonly writtenBytes: number;
   /**
-   * Not before the last one has resolved.
-   * @throws GatewayError GATEWAY_NO_SPOOL where there is no more room, or the disk fails. What was written before
-   * stays, and can be read.
+   * Appends data. Calls must not overlap.
+   * @throws GatewayError GATEWAY_NO_SPOOL if the disk is full or fails. Earlier data can still be read.
    */
   append(buffers: readonly Uint8Array[]): Promise<void>;
-  /** All is written. */
+  /** Marks the file as complete, so that readers end after its last byte. */
   end(): void;
-  /** Nothing more comes, and what is there is not all: readers reject with `reason`. */
+  /** Marks the file as incomplete. Readers reject with `reason`. */
   fail(reason: unknown): void;
   /** Reads from the first byte, and waits for data that is not written yet. Several readers may run at once. */
   read(): AsyncGenerator<Uint8Array, void, undefined>;
-  /** Gives the room back as soon as no reader is in the middle of a read. Readers that are not through reject. */
+  /** Waits for running reads, then frees the disk space. Unfinished readers reject. */
   release(): Promise<void>;
 }
 
 export interface SpoolOptions {
-  /** Made if it is missing, for this user alone. */
+  /** Created with mode 0700 if it is missing. */
   readonly directory: string;
   /** Maximum disk space of all uploads together. */
   readonly maxBytes: number;
-  /** What is left free on the file system. */
+  /** Space that must stay free on the file system. */
   readonly reserveBytes: number;
 }
 
@@ -49,8 +51,8 @@ const CLAIM_BYTES = 16 * 2 ** 20;
 const FILE_NAME = /^upload-\d+-\d+\.spool$/;
 
 /**
- * Opens the directory and removes files of a process that was killed while it opened them. @throws GatewayError
- * GATEWAY_NO_SPOOL if the directory cannot be used
+ * Opens the directory and removes files that a killed process left behind.
+ * @throws GatewayError GATEWAY_NO_SPOOL if the directory cannot be used
  */
 export async function openSpool(
   { logger }: { readonly logger: Logger },
@@ -70,7 +72,7 @@ export async function openSpool(
   }
 
   const claim = async (bytes: number): Promise<void> => {
-    usedBytes += bytes; // before the wait, or two take the same room
+    usedBytes += bytes; // before the await, so that two uploads cannot reserve the same space
     try {
       if (usedBytes > maxBytes) {
         throw noSpool(
@@ -80,7 +82,7 @@ export async function openSpool(
       const { bavail, bsize } = await statfs(directory).catch((cause: unknown) => {
         throw noSpool(`cannot read the free space of ${directory} (${errorCode(cause)})`, cause);
       });
-      const promisedBytes = usedBytes - writtenBytes; // to all of them; not on the disk yet
+      const promisedBytes = usedBytes - writtenBytes; // reserved by all uploads, but not written yet
       if (bavail * bsize - promisedBytes < reserveBytes) {
         const message = `${directory} has ${formatBytes(bavail * bsize)} free, but other uploads need ${formatBytes(promisedBytes)}, and ${formatBytes(reserveBytes)} are reserved. Free some space`;
         throw noSpool(message);

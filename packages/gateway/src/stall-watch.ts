@@ -1,15 +1,15 @@
 import type { Clock } from '@quarry/runtime';
 
 /**
- * Notices when an awaited source sends nothing for too long. It costs a look at the clock for each event, and one timer
- * for each `limitMs`.
+ * Detects that a source sends nothing for too long. Cheap enough for every block: an event only reads the clock, and a
+ * timer is set at most once per `limitMs`.
  */
 export interface StallWatch {
-  /** Something is awaited from now on; it goes on being awaited where it already was. */
+  /** Starts the timeout, unless it is already running. */
   await(): void;
-  /** Something came; more is awaited. */
+  /** Restarts the timeout, because data has arrived. */
   moved(): void;
-  /** Stops the watch while another side is the slow one. */
+  /** Stops the timeout while the caller does not wait for the source. */
   rest(): void;
   /** Ends the watch. */
   close(): void;

@@ -25,9 +25,9 @@ export interface TeeOptions {
   readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
 }
 
-/** Memory that a buffer takes beside its bytes: a sender may cut them as small as it likes. */
+/** Overhead that is counted for each buffer, because a sender can make its buffers very small. */
 const BUFFER_COST_BYTES = 1024;
-/** Factor on `maxAheadBytes` while the file is written: the memory for what is on its way there. */
+/** Once the file is in use, the memory limit is this multiple of `maxAheadBytes`. */
 const MAX_UNSAVED = 4;
 
 export class Tee {
@@ -42,7 +42,7 @@ export class Tee {
   readonly #options: TeeOptions;
   /** In memory for the second reader. */
   #queue: Uint8Array[] = [];
-  /** What follows `queue`, on its way into the file. */
+  /** Buffers that come after `queue` and wait to be written to the file. */
   #unsaved: Uint8Array[] = [];
   #aheadBytes = 0;
   #file: Promise<SpoolFile> | undefined;
@@ -190,11 +190,12 @@ export class Tee {
  */
 export function freeBuffer({ buffer, byteOffset, byteLength }: Uint8Array): void {
   if (!(buffer instanceof ArrayBuffer)) return;
-  const isBlock = byteOffset === BLOCK_OFFSET_BYTES && byteOffset + byteLength === buffer.byteLength; // see allocateBlock
+  // A buffer of allocateBlock begins at an offset, but shares its memory with no other.
+  const isBlock = byteOffset === BLOCK_OFFSET_BYTES && byteOffset + byteLength === buffer.byteLength;
   if (isBlock || buffer.byteLength === byteLength) buffer.transfer(0);
 }
 
-/** Tells work that can wait whether this host has CPU time to spare. */
+/** Reports whether this host has CPU time for background work. */
 export interface HostLoad {
   /** Resolves at once if the host was not busy lately, else after the next measurement. */
   isBusy(): Promise<boolean>;
@@ -207,7 +208,7 @@ const MIN_IDLE_CORES = 0.5;
 /** The idle part of the CPU time between two contents of /proc/stat, from 0 to 1. */
 export function idleShare(before: string, after: string): number {
   const [then, now] = [before, after].map((stat) => /^cpu +([\d ]+)/.exec(stat)?.[1]?.split(' ').map(Number) ?? []);
-  const spent = (now ?? []).slice(0, 8).map((ticks, i) => ticks - (then?.[i] ?? 0)); // what follows is counted twice
+  const spent = (now ?? []).slice(0, 8).map((ticks, i) => ticks - (then?.[i] ?? 0)); // later columns repeat these
   const total = spent.reduce((sum, ticks) => sum + ticks, 0);
   return total > 0 ? ((spent[3] ?? 0) + (spent[4] ?? 0)) / total : 1;
 }

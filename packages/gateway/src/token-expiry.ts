@@ -5,9 +5,8 @@ import type { GlanceDeps, Upstream, UpstreamAnswer } from './glance/upstream.ts'
 import { findHeader, type RawHeaders } from './headers.ts';
 
 /**
- * Glance checks a token only when a request begins. A download that Quarry serves, or that waits for its turn at
- * Glance, may need Glance later than that. So shortly before the caller's token expires the client's request is sent
- * to Glance, and its answer is kept without reading it, as a client of Glance alone would have it.
+ * Glance checks a token only when a request begins, but a long download may need Glance after its token has expired. So
+ * the client's request is sent to Glance shortly before that, and the answer is kept open without reading it.
  */
 export interface HeldAnswer {
   /**
@@ -36,7 +35,7 @@ export function holdAnswer(deps: HandlerDeps, exchange: Exchange, download: Held
   const taking = new AbortController();
   let readBytes = 0;
 
-  /** Reads a little of what the client has already. */
+  /** Keeps the connection open by reading and dropping bytes that the client already has. */
   const keepAlive = async ({ body }: UpstreamAnswer): Promise<void> => {
     const waiting = { signal: AbortSignal.any([signal, taking.signal]) };
     while (!body.destroyed) {
@@ -57,7 +56,7 @@ export function holdAnswer(deps: HandlerDeps, exchange: Exchange, download: Held
     const answer = await asking;
     if (answer) await keepAlive(answer);
   };
-  hold().catch(() => {}); // then Glance is asked with what the token is worth
+  hold().catch(() => {}); // without a held answer, the download can still try its token later
 
   return {
     async take(offset) {

@@ -167,7 +167,7 @@ describe('a download from Quarry that has begun', () => {
   });
 
   describe('and goes on from Glance', () => {
-    /** Quarry fails at 131072; Glance gives 64 KiB of the rest and waits for the test. Resolves when the client has those. */
+    /** Quarry fails at 131072. Glance sends 64 KiB more, then waits. Resolves when the client has received them. */
     async function startDetour(clock: ReturnType<typeof createVirtualClock>): Promise<{
       readonly gateway: TestGateway;
       readonly answered: ReturnType<typeof ask>;

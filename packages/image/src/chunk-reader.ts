@@ -34,7 +34,7 @@ import type { CopyPart } from './threads/copy-chunks.ts';
 /** Chunks of a part that cannot be used as they are. */
 interface Problem {
   readonly kind: 'bad' | 'absent';
-  /** Empty if what was absent has arrived in the meantime. */
+  /** Empty if the missing chunks have arrived meanwhile. */
   readonly chunks: readonly number[];
 }
 
@@ -57,7 +57,7 @@ export interface ChunkReader {
   readonly healedChunks: number;
 }
 
-/** `manifest`: the whole image is read, so whatever is absent of a pack is fetched with its first absent chunk. */
+/** Set `manifest` if the whole image is read. Then all missing chunks of a pack are fetched together. */
 export function createChunkReader(
   deps: ChunkReaderDeps,
   options: { readonly signal?: AbortSignal | undefined; readonly manifest?: Manifest } = {},
@@ -135,7 +135,7 @@ function addNeeds(chunks: ChunkSet, { extents, packs }: Manifest, pack: PackId):
       addRun(chunks, extents.firstChunks[i] ?? 0, extents.chunkCounts[i] ?? 0);
 }
 
-/** Hashes each chunk of `bytes`; the numbers of those that do not have their digest. */
+/** Returns the numbers of the chunks in `bytes` that do not match their digests. */
 function badChunks(part: StepPart, bytes: Uint8Array): number[] {
   const { descriptor, firstChunk, count } = part;
   const bad: number[] = [];

@@ -54,7 +54,7 @@ export function storeFailure(doing: string, cause: unknown, signal: AbortSignal 
       },
     );
   }
-  if (!isCodedError(cause) && code === undefined) return cause; // a fault of ours: keep its stack
+  if (!isCodedError(cause) && code === undefined) return cause; // a bug: keep its stack
   return new ImageError('IMAGE_STORE_FAILED', `the store failed while ${doing}: ${messageOf(cause)}`, {
     cause,
     details: { storeCode: code },

@@ -1,4 +1,4 @@
-// Questions to a manifest: which packs and chunks a range needs, and where each chunk lies in the image.
+// Finds which packs and chunks a range needs, and where each chunk lies in the image.
 import { addRun, chunkNeeds, createChunkSet, hasChunk } from '@quarry/content';
 import type { ChunkSet, Manifest, PackDescriptor, PackId, PackPlaces, PackStore } from '@quarry/content';
 import { ImageError } from './image-error.ts';

@@ -101,12 +101,12 @@ export async function* imageSteps(
   if (length > 0) yield takeStep();
 }
 
-/** From the first chunk of a piece to its last, or to the one before `end`. */
+/** Size of the piece that begins at `chunk`, counting only chunks before `end`. */
 function pieceBytes({ chunkCount, chunksPerPiece, offsets }: PackDescriptor, chunk: number, end: number): number {
   return (offsets[Math.min(chunk + chunksPerPiece, end, chunkCount)] ?? 0) - (offsets[chunk] ?? 0);
 }
 
-/** A chunk that goes on from the last part makes it longer. */
+/** Adds a chunk. Extends the last part if the chunk follows it in the same pack. */
 function addToParts(parts: StepPart[], part: StepPart): void {
   const last = parts.at(-1);
   if (last && last.descriptor === part.descriptor && last.firstChunk + last.count === part.firstChunk) {

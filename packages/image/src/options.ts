@@ -24,11 +24,11 @@ export const imageDefaults = {
    * Work that the calling thread does before it starts another thread. Starting one takes as long as hashing 100 MB.
    */
   threadsFromBytes: (32 * MIB) as number,
-  /** The same for data that is only read, which costs less. */
+  /** Like `threadsFromBytes`, for data that is only read, which costs less. */
   threadsFromReadBytes: (48 * MIB) as number,
   /** Data that arrives more slowly than this needs no other thread. */
   threadsFromBytesPerSecond: (16 * MIB) as number,
-  /** How long threads that several operations share are kept with nothing to do: each takes some 15 MB. */
+  /** Idle time after which a shared thread ends. Each takes about 15 MB. */
   threadIdleMs: 60_000,
   /**
    * Bytes per write, and maximum number of writes under way. From 512 KiB on the kernel allocates folios so large that
@@ -67,9 +67,9 @@ export const imageDefaults = {
    * peers yet.
    */
   findPatienceMs: 5_000,
-  /** Upper end of the pause between two questions; each is drawn from [half of it, it]. */
+  /** Maximum pause between two requests to peers. Each pause is random, and at least half as long. */
   findPauseMs: 500,
-  /** Packs whose descriptors are asked for, or noted, at once. */
+  /** Maximum number of descriptors that are requested or stored at once. */
   concurrentFinds: 8,
   /**
    * Maximum gap between two wanted ranges that is read and dropped. A separate request costs Glance 18 ms, in which a

@@ -10,13 +10,13 @@ import type {
 import type { Waiting } from '@quarry/runtime';
 
 export interface RemovedImage {
-  /** Records that went. */
+  /** Number of deleted records. */
   readonly records: number;
-  /** Packs that no other image uses: gone, or gone for all but who reads them now. */
+  /** Deleted packs. Current readers can still finish reading them. */
   readonly packs: readonly PackId[];
-  /** What these took in the store. */
+  /** Size of the deleted packs in the store. */
   readonly bytes: number;
-  /** Packs that would have gone as well if they were not pinned. */
+  /** Packs that were kept only because they are pinned. */
   readonly pinnedPacks: readonly PackId[];
 }
 

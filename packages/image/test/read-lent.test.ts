@@ -29,7 +29,7 @@ beforeAll(async () => {
 });
 afterAll(() => compute.close());
 
-/** Reads the image as who gives each buffer back as soon as the next but one is there; how many chunks of it other threads have read. */
+/** Reads the image and recycles each buffer two buffers later. Counts the chunks that other threads have read. */
 async function read(bytes: Uint8Array, compute: Compute, spoil?: (fd: number) => void): Promise<[Buffer, number]> {
   const node = createTestNode();
   const { record } = await ingestBytes(node, bytes, { hash: 'sha256' });

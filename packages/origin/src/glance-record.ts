@@ -32,7 +32,7 @@ export interface GlanceRecord {
   readonly problem: string | undefined;
 }
 
-/** @throws OriginError ORIGIN_BAD_ANSWER where it does not say which image it is a record of */
+/** @throws OriginError ORIGIN_BAD_ANSWER if the record does not identify an image */
 export function parseGlanceRecord(json: unknown): GlanceRecord {
   if (typeof json !== 'object' || json === null) throw notARecord('the record is not an object');
   const record = json as Readonly<Record<string, unknown>>;

@@ -142,7 +142,7 @@ export interface ByteRange {
   readonly isWhole: boolean;
 }
 
-/** @throws TypeError for what is not a range inside of the image */
+/** @throws TypeError if the range is not inside the image */
 export function rangeOf(
   image: OriginImage,
   options: { readonly offset?: number | undefined; readonly length?: number | undefined },

@@ -1,4 +1,4 @@
-// The four implementations under the port's own suite. Glance itself is driven in test/integration/glance-origin.test.ts.
+// Runs the laws of the port on all four origins. test/integration/glance-origin.test.ts uses a real Glance.
 import { rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';

@@ -3,8 +3,8 @@ export interface Waiting {
 }
 
 /**
- * Waits for a callback, or rejects with the signal's reason. `start` registers `resolve`, and returns a function that is
- * called if the signal aborts first. `start` is not called if the signal has aborted already.
+ * Waits for a callback, or rejects with the signal's reason. `start` registers `resolve`, and returns a function that
+ * is called if the signal aborts first. `start` is not called if the signal has aborted already.
  */
 export function abortable<T = void>(
   signal: AbortSignal | undefined,

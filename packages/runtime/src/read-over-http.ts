@@ -26,7 +26,7 @@ export interface DataAnswer {
   readonly rawHeaders: readonly string[];
   /** Exactly `Content-Length` bytes, or an error. Each buffer has memory of its own. */
   readonly body: Readable;
-  /** Takes the memory of a buffer of the body for later data, which empties the buffer. False if it was not taken. */
+  /** Reuses a buffer of the body for later data. If this returns true, the buffer is empty and must not be read. */
   readonly recycle: (bytes: Uint8Array) => boolean;
 }
 
@@ -127,8 +127,8 @@ export function readOverHttp(request: DataRequest): Promise<DataAnswer | undefin
 
     const isOver = (): boolean => !head && missingBytes === 0;
     const onread: OnReadOpts = {
-      // TLS goes on with data that it has received, whatever the callback returns, and an empty buffer would keep it busy
-      // for ever. So data after the end is read and dropped.
+      // TLS delivers the data that it has received, whatever the callback returns, and would loop forever on an empty
+      // buffer. So data after the end is read and dropped.
       buffer: () => (head || isOver() ? block : block.subarray(filled, filled + missingBytes)),
       callback(byteLength, bytes) {
         if (isOver()) return false;
@@ -156,7 +156,7 @@ function connect({ host, port, tls }: DataRequest, onread: OnReadOpts, onConnect
   return connectTls(options, onConnect).setNoDelay(true);
 }
 
-/** Undefined if the body does not simply follow, with the length that one header says. */
+/** Undefined unless the body has exactly one `Content-Length` and no transfer encoding. */
 function parseHead(text: string): (Omit<DataAnswer, 'body' | 'recycle'> & { readonly bodyBytes: number }) | undefined {
   const [first = '', ...lines] = text.split('\r\n');
   const [, status, statusMessage = ''] = STATUS_LINE.exec(first) ?? [];

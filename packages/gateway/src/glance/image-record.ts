@@ -12,7 +12,7 @@ export interface ImageRecord extends Omit<GlanceImage, 'imageBytes' | 'hash'> {
   readonly status: string;
   /** Undefined while there is no data. */
   readonly imageBytes: number | undefined;
-  /** Undefined while there is no data, and where the image has none that we compute. */
+  /** Undefined if the image has no data yet, or no hash with a supported algorithm. */
   readonly hash: ImageHash | undefined;
   /** MD5 in lower-case hex, which Glance repeats as `Content-Md5`. Proves nothing. */
   readonly checksum: string | undefined;
@@ -26,7 +26,7 @@ export interface ShownImage {
 }
 
 /**
- * Asks Glance what an image is, with the headers of a caller's request for it.
+ * Gets the metadata of an image from Glance, with the headers of the caller.
  * @throws GatewayError as Upstream.request, GATEWAY_BAD_ANSWER where a 200 is no record of this image, and the signal's
  * reason
  */
@@ -95,7 +95,7 @@ export function isSameContent(one: GlanceImage, other: GlanceImage): boolean {
   );
 }
 
-/** The image of a record that binds content; undefined where it has no data yet, or no hash that we compute. */
+/** The image of a record. Undefined if it has no data yet, or no hash with a supported algorithm. */
 export function boundImage({ imageBytes, hash, ...image }: ImageRecord): GlanceImage | undefined {
   if (imageBytes === undefined || hash === undefined) return undefined;
   const { ref, name, tags, domain: whose, baseImage, instance, diskFormat, isSigned } = image;

@@ -3,9 +3,9 @@ import type { Socket } from 'node:net';
 import { Readable } from 'node:stream';
 import type { Clock } from '@quarry/runtime';
 
-/** The side that the body waits for. */
+/** Reports whether the server keeps up with a body. */
 export interface BodyProgress {
-  /** The other side does not take more. */
+  /** The server accepts no more data for now. */
   waiting(): void;
   /** The server accepts data again. */
   moving(): void;
@@ -23,7 +23,7 @@ export async function sendBody(
   request: ClientRequest,
   progress: BodyProgress,
 ): Promise<void> {
-  // The request of a client is not ours to destroy: its answer goes the same way back.
+  // The client's request must not be destroyed, because the response needs its connection.
   const bytes = body instanceof Readable ? body.iterator({ destroyOnReturn: false }) : body;
   for await (const chunk of bytes as AsyncIterable<Uint8Array>) {
     if (isGone(request)) break;

@@ -11,14 +11,14 @@ import { createStallWatch } from '../stall-watch.ts';
 import { holdWriteErrors, sendBody } from './send-body.ts';
 import type { UpstreamAnswer, UpstreamRequest } from './upstream.ts';
 
-/** One Glance: where it is, and how long it may take. */
+/** Address and timeouts of a Glance server. */
 export interface GlanceServer {
   readonly address: URL;
   readonly host: string;
   readonly port: number;
   /** Undefined: without encryption. */
   readonly tls: ConnectionOptions | undefined;
-  /** The path of a request there. */
+  /** Adds the path of Glance's base URL to the path of a request. */
   readonly pathOf: (path: string) => string;
   readonly limits: Pick<GatewayNumbers, 'stallMs' | 'acceptMs' | 'answerMs' | 'maxHeaderBytes'>;
   readonly clock: Clock;
@@ -26,7 +26,7 @@ export interface GlanceServer {
   readonly closing: AbortSignal;
 }
 
-/** May be sent again without harm, by us as by the client (RFC 9110, 9.2.1). */
+/** Methods that the gateway or the client may repeat without harm (RFC 9110, 9.2.1). */
 export const SAFE_METHODS: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS']);
 
 /** Without a length these would be sent chunked by Node. */
@@ -135,11 +135,11 @@ export function sendRequest(
     glance.closing.addEventListener('abort', onAbort, { once: true });
 
     sent.on('socket', (socket) => {
-      if (body !== undefined) holdWriteErrors(socket, clock, limits.stallMs); // it is of this request alone
+      if (body !== undefined) holdWriteErrors(socket, clock, limits.stallMs); // no other request uses this socket
       const ready = (): void => {
         isConnected = true;
         watch.close();
-        // Others may take as long as they like to be carried out; only a body that is not accepted is a stall.
+        // Requests that change something may take any time. They stall only if Glance does not accept their body.
         watch = createStallWatch(clock, isSafe ? limits.answerMs : limits.acceptMs, silent);
         if (isSafe) watch.await();
       };

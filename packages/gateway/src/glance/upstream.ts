@@ -14,9 +14,7 @@ export interface UpstreamRequest {
   readonly path: string;
   /** The client's headers. Hop-by-hop headers are not sent. */
   readonly rawHeaders: RawHeaders;
-  /**
-   * Sent with the `Content-Length` among the headers, else chunked. Without one nothing is sent. Never destroyed here.
-   */
+  /** Sent chunked unless the headers have a `Content-Length`. The caller destroys the stream. */
   readonly body?: AsyncIterable<Uint8Array> | Readable | undefined;
   /** Called with each buffer of the body when the system has taken it. */
   readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
@@ -32,7 +30,7 @@ export interface UpstreamAnswer {
   readonly statusMessage: string;
   /** In the order and the case in which they were sent, those of the connection included. */
   readonly rawHeaders: RawHeaders;
-  /** By lower-case name; the first of repeated ones. */
+  /** `name` in lower case. Returns the first value of a repeated header. */
   header(name: string): string | undefined;
   /**
    * Must be read or destroyed. It ends, or fails if the connection broke. It has no time limit of its own: see
@@ -59,13 +57,13 @@ export interface Upstream {
   discardAnswer(answer: UpstreamAnswer): void;
   /** Another server of the same cloud: with the same certificate authorities and limits. It closes with this one. */
   at(url: string): Upstream;
-  /** Breaks off what is under way. */
+  /** Aborts all running requests. */
   close(): void;
 }
 
 export interface UpstreamOptions
   extends Partial<Pick<GatewayNumbers, 'stallMs' | 'acceptMs' | 'answerMs' | 'maxUpstreamRequests'>> {
-  /** Where the real Glance is. A path is put before each request's. */
+  /** Base URL of the real Glance. It may have a path. */
   readonly url: string;
   /** Certificate authorities for Glance, as PEM; default: those that the host trusts. */
   readonly caFile?: string | undefined;
@@ -90,9 +88,9 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
   // Without `Connection: close`: a server that answers in the middle of a body would close with unread data, and the
   // reset that follows can overtake its answer.
   const fresh = new Agent({ ...common, keepAlive: true });
-  fresh.maxFreeSockets = 0; // as an option 0 counts for none given
-  // A place is free again when the answer begins, so a long download does not keep one. Requests with a body take none,
-  // because they wait for their client as well: there is at most one for each client connection.
+  fresh.maxFreeSockets = 0; // the constructor would replace 0 by its default
+  // Limits the requests that wait for the headers of their answer, so a long download does not count. Requests with a
+  // body do not count either: they also wait for their client, and each client connection has at most one.
   const answering = createSemaphore(limits.maxUpstreamRequests);
 
   return {

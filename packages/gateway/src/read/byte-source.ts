@@ -36,7 +36,7 @@ export async function openQuarrySource(
     next: () => iterator.next(),
     end(reason) {
       ending.abort(reason);
-      // A generator that is in the middle of a step takes this as its next one.
+      // A running generator handles this call after its current step.
       void iterator.return?.().then(undefined, () => {});
     },
     bytesBySource: () => opened.bytesBySource(),
@@ -82,8 +82,8 @@ export interface FindOptions {
   /** How long before Quarry is asked for the first time. */
   readonly openAfterMs: number;
   /**
-   * Whether the whole image will be taken in as it comes from Glance: then one host reads it, and the others wait for
-   * what it publishes. Default false.
+   * Whether the whole image will be ingested while it is read from Glance. Then one host reads it, and the others wait
+   * until it is published. Default false.
    */
   readonly willIngest?: boolean;
   /** Called with the reason why Quarry cannot open the image. */
@@ -154,7 +154,7 @@ async function queueForGlance(
     return { kind: 'glance', read: await images.openOriginRead(options) };
   } catch (error) {
     options.signal.throwIfAborted();
-    // The budget is a courtesy to the store; without it a host must still get its image.
+    // The budget only protects Glance from load. If it fails, the host must still get its image.
     const message = messageOf(error);
     logger.error(
       'cannot apply the limit on reads from Glance. Reading the image without it, because Nova cannot wait',
@@ -209,7 +209,7 @@ export function nextBlock(
   });
 }
 
-/** Grows with whatever comes, and while a source has reason to believe that more will. */
+/** A counter that grows while a source receives data or expects more. */
 export function progressOf(source: ByteSource): number {
   const { local, peer, seeder, origin } = source.bytesBySource();
   return local + peer + seeder + origin + (source.moves?.() ?? 0);

@@ -25,7 +25,7 @@ export async function continueFromGlance(
 
   const end = offset + length;
   const headers = endToEndHeaders(rawHeaders, ['accept-encoding', 'content-length', 'content-range', 'range']);
-  headers.push('Accept-Encoding', 'identity'); // what the client has is plain
+  headers.push('Accept-Encoding', 'identity'); // the client has received uncompressed data so far
   const ask = (range: readonly string[]): Promise<UpstreamAnswer> =>
     deps.upstream.request({ method: 'GET', path, rawHeaders: [...headers, ...range], signal, isData: true });
 
@@ -79,7 +79,7 @@ function changed(image: GlanceImage, why: string): GatewayError {
 }
 
 export interface GlanceSourceOptions {
-  /** The budget that it comes under; released with the source. */
+  /** The origin budget for this read. Released when the source ends. */
   readonly read: OriginRead | undefined;
   /** Bytes before the requested range, to be dropped. */
   readonly skipBytes: number;
@@ -88,7 +88,7 @@ export interface GlanceSourceOptions {
   readonly signal: AbortSignal;
 }
 
-/** The body of an answer of Glance, each block as the budget lets it. */
+/** Reads the body of Glance's answer at the speed that the origin budget allows. */
 export function glanceSource(
   answer: UpstreamAnswer,
   { read, skipBytes, length = Infinity, signal }: GlanceSourceOptions,
@@ -99,7 +99,7 @@ export function glanceSource(
   let seenBytes = 0;
   const blocks = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
     for await (const block of body as AsyncIterable<Uint8Array>) {
-      // Also for what is thrown away: it has crossed the store's link.
+      // Skipped bytes count too, because Glance had to send them.
       await read?.take(block.length, waiting);
       const from = skipBytes - seenBytes;
       seenBytes += block.length;

@@ -2,16 +2,16 @@ import { boundImage, PROBE_ALLOWED, type ImageRecord, type ShownImage } from '..
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import type { GlanceImage } from '../ports.ts';
 
-/** What of a request for an image's data decides how it is answered. */
+/** The parts of a download request that decide how it is answered. */
 export interface ReadRequest {
-  /** Repeated ones joined by commas. */
+  /** The `Range` header. Repeated headers are joined by commas. */
   readonly range: string | undefined;
   /** The old spelling of `Range`, which Glance still knows. */
   readonly hasContentRange: boolean;
   readonly hasBody: boolean;
 }
 
-/** Which bytes of an image. */
+/** The requested part of an image. */
 export interface ByteRange {
   readonly offset: number;
   readonly length: number;
@@ -37,7 +37,7 @@ export type ReadStep =
 
 export type AllowedRead = Extract<ReadStep, { readonly kind: 'probe' }>;
 
-/** What becomes of a read, by what Glance showed of the image. Whatever is odd is for Glance to answer. */
+/** Decides from the metadata whether Quarry can serve a download. Unusual cases are passed on to Glance. */
 export function decideRead(request: ReadRequest, shown: ShownImage, minImageBytes: number): ReadStep {
   // Glance itself answers these with 204, 400, 403, 404 or 416.
   const refusal = findRefusal(request, shown, minImageBytes);
@@ -110,7 +110,7 @@ export function isExpected(answer: UpstreamAnswer, { checksum, range }: AllowedR
   );
 }
 
-/** Whether the bytes on the way are others than those of the image. */
+/** Whether the body has a content encoding, such as gzip. */
 export function isEncoded(answer: UpstreamAnswer): boolean {
   return (answer.header('content-encoding') ?? 'identity') !== 'identity';
 }

@@ -168,19 +168,19 @@ async function nextSource(
  * connection; shorter if Glance fails repeatedly. Pure: the time is passed in.
  */
 export interface Patience {
-  /** 0 or less: it is over. */
+  /** Remaining time to wait. At 0 or less, the download must end. */
   leftMs(nowMs: number): number;
-  /** Why the download ends then. */
+  /** The error for a download whose time has run out. */
   over(nowMs: number): GatewayError;
-  /** Glance gave an error, or none of the bytes that it should. */
+  /** Records that Glance failed or sent no data. */
   glanceFailed(error: unknown, nowMs: number): void;
-  /** Data arrived until then, whether or not the client has read it. */
+  /** Records that data arrived until `untilMs`, whether or not the client has read it. */
   gotOn(untilMs: number): void;
   /** Time spent in the queue for Glance does not count as silence. */
   queued(ms: number): void;
 }
 
-/** `cutMs`: for silence; `stallMs`: for failures. */
+/** `cutMs` limits the time without data, and `stallMs` the time in which Glance keeps failing. */
 export function createPatience(
   { cutMs, stallMs }: { readonly cutMs: number; readonly stallMs: number },
   nowMs: number,

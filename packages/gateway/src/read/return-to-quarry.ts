@@ -2,9 +2,9 @@ import type { HandlerDeps } from '../exchange.ts';
 import { checkBlock, nextBlock, openQuarrySource, type ByteSource, type Wanted } from './byte-source.ts';
 
 /**
- * Checks, while a download is read from Glance, whether Quarry can continue it. Hosts often turn to Glance at the same
- * moment and for a short lack only. Without this check they would read the rest of the image over the store's link,
- * although its pieces are on their own disks seconds later.
+ * Checks, while a download is read from Glance, whether Quarry can continue it. A short gap often makes many hosts turn
+ * to Glance at once. Without this check they would read the rest of the image from Glance, although its pieces are on
+ * their own disks seconds later.
  */
 export interface ReturnToQuarry {
   /** Hands over the source and its block at byte `at` of the download. Undefined while Quarry is behind. */
@@ -16,9 +16,9 @@ export interface ReturnToQuarry {
 interface Offer {
   readonly source: ByteSource;
   readonly block: Uint8Array;
-  /** Where it begins in the download. */
+  /** Position of the block in the download. */
   readonly at: number;
-  /** Runs when the download has passed it by. */
+  /** Called when the block was taken or is no longer needed. */
   readonly passed: () => void;
 }
 
@@ -61,10 +61,10 @@ export function createReturnToQuarry(
       try {
         const rest = { ...wanted, offset: wanted.offset + from, length: wanted.length - from };
         source = await openQuarrySource(images, rest, signal);
-        // A body that Glance has begun must not go on with what may turn out to be wrong.
+        // A source that is verified only at its end must not continue a download from Glance.
         if (source && source.isProvenLast !== true) await follow(source, from);
       } catch {
-        signal.throwIfAborted(); // else: Quarry cannot yet
+        signal.throwIfAborted(); // after any other error, Quarry is asked again later
       } finally {
         if (!isTaken) source?.end(new Error('Glance continues'));
       }
@@ -82,7 +82,7 @@ export function createReturnToQuarry(
       passed();
       if (!isAhead) return undefined;
       if (at === begin) return { source, block };
-      const rest = block.slice(at - begin); // a copy: the buffer goes back whole
+      const rest = block.slice(at - begin); // a copy, because the whole block is recycled
       source.recycle?.(block);
       return { source, block: rest };
     },

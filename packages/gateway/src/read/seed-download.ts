@@ -9,7 +9,7 @@ import { downloadBytes, type Download } from './download-bytes.ts';
 export interface SeededDownload {
   /** The same bytes, for the client. */
   readonly bytes: AsyncIterable<Uint8Array>;
-  /** The client has got a buffer. */
+  /** To be called when a buffer was sent to the client. */
   readonly done: (bytes: Uint8Array) => void;
   /** Resolves when the image is published, or nothing of it remains; never rejects. */
   readonly ended: Promise<void>;
@@ -101,9 +101,9 @@ export function leavingSlowClient(
 }
 
 export interface SlowClientOptions {
-  /** How long the client may hold the read up in all, in milliseconds, besides its share. */
+  /** Total time in milliseconds for which the client may delay the read, in addition to `maxHeldShare`. */
   readonly graceMs: number;
-  /** The share of the time since the first byte that the client may hold the read up. */
+  /** Fraction of the time since the first byte for which the client may delay the read. */
   readonly maxHeldShare: number;
   /**
    * Whether other hosts wait for the image that is being read. While none does, the read goes at the client's speed.
@@ -114,8 +114,8 @@ export interface SlowClientOptions {
 }
 
 /**
- * The bytes of an image for the client of the host that reads it for the whole cluster. When the client takes them
- * slowly and other hosts wait, the read goes on without it, and the client gets the rest from elsewhere.
+ * Passes on an image that this host reads for the whole cluster. If the client is slow and other hosts wait, the read
+ * continues without the client, which gets the remaining bytes from `rest`.
  */
 export async function* withoutSlowClient(
   bytes: AsyncIterable<Uint8Array>,
@@ -139,7 +139,7 @@ export async function* withoutSlowClient(
         return;
       }
       isLeft = true;
-      readOn().catch(() => {}); // `rest` finds out what has become of it
+      readOn().catch(() => {}); // after a failure, `rest` finds another source
     };
     let cancel = clock.after(Math.max(0, leftMs), look);
     return () => cancel();

@@ -14,19 +14,19 @@ export interface ClientBody {
   /** Whether all of it was read. */
   readonly isWhole: boolean;
   /**
-   * What has not been read yet. The first call of `next` lets a client that waits for `100 Continue` send.
-   * @throws GatewayError GATEWAY_CLIENT_GONE, GATEWAY_STALLED where nothing came for `idleMs`, or what `stop` was given
+   * Reads the remaining bytes. The first call of `next` sends `100 Continue` if the client waits for it.
+   * @throws GatewayError GATEWAY_CLIENT_GONE, GATEWAY_STALLED after `idleMs` without data, or the reason of `stop`
    */
   read(): AsyncGenerator<Uint8Array, void, undefined>;
   /** Ends a waiting `read`. The rest can be drained, or read by another reader. */
   stop(reason: unknown): void;
   /**
-   * Reads and drops the rest of the body, so that a client that does not look at the answer before its end gets there.
-   * Resolves when the body has ended, the client has left, or it sent nothing for `idleMs`: to whether the connection
-   * can be used again. Does not ask for a body that the client holds back.
+   * Reads and drops the rest of the body, because many clients read the answer only after they have sent everything.
+   * Resolves to true if the connection can be used again, and to false if the client left or sent nothing for `idleMs`.
+   * Does not send `100 Continue`.
    */
   drain(): Promise<boolean>;
-  /** Lets go of the connection, which may have other requests. */
+  /** Stops listening to the connection, which may be used for other requests. */
   close(): void;
 }
 
@@ -106,7 +106,7 @@ export function createClientBody(
       return readBytes;
     },
     get hasBegun() {
-      // Some wait for a second only, and then send all the same.
+      // Some clients wait only a second for `100 Continue`, and then send anyway.
       return !isEmpty && (!waitsToSend || isContinued || readBytes > 0 || request.readableLength > 0);
     },
     get isWhole() {

@@ -8,15 +8,15 @@ import { freeBuffer, Tee } from '../tee.ts';
 import type { ClientBody } from './client-body.ts';
 import type { Seeding } from './seeding.ts';
 
-/** One upload, as both ways of passing it on see it. */
+/** The state of one upload, for streamUpload and spoolUpload. */
 export interface Upload {
   readonly exchange: Exchange;
   readonly client: ClientBody;
   /** The metadata before the upload. Undefined if Glance did not answer. */
   readonly shown: ShownImage | undefined;
-  /** Asks Glance what the image is now, with the client's headers. */
+  /** Gets the current metadata from Glance, with the client's headers. */
   readonly show: (waiting: { readonly signal: AbortSignal }) => Promise<ShownImage>;
-  /** Begins to seed the image from bytes that pass by. Not before the last one has ended. */
+  /** Starts to ingest the upload. An earlier ingest of this upload must have ended. */
   readonly seed: (
     record: ImageRecord,
     bytes: AsyncIterable<Uint8Array>,
@@ -50,13 +50,13 @@ export async function streamUpload(deps: HandlerDeps, upload: Upload, source: Up
 export interface UploadSource {
   /** Called with each buffer that is sent and no longer needed here. */
   readonly onDone?: (bytes: Uint8Array) => void;
-  /** From its beginning, unless it can be read once only. */
+  /** Reads the data. Only a spooled upload can be read more than once. */
   read(): AsyncIterable<Uint8Array>;
   /** Ends a `read` that waits: it rejects with `reason`. */
   stop(reason: unknown): void;
 }
 
-/** Glance's answer, whole. */
+/** Glance's answer with its complete body. */
 export interface PutAnswer {
   readonly answer: UpstreamAnswer;
   readonly body: Buffer;
@@ -135,7 +135,7 @@ export async function putImage(
     }
     const body = await upstream.readAnswer(answer);
     if (source && !hasSent && answer.status < 300) {
-      // It may just be faster than the end of the client's body.
+      // The answer may arrive just before the client's body reports its end.
       await Promise.race([sent.promise, clock.sleep(numbers.continueMs, { signal })]);
       if (!hasSent)
         throw new GatewayError(

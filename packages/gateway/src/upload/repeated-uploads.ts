@@ -39,9 +39,9 @@ export function uploadAnswer(status: number, { hasBegun, canRenewToken }: Upload
 }
 
 export interface UploadMarksOptions {
-  /** Made if it is missing, for this user alone. */
+  /** Created with mode 0700 if it is missing. */
   readonly directory: string;
-  /** How long a beginning is remembered; longer than Nova goes on trying. */
+  /** How long a mark is kept. Must be longer than Nova's retries. */
   readonly keepMs?: number;
 }
 
@@ -77,7 +77,7 @@ export async function openUploadMarks(
     async begin(image, requestId) {
       const name = `${createHash('sha256').update(`${image}\n${requestId}`).digest('hex')}.upload`;
       try {
-        // In the page cache it outlives the process; after a crash of the host Nova is gone as well.
+        // No fsync: the page cache survives this process, and a crash of the host also ends Nova's upload.
         await writeFile(join(directory, name), '', { flag: 'wx', mode: 0o600 });
       } catch (error) {
         if (errorCode(error) === 'EEXIST') return undefined;

@@ -4,20 +4,20 @@ import { GatewayError, messageOf } from '../gateway-error.ts';
 import type { ShownImage } from '../glance/image-record.ts';
 import type { ImageService, PendingImage, SeenImage } from '../ports.ts';
 
-/** How an upload's way into the chunks of this host ended. */
+/** The result of ingesting an upload. */
 export interface SeedingEnd {
   readonly isSeeded: boolean;
-  /** Why not: an error's code. */
+  /** The error code, if the image was not seeded. */
   readonly reason: string | undefined;
 }
 
-/** The ingest of an upload that passes by. Whatever becomes of it, the upload does not suffer. */
+/** The ingest of an upload. Its failure does not affect the upload. */
 export interface Seeding {
   /** Bytes that the ingest has read so far. */
   readBytes(): number;
-  /** Glance has taken the upload: the image is published once Glance shows what was seen. */
+  /** Glance has accepted the upload. The image is published if Glance reports the same size and hash. */
   accept(): void;
-  /** Glance has not taken it, or will not: nothing of it remains. */
+  /** Aborts the ingest and deletes its data. */
   refuse(reason: unknown): void;
   /** Resolves when it is published, or nothing of it remains. */
   readonly ended: Promise<SeedingEnd>;
@@ -44,7 +44,7 @@ export function startSeeding(
     accept = resolve;
     signal.addEventListener('abort', () => reject(signal.reason), { once: true });
   });
-  accepted.catch(() => {}); // it may never get as far as asking
+  accepted.catch(() => {}); // the ingest may fail before it awaits this
 
   const confirm = async (seen: SeenImage): Promise<void> => {
     await accepted;

@@ -10,7 +10,7 @@ import type { Seeding } from './seeding.ts';
 
 type SpoolUploadDeps = HandlerDeps & { readonly spool: Spool };
 
-/** Glance, or who stands before it, is not there for now. */
+/** Statuses with which Glance or its proxy reports a temporary failure. */
 const AWAY = new Set([502, 503, 504]);
 const BROKEN_OFF = new Set([
   'GATEWAY_GLANCE_UNREACHABLE',
@@ -20,10 +20,9 @@ const BROKEN_OFF = new Set([
 ]);
 
 /**
- * Takes the whole of the data first and gives it to Glance then, as often as it takes: a Glance that is restarted in
- * the middle costs Nova nothing. Glance gets it earlier where the caller's token would expire before all is here.
- * What Glance will refuse at once, and what there is no room for, streams as without a spool; so does the rest of
- * what outgrows the room.
+ * Saves the whole upload on disk, then sends it to Glance with retries, so that Nova does not notice a restart of
+ * Glance. Sending starts earlier if the caller's token is about to expire. The upload is streamed instead if Glance
+ * will refuse it, or if the spool runs out of space.
  */
 export async function spoolUpload(deps: SpoolUploadDeps, upload: Upload): Promise<PutAnswer> {
   const { spool, logger } = deps;
@@ -91,7 +90,7 @@ export async function spoolUpload(deps: SpoolUploadDeps, upload: Upload): Promis
   }
 }
 
-/** What is spooled, what found no place there, and what the client has not sent yet. To be read once. */
+/** Joins the spooled data, the block that did not fit, and the rest of the client's body. Can be read once. */
 function joined(
   file: SpoolFile,
   between: Uint8Array,
@@ -108,7 +107,7 @@ function joined(
   };
 }
 
-/** Gives Glance a spooled image, again and again while it is away. */
+/** Sends a spooled image to Glance, and retries while Glance is unavailable. */
 async function deliver(
   deps: SpoolUploadDeps,
   upload: Upload,
@@ -131,7 +130,7 @@ async function deliver(
     let failure: unknown;
     try {
       put = await putImage(deps, exchange, { read: () => file.read(), stop: () => {} });
-      // A try of ours that Glance did take, or has not cleared away yet, is in the way of this one.
+      // A conflict may mean that an earlier attempt succeeded, or that Glance has not cleaned it up yet.
       if (put.answer.status === 409 && attempt > 1) put = await afterConflict(upload, file, put);
       if (put && !AWAY.has(put.answer.status)) return put;
     } catch (error) {

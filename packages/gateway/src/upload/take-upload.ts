@@ -76,7 +76,7 @@ export function createTakeUpload(deps: HandlerDeps): Handler {
   };
 }
 
-/** @throws GatewayError GATEWAY_UPLOAD_CUT where what comes is the rest of a file whose beginning was sent before */
+/** @throws GatewayError GATEWAY_UPLOAD_CUT if the client sends only the rest of an interrupted upload */
 async function markBeginning(
   { uploadMarks, logger }: HandlerDeps,
   { route, request }: Exchange,
@@ -132,13 +132,13 @@ function answerFailure({ response, signal }: Exchange, client: ClientBody, error
   answerError(response, failureStatusOf(client, error), `The upload failed: ${message}`);
 }
 
-/** Never one that makes the client send a file again that it has read up: see uploadAnswer. */
+/** Avoids statuses after which the client would send a partly consumed file again. See uploadAnswer. */
 function failureStatusOf(client: ClientBody, error: unknown): number {
   if (errorCode(error) === 'GATEWAY_STALLED') return 504;
   return !client.hasBegun && isCodedError(error) && error.canRetry ? 503 : 502;
 }
 
-/** Sees the answer out, the rest of the client's body in, and the seeding to its end. */
+/** Waits until the client's body is drained, the answer is sent, and the ingest has ended. */
 async function leave(
   { clock, numbers, logger }: HandlerDeps,
   { request, response, signal, route }: Exchange,

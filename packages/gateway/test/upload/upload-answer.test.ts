@@ -7,7 +7,8 @@ const WAITING = { hasBegun: false, canRenewToken: true };
 
 describe('the answer to an upload', () => {
   test.for([
-    // Glance says, to a client that has begun to send, that and has a service token, and to one that still waits for 100 Continue.
+    // Glance's status; then the status for a client that has begun to send, for such a client with a service token, and
+    // for a client that still waits for 100 Continue.
     [204, 204, 204, 204],
     [301, 502, 502, 301],
     [307, 502, 502, 307],

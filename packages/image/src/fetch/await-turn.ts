@@ -90,7 +90,7 @@ export async function openSharedRead(
     const late = new AbortController();
     const yieldIfAwaited = (): void => {
       if (turn.isAwaited()) late.abort(new Error('the limit on reads from the origin allowed no read for a minute'));
-      else cancel = deps.clock.after(YIELD_MS, yieldIfAwaited); // it keeps its place among those that wait for the budget
+      else cancel = deps.clock.after(YIELD_MS, yieldIfAwaited); // stays in the queue for the budget
     };
     let cancel = deps.clock.after(BUDGET_MS, yieldIfAwaited);
     try {

@@ -33,7 +33,7 @@ export type Refusal =
   | 'bad-signature'
   /** The image has another size or hash now. */
   | 'stale'
-  /** The publisher is not trusted, and there is no hash to hold the image against. */
+  /** The publisher is not trusted, and there is no hash to verify the image with. */
   | 'untrusted';
 
 export interface Choice {

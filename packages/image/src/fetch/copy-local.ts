@@ -40,7 +40,7 @@ export async function copyLocal(
   return failedChunks;
 }
 
-/** Reads a run at once; where that fails because something has been evicted since the plan was made, chunk by chunk. */
+/** Reads adjacent chunks at once. If some were evicted since the plan was made, reads them one by one. */
 async function readRun(
   deps: CopyDeps,
   descriptor: PackDescriptor,
@@ -67,7 +67,7 @@ async function readRun(
   }
 }
 
-/** What was read as a piece; chunks that turn out bad are dropped where they came from and left out. */
+/** Verifies the chunks as one piece. Damaged chunks are left out, and deleted from their source pack. */
 async function verifyCopies(
   deps: CopyDeps,
   descriptor: PackDescriptor,
@@ -106,7 +106,7 @@ async function dropBad(
   });
 }
 
-/** Neighbours here that are neighbours where they come from. */
+/** Groups chunks that are adjacent in both the source pack and the target pack. */
 function runsOf(group: readonly LocalCopy[]): LocalCopy[][] {
   const runs: LocalCopy[][] = [];
   for (const copy of group) {

@@ -20,7 +20,7 @@ export async function getDescriptors(
 ): Promise<ReadonlyMap<PackId, PackDescriptor>> {
   const { store, swarm } = deps;
   const semaphore = createSemaphore(imageDefaults.concurrentFinds);
-  const stop = new AbortController(); // the first that is nowhere ends the search for the others
+  const stop = new AbortController(); // one missing descriptor ends the search for all
   const signal = options.signal ? AbortSignal.any([options.signal, stop.signal]) : stop.signal;
   const getOne = async (pack: PackId): Promise<PackDescriptor> => {
     const here = await store.findPack(pack, { signal });

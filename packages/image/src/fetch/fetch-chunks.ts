@@ -44,7 +44,7 @@ export interface ImageParts {
  */
 export interface ChunkFetchReport {
   readonly wantedBytes: number;
-  /** Here before. */
+  /** Bytes that were in the store before the fetch. */
   readonly presentBytes: number;
   /** `local`: copied from other packs of this host. */
   readonly bytesBySource: BytesBySource;
@@ -57,9 +57,9 @@ export interface ChunkFetchReport {
 
 export interface ChunkFetchProgress {
   readonly wantedBytes: number;
-  /** The part of these bytes that is present now. */
+  /** The part of `wantedBytes` that is in the store now. */
   readonly presentBytes: number;
-  /** What was brought so far. */
+  /** Bytes received so far. */
   readonly bytesBySource: BytesBySource;
 }
 
@@ -154,7 +154,7 @@ export async function fetchChunks(
   return { wantedBytes, presentBytes, bytesBySource, wireBytesBySource, badChunks, duplicateBytes };
 }
 
-/** The wants that are left when everything has been copied that could be. */
+/** Copies chunks from other local packs. Returns the chunks that must still be fetched. */
 async function copyAll(
   deps: ChunkFetchDeps,
   plan: FetchPlan,

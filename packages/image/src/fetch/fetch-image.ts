@@ -55,9 +55,9 @@ export interface FetchImageOptions {
   readonly exceptManifests?: ReadonlySet<ManifestId>;
   /** Domain for an ingest, if the origin names no owner. Undefined: nothing is ingested. */
   readonly ingestInto?: Domain | undefined;
-  /** How new packs are kept where an image has to be ingested; as of ingestImage. Default 'off'. */
+  /** Compression of new packs if the image has to be ingested. Default 'off'. */
   readonly encoding?: 'off' | 'zstd' | undefined;
-  /** The image is for a file on this host: chunks are written where it has them (see `handOverImage`). */
+  /** Whether chunks are written directly to their positions in an image file. See `handOverImage`. */
   readonly isForFile?: boolean | undefined;
   /** How long peers are asked before anything else is tried. Default imageDefaults.findPatienceMs. */
   readonly patienceMs?: number;
@@ -66,7 +66,7 @@ export interface FetchImageOptions {
 export interface FetchImageProgress {
   readonly phase: 'fetching' | 'ingesting';
   readonly wantedBytes: number;
-  /** The part of these bytes that is present now. */
+  /** The part of `wantedBytes` that is in the store now. */
   readonly presentBytes: number;
   /** Bytes received so far. Undefined while the image is ingested. */
   readonly bytesBySource?: ChunkFetchReport['bytesBySource'];

@@ -5,7 +5,7 @@ import { ImageError, messageOf, storeFailure } from '../image-error.ts';
 import { readAhead } from '../ingest/source-blocks.ts';
 import { imageDefaults } from '../options.ts';
 
-/** Chunks of one piece, in ascending order, that have gone by and are not written yet. */
+/** Chunks of one piece, in ascending order, that were read but not written yet. */
 interface Gathering {
   readonly descriptor: PackDescriptor;
   readonly piece: number;
@@ -100,7 +100,7 @@ async function writeVerified(
 }
 
 interface StreamReader {
-  /** Passes over `skipBytes`, then the next `length` bytes in a buffer of their own. */
+  /** Skips `skipBytes`, then returns the next `length` bytes in a new buffer. */
   take(skipBytes: number, length: number): Promise<Uint8Array>;
   close(): Promise<void>;
 }

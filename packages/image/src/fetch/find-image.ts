@@ -43,7 +43,7 @@ export interface FindOptions {
   readonly record?: ImageRecord | undefined;
 }
 
-/** An image with all that is known of it. */
+/** The result of the search for an image. */
 export interface FoundImage {
   /** Undefined: only the origin may have the image. */
   readonly found: FoundManifest | undefined;
@@ -51,7 +51,7 @@ export interface FoundImage {
   readonly described: OriginImage | undefined;
   /** How many other images trusted publishers have under this name. The latest was chosen. */
   readonly rivals: number;
-  /** Why there is nothing better than the origin. */
+  /** Why `found` is undefined. */
   readonly reason: ImageError | undefined;
 }
 

@@ -15,7 +15,7 @@ import {
 import type { ChunkLocation, ChunkSet, PackDescriptor, PackId, PackStore, PackWant } from '@quarry/content';
 import type { Waiting } from '@quarry/runtime';
 
-/** A pack that lacks no more chunks than this is looked up whole. */
+/** If a pack lacks more chunks than this, a sample is looked up first. See findElsewhere. */
 const SAMPLED_FROM = 512;
 const SAMPLE_STEP = 8;
 

@@ -28,7 +28,7 @@ export async function copySteps(
   const { imageBytes } = manifest;
   const { stepBytes, concurrentSteps, concurrentCopies } = imageDefaults;
   const reader = createChunkReader(deps, { signal, manifest });
-  const reading = createSemaphore(concurrentSteps); // those that take memory
+  const reading = createSemaphore(concurrentSteps); // limits the steps that need a buffer
   const buffers = createBufferStock({ bufferBytes: stepBytes }).openPool();
   let writtenBytes = 0;
 

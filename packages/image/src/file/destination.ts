@@ -5,7 +5,7 @@ import { errorCode, formatBytes } from '@quarry/runtime';
 import { ImageError, messageOf } from '../image-error.ts';
 
 /**
- * The file that is meant, and what is there now. Symbolic links are followed, as by `cp`.
+ * Resolves the destination, and returns the status of an existing file. Follows symbolic links, like `cp`.
  * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE
  */
 export async function findDestination(

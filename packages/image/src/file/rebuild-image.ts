@@ -101,8 +101,8 @@ export async function beginImageFile(
 }
 
 /**
- * Completes that file, or writes one, and returns a path from which the caller moves it away. What this process hashed
- * on arrival is not read again. Undefined if the store has no files: `rebuildImage` makes one then.
+ * Completes the file of `beginImageFile`, or writes a new one. Returns its path; the caller moves it away. Chunks that
+ * this process hashed on arrival are not read again. Undefined if the store has no files: use `rebuildImage` then.
  * @throws ImageError as rebuildImage; the signal's reason
  */
 export async function handOverImage(

@@ -10,7 +10,7 @@ import { PackWriter, type OwnLocation, type PackWriterOptions } from './pack-wri
 
 interface Batch {
   readonly chunks: readonly Uint8Array[];
-  /** The question to the store, once it was asked. */
+  /** Resolves when the chunks are hashed and their lookup in the store has started. */
   readonly asked: Promise<Asked>;
   readonly onWritten: () => void;
   readonly zeroBytes: number;
@@ -118,14 +118,14 @@ export class ChunkPlacer implements ChunkSink {
     this.#known.release();
   }
 
-  /** Questions go out in the order of the batches, so that none knows fewer of our packs than the one before. */
+  /** Starts lookups in the order of the batches, so that `finishedPacks` never decreases. */
   async #ask(hashes: readonly Promise<Uint8Array>[], before: Promise<Asked> | undefined): Promise<Asked> {
     const digests = Buffer.concat(await Promise.all(hashes));
     await before;
     const { finishedPacks } = this.#writer;
     const asked = withoutZeros(digests);
     const found = asked.length > 0 ? this.#known.find(asked) : Promise.resolve(NOTHING_FOUND);
-    found.catch(() => {}); // seen when the batch is settled, or never, if one before it fails
+    found.catch(() => {}); // awaited when the batch is placed
     return { digests, found, finishedPacks };
   }
 
@@ -208,7 +208,7 @@ function digestAt(digests: Buffer, index: number): Buffer {
 
 const NOTHING = Buffer.alloc(limits.digestBytes);
 
-/** Said of zeros instead of a digest. */
+/** Whether this is the placeholder for a chunk of zeros. */
 function isNothing(digest: Buffer): boolean {
   return digest[0] === 0 && digest.equals(NOTHING);
 }

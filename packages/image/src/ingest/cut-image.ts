@@ -33,7 +33,7 @@ export async function cutImage(
   let streamedBytes = 0;
   const skipped = [...(source.skipped ?? [])];
   const begin = (head: Uint8Array): Cutter => {
-    // A stream without a size is taken for one of whole sectors, as disk images are.
+    // If the size is unknown, assume whole sectors, as in a disk image.
     cutter = chooseCutter(head, source.imageBytes ?? limits.maxImageBytes);
     if (source.imageBytes !== undefined) sink.expect?.(source.imageBytes, cutter.minBytes);
     return createCutter(cutter);
@@ -85,7 +85,7 @@ export async function cutImage(
   return { imageBytes: readBytes, cutter: cutter as CutterSpec };
 }
 
-/** Everything that is ready runs: reads and writes that have ended, and those that are to begin. */
+/** Yields to the event loop, so that reads and writes can continue. */
 function nextTurn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }

@@ -7,14 +7,14 @@ export interface OriginIngestOptions extends IngestOptions {
   readonly domain: Domain;
   /** Overrides the hash that the origin gives. */
   readonly expectedHash?: ImageHash | undefined;
-  /** Computed and published where no hash is expected. */
+  /** Algorithm of the hash to compute and publish if there is no expected hash. */
   readonly hash?: ImageHash['algorithm'] | undefined;
   /** The budget under which the origin is read; released by the caller. */
   readonly read?: OriginRead | undefined;
 }
 
 /**
- * Ingests an image as it streams from its origin, and holds it against the size and hash that the origin gives for it.
+ * Ingests an image from its origin, and verifies the size and hash that the origin reports.
  * @throws as ingestImage; an error of the origin is the `cause` of IMAGE_SOURCE_FAILED
  */
 export async function ingestFromOrigin(
@@ -50,7 +50,7 @@ async function* paced(
 
 /** Zeros that are left out of a stream. */
 export interface SkippedZeros {
-  /** They may be added as soon as the stream has given this many bytes, and at most `WITHIN_BYTES` more. */
+  /** The zeros are inserted after the block with which the stream reaches this position. */
   readonly afterBytes: number;
   /** A multiple of every chunk size that a run of zeros is cut into. */
   readonly length: number;
@@ -62,9 +62,8 @@ export interface SparseSource {
 }
 
 /**
- * This much of a hole is read all the same. After two of the largest chunks the cutter only sees zeros, and cuts them
- * evenly: whole chunks can be left out there without a change to any other chunk. The rest is room for the blocks in
- * which a stream is read.
+ * Bytes that are read at the start of each hole. After two chunks of the maximum size, the cutter cuts zeros evenly, so
+ * whole chunks can be skipped without changing other chunks. The rest is a margin for the block size of the stream.
  */
 const READ_BYTES = 16 * 2 ** 20;
 const SETTLED_BYTES = 2 * limits.maxChunkBytes;

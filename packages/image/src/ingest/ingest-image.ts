@@ -41,7 +41,7 @@ export interface ImageSource {
   readonly skipped?: readonly SkippedZeros[] | undefined;
   /** Where the buffers come from, if they may be used again. Each is given back when its bytes are written or known. */
   readonly pool?: BufferPool | undefined;
-  /** Undefined where it is known at the end only. Another size is IMAGE_SIZE_MISMATCH. */
+  /** Undefined if the size is not known in advance. A different size is IMAGE_SIZE_MISMATCH. */
   readonly imageBytes?: number | undefined;
   /**
    * The file with these bytes, if it stays where it is. Then new chunks are neither copied nor compressed. Ignored by a
@@ -50,7 +50,7 @@ export interface ImageSource {
   readonly file?: ForeignFile | undefined;
   /** The expected hash of the whole image. Another hash is IMAGE_HASH_MISMATCH. */
   readonly expectedHash?: ImageHash | undefined;
-  /** Computed and published where nothing is expected. */
+  /** Algorithm of the hash to compute and publish if there is no expected hash. */
   readonly hash?: ImageHash['algorithm'] | undefined;
   /** See ImageRecord. */
   readonly instance?: string | undefined;
@@ -81,7 +81,7 @@ export interface IngestOptions {
   readonly discardOnFailure?: boolean | undefined;
 }
 
-/** An image that has gone by. */
+/** Size and hash of the data that was ingested. */
 export interface SeenImage {
   readonly imageBytes: number;
   /** Undefined where none was expected or asked for. */
@@ -106,7 +106,7 @@ export interface IngestReport {
   /** Put into new packs. */
   readonly newBytes: number;
   readonly newPacks: number;
-  /** What the new chunks take as they were handed to the store: less than `newBytes` where pieces are encoded. */
+  /** Size of the new chunks in the store. Less than `newBytes` if pieces are compressed. */
   readonly storedBytes: number;
   readonly encodedPieces: number;
   /** Chunks that are not zeros. */
@@ -171,9 +171,9 @@ export async function ingestImage(
       signer,
     );
     signal?.throwIfAborted();
-    // A manifest is a promise to serve what it names.
+    // The chunks must be on disk before their manifest is published.
     const syncing = (options.isDurable ?? true) ? store.sync() : Promise.resolve();
-    syncing.catch(() => {}); // seen below, or another error is the first
+    syncing.catch(() => {}); // awaited below, unless `confirm` fails
     await options.confirm?.({ imageBytes, hash }).catch((error: unknown) => {
       isRefused = true;
       throw error;
@@ -205,15 +205,12 @@ export async function ingestImage(
   }
 }
 
-/**
- * No clock is ahead by more than this year. A later record is forged or damaged, and must not keep new ones from being
- * published.
- */
+/** A record that is more than a year in the future is forged or damaged, and must not block new records. */
 const MAX_AHEAD_MS = 365 * 24 * 3_600_000;
 
 /**
- * Later than every record that is known here. The latest record counts everywhere, and a clock that was ahead once,
- * here or on another seeder, would otherwise keep its old version in force.
+ * Returns a time after all known records. The latest record wins, so a clock that was once ahead, here or on another
+ * seeder, would otherwise keep an old version in use.
  */
 async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, clock: Clock): Promise<number> {
   const nowMs = Math.floor(clock.wallMs());

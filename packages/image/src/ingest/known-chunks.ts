@@ -1,9 +1,9 @@
 import { hasChunk } from '@quarry/content';
 import type { ChunkLocation, ChunkSet, Domain, PackDescriptor, PackId, PackLease, PackStore } from '@quarry/content';
 
-/** Answers to one question. */
+/** The result of one lookup. */
 export interface FoundChunks {
-  /** For each digest a present chunk. */
+  /** The location of each digest. Undefined if the store does not have the chunk. */
   readonly locations: readonly (ChunkLocation | undefined)[];
   /** Descriptors of the packs in `locations`. */
   readonly descriptors: ReadonlyMap<PackId, PackDescriptor>;
@@ -16,9 +16,9 @@ export interface FoundChunks {
 export interface KnownChunks {
   /** `digests` are 32 bytes each, concatenated. */
   find(digests: Uint8Array): Promise<FoundChunks>;
-  /** Whether this very chunk is present; if so it stays. */
+  /** Whether the chunk is present. If so, it stays until `release`. */
   isHere(location: ChunkLocation): boolean;
-  /** Keeps a pack from eviction that the ingest has made. */
+  /** Protects a new pack of this ingest from eviction. */
   hold(pack: PackId): void;
   release(): void;
 }
@@ -35,7 +35,7 @@ export function createKnownChunks(
   const hold = (pack: PackId): void => {
     if (!leases.has(pack)) leases.set(pack, store.lease([pack]));
   };
-  /** Leases first and asks then: between the store's answer and the lease the pack may have been evicted. */
+  /** Takes the lease before it checks, because the pack may have been evicted since the lookup. */
   const isHere = ({ pack, chunk }: ChunkLocation): boolean => {
     hold(pack);
     let present = presence.get(pack);

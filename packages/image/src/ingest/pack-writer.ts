@@ -39,7 +39,7 @@ export interface PackWriterOptions {
   readonly domain: Domain;
   /** The salt of the packs of a project. Undefined for public packs. */
   readonly salt?: Uint8Array | undefined;
-  /** The image, where its chunks are to stay in it: nothing is written then. */
+  /** The image file, if the chunks stay in it. Then no data is written. */
   readonly file?: ForeignFile | undefined;
   readonly signal?: AbortSignal | undefined;
   /** Called before a pack becomes evictable, so that the ingest can lease it. */
@@ -49,8 +49,8 @@ export interface PackWriterOptions {
   /** How many chunks may still be added, at most. */
   readonly maxChunksToCome: () => number;
   /**
-   * Whether the first packs are small, so that peers can have them soon: a pack has an eighth of the chunks before it
-   * then, 256 at least.
+   * Whether the first packs are small, so that peers can fetch them early. Each pack then has an eighth as many chunks
+   * as all earlier packs together, but at least 256.
    */
   readonly beginsSmall?: boolean | undefined;
 }
@@ -80,7 +80,7 @@ export class PackWriter {
   #chunkCount = 0;
   #addedBytes = 0;
   #writtenBytes = 0;
-  /** Pieces that were staged as frames, and the bytes of all that was staged, as it was. */
+  /** Number of compressed pieces, and all bytes passed to the store. */
   readonly staged: StagedSums = { encodedPieces: 0, storedBytes: 0 };
   /** By number of the pack. */
   readonly #ids: PackId[] = [];
@@ -281,7 +281,7 @@ export class PackWriter {
     this.#ids[pack.packNumber] = descriptor.id;
     const isNew = store.present(descriptor.id) === undefined;
     onPack(descriptor.id);
-    if (isNew) this.newPacks.push(descriptor.id); // before it is there: a failure may come after
+    if (isNew) this.newPacks.push(descriptor.id); // listed first, so that a failure can delete it
     if (stage) {
       await stage.finish(descriptor, { signal });
       this.#stages.delete(stage);

@@ -5,7 +5,7 @@ import type { Compute } from '../threads/compute.ts';
 
 /** Compresses the chunks of one pack in groups, several at once, on whatever threads there are. */
 export interface PieceEncoder {
-  /** The next chunk; `bytes` must not change before the group's frame is there, or its plain bytes are not needed. */
+  /** Adds the next chunk. `bytes` must not change until its group is staged. */
   add(bytes: Uint8Array): void;
   /** Ends the last group, if it is not full. */
   end(): void;
@@ -17,7 +17,7 @@ export interface EncodingGroup {
   /** The length of each chunk. */
   readonly lengths: readonly number[];
   readonly plain: readonly Uint8Array[];
-  /** Undefined where it would save too little. */
+  /** The compressed chunks. Undefined if compression saves too little. */
   readonly frame: Promise<Uint8Array | undefined>;
 }
 
@@ -31,7 +31,7 @@ export function createPieceEncoder(
   const end = (): void => {
     if (lengths.length === 0) return;
     const frame = deps.compute.encode(views);
-    frame.catch(() => {}); // seen when it is this group's turn
+    frame.catch(() => {}); // awaited when the group is staged
     groups.push({ lengths, plain: views, frame });
     lengths = [];
     views = [];
@@ -59,9 +59,9 @@ export function appendView(views: Uint8Array[], view: Uint8Array): void {
 export interface EncodedChunks {
   /** The length of each chunk. */
   readonly lengths: readonly number[];
-  /** All of them, plain. */
+  /** The uncompressed data. */
   readonly plain: readonly Uint8Array[];
-  /** All of them as a frame, unless that saves too little. */
+  /** The compressed data. Undefined if compression saves too little. */
   readonly frame: Uint8Array | undefined;
 }
 
@@ -72,7 +72,7 @@ export interface EncodedChunks {
  * compressed again in groups of the right size.
  */
 export interface EncodedStage {
-  /** One after another. Resolves when the plain bytes may be changed. */
+  /** Calls must not overlap. Resolves when the plain bytes may be changed. */
   put(chunks: EncodedChunks): Promise<void>;
   /** Stages what is still held: there are no more chunks. */
   end(): Promise<void>;
@@ -88,7 +88,7 @@ export function createEncodedStage(
   options: {
     /** Chunks per group. */
     readonly groupChunks: number;
-    /** Whether pieces will have as many, whatever follows. */
+    /** Whether pieces will have `groupChunks` chunks, however large the pack becomes. */
     readonly isCertain: boolean;
     readonly signal?: AbortSignal | undefined;
   },
@@ -142,7 +142,7 @@ export function createEncodedStage(
       if (!held || pieceChunks === groupChunks) return release();
       const regrouping = held.map((chunks) => regrouped(chunks, pieceChunks));
       held = undefined;
-      for (const pieces of regrouping) pieces.catch(() => {}); // seen in turn
+      for (const pieces of regrouping) pieces.catch(() => {}); // awaited below
       for (const pieces of regrouping) for (const piece of await pieces) await append(piece);
     },
   };

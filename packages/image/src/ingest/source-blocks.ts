@@ -3,7 +3,7 @@ import type { BufferPool } from '@quarry/runtime';
 import { ImageError, messageOf } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 
-/** An image's bytes from the first to the last, and where their buffers go back to. */
+/** The bytes of a whole image, and the pool that gets their buffers back. */
 export interface SourceBytes {
   readonly ref: ImageRef;
   readonly bytes: AsyncIterable<Uint8Array>;
@@ -148,7 +148,7 @@ export async function* readAhead(
 
 /** A source that can be ended before it is read. Otherwise a writer would wait for a reader. */
 export interface EndableSource extends AsyncIterable<Uint8Array> {
-  /** Does nothing once reading has begun: then it is the reader's to end. */
+  /** Ends the source. Does nothing once reading has begun, because the reader ends it then. */
   end(): void;
 }
 

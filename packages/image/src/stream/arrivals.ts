@@ -2,13 +2,13 @@ import { hasChunk, type ChunkSet, type PackId, type PackStore } from '@quarry/co
 import { hasRun } from '../image-layout.ts';
 import type { StepPart } from '../image-steps.ts';
 
-/** What is here of an image's packs while they are being fetched. */
+/** Tracks which chunks of an image are present while it is fetched. */
 export interface Arrivals {
   /** Whether all chunks of the parts are here. */
   has(parts: readonly StepPart[]): boolean;
-  /** Whether all chunks of the parts arrived since this began: they were hashed then. */
+  /** Whether all chunks of the parts arrived during this fetch, and so were just hashed. */
   hasBrought(parts: readonly StepPart[]): boolean;
-  /** Resolves when they are; rejects with what `end` was given. */
+  /** Resolves when all chunks of the parts are present. Rejects with the reason given to `end`. */
   until(parts: readonly StepPart[]): Promise<void>;
   /** How often something has arrived. */
   readonly count: number;

@@ -25,9 +25,9 @@ export interface OpenImageDeps extends Omit<FindDeps, 'origin'> {
   readonly swarm: Swarm;
   /** This node's own records are always trusted. */
   readonly signer: Pick<Signer, 'publicKey'>;
-  /** Manifests that turned out wrong, on this host: they are not used, and others are added. */
+  /** Manifests that this host found to be wrong. `openImage` skips them, and adds those that it finds. */
   readonly wrongManifests?: Set<ManifestId> | undefined;
-  /** Where chunks are read and hashed for a reader who gives buffers back. Default: here. */
+  /** Threads that read and hash chunks if the reader recycles its buffers. Default: the calling thread. */
   readonly compute?: Pick<Compute, 'read' | 'blocks'> | undefined;
 }
 
@@ -43,14 +43,14 @@ export interface OpenImageOptions {
   readonly offset?: number | undefined;
   /** Default: to the image's end. */
   readonly length?: number | undefined;
-  /** Where chunks come from that no peer has, and bytes that stall; described by `described`. */
+  /** The source of chunks that no peer sends in time. Requires `described`. */
   readonly origin?: Origin | undefined;
   readonly described?: OriginImage | undefined;
   /** See imageDefaults. */
   readonly stallMs?: number | undefined;
   /** How long peers are asked for a record, manifest or descriptor. Default imageDefaults.findPatienceMs. */
   readonly patienceMs?: number | undefined;
-  /** The same for the record and manifest alone. Default: `patienceMs`. */
+  /** How long peers are asked for the record and the manifest. Default: `patienceMs`. */
   readonly findPatienceMs?: number | undefined;
   /**
    * If no trusted publisher vouches for the image, read and hash all of it before `openImage` resolves. Default: the

@@ -38,7 +38,7 @@ export interface StreamOptions {
 }
 
 export interface ImageStream {
-  /** Nothing happens before the first is asked for. */
+  /** The work starts with the first call of `next`. */
   readonly bytes: AsyncGenerator<Uint8Array, void, undefined>;
   report(): Readonly<Record<SourceKind, number>>;
   /** Grows with every 16 KiB received, and for `spreadMs` also while other hosts receive the image. */
@@ -162,7 +162,7 @@ function createStepLoader(
     async load(step, isHashed) {
       const shared = isRecycling ? pool?.take().subarray(0, step.length) : undefined;
       const bytes = shared ?? new Uint8Array(step.length);
-      // Other threads hash. Without that there is nothing to gain from them.
+      // Other threads are only worth using if the step must be hashed.
       const isRead = !isHashed && shared && compute && (await readLent({ store, compute }, step, bytes, options));
       if (!isRead) await reader.read(step, bytes, isHashed);
       out.add(bytes.buffer);

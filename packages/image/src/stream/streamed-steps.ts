@@ -7,13 +7,13 @@ import type { Arrivals } from './arrivals.ts';
 export interface StreamedStepsDeps {
   readonly clock: Clock;
   readonly arrivals: Arrivals;
-  /** Grows as long as something of the image comes, be it a part of a piece. */
+  /** A counter that grows when data of the image arrives, even a part of a piece. */
   readonly comes: () => number;
-  /** Grows with that, and while there is reason to believe that more will come. */
+  /** Like `comes`, but also grows while other hosts receive the image. */
   readonly moves: () => number;
   /** The bytes of a step whose chunks are all here, hashed. */
   readonly load: (step: ImageStep) => Promise<Uint8Array>;
-  /** The bytes from elsewhere, hashed. */
+  /** Reads a step from the origin and verifies it. */
   readonly rescue: ((step: ImageStep) => Promise<Uint8Array>) | undefined;
   /** Requests these steps before the rest of the image. */
   readonly hurry: (steps: readonly ImageStep[]) => void;
@@ -71,7 +71,7 @@ export async function* streamedSteps(
       });
     }
   };
-  /** What comes first: the step by itself, or from the origin. */
+  /** Races the running fetch of a step against a read from the origin. */
   const getAnyhow = async ({ step, loading }: UnderWay): Promise<Uint8Array | undefined> => {
     let cause: unknown;
     const ways: Promise<Uint8Array | undefined>[] = [loading];
@@ -130,7 +130,7 @@ export async function* streamedSteps(
       firstStep ??= step;
       const turn = Promise.withResolvers<void>();
       const loading = begin(step, underWay.at(-1)?.turn, turn);
-      loading.catch(() => {}); // seen when its turn comes, or never, if one before it fails
+      loading.catch(() => {}); // awaited in order, unless an earlier step fails
       underWay.push({ step, loading, turn });
       while (underWay.length >= imageDefaults.stepsAhead) yield await takeFirst();
     }
@@ -145,7 +145,7 @@ export async function* streamedSteps(
   }
 }
 
-/** After this part of the time that may pass, the swarm is asked for what is waited for ahead of the rest. */
+/** After `stallMs / HURRY_SHARE` without data, the awaited steps are requested before the rest. */
 const HURRY_SHARE = 4;
 const MAX_HALVINGS = 4;
 

@@ -3,7 +3,7 @@ import { digestOf, freeBytes, isZero } from '@quarry/content/chunk-bytes';
 import { imageDefaults } from '../options.ts';
 import type { CopyTask, ReadTask } from './copy-chunks.ts';
 
-/** What can be done on another thread. Bytes lie in shared memory, which the thread reads where it is. */
+/** A task for another thread. The thread reads shared memory without a copy. */
 export type ComputeTask = DigestTask | EncodeTask | EncodeAgainTask | CopyTask | ReadTask | WriteTask;
 
 export interface DigestTask {
@@ -15,18 +15,18 @@ export interface DigestTask {
 
 export interface EncodeTask {
   readonly kind: 'encode';
-  /** One after another they are a piece. */
+  /** The data of one piece, in order. */
   readonly parts: readonly Uint8Array[];
 }
 
 export interface EncodeAgainTask {
   readonly kind: 'encodeAgain';
   readonly frame: Uint8Array;
-  /** Plain bytes of each of the pieces that it becomes. */
+  /** Uncompressed size of each new piece. */
   readonly pieceBytes: readonly number[];
 }
 
-/** A piece as it is best kept. */
+/** A piece, compressed if that saves enough. */
 export interface PieceBytes {
   readonly bytes: Uint8Array;
   readonly isFrame: boolean;
@@ -43,7 +43,7 @@ export interface ComputeReplies {
 
 export const DIGEST_BYTES = 32;
 
-/** A task's reply; the same on whatever thread it is made. */
+/** Runs a task on the current thread. */
 export function perform(
   task: ComputeTask,
 ): ComputeReplies[ComputeTask['kind']] | Promise<ComputeReplies[ComputeTask['kind']]> {
@@ -75,14 +75,14 @@ function digestEach({ bytes, lengths }: DigestTask): Uint8Array {
   return digests;
 }
 
-/** Loaded with the first piece: most threads never encode. */
+/** Imports the encoder on first use, because most threads never compress. */
 async function encode({ parts }: EncodeTask): Promise<Uint8Array | undefined> {
   const { encodePiece } = await import('@quarry/content/piece-encoding');
   const [only] = parts;
   return exactly(encodePiece(only && parts.length === 1 ? only : joined(parts)));
 }
 
-/** In a buffer of its own: zlib's may be larger, and would be kept, or cloned to another thread, with all of it. */
+/** Copies bytes out of a larger buffer of zlib, which would otherwise be kept or sent to another thread as a whole. */
 function exactly<Bytes extends Uint8Array | undefined>(bytes: Bytes): Bytes | Uint8Array {
   if (bytes === undefined || bytes.byteLength === bytes.buffer.byteLength) return bytes;
   const copy = new Uint8Array(bytes);
@@ -90,7 +90,7 @@ function exactly<Bytes extends Uint8Array | undefined>(bytes: Bytes): Bytes | Ui
   return copy;
 }
 
-/** Used again: a fresh megabyte for each piece costs as much as its copy. */
+/** Reused, because allocating a megabyte for each piece costs as much as copying it. */
 let scratch = new Uint8Array(0);
 
 function joined(parts: readonly Uint8Array[]): Uint8Array {
@@ -124,7 +124,7 @@ async function encodeAgain({ frame: whole, pieceBytes }: EncodeAgainTask): Promi
 /** Bytes in shared memory to be written one after another. For other threads: it waits for the disk. */
 export interface WriteTask {
   readonly kind: 'write';
-  /** File descriptors are the process's, not the thread's. */
+  /** All threads of a process share file descriptors. */
   readonly fd: number;
   readonly position: number;
   readonly parts: readonly Uint8Array[];

@@ -17,17 +17,20 @@ export interface Compute {
   readonly blocks: BufferStock;
   /** The digests of the chunks one after another, 32 bytes each, all zero for a chunk of zeros. */
   digests(chunks: readonly Uint8Array[]): Promise<Uint8Array>;
-  /** A piece, which is the parts one after another, as a frame, or undefined where that saves too little. */
+  /** Compresses the parts as one piece. Undefined if that saves too little. */
   encode(parts: readonly Uint8Array[]): Promise<Uint8Array | undefined>;
-  /** A frame's bytes as several pieces, each as it is best kept. */
+  /** Splits a frame into smaller pieces, and compresses each if that saves enough. */
   encodeAgain(frame: Uint8Array, pieceBytes: readonly number[]): Promise<readonly PieceBytes[]>;
   /** Whether a thread runs. */
   readonly isThreaded: boolean;
   /** Writes shared memory to a file. Requires `isThreaded`, because it blocks. Rejects with the system's error. */
   write(task: Omit<WriteTask, 'kind'>): Promise<void>;
-  /** Undefined where no thread runs (it begins one): copying waits for disks, which the calling thread must not. */
+  /**
+   * Copies chunks between files. Only another thread may block on disks: if none runs, starts one and returns
+   * undefined.
+   */
   copy(task: Omit<CopyTask, 'kind'>): Promise<boolean | undefined>;
-  /** Into shared memory. Undefined where no thread runs: it begins one when much is read. */
+  /** Reads chunks into shared memory. Undefined if no thread runs; one starts after `threadsFromReadBytes`. */
   read(task: Omit<ReadTask, 'kind'>): Promise<boolean | undefined>;
   /** Begins the first thread now; resolves when it runs, or when none can. */
   warmUp(): Promise<void>;
@@ -112,7 +115,7 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
   };
 }
 
-/** How much there was lately: without a clock, in all. */
+/** Counts recent bytes. Without a clock, it counts all bytes. */
 function createRecentBytes(clock: Clock | undefined): { add(bytes: number): number } {
   let recent = 0;
   let atMs = clock?.now() ?? 0;

@@ -10,7 +10,7 @@ import { imageDefaults } from '../options.ts';
  */
 export interface CopyTask {
   readonly kind: 'copy';
-  /** File descriptors are the process's, not the thread's. */
+  /** All threads of a process share file descriptors. */
   readonly from: number;
   readonly to: number;
   readonly parts: readonly CopyPart[];
@@ -35,7 +35,7 @@ export interface CopyPart {
   readonly skippedBytes: number;
   readonly lengths: readonly number[];
   readonly digests: Uint8Array;
-  /** Where they go, in the other file or in the memory. */
+  /** Position of the chunks in the target file or buffer. */
   readonly offset: number;
 }
 
@@ -50,7 +50,7 @@ export function copyChunks({ from, to, parts }: CopyTask): boolean {
   }
 }
 
-/** Whether all of it was there and had its digest; otherwise `into` may hold anything. */
+/** Returns whether all chunks were read and match their digests. If not, the content of `into` is arbitrary. */
 export function readChunks({ from, into, parts }: ReadTask): boolean {
   try {
     return parts.every((part) => (part.frameBytes > 0 ? readFrame(from, into, part) : readPlain(from, into, part)));
@@ -93,7 +93,7 @@ function copyFrame(from: number, to: number, part: CopyPart): boolean {
   return withFrame(from, part, (chunks) => writeFully(to, chunks, part.offset));
 }
 
-/** Hands out the chunks if they have their digests; only for the time being. */
+/** Calls `take` if the chunks match their digests. Their memory is freed after the call. */
 function withFrame(from: number, part: CopyPart, take: (chunks: Uint8Array) => void): boolean {
   const { position, frameBytes, plainBytes, skippedBytes, lengths, digests } = part;
   if (frame.length < frameBytes) frame = allocateBlock(plainBytes);

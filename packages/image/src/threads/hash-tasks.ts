@@ -5,7 +5,7 @@ export type HashTask = { readonly bytes: ArrayBuffer; readonly length: number } 
 
 export interface Hashing {
   add(task: HashTask): void;
-  /** In hexadecimal; ends it. */
+  /** Ends the hash and returns it in hexadecimal. */
   digest(): string;
 }
 

@@ -107,12 +107,12 @@ function post(thread: Worker, task: HashTask): void {
   thread.postMessage(task, 'bytes' in task ? [task.bytes] : []);
 }
 
-/** At once: the garbage collector sees a small object where there is a megabyte. */
+/** Frees the memory at once, because the garbage collector underestimates its size. */
 function letGo(task: HashTask): void {
   if ('bytes' in task) task.bytes.transfer(0);
 }
 
-/** Others have their turn between two blocks. */
+/** Hashes on the calling thread, and yields to the event loop after each block. */
 async function hashHere(algorithm: string, tasks: readonly HashTask[]): Promise<string> {
   const hashing = createHashing(algorithm);
   for (const task of tasks) {

@@ -25,7 +25,7 @@ export interface StoreBackedSwarm extends Swarm {
   readonly banned: ReadonlySet<Peer>;
 }
 
-/** A Swarm over other nodes' stores: what arrives is verified as a network's bytes are, who sends a bad chunk is not asked again. */
+/** A Swarm that reads the stores of other nodes. Verifies all data, and stops asking a peer that sent a bad chunk. */
 export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[]): StoreBackedSwarm {
   const banned = new Set<Peer>();
   const honest = (): Peer[] => peers.filter((peer) => !banned.has(peer));

@@ -63,7 +63,7 @@ async function readOwn(path: string): Promise<string> {
   }
 }
 
-/** @throws OriginError ORIGIN_BAD_CREDENTIALS, which says what is missing and never what is there */
+/** @throws OriginError ORIGIN_BAD_CREDENTIALS, which names missing variables but no values */
 function credentialsFrom(valueOf: (name: string) => string | undefined, where: string): KeystoneCredentials {
   const find = (name: string): string | undefined => valueOf(name) || undefined;
   const get = (name: string): string => {

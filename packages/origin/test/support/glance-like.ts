@@ -27,10 +27,7 @@ export interface GlanceLike {
   readonly answer: (request: IncomingMessage, response: ServerResponse) => void;
 }
 
-/**
- * Answers as Glance does, for what a real one cannot be brought to do here: stores without ranges, which answer 400. Everything that a
- * real one can do is tested on a real one.
- */
+/** Imitates Glance with a store without ranges, which answers 400. All other cases are tested with a real Glance. */
 export function createGlanceLike({ hasRanges = true }: { readonly hasRanges?: boolean } = {}): GlanceLike {
   const images = new Map<string, Uint8Array>();
   return {
