@@ -91,7 +91,7 @@ export function openOrigin(
       return { origin, glance: undefined };
     }
     case 'glance-store': {
-      // with a URL too, Glance says what an image is and whether it is whole; its bytes still come by path
+      // with a URL, metadata and status come from Glance; the data is still read from the directory
       const glance = url === '' ? undefined : openGlance();
       const stored = createGlanceStoreOrigin({ ...deps, records: glance }, { directory: path, idleTimeoutMs });
       return { origin: closed(stored), glance };
@@ -206,7 +206,7 @@ async function eachOrSkipped<Item, Source>(
   return sources;
 }
 
-/** One image of an origin under another name: that of the link which leads to it. */
+/** Offers one image of an origin under the name of a link to it. */
 function renamed(origin: Origin, ref: ImageRef, name: string): Origin {
   if (ref === name) return origin;
   return {

@@ -18,7 +18,8 @@ interface ConfigSources {
 }
 
 /**
- * Defaults, then the file, then flags; unknown keys are refused with the nearest known one, half-configured origins with the reason.
+ * Merges the defaults, the file and the flags; later values win. Rejects an incomplete origin and unknown keys, for
+ * which it suggests the nearest known key.
  * @throws ConfigError
  */
 export function loadConfig(sources: ConfigSources = {}): Config {
@@ -150,7 +151,7 @@ function finish(config: Config): Config {
   };
 }
 
-/** In bytes. The directory may not exist yet: then that of the nearest one above it. */
+/** Size of the file system in bytes. Uses the nearest parent if the directory does not exist yet. */
 function quarterOfDisk(directory: string): number {
   try {
     const { blocks, bsize } = statfsSync(directory);
@@ -161,7 +162,7 @@ function quarterOfDisk(directory: string): number {
   }
 }
 
-/** One port higher than `network.listen`; where that is any free port, so is this. */
+/** One port higher than `network.listen`. Port 0 (any free port) stays 0. */
 function bulkListenOf({ bulk, bulkListen, listen }: Config['network']): readonly string[] {
   if (bulk === 'off' || bulkListen.length > 0) return bulkListen;
   return listen.map((address) =>

@@ -17,7 +17,7 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) =>
 );
 
 process.exitCode = await runCli(process.argv.slice(2), stop.signal, (ms) => stop.allow(ms));
-// what an open handle of a library might still hold must not keep a finished command from ending
+// an open handle of a library must not keep a finished command alive
 systemClock.after(END_WITHIN_MS, () => process.exit());
 // A daemon that has stopped would hold its process for another second, in which nothing listens for Nova.
 process.stdout.write('', () => process.exit());

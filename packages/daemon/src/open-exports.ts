@@ -140,10 +140,7 @@ function headersOf(request: IncomingMessage): Readonly<Record<string, string>> {
   return headers;
 }
 
-/**
- * The number of a group of this host. Node has no getgrnam(3): groups of a directory service have to be given by their number.
- * @throws DaemonError DAEMON_BAD_REQUEST
- */
+/** Finds the id of a local group. Node.js has no getgrnam(3), so groups of a directory service must be given by id. */
 export async function groupIdOf(name: string, groupFile: string = '/etc/group'): Promise<number> {
   if (/^\d{1,10}$/.test(name)) return Number(name);
   for (const line of (await readFile(groupFile, 'utf8')).split('\n')) {

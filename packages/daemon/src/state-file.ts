@@ -17,7 +17,7 @@ interface StateFileOptions<T> {
   /** The value if there is no file. */
   readonly absent: T;
   readonly isValid: (value: unknown) => value is T;
-  /** For the operator: what it means that the content is lost. */
+  /** Explains to the operator the consequence of losing the file. */
   readonly loss: string;
   readonly warnings: Warnings;
 }

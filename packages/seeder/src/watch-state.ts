@@ -80,7 +80,7 @@ export function encodeWatchState(state: WatchState): string {
   return `${JSON.stringify({ version: VERSION, ...state })}\n`;
 }
 
-/** @throws SeederError SEEDER_STATE_UNUSABLE for what is none, or of a later version of Quarry */
+/** @throws SeederError SEEDER_STATE_UNUSABLE if the state is invalid, or from a later version of Quarry */
 export function decodeWatchState(text: string): WatchState {
   let json: unknown;
   try {

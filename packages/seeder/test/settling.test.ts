@@ -6,7 +6,8 @@ const SECOND = 1000;
 const START = 1_800_000_000_000;
 
 /**
- * Lists a directory every two seconds, with one file that is written at these seconds. Returns when each version of it was read.
+ * Lists a directory every two seconds, with one file that is written at these seconds.
+ * Returns the time at which each version was read.
  * Before the first list there was nothing, unless the file is older.
  */
 function readsOf(writtenAt: readonly number[], untilS: number): { readonly reads: number[]; readonly reason: string } {

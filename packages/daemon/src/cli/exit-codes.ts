@@ -38,7 +38,7 @@ const patterns: readonly (readonly [RegExp, ExitName])[] = [
   ],
 ];
 
-/** An error that only says that something failed has its meaning in its cause, so causes are followed. */
+/** Uses the first known code of the error or its causes, because a general error often wraps a specific one. */
 export function exitCodeFor(error: unknown): number {
   if (isAbort(error)) return exitCodes.interrupted.code;
   const codes = codesOf(error);

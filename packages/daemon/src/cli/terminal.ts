@@ -100,7 +100,7 @@ export function createTerminal(
   };
 }
 
-/** What the daemon calls its steps, in the words of the documentation. */
+/** Maps the daemon's names of steps to the terms of the documentation. */
 const STEPS: Readonly<Record<string, string>> = {
   fetching: 'downloading',
   rebuilding: 'writing',

@@ -4,7 +4,7 @@ import { parsePeerId } from '@quarry/swarm';
 import type { AskedAbout, HoldAnswer, HoldState, OrderWord, QuarrySwarm } from '@quarry/swarm';
 import type { ClusterReport } from '../daemon.ts';
 
-/** A node that can be asked to keep an image. The role is the one that this node believes. */
+/** A node that can be asked to keep an image. `role` is its role as this node sees it. */
 export interface HolderCandidate {
   readonly peer: string;
   readonly zone: string;

@@ -68,7 +68,7 @@ export function hostNames(members: readonly NamedMember[]): ReadonlyMap<string, 
   );
 }
 
-/** `/ip4/10.0.0.7/tcp/4747/p2p/…` → `10.0.0.7`; empty for what is no such address. */
+/** `/ip4/10.0.0.7/tcp/4747/p2p/…` → `10.0.0.7`. Empty if the text is not such an address. */
 export function hostOfAddress(multiaddr: string): string {
   return multiaddr.split('/')[2] ?? '';
 }

@@ -37,7 +37,7 @@ export function createMemberViews(deps: { readonly clock: Clock; readonly trusts
   return {
     /**
      * `isForAll`: also answers members that are not trusted.
-     * @throws TypeError where there is one of that name
+     * @throws TypeError if a view with this name exists
      */
     provide(
       name: MemberViewName,

@@ -162,7 +162,7 @@ export function addConsole(cli: Cli): void {
       if (name === undefined)
         return terminal.result({ url }, () => `${url}\nIt asks for a token: "quarry console --name NAME" creates one.`);
       const { token } = await send(createToken, { name, role });
-      // what follows # stays in the browser
+      // browsers do not send the part after # to the server
       const address = `${url}#token=${token}`;
       terminal.result({ url, name, role, address }, () => address);
     },

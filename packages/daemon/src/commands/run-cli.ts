@@ -174,10 +174,7 @@ interface CleanStop {
   readonly signal: AbortSignal;
   /** Ctrl-C or SIGTERM has come. The second one ends the process at once. */
   readonly stop: (name: string) => void;
-  /**
-   * Sets how much longer than usual the stop may take. The time counts from the signal, or from now if that has come
-   * already.
-   */
+  /** Extends the time limit of the stop. The time counts from the signal, or from now if the stop has begun. */
   readonly allow: (ms: number) => void;
 }
 

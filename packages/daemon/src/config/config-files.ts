@@ -23,7 +23,8 @@ export function dropInsOf(file: string): string {
 }
 
 /**
- * The file, then those in `dropInsOf` it by name. Later ones win. With such a directory the file itself may be missing.
+ * Lists the file, then its drop-in files sorted by name. Later files win. If the drop-in directory exists, the file
+ * itself may be missing.
  */
 export function layersOf(file: string): readonly string[] {
   const directory = dropInsOf(file);

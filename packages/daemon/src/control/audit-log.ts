@@ -50,7 +50,7 @@ export interface RefusedAttempt {
 
 export interface AuditLogOptions {
   readonly path: string;
-  /** A file that is larger gets a number at its end, and a new one is begun. */
+  /** Size in bytes at which the file is rotated. */
   readonly maxBytes: number;
   /** Older files that are kept: `.1` is the newest. */
   readonly keptFiles: number;
@@ -137,7 +137,7 @@ export function createAuditLog(
       refusedAtMs.set(attempt, nowMs);
       deps.logger.warn('refused a control request without permission', { action, who, code: error.code });
       const { code, message } = error;
-      // what cannot be written is counted
+      // failed writes are counted
       append({ change: nextChange(), action, who, what: {}, phase: 'failed', error: { code, message } }).catch(
         () => {},
       );
@@ -192,7 +192,7 @@ function createAppendedFile({ path, maxBytes, keptFiles }: AuditLogOptions) {
         try {
           await write(line);
         } catch (error) {
-          // what is half written must not be joined to the next line: opening looks at how the file ends
+          // the next write reopens the file, which detects a half-written last line
           await file?.handle.close().catch(() => {});
           file = undefined;
           throw error;

@@ -81,7 +81,7 @@ async function writeNew(path: string, text: string, mode: number, made: string[]
   await file.sync();
 }
 
-/** In a file of its own: the system's would add extensions, and which ones differs. */
+/** Uses its own OpenSSL configuration, because the default adds extensions that differ between systems. */
 function opensslSettings(subject: string, names: readonly string[]): string {
   return [
     '[req]',
@@ -99,7 +99,7 @@ function opensslSettings(subject: string, names: readonly string[]): string {
   ].join('\n');
 }
 
-/** Resolves to what it prints. */
+/** Runs openssl and resolves to its output. */
 async function openssl(words: readonly string[]): Promise<string> {
   try {
     const { stdout } = await promisify(execFile)('openssl', words, { timeout: 30_000 });

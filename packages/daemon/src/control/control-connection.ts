@@ -13,7 +13,7 @@ export interface RemoteDaemon {
   /** https://host:port */
   readonly url: string;
   readonly token: string;
-  /** Certificates (PEM) by which the daemon's is checked; none: those of the system. */
+  /** Certificate authorities (PEM) that verify the daemon. Default: the authorities of the system. */
   readonly ca?: string | undefined;
   /** SHA-256 of the daemon's certificate in hex, with or without colons: then no authority is asked. */
   readonly fingerprint?: string | undefined;
@@ -37,7 +37,7 @@ export function localConnection(socketPath: string): ControlConnection {
   };
 }
 
-/** @throws ControlError CONTROL_BAD_REQUEST for what is no URL of the control interface, or no fingerprint */
+/** @throws ControlError CONTROL_BAD_REQUEST if the URL or the fingerprint is invalid */
 export function remoteConnection({ url, token, ca, fingerprint }: RemoteDaemon): ControlConnection {
   const { protocol, hostname, port, host, pathname } = URL.parse(url) ?? { protocol: '', pathname: '' };
   if (protocol !== 'https:' || hostname === undefined || pathname !== '/')
@@ -48,7 +48,7 @@ export function remoteConnection({ url, token, ca, fingerprint }: RemoteDaemon):
     name: `https://${host}`,
     headers: { authorization: `Bearer ${token}` },
     async connect(signal) {
-      // loaded by those who need it only: see sockets.ts
+      // loaded on demand: see sockets.ts
       const tls: typeof NodeTls = process.getBuiltinModule('node:tls');
       if (ca === undefined && expected === undefined) trustHostAuthorities();
       const socket = tls.connect({

@@ -1,7 +1,4 @@
-/**
- * What a fetch waited for. Each moment is put down to causes in the proportion in which pieces under way waited for
- * them.
- */
+/** Splits the duration of a fetch among causes, in proportion to how long its pieces waited for each cause. */
 export const causes = [
   'connecting',
   'seeder',
@@ -32,8 +29,8 @@ interface AttributionFacts {
 }
 
 /**
- * Where in a fetch a slice lies: before the first piece was under way, after the last was; `none`: no piece ever was;
- * `streamed`: the whole image was read from the origin instead.
+ * Position of a slice relative to the first and last piece of a fetch. `none`: no piece was requested. `streamed`: the
+ * whole image was read from the origin instead.
  */
 export type Phase = 'before' | 'between' | 'after' | 'none' | 'streamed';
 
@@ -149,7 +146,7 @@ export const tracks = [
 
 export type Track = (typeof tracks)[number];
 
-/** A short time, and what was on each track in it. */
+/** A short period, with the sum of each track. */
 export interface TapeSlice {
   readonly fromMs: number;
   readonly toMs: number;

@@ -205,7 +205,7 @@ function lastOf(event: ReceivedPiece, beganMs: number): LastPiece {
   };
 }
 
-/** At most `MAX_PARTS`, each with what most of its time went into. */
+/** Returns at most `MAX_PARTS` parts, each with its main cause. */
 function partsOf(
   slices: readonly TapeSlice[],
   beganMs: number,

@@ -15,8 +15,8 @@ const MAX_LINES = 2 * MAX_RECORDS;
 const MAX_WAITING = 64;
 
 /**
- * The last fetches of a node, in memory and in a file that outlives it.
- * Never rejects: a file that cannot be read or written costs what it had, and a warning.
+ * Keeps the last fetches of a node in memory and in a file. Never rejects: if the file cannot be read or written, its
+ * records are lost and a warning is logged.
  */
 export async function openFetchRecords(deps: { readonly logger: Logger }, path: string) {
   const { logger } = deps;
@@ -64,7 +64,7 @@ export async function openFetchRecords(deps: { readonly logger: Logger }, path: 
       waiting.push(record);
       writing = writing.then(write);
     },
-    /** Resolves when what was added is written, or cannot be. */
+    /** Resolves when all pending writes have succeeded or failed. */
     close: (): Promise<void> => writing,
   };
 }

@@ -43,8 +43,8 @@ export interface PrefetchTargets {
 }
 
 /**
- * Which nodes a prefetch goes to. Named nodes always; of the named zones, or of all where neither is named, the
- * percentage. Pure.
+ * Selects the nodes of a prefetch: all named nodes, and a percentage of each named zone. If no node or zone is named,
+ * the percentage applies to all zones. Pure.
  */
 export function chooseTargets(
   candidates: readonly HolderCandidate[],

@@ -37,14 +37,17 @@ export interface FetchToFileDeps extends FetchImageDeps {
 
 /** Errors of a download for which other hosts are missing. */
 const NEEDS_PEERS = new Set<string | undefined>(['IMAGE_NOT_FOUND', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHUNKS_ABSENT']);
-/** How often another manifest is tried when an untrusted one turned out to make other bytes. */
+/** Limit on tries with another manifest after an untrusted manifest produced wrong bytes. */
 const MAX_MANIFESTS = 3;
 /** How long a fetch waits for a first peer. Without one it uses what this host and the origin have. */
 const MEET_WITHIN_MS = 8_000;
 /** Each report of progress wakes the process that asked for the image. */
 const REPORT_EVERY_MS = 100;
 
-/** @throws DaemonError DAEMON_DESTINATION_EXISTS, DAEMON_BAD_REQUEST; those of fetchImage and rebuildImage; the signal's reason */
+/**
+ * Also rejects with the errors of `fetchImage` and `rebuildImage`, and with the signal's reason.
+ * @throws DaemonError DAEMON_DESTINATION_EXISTS, DAEMON_BAD_REQUEST
+ */
 export async function fetchToFile(
   deps: FetchToFileDeps,
   request: FetchImageRequest,
@@ -184,7 +187,7 @@ async function fetchAndRebuild(
       destination: destination ?? '-',
       ...(fetched.rivals ? { rivals: fetched.rivals } : {}),
       imageBytes: report.imageBytes,
-      // what was in the store before is from this host too
+      // chunks that were already in the store count as local
       bytesBySource: { ...report.bytesBySource, local: report.bytesBySource.local + report.presentBytes },
       wireBytesBySource: report.wireBytesBySource,
       duplicateBytes: report.duplicateBytes,

@@ -38,9 +38,9 @@ export interface HeldImages {
    * Returns whether a fetch was under way.
    */
   release(manifest: ManifestId, from: string): boolean;
-  /** The image is gone: what it took is no longer counted. */
+  /** Stops counting the space of a deleted image. */
   forget(manifest: ManifestId): void;
-  /** Ends what is under way. */
+  /** Cancels all running fetches. */
   close(): Promise<void>;
 }
 
@@ -72,9 +72,9 @@ interface HeldDeps {
 const CONCURRENT = 2;
 /** Images waiting or under way. */
 const MAX_WAITING = 64;
-/** Part of `maxBytes` that one node may use that this one does not trust. */
+/** Fraction of `maxBytes` that one untrusted node may use. */
 const STRANGER_SHARE = 0.25;
-/** Maximum number of images for such a node: small ones take room in the catalog. */
+/** Maximum number of images for one untrusted node. Even small images take space in the catalog. */
 const STRANGER_IMAGES = 1024;
 /** Maximum number of images whose state is remembered. */
 const MAX_REMEMBERED = 1024;
@@ -83,7 +83,7 @@ export function createHeldImages(deps: HeldDeps, options: { readonly maxBytes: n
   const { logger, store } = deps;
   const states = new Map<ManifestId, HoldState>();
   const running = new Map<ManifestId, Running>();
-  /** Also those that were released and have not ended yet. */
+  /** Includes fetches that were released but have not ended yet. */
   const ending = new Set<Promise<void>>();
   const owners = createHoldOwners();
   const closing = new AbortController();
@@ -111,7 +111,7 @@ export function createHeldImages(deps: HeldDeps, options: { readonly maxBytes: n
       const { record, manifest, from } = request;
       const wantedBytes = await missingBytes(store, manifest);
       const freeBytes = await deps.freeBytes();
-      // From here to the note nothing is awaited: requests that come together must not all see the same room.
+      // No await until the space is reserved: concurrent requests must not count the same free space.
       if (closing.signal.aborted) return { kind: 'refused', reason: 'this host is stopping' };
       const known = states.get(manifest.id);
       if (known?.kind === 'fetching') {

@@ -1,4 +1,4 @@
-/** The gateway's view of a node: opens, takes in and forgets images, with what Glance has just said of them. */
+/** The gateway's interface to a node: opens, ingests and forgets images, using fresh metadata from Glance. */
 import { imageLocator, isInstanceId } from '@quarry/content';
 import type {
   EncodingChoice,
@@ -65,8 +65,8 @@ const GROW_EVERY_MS = 5000;
 export function createImageService(deps: ImageServiceDeps, options: { readonly stallMs: number }): ImageService {
   const { store, catalog, swarm } = deps;
   /**
-   * Each of them cost Nova a download that broke off at its end. A compromised node can make any number, so after the
-   * first one Nova gets no byte of an image that neither a trusted publisher nor its complete hash vouches for.
+   * Each false manifest makes a download of Nova fail at its end, and a compromised node can create any number. After
+   * the first, Nova receives the image only if a trusted publisher signed it or its complete hash was checked.
    */
   const wrongManifests = new Set<ManifestId>();
   /** Turns to read an image from Glance for the cluster. The ingest removes the turn and ends it. */
@@ -174,7 +174,7 @@ function credentialsIn(headers: Readonly<Record<string, string>>): Readonly<Reco
   return Object.fromEntries(Object.entries(headers).filter(([name]) => name.startsWith('x-')));
 }
 
-/** An ingest gives the buffers of its source back to a pool. Nothing is taken from this one. */
+/** An ingest returns the buffers of its source to a pool. The buffers in this pool are never reused. */
 function givingTo(give: (bytes: Uint8Array) => void): BufferPool {
   return { bufferBytes: 0, take: () => new Uint8Array(0), give };
 }
@@ -183,8 +183,8 @@ function givingTo(give: (bytes: Uint8Array) => void): BufferPool {
 type KnownImage = Omit<OriginImage, 'version'>;
 
 /**
- * An origin that is asked about an image only when its first byte is needed, so that a read from the store costs Glance
- * two questions and not three. Its answer must match what was known before.
+ * Describes an image only when its first byte is needed, so a read from the store costs two requests to Glance instead
+ * of three. The description must match the known metadata.
  */
 export function lazyOrigin(
   origin: Origin,

@@ -39,7 +39,7 @@ export async function openSealedFiles(
   await mkdir(directory, { recursive: true, mode: 0o700 });
   /** By file name, the oldest first. */
   const files = await listFiles(directory);
-  /** One after another: two versions of a file must not both count. */
+  /** Changes run one at a time, so that two versions of a file are not both counted. */
   const changing = createSemaphore(1);
   let bytes = 0;
   for (const file of files.values()) bytes += file.bytes;

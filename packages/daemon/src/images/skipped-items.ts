@@ -2,12 +2,12 @@ import type { ListOptions, SkippedItem } from '@quarry/content';
 
 /** What the last listings of image directories and origins had to skip. */
 export interface SkippedItems {
-  /** Passes a listing on and keeps what it skips, instead of what the last listing of the same place skipped. */
+  /** Yields the items of a listing. At its end, replaces the skipped items of `place`. */
   during<Item>(
     place: string,
     list: (onSkipped: NonNullable<ListOptions['onSkipped']>) => AsyncIterable<Item>,
   ): AsyncGenerator<Item, void, undefined>;
-  /** The same for what was found in another way than by a listing. */
+  /** Replaces the skipped items of `place` without a listing. */
   replace(place: string, items: readonly SkippedItem[]): void;
   all(): readonly SkippedItem[];
 }

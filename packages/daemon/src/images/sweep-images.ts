@@ -10,17 +10,13 @@ import { DaemonError } from '../daemon-error.ts';
 
 export interface SweepDeps {
   readonly catalog: ImageCatalog;
-  /**
-   * Glance with a token of this node's own, where it has one: then it is asked for the images that this node has read
-   * from it.
-   */
+  /** Glance with this node's own token, if it has one. Used to check the images that this node read from Glance. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
   /** Only records of this publisher are checked with Glance. */
   readonly publisher: Uint8Array;
   /**
-   * Images that Glance has shown to this token; kept from one sweep to the next. Glance answers 404 for a project's
-   * image that is deleted, and for one that this token may not see, as those that hosts have shelved: only an image
-   * that was seen before is gone.
+   * Images that this token has seen in Glance, kept between sweeps. Glance answers 404 both for a deleted image and for
+   * one that the token may not see, such as a snapshot. So 404 means "deleted" only for images in this set.
    */
   readonly seen: Set<ImageRef>;
   /** When the image was last asked for here; undefined: not since this process began. */
@@ -98,7 +94,7 @@ async function answerOf(
       : 'unknown';
   } catch (error) {
     signal.throwIfAborted();
-    // a deactivated image is still there; an origin that does not answer says nothing
+    // a deactivated image still exists, and a failed request does not prove a deletion
     const isGone = errorCode(error) === 'ORIGIN_NOT_FOUND' || errorCode(error) === 'ORIGIN_GONE';
     return isGone && (record.domain === publicDomain || seen.has(record.ref)) ? 'gone' : 'unknown';
   }

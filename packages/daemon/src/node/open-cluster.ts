@@ -116,7 +116,7 @@ export async function openCluster(deps: SwarmDeps, lifecycle: Lifecycle) {
     hostNames: namesNow,
     /** The address at which a connected peer is reached. */
     hostOf: (peer: string) => network.hostOf(parsePeerId(peer)),
-    /** Gives the heap room for some seconds, as while pieces move. */
+    /** Lets the heap grow for some seconds, as it does during a transfer. */
     growHeap,
   };
 }

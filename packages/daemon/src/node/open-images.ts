@@ -141,7 +141,7 @@ function selectEncoding({ config, linkBytesPerSecond: link, ...deps }: Base & Cl
   const linkBytesPerSecond = link ?? UNKNOWN_LINK_BYTES_PER_SECOND;
   const speed = measureEncoding(deps.clock);
   const cores = availableParallelism();
-  // The ratio is that of disk images: what the sample has is its own.
+  // Uses the typical ratio of disk images, because the sample is not representative.
   const { encoding, why } = chooseEncoding({ ...speed, ratio: TYPICAL_RATIO, cores, linkBytesPerSecond });
   deps.logger.info('selected the compression of stored images', {
     encoding,

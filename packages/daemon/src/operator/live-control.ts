@@ -25,8 +25,7 @@ import { standingOrder } from './operator-state.ts';
 import type { BannedPeers, OperatorState, OrderFile, SavedState, StandingOrder } from './operator-state.ts';
 
 /**
- * Answers what operators change while the node runs, also when they send it through another node. Call it before the
- * swarm starts.
+ * Creates the routes for changes by operators, and serves them to trusted nodes too. Call it before the swarm starts.
  */
 export function openLiveControl(deps: {
   readonly operator: OperatorState;

@@ -114,7 +114,7 @@ function limitsChange(args: { readonly [Name in keyof LimitsChange]?: unknown })
   };
 }
 
-/** The limits on reads from Glance for the whole cluster. Those that are not named stay as this node has them. */
+/** Sets the cluster's limits on reads from Glance. Omitted limits keep the value that this node has. */
 function budgetOrder(
   { isReset }: { readonly isReset?: unknown },
   change: LimitsChange,

@@ -122,7 +122,7 @@ async function loadBannedPeers(
       await save();
       return true;
     },
-    /** Rejects when what was added last could not be written. */
+    /** Rejects if the last change could not be written. */
     saved: (): Promise<void> => lastWrite,
     /** Resolves when the last write has ended, also if it failed. */
     settled: (): Promise<void> => lastWrite.catch(() => {}),

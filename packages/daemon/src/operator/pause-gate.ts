@@ -18,7 +18,7 @@ export function createPauseGate() {
   };
 }
 
-/** Reads nothing while the gate is shut: a read under way stands still after the buffer that was on its way. */
+/** Reads nothing while the gate is shut. A running read pauses after its current buffer. */
 export function pausableOrigin(origin: Origin, gate: PauseGate): Origin {
   return {
     kind: origin.kind,

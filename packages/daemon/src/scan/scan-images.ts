@@ -104,7 +104,7 @@ export async function scanImages(
       firstError ??= error;
       const message = messageOf(error);
       failures.push({ image: image.ref, code: errorCode(error) ?? 'INTERNAL', message });
-      // it would say the same of every image that is left
+      // all remaining images would fail with the same error
       if (codesOf(error).includes('ORIGIN_UNAUTHORIZED')) stop.abort(error);
     }
   };

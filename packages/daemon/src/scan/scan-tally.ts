@@ -12,7 +12,7 @@ export interface ScanReport {
   /** Chunks that are not zeros. */
   readonly chunks: number;
   readonly fixedImages: number;
-  /** What Quarry would store of the images that were read, with 95 % of the error that thinning out brings. */
+  /** Bytes that Quarry would store for the images read, and the sampling error at 95 % confidence. */
   readonly uniqueBytes: number;
   readonly uniqueBytesError: number;
   /** The part of `uniqueBytes` that only one image has. */
@@ -21,7 +21,7 @@ export interface ScanReport {
   readonly allUniqueBytes: { readonly least: number; readonly most: number };
   /** Content that several projects have but may not share. */
   readonly behindBordersBytes: number;
-  /** One of this number of chunks was remembered, chosen by its digest. */
+  /** Sampling interval: one in n chunks is counted, chosen by its digest. */
   readonly keptOneIn: number;
   readonly domains: readonly DomainReport[];
   readonly failures: readonly ScanFailure[];
@@ -99,7 +99,7 @@ export function createScanTally(
         chunks,
         fixedImages,
         uniqueBytes: unique * stands,
-        // each chunk is kept, or not, by itself: variance (1 - p) / p² of the squares of those that were
+        // chunks are sampled independently: variance = (1 - p) / p² × the sum of the squared sizes in the sample
         uniqueBytesError: 1.96 * Math.sqrt(squares * (stands - 1) * stands),
         ownBytes: own.reduce((sum, bytes) => sum + bytes, 0),
         allUniqueBytes: { least: unique * stands, most: unique * stands + mostOfOthers(own, options.all.length) },

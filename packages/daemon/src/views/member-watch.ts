@@ -18,10 +18,7 @@ const TRANSFERS_MS = 2000;
 /** Older reports are not shown. */
 const OLD_MS = 30_000;
 
-/**
- * What members report about themselves. They are asked only while a user looks. A call returns what is known at once,
- * and starts the next round.
- */
+/** Polls the members only while a console is open. A call returns the cached reports and starts the next round. */
 export function createMemberWatch(deps: MemberWatchDeps) {
   const { clock, asker } = deps;
   const closing = new AbortController();
@@ -55,7 +52,7 @@ export function createMemberWatch(deps: MemberWatchDeps) {
   const isFresh = (known: { readonly atMs: number } | undefined): boolean =>
     known !== undefined && clock.now() - known.atMs <= OLD_MS;
   return {
-    /** Begins a round unless one is under way, or was a moment ago. */
+    /** Starts a round, unless one is running or has just run. */
     look(): void {
       if (isAsking || closing.signal.aborted) return;
       isAsking = true;

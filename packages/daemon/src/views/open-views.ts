@@ -105,7 +105,7 @@ const FILES: Readonly<Record<string, { readonly name: string; readonly type: str
 
 type PageFiles = ReadonlyMap<string, Uint8Array>;
 
-/** The page itself is no secret: it is what asks for a token. It is found, or made, when it is first asked for. */
+/** The page is public, because it contains the login form. The first request loads or builds it. */
 export function pageRoutes(load: () => Promise<PageFiles>): readonly ControlRoute[] {
   let loading: Promise<PageFiles> | undefined;
   const loaded = (): Promise<PageFiles> => {

@@ -1,4 +1,4 @@
-// An image that two hosts have cut in different ways, and one that was read twice: all of it is listed, and all of it goes.
+// Purge lists and deletes all copies of an image, also if it was cut in two ways or read twice.
 import { createHash } from 'node:crypto';
 import { domain, imageRef } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';

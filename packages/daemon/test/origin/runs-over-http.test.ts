@@ -1,4 +1,4 @@
-// The piece source over a real HTTP server: how many requests a run costs, and what is left of one that the server breaks off.
+// The piece source with a real HTTP server: the number of requests per run, and interrupted responses.
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';

@@ -54,7 +54,7 @@ function wireRatioOf(swarm: Node['swarm'], store: PackStore): number {
   return presentBytes > 0 && storedBytes > 0 ? Math.min(1, storedBytes / presentBytes) : 1;
 }
 
-/** Fewer sent bytes say nothing about the average. */
+/** Minimum number of sent bytes for a meaningful average. */
 const ENOUGH_BYTES = 64 * 2 ** 20;
 
 /** The parsed options. Rates are in bytes per second. */

@@ -16,7 +16,7 @@ export interface BaseDigestsDeps {
   readonly logger: Logger;
 }
 
-/** Nova gives a finished image the SHA-1 of its id as a name. Unfinished files have an ending. */
+/** Nova names a finished image after the SHA-1 of its id. Unfinished files have a suffix. */
 const FINISHED = /^[0-9a-f]{40}$/;
 const LOOK_EVERY_MS = 10_000;
 /** Smaller images are only read when they are needed. */

@@ -34,7 +34,7 @@ export interface WatchView {
   /** Bytes read from the store since the daemon started. */
   readonly readBytes: number;
   readonly lastPass: PassView | undefined;
-  /** Until the next list; undefined while one is made. */
+  /** Time until the next listing. Undefined while a listing runs. */
   readonly nextPassMs: number | undefined;
   /** Images that the last whole list lacks and that are kept all the same; undefined where there are none. */
   readonly held: { readonly images: number; readonly ofKnown: number; readonly reason: string } | undefined;

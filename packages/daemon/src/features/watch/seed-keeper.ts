@@ -177,7 +177,7 @@ export function createSeedKeeper(deps: SeedKeeperDeps): SeedKeeper {
   };
 }
 
-/** Deletes what may go until the image fits. Rejects with DAEMON_NO_ROOM if it cannot. */
+/** Evicts data until the image fits. Rejects with DAEMON_NO_ROOM if too little can be evicted. */
 async function makeRoom({ store, storeMaxBytes: maxBytes }: SeedKeeperDeps, image: OriginImage): Promise<void> {
   if (store.usage().storedBytes + image.imageBytes <= maxBytes) return;
   const { heldBytes } = await store.evict(Infinity); // evicts nothing, and tells what has to stay

@@ -100,7 +100,7 @@ export function createSeedQueue(
     if (dueAtMs !== undefined) cancelWake = clock.after(Math.max(1, dueAtMs - clock.wallMs()), start);
   };
   return {
-    /** Reads what is queued, from the first call on. */
+    /** Starts reading the queued images. Nothing is read before the first call. */
     start,
     mayRead,
     isReading: (ref: ImageRef): boolean => reads.has(ref),

@@ -57,7 +57,7 @@ const MIN_PAUSE_MS = 1000;
 /** Minimum and maximum time between two whole lists of a store that can also list what has changed. */
 const MIN_WHOLE_MS = 30_000;
 const MAX_WHOLE_MS = 600_000;
-/** After a whole list that took a second, the next one begins this many seconds later at the earliest. */
+/** Minimum pause after a full listing, as a multiple of its duration. */
 const WHOLE_PAUSE = 20;
 
 /** What is known of the lists of the store, and the tasks in the background. */
@@ -184,7 +184,7 @@ async function passOnce(watch: Watch, isForced: boolean, isGoneConfirmed: boolea
   const { book, file, lister, labels, metrics, clock, logger } = watch.deps;
   const { signal } = watch.closing;
   const [begunMs, atMs] = [clock.now(), clock.wallMs()];
-  // Only a whole list shows what was deleted, so it is made as often as it costs Glance little.
+  // Only a full listing shows deletions. The faster Glance answers it, the more often it runs.
   const wholeEveryMs = Math.min(MAX_WHOLE_MS, Math.max(MIN_WHOLE_MS, watch.wholeTookMs * WHOLE_PAUSE));
   const isDue = isForced || !lister.knowsChanges || begunMs - watch.wholeAtMs >= wholeEveryMs;
   const { markMs } = book.state();

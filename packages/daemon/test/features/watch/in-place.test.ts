@@ -1,4 +1,4 @@
-// A seeder that gives images from the files in which they lie: no copy is made, and what goes with a file is read again from another.
+// A seeder serves images from their files without a copy. Chunks of a deleted file are read again from another file.
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,4 +1,4 @@
-// What a watching seeder does with its store when the list or the policy changes: over memory, with a clock that stands still.
+// How a watching seeder updates its store when the list or the policy changes. Runs in memory with a virtual clock.
 import { imageRef, publicDomain } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryOrigin, createMemoryPackStore } from '@quarry/content/memory';
 import { createCompute, removeImage } from '@quarry/image';

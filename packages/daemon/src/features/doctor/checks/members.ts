@@ -134,7 +134,7 @@ export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly 
 const MAX_MEMBERS = 8;
 /** A daemon that started less than this ago may have no incoming connections yet. */
 const SETTLED_MS = 5 * 60_000;
-/** With this number of nodes some should have connected to this one. */
+/** In a cluster of at least this size, a node expects inbound connections. */
 const MANY_MEMBERS = 6;
 
 /** Checks connections in both directions. Often a firewall is open in one direction only. */

@@ -88,7 +88,7 @@ export function createPlacerServer(placer: Placer, logger: Logger): Server {
       send(response, 500, { code, message });
     }
   };
-  // A disk comes as fast as the network, so a request may take any time.
+  // No timeout: the time to receive a disk depends on the network.
   return http.createServer({ requestTimeout: 0 }, (request, response) => void answer(request, response));
 }
 
