@@ -17,7 +17,7 @@ import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
 import { createWatchedGlance } from '../images/sweep-images.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
-import { pausableOrigin } from '../operator/pause-gate.ts';
+import { pausableOrigin } from '../operator/operator-state.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base, Disk } from './open-disk.ts';
 

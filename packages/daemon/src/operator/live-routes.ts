@@ -8,8 +8,7 @@ import type { BannedPeer, ControlView, LimitsChange } from '../daemon.ts';
 import type { NodeDrain } from './drain-node.ts';
 import type { LiveControl, LiveControlDeps } from './live-control.ts';
 import { viewOf } from './operator-state.ts';
-import type { SavedState } from './operator-state.ts';
-import type { PauseGate } from './pause-gate.ts';
+import type { PauseGate, SavedState } from './operator-state.ts';
 
 const MAX_REASON_BYTES = 255;
 const PEER_ID = /^[1-9A-HJ-NP-Za-km-z]{30,128}$/;

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { findLinkSpeed } from '../../src/cluster/link-speed.ts';
+import { findLinkSpeed } from '../../src/cluster/open-network.ts';
 
 let root: string;
 beforeEach(() => {

@@ -8,7 +8,7 @@ import { explainFetch } from '../../src/fetch-records/explain-fetch.ts';
 import { createFetchRecorder } from '../../src/fetch-records/fetch-recorder.ts';
 import { openFetchRecords } from '../../src/fetch-records/record-file.ts';
 import type { FetchRecord } from '../../src/fetch-records/record-file.ts';
-import { parseRemoteFetch, parseRemoteFetches } from '../../src/fetch-records/remote-fetches.ts';
+import { parseRemoteFetch, parseRemoteFetches } from '../../src/fetch-records/open-fetch-records.ts';
 
 const MIB = 2 ** 20;
 let directory: string;

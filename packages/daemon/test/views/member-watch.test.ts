@@ -1,7 +1,7 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { madeCluster, madeFetches, madeTransfers } from '../../../console/test/support/made-views.ts';
-import { notableFetches } from '../../src/fetch-records/remote-fetches.ts';
+import { notableFetches } from '../../src/fetch-records/open-fetch-records.ts';
 import {
   createClusterFetches,
   createMemberAsker,

@@ -13,8 +13,8 @@ import type { FetchNode } from '../../../../image/test/support/fetch-node.ts';
 import { collect } from '../../../../image/test/support/streams.ts';
 import { createTestNode, ingestBytes } from '../../../../image/test/support/test-node.ts';
 import { createBaseDigests } from '../../../src/features/unshelve/base-digests.ts';
-import { makeDisk } from '../../../src/features/unshelve/disk-maker.ts';
-import type { MadeDisk } from '../../../src/features/unshelve/disk-maker.ts';
+import { makeDisk } from '../../../src/features/unshelve/preparer.ts';
+import type { MadeDisk } from '../../../src/features/unshelve/preparer.ts';
 
 const CLUSTER = 65536;
 const MIB = 2 ** 20;

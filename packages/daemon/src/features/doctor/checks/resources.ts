@@ -8,7 +8,7 @@ import { digestBackend } from '@quarry/content';
 import { errorCode, formatBytes } from '@quarry/runtime';
 import { probePort, tcpOf } from '../../../cluster/explain-connection.ts';
 import type { TcpAddress } from '../../../cluster/explain-connection.ts';
-import { findLinkSpeed } from '../../../cluster/link-speed.ts';
+import { findLinkSpeed } from '../../../cluster/open-network.ts';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { openFileLimit } from '../../../metrics/open-metrics.ts';
 import type { Abortable } from '../../../waiting.ts';
