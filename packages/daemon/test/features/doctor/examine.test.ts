@@ -1,12 +1,15 @@
-import { chmod, mkdir, writeFile } from 'node:fs/promises';
+import { once } from 'node:events';
+import { chmod, mkdir, readFile, writeFile } from 'node:fs/promises';
+import { createServer as createHttpsServer } from 'node:https';
 import { createServer } from 'node:net';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { SwarmError } from '@quarry/swarm';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { makeCertificate } from '../../../src/control/certificate.ts';
 import { checkDisk } from '../../../src/features/doctor/checks/disk.ts';
-import { checkBudget } from '../../../src/features/doctor/checks/glance.ts';
+import { checkBudget, describeGlance } from '../../../src/features/doctor/checks/glance.ts';
 import { checkExposure } from '../../../src/features/doctor/checks/trust.ts';
 import { examine } from '../../../src/features/doctor/examine.ts';
 import type { MemberFacts } from '../../../src/features/doctor/host.ts';
@@ -29,6 +32,19 @@ describe('the doctor', () => {
     addresses: [],
     clockAheadMs: 40,
     ...more,
+  });
+
+  test('trusts origin.caFile when no daemon runs', async () => {
+    const { certFile, keyFile } = await makeCertificate({ directory: ward.directory, names: ['127.0.0.1'], days: 1 });
+    const keys = { cert: await readFile(certFile), key: await readFile(keyFile) };
+    const server = createHttpsServer(keys, (_, response) => response.writeHead(300).end());
+    onTestFinished(() => void server.close());
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    const glance = { 'gateway.glance': `https://127.0.0.1:${(server.address() as AddressInfo).port}` };
+    const probe = (flags: object) => describeGlance(ward.patient(flags), new AbortController());
+
+    expect(await probe(glance)).toMatchObject({ kind: 'silent', why: 'DEPTH_ZERO_SELF_SIGNED_CERT' });
+    expect(await probe({ ...glance, 'origin.caFile': certFile })).toMatchObject({ kind: 'answered', status: 300 });
   });
 
   test('also runs the checks of other features', async () => {

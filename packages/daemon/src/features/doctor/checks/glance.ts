@@ -6,7 +6,7 @@ import type { FindingView } from '@quarry/console';
 import { errorCode, formatRate, trustHostAuthorities } from '@quarry/runtime';
 import { http } from '../../../control/sockets.ts';
 import { messageOf } from '../../../daemon-error.ts';
-import { tokenFrom } from '../../../image-sources.ts';
+import { tokenFrom, withAuthorities } from '../../../image-sources.ts';
 import type { Abortable } from '../../../waiting.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
@@ -32,7 +32,8 @@ export async function describeGlance({ config, clock }: ExaminedHost, { signal }
   const url = config.gateway.glance || config.origin.url;
   if (url === '') return { kind: 'none' };
   try {
-    const ca = config.gateway.caFile === '' ? undefined : await readFile(config.gateway.caFile, 'utf8');
+    const { caFile } = withAuthorities(config).gateway;
+    const ca = caFile === '' ? undefined : await readFile(caFile, 'utf8');
     const beganMs = clock.now();
     const { status, date } = await ask(url.endsWith('/') ? url : `${url}/`, {}, ca, signal);
     const tookMs = clock.now() - beganMs;
