@@ -144,8 +144,9 @@ export function createCli(program: Command, context: CliContext): Cli {
 function createSession(command: Command, context: CliContext, connected: ControlClient | undefined): Session {
   const terminal = context.terminal();
   const usual = { signal: context.signal, onProgress: (progress: Progress) => terminal.progress(progress) };
+  let client = connected;
   const send: SendCall = async <Result>(call: ControlCall<Result>, args = {}, options = {}) => {
-    const client = connected ?? (await clientOf(command));
+    client ??= await clientOf(command); // only once, because --token-file can be a pipe
     return await client.call(call, args, { ...usual, ...options });
   };
   return {
@@ -153,7 +154,7 @@ function createSession(command: Command, context: CliContext, connected: Control
     terminal,
     send,
     sendToStore: (call) =>
-      withDaemon(configOf(command), context, { isLocal: true, command }, (client) => client.call(call, {}, usual)),
+      withDaemon(configOf(command), context, { isLocal: true, command }, (local) => local.call(call, {}, usual)),
     async print(result, toText) {
       const known = terminal.isJson ? undefined : await send(showNames);
       const names: Names = { image: (id) => known?.images[id] ?? id, host: (peer) => known?.hosts[peer] || peer };
