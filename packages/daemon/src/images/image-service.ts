@@ -174,7 +174,7 @@ function credentialsIn(headers: Readonly<Record<string, string>>): Readonly<Reco
   return Object.fromEntries(Object.entries(headers).filter(([name]) => name.startsWith('x-')));
 }
 
-/** An ingest returns the buffers of its source to a pool. The buffers in this pool are never reused. */
+/** A pool that passes returned buffers to `give`. An ingest never takes buffers from it. */
 function givingTo(give: (bytes: Uint8Array) => void): BufferPool {
   return { bufferBytes: 0, take: () => new Uint8Array(0), give };
 }

@@ -27,7 +27,7 @@ export async function checkResources({ config, root, daemon }: ExaminedHost): Pr
   const findings: FindingView[] = [];
   const memory = findingsOf('memory');
   const wanted = config.limits.memoryBytes + PROGRAM_BYTES;
-  // the memory limit of the cgroup, if there is one
+  // respects the memory limit of the cgroup, if there is one
   const available = process.availableMemory() + (daemon ? process.memoryUsage.rss() : 0);
   findings.push(
     available < wanted
