@@ -17,6 +17,7 @@ async function run(...words: string[]): Promise<{ code: number; out: string; err
   capture(process.stdout, 'out');
   capture(process.stderr, 'err');
   const code = await runCli(words, new AbortController().signal, () => {});
+  process.exitCode = undefined; // some commands set it, and other tests share this process
   return { code, ...printed };
 }
 
