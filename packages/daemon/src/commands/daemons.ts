@@ -52,9 +52,9 @@ export async function runNode(readConfig: () => Config, context: CliContext): Pr
   const config = readConfig();
   const logger = createLog(config.log);
   const daemon = await startWithGateway(context, config, { role: 'node', logger, signal: context.signal });
+  reloadOnHangup(daemon, readConfig, logger);
   announceReady(daemon, config, context.terminal());
   const service = serviceOf(daemon, config, logger, context);
-  reloadOnHangup(daemon, readConfig, logger);
   void service.ready('ready');
   await untilAborted(context.signal);
   void service.stopping();
@@ -80,9 +80,9 @@ export function addSeed({ program }: Cli, context: CliContext): void {
     const service = serviceOf(daemon, config, logger, context);
     try {
       const terminal = context.terminal();
+      reloadOnHangup(daemon, () => configOf(command), logger);
       announceReady(daemon, config, terminal);
       await announceJoin(daemon, terminal);
-      reloadOnHangup(daemon, () => configOf(command), logger);
       void service.ready('ready');
       // a watched store is read by its policy, and not as a whole
       const isWatchOnly = config.watch.everyMs > 0 && paths.length === 0;
@@ -197,7 +197,7 @@ function announceReady(daemon: RunningDaemon, config: Config, terminal: Terminal
 
 /**
  * Loads the configuration again when SIGHUP arrives (`systemctl reload`). In a terminal, SIGHUP ends the daemon as
- * usual.
+ * usual. Call this before the daemon announces that it is ready, because SIGHUP kills a process without a handler.
  */
 function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger: DaemonLog): void {
   if (process.stderr.isTTY) return;
