@@ -18,7 +18,7 @@ describeWithGlance('nodes before a real Glance', () => {
   let images: readonly MadeImage[];
   let first: Member;
   const ids: string[] = [];
-  const originFlags = (): string[] => ['--origin', 'glance', '--origin-url', glance.url, '--origin-idle-timeout', '2s'];
+  const originFlags = (): string[] => ['--origin', 'glance', '--origin-url', glance.url];
 
   beforeAll(async () => {
     cluster = await createCluster();
@@ -70,11 +70,11 @@ describeWithGlance('nodes before a real Glance', () => {
   });
 
   test('a deactivated, a deleted and an empty image each end with their own word, and Glance hanging does not hang us', async () => {
-    const flags = ['--socket', join(first.directory, 'control.sock'), '--json'];
     const path = join(cluster.root, 'tiny');
     await writeFile(path, 'tiny');
     const made = await glance.createImage({ name: 'tiny', path, diskFormat: 'raw' });
-    const codeOf = async (image: string): Promise<{ code: string; exit: number | null }> => {
+    const codeOf = async (image: string, node = first): Promise<{ code: string; exit: number | null }> => {
+      const flags = ['--socket', join(node.directory, 'control.sock'), '--json'];
       const { err, code } = await runQuarry(['fetch', image, join(cluster.root, 'never'), ...flags]);
       return { code: (JSON.parse(err) as { error: { code: string } }).error.code, exit: code };
     };
@@ -83,9 +83,10 @@ describeWithGlance('nodes before a real Glance', () => {
     await glance.delete(made.id);
     expect((await codeOf(made.id)).exit).toBe(3);
     expect((await codeOf('00000000-0000-4000-8000-000000000000')).exit).toBe(3);
+    const impatient = await cluster.startNode('impatient', [...originFlags(), '--origin-idle-timeout', '1s']);
     await glance.pause();
     try {
-      expect((await codeOf(ids[2] ?? '')).exit).toBe(4); // no host has the image, and the origin does not answer
+      expect((await codeOf(ids[2] ?? '', impatient)).exit).toBe(4); // no peer has it, and Glance does not answer
     } finally {
       glance.resume();
     }
