@@ -21,8 +21,8 @@ export interface ImageRecord {
   /** Unix milliseconds; of two records of one publisher for one ref the later counts. */
   readonly publishedAtMs: number;
   /**
-   * The Nova instance whose disk this image is. Only a node that passed the image from Nova to Glance states it; a user can
-   * set any `instance_uuid` in Glance.
+   * The Nova instance whose disk this image is. Only a node that passed the image from Nova to Glance states it; a user
+   * can set any `instance_uuid` in Glance.
    */
   readonly instance?: string | undefined;
   /** Raw Ed25519 public key, 32 bytes: the publisher's node identity. */
@@ -39,7 +39,7 @@ export interface Signer {
 }
 
 const MAGIC = 'QIR1';
-/** Of a record that names an instance. Versions of Quarry that do not know it reject such a record. */
+/** Magic of a record that names an instance. Versions of Quarry that do not know it reject such a record. */
 const INSTANCE_MAGIC = 'QIR2';
 const INSTANCE_ID = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 /** Stands before the signed bytes, so that no signature made for something else is ever one of a record. */

@@ -44,7 +44,7 @@ export function createManifestBuilder(options: {
   const columns = createColumns();
   const packs: PackId[] = [];
   const packIndex = new Map<PackId, number>();
-  const told = new Map<PackId, Uint8Array>();
+  const knownSecrets = new Map<PackId, Uint8Array>();
   let imageBytes = 0;
   let hasEnded = false;
 
@@ -86,7 +86,7 @@ export function createManifestBuilder(options: {
       if (options.domain === publicDomain)
         throw new TypeError('a public image is made of public packs, without secrets');
       if (packLocator(secret) !== pack) throw new TypeError(`this is not the secret of pack ${pack}`);
-      told.set(pack, new Uint8Array(secret));
+      knownSecrets.set(pack, new Uint8Array(secret));
     },
     get imageBytes() {
       return imageBytes;
@@ -95,7 +95,7 @@ export function createManifestBuilder(options: {
       const extents = columns.table(imageBytes);
       const secrets = new Map<PackId, Uint8Array>();
       for (const pack of packs) {
-        const secret = told.get(pack);
+        const secret = knownSecrets.get(pack);
         if (secret) secrets.set(pack, secret);
       }
       const unnamed = { imageBytes, domain: options.domain, cutter, hash, packs: [...packs], secrets, extents };

@@ -99,7 +99,7 @@ function isWorthIt(frame: Uint8Array, plain: Uint8Array): boolean {
 export type EncodingChoice = 'zstd' | 'off';
 
 export interface EncodingConditions {
-  /** Of the slower side of the link. */
+  /** Speed of the slower side of the link. */
   readonly linkBytesPerSecond: number;
   /** CPU cores for encoding. A node that receives a piece decodes it on one core. */
   readonly cores: number;

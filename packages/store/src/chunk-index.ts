@@ -147,7 +147,7 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
   };
 }
 
-/** By index of the digest in the call. */
+/** Results of a search, indexed like the digests of the call. */
 interface Found {
   readonly present: (ChunkLocation | undefined)[];
   readonly absent: (ChunkLocation | undefined)[];

@@ -64,7 +64,7 @@ export function createDiskImageCatalog(deps: {
     // Records of the same time keep the order of their publishers.
     return records.sort((a, b) => b.publishedAtMs - a.publishedAtMs);
   };
-  const tell = async (ref: ImageRef): Promise<void> => {
+  const emitChange = async (ref: ImageRef): Promise<void> => {
     if (listeners.size === 0) return;
     const records = await latestFirst(ref);
     for (const listener of listeners) listener(ref, records);
@@ -97,7 +97,7 @@ export function createDiskImageCatalog(deps: {
             ],
             { isDurable },
           );
-          await tell(record.ref);
+          await emitChange(record.ref);
           return true;
         }),
       ),
@@ -122,7 +122,7 @@ export function createDiskImageCatalog(deps: {
           const records = (await readRecords(refPrefix(ref))).filter(({ record }) => where(record));
           if (records.length === 0) return 0;
           await database.write(await removalOf(database, records), { isDurable: true });
-          await tell(ref);
+          await emitChange(ref);
           return records.length;
         }),
       ),

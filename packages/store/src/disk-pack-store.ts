@@ -98,7 +98,7 @@ export async function openDiskPackStore(deps: PackEngineDeps, settings: StoreSet
           await batcher.room(signal);
           const added = await writer.write(pack, piece);
           known.touch(pack);
-          if (added !== 0 && !pack.isHidden) onPresent.tell(pack.id, piece.piece, added);
+          if (added !== 0 && !pack.isHidden) onPresent.emit(pack.id, piece.piece, added);
         });
       }),
     referPack: (descriptor, source, { signal } = {}) =>

@@ -51,8 +51,8 @@ export function ioError(cause: unknown, doing: string, details: CodedErrorOption
       },
     );
   }
-  const said = cause instanceof Error ? cause.message : String(cause);
-  return new StoreError('STORE_IO', `${doing} failed (${said}). Check the disk and the system log`, {
+  const reason = cause instanceof Error ? cause.message : String(cause);
+  return new StoreError('STORE_IO', `${doing} failed (${reason}). Check the disk and the system log`, {
     cause,
     details,
   });

@@ -90,7 +90,7 @@ function markStaged({ marks, batcher, onPresent }: PackEngine, pack: KnownPack, 
       bytes > 0
         ? addFrame(pack.presence, descriptor, piece, { bytes, check })
         : addPresent(pack.presence, descriptor, piece, fullPieceMask(descriptor, piece));
-    if (added !== 0 && !pack.isHidden) onPresent.tell(pack.id, piece, added);
+    if (added !== 0 && !pack.isHidden) onPresent.emit(pack.id, piece, added);
   }
   marks.noteWritten(pack);
   batcher.noteWritten(pack.presence.storedBytes - storedBefore);
@@ -101,7 +101,7 @@ async function copyStaged(engine: PackEngine, pack: KnownPack, staged: StagedPac
   for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
     if (absentMask(pack.presence, descriptor, piece, fullPieceMask(descriptor, piece)) === 0) continue;
     const added = await engine.writer.write(pack, await readStaged(staged, piece));
-    if (added !== 0 && !pack.isHidden) engine.onPresent.tell(pack.id, piece, added);
+    if (added !== 0 && !pack.isHidden) engine.onPresent.emit(pack.id, piece, added);
   }
 }
 
@@ -156,7 +156,7 @@ function markSource(engine: PackEngine, pack: KnownPack, descriptor: PackDescrip
   engine.batcher.noteWritten(0);
   if (pack.isHidden) return;
   for (let piece = 0; piece < descriptor.pieceCount; piece += 1)
-    engine.onPresent.tell(pack.id, piece, fullPieceMask(descriptor, piece));
+    engine.onPresent.emit(pack.id, piece, fullPieceMask(descriptor, piece));
 }
 
 async function copySource(
@@ -172,6 +172,6 @@ async function copySource(
     if ((await engine.sources.read(source, descriptor, pieceChunks(descriptor, piece), bytes)) < bytes.length)
       throw new StoreError('STORE_IO', `${source.path} has changed`, { details: { path: source.path } });
     const added = await engine.writer.write(pack, verifyPiece(descriptor, piece, whole, bytes));
-    if (added !== 0 && !pack.isHidden) engine.onPresent.tell(pack.id, piece, added);
+    if (added !== 0 && !pack.isHidden) engine.onPresent.emit(pack.id, piece, added);
   }
 }

@@ -80,10 +80,10 @@ export async function openPackEngine(deps: PackEngineDeps, settings: StoreSettin
   const onPresent = createListeners<[PackId, number, number]>();
   const onAbsent = createListeners<[PackId]>();
   const onUnused = createListeners<[PackId]>();
-  const tellUnused = (pack: PackId): void => {
-    if (known.findAny(pack)?.isHidden) onUnused.tell(pack);
+  const emitUnused = (pack: PackId): void => {
+    if (known.findAny(pack)?.isHidden) onUnused.emit(pack);
   };
-  const tellAbsent = (pack: PackId): void => onAbsent.tell(pack);
+  const emitAbsent = (pack: PackId): void => onAbsent.emit(pack);
 
   const files = createHandlePool(settings);
   const sources = createSourceFiles({ clock });
@@ -114,7 +114,7 @@ export async function openPackEngine(deps: PackEngineDeps, settings: StoreSettin
     files,
     descriptors,
     exclusively,
-    onAbsent: tellAbsent,
+    onAbsent: emitAbsent,
   });
   const onWritten = (bytes: number, isAwaited?: boolean): void => batcher.noteWritten(bytes, isAwaited);
   const reader = createPackReader({ packs, files, sources, marks, logger });
@@ -129,11 +129,11 @@ export async function openPackEngine(deps: PackEngineDeps, settings: StoreSettin
     logger,
   });
   const pinning = createSemaphore(1);
-  const holds = await openHolds({ database, exclusively: (work) => pinning.run(work), onUnleased: tellUnused });
+  const holds = await openHolds({ database, exclusively: (work) => pinning.run(work), onUnleased: emitUnused });
   const shared = { packs, database, files, descriptors, known, freeSpace, index, marks, holds, logger };
-  const onAdded = (pack: PackId, piece: number, mask: number): void => onPresent.tell(pack, piece, mask);
-  const telling = { onWritten, onPresent: onAdded, onAbsent: tellAbsent, onUnused: tellUnused };
-  const roster = createPackRoster({ ...shared, exclusively, ...telling });
+  const onAdded = (pack: PackId, piece: number, mask: number): void => onPresent.emit(pack, piece, mask);
+  const events = { onWritten, onPresent: onAdded, onAbsent: emitAbsent, onUnused: emitUnused };
+  const roster = createPackRoster({ ...shared, exclusively, ...events });
 
   const parts = { ...shared, directory, sources, roster, batcher };
   const images = createImageFiles({ ...parts, clock });
@@ -164,19 +164,19 @@ async function indexTheRest(
 /** Functions to call after an event, in the order of their registration. */
 interface Listeners<Event extends readonly unknown[]> {
   add(listener: (...event: Event) => void): () => void;
-  tell(...event: Event): void;
+  emit(...event: Event): void;
 }
 
 function createListeners<Event extends readonly unknown[]>(): Listeners<Event> {
-  const listeners = new Set<{ readonly tell: (...event: Event) => void }>();
+  const listeners = new Set<{ readonly emit: (...event: Event) => void }>();
   return {
-    add(tell) {
-      const listener = { tell }; // the same function can be registered twice
+    add(emit) {
+      const listener = { emit }; // the same function can be registered twice
       listeners.add(listener);
       return () => void listeners.delete(listener);
     },
-    tell(...event) {
-      for (const listener of listeners) listener.tell(...event);
+    emit(...event) {
+      for (const listener of listeners) listener.emit(...event);
     },
   };
 }

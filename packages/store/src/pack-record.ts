@@ -27,7 +27,7 @@ export interface PackRecord {
   readonly storedBytes: number;
   /** End of the last chunk or frame. If the file is shorter, it was truncated. */
   readonly dataEnd: number;
-  /** As in ChunkSet. */
+  /** One bit per chunk, in the layout of ChunkSet. */
   readonly bits: Uint8Array;
   /** Undefined if no piece is stored as a frame. */
   readonly frames: FrameTable | undefined;

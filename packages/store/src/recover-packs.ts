@@ -208,7 +208,7 @@ async function recoverPack(engine: PackEngine, id: PackId, check: () => void): P
     for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
       check();
       const mask = await writer.recover(pack, descriptor, piece);
-      if (mask !== 0 && !pack.isHidden) onPresent.tell(id, piece, mask);
+      if (mask !== 0 && !pack.isHidden) onPresent.emit(id, piece, mask);
     }
   } finally {
     roster.leave(pack);

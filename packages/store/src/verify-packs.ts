@@ -179,11 +179,11 @@ export async function findStrayFiles(
   // Checked again while no call can add the pack.
   const found: StrayFile[] = [];
   for (const stray of strays) {
-    const look = async (): Promise<void> => {
+    const addIfExists = async (): Promise<void> => {
       if ((await fileBytes(stray.path)) !== undefined) found.push(stray);
     };
-    if (stray.pack === undefined) await look();
-    else await uses.whileUnknown(stray.pack, look);
+    if (stray.pack === undefined) await addIfExists();
+    else await uses.whileUnknown(stray.pack, addIfExists);
   }
   return found.sort((a, b) => (a.path < b.path ? -1 : 1));
 }

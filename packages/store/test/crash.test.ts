@@ -19,7 +19,7 @@ const seed = Number(process.env.QUARRY_SEED ?? 20_260_101);
 /** Presence by pack, in hex, as the killed process said it was durable. */
 type Durable = Map<string, string>;
 
-/** Lets a process work on the directory, kills it after `lineCount` lines of its output, and returns what must have survived. */
+/** Starts a process on the directory, and kills it after `lineCount` lines. Returns what must have survived. */
 async function workUntilKilled(
   directory: string,
   childSeed: number,

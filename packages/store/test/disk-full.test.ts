@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 import { describeIf } from '../../../test/setup/describe-with.ts';
 import { startChild } from './processes/child.ts';
 
-// A disk of 24 MiB in memory, mounted where only this process sees it. Takes no privileges where the kernel lets users have namespaces.
+// Mounts a private disk of 24 MiB in memory. Needs no privileges if the kernel allows user namespaces.
 const onSmallDisk = [
   'unshare',
   '--map-root-user',

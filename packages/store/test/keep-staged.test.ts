@@ -45,7 +45,7 @@ async function stagedPlain(seed: number) {
   return { pack, staged };
 }
 
-// A frame that is written into a file which another call is about to replace is lost, or takes the place of what is present.
+// If another call replaces the file at the same time, a frame could be lost, or overwrite present chunks.
 test.each(['before', 'after'])(
   'a frame written up to 40 steps %s a staged file takes its pack’s place',
   async (order) => {

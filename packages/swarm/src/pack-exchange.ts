@@ -3,7 +3,7 @@ import { createBufferBank, createRateLimit } from '@quarry/runtime';
 import type { BufferBank, RateLimit } from '@quarry/runtime';
 import { createInventory } from './inventory/inventory.ts';
 import type { Inventory } from './inventory/inventory.ts';
-import { createLookAgain } from './inventory/have-survey.ts';
+import { createPollBackoff } from './inventory/have-survey.ts';
 import { createMemberGossip } from './membership/member-gossip.ts';
 import type { MemberGossip } from './membership/member-gossip.ts';
 import { createMembership } from './membership/membership.ts';
@@ -35,7 +35,7 @@ import type { ManifestRights } from './images/tickets.ts';
 import { createScope } from './scope.ts';
 import type { Scope } from './scope.ts';
 
-/** Exchanges packs with the other members: knows who has what, fetches what this node needs, and serves what it has. */
+/** Exchanges packs with other members: tracks their packs, fetches what this node needs, and serves what it has. */
 export interface PackExchange {
   start(rights: ManifestRights): void;
   stop(): void;
@@ -58,7 +58,7 @@ export interface PackExchange {
 }
 
 /** Silent peers are asked again after this time if no peer has a missing piece. Later at growing intervals. */
-const LOOK_AGAIN_MS = 5000;
+const POLL_MS = 5000;
 /** Time that a new node waits for its first peer before it fetches. */
 const SETTLE_MS = 1000;
 
@@ -86,12 +86,16 @@ export function createPackExchange(
     now: () => clock.now(),
   });
   const origin = createOriginAccess(
-    { ...deps, membership, tellFetcher: (allowance) => fetcher.dispatch({ kind: 'originAllowance', ...allowance }) },
+    {
+      ...deps,
+      membership,
+      onFetcherAllowance: (allowance) => fetcher.dispatch({ kind: 'originAllowance', ...allowance }),
+    },
     options,
   );
   const pace = createLinkPace(options);
   const servers = createServers({ ...deps, traffic, pace, originBudget: origin.budget }, options);
-  // Not shared with the servers: otherwise two nodes that send to each other could both run out of memory for receiving.
+  // Separate from the servers' memory. Otherwise two nodes that send to each other could both fail to receive.
   const receivingBuffers = createBufferBank({ clock }, { maxBytes: options.memoryBytes / 2 });
   const downloadLimit = createRateLimit(clock, options.downloadBytesPerSecond);
 
@@ -204,19 +208,19 @@ function createHaveSearch(
   },
 ) {
   const { clock, membership, inventory, news, fetcher } = deps;
-  const look = createLookAgain({ firstMs: LOOK_AGAIN_MS });
+  const backoff = createPollBackoff({ firstMs: POLL_MS });
   const askForWanted = (peers: readonly PeerId[]): void => {
     inventory.ask([...fetcher().wanted()], peers, deps.closing).catch(() => {});
   };
   const start = (): void => {
-    if (look.isDue(fetcher().load().unmetPieces > 0, clock.now()))
-      askForWanted(peersOf(membership, 'node').filter((peer) => inventory.isSilent(peer, LOOK_AGAIN_MS)));
+    if (backoff.isDue(fetcher().load().unmetPieces > 0, clock.now()))
+      askForWanted(peersOf(membership, 'node').filter((peer) => inventory.isSilent(peer, POLL_MS)));
     news.refresh();
-    clock.after(LOOK_AGAIN_MS, start);
+    clock.after(POLL_MS, start);
   };
   return {
     askForWanted,
-    /** Delays a fetch until peers have reported what they have. Otherwise it would request everything from the seeder. */
+    /** Delays a fetch until peers have reported their pieces. Otherwise the seeder would get all requests. */
     async wantsChanged(added: readonly PackId[], signal: AbortSignal | undefined): Promise<void> {
       inventory.setWants(fetcher().wanted());
       if (added.length === 0) return;
@@ -229,7 +233,7 @@ function createHaveSearch(
   };
 }
 
-/** Tells the parts of the exchange what happens to members. */
+/** Passes membership events to the parts of the exchange. */
 function memberEvents(
   parts: Pick<PackExchange, 'origin' | 'servers' | 'inventory' | 'traffic'> & {
     readonly news: PeerNews;

@@ -10,8 +10,8 @@ export interface BaseDeps {
 }
 
 /**
- * Dependencies with a lifetime. When `closing` aborts, all handlers, subscriptions and listeners that were registered with
- * this `network` are removed, and all timers of `clock.after` are cancelled. So a part in a scope needs no `stop`.
+ * Dependencies with a lifetime. When `closing` aborts, all handlers, subscriptions and listeners that were registered
+ * with this `network` are removed, and all timers of `clock.after` are cancelled. So a part in a scope needs no `stop`.
  */
 export interface Scope extends BaseDeps {
   readonly closing: AbortSignal;

@@ -87,8 +87,8 @@ export interface SwarmFigures extends Omit<TrafficView, 'peers'>, CommonFigures 
   readonly peers: number;
   readonly bannedPeers: number;
   /**
-   * Bytes over the link of the image store: on a node those that it read from the origin, on a seeder those that it sent.
-   * Counted with and without a limit.
+   * Bytes over the link of the image store: on a node those that it read from the origin, on a seeder those that it
+   * sent. Counted with and without a limit.
    */
   readonly originEgressBytes: number;
 }
@@ -143,14 +143,14 @@ export function createSwarmView(parts: ViewedParts): { status(): SwarmStatus; fi
       return {
         peerId: parts.self,
         role: parts.role,
-        members: [...membership.all()].map(({ record, heardAtMs, expiresAtMs }) => ({
+        members: [...membership.all()].map(({ record, receivedAtMs, expiresAtMs }) => ({
           peer: record.peer,
           role: record.role,
           zone: record.zone,
           host: record.host,
           addresses: record.addresses,
           expiresInMs: Math.max(0, Math.round(expiresAtMs - clock.now())),
-          clockAheadMs: Math.round(clock.wallMs() - (clock.now() - heardAtMs) - record.sentAtMs),
+          clockAheadMs: Math.round(clock.wallMs() - (clock.now() - receivedAtMs) - record.sentAtMs),
         })),
         peers: [...membership.ready()].map(([peer, role]) => ({
           peer,

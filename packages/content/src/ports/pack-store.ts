@@ -235,7 +235,7 @@ export interface StoredPiece {
 
 export interface LentChunks {
   readonly fd: number;
-  /** In order. */
+  /** The parts, in the order of their chunks. */
   readonly parts: readonly LentPart[];
 }
 

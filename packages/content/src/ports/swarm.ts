@@ -37,8 +37,8 @@ export interface Swarm {
       readonly hash?: ImageHash | undefined;
       readonly domain?: Domain | undefined;
       /**
-       * Waits for all peers that have published the private image, up to 1.5 seconds, instead of the first one that answers. Use it to
-       * find out whether their records agree. Default false.
+       * Waits for all peers that have published the private image, up to 1.5 seconds, instead of the first one that
+       * answers. Use it to find out whether their records agree. Default false.
        */
       readonly isFromAll?: boolean | undefined;
     },

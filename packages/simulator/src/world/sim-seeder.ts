@@ -202,7 +202,7 @@ export function leaveInOrder(world: World, seeder: SimSeeder, leave: () => void)
       const entries = answerOf(node, asked);
       wire.send(node.endpoint, seeder.endpoint, () => {
         asking.delete(node);
-        watch.heard(node.peer, entries);
+        watch.answered(node.peer, entries);
         // The daemon asks for a sample of what the node claims. Only an honest node sends it.
         if (node.sender.lie === undefined) watch.proven(node.peer);
         answered();

@@ -1,4 +1,5 @@
-// Fills a small disk with and without a reserve, and prints what happened as one line of JSON. Argument: the disk's mount point.
+// Fills a small disk with and without a reserve, and prints what happened as one line of JSON. Argument: the disk's
+// mount point.
 import { open, rm, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import { chunksOf } from '@quarry/content';

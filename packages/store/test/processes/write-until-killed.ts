@@ -1,4 +1,4 @@
-// Does everything a store can do to its packs, at random and without end, and says on standard output what must have survived.
+// Runs random operations on a store forever, and prints what must survive a crash.
 //   durable <id>:<hex of presence> …   resolved syncs; printed before anything else happens
 //   absent <id>                        chunks of this pack are about to go
 //   discarded <id>                     this pack may not come back, until

@@ -30,7 +30,7 @@ export type BudgetHolderAction =
   /** The current allowance. It replaces the last one. Before the first one nothing is allowed. */
   | ({ readonly kind: 'allow' } & Allowance);
 
-/** The current limits on reads from the origin. The reader must stop at `untilMs`, even if no new allowance has arrived. */
+/** The current limits on reads from the origin. The reader must stop at `untilMs`, unless they are renewed. */
 export interface Allowance extends OriginAllowance {
   readonly untilMs: number;
 }
@@ -76,10 +76,7 @@ export function promiseMsFor(isIdle: boolean, members: number, options: BudgetOp
   return Math.max(3 * leaseMs, 3 * Math.max(idleMs, members * idleMsPerMember) + leaseMs);
 }
 
-/**
- * What this node accepts from a grantor that the operator's configuration does not name: never more than its own
- * configuration allows the whole cluster.
- */
+/** Limits a lease from an untrusted grantor to the cluster's budget in this node's own configuration. */
 export function withinBudget(answer: BudgetAnswer, budget: OriginBudget): BudgetAnswer {
   return {
     ...answer,

@@ -53,8 +53,8 @@ type Grant = Pick<BudgetAnswer, 'bytesPerSecond' | 'reads' | 'keepReads'>;
 
 const NO_GRANT: Grant = { bytesPerSecond: 0, reads: 0, keepReads: 0 };
 /**
- * How long a holder may keep the reads that it has under way while others wait for their first, in milliseconds: all of
- * them, and the last one. The last one gets long, because some stores must send the whole image again after a break.
+ * Milliseconds for which a holder may keep all its running reads, and its last one, while other holders have none. The
+ * second time is long, because some stores must send the whole image again after an interruption.
  */
 const KEEP_ALL_MS = 30_000;
 const KEEP_LAST_MS = 600_000;

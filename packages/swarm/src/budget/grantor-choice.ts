@@ -15,8 +15,8 @@ export interface GrantorChoice {
   toProbe(nowMs: number): PeerId | undefined;
   readonly hasLeft: boolean;
   /**
-   * Avoids a grantor that gives almost nothing for a long time. A member that no configuration names may do that to other
-   * nodes for ever. `ms`: time since the last call.
+   * Avoids a grantor that grants almost nothing for a long time. An untrusted member could do that forever. `ms`: time
+   * since the last call.
    */
   judge(
     grantor: PeerId,
@@ -28,8 +28,8 @@ export interface GrantorChoice {
 /** Grantors that are tried before this node asks itself. */
 const MAX_GRANTORS = 2;
 /**
- * Maximum time in milliseconds for which a grantor may give this node less than half of its own share. Longer if there are
- * fewer reads.
+ * Maximum time in milliseconds for which a grantor may give this node less than half of its own share. Longer if there
+ * are fewer reads.
  */
 const maxEmptyMs = (membersPerRead: number): number => Math.min(300_000, 20_000 + 10_000 * membersPerRead);
 /** One useful millisecond makes up for this many useless ones, because the members take turns. */
@@ -110,8 +110,8 @@ export function createMemberRoll(self: PeerId): MemberRoll {
       for (const peer of here) untilMs.set(peer, Infinity);
       for (const [peer, until] of untilMs) {
         if (until !== Infinity || here.has(peer)) continue;
-        const saidAtMs = saidGoodbye.get(peer);
-        untilMs.set(peer, saidAtMs === undefined ? nowMs + VANISHED_MS : saidAtMs + GOODBYE_MS);
+        const goodbyeAtMs = saidGoodbye.get(peer);
+        untilMs.set(peer, goodbyeAtMs === undefined ? nowMs + VANISHED_MS : goodbyeAtMs + GOODBYE_MS);
       }
       saidGoodbye.clear();
     },
@@ -136,8 +136,8 @@ export function createMemberRoll(self: PeerId): MemberRoll {
 export const GRANTOR_TURN_MS = 120_000;
 
 /**
- * The peers that may grant, best first: the connected seeders, or all members if there is none, ordered by rendezvous. This
- * node is the last. `turn` counts the turns of members since 1970.
+ * The peers that may grant, best first: the connected seeders, or all members if there is none, ordered by rendezvous.
+ * This node is the last. `turn` counts the turns of members since 1970.
  */
 export function rankGrantors(
   self: PeerId,

@@ -70,7 +70,7 @@ export const noDemand: Demand = Object.freeze({
   wantsBytesPerSecond: Infinity,
 });
 
-/** The demand of a node. It counts for a short time after its end, so that a lease is not returned between two pieces. */
+/** The demand of a node. It lingers for a short time, so that a lease is not returned between two pieces. */
 export interface LingeringDemand {
   set(demand: Demand): void;
   /** Call it before each use, because the demand lingers from the last call on. */

@@ -88,7 +88,7 @@ export function createLeaseBucket(nowMs: number): LeaseBucket {
 /** Callers that wait for bytes of a bucket. */
 export interface ByteTakers extends Pick<LeaseBucket, 'waiting' | 'releasedBytes'> {
   allow(allowance: Pick<Allowance, 'bytesPerSecond' | 'untilMs'>): void;
-  /** Resolves when the bytes are available. `onWait` is called every second until then. Rejects with the signal's reason. */
+  /** Resolves when the bytes are available, and calls `onWait` every second. Rejects with the signal's reason. */
   take(bytes: number, waiting: { readonly signal: AbortSignal; readonly onWait?: () => void }): Promise<void>;
   /** Resumes the callers whose bytes are available. Call it at `wakeAtMs`. */
   release(): void;

@@ -18,7 +18,7 @@ import type { OriginBudgetKeeper } from './origin-budget-keeper.ts';
 export interface OriginReads {
   /** Resolves when one more read may start. Rejects with the signal's reason. */
   open(waiting: { readonly signal: AbortSignal }): Promise<OriginRead>;
-  /** What the fetches would read, and are reading. */
+  /** Sets the number of reads that the fetcher wants, and the number that it is running. */
   fetcherDemand(wantsReads: number, heldReads: number): void;
   /** Pauses all reads, or resumes them. */
   setHeld(isHeld: boolean): void;
@@ -32,7 +32,7 @@ const TURN_MS = 1000;
 export function createOriginReads(deps: {
   readonly clock: Clock;
   readonly keeper: () => OriginBudgetKeeper;
-  readonly tellFetcher: (allowance: OriginAllowance) => void;
+  readonly onFetcherAllowance: (allowance: OriginAllowance) => void;
   /** Aborts when the swarm closes: nothing more may be read then. */
   readonly closing: AbortSignal;
 }): OriginReads {
@@ -44,37 +44,37 @@ export function createOriginReads(deps: {
   let fetcher = { wantsReads: 0, heldReads: 0 };
   let isFetchersTurn = false;
   let isHeld = false;
-  let told = { wantsReads: 0, heldReads: 0 };
-  let toldFetcher: OriginAllowance = unlimitedAllowance;
+  let reportedDemand = { wantsReads: 0, heldReads: 0 };
+  let reportedAllowance: OriginAllowance = unlimitedAllowance;
   let cancelTurn = (): void => {};
 
   const reads = (): number => (allowance.bytesPerSecond > 0 && !isHeld ? allowance.reads : 0);
   /** Maximum number of reads of passing downloads. */
-  const most = (): number => {
+  const maxOpen = (): number => {
     if (fetcher.wantsReads === 0) return reads();
     return reads() >= 2 ? reads() - 1 : isFetchersTurn ? 0 : reads();
   };
-  const settle = (isNews = false): void => {
-    while (waiters.length > 0 && open.size < most() && open.size + fetcher.heldReads < reads()) waiters.shift()?.();
+  const settle = (mustReport = false): void => {
+    while (waiters.length > 0 && open.size < maxOpen() && open.size + fetcher.heldReads < reads()) waiters.shift()?.();
     for (const check of paused) check();
-    const kept = Math.min(waiters.length, Math.max(0, most() - open.size));
-    tell(kept, isNews);
+    const reserved = Math.min(waiters.length, Math.max(0, maxOpen() - open.size));
+    reportChanges(reserved, mustReport);
   };
-  const tell = (kept: number, isNews: boolean): void => {
+  const reportChanges = (reserved: number, mustReport: boolean): void => {
     const outside = open.size + waiters.length;
     const demand = { wantsReads: fetcher.wantsReads + outside, heldReads: fetcher.heldReads + open.size };
     const { bytesPerSecond } = allowance;
     const next = {
       bytesPerSecond,
-      reads: Math.max(0, reads() - open.size - kept),
+      reads: Math.max(0, reads() - open.size - reserved),
       keepReads: isHeld ? 0 : Math.max(0, allowance.keepReads - open.size),
     };
-    if (isNews || !isSameAllowance(next, toldFetcher)) {
-      toldFetcher = next;
-      deps.tellFetcher(next);
+    if (mustReport || !isSameAllowance(next, reportedAllowance)) {
+      reportedAllowance = next;
+      deps.onFetcherAllowance(next);
     }
-    if (demand.wantsReads === told.wantsReads && demand.heldReads === told.heldReads) return;
-    told = demand;
+    if (demand.wantsReads === reportedDemand.wantsReads && demand.heldReads === reportedDemand.heldReads) return;
+    reportedDemand = demand;
     deps.keeper().demand(demand.wantsReads, demand.heldReads);
   };
   const giveFetcherTurn = (): void => {
@@ -86,7 +86,7 @@ export function createOriginReads(deps: {
       settle();
     });
   };
-  const mayGoOn = (read: OriginRead): boolean => !isHeld && [...open].indexOf(read) < allowance.keepReads;
+  const mayContinue = (read: OriginRead): boolean => !isHeld && [...open].indexOf(read) < allowance.keepReads;
   const begin = (): OriginRead => {
     const { closing } = deps;
     /** Joined once for each signal, because a read takes bytes many times. */
@@ -101,7 +101,7 @@ export function createOriginReads(deps: {
           joined = { caller, signal: caller ? AbortSignal.any([caller, closing]) : closing };
         const { signal: ending } = joined;
         ending.throwIfAborted();
-        if (!mayGoOn(read)) await waitUntil(() => mayGoOn(read), paused, ending);
+        if (!mayContinue(read)) await waitUntil(() => mayContinue(read), paused, ending);
         await deps.keeper().take(bytes, { signal: ending });
       },
       release() {
@@ -166,7 +166,7 @@ export interface OriginAccess {
 export function createOriginAccess(
   deps: BaseDeps & {
     readonly membership: Membership;
-    readonly tellFetcher: (allowance: OriginAllowance) => void;
+    readonly onFetcherAllowance: (allowance: OriginAllowance) => void;
     /** Aborts when the swarm closes. */
     readonly closing: AbortSignal;
   },

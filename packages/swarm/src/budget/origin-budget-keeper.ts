@@ -175,7 +175,7 @@ function isLimit({ bytesPerSecond, reads }: OriginBudget): boolean {
   return bytesPerSecond < Infinity || reads < Infinity;
 }
 
-/** This node's part in the exchange of leases: it asks for leases, and may grant them. Only used while there is a budget. */
+/** Requests leases for this node, and may grant leases to others. Exists only while there is a budget. */
 export interface BudgetExchange {
   dispatch(event: BudgetHolderEvent): void;
   setBudget(budget: OriginBudget): void;

@@ -6,7 +6,7 @@ export interface Claim {
   readonly wantsBytesPerSecond: number;
   /** Time since which it has had a read without interruption. Undefined: it has none. */
   readonly turnSinceMs: number | undefined;
-  /** It has reads, or may start one. Otherwise it cannot use bytes. */
+  /** Whether the holder has reads, or may start one. Otherwise it cannot use bytes. */
   readonly mayRead: boolean;
   /** Time since which it has waited for a read. Undefined: it has one, or wants none. */
   readonly waitsSinceMs: number | undefined;

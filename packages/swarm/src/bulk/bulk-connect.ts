@@ -50,7 +50,7 @@ export async function connectBulk(
 
 function openTls(offer: BulkOffer, { host, port }: BulkPlace, onread: OnReadOpts): Socket {
   const shared = { identity: nameOf(offer.id), psk: offer.secret };
-  // Node hands `onread` on to the socket beneath; its types leave that out.
+  // Node passes `onread` to the TCP socket, although its types do not declare that.
   const tlsAndTcp: ConnectionOptions & { readonly onread: OnReadOpts } = {
     ...tlsOptions,
     host,
@@ -104,9 +104,9 @@ export const tlsOptions: SecureContextOptions = Object.freeze({
   secureOptions: constants.SSL_OP_NO_TICKET,
 });
 
-/** How a handshake begins: the type of its record. */
+/** First byte of a TLS connection: the record type of a handshake. */
 export const TLS_FIRST_BYTE = 0x16;
-/** How a plain connection begins, before its ticket. */
+/** First byte of a plain connection. The ticket follows. */
 export const TICKET_MARK = 0x51;
 
 /** First byte from a server that has authenticated the client and accepts requests. */

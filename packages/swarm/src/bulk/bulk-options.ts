@@ -55,8 +55,8 @@ export interface BulkOptions {
 }
 
 /**
- * Protocols for bulk connections: requests for pieces, which have long answers, and the frequent reports of who has
- * what, which cost several frames each over libp2p.
+ * Protocols for bulk connections: requests for pieces, which have long answers, and the frequent reports of new pieces,
+ * which cost several frames each over libp2p.
  */
 export const bulkProtocols: readonly string[] = [
   protocols.uncheckedPiece,

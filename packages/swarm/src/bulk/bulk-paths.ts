@@ -25,10 +25,10 @@ export class NoBulkPath extends Error {}
  * them even slower.
  */
 export interface BulkPaths {
-  /** Rejects with NoBulkPath, or as the signal says. */
+  /** Rejects with NoBulkPath, or with the signal's reason. */
   open(peer: PeerId, signal: AbortSignal): Promise<FramedStream>;
   readonly openConnections: number;
-  /** Ends this node's connections to the peer and forgets what was agreed. */
+  /** Closes this node's connections to the peer, and forgets the peer's offer. */
   cut(peer: PeerId, error: Error): void;
   close(error: Error): void;
 }
@@ -42,7 +42,7 @@ export interface BulkPathsDeps {
 }
 
 /** A peer that could not be reached. */
-interface Away {
+interface Unreachable {
   readonly pauseMs: number;
   readonly untilMs: number;
   isTrying: boolean;
@@ -50,10 +50,10 @@ interface Away {
 
 export function createBulkPaths(deps: BulkPathsDeps, options: BulkOptions): BulkPaths {
   const { network, isConnected, clock, logger } = deps;
-  /** Keys for TLS; tickets are good for one connection and not kept. */
+  /** Cached offers with a TLS key. Tickets are not cached, because each is valid for one connection. */
   const offers = new Map<PeerId, BulkOffer>();
-  const aways = new Map<PeerId, Away>();
-  /** Connections under way for longer than requests wait: until one of them is settled, no other is tried. */
+  const aways = new Map<PeerId, Unreachable>();
+  /** Connection attempts that took longer than a request waits. No other attempt to that peer starts meanwhile. */
   const late = new Map<PeerId, Promise<FramedStream>>();
   const asks = createSingleFlight<BulkOffer | undefined>();
   const book = createConnectionBook({ maxPerPeer: Infinity, maxConnections: Infinity, fairPerPeer: Infinity });
@@ -72,7 +72,7 @@ export function createBulkPaths(deps: BulkPathsDeps, options: BulkOptions): Bulk
         return await connect(peer, known, signal);
       } catch {
         signal.throwIfAborted();
-        offers.delete(peer); // it may be of a connection that the peer has seen end
+        offers.delete(peer); // The peer may have deleted the key after a disconnect.
       }
     }
     const offer =
@@ -119,7 +119,7 @@ export function createBulkPaths(deps: BulkPathsDeps, options: BulkOptions): Bulk
       });
     return begun;
   };
-  const tryAgain = (peer: PeerId, away: Away): void => {
+  const tryAgain = (peer: PeerId, away: Unreachable): void => {
     away.isTrying = true;
     tryOpen(peer).then(
       (stream) => {
@@ -146,7 +146,7 @@ export function createBulkPaths(deps: BulkPathsDeps, options: BulkOptions): Bulk
       if (book.size + opening >= options.maxConnections) throw new NoBulkPath('too many connections');
       const begun = begin(peer);
       const onLate = (): void => void late.set(peer, begun);
-      const stream = await patiently(begun, { clock, ms: options.connectPatienceMs, signal, onLate }, (spare) =>
+      const stream = await waitForConnection(begun, { clock, ms: options.connectPatienceMs, signal, onLate }, (spare) =>
         spares.add(peer, spare),
       );
       book.add(peer, stream);
@@ -172,7 +172,7 @@ export function createBulkPaths(deps: BulkPathsDeps, options: BulkOptions): Bulk
  * Waits for a connection, but at most `ms`. Then the request uses libp2p, and `spare` gets the connection when it is
  * ready.
  */
-async function patiently(
+async function waitForConnection(
   begun: Promise<FramedStream>,
   waiting: { readonly clock: Clock; readonly ms: number; readonly signal: AbortSignal; readonly onLate: () => void },
   spare: (stream: FramedStream) => void,
@@ -219,7 +219,7 @@ async function askForOffer(
   }
 }
 
-/** Tries the places of an offer one after the other. */
+/** Tries the addresses of an offer one after the other. */
 async function connectToAny(
   { network, clock, meter }: BulkPathsDeps,
   peer: PeerId,

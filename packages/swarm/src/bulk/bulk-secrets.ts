@@ -29,11 +29,11 @@ export interface BulkSecrets {
 
 interface Holder {
   key: BulkSecret | undefined;
-  /** By name, oldest first. */
+  /** Unused tickets by name, oldest first. */
   readonly tickets: Map<string, Uint8Array>;
 }
 
-/** `random` must be the system's for anything but tests. */
+/** `random` must be cryptographically secure, except in tests. */
 export function createBulkSecrets(random: Random, options: { readonly maxTicketsPerPeer: number }): BulkSecrets {
   const holders = new Map<PeerId, Holder>();
   const keyOwners = new Map<string, PeerId>();
@@ -89,7 +89,7 @@ export function createBulkSecrets(random: Random, options: { readonly maxTickets
   };
 }
 
-/** TLS names keys in text. */
+/** Formats the id of a key as text, which TLS requires. */
 export function nameOf(id: Uint8Array): string {
   return Buffer.from(id.buffer, id.byteOffset, id.byteLength).toString('hex');
 }

@@ -35,13 +35,13 @@ import type { BulkSecrets } from './bulk-secrets.ts';
 import { SocketStream } from './socket-stream.ts';
 
 export interface BulkServer {
-  /** Where this node listens, with the ports that it was given; empty when it does not. */
+  /** The addresses and actual ports on which this node listens. May be empty. */
   readonly places: readonly BulkPlace[];
   readonly openConnections: number;
   readonly openExchanges: number;
-  /** Connections that did not prove whose they are. */
+  /** Number of connections that failed to authenticate. */
   readonly refused: number;
-  /** Ends what the peer has open here. */
+  /** Closes all incoming connections of the peer. */
   cut(peer: PeerId, error: Error): void;
   close(error: Error): Promise<void>;
 }
@@ -80,20 +80,20 @@ export async function createBulkServer(deps: BulkServerDeps, options: BulkOption
   };
   const sockets = createOpenSockets(clock, options, refuse);
 
-  const tls = createHandshakes(secrets, { refuse, onPeer: (peer, socket) => converse(peer, socket) });
-  /** One port for both: a ticket begins with another byte than TLS. And who says nothing costs a socket, no TLS. */
+  const tls = createHandshakes(secrets, { refuse, onPeer: (peer, socket) => serveConnection(peer, socket) });
+  /** TLS and plain TCP share one port, and differ in their first byte. A silent client uses no TLS state. */
   const onFirstBytes = (socket: Socket): void => {
     socket.once('data', (first: Buffer) => {
       socket.pause();
       socket.unshift(first);
       if (first[0] === TLS_FIRST_BYTE) return void tls.emit('connection', socket);
       if (first[0] !== TICKET_MARK || options.mode !== 'plain') return refuse(socket, 'speaks another protocol');
-      converse(undefined, socket);
+      serveConnection(undefined, socket);
     });
   };
 
-  /** From here on the connection is a framed stream. */
-  const converse = (proof: PeerId | undefined, socket: Socket): void => {
+  /** Serves the requests of a connection after its authentication. */
+  const serveConnection = (proof: PeerId | undefined, socket: Socket): void => {
     let peer = proof;
     let watch: StallWatch | undefined;
     const onBytes =
@@ -126,7 +126,7 @@ export async function createBulkServer(deps: BulkServerDeps, options: BulkOption
       });
     };
     begin().catch((error: unknown) => stream.abort(error instanceof Error ? error : new Error(String(error))));
-    socket.resume(); // the first byte may have been looked at, and put back
+    socket.resume(); // the first byte may have been read and put back
   };
 
   const servers: Server[] = [];
@@ -312,7 +312,7 @@ function idle(peer: PeerId | undefined): SwarmError {
   return new SwarmError('SWARM_UNREACHABLE', 'the connection was not used for long', { details: { peer } });
 }
 
-/** Names a connection whichever object it is seen through. Empty when it has gone already. */
+/** Identifies a connection, with the same result for its TCP and TLS socket. Empty if it is closed. */
 function endpointOf({ remoteAddress, remotePort, localAddress, localPort }: Socket): string {
   return remotePort === undefined ? '' : `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`;
 }

@@ -28,13 +28,13 @@ export interface BulkDeps {
   readonly logger: Logger;
 }
 
-/** What bulk connections carry, and how often they could not. */
+/** Statistics of bulk connections. */
 export interface BulkFigures {
   readonly sentBytes: number;
   readonly receivedBytes: number;
   /** Outgoing and incoming connections. */
   readonly openConnections: number;
-  /** Requests of bulk protocols that went over the network beneath. */
+  /** Number of requests of bulk protocols that used libp2p instead. */
   readonly fallbacks: number;
   /** Incoming connections that failed to authenticate. */
   readonly refused: number;

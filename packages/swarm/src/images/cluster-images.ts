@@ -54,8 +54,8 @@ export interface ClusterImagesHandlers extends HoldingOptions {
   /** Records of an image were withdrawn, here or on another node: delete those of these publishers. Must not throw. */
   readonly onWithdrawn: (ref: ImageRef, key: ImageKey, publishers: readonly Uint8Array[]) => void;
   /**
-   * A node that this one does not trust says that an image was deleted. It knows the key of the image, and the records of
-   * this node are by other publishers. Nothing was deleted: ask Glance. Must not throw.
+   * An untrusted node that knows the key of an image announces its deletion. It did not publish the records that this
+   * node has, so nothing was deleted. The handler should ask Glance, and must not throw.
    */
   readonly onDoubted: (ref: ImageRef, key: ImageKey) => void;
   /** Keeps the sealed parts of private images for other nodes. Undefined: this node refuses them. */

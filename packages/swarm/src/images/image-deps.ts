@@ -3,7 +3,7 @@ import type { LookupDeps } from '../membership/lookup.ts';
 import type { Scope } from '../scope.ts';
 import type { PeerId } from '../ports/network.ts';
 
-/** What the parts that handle images share. */
+/** Common dependencies of the parts that handle images. */
 export interface ImageDeps extends Scope, LookupDeps {
   readonly catalog: ImageCatalog;
   readonly store: PackStore;

@@ -86,9 +86,9 @@ export function createImageNews(deps: ImageNewsDeps, options: ImagesOptions): Im
   };
   /** Stores the announcement like those of other nodes, so that it is passed on to new nodes. */
   const announceHere = (locator: ImageLocator): ImageNews => {
-    const heardAtMs = clock.now();
-    const untilMs = heardAtMs + options.hereTtlMs;
-    here.put({ locator, author: self, value: undefined, heardAtMs, untilMs });
+    const receivedAtMs = clock.now();
+    const untilMs = receivedAtMs + options.hereTtlMs;
+    here.put({ locator, author: self, value: undefined, receivedAtMs, untilMs });
     return { kind: 'here', locator, ttlMs: options.hereTtlMs };
   };
   const announceSoon = (locator: ImageLocator): void => {
@@ -109,19 +109,19 @@ export function createImageNews(deps: ImageNewsDeps, options: ImagesOptions): Im
       if (image.isOwnPrivate && withdrawals.withdrawnOf(image).length < image.records.length)
         news.push(announceHere(image.locator));
     const sinceMs = clock.now() - options.hereTtlMs;
-    for (const { author, locator, value, heardAtMs } of gone.after(0, Infinity, clock.now())) {
-      if (author === self && heardAtMs >= sinceMs) news.push({ kind: 'gone', locator, voucher: value });
+    for (const { author, locator, value, receivedAtMs } of gone.after(0, Infinity, clock.now())) {
+      if (author === self && receivedAtMs >= sinceMs) news.push({ kind: 'gone', locator, voucher: value });
     }
     publishQuietly(news);
   };
 
   const receive = (author: PeerId, news: ImageNews, ageMs: number, isRelayed: boolean): void => {
-    const heardAtMs = clock.now() - ageMs;
+    const receivedAtMs = clock.now() - ageMs;
     if (news.kind === 'gone')
-      return withdrawals.receive({ locator: news.locator, author, value: news.voucher, heardAtMs }, isRelayed);
-    const untilMs = heardAtMs + Math.min(news.ttlMs, options.hereTtlMs);
+      return withdrawals.receive({ locator: news.locator, author, value: news.voucher, receivedAtMs }, isRelayed);
+    const untilMs = receivedAtMs + Math.min(news.ttlMs, options.hereTtlMs);
     if (author !== self && untilMs > clock.now())
-      here.put({ locator: news.locator, author, value: undefined, heardAtMs, untilMs }, { isRelayed });
+      here.put({ locator: news.locator, author, value: undefined, receivedAtMs, untilMs }, { isRelayed });
   };
   const onNews = ({ author, ageMs, news }: RelayedNews): void => receive(author, news, ageMs, true);
   const earlier = createEarlierNews({ ...deps, here, gone, onNews }, options);
@@ -161,7 +161,7 @@ export function createImageNews(deps: ImageNewsDeps, options: ImagesOptions): Im
     isWithdrawn: (image, record) => withdrawals.isWithdrawn(image, record),
     async withdraw(locator, secret) {
       const voucher = makeGoneVoucher(secret, self);
-      withdrawals.receive({ locator, author: self, value: voucher, heardAtMs: clock.now() }, false);
+      withdrawals.receive({ locator, author: self, value: voucher, receivedAtMs: clock.now() }, false);
       await publish([{ kind: 'gone', locator, voucher }]);
     },
     get figures() {
@@ -193,7 +193,7 @@ function createEarlierNews(
     const relayed = <T>(entry: AuthoredEntry<T>, news: ImageNews): RelayedNews & { readonly serial: number } => ({
       serial: entry.serial,
       author: entry.author,
-      ageMs: Math.max(0, Math.round(nowMs - entry.heardAtMs)),
+      ageMs: Math.max(0, Math.round(nowMs - entry.receivedAtMs)),
       news,
     });
     const page = [

@@ -40,14 +40,14 @@ const POLL_MS_PER_MEMBER = 5;
 /** Timeout of one question in milliseconds. */
 const ANSWER_MS = 3000;
 /**
- * Questions in a row without a useful answer before a reader is replaced. It says "absent" while it does not know yet
- * that it is the reader.
+ * Number of useless answers in a row after which a reader is replaced. A new reader answers "absent" until it learns
+ * that it was chosen.
  */
 const MAX_MISSES = 3;
 /**
- * A reader can claim progress and packs that do not exist, so its packs must also arrive here. Time until the first bytes
- * in milliseconds, without and with an origin budget: a reader may wait for that for a minute. Each further reader gets
- * four times as long, so that a slow origin gets few readers.
+ * Timeout in milliseconds for the first bytes of a reader's packs, because a reader can claim packs that do not exist.
+ * It is longer with an origin budget, for which a reader may wait a minute. Each further reader gets four times as
+ * long, so that a slow origin gets few readers.
  */
 const PACK_MS = 15_000;
 const BUDGETED_PACK_MS = 75_000;
@@ -55,7 +55,7 @@ const MAX_PACK_MS = 600_000;
 const MORE_PATIENCE = 4;
 /** A reader that is slower than this, in bytes per second, gets help from one more node. */
 const MIN_BYTES_PER_SECOND = 4_000_000;
-/** Members that do not answer who the reader is, before this node decides alone. */
+/** Maximum number of members to ask for the reader. If none answers, this node decides alone. */
 const MAX_DECIDERS = 3;
 
 export function createImageReaders(deps: ImageReadersDeps): ImageReaders {
@@ -77,8 +77,8 @@ export function createImageReaders(deps: ImageReadersDeps): ImageReaders {
     return askPeer(deps, peer, request, decodeReaderAnswer);
   };
   /**
-   * The members to ask, best first. A node that no configuration names may give wrong names for ever, so after each reader
-   * that failed the next node decides.
+   * The members to ask, best first. An untrusted node could name bad readers forever, so the next node decides after
+   * each failed reader.
    */
   const decidersAfter = (failures: number, locator: ImageLocator): readonly PeerId[] => {
     const known = members();

@@ -19,7 +19,7 @@ import type { ImageDeps } from './image-deps.ts';
 const BREADTH = 8;
 const PAGE = 128;
 
-/** Records with good signatures, latest first: of all connected seeders, and when they have none of some nodes. */
+/** Returns verified records, latest first. Asks all connected seeders, and some nodes if the seeders have none. */
 export async function findRecords(
   deps: LookupDeps,
   ref: ImageRef,
@@ -93,8 +93,8 @@ export function latestFirst(records: readonly ImageRecord[]): ImageRecord[] {
 const MAX_RECORDS_PER_REF = 16;
 
 /**
- * Sends records of public images, those of trusted publishers first: other hosts can publish any number of records, with
- * any date. Private ones need a ticket (tickets.ts).
+ * Sends records of public images, those of trusted publishers first: other hosts can publish any number of records,
+ * with any date. Private ones need a ticket (tickets.ts).
  */
 export function serveRecords({ network, catalog }: ImageDeps, isTrusted: (publisher: Uint8Array) => boolean): void {
   network.handle(protocols.findRecords, { maxRequestBytes: 512 }, async ({ bytes, signal }) => {

@@ -17,7 +17,7 @@ export interface ReaderQuestion {
   readonly wasReplaced?: boolean;
 }
 
-/** Who reads the image after this question. */
+/** Returns the node that reads the image from now on. */
 export function chooseReader(
   current: PeerId | undefined,
   { asker, instead, wasReplaced = false }: ReaderQuestion,
@@ -26,8 +26,8 @@ export function chooseReader(
 }
 
 /**
- * The members that can say who reads an image, best first: seeders, then nodes. Nodes that know the same members ask
- * the same one.
+ * The members that can choose the reader of an image, best first: seeders, then nodes. Nodes that know the same members
+ * ask the same one.
  */
 export function rankDeciders(
   members: readonly { readonly peer: PeerId; readonly isSeeder: boolean }[],

@@ -17,7 +17,7 @@ export interface SealedStore {
   find(locator: ImageLocator, index: number): Promise<Uint8Array | undefined>;
 }
 
-/** Nodes that are given the parts of an image: seeders first. All nodes choose the same ones, and so find them again. */
+/** Number of nodes that keep the parts of an image, seeders first. All nodes choose the same ones. */
 const KEEPERS = 3;
 /** Nodes that are asked. It is more than `KEEPERS`, because the members may have changed. */
 const ASKED = 5;

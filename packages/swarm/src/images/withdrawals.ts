@@ -25,11 +25,11 @@ export interface Withdrawals {
 
 export interface WithdrawalsDeps extends BaseDeps {
   readonly index: RecordIndex;
-  /** Whether this node believes the peer that an image was deleted, whoever published it. */
+  /** Whether the peer may withdraw the records of any publisher. */
   readonly trusts: (peer: PeerId) => boolean;
   /** Records of an image that this node has were withdrawn. Called once for each record. */
   readonly onGone: (image: IndexedImage, publishers: readonly Uint8Array[], author: PeerId) => void;
-  /** A peer that this node need not believe says that an image was deleted. It knows the key of the image. */
+  /** An untrusted peer that knows the key of an image announces its deletion. */
   readonly onDoubted: (image: IndexedImage, author: PeerId) => void;
 }
 
@@ -37,12 +37,12 @@ export function createWithdrawals(deps: WithdrawalsDeps, gone: GoneTable, { gone
   const { clock, logger } = deps;
   const self = deps.network.peerId;
   const isWithdrawnBy = (
-    { author, value, heardAtMs }: AuthoredEntry<Uint8Array>,
+    { author, value, receivedAtMs }: AuthoredEntry<Uint8Array>,
     secret: Uint8Array,
     { publisher, publishedAtMs, isPublic }: WithdrawnRecord,
   ): boolean => {
     // A public image may be published again. A snapshot never comes back: its record may only be late.
-    if (isPublic && publishedAtMs > clock.wallMs() - (clock.now() - heardAtMs)) return false;
+    if (isPublic && publishedAtMs > clock.wallMs() - (clock.now() - receivedAtMs)) return false;
     const mayWithdraw = author === self || deps.trusts(author) || isKeyOf(publisher, author);
     return mayWithdraw && isGoneVoucher(value, secret, author);
   };
@@ -66,7 +66,7 @@ export function createWithdrawals(deps: WithdrawalsDeps, gone: GoneTable, { gone
         });
         return;
       }
-      const untilMs = entry.heardAtMs + goneMs;
+      const untilMs = entry.receivedAtMs + goneMs;
       if (untilMs <= clock.now()) return;
       const before = image ? withdrawnOf(image) : [];
       gone.put({ ...entry, untilMs }, { isRelayed });
@@ -104,7 +104,7 @@ export interface AuthoredEntry<T> {
   readonly locator: ImageLocator;
   readonly author: PeerId;
   readonly value: T;
-  readonly heardAtMs: number;
+  readonly receivedAtMs: number;
   readonly untilMs: number;
   /** Grows with each entry. The next page begins after it. */
   readonly serial: number;
@@ -118,13 +118,13 @@ export interface AuthoredEntry<T> {
 export interface AuthoredTable<T> {
   /** Returns false if there is no room. Relayed entries do not replace others. */
   put(
-    entry: Pick<AuthoredEntry<T>, 'locator' | 'author' | 'value' | 'heardAtMs' | 'untilMs'>,
+    entry: Pick<AuthoredEntry<T>, 'locator' | 'author' | 'value' | 'receivedAtMs' | 'untilMs'>,
     options?: { readonly isRelayed?: boolean },
   ): boolean;
   /** Latest first, without expired entries. */
   find(locator: ImageLocator, nowMs: number): readonly AuthoredEntry<T>[];
   remove(locator: ImageLocator, author: PeerId): void;
-  /** In the order of their serials. */
+  /** Returns up to `limit` entries after `serial`, in the order of their serials. */
   after(serial: number, limit: number, nowMs: number): readonly AuthoredEntry<T>[];
   expire(nowMs: number): void;
   readonly size: number;

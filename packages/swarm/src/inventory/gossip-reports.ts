@@ -8,8 +8,8 @@ import type { PackHave } from '../protocol/haves-message.ts';
 import type { Scope } from '../scope.ts';
 
 /**
- * Reports to the whole cluster which packs this node has and wants. Connected nodes get changes directly, or ask when they
- * start to fetch. So changes are only published if there are nodes that are not connected.
+ * Reports to the whole cluster which packs this node has and wants. Connected nodes get changes directly, or ask when
+ * they start to fetch. So changes are only published if there are nodes that are not connected.
  */
 export interface GossipReports {
   start(): void;
@@ -35,8 +35,8 @@ const ANNOUNCE_MS_PER_MEMBER = 2;
 /** Interval between reports of changes. */
 const CHANGES_MS = 10_000;
 /**
- * Interval between complete reports while nodes join or packs change. Later it grows. All nodes receive these reports, so
- * it is also longer in large clusters.
+ * Interval between complete reports while nodes join or packs change. Later it grows. All nodes receive these reports,
+ * so it is also longer in large clusters.
  */
 const COMPLETE_MS = 30_000;
 const COMPLETE_MS_PER_MEMBER = 300;
@@ -100,8 +100,8 @@ export function createGossipReports(
     },
     changed(pack, isWanted) {
       messages.changed(pack);
-      // A pack that is being fetched changes all the time. Unconnected nodes learn that it started, then ever less often
-      // how far it is, and soon that it is complete. Without that, later nodes would ask the origin.
+      // A pack that is being fetched changes all the time. Unconnected nodes learn that it started, then ever less
+      // often how far it is, and soon that it is complete. Without that, later nodes would ask the origin.
       if (isWanted) return;
       complete?.news();
       changes?.news();

@@ -95,14 +95,14 @@ export async function findSole(
  * changes without being asked, but a message may get lost. Each interval is twice as long as the one before: on slow
  * links pieces are missing for minutes, although no message was lost. Pure: the time is passed in.
  */
-export interface LookAgain {
+export interface PollBackoff {
   isDue(isMissing: boolean, nowMs: number): boolean;
 }
 
 /** Maximum interval, in multiples of the first one. */
 const MAX_INTERVAL = 12;
 
-export function createLookAgain({ firstMs }: { readonly firstMs: number }): LookAgain {
+export function createPollBackoff({ firstMs }: { readonly firstMs: number }): PollBackoff {
   let sinceMs: number | undefined;
   let intervalMs = firstMs;
   return {

@@ -39,7 +39,7 @@ const MISSED_REPORTS = 3;
 /** Maximum number of packs to remember per node. */
 const MAX_PACKS_PER_PEER = 8192;
 
-/** Keeps track of who has which packs: reports the packs of this node, and stores the reports of others. */
+/** Reports the packs of this node, and stores the reports of other nodes. */
 export interface Inventory {
   start(): void;
   setWants(packs: Iterable<PackId>): void;

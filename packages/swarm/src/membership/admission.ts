@@ -18,15 +18,15 @@ import { requestInTime } from './lookup.ts';
 
 /**
  * Decides which peers enter the member table. Every host can create any number of identities and announce them, and
- * members share the origin budget and the reads from Glance. So a peer only counts if it is connected to this node, or to
- * a trusted seeder, because every node is connected to every seeder. Without a connected trusted seeder all announced
- * peers count.
+ * members share the origin budget and the reads from Glance. So a peer only counts if it is connected to this node, or
+ * to a trusted seeder, because every node is connected to every seeder. Without a connected trusted seeder all
+ * announced peers count.
  */
 export interface Admission {
   start(): void;
   /**
-   * Whether the record may enter the table now. Otherwise it waits for an answer of a seeder, and `admit` is called if the
-   * peer is present.
+   * Whether the record may enter the table now. Otherwise it waits for an answer of a seeder, and `admit` is called if
+   * the peer is present.
    */
   admits(record: MemberRecord, options?: { readonly isHearsay: boolean }): boolean;
   /** Checks the peers that are due. Call it about every second. */
@@ -77,9 +77,9 @@ export function createAdmission(deps: AdmissionDeps, options: { readonly role: R
   };
   const use = (peer: PeerId, isPresent: boolean): void => {
     const isGone = checks.answered(peer, isPresent, clock.now());
-    const heard = waiting.get(peer);
+    const candidate = waiting.get(peer);
     if (isPresent || isGone) waiting.delete(peer);
-    if (heard && isPresent) deps.admit(heard.record, heard.isHearsay);
+    if (candidate && isPresent) deps.admit(candidate.record, candidate.isHearsay);
     if (isGone && table.find(peer)) deps.dismiss(peer);
     else if (!table.find(peer) && !waiting.has(peer)) checks.forget(peer);
   };
@@ -149,8 +149,8 @@ export function createAdmission(deps: AdmissionDeps, options: { readonly role: R
 
 /**
  * When to ask a seeder whether a peer is in the cluster. A peer may be missing because it, or the seeder, has just
- * started. So it is asked about again after growing pauses, and only counts as gone after two minutes. By then every node
- * has reconnected to a seeder that restarted. Pure.
+ * started. So it is asked about again after growing pauses, and only counts as gone after two minutes. By then every
+ * node has reconnected to a seeder that restarted. Pure.
  */
 export interface PresenceChecks {
   /** Plans a check, unless the peer has one already. */
@@ -196,9 +196,9 @@ export function createPresenceChecks(): PresenceChecks {
 }
 
 /**
- * Connected peers that count as members. A host can connect with any number of identities, so only a few of each address
- * count, and one that disconnects keeps its place for a while. Loopback addresses have no limit: only processes on this
- * host use them. Pure.
+ * Connected peers that count as members. A host can connect with any number of identities, so only a few of each
+ * address count, and one that disconnects keeps its place for a while. Loopback addresses have no limit: only processes
+ * on this host use them. Pure.
  */
 export interface PresentPeers {
   /** `host`: the address at which the peer is reached, if it is known. If it has no free place, call it again later. */

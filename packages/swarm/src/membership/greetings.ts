@@ -21,9 +21,9 @@ import { requestInTime, ANSWER_TIMEOUT_MS } from './lookup.ts';
 export interface Greetings {
   /** Answers hellos. */
   serve(): void;
-  /** Call it for each new connection. One of the two peers says hello, and the other does so if no hello arrives. */
+  /** Call it for each new connection. One of the two peers sends a hello. The other sends one if none arrives. */
   meet(peer: PeerId): void;
-  /** Says hello at once. */
+  /** Sends a hello immediately. */
   greet(peer: PeerId): void;
 }
 
@@ -46,7 +46,7 @@ export function createGreetings(
       .slice(0, protocolLimits.maxHints)
       .map(({ record: { peer, addresses } }) => ({ peer, addresses }));
   };
-  const sayHello = async (peer: PeerId): Promise<void> => {
+  const sendHello = async (peer: PeerId): Promise<void> => {
     const { maxHelloBytes: maxBytes } = protocolLimits;
     const record = encodeMemberRecord(deps.ownRecord());
     const bytes = await requestInTime(deps, peer, { protocol: protocols.hello, bytes: record, maxBytes });
@@ -55,7 +55,7 @@ export function createGreetings(
     deps.onAnswer(answer);
   };
   const greet = (peer: PeerId): void => {
-    sayHello(peer).catch((error: unknown) => {
+    sendHello(peer).catch((error: unknown) => {
       if (closing.aborted || !network.peers().includes(peer)) return;
       logger.debug('no answer to a hello', { peer, error: String(error) });
       if (isBadMessage(error)) return network.ban(peer, error.message);
@@ -86,9 +86,9 @@ function checkIdentity(record: MemberRecord, peer: PeerId): void {
 }
 
 /**
- * Asks a connected peer which members it knows, when this node starts, and when it was alone. If the peer cannot answer,
- * the next one is asked. If it knows no other member, it is asked again soon, because many nodes may have started
- * together. A trusted seeder is asked in any case, because another peer may hide members.
+ * Asks a connected peer which members it knows, when this node starts, and when it was alone. If the peer cannot
+ * answer, the next one is asked. If it knows no other member, it is asked again soon, because many nodes may have
+ * started together. A trusted seeder is asked in any case, because another peer may hide members.
  */
 export interface MemberSurvey {
   /** Answers the questions of other nodes. */

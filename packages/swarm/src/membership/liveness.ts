@@ -118,7 +118,7 @@ export interface Suspects {
   unreachable(peer: PeerId): void;
 }
 
-/** All neighbours of a member notice its loss at once. Random delays up to this time let one of them announce it first. */
+/** Maximum random delay of a suspicion. Without it, all neighbours of a lost member would announce it at once. */
 const SPREAD_MS = 2000;
 /** Time that a suspect has to announce itself. */
 const SUSPECT_MS = 30_000;

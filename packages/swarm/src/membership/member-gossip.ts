@@ -11,8 +11,8 @@ export interface MemberGossip {
 }
 
 /**
- * Maximum size of messages that wait because their author is no member yet. A new node announces what it needs before all
- * others know it, and repeats it only after seconds.
+ * Maximum size of messages that wait because their author is no member yet. A new node announces what it needs before
+ * all others know it, and repeats it only after seconds.
  */
 const MAX_WAITING_BYTES = 8 * 1024 * 1024;
 const MAX_WAITING_MS = 30_000;

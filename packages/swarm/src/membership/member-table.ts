@@ -6,7 +6,7 @@ import type { Neighbour } from './neighbours.ts';
 export interface Member {
   readonly record: MemberRecord;
   /** Times are those of this node's clock. */
-  readonly heardAtMs: number;
+  readonly receivedAtMs: number;
   readonly expiresAtMs: number;
   /** Another node lost the connection to it, and it has not announced itself since. */
   readonly isSuspect: boolean;
@@ -90,7 +90,13 @@ export function createMemberTable(options: {
       }
       if (!known && !hasRoomFor(peer, nowMs)) return 'stale';
       left.delete(peer);
-      members.set(peer, { record, heardAtMs: nowMs, expiresAtMs: nowMs + ttlMs, isSuspect: false, isHearsay: false });
+      members.set(peer, {
+        record,
+        receivedAtMs: nowMs,
+        expiresAtMs: nowMs + ttlMs,
+        isSuspect: false,
+        isHearsay: false,
+      });
       if (!known || hasMoved(known.record, record)) version += 1;
       if (!known) return 'joined';
       return !known.isHearsay && sequence - known.record.sequence >= RESTART_GAP ? 'restarted' : 'renewed';
@@ -100,8 +106,8 @@ export function createMemberTable(options: {
       if (peer === options.self || ttlMs === 0 || members.has(peer) || left.has(peer)) return false;
       if (members.size >= options.maxMembers) return false;
       // Sequence 0, so that the member's own record always replaces a forged one.
-      const heard = { record: { ...record, sequence: 0 }, heardAtMs: nowMs, expiresAtMs: nowMs + ttlMs };
-      members.set(peer, { ...heard, isSuspect: false, isHearsay: true });
+      const member = { record: { ...record, sequence: 0 }, receivedAtMs: nowMs, expiresAtMs: nowMs + ttlMs };
+      members.set(peer, { ...member, isSuspect: false, isHearsay: true });
       version += 1;
       return true;
     },

@@ -5,8 +5,8 @@ import { SwarmError } from '../swarm-error.ts';
 export interface FramedStream {
   readonly isOpen: boolean;
   /**
-   * Whether the other side may send now, and at most how many bytes before `fill` asks for them. Other bytes that arrive
-   * or have arrived break the stream (SWARM_BAD_MESSAGE).
+   * Whether the other side may send now, and at most how many bytes before `fill` asks for them. Other bytes that
+   * arrive or have arrived break the stream (SWARM_BAD_MESSAGE).
    */
   expect(isExpected: boolean, maxBytes?: number): void;
   /** Resolves when `target` is full. Only one call at a time. `onPart` receives the number of bytes so far. */
@@ -102,8 +102,8 @@ export interface BufferedStreamOptions {
 /** If more data than this waits for a reader, the sender has to wait, too. */
 const PAUSE_BACKLOG_BYTES = 64 * 1024;
 /**
- * Progress is reported for the first data in a buffer, then after this number of bytes or this time, and when the buffer
- * is full. A report for each record of 16 KiB would cost more than the data.
+ * Progress is reported for the first data in a buffer, then after this number of bytes or this time, and when the
+ * buffer is full. A report for each record of 16 KiB would cost more than the data.
  */
 const REPORT_BYTES = 128 * 1024;
 const REPORT_MS = 5;
@@ -111,8 +111,8 @@ const REPORT_MS = 5;
 const LATE_REPORT_MS = 50;
 
 /**
- * The receiving half of a framed stream. Data goes directly into the buffer of the reader. Data that arrives before `fill`
- * is kept up to a limit. Data that arrives when the peer must not send closes the stream.
+ * The receiving half of a framed stream. Data goes directly into the buffer of the reader. Data that arrives before
+ * `fill` is kept up to a limit. Data that arrives when the peer must not send closes the stream.
  */
 export abstract class BufferedStream implements FramedStream {
   readonly #options: BufferedStreamOptions;

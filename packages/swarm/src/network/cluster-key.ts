@@ -19,7 +19,7 @@ export interface ClusterKey {
 }
 
 const PREFIX = 'quarry-cluster-key-v1:';
-/** Every stranger can test guesses against a recorded handshake, so the key must be random, and never a password. */
+/** An attacker can test guesses against a recorded handshake, so the key must be random, and never a password. */
 const MIN_KEY_BYTES = 32;
 const MAX_KEY_BYTES = 128;
 /** 32 random bytes have fewer different values than this once in 10^15. Repeated letters and words always do. */
@@ -111,7 +111,7 @@ function derive(key: Uint8Array, purpose: string, byteLength: number): Uint8Arra
 
 /** Everything that a new host needs to join a cluster. Secret, because it contains the cluster key. */
 export interface JoinToken {
-  /** In its text form. */
+  /** The cluster key as text. */
   readonly clusterKey: string;
   /** The seeder that made the token. */
   readonly seeder: PeerId;
@@ -126,9 +126,9 @@ const CHECKSUM_BYTES = 4;
 const MAX_ADDRESSES = 4;
 
 /**
- * The text form has about 110 characters: `qjoin1_` and, as base64url, the cluster key (after its length), the seeder's public
- * key, its addresses (each after its length) and a checksum. Contains only the addresses that other hosts can most
- * likely use.
+ * The text form has about 110 characters: `qjoin1_` and, as base64url, the cluster key (after its length), the seeder's
+ * public key, its addresses (each after its length) and a checksum. Contains only the addresses that other hosts can
+ * most likely use.
  */
 export function encodeJoinToken({ clusterKey, seeder, addresses }: JoinToken): string {
   const useful = mostUseful(addresses, networkInterfaces()).slice(0, MAX_ADDRESSES);

@@ -28,9 +28,9 @@ import type { ClusterKey } from './cluster-key.ts';
 export const otherClusterMessage = 'the handshake does not fit this cluster key';
 
 /**
- * The third message of a handshake, with zeros in place of everything encrypted (Noise XX: key, two authentication tags).
- * A dialler with another cluster key sends it before it hangs up. Without it the listener could not tell such a dialler
- * from one whose connection broke.
+ * The third message of a handshake, with zeros in place of everything encrypted (Noise XX: key, two authentication
+ * tags). A dialler with another cluster key sends it before it hangs up. Without it the listener could not tell such a
+ * dialler from one whose connection broke.
  */
 const OTHER_KEY_MESSAGE = Uint8Array.of(0, 64, ...new Uint8Array(64));
 
@@ -73,7 +73,7 @@ export function clusterNoise({
   };
 }
 
-/** What Noise throws when a message of the handshake cannot be authenticated. */
+/** Whether Noise failed to authenticate a message of the handshake. */
 function isRefusal(error: unknown): boolean {
   return errorCode(error) === 'ERR_INVALID_CRYPTO_EXCHANGE';
 }

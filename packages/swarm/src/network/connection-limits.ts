@@ -4,7 +4,7 @@ import { SwarmError } from '../swarm-error.ts';
 import { hostOfAddress, peerIdOf } from './addresses.ts';
 import type { FramedStream } from './buffered-stream.ts';
 
-/** Decides about each connection at every stage. libp2p has verified the peer id when it calls `…EncryptedConnection`. */
+/** Checks each connection at every stage. libp2p verifies the peer id before it calls `…EncryptedConnection`. */
 export function createConnectionGater(rules: {
   readonly dials: boolean;
   readonly isBanned: (peer: PeerId) => boolean;
@@ -45,8 +45,8 @@ export function createConnectionGater(rules: {
 }
 
 /**
- * A limited number of connections. If there are too many, the address with the most loses one, so a host that opens many
- * connections only loses its own.
+ * A limited number of connections. If there are too many, the address with the most loses one, so a host that opens
+ * many connections only loses its own.
  */
 export interface LimitedConnections<T> {
   /** Returns the connection to drop, if there are too many: perhaps the new one. It does not count any more. */

@@ -101,9 +101,7 @@ function discovery(mdns: typeof Mdns, components: MdnsComponents, { clusterKey, 
 const GRACE_MS = 1200;
 const AFTER_CUT_MS = 300;
 
-/**
- * Stops a libp2p node. libp2p closes all connections properly, which a peer can delay. So they are cut after `GRACE_MS`.
- */
+/** Stops a libp2p node. A peer can delay a graceful close, so connections are aborted after `GRACE_MS`. */
 export async function stopNode(node: Node, clock: Clock, logger: Logger): Promise<void> {
   const stopped = Promise.resolve(node.stop()).then(
     () => true,

@@ -16,8 +16,8 @@ export interface Dialler {
   /** Connects to all bootstrap addresses, and keeps them connected until the network closes. */
   keepBootstrap(): void;
   /**
-   * Bootstrap addresses that this node could not connect to at its last attempt, with the reason. SWARM_REFUSED: the peer
-   * closed the connection at once, for example because it has banned this node.
+   * Bootstrap addresses that this node could not connect to at its last attempt, with the reason. SWARM_REFUSED: the
+   * peer closed the connection at once, for example because it has banned this node.
    */
   readonly unreachable: ReadonlyMap<string, SwarmError>;
 }

@@ -25,8 +25,8 @@ const HEARTBEAT_MS = 3000;
 /** Far below gossipsub's graylist (-80), so messages of such a peer are not even decoded. */
 const BANNED_SCORE = -1_000_000;
 /**
- * Limit on new messages from one neighbour. A node receives about 500 in a second from all neighbours together, and some
- * thousands while a cluster starts.
+ * Limit on new messages from one neighbour. A node receives about 500 in a second from all neighbours together, and
+ * some thousands while a cluster starts.
  */
 const NEIGHBOUR_BOUNDS = { burst: 20_000, perSecond: 2000 };
 /** Number of messages in one RPC, because an answer to IWANT contains several. */

@@ -180,8 +180,8 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
 }
 
 /**
- * libp2p keeps the addresses of every peer for hours, and a host can create any number of peers. Returns a function that
- * remembers a peer, and makes libp2p forget the oldest one.
+ * libp2p keeps the addresses of every peer for hours, and a host can create any number of peers. Returns a function
+ * that remembers a peer, and makes libp2p forget the oldest one.
  */
 function createPeerMemory(node: Node, peers: ConnectedPeers, logger: Logger): (peer: PeerId) => void {
   const remembered = new Set<PeerId>();

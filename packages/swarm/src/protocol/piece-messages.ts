@@ -119,7 +119,10 @@ export interface Ask {
   readonly packs: readonly AskedPack[];
   /** Peers that sent wrong bytes to the asker. */
   readonly distrusts: readonly PeerId[];
-  /** Number of pieces from this seeder that are on their way or being written. Earlier ones that `have` does not show are lost. */
+  /**
+   * Number of pieces from this seeder that are on their way or being written. Earlier ones that `have` does not show
+   * are lost.
+   */
   readonly arriving: number;
 }
 

@@ -14,7 +14,7 @@ export type ReaderAsk =
       readonly instead: PeerId | undefined;
     }
   | {
-      /** How far is the answerer with reading it? */
+      /** Asks the reader for its progress. */
       readonly kind: 'progress';
       readonly locator: ImageLocator;
       /** Shows the answerer that the asker knows the image's key: 32 bytes. */
@@ -142,5 +142,5 @@ export function decodeSealedAsk(bytes: Uint8Array): SealedAsk {
   });
 }
 
-/** The answer to `get` is the sealed parts, or nothing. The answer to `put` is this byte, or nothing if they are refused. */
+/** The answer to an accepted `put`. A `get` is answered with the sealed parts. Refusals are empty. */
 export const SEALED_KEPT: Uint8Array = Uint8Array.of(1);

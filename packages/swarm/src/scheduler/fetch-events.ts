@@ -78,9 +78,8 @@ export type FetchEvent =
       readonly near?: readonly PeerId[] | undefined;
     }
   /**
-   * All other known members, to decide who may read from the origin before it is known who wants the same pack.
-   * `newsMs`: how long announcements take to reach all members. `isSettled`: this node has run long enough to know all
-   * members.
+   * All other known members. They are ranked for reads from the origin until their wants are known. `newsMs`: time for
+   * an announcement to reach all members. `isSettled`: this node has run long enough to know all members.
    */
   | {
       readonly kind: 'members';

@@ -193,8 +193,8 @@ function drawFetch(state: SchedulerState, peer: SchedulerPeer): FetchState | und
 }
 
 /**
- * Chooses one of the first missing pieces that this peer has: the one that the fewest other peers have. Pieces therefore
- * arrive roughly in the order of the image, and a reader gets the last byte soon after the last piece.
+ * Chooses one of the first missing pieces that this peer has: the one that the fewest other peers have. Pieces
+ * therefore arrive roughly in the order of the image, and a reader gets the last byte soon after the last piece.
  */
 function choosePieceOf(state: SchedulerState, peer: SchedulerPeer, pack: WantedPack): PieceChoice | undefined {
   const masks = peer.packs.get(pack)?.masks;
@@ -202,16 +202,16 @@ function choosePieceOf(state: SchedulerState, peer: SchedulerPeer, pack: WantedP
   const grain = grainOf(state, pack);
   let best: PieceChoice | undefined;
   let fewest = Infinity;
-  let looked = 0;
+  let sampled = 0;
   const { sampledPieces } = state.options;
   const reach = Math.min(MAX_PIECES_AHEAD, Math.max(sampledPieces, Math.ceil(masks.length / PARTS_AHEAD)));
   let end = Infinity;
-  for (let piece = 0; piece < masks.length && looked < sampledPieces; piece += 1) {
+  for (let piece = 0; piece < masks.length && sampled < sampledPieces; piece += 1) {
     if (end === Infinity && pack.open(piece) !== 0) end = piece + reach;
     if (best && piece >= end) break;
     const mask = pack.openTo(peer, piece) & (masks[piece] ?? 0);
     if (mask === 0) continue;
-    looked += 1;
+    sampled += 1;
     for (const part of partsOf(mask, grain)) {
       const holders = grain === Infinity ? (pack.holders[piece] ?? 0) : pack.holdersOf(piece, part);
       if (holders >= fewest) continue;

@@ -22,7 +22,7 @@ export interface Flight {
   hedgeNotBeforeMs: number;
   /** Sent to a parked peer. It takes no place in the window, and its chunks stay open for other sources. */
   isProbe: boolean;
-  /** It takes so long that other sources may deliver the chunks. The peer does not count as a holder of them. */
+  /** The request is overdue, so other sources may deliver the chunks. The peer does not count as their holder. */
   isReopened: boolean;
   /** Arrived and verified. It is being written. */
   isLanding: boolean;

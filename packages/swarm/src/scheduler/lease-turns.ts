@@ -105,7 +105,7 @@ function dueAtMs(state: SchedulerState, { lease }: PackState, run: number): numb
   return Math.max(openMs, lease.runs[run]?.dueAtMs ?? openMs);
 }
 
-/** How many members come before this node for the run. */
+/** Number of members that rank before this node for the run. */
 export function rankOf(pack: PackState, run: number): number {
   return turnOf(pack, run).rank;
 }
@@ -166,8 +166,8 @@ export function setMembers(state: SchedulerState, event: FetchEvent & { readonly
 const MAX_RUN_PIECES = 64;
 
 /**
- * Who reads which part of one pack from the origin. Run r consists of the pieces from r × runPieces. The last run may
- * be shorter.
+ * Assigns the parts of one pack to the nodes that read them from the origin. Run r begins at piece r × runPieces. The
+ * last run may be shorter.
  */
 export interface LeaseState {
   /** The other members that want the pack. */

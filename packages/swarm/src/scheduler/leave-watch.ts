@@ -20,7 +20,7 @@ export interface LeaveWatch {
   /** Starts a round with the connected nodes. Ask each what it needs, and what it has of the returned packs. */
   ask(nodes: Iterable<PeerId>, nowMs: number): readonly PackId[];
   /** Takes the answer of a node. It neither needs nor has packs that the answer does not name. */
-  heard(node: PeerId, entries: readonly AskEntry[]): void;
+  answered(node: PeerId, entries: readonly AskEntry[]): void;
   /** For each unproven node, a random chunk that it claims to have and that some node needs. */
   samples(random: Random): readonly Sample[];
   /** The node has sent its sample, and the data was right. */
@@ -124,7 +124,7 @@ export function createLeaveWatch(
       asked = neededPacks();
       return asked;
     },
-    heard(node, entries) {
+    answered(node, entries) {
       const state = states.get(node);
       if (state) Object.assign(state, { entries, round });
     },
@@ -155,16 +155,16 @@ export function createLeaveWatch(
       const needers = new Set<PeerId>();
       let unsafePieces = 0;
       for (const pack of neededPacks()) {
-        const says = living.flatMap(([node, state]) => {
+        const reports = living.flatMap(([node, state]) => {
           const entry = state.entries.find((one) => one.pack === pack);
           return entry ? [{ node, entry, isHolder: state.round === round && state.isProven }] : [];
         });
-        const haves = says.filter(({ isHolder }) => isHolder).map(({ entry }) => entry.have);
+        const haves = reports.filter(({ isHolder }) => isHolder).map(({ entry }) => entry.have);
         for (const [piece, mask] of (deps.ours(pack) ?? []).entries()) {
           const short = mask & ~heldBy(haves, piece, options.leaveHolders);
           if (short === 0) continue;
           let isUnsafe = false;
-          for (const { node, entry } of says) {
+          for (const { node, entry } of reports) {
             if (((entry.need[piece] ?? 0) & short) === 0) continue;
             isUnsafe = true;
             needers.add(node);

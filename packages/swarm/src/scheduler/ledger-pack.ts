@@ -20,7 +20,7 @@ export interface Gift {
 const SILENT_FACTOR = 4;
 
 export interface AskerWant {
-  /** As in the last ask. */
+  /** The chunks that the node needed in its last ask. */
   readonly need: PieceMasks;
   readonly have: PieceMasks;
   readonly isWanting: boolean;

@@ -32,7 +32,10 @@ export function park(state: SchedulerState, peer: SchedulerPeer): void {
   for (const other of state.peers.values()) parkNew(state, other);
 }
 
-/** While a peer is parked, a peer that has never delivered must do so before it counts. So several liars cost no more time than one. */
+/**
+ * While any peer is parked, new peers count only after their first delivery. So several liars cost no more time than
+ * one.
+ */
 export function parkNew(state: SchedulerState, peer: SchedulerPeer): void {
   const isNew = peer.role === 'node' && !peer.hasDelivered && peer.parkedUntilMs === undefined;
   if (isNew && state.parked.size > 0) parkUntil(state, peer, state.nowMs);

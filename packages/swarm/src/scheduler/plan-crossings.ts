@@ -4,7 +4,7 @@ import type { PackState, SchedulerState } from './scheduler-state.ts';
 import type { Crossing, WantedPack } from './wanted-pack.ts';
 
 /** Interval of checks whose turn it is. Between them zones cost no CPU time. */
-const LOOK_MS = 100;
+const REPLAN_MS = 100;
 /** Requests to other zones get at least a quarter of the window, because their pieces take longer. */
 const MAX_FAR_SHARES = 4;
 
@@ -18,7 +18,7 @@ export interface CrossingState {
   /** For each piece, when it was announced and not yet requested. Infinity if that is not the case. */
   readonly sinceMs: Float64Array;
   /** Time of the next check which pieces this node may fetch from another zone. */
-  lookAtMs: number;
+  replanAtMs: number;
 }
 
 /**
@@ -30,13 +30,13 @@ export interface CrossingState {
  */
 export function planCrossings(state: SchedulerState): void {
   for (const { wanted, crossing } of state.packs.values()) {
-    if (!crossing || crossing.lookAtMs > state.nowMs) continue;
-    crossing.lookAtMs = state.nowMs + LOOK_MS;
-    look(state, wanted, crossing);
+    if (!crossing || crossing.replanAtMs > state.nowMs) continue;
+    crossing.replanAtMs = state.nowMs + REPLAN_MS;
+    planPack(state, wanted, crossing);
   }
 }
 
-function look(state: SchedulerState, wanted: WantedPack, crossing: CrossingState): void {
+function planPack(state: SchedulerState, wanted: WantedPack, crossing: CrossingState): void {
   const { nowMs, zone, options } = state;
   const rankMs = crossRankMs(state);
   const roomForMs = nowMs - (zone.roomSinceMs ?? nowMs);
@@ -112,7 +112,7 @@ function rerank(crossing: CrossingState, key: number, step: 1 | -1): void {
   for (let piece = 0; piece < ranks.length; piece += 1) {
     if (pieceScore(key, piece) > pieceScore(ownKey, piece)) ranks[piece] = (ranks[piece] ?? 0) + step;
   }
-  crossing.lookAtMs = 0;
+  crossing.replanAtMs = 0;
 }
 
 /** Records new pieces of peers in this zone. They show that the leaders of these pieces are alive. */
@@ -146,7 +146,7 @@ function crossingOf(state: SchedulerState, pack: PackState): CrossingState {
     ownKey: memberKey(state.self, id),
     ranks: new Uint16Array(pieceCount),
     sinceMs: new Float64Array(pieceCount).fill(Infinity),
-    lookAtMs: 0,
+    replanAtMs: 0,
   };
   return pack.crossing;
 }

@@ -6,7 +6,7 @@ import type { OriginAllowance } from './fetch-events.ts';
 import { breakOffRun } from './watch-flights.ts';
 
 /** Pause after a check that found nothing to read. */
-const LOOK_PAUSE_MS = 10;
+const REPLAN_PAUSE_MS = 10;
 /**
  * Time until the wishes of all members are known, in multiples of the time that one announcement takes. Announcements
  * are slower when many nodes send them.
@@ -24,7 +24,7 @@ export function planLeases(state: SchedulerState): void {
   const { lease, options, nowMs, flights } = state;
   if (state.totals.unmet === 0 || flights.runs.size >= options.leaseReads) return;
   const mostReads = allowedReads(state);
-  if (Math.max(lease.notBeforeMs, lease.lookNotBeforeMs) > nowMs) return;
+  if (Math.max(lease.notBeforeMs, lease.replanNotBeforeMs) > nowMs) return;
   let unknownRuns = 0;
   for (const pack of inCommonOrder(state)) {
     const opening = openingOf(state, pack);
@@ -47,12 +47,12 @@ export function planLeases(state: SchedulerState): void {
     if (unknownRuns >= options.leaseFrontier) break;
   }
   lease.wantsMore = false;
-  lease.lookNotBeforeMs = nowMs + LOOK_PAUSE_MS;
+  lease.replanNotBeforeMs = nowMs + REPLAN_PAUSE_MS;
 }
 
 function waitForAllowance({ lease, nowMs }: SchedulerState): void {
   lease.wantsMore = true;
-  lease.lookNotBeforeMs = nowMs + LOOK_PAUSE_MS;
+  lease.replanNotBeforeMs = nowMs + REPLAN_PAUSE_MS;
 }
 
 /** Whether this node can read any chunk of the run. */
@@ -139,7 +139,7 @@ function startRun(state: SchedulerState, pack: PackState, run: number): void {
 
 export function setAllowance(state: SchedulerState, { bytesPerSecond, reads, keepReads }: OriginAllowance): void {
   const { lease, flights } = state;
-  if (bytesPerSecond > 0) lease.lookNotBeforeMs = 0;
+  if (bytesPerSecond > 0) lease.replanNotBeforeMs = 0;
   lease.allowance = { bytesPerSecond, reads, keepReads };
   for (const run of [...flights.runs.values()].reverse()) {
     if (flights.runs.size <= keepReads) return;

@@ -78,7 +78,7 @@ export interface SchedulerState {
   downloadBytesPerSecond: number;
   readonly lease: {
     notBeforeMs: number;
-    lookNotBeforeMs: number;
+    replanNotBeforeMs: number;
     /** Time between two pieces of a run, here or on other nodes. */
     readonly gapMs: Smoothed;
     /** Members that read their own runs: the time of their last new piece, and its position in the common order. */
@@ -150,7 +150,7 @@ export function createSchedulerState(
     downloadBytesPerSecond: Infinity,
     lease: {
       notBeforeMs: 0,
-      lookNotBeforeMs: 0,
+      replanNotBeforeMs: 0,
       gapMs: createSmoothed(options.maxLeaseRankMs),
       readers: new Map(),
       lastShownMs: -Infinity,

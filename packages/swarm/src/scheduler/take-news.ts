@@ -266,7 +266,7 @@ function noteFresh(
   if (fresh.length === 0) return;
   pack.progressAtMs = state.nowMs;
   breakOffShown(state, pack.wanted, fresh);
-  // Pieces that a peer had before its first announcement do not replaceMasks who is reading now.
+  // Pieces that a peer had before its first announcement do not show which node is reading now.
   if (!isFirst || fresh.length <= MAX_FIRST_READ) noteFreshPieces(state, pack, peer, fresh);
 }
 
@@ -288,5 +288,5 @@ export function takeWanters(
   if (!known) return;
   setMates(state, known, near);
   setRivals(known.lease, members);
-  state.lease.lookNotBeforeMs = 0;
+  state.lease.replanNotBeforeMs = 0;
 }

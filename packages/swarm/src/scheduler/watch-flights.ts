@@ -196,7 +196,7 @@ export function parkStalled(state: SchedulerState, peer: SchedulerPeer): void {
 }
 
 /** Interval of checks while leases and seeks wait for their turn. */
-const IDLE_LOOK_MS = 50;
+const IDLE_REPLAN_MS = 50;
 
 /**
  * The earliest time at which a decision can change without an event. Loops over flights and peers, never over pieces.
@@ -216,9 +216,9 @@ export function nextWakeMs(state: SchedulerState): number | undefined {
   }
   at(state.filled.untilMs);
   at(state.sources.untilMs);
-  if (needsAsk) at(Math.max(nowMs + IDLE_LOOK_MS, state.lease.notBeforeMs));
-  for (const { wanted, crossing } of state.packs.values()) if (crossing && wanted.waiting > 0) at(crossing.lookAtMs);
-  if (state.totals.distant > 0) at(Math.max(nowMs + IDLE_LOOK_MS, state.seekNotBeforeMs));
+  if (needsAsk) at(Math.max(nowMs + IDLE_REPLAN_MS, state.lease.notBeforeMs));
+  for (const { wanted, crossing } of state.packs.values()) if (crossing && wanted.waiting > 0) at(crossing.replanAtMs);
+  if (state.totals.distant > 0) at(Math.max(nowMs + IDLE_REPLAN_MS, state.seekNotBeforeMs));
   // Only a tick checks this. If the time passed during another event, the tick is still needed.
   at(Math.max(state.giveUpAtMs, nowMs + 1));
   return wakeMs === Infinity ? undefined : wakeMs;

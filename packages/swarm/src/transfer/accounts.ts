@@ -24,28 +24,26 @@ export interface CountedPiece {
   readonly plainBytes: number;
 }
 
-/**
- * Bytes of pieces received and sent, for status and metrics. They are counted as sent, unless a name says otherwise.
- */
+/** Counts bytes of pieces for status and metrics. Sizes are those on the wire, unless they are marked as plain. */
 export interface TrafficCounts {
-  /** Some of an answer has left. */
+  /** Counts a part of an answer that was sent. */
   sent(peer: PeerId, encoding: Encoding, bytes: number): void;
-  /** All of a piece has. */
+  /** Counts a piece that was sent completely. */
   sentPiece(plainBytes: number): void;
   received(peer: PeerId | undefined, source: SourceKind, piece: CountedPiece): void;
   wasted(bytes: number): void;
   bad(): void;
   /** When bytes last passed between this node and a connected peer. */
   lastUsedMs(peer: PeerId): number | undefined;
-  /** Totals stay. */
+  /** Deletes the counters of a peer. The totals do not change. */
   forget(peer: PeerId): void;
-  /** Encoded: what `view` adds up, without a copy of anything. */
+  /** Total bytes on the wire. Cheaper than `view`. */
   totals(): { readonly sentBytes: number; readonly receivedBytes: number };
   view(): TrafficView;
 }
 
 export interface TrafficView {
-  /** Encoded, with the heads of answers. */
+  /** Bytes on the wire, including the heads of answers. */
   readonly sentBytes: number;
   readonly sentByEncoding: Readonly<Record<Encoding, number>>;
   /** The plain size of the whole pieces that were sent. */
@@ -54,9 +52,9 @@ export interface TrafficView {
   /** Traffic with members of other zones. If one side has no zone, nothing is counted. */
   readonly crossZoneSentBytes: number;
   readonly crossZoneReceivedBytes: number;
-  /** Uncompressed. */
+  /** Plain bytes from each kind of source. */
   readonly receivedBySource: Readonly<Record<SourceKind, number>>;
-  /** Arrived and was here already, or was broken off because another was faster. */
+  /** Bytes of chunks that were already present, and of requests that were cancelled because another was faster. */
   readonly duplicateBytes: number;
   readonly badPieces: number;
   readonly peers: ReadonlyMap<PeerId, PeerTraffic>;
@@ -145,7 +143,7 @@ export interface AccountedPack {
   readonly present: PieceMasks;
 }
 
-/** What one fetch wanted and where it came from: each wanted chunk is counted once, by whoever brought it first. */
+/** Counts the wanted bytes of one fetch by source. Each chunk counts once, for the source that delivered it first. */
 export interface FetchAccount {
   arrived(pack: PackId, piece: number, mask: number, from: ArrivedFrom): void;
   duplicate(bytes: number): void;
@@ -156,7 +154,7 @@ export interface FetchAccount {
 
 export interface ArrivedFrom {
   readonly source: SourceKind;
-  /** Bytes that crossed a link for each plain byte: 0 for what was here, 1 for what came plain. */
+  /** Bytes on the wire per plain byte: 0 for local chunks, 1 for uncompressed ones. */
   readonly wireRatio: number;
 }
 

@@ -12,27 +12,27 @@ import { isBadMessage } from '../swarm-error.ts';
 import type { BaseDeps } from '../scope.ts';
 import type { HolderChecks } from './judge-answer.ts';
 
-/** Why a seeder is still here. */
+/** The reasons why a draining seeder cannot stop yet. */
 export interface LeaveStatus extends Omit<LeaveVerdict, 'isAskingAnew'> {
-  /** Since it wants to leave. */
+  /** Time since the drain began. */
   readonly waitedMs: number;
 }
 
 export interface DrainOptions {
   readonly signal?: AbortSignal | undefined;
-  /** Then it resolves all the same, with `mayLeave` false. Without it: never. */
+  /** After this time the drain resolves with `mayLeave` false. Default: no timeout. */
   readonly timeoutMs?: number | undefined;
   /** Called after each round. Must not throw. */
   readonly onProgress?: ((status: LeaveStatus) => void) | undefined;
 }
 
-/** Nodes that are asked for a sample of what they claim to have, in one round. */
+/** Maximum number of nodes per round that must send a sample of the chunks that they claim to have. */
 const MAX_SAMPLES = 64;
 
-/** A seeder's wish to leave. It gives and answers as before meanwhile. */
+/** Waits until a seeder may stop. The seeder keeps serving meanwhile. */
 export interface Drain {
   run(options: DrainOptions): Promise<LeaveStatus>;
-  /** Undefined while it does not want to leave. */
+  /** Undefined unless the seeder is draining. */
   status(): LeaveStatus | undefined;
 }
 
@@ -56,7 +56,7 @@ export function createDrain(
       const shape = shapeFor(ours.chunkCount);
       return [{ pack, need: masksFrom(need, shape), have: masksFrom(have, shape) }];
     });
-  /** Undefined when it did not answer. */
+  /** Asks a node what it needs and has. Resolves to undefined if it does not answer. */
   const ask = async (
     node: PeerId,
     packs: readonly PackId[],
@@ -88,10 +88,10 @@ export function createDrain(
       const stopped = signal ? AbortSignal.any([ending.signal, signal]) : ending.signal;
       const asking = new Map<PeerId, Promise<void>>();
       const askOnce = (node: PeerId, packs: readonly PackId[]): void => {
-        if (asking.has(node)) return; // a busy node answers late; asked twice it would answer later
+        if (asking.has(node)) return; // A second request would delay a busy node further.
         const answered = ask(node, packs, stopped).then((entries) => {
           asking.delete(node);
-          if (entries) watch.heard(node, entries);
+          if (entries) watch.answered(node, entries);
         });
         asking.set(node, answered);
       };

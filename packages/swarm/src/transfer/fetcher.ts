@@ -142,8 +142,8 @@ export function createFetcher(
       used = [...packs.keys()];
       await deps.wantsChanged(used, signal);
       if (closed) throw closed;
-      // Nothing waits from here to the scheduler. So each chunk that becomes present is either seen here, or by the
-      // listener of the store.
+      // There is no `await` until the scheduler has the fetch. So each new chunk is seen either here or by the listener
+      // of the store.
       const parts = prepared.map((one) => ({ ...one, present: presentMasks(store, one.descriptor) }));
       const events = parts.map((part) => wantOf(part, lastResort, deps.knownOf(part.descriptor)));
       const account = createFetchAccount(parts, { now: () => clock.now(), onProgress });

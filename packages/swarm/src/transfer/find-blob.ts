@@ -16,7 +16,7 @@ const BREADTH = 4;
 /** Number of attempts with the peers that a seeder named. Then the seeder itself must answer. */
 const ROUNDS = 6;
 const FIRST_PAUSE_MS = 20;
-/** Milliseconds of silence after which a peer that a seeder named is left. A broken host may be named, too. */
+/** Idle timeout in milliseconds for a peer that a seeder named. The seeder may name a broken host. */
 const NAMED_SILENCE_MS = 1000;
 /** Milliseconds without an answer after which the next peer is asked as well. */
 const NEXT_PEER_MS = 1000;
@@ -29,10 +29,10 @@ export interface BlobLookup<T> {
    * to peers that a holder names, because they know it already.
    */
   readonly ticket?: Uint8Array | undefined;
-  /** Shown to each peer that is asked. */
+  /** Creates the proof for the request to a peer. */
   readonly proofFor?: ((peer: PeerId) => Uint8Array | undefined) | undefined;
   readonly maxBytes: number;
-  /** Throws when the bytes are not what the id names. */
+  /** Throws if the bytes do not match the id. */
   readonly decode: (bytes: Uint8Array) => T;
   /** Peers that should have it, best first. */
   readonly holders: readonly PeerId[];
@@ -47,7 +47,7 @@ interface AskOptions {
   readonly idleTimeoutMs?: number;
 }
 
-/** A manifest or a descriptor: from a peer that shows it, else through a seeder, else from any peer that has it. */
+/** Gets a manifest or a descriptor. Asks known holders first, then a seeder, then other peers. */
 export async function findBlob<T>(deps: LookupDeps, lookup: BlobLookup<T>): Promise<T | undefined> {
   const tried = new Set<PeerId>();
   const ask = async (peer: PeerId, { insists = false, idleTimeoutMs }: AskOptions = {}): Promise<Found<T>> => {
@@ -118,19 +118,19 @@ export interface BlobFinderDeps {
   readonly store: PackStore;
   /** The peers that have announced a part of the pack. */
   readonly holders: (pack: PackId) => readonly PeerId[];
-  /** Joins the caller's signal with that of the swarm's end. */
+  /** Returns a signal that aborts with the caller's, or when the swarm closes. */
   readonly waiting: (signal: AbortSignal | undefined) => LookupWaiting;
 }
 
 export interface BlobFinder {
-  /** Undefined if no peer that was asked has it. The ticket shows that this node may have it, if that is needed. */
+  /** Resolves to undefined if no peer sends the manifest. A private manifest needs a ticket. */
   manifest(
     id: ManifestId,
     ticket: KeptTicket | undefined,
     signal: AbortSignal | undefined,
   ): Promise<Manifest | undefined>;
   descriptor: Swarm['findDescriptor'];
-  /** From the store, or from peers and then in the store. Asks until `giveUpMs` have passed, then rejects with SWARM_NO_SOURCE. */
+  /** Reads a descriptor from the store, or fetches and stores it. Rejects with SWARM_NO_SOURCE after `giveUpMs`. */
   getDescriptor(pack: PackId, signal: AbortSignal | undefined): Promise<PackDescriptor>;
 }
 

@@ -27,7 +27,7 @@ export function isDamage(error: unknown): boolean {
   return isCodedError(error) && error.code === 'CONTENT_DIGEST_MISMATCH';
 }
 
-/** Bytes that no honest node sends. Everything else may be a broken connection. */
+/** Whether the error proves that the peer is dishonest. Other errors may come from a broken connection. */
 export function isLie(error: unknown): boolean {
   if (!isCodedError(error)) return false;
   return ['SWARM_BAD_MESSAGE', 'SWARM_TOO_LARGE', 'CONTENT_DIGEST_MISMATCH', 'CONTENT_MALFORMED'].includes(error.code);

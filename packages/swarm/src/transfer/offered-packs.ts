@@ -47,8 +47,8 @@ export class OfferedPacks {
   }
 
   /** Finds out whether these packs have compressed pieces. */
-  look(packs: readonly PackId[]): Promise<void> {
-    return this.#plain.look(packs);
+  sample(packs: readonly PackId[]): Promise<void> {
+    return this.#plain.sample(packs);
   }
 
   /** The pack has a compressed piece. */
@@ -67,10 +67,13 @@ export class OfferedPacks {
   }
 }
 
-/** Packs of which no piece seems to be kept as a zstd frame. An ingest keeps frames of an image or none, so a few pieces tell. */
+/**
+ * Tracks the packs that seem to have no zstd frames. An ingest decides once per image whether to keep frames, so a few
+ * sample pieces are enough.
+ */
 interface PlainPacks {
-  /** Looks at a few pieces of each that it has not looked at before. Never rejects. */
-  look(packs: readonly PackId[]): Promise<void>;
+  /** Reads a few pieces of each pack that was not sampled yet. Never rejects. */
+  sample(packs: readonly PackId[]): Promise<void>;
   has(pack: PackId): boolean;
   /** A frame was seen. Returns whether the pack counted as plain. */
   refute(pack: PackId): boolean;
@@ -78,42 +81,42 @@ interface PlainPacks {
   forget(pack: PackId): void;
 }
 
-const LOOKED_AT = 4;
+const SAMPLED_PIECES = 4;
 
 function createPlainPacks(store: PackStore): PlainPacks {
-  const looks = new Map<PackId, Promise<void>>();
+  const samplings = new Map<PackId, Promise<void>>();
   const plain = new Set<PackId>();
 
-  const lookAt = async (pack: PackId): Promise<void> => {
+  const samplePack = async (pack: PackId): Promise<void> => {
     const present = store.present(pack);
-    if (!present) return void looks.delete(pack);
+    if (!present) return void samplings.delete(pack);
     const shape = shapeFor(present.chunkCount);
     const isWhole = (piece: number): boolean =>
       pieceMask(present, piece, shape.chunksPerPiece) === fullMask(shape, piece);
     const whole = Array.from({ length: shape.pieceCount }, (_, piece) => piece).filter(isWhole);
-    if (whole.length === 0) return void looks.delete(pack);
+    if (whole.length === 0) return void samplings.delete(pack);
     try {
-      for (let i = 0; i < LOOKED_AT; i += 1) {
-        const piece = whole[Math.floor((i * whole.length) / LOOKED_AT)] as number;
+      for (let i = 0; i < SAMPLED_PIECES; i += 1) {
+        const piece = whole[Math.floor((i * whole.length) / SAMPLED_PIECES)] as number;
         if ((await store.readStored(pack, piece)).encoding === 'zstd') return;
       }
       plain.add(pack);
     } catch {
-      // It is not there any more, or cannot be read: whoever gives it will see.
+      // The piece is missing or unreadable. The request that sends it handles that.
     }
   };
   return {
-    async look(packs) {
+    async sample(packs) {
       for (const pack of packs) {
-        const look = looks.get(pack) ?? Promise.resolve().then(() => lookAt(pack));
-        looks.set(pack, look);
-        await look;
+        const sampling = samplings.get(pack) ?? Promise.resolve().then(() => samplePack(pack));
+        samplings.set(pack, sampling);
+        await sampling;
       }
     },
     has: (pack) => plain.has(pack),
     refute: (pack) => plain.delete(pack),
     forget(pack) {
-      looks.delete(pack);
+      samplings.delete(pack);
       plain.delete(pack);
     },
   };

@@ -61,7 +61,7 @@ export function createUploadPacer(clock: Clock, bytesPerSecond: number, gate?: U
         onSent?.(part.length);
         return { done: false, value: part };
       };
-      // An iterator by hand: a generator that was never started would not notice that it is not wanted any more.
+      // Not a generator, because a generator that never started does not run its cleanup on `return`.
       const iterator: AsyncIterator<Uint8Array> = {
         async next() {
           if (hasEnded) return { done: true, value: undefined };

@@ -34,7 +34,7 @@ export interface PeerNews {
   /** Other nodes want this pack now. Undefined: any pack may be affected. */
   wanters(pack?: PackId): void;
   knownOf(descriptor: PackDescriptor): KnownOfPack;
-  /** Connects to a member that shows the piece. */
+  /** Connects to a member that has announced the piece. */
   seek(pack: PackId, piece: number): void;
   /** Call this now and then: peers that were unreachable are tried again, and a node that has settled is announced. */
   refresh(): void;
@@ -64,58 +64,58 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
     membership.find(peer)?.record.role === 'node' &&
     (unreachableUntilMs.get(peer) ?? 0) <= clock.now();
 
-  const tellJoined = (peer: PeerId, role: Role) =>
+  const reportJoined = (peer: PeerId, role: Role) =>
     fetcher().dispatch({ kind: 'peerJoined', peer, role, isNear: isNear(peer) });
-  const tellHaves = (peer: PeerId, pack: PackId): void => {
+  const reportHaves = (peer: PeerId, pack: PackId): void => {
     const descriptor = fetcher().wants(pack);
     if (!descriptor) return;
     if (membership.ready().get(peer) === 'node') {
       const masks = inventory().shown(peer, descriptor) ?? new Uint16Array(descriptor.pieceCount);
       fetcher().dispatch({ kind: 'peerHas', peer, pack, masks });
-    } else tellElsewhereSoon(pack);
+    } else reportElsewhereSoon(pack);
   };
-  const tellWanters = (only?: PackId): void => {
+  const reportWanters = (only?: PackId): void => {
     for (const pack of only === undefined ? fetcher().wanted() : [only]) {
       if (!fetcher().wants(pack)) continue;
       fetcher().dispatch({ kind: 'wanters', pack, members: inventory().wanters(pack), near: nearWanters(pack) });
     }
   };
-  const tellElsewhere = (pack: PackId): void => {
+  const reportElsewhere = (pack: PackId): void => {
     const descriptor = fetcher().wants(pack);
     if (descriptor)
       fetcher().dispatch({ kind: 'elsewhere', pack, masks: inventory().shownBy(descriptor, isElsewhere) });
   };
   /** Delayed, because it visits all holders of the pack, and they report often. */
-  const tellElsewhereSoon = batched(clock, announceMs(0), tellElsewhere);
+  const reportElsewhereSoon = batched(clock, announceMs(0), reportElsewhere);
   /** `isNear` changes for all peers when the cluster gets a second zone, or loses it. */
-  const tellZones = (): void => {
+  const reportZones = (): void => {
     if (isZoned === membership.isZoned) return;
     isZoned = membership.isZoned;
-    for (const [peer, role] of membership.ready()) tellJoined(peer, role);
-    tellWanters();
+    for (const [peer, role] of membership.ready()) reportJoined(peer, role);
+    reportWanters();
   };
 
   return {
     ready(peer, role) {
       unreachableUntilMs.delete(peer);
-      tellJoined(peer, role);
-      census.tellSeeders();
+      reportJoined(peer, role);
+      census.reportSeeders();
       if (role === 'seeder') return;
       for (const pack of fetcher().wanted()) {
-        tellHaves(peer, pack);
-        tellElsewhereSoon(pack);
+        reportHaves(peer, pack);
+        reportElsewhereSoon(pack);
       }
     },
     lost(peer) {
-      // It may be alive, but its pieces do not count until it has been seen again. Connections that are one too many
-      // are closed for another reason.
+      // A lost neighbour may be alive, but its pieces do not count until it is seen again. Connections to other peers
+      // are also closed when they are idle.
       if (membership.isNeighbour(peer)) unreachableUntilMs.set(peer, clock.now() + UNREACHABLE_MS);
       fetcher().dispatch({ kind: 'peerLeft', peer });
     },
     membersChanged() {
-      census.tellMembers();
-      census.tellSeeders();
-      tellZones();
+      census.reportMembers();
+      census.reportSeeders();
+      reportZones();
     },
     haves(peer, news) {
       const changes: PackChange[] = [];
@@ -125,11 +125,11 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
         fetcher().spreads(pack);
         const isDelta = before && membership.ready().get(peer) === 'node';
         if (isDelta) changes.push({ pack, pieces: inventory().changed(peer, descriptor, before) });
-        else tellHaves(peer, pack);
+        else reportHaves(peer, pack);
       }
       if (changes.length > 0) fetcher().dispatch({ kind: 'peerChanged', peer, packs: changes });
     },
-    wanters: tellWanters,
+    wanters: reportWanters,
     knownOf: (descriptor) => ({
       shown: peersOf(membership, 'node').flatMap((peer) => {
         const masks = inventory().shown(peer, descriptor);
@@ -143,11 +143,11 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
       const descriptor = fetcher().wants(pack);
       const hasPiece = (peer: PeerId) => descriptor && (inventory().shown(peer, descriptor)?.[piece] ?? 0) !== 0;
       const [peer] = shuffled(inventory().holders(pack).filter(isElsewhere).filter(hasPiece), random);
-      if (peer === undefined) return tellElsewhere(pack);
+      if (peer === undefined) return reportElsewhere(pack);
       membership.connect(peer, { signal: deps.closing }).catch((error: unknown) => {
         logger.debug('cannot reach a holder', { peer, pack, error: String(error) });
         unreachableUntilMs.set(peer, clock.now() + UNREACHABLE_MS);
-        if (!deps.closing.aborted) for (const wanted of fetcher().wanted()) tellElsewhereSoon(wanted);
+        if (!deps.closing.aborted) for (const wanted of fetcher().wanted()) reportElsewhereSoon(wanted);
       });
     },
     refresh() {
@@ -160,21 +160,21 @@ export function createPeerNews(deps: PeerNewsDeps, options: { readonly zone: str
 /** Reports the nodes and the number of seeders of the whole cluster to the fetcher. */
 function createCensus({ clock, membership, fetcher, startedAtMs }: PeerNewsDeps) {
   let wasSettled = false;
-  const tellMembers = (): void => {
+  const reportMembers = (): void => {
     const members = [...membership.all()].flatMap(({ record }) => (record.role === 'node' ? [record.peer] : []));
     const newsMs = announceMs(members.length + 1);
     wasSettled = clock.now() - (startedAtMs() ?? Infinity) >= membership.settledMs;
     fetcher().dispatch({ kind: 'members', members, newsMs, isSettled: wasSettled });
   };
-  const tellSeeders = (): void => {
+  const reportSeeders = (): void => {
     let count = 0;
     for (const { record } of membership.all()) if (record.role === 'seeder') count += 1;
     fetcher().dispatch({ kind: 'seeders', count });
   };
   const refresh = (): void => {
-    if (!wasSettled) tellMembers();
+    if (!wasSettled) reportMembers();
   };
-  return { tellMembers, tellSeeders, refresh };
+  return { reportMembers, reportSeeders, refresh };
 }
 
 /** Collects packs for `delayMs`, and then calls `work` once for each. */

@@ -65,7 +65,7 @@ export interface WantedPiece {
   readonly descriptor: PackDescriptor;
   readonly piece: number;
   readonly mask: number;
-  /** Whether to hash uncompressed bytes before they are sent. Peers forgive a bad piece unless they asked for a check. */
+  /** Whether to hash plain bytes before sending. Peers forgive a bad piece unless they asked for a check. */
   readonly mustCheck: boolean;
 }
 

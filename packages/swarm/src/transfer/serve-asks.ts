@@ -89,7 +89,7 @@ export function serveAsks(
     const isAdmitted = ({ pack, proof }: (typeof asked)[number]): boolean =>
       deps.gate.admits(pack, request.peer, proof, packs.accessOf(pack));
     const admitted = new Set(asked.filter(isAdmitted));
-    await packs.look([...admitted].map(({ pack }) => pack));
+    await packs.sample([...admitted].map(({ pack }) => pack));
     deps.onPacksAsked(
       request.peer,
       [...admitted].filter(({ need }) => !isEmptyPieceSet(need)).map(({ pack }) => pack),
@@ -146,7 +146,7 @@ export function serveAsks(
   };
 }
 
-/** Encodes the refusal "dry": the requested chunks that this seeder does not have, also of packs that it does not know. */
+/** Encodes the refusal "dry": the requested chunks that this seeder lacks, including those of unknown packs. */
 function encodeDry(packs: OfferedPacks, lacking: readonly PackMasks[], unknown: readonly PackHave[]): Uint8Array {
   const known = lacking.map(({ pack, masks }): PackHave => {
     const shape = packs.shapeOf(pack);

@@ -15,9 +15,9 @@ import { setRecent } from '../peer-limits.ts';
 import type { ServeDeps } from './serve-pieces.ts';
 import type { FetcherNeed } from './running-fetches.ts';
 
-/** Smaller ones are sent at once, because naming other holders costs as much. */
+/** Smaller blobs are always sent, because a redirect to other holders costs as much. */
 const MIN_REDIRECTED_BYTES = 16 * 1024;
-/** Blobs of which a seeder remembers who asked, and askers it remembers of each. */
+/** Maximum number of blobs whose askers a seeder remembers, and of askers per blob. */
 const MAX_REMEMBERED = 4096;
 const MAX_ASKERS = 64;
 const NAMED_PEERS = 4;
@@ -76,7 +76,7 @@ export function serveBlobs(
   };
 }
 
-/** Tells seeders that want to leave what this node still needs, and what it has of what others need. */
+/** Reports to draining seeders what this node still needs, and what it has of the packs that others need. */
 export function serveNeeds(deps: {
   readonly network: Network;
   readonly store: PackStore;

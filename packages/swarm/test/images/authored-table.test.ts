@@ -32,7 +32,7 @@ const put = (
       locator: locator(image),
       author: peer(author),
       value: choice.value ?? 0,
-      heardAtMs: 0,
+      receivedAtMs: 0,
       untilMs: choice.untilMs ?? 100,
     },
     { isRelayed: choice.isRelayed ?? false },

@@ -49,7 +49,7 @@ function round(
   deaf: readonly PeerId[] = [],
 ): void {
   const asked = watch.ask(nodes.keys(), nowMs);
-  for (const [name, node] of nodes) if (!deaf.includes(name)) watch.heard(name, answerOf(node, asked));
+  for (const [name, node] of nodes) if (!deaf.includes(name)) watch.answered(name, answerOf(node, asked));
   for (const { node } of watch.samples(random)) watch.proven(node);
 }
 
@@ -190,7 +190,7 @@ describe('a seeder may leave', () => {
     const nodes = cluster(state(15, 15), state(15, 15), state(15, 15), state(15, 0));
     const asked = [0, 1].map((nowMs) => {
       const packsAsked = watch.ask(nodes.keys(), nowMs);
-      for (const [name, node] of nodes) watch.heard(name, answerOf(node, packsAsked));
+      for (const [name, node] of nodes) watch.answered(name, answerOf(node, packsAsked));
       return packsAsked;
     });
     expect(asked[1]).toEqual([packs[0]]);
