@@ -1,12 +1,4 @@
-import {
-  copyChunkSet,
-  limits,
-  packAccess,
-  chunkOffset,
-  fullPieceMask,
-  maskedBytes,
-  pieceChunks,
-} from '@quarry/content';
+import { copyChunkSet, limits, packAccess, chunkOffset } from '@quarry/content';
 import type { PackInventory, PackStore, PackDescriptor } from '@quarry/content';
 import { allocateBlock } from '@quarry/runtime';
 import { createCalls } from './calls.ts';
@@ -24,7 +16,6 @@ import { findStrayFiles, verifyPacks } from './verify-packs.ts';
 import type { StrayFileUses } from './verify-packs.ts';
 import { startUpkeep } from './recover-packs.ts';
 import { createSpaceCalls } from './evict-packs.ts';
-import { maskRuns } from './presence.ts';
 
 /** A PackStore on disk. Each pack has a sparse file, and a record in the index. */
 export interface DiskPackStore extends PackStore {
@@ -151,7 +142,7 @@ function* inventoryOf(packs: Iterable<KnownPack>): Generator<PackInventory> {
   for (const { id, presence } of packs) yield { pack: id, present: copyChunkSet(presence.present) };
 }
 
-type StoreReads = Required<Pick<PackStore, 'readPiece' | 'readStored' | 'readChunks' | 'lendChunks'>>;
+type StoreReads = Required<Pick<PackStore, 'readStored' | 'readChunks' | 'lendChunks'>>;
 
 /** The methods of the pack store that read chunks. */
 function createStoreReads(
@@ -167,23 +158,11 @@ function createStoreReads(
       return result;
     });
   return {
-    readPiece: (id, piece, mask, { into, signal } = {}) =>
-      calls.run(signal, async () => {
-        const pack = known.getAny(id);
-        return await reading(pack, async (descriptor) => {
-          if (!isPiece(descriptor, piece, mask))
-            throw new TypeError(`pack ${id} has no piece ${piece} with mask ${mask}`);
-          const bytes = maskedBytes(descriptor, piece, mask);
-          const out = into && into.length >= bytes ? into.subarray(0, bytes) : allocateBlock(bytes);
-          await reader.read(pack, descriptor, maskRuns(pieceChunks(descriptor, piece).first, mask), out);
-          return out;
-        });
-      }),
     readStored: (id, piece, { into, signal } = {}) =>
       calls.run(signal, async () => {
         const pack = known.get(id);
         return await reading(pack, async (descriptor) => {
-          if (!isPiece(descriptor, piece, 1)) throw new TypeError(`pack ${id} has no piece ${piece}`);
+          if (!isPiece(descriptor, piece)) throw new TypeError(`pack ${id} has no piece ${piece}`);
           return await reader.readStored(pack, descriptor, piece, into);
         });
       }),
@@ -197,7 +176,7 @@ function createStoreReads(
           if (into && into.length !== bytes)
             throw new TypeError(`the chunks have ${bytes} bytes, but the buffer has ${into.length}`);
           const out = into ?? allocateBlock(bytes);
-          await reader.read(pack, descriptor, [{ first, count }], out);
+          await reader.read(pack, descriptor, { first, count }, out);
           return out;
         });
       }),
@@ -213,9 +192,8 @@ function createStoreReads(
   };
 }
 
-function isPiece(descriptor: PackDescriptor, piece: number, mask: number): boolean {
-  if (!Number.isInteger(piece) || piece < 0 || piece >= descriptor.pieceCount) return false;
-  return Number.isInteger(mask) && mask > 0 && (mask & ~fullPieceMask(descriptor, piece)) === 0;
+function isPiece(descriptor: PackDescriptor, piece: number): boolean {
+  return Number.isInteger(piece) && piece >= 0 && piece < descriptor.pieceCount;
 }
 
 function isRun(descriptor: PackDescriptor, first: number, count: number): boolean {

@@ -29,10 +29,10 @@ import type { SourceFiles } from './source-files.ts';
  */
 export interface PackReader extends RawReader {
   /**
-   * Reads runs of plain chunks into `into`, one after the other.
+   * Reads consecutive chunks into `into`, which has exactly their plain size.
    * @throws StoreError STORE_CHUNK_ABSENT
    */
-  read(pack: KnownPack, descriptor: PackDescriptor, runs: readonly ChunkRun[], into: Uint8Array): Promise<void>;
+  read(pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun, into: Uint8Array): Promise<void>;
   /**
    * Reads a piece as it is stored, into `into` if that is large enough.
    * @throws StoreError STORE_CHUNK_ABSENT
@@ -118,31 +118,19 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
     }
     return into;
   };
-  const readRuns = async (
-    reading: Reading,
-    runs: readonly ChunkRun[],
-    into: Uint8Array,
-  ): Promise<Uint8Array | undefined> => {
-    const { descriptor } = reading;
-    const read = reading.pack.presence.frames ? readMixed : readPlain;
-    let at = 0;
-    for (const run of runs) {
-      const length = chunkOffset(descriptor, run.first + run.count) - chunkOffset(descriptor, run.first);
-      if (!(await read(reading, run, into.subarray(at, at + length)))) return undefined;
-      at += length;
-    }
-    return into;
-  };
 
   return {
     ...raw,
     frames,
-    async read(pack, descriptor, runs, into) {
-      await whilePresent(pack, runs, (lossCount) => readRuns({ pack, descriptor, lossCount }, runs, into));
+    async read(pack, descriptor, run, into) {
+      await whilePresent(pack, run, (lossCount) => {
+        const read = pack.presence.frames ? readMixed : readPlain;
+        return read({ pack, descriptor, lossCount }, run, into);
+      });
     },
     async readStored(pack, descriptor, piece, into) {
       const run = pieceChunks(descriptor, piece);
-      return await whilePresent(pack, [run], async (lossCount) => {
+      return await whilePresent(pack, run, async (lossCount) => {
         const reading = { pack, descriptor, lossCount };
         if (frameBytes(pack.presence.frames, piece) > 0) {
           const frame = await readFrame(reading, piece, () => frames.read(pack, descriptor, piece, into));
@@ -170,11 +158,11 @@ interface Reading {
  */
 async function whilePresent<T>(
   pack: KnownPack,
-  runs: readonly ChunkRun[],
+  run: ChunkRun,
   work: (lossCount: number) => Promise<T | undefined>,
 ): Promise<T> {
   for (;;) {
-    for (const run of runs) checkPresent(pack, run);
+    checkPresent(pack, run);
     const { lossCount } = pack.presence;
     const result = await work(lossCount);
     if (result !== undefined && pack.presence.lossCount === lossCount && !pack.isGone) return result;

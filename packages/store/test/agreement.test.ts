@@ -21,7 +21,8 @@ const allDigests = Buffer.concat(packs.map(({ descriptor }) => descriptor.digest
 
 type Step =
   | { readonly kind: 'add' | 'stage'; readonly pack: number }
-  | { readonly kind: 'write' | 'read'; readonly pack: number; readonly piece: number; readonly mask: number }
+  | { readonly kind: 'write'; readonly pack: number; readonly piece: number; readonly mask: number }
+  | { readonly kind: 'read'; readonly pack: number; readonly first: number; readonly count: number }
   | { readonly kind: 'drop'; readonly pack: number; readonly bits: number }
   | { readonly kind: 'evict'; readonly maxBytes: number }
   | { readonly kind: 'pin'; readonly pack: number; readonly reason: string }
@@ -38,7 +39,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   },
   {
     weight: 3,
-    arbitrary: fc.record({ kind: fc.constant('read'), pack, piece: fc.nat(2), mask: fc.integer({ min: 1, max: 15 }) }),
+    arbitrary: fc.record({ kind: fc.constant('read'), pack, first: fc.nat(11), count: fc.integer({ min: 1, max: 4 }) }),
   },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('stage'), pack }) },
   { weight: 2, arbitrary: fc.record({ kind: fc.constant('drop'), pack, bits: fc.nat(0x3ff) }) },
@@ -64,7 +65,7 @@ function perform(store: PackStore, step: Step): Promise<unknown> {
     const { descriptor } = sample;
     if (step.kind === 'add') await store.addPack(descriptor);
     else if (step.kind === 'write') await store.writePiece(sample.piece(step.piece, step.mask));
-    else if (step.kind === 'read') return await store.readPiece(descriptor.id, step.piece, step.mask);
+    else if (step.kind === 'read') return await store.readChunks(descriptor.id, step.first, step.count);
     else if (step.kind === 'drop') {
       const chunks = createChunkSet(descriptor.chunkCount);
       chunks.bits.set(Uint8Array.of(step.bits & 0xff, step.bits >> 8).subarray(0, chunks.bits.length));

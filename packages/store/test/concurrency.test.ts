@@ -69,7 +69,7 @@ async function actAtRandom(store: PackStore, below: (limit: number) => number): 
   else if (dice < 19) expect(await store.verify()).toMatchObject({ badChunks: [], strayFiles: [] });
   else {
     const lease = store.lease([id]);
-    await unlessGone(() => store.readPiece(id, piece, mask || 1));
+    await unlessGone(() => store.readStored(id, piece));
     lease.release();
   }
   return compared;

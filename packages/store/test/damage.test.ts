@@ -86,7 +86,7 @@ describe('a pack file', () => {
     await writeBoth();
     const store = await whileClosed(() => rm(packPath(temporary.directory, id)));
     expect(presentIn(store, id)).toEqual([]);
-    await expect(store.readPiece(id, 0, 1)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
+    await expect(store.readChunks(id, 0, 1)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
     await store.writePiece(pack.piece(1));
     // Killed now, or closed, the marks of the lost file must not come back.
     const reopened = (await temporary.reopen()).packs;
@@ -113,7 +113,7 @@ describe('a descriptor', () => {
   ] as const)('that is %s makes its pack unknown, and it can be added again', async ([, damage]) => {
     await writeBoth();
     const store = await whileClosed(() => damage(descriptorPath(id)));
-    await expect(store.readPiece(id, 0, 1)).rejects.toMatchObject({ code: 'STORE_PACK_UNKNOWN' });
+    await expect(store.readChunks(id, 0, 1)).rejects.toMatchObject({ code: 'STORE_PACK_UNKNOWN' });
     expect(await store.findPack(id)).toBeUndefined();
     expect(store.usage().packs).toBe(1);
     expect(await store.findChunks(digestsOf(pack, [0]), { domains: [publicDomain], allowAbsent: true })).toEqual([

@@ -63,7 +63,7 @@ test.each(['before', 'after'])(
         `${steps} steps`,
       ).toEqual([]);
       const read = new Uint8Array(pack.bytes.length);
-      await engine.reader.read(known, pack.descriptor, [{ first: 0, count: 8 }], read);
+      await engine.reader.read(known, pack.descriptor, { first: 0, count: 8 }, read);
       expect(Buffer.compare(read, pack.bytes), `${steps} steps`).toBe(0);
       engine.roster.leave(known);
     }

@@ -316,7 +316,7 @@ test.for([
       });
       if (read === 'read') {
         const into = new Uint8Array(pack.run(1, 2).length);
-        await engine.reader.read(known, pack.descriptor, [{ first: 1, count: 2 }], into);
+        await engine.reader.read(known, pack.descriptor, { first: 1, count: 2 }, into);
         expect(Buffer.compare(into, pack.run(1, 2))).toBe(0);
       } else {
         const { encoding, bytes } = await engine.reader.readStored(known, pack.descriptor, 0);

@@ -84,16 +84,6 @@ export interface PackStore {
   /** Begins a pack whose descriptor is not known yet; see PackStage. Several stages may be open at the same time. */
   stagePack(waiting?: Waiting): Promise<PackStage>;
   /**
-   * Reads the masked chunks of a piece, plain, in ascending order. Uses `into` if it is long enough. Otherwise
-   * allocates a buffer that belongs to the caller.
-   */
-  readPiece(
-    pack: PackId,
-    piece: number,
-    mask: number,
-    options?: Waiting & { readonly into?: Uint8Array | undefined },
-  ): Promise<Uint8Array>;
-  /**
    * Reads a whole piece in the form in which it is stored, plain or as a zstd frame, to send it to a peer. The frame's
    * checksum is checked, the digests of its chunks are not. Uses `into` if it is long enough.
    */
@@ -152,7 +142,7 @@ export interface PackStore {
   /**
    * Removes packs of deleted images. Unknown and pinned packs are ignored.
    * A pack that is leased, or being read or written, becomes unknown immediately. Its bytes are removed when the last
-   * lease is released. Until then `findPack`, `readPiece`, `readChunks` and `lendChunks` still work for the holders of
+   * lease is released. Until then `findPack`, `readChunks` and `lendChunks` still work for the holders of
    * leases. The bytes of all other packs are removed before the call resolves.
    * Durable when resolved. `addPack` makes a pack known again, with the chunks that it still has.
    */

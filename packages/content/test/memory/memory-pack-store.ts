@@ -1,6 +1,6 @@
 import { chunksOf, copyChunkSet, countChunks } from '../../src/chunk-set.ts';
 import { limits } from '../../src/limits.ts';
-import { chunkOffset, fullPieceMask, maskedBytes, packAccess, pieceChunks } from '../../src/pack-descriptor.ts';
+import { chunkOffset, packAccess } from '../../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../../src/pack-descriptor.ts';
 import type { ChunkLocation, PackStore, VerifyReport } from '../../src/ports/pack-store.ts';
 import { createMemoryPackStage } from './memory-pack-stage.ts';
@@ -64,18 +64,8 @@ function findCalls(
 }
 
 /** The calls that read chunks. */
-function readCalls(state: MemoryPacks): Pick<PackStore, 'readPiece' | 'readStored' | 'readChunks'> {
+function readCalls(state: MemoryPacks): Pick<PackStore, 'readStored' | 'readChunks'> {
   return {
-    async readPiece(pack, piece, mask, { into, signal } = {}) {
-      state.enter(signal);
-      const known = state.getAny(pack);
-      const { descriptor } = known;
-      if (!isPiece(descriptor, piece) || mask <= 0 || mask & ~fullPieceMask(descriptor, piece))
-        throw new TypeError(`pack ${pack} has no piece ${piece} with mask ${mask}`);
-      const { first, count } = pieceChunks(descriptor, piece);
-      const inMask = Array.from({ length: count }, (_, i) => first + i).filter((_, i) => (mask >> i) & 1);
-      return state.read(known, inMask, roomFor(maskedBytes(descriptor, piece, mask), into));
-    },
     async readStored(pack, piece, { into, signal } = {}) {
       state.enter(signal);
       const known = state.getPack(pack);

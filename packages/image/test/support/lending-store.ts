@@ -1,6 +1,6 @@
 import { closeSync, openSync, readSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
-import { chunkOffset, encodePiece, fullPieceMask, pieceChunks } from '@quarry/content';
+import { chunkOffset, encodePiece, pieceChunks } from '@quarry/content';
 import type { LentPart, PackId, PackStore } from '@quarry/content';
 
 /**
@@ -21,10 +21,11 @@ export function lendingStore(
     const fd = openSync(join(directory, pack), 'w+');
     const frames: number[] = [];
     for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
-      const bytes = await store.readPiece(pack, piece, fullPieceMask(descriptor, piece));
+      const { first, count } = pieceChunks(descriptor, piece);
+      const bytes = await store.readChunks(pack, first, count);
       const frame = piece % 2 === 1 ? encodePiece(bytes) : undefined;
       frames.push(frame?.length ?? 0);
-      writeSync(fd, frame ?? bytes, 0, undefined, chunkOffset(descriptor, pieceChunks(descriptor, piece).first));
+      writeSync(fd, frame ?? bytes, 0, undefined, chunkOffset(descriptor, first));
     }
     spoil(fd);
     return { fd, frames };

@@ -1,4 +1,4 @@
-import { chunksPerPieceFor, fullPieceMask, isEmpty, minus, pieceMask, verifyPiece } from '@quarry/content';
+import { chunksPerPieceFor, fullPieceMask, isEmpty, minus, pieceChunks, pieceMask, verifyPiece } from '@quarry/content';
 import type { FetchReport, PackId, PackStore, PackWant } from '@quarry/content';
 import type { Peer, StoreBackedSwarm } from './store-backed-swarm.ts';
 import { createStoreBackedSwarm } from './store-backed-swarm.ts';
@@ -74,7 +74,8 @@ export function createManualSwarm(store: PackStore, peer: Peer): ManualSwarm {
       const descriptor = await store.findPack(pack);
       if (!descriptor) throw new Error('the pack was added');
       const mask = fullPieceMask(descriptor, piece);
-      const bytes = await peer.store.readPiece(pack, piece, mask);
+      const { first, count } = pieceChunks(descriptor, piece);
+      const bytes = await peer.store.readChunks(pack, first, count);
       await store.writePiece(verifyPiece(descriptor, piece, mask, bytes));
       for (const fetch of running) {
         fetch.bytes.peer += bytes.length;

@@ -1,4 +1,4 @@
-import { digestEquals, minus, pieceMask, verifyPiece } from '@quarry/content';
+import { digestEquals, minus, pieceChunks, pieceMask, verifyPiece } from '@quarry/content';
 import type {
   ChunkSet,
   FetchReport,
@@ -77,7 +77,8 @@ export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[])
           for (const peer of honest()) {
             const mask = missingMask(store, descriptor, piece, chunks) & presentMask(peer.store, descriptor, piece);
             if (mask === 0) continue;
-            const bytes = await peer.store.readPiece(pack, piece, mask, { signal });
+            signal?.throwIfAborted();
+            const bytes = await readMasked(peer.store, descriptor, piece, mask);
             if (peer.isLiar) bytes[bytes.length >> 1] = (bytes[bytes.length >> 1] ?? 0) ^ 1;
             try {
               await take('peer', verifyPiece(descriptor, piece, mask, bytes));
@@ -118,4 +119,10 @@ function missingMask(store: PackStore, descriptor: PackDescriptor, piece: number
 function presentMask(store: PackStore, descriptor: PackDescriptor, piece: number): number {
   const present = store.present(descriptor.id);
   return present ? pieceMask(present, piece, descriptor.chunksPerPiece) : 0;
+}
+
+async function readMasked(store: PackStore, descriptor: PackDescriptor, piece: number, mask: number) {
+  const { first, count } = pieceChunks(descriptor, piece);
+  const chunks = Array.from({ length: count }, (_, i) => first + i).filter((_, i) => (mask >> i) & 1);
+  return Buffer.concat(await Promise.all(chunks.map((chunk) => store.readChunks(descriptor.id, chunk, 1))));
 }

@@ -74,7 +74,7 @@ export function discardingLaws({ open }: Laws): void {
     first.release();
     expect((await store.findPack(id))?.id).toBe(id);
     expectBytes(await store.readChunks(id, 0, 11), pack.bytes);
-    expectBytes(await store.readPiece(id, 1, 0b1111), pack.run(4, 4));
+    expectBytes(await store.readChunks(id, 4, 4), pack.run(4, 4));
     await store.lendChunks?.(id, 0, 11, async ({ parts }) => expect(parts).not.toEqual([]));
     second.release();
     await untilRemoved(store, id);
@@ -117,7 +117,7 @@ export function readdingLaws({ open, subject }: Laws, { capabilities }: PackStor
       expect(countChunks(store.present(id) ?? { chunkCount: 8, bits: Uint8Array.of(0xff) })).toBe(0);
       await expectCode(store.readChunks(id, 0, 1), 'STORE_CHUNK_ABSENT');
       await store.writePiece(pack.piece(1));
-      expectBytes(await store.readPiece(id, 1, 0b1111), pack.run(4, 4));
+      expectBytes(await store.readChunks(id, 4, 4), pack.run(4, 4));
       expect(await store.findChunks(digestsOf(pack, [0, 5]), { domains })).toEqual([undefined, { pack: id, chunk: 5 }]);
     }
   });
@@ -135,7 +135,7 @@ export function readdingLaws({ open, subject }: Laws, { capabilities }: PackStor
       const known = store.present(id);
       expect(known && [0, 11].includes(countChunks(known))).toBe(true);
       await store.writePiece(pack.piece(1));
-      expectBytes(await store.readPiece(id, 1, 0b1111), pack.run(4, 4));
+      expectBytes(await store.readChunks(id, 4, 4), pack.run(4, 4));
       await store.evict(0);
     }
   });
@@ -146,7 +146,7 @@ export function readdingLaws({ open, subject }: Laws, { capabilities }: PackStor
     const { id } = pack.descriptor;
     for (let round = 0; round < 10; round += 1) {
       await addWhole(store, { seed: 1, chunkCount: 64 });
-      const reads = Array.from({ length: 16 }, (_, piece) => store.readPiece(id, piece, 0b1111));
+      const reads = Array.from({ length: 16 }, (_, piece) => store.readChunks(id, piece * 4, 4));
       const [, ...outcomes] = await Promise.allSettled([store.discard([id]), ...reads]);
       for (const [piece, outcome] of outcomes.entries()) {
         if (outcome.status === 'fulfilled') expectBytes(outcome.value, pack.run(piece * 4, 4));

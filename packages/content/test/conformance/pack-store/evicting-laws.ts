@@ -24,7 +24,7 @@ export function evictingLaws({ open }: Laws): void {
       await addWhole(store, { seed: 2 }),
       await addWhole(store, { seed: 3 }),
     ];
-    await store.readPiece(a.descriptor.id, 0, 1);
+    await store.readChunks(a.descriptor.id, 0, 1);
     expect(store.evictable(2 * a.bytes.length)).toEqual([b.descriptor.id]);
     const report = await store.evict(2 * a.bytes.length);
     expect(report).toEqual({
@@ -91,7 +91,7 @@ export function evictingLaws({ open }: Laws): void {
     expect(countChunks(store.present(id) ?? { chunkCount: 0, bits: Uint8Array.of(0xff) })).toBe(0);
     await expectCode(store.readChunks(id, 0, 1), 'STORE_CHUNK_ABSENT');
     await store.writePiece(pack.piece(1));
-    expectBytes(await store.readPiece(id, 1, 0b1111), pack.run(4, 4));
+    expectBytes(await store.readChunks(id, 4, 4), pack.run(4, 4));
   });
 
   test('a pack that is added at the moment of its eviction is whole or empty, and can be written', async () => {
@@ -103,7 +103,7 @@ export function evictingLaws({ open }: Laws): void {
       const known = store.present(id);
       expect(known && [0, 11].includes(countChunks(known))).toBe(true);
       await store.writePiece(pack.piece(1));
-      expectBytes(await store.readPiece(id, 1, 0b1111), pack.run(4, 4));
+      expectBytes(await store.readChunks(id, 4, 4), pack.run(4, 4));
       await store.evict(0);
     }
   });
@@ -192,7 +192,7 @@ export function leaseLaws({ open }: Laws): void {
     const { id } = pack.descriptor;
     for (let round = 0; round < 20; round += 1) {
       await addWhole(store, { seed: 1, chunkCount: 64 });
-      const reads = Array.from({ length: 16 }, (_, piece) => store.readPiece(id, piece, 0b1111));
+      const reads = Array.from({ length: 16 }, (_, piece) => store.readChunks(id, piece * 4, 4));
       const [, ...outcomes] = await Promise.allSettled([store.evict(0), ...reads]);
       for (const [piece, outcome] of outcomes.entries()) {
         if (outcome.status === 'fulfilled') expectBytes(outcome.value, pack.run(piece * 4, 4));

@@ -42,8 +42,8 @@ export function framingLaws({ open }: Laws): void {
       [id, 1, 0b1111],
       [id, 2, 0b111],
     ]);
-    expectBytes(await store.readPiece(id, 0, 0b1111), pack.run(0, 4));
-    expectBytes(await store.readPiece(id, 0, 0b1010), Buffer.concat([pack.chunk(1), pack.chunk(3)]));
+    expectBytes(await store.readChunks(id, 0, 4), pack.run(0, 4));
+    for (const chunk of [1, 3]) expectBytes(await store.readChunks(id, chunk, 1), pack.chunk(chunk));
     for (let chunk = 0; chunk < 11; chunk += 1) expectBytes(await store.readChunks(id, chunk, 1), pack.chunk(chunk));
     for (let first = 0; first < 11; first += 1)
       expectBytes(await store.readChunks(id, first, 11 - first), pack.run(first, 11 - first));
@@ -91,10 +91,9 @@ export function framingLaws({ open }: Laws): void {
     expectBytes(room.subarray(0, 10), new Uint8Array(10));
     expectBytes(room.subarray(10 + stored.length), new Uint8Array(room.length - 10 - stored.length));
     expectBytes((await store.readStored(id, 0, { into: new Uint8Array(stored.length - 1) })).bytes, stored);
-    const masked = await store.readPiece(id, 0, 0b0110, { into: room });
-    expect([masked.buffer, masked.byteOffset]).toEqual([room.buffer, 0]);
-    expectBytes(masked, pack.run(1, 2));
-    expectBytes(await store.readPiece(id, 0, 0b0110, { into: new Uint8Array(3) }), pack.run(1, 2));
+    const into = room.subarray(0, pack.run(1, 2).length);
+    expect(await store.readChunks(id, 1, 2, { into })).toBe(into);
+    expectBytes(into, pack.run(1, 2));
   });
 
   test('writers keep their frames and readers own what they got', async () => {
@@ -107,10 +106,9 @@ export function framingLaws({ open }: Laws): void {
     await store.writePiece(written);
     written.frame.fill(0xff);
     (await store.readStored(id, 0)).bytes.fill(0xff);
-    (await store.readPiece(id, 0, 0b1111)).fill(0xff);
     (await store.readChunks(id, 0, 4)).fill(0xff);
     expectBytes((await store.readStored(id, 0)).bytes, frame);
-    expectBytes(await store.readPiece(id, 0, 0b1111), pack.run(0, 4));
+    expectBytes(await store.readChunks(id, 0, 4), pack.run(0, 4));
   });
 
   test('usage tells plain bytes from those that are kept, and eviction counts the latter', async () => {
@@ -181,7 +179,7 @@ export function mixedEncodingLaws({ open }: Laws): void {
       const turned = [...pieces.slice(round % 5), ...pieces.slice(0, round % 5)];
       await Promise.all(turned.map((piece) => store.writePiece(piece)));
       expect(told).toBe(0b1111);
-      expectBytes(await store.readPiece(id, 0, 0b1111), pack.run(0, 4));
+      expectBytes(await store.readChunks(id, 0, 4), pack.run(0, 4));
       const { encoding, bytes } = await store.readStored(id, 0);
       expectBytes(bytes, encoding === 'zstd' ? pack.framed(0).frame : pack.run(0, 4));
       expect(store.usage()).toMatchObject({ presentBytes: pack.run(0, 4).length, storedBytes: bytes.length });
@@ -259,7 +257,7 @@ export function damagedFrameLaws({ subject }: Laws, { capabilities }: PackStoreH
       expect((await store.verify()).badChunks).toEqual([]);
     });
 
-    test.for(['readStored', 'readPiece', 'readChunks'] as const)(
+    test.for(['readStored', 'readChunks'] as const)(
       'a damaged frame is not given out: %s drops its piece and says that it is absent',
       async (read) => {
         const { store, damage } = await subject();
@@ -271,7 +269,6 @@ export function damagedFrameLaws({ subject }: Laws, { capabilities }: PackStoreH
         store.onAbsent((absent) => told.push(absent));
         const reading = {
           readStored: () => store.readStored(id, 1),
-          readPiece: () => store.readPiece(id, 1, 0b0100),
           readChunks: () => store.readChunks(id, 2, 7),
         };
         await expectCode(reading[read](), 'STORE_CHUNK_ABSENT');

@@ -39,31 +39,25 @@ export function readingLaws({ open }: Laws): void {
     await expect(store.readChunks(pack.descriptor.id, first, count)).rejects.toThrow(TypeError);
   });
 
-  test.for([
-    [-1, 1],
-    [3, 1],
-    [0, 0],
-    [2, 0b1000],
-    [0, 0x10000],
-  ] as const)('a pack of 11 chunks has no piece %d with mask %d', async ([piece, mask]) => {
+  test.for([-1, 3, 0.5])('a pack of 11 chunks has no piece %d', async (piece) => {
     const store = await open();
     const pack = await addWhole(store, { seed: 1 });
-    await expect(store.readPiece(pack.descriptor.id, piece, mask)).rejects.toThrow(TypeError);
+    await expect(store.readStored(pack.descriptor.id, piece)).rejects.toThrow(TypeError);
   });
 
   test('the reader owns what it got: changing it changes nothing', async () => {
     const store = await open();
     const pack = await addWhole(store, { seed: 1 });
     const { id } = pack.descriptor;
-    (await store.readPiece(id, 0, 0b1111)).fill(0xff);
+    (await store.readStored(id, 0)).bytes.fill(0xff);
     (await store.readChunks(id, 0, 4)).fill(0xff);
-    expectBytes(await store.readPiece(id, 0, 0b1111), pack.run(0, 4));
+    expectBytes(await store.readChunks(id, 0, 4), pack.run(0, 4));
   });
 
   test('reads of a pack that was never added say so', async () => {
     const store = await open();
     const { id } = samplePack({ seed: 1 }).descriptor;
-    await expectCode(store.readPiece(id, 0, 1), 'STORE_PACK_UNKNOWN');
+    await expectCode(store.readStored(id, 0), 'STORE_PACK_UNKNOWN');
     await expectCode(store.readChunks(id, 0, 1), 'STORE_PACK_UNKNOWN');
   });
 
@@ -72,7 +66,7 @@ export function readingLaws({ open }: Laws): void {
     const pack = samplePack({ seed: 1 });
     const { id } = pack.descriptor;
     await store.addPack(pack.descriptor);
-    await expectCode(store.readPiece(id, 0, 1), 'STORE_CHUNK_ABSENT');
+    await expectCode(store.readChunks(id, 0, 1), 'STORE_CHUNK_ABSENT');
     await store.writePiece(pack.piece(0));
     await expect(store.readChunks(id, 3, 2)).rejects.toMatchObject({
       code: 'STORE_CHUNK_ABSENT',
@@ -87,7 +81,7 @@ export function readingLaws({ open }: Laws): void {
     await store.writePiece(pack.piece(0));
     const writes = pack.pieces().map((piece) => store.writePiece(piece));
     for (let i = 0; i < 50; i += 1) {
-      expectBytes(await store.readPiece(pack.descriptor.id, 0, 0b1111), pack.run(0, 4));
+      expectBytes(await store.readChunks(pack.descriptor.id, 0, 4), pack.run(0, 4));
     }
     await Promise.all(writes);
     expectBytes(await store.readChunks(pack.descriptor.id, 0, 400), pack.bytes);

@@ -23,7 +23,7 @@ export function reopeningLaws({ subject }: Laws): void {
     expect(store.usage()).toEqual(usage);
     expectBytes(await store.readChunks(whole.descriptor.id, 0, 11), whole.bytes);
     expect([...chunksOf(store.present(partial.descriptor.id) ?? createChunkSet(1))]).toEqual([5, 6]);
-    expectBytes(await store.readPiece(partial.descriptor.id, 1, 0b0110), partial.run(5, 2));
+    expectBytes(await store.readChunks(partial.descriptor.id, 5, 2), partial.run(5, 2));
     expect((await store.findPack(partial.descriptor.id))?.offsets).toEqual(partial.descriptor.offsets);
     expect(await store.findChunks(digestsOf(whole, [3]), { domains: [publicDomain] })).toEqual([
       { pack: whole.descriptor.id, chunk: 3 },

@@ -177,11 +177,11 @@ export function frameConflictLaws({ open, subject }: Laws, { capabilities }: Pac
     await stage.appendFrame(other ?? Buffer.of(), pack.run(0, 4).length);
     await stage.append([pack.run(4, 7)]);
     await stage.finish(pack.descriptor);
-    expectBytes(await store.readPiece(id, 0, 0b1111), pack.run(0, 4).toReversed());
+    expectBytes(await store.readChunks(id, 0, 4), pack.run(0, 4).toReversed());
     const report = await store.verify();
     expect(report.badChunks).toEqual([0, 1, 2, 3].map((chunk) => ({ pack: id, chunk })));
     await store.writePiece(pack.framed(0));
-    expectBytes(await store.readPiece(id, 0, 0b1111), pack.run(0, 4));
+    expectBytes(await store.readChunks(id, 0, 4), pack.run(0, 4));
   });
 
   test('the caller may reuse a frame after appending it', async () => {

@@ -18,7 +18,7 @@ const calls: Readonly<Record<string, (store: PackStore, waiting: Waiting) => Pro
     store.findChunks(pack.descriptor.digests, { domains: [publicDomain], signal: waiting.signal }),
   writePiece: (store, waiting) => store.writePiece(pack.piece(0), waiting),
   stagePack: (store, waiting) => store.stagePack(waiting),
-  readPiece: (store, waiting) => store.readPiece(id, 0, 1, waiting),
+  readStored: (store, waiting) => store.readStored(id, 0, waiting),
   readChunks: (store, waiting) => store.readChunks(id, 0, 1, waiting),
   evict: (store, waiting) => store.evict(0, waiting),
   discard: (store, waiting) => store.discard([id], waiting),
@@ -70,7 +70,7 @@ export function stateLaws({ open }: Laws): void {
     const store = await open();
     await store.addPack(pack.descriptor);
     await store.writePiece(pack.piece(0));
-    const read = store.readPiece(id, 0, 0b1111);
+    const read = store.readChunks(id, 0, 4);
     const write = store.writePiece(pack.piece(1));
     await store.close();
     expectBytes(await read, pack.run(0, 4));

@@ -42,7 +42,7 @@ export function writingLaws({ open }: Laws): void {
     await store.addPack(pack.descriptor);
     await store.writePiece(pack.piece(1));
     expect([...chunksOf(store.present(pack.descriptor.id) ?? descriptorless())]).toEqual([4, 5, 6, 7]);
-    expectBytes(await store.readPiece(pack.descriptor.id, 1, 0b1111), pack.run(4, 4));
+    expectBytes(await store.readChunks(pack.descriptor.id, 4, 4), pack.run(4, 4));
     expect(store.usage().presentBytes).toBe(pack.run(4, 4).length);
   });
 
@@ -53,8 +53,8 @@ export function writingLaws({ open }: Laws): void {
     await store.addPack(pack.descriptor);
     await store.writePiece(pack.piece(0, 0b1010));
     expect([...chunksOf(store.present(id) ?? descriptorless())]).toEqual([1, 3]);
-    expectBytes(await store.readPiece(id, 0, 0b1010), Buffer.concat([pack.chunk(1), pack.chunk(3)]));
-    await expectCode(store.readPiece(id, 0, 0b1011), 'STORE_CHUNK_ABSENT');
+    for (const chunk of [1, 3]) expectBytes(await store.readChunks(id, chunk, 1), pack.chunk(chunk));
+    await expectCode(store.readChunks(id, 0, 2), 'STORE_CHUNK_ABSENT');
     await expectCode(store.readChunks(id, 1, 3), 'STORE_CHUNK_ABSENT');
   });
 
@@ -66,7 +66,7 @@ export function writingLaws({ open }: Laws): void {
     await store.writePiece(pack.piece(0, 0b0110));
     await store.writePiece(pack.piece(0, 0b1100));
     await store.writePiece(pack.piece(0, 0b0001));
-    expectBytes(await store.readPiece(id, 0, 0b1111), pack.run(0, 4));
+    expectBytes(await store.readChunks(id, 0, 4), pack.run(0, 4));
     expect(store.usage().presentBytes).toBe(pack.run(0, 4).length);
   });
 
@@ -117,7 +117,7 @@ export function listeningLaws({ open }: Laws): void {
     const piece = pack.piece(0);
     await store.writePiece(piece);
     piece.bytes.fill(0xff);
-    expectBytes(await store.readPiece(pack.descriptor.id, 0, 0b1111), pack.run(0, 4));
+    expectBytes(await store.readChunks(pack.descriptor.id, 0, 4), pack.run(0, 4));
   });
 
   test('a piece of a pack that was never added is refused', async () => {
