@@ -86,11 +86,7 @@ export function createPackExchange(
     now: () => clock.now(),
   });
   const origin = createOriginAccess(
-    {
-      ...deps,
-      membership,
-      onFetcherAllowance: (allowance) => fetcher.dispatch({ kind: 'originAllowance', ...allowance }),
-    },
+    { ...deps, membership, limitFetcher: (allowance) => fetcher.dispatch({ kind: 'originAllowance', ...allowance }) },
     options,
   );
   const pace = createLinkPace(options);

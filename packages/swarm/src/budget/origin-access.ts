@@ -32,7 +32,7 @@ const TURN_MS = 1000;
 export function createOriginReads(deps: {
   readonly clock: Clock;
   readonly keeper: () => OriginBudgetKeeper;
-  readonly onFetcherAllowance: (allowance: OriginAllowance) => void;
+  readonly limitFetcher: (allowance: OriginAllowance) => void;
   /** Aborts when the swarm closes: nothing more may be read then. */
   readonly closing: AbortSignal;
 }): OriginReads {
@@ -71,7 +71,7 @@ export function createOriginReads(deps: {
     };
     if (mustReport || !isSameAllowance(next, reportedAllowance)) {
       reportedAllowance = next;
-      deps.onFetcherAllowance(next);
+      deps.limitFetcher(next);
     }
     if (demand.wantsReads === reportedDemand.wantsReads && demand.heldReads === reportedDemand.heldReads) return;
     reportedDemand = demand;
@@ -166,7 +166,7 @@ export interface OriginAccess {
 export function createOriginAccess(
   deps: BaseDeps & {
     readonly membership: Membership;
-    readonly onFetcherAllowance: (allowance: OriginAllowance) => void;
+    readonly limitFetcher: (allowance: OriginAllowance) => void;
     /** Aborts when the swarm closes. */
     readonly closing: AbortSignal;
   },
