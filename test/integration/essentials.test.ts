@@ -9,7 +9,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { changeLimits, fetchImage } from '../../packages/daemon/src/control/control-api.ts';
-import type { FetchImageReport } from '../../packages/daemon/src/daemon.ts';
+import type { FetchImageReport } from '../../packages/daemon/src/call-types.ts';
 
 const IMAGE_BYTES = 24e6;
 

@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { changeLimits, fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import type { DaemonStatus, FetchImageReport } from '../../packages/daemon/src/daemon.ts';
+import type { DaemonStatus, FetchImageReport } from '../../packages/daemon/src/call-types.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';

@@ -12,7 +12,7 @@ import type { ImageHash, ImageRef } from '@quarry/content';
 import type { GlanceImage, PreparedDisks, ReadableImage } from '@quarry/gateway';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import { DaemonError, messageOf } from './daemon-error.ts';
-import type { Progress, Progressing } from './daemon.ts';
+import type { Progress, Progressing } from './call-types.ts';
 import type { Abortable } from './waiting.ts';
 
 /** Headers of the caller by lower-case name: both tokens and the request id. They are sent to Glance only. */

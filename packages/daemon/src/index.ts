@@ -5,4 +5,4 @@ export * from './control/control-api.ts';
 export { createControlClient } from './control/control-client.ts';
 export type { ControlClient } from './control/control-client.ts';
 export { startPrefetch } from './features/prefetch/api.ts';
-export type { DaemonStatus } from './daemon.ts';
+export type { DaemonStatus } from './call-types.ts';

@@ -1,4 +1,4 @@
-// Whole images in the store: chunks arrive at the places that the image has for them, and the file is handed over without a copy.
+// Chunks are written at their places in an image file, which the store hands over without a copy.
 import { constants } from 'node:fs';
 import {
   appendFile,
@@ -40,7 +40,7 @@ const places = [
   placesOf(two, (chunk) => chunkOffset(two.descriptor, chunk) + (chunk < 12 ? 0 : GAP)),
 ];
 
-/** XFS and btrfs can let the new owner have a file that shares its blocks with the store's. Then nothing he does changes the store's. */
+/** On XFS and btrfs the new owner gets a clone, so changes do not affect the file of the store. */
 const sharesBlocks = await (async (): Promise<boolean> => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-clone-'));
   try {

@@ -1,4 +1,15 @@
-// Peers: membership, inventory, scheduling and transfer of pieces.
+/**
+ * Everything between hosts. `create-swarm.ts` connects the parts.
+ *   network, bulk  libp2p, and TLS connections for image data
+ *   protocol       the encoding of messages
+ *   membership     which peers exist, and to which this node connects
+ *   inventory      which peer has which pieces
+ *   images         records of images, and access to private ones
+ *   scheduler      decides who sends which piece. `fetch-scheduler.ts` explains its terms
+ *   transfer       performs these decisions, and serves pieces
+ *   budget         the limit on reads from the origin: one host, the grantor, leases shares of it to the holders
+ *   orders         commands of an operator for the whole cluster
+ */
 export { SwarmError } from './swarm-error.ts';
 export type { SwarmErrorCode } from './swarm-error.ts';
 export type * from './ports/network.ts';

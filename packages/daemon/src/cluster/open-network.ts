@@ -16,7 +16,7 @@ import {
 } from '@quarry/swarm';
 import type { BulkNetwork, ChosenBulkOptions, ClusterKey, Identity, Libp2pNetwork } from '@quarry/swarm';
 import type { Config } from '../config/config.ts';
-import type { NetworkView } from '../daemon.ts';
+import type { NetworkView } from '../call-types.ts';
 import { version } from '../version.ts';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';

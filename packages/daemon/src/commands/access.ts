@@ -13,7 +13,7 @@ import { textTable } from '../cli/terminal.ts';
 import { makeCertificate } from '../control/certificate.ts';
 import { createToken, listChanges, listTokens, revokeToken } from '../control/control-api.ts';
 import type { TokenRole, TokenView } from '../control/token-book.ts';
-import { consoleAddress } from '../daemon.ts';
+import { consoleAddress } from '../call-types.ts';
 import { addConfigFlags, clientKeys, configOf } from './flags.ts';
 
 const flags = { worksOffline: true, isLocalOnly: true };

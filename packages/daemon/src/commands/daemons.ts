@@ -14,7 +14,7 @@ import type { Terminal } from '../cli/terminal.ts';
 import type { RunningDaemon, StartOptions } from '../compose.ts';
 import type { Config, ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
-import type { SeedReport } from '../daemon.ts';
+import type { SeedReport } from '../call-types.ts';
 import { showJoinToken } from '../features/join/index.ts';
 import { createServiceManager } from '../systemd.ts';
 import type { ServiceManager } from '../systemd.ts';

@@ -9,7 +9,7 @@ import type { Cli, CliContext } from '../cli/feature-cli.ts';
 import * as api from '../control/control-api.ts';
 import type { ControlClient } from '../control/control-client.ts';
 import { codesOf, messageOf } from '../daemon-error.ts';
-import type { FetchImageReport } from '../daemon.ts';
+import type { FetchImageReport } from '../call-types.ts';
 import { addConfigFlags, configOf } from './flags.ts';
 import { withDaemon } from './with-daemon.ts';
 

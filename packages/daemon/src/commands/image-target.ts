@@ -5,7 +5,7 @@ import type { FileHandle } from 'node:fs/promises';
 import { createPartFile, findDestination, ImageError } from '@quarry/image';
 import type { PartFile } from '@quarry/image';
 import { createWriteBehind, formatBytes, systemRandom } from '@quarry/runtime';
-import type { ImageSize } from '../daemon.ts';
+import type { ImageSize } from '../call-types.ts';
 
 interface ImageTarget {
   /**
@@ -37,8 +37,8 @@ export function isStandardOutput(destination: string): boolean {
 }
 
 /**
- * This process writes the image, and not the daemon: the daemon may have its own /tmp, and may not write where the user may.
- * Refuses at once what cannot be written. @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE
+ * The command writes the image itself, because the daemon may have its own /tmp and other permissions than the user.
+ * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE
  */
 export async function openImageTarget(
   destination: string,

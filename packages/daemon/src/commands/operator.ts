@@ -10,7 +10,7 @@ import type { Cli, GivenSettings, Names } from '../cli/feature-cli.ts';
 import { textTable } from '../cli/terminal.ts';
 import type { ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
-import type { BannedPeer, ClusterReport, DrainView } from '../daemon.ts';
+import type { BannedPeer, ClusterReport, DrainView } from '../call-types.ts';
 import { finiteOrNull } from '../json.ts';
 
 /** The text of `--help` for each limit. */

@@ -10,7 +10,7 @@ import { showNames } from '../control/control-api.ts';
 import type { ControlCall } from '../control/control-call.ts';
 import type { ControlClient, SendCall } from '../control/control-client.ts';
 import { codesOf, messageOf } from '../daemon-error.ts';
-import type { Progress } from '../daemon.ts';
+import type { Progress } from '../call-types.ts';
 import { features } from '../features/index.ts';
 import { loadConfig } from '../load-config.ts';
 import { version } from '../version.ts';

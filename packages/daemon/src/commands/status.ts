@@ -4,7 +4,7 @@ import type { Cli, Session } from '../cli/feature-cli.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';
 import * as api from '../control/control-api.ts';
 import { codesOf } from '../daemon-error.ts';
-import type { DaemonStatus } from '../daemon.ts';
+import type { DaemonStatus } from '../call-types.ts';
 import { showHealth } from '../features/doctor/index.ts';
 import { isTimeout, within } from '../waiting.ts';
 

@@ -1,7 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { isCodedError } from '@quarry/runtime';
 import { codesOf, messageOf } from '../daemon-error.ts';
-import type { ImageSize, Progress } from '../daemon.ts';
+import type { ImageSize, Progress } from '../call-types.ts';
 import { isObject, parseJson } from '../json.ts';
 import type { ControlEvent, ControlFailure } from './control-api.ts';
 import type { Body, Caller, ControlAnswer, ControlRoute, WorkOptions } from './control-call.ts';

@@ -1,8 +1,8 @@
 import { appendFile, readFile } from 'node:fs/promises';
 import type { FetchSummary } from '@quarry/console';
 import type { Logger } from '@quarry/runtime';
-import { sumSources } from '../daemon.ts';
-import type { DownloadTotals } from '../daemon.ts';
+import { sumSources } from '../call-types.ts';
+import type { DownloadTotals } from '../call-types.ts';
 import { bytesBySource, fits, listOf, parseJson } from '../json.ts';
 import type { Shape } from '../json.ts';
 import { replaceFile } from '../state-file.ts';

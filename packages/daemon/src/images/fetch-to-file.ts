@@ -7,7 +7,7 @@ import type { FetchImageDeps, RebuildProgress } from '@quarry/image';
 import { CodedError, errorCode, isCodedError } from '@quarry/runtime';
 import type { Clock, Waiting } from '@quarry/runtime';
 import { codesOf, DaemonError, messageOf } from '../daemon-error.ts';
-import type { FetchImageReport, FetchImageRequest, Progress, Progressing, Receiving } from '../daemon.ts';
+import type { FetchImageReport, FetchImageRequest, Progress, Progressing, Receiving } from '../call-types.ts';
 import type { FetchLog } from '../fetch-log.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { exists } from '../state-file.ts';

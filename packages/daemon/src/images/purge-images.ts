@@ -3,7 +3,7 @@ import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore } from '@qu
 import { packsUsedOnlyBy, removeUnnamedPacks } from '@quarry/image';
 import type { Waiting } from '@quarry/runtime';
 import { DaemonError } from '../daemon-error.ts';
-import type { AffectedImages, PurgeReport, PurgeRequest } from '../daemon.ts';
+import type { AffectedImages, PurgeReport, PurgeRequest } from '../call-types.ts';
 import type { ImageLabels } from './image-names.ts';
 import { pinReason } from './store-budget.ts';
 

@@ -14,7 +14,7 @@ import type { Compute, IngestDeps, IngestReport } from '@quarry/image';
 import { errorCode } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
 import { messageOf } from '../daemon-error.ts';
-import type { OriginRead, Progressing, SeedReport } from '../daemon.ts';
+import type { OriginRead, Progressing, SeedReport } from '../call-types.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import type { ImageLabels } from './image-names.ts';
 

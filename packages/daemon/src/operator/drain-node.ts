@@ -2,7 +2,7 @@ import { publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, Manifest, PackId } from '@quarry/content';
 import type { Logger, Waiting } from '@quarry/runtime';
 import type { HoldPort } from '../cluster/daemon-swarm.ts';
-import type { AffectedImages, DrainView } from '../daemon.ts';
+import type { AffectedImages, DrainView } from '../call-types.ts';
 import { askSeeder, rankSeeders } from '../images/choose-holders.ts';
 import { affectedImages } from '../images/purge-images.ts';
 import type { AffectedDeps } from '../images/purge-images.ts';

@@ -5,7 +5,7 @@ import type { Compute, DigestedBatch } from '@quarry/image';
 import { createRateLimit, createSemaphore, errorCode, shuffled } from '@quarry/runtime';
 import type { Clock, Random, RateLimit } from '@quarry/runtime';
 import { codesOf, messageOf } from '../daemon-error.ts';
-import type { Progressing } from '../daemon.ts';
+import type { Progressing } from '../call-types.ts';
 import { createDigestTable, createScanTally } from './scan-tally.ts';
 import type { DigestTable, ScanReport } from './scan-tally.ts';
 

@@ -22,6 +22,16 @@ import { becomePresent, endFetch, giveUpFetches, packFor, startFetch } from './t
 /**
  * Decides what this node requests from which peer, for all fetches together. It has no I/O, clock or random source of
  * its own. So the same events at the same times give the same actions, in the daemon and in the simulator.
+ *
+ * Terms of this folder:
+ * - flight: a request for one piece. It is landing while its data is written.
+ * - window: the maximum number of flights to peers.
+ * - hedge: a second request for the piece of a slow flight.
+ * - parked peer: a peer that did not deliver. Its announcements do not count for a while.
+ * - ask: a request that lets a seeder choose the piece. The answer is a gift, or "dry" if it has nothing to send.
+ * - ledger: the seeder's record of its gifts.
+ * - lease: the turn of one node to read a run of pieces from the origin.
+ * - mate: a node in the same zone that wants the same pack. A crossing is a transfer from another zone.
  */
 export interface FetchScheduler {
   /** Takes one event and returns the actions in order. `nowMs` must never decrease. */

@@ -7,7 +7,7 @@ import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { verifyStore } from '../../control/control-api.ts';
 import { view, work } from '../../control/control-call.ts';
 import { codesOf } from '../../daemon-error.ts';
-import { limitsOf } from '../../daemon.ts';
+import { limitsOf } from '../../call-types.ts';
 import type { Core, Feature } from '../../node/node.ts';
 import { version } from '../../version.ts';
 import { healthOf } from './host.ts';

@@ -16,7 +16,7 @@ import { dropInsOf, packagedConfig } from '../../config/config-files.ts';
 import type { Config } from '../../config/config.ts';
 import { showStatus } from '../../control/control-api.ts';
 import { codesOf } from '../../daemon-error.ts';
-import type { DaemonStatus } from '../../daemon.ts';
+import type { DaemonStatus } from '../../call-types.ts';
 import { replaceFile } from '../../state-file.ts';
 
 export interface JoinOptions {

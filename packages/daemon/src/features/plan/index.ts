@@ -5,7 +5,7 @@ import { InvalidArgumentError } from 'commander';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
 import { textsOf } from '../../control/control-call.ts';
-import { limitsOf } from '../../daemon.ts';
+import { limitsOf } from '../../call-types.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import { gatherFacts } from './api.ts';
 import type { MemberLink } from './api.ts';

@@ -2,7 +2,7 @@
 import { viewPaths } from '@quarry/console';
 import type { HoldState } from '@quarry/swarm';
 import { view, work } from '../../control/control-call.ts';
-import type { Progress } from '../../daemon.ts';
+import type { Progress } from '../../call-types.ts';
 import type { PrefetchTargets } from '../../images/choose-holders.ts';
 import { counter, gauge } from '../../metrics/core-metrics.ts';
 
