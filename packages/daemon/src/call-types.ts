@@ -1,6 +1,6 @@
 /** What control calls of the core send and return. */
-import type { BytesBySource, LimitsView, TransferView } from '@quarry/console';
-import type { ImageRef, SkippedItem, SourceKind } from '@quarry/content';
+import type { LimitsView, TransferView } from '@quarry/console';
+import type { BytesBySource, ImageRef, SkippedItem, SourceKind } from '@quarry/content';
 import type { QuarrySwarm, SwarmStatus } from '@quarry/swarm';
 import { finiteOrNull } from './json.ts';
 
@@ -44,7 +44,7 @@ export interface Progress {
   readonly doneBytes: number;
   /** Undefined if the total is unknown. */
   readonly totalBytes: number | undefined;
-  readonly bytesBySource?: Readonly<Record<SourceKind, number>>;
+  readonly bytesBySource?: BytesBySource;
 }
 
 export interface ImageSize {
@@ -93,9 +93,9 @@ export interface FetchImageReport {
   readonly destination: string;
   readonly imageBytes: number;
   /** Plain. */
-  readonly bytesBySource: Readonly<Record<SourceKind, number>>;
+  readonly bytesBySource: BytesBySource;
   /** Bytes that crossed a link, compressed where the pieces were. */
-  readonly wireBytesBySource: Readonly<Record<SourceKind, number>>;
+  readonly wireBytesBySource: BytesBySource;
   readonly duplicateBytes: number;
   readonly badChunks: number;
   readonly fetchMs: number;

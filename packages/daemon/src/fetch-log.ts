@@ -1,4 +1,4 @@
-import type { BytesBySource } from '@quarry/console';
+import type { BytesBySource } from '@quarry/content';
 
 /**
  * `gateway`: a download by Nova; `file`: by the command line; `export`: for an export; `prefetch`: because another node

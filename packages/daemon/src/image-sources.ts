@@ -19,7 +19,7 @@ import {
 } from '@quarry/origin';
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
 import { createLifecycle, systemClock, systemRandom } from '@quarry/runtime';
-import type { Lifecycle, Waiting } from '@quarry/runtime';
+import type { Abortable, Lifecycle, Waiting } from '@quarry/runtime';
 import { ConfigError } from './config/config.ts';
 import type { Config } from './config/config.ts';
 import { DaemonError, messageOf } from './daemon-error.ts';
@@ -27,7 +27,6 @@ import type { CallerHeaders } from './exports.ts';
 import type { SeedSource } from './images/seed-images.ts';
 import type { SkippedItems } from './images/skipped-items.ts';
 import type { ScanDeps, ScanSource } from './scan/scan-images.ts';
-import type { Abortable } from './waiting.ts';
 
 /** Opens Glance with the headers of a caller, never with the token of this node. */
 export function callersGlance({ gateway }: Config, lifecycle: Lifecycle): (headers: CallerHeaders) => Origin {

@@ -4,7 +4,7 @@ import process from 'node:process';
 import type { ImageRef, Origin } from '@quarry/content';
 import { createUpstream, findAllowedImage, gatewayDefaults } from '@quarry/gateway';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
-import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import type { Abortable, Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
 import type { Config } from './config/config.ts';
 import { clientLeft, failureOf, readBody, sendJson, stream } from './control/answer-control.ts';
 import { textOf } from './control/control-call.ts';
@@ -18,7 +18,6 @@ import type { FetchToFileDeps } from './images/fetch-to-file.ts';
 import { formatImageHash } from './images/image-names.ts';
 import type { ImageLabels } from './images/image-names.ts';
 import { lazyOrigin } from './images/image-service.ts';
-import type { Abortable } from './waiting.ts';
 
 export interface ExportServerDeps {
   readonly fetching: Omit<FetchToFileDeps, 'origin'>;

@@ -1,12 +1,7 @@
 import { once } from 'node:events';
 import { createSemaphore } from '@quarry/runtime';
-import type { Clock, Waiting } from '@quarry/runtime';
+import type { Abortable, Clock, Waiting } from '@quarry/runtime';
 import { codesOf, DaemonError } from './daemon-error.ts';
-
-/** Like `Waiting`, but the signal is required. */
-export interface Abortable {
-  readonly signal: AbortSignal;
-}
 
 /** Aborts the work after `ms`, with DAEMON_MEMBER_STALLED. Rejects like the work does. */
 export async function within<T>(

@@ -1,4 +1,4 @@
-import type { Domain, ImageHash, ImageRef } from '@quarry/content';
+import type { BytesBySource, Domain, ImageHash, ImageRef, OriginRead } from '@quarry/content';
 
 /**
  * Headers that identify the caller. They are sent to Glance only, and never written to a log or a file, or sent to a
@@ -33,9 +33,6 @@ export interface GlanceImage extends PendingImage {
   readonly isSigned?: boolean | undefined;
 }
 
-/** Plain bytes, by where they came from. */
-export type BytesBySource = Readonly<Record<'local' | 'peer' | 'seeder' | 'origin', number>>;
-
 export interface OpenedImage {
   /**
    * Exactly the requested bytes, in order and verified; otherwise it throws. Can be read once. Ending the iteration
@@ -65,10 +62,7 @@ export interface SeenImage {
 }
 
 /** Permission for one read from Glance, within the origin budget of the cluster. */
-export interface OriginRead {
-  /** Resolves when this number of bytes may be read over the store's link. */
-  take(bytes: number, waiting: { readonly signal: AbortSignal }): Promise<void>;
-  release(): void;
+export interface GlanceRead extends OriginRead {
   /** Whether other hosts wait for the image that is being read. Default: none does. */
   isAwaited?(): boolean;
 }
@@ -117,7 +111,7 @@ export interface ImageService {
     readonly signal: AbortSignal;
     /** The image, if all of it is to be read and given to `take`. */
     readonly image?: GlanceImage | undefined;
-  }): Promise<OriginRead>;
+  }): Promise<GlanceRead>;
 }
 
 /**

@@ -1,7 +1,7 @@
 import { constants } from 'node:fs';
 import { open, realpath, type FileHandle } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
-import type { ForeignFile, OriginImage } from '@quarry/content';
+import type { ByteRange, ForeignFile, OriginImage } from '@quarry/content';
 import { allocateBlock, errorCode, fileState, type BufferPool } from '@quarry/runtime';
 import type { Call } from './call-scope.ts';
 import { originDefaults, OriginError } from './options.ts';
@@ -73,7 +73,7 @@ export async function openImageFile(directory: string, name: string, call: Call)
 export async function* readImageFile(
   { handle, imageBytes, version }: ImageFile,
   image: OriginImage,
-  { offset, length }: ByteRange,
+  { offset, length }: CheckedRange,
   call: Call,
   pool?: BufferPool,
 ): AsyncGenerator<Uint8Array, void, undefined> {
@@ -136,9 +136,7 @@ function fileError(cause: unknown, what: string, details: Readonly<Record<string
 }
 
 /** A valid range of an image. */
-export interface ByteRange {
-  readonly offset: number;
-  readonly length: number;
+export interface CheckedRange extends ByteRange {
   readonly isWhole: boolean;
 }
 
@@ -146,7 +144,7 @@ export interface ByteRange {
 export function rangeOf(
   image: OriginImage,
   options: { readonly offset?: number | undefined; readonly length?: number | undefined },
-): ByteRange {
+): CheckedRange {
   const { offset = 0, length = image.imageBytes - offset } = options;
   if (!Number.isSafeInteger(offset) || !Number.isSafeInteger(length) || offset < 0 || length < 0)
     throw new TypeError(`image ${image.ref} has no range of ${length} bytes at ${offset}`);

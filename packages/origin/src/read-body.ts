@@ -1,6 +1,6 @@
 import type { ImageRef, OriginImage } from '@quarry/content';
 import { httpStatus, statusError, type HttpResponse } from './http-client.ts';
-import type { ByteRange } from './image-file.ts';
+import type { CheckedRange } from './image-file.ts';
 import { originDefaults, OriginError } from './options.ts';
 
 /** Remembers for which images the origin supports ranges. */
@@ -31,7 +31,7 @@ export interface BodySource {
  */
 export async function* readBody(
   source: BodySource,
-  { offset, length, isWhole }: ByteRange,
+  { offset, length, isWhole }: CheckedRange,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   if (length === 0) return; // HTTP has no empty ranges
   const { image, what, ranges } = source;

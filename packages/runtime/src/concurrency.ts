@@ -2,6 +2,11 @@ export interface Waiting {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** Like `Waiting`, but the signal is required. */
+export interface Abortable {
+  readonly signal: AbortSignal;
+}
+
 /**
  * Waits for a callback, or rejects with the signal's reason. `start` registers `resolve`, and returns a function that
  * is called if the signal aborts first. `start` is not called if the signal has aborted already.

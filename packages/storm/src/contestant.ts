@@ -1,7 +1,7 @@
+import type { Abortable } from '@quarry/runtime';
 import type { StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
 import type { StormGlance } from './glance/storm-glance.ts';
 import type { Site } from './site.ts';
-import type { Waiting } from './toolkit/waiting.ts';
 
 /** One way to get images to hosts. All contestants do the same work on the same network, one after the other. */
 export interface Contestant {
@@ -21,15 +21,15 @@ export interface Contestant {
 /** A contestant that is ready. The storm begins now, and links have their limits. */
 export interface Attempt {
   /** Downloads the image to `file` on the host. One host may run several at the same time. */
-  unshelve(unshelve: StormUnshelve, file: string, options: Waiting): Promise<void>;
+  unshelve(unshelve: StormUnshelve, file: string, options: Abortable): Promise<void>;
   /** Uploads the image from the host, as Nova does. Resolves when Glance has it. */
-  shelve(shelve: StormShelve, options: Waiting): Promise<void>;
+  shelve(shelve: StormShelve, options: Abortable): Promise<void>;
   /** Returns false if the fault cannot be applied to the processes of this contestant. */
-  fault(fault: ProcessFault, options: Waiting): Promise<boolean>;
+  fault(fault: ProcessFault, options: Abortable): Promise<boolean>;
   /** Processes that run now and for long. */
   processes(): readonly WatchedProcess[];
   /** Called after the storm, before everything is stopped. */
-  account(options: Waiting): Promise<AttemptAccount>;
+  account(options: Abortable): Promise<AttemptAccount>;
 }
 
 /** A fault of processes. The harness itself changes links and Glance. */

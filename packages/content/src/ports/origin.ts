@@ -28,11 +28,14 @@ export interface OriginImage {
   readonly version: string;
 }
 
-/** Consecutive bytes of an image that are all zero. */
-export interface ZeroRun {
+/** Consecutive bytes of an image. */
+export interface ByteRange {
   readonly offset: number;
   readonly length: number;
 }
+
+/** A range whose bytes are all zero. */
+export type ZeroRun = ByteRange;
 
 /** An item that a listing found but that is not a usable image. */
 export interface SkippedItem {

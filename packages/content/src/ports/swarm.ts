@@ -14,6 +14,9 @@ import type {} from './pack-store.ts';
  */
 export type SourceKind = 'local' | 'peer' | 'seeder' | 'origin';
 
+/** Numbers of bytes, by where they came from. */
+export type BytesBySource = Readonly<Record<SourceKind, number>>;
+
 /**
  * The other hosts. Rules for every implementation:
  * - Data with a wrong digest or signature is never returned or stored. The peer that sent it is banned, and another
@@ -164,10 +167,10 @@ export interface PieceSource {
 export interface FetchProgress {
   readonly wantedBytes: number;
   readonly fetchedBytes: number;
-  readonly bytesBySource: Readonly<Record<SourceKind, number>>;
+  readonly bytesBySource: BytesBySource;
   /** Bytes that crossed a link for the fetched pieces. Smaller than the plain size if pieces were encoded. */
   readonly wireBytes: number;
-  readonly wireBytesBySource: Readonly<Record<SourceKind, number>>;
+  readonly wireBytesBySource: BytesBySource;
 }
 
 export interface FetchReport extends FetchProgress {

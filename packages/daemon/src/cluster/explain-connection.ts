@@ -1,10 +1,9 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { errorCode } from '@quarry/runtime';
-import type { Clock } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
 import { messageOf } from '../daemon-error.ts';
 import { isTimeout, within } from '../waiting.ts';
-import type { Abortable } from '../waiting.ts';
 
 interface ConnectionProblem {
   readonly says: string;

@@ -1,10 +1,9 @@
 import type { MemberFigures, OwnState } from '@quarry/console';
 import type { PackStore } from '@quarry/content';
-import type { Clock } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
 import type { QuarrySwarm, SwarmCounters } from '@quarry/swarm';
 import type { ControlView } from '../call-types.ts';
 import { version } from '../version.ts';
-import type { Abortable } from '../waiting.ts';
 import type { RateRing } from './transfer-rates.ts';
 
 /** The reports that members give to authorised peers. The names are part of the protocol and must not change. */

@@ -14,16 +14,9 @@ import { dataBytesOf, fetchImage } from '@quarry/image';
 import type { Trust } from '@quarry/image';
 import { createRateLimit, createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Random, RateLimit } from '@quarry/runtime';
-import type { HoldAnswer, HoldState } from '@quarry/swarm';
+import type { HoldAnswer, HoldRequest, HoldState } from '@quarry/swarm';
 import type { FetchEnd, FetchLog } from '../fetch-log.ts';
 import { createPacedSwarm } from './paced-swarm.ts';
-
-export interface HoldRequest {
-  readonly record: ImageRecord;
-  readonly manifest: Manifest;
-  /** Peer id of the node that asks. */
-  readonly from: string;
-}
 
 export interface HeldImages {
   hold(request: HoldRequest): Promise<HoldAnswer>;

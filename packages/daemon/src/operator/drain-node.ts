@@ -1,16 +1,12 @@
 import { publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, Manifest, PackId } from '@quarry/content';
 import type { Logger, Waiting } from '@quarry/runtime';
+import type { SolePack } from '@quarry/swarm';
 import type { HoldPort } from '../cluster/daemon-swarm.ts';
 import type { AffectedImages, DrainView } from '../call-types.ts';
 import { askSeeder, rankSeeders } from '../images/choose-holders.ts';
 import { affectedImages } from '../images/purge-images.ts';
 import type { AffectedDeps } from '../images/purge-images.ts';
-
-export interface SolePack {
-  readonly pack: PackId;
-  readonly chunks: number;
-}
 
 /** Maximum number of images per round. Short rounds notice earlier what other nodes have taken meanwhile. */
 const IMAGES_A_ROUND = 16;

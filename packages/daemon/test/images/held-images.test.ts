@@ -14,11 +14,14 @@ import {
 import type { FetchReport, ImageRecord, Manifest, PackDescriptor, Swarm } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import type { PeerId } from '@quarry/swarm';
 import { expect, test } from 'vitest';
 import { createHeldImages, createHoldOwners } from '../../src/images/held-images.ts';
 import { createSigner } from '../support/signer.ts';
 
 const CHUNK = 64 * 1024;
+const maker = 'maker' as PeerId;
+const stranger = 'stranger' as PeerId;
 
 interface Sample {
   readonly record: ImageRecord;
@@ -29,7 +32,6 @@ interface Sample {
 const chunkOf = (name: string, i: number): Buffer => Buffer.alloc(CHUNK, `${name} ${i}`);
 
 async function sample(name: string, chunks: number): Promise<Sample> {
-  const maker = createSigner();
   const digests = Buffer.concat(Array.from({ length: chunks }, (_, i) => digestOf(chunkOf(name, i))));
   const lengths = Array.from({ length: chunks }, () => CHUNK);
   const descriptor = createPackDescriptor({ domain: publicDomain, digests, lengths });
@@ -39,7 +41,7 @@ async function sample(name: string, chunks: number): Promise<Sample> {
   const manifest = builder.build({ hash });
   const { imageBytes, id } = manifest;
   const fields = { ref: imageRef(name), domain: publicDomain, imageBytes, hash, manifest: id, publishedAtMs: 0 };
-  return { record: await signImageRecord(fields, maker), manifest, descriptor };
+  return { record: await signImageRecord(fields, createSigner()), manifest, descriptor };
 }
 
 /** As the record of a private image says. */
@@ -104,7 +106,7 @@ async function keep(name: string, isSeeder: boolean) {
     },
     { isSeeder },
   );
-  expect(await made.held.hold({ ...image, from: 'maker' })).toEqual({ kind: 'accepted' });
+  expect(await made.held.hold({ ...image, from: maker })).toEqual({ kind: 'accepted' });
   await expect.poll(() => made.held.state(image.manifest.id)?.kind).toBe('complete');
   return { ...made, image };
 }
@@ -120,7 +122,7 @@ test('a node publishes what it keeps under its own name, and a seeder signs noth
 test('a node keeps images only for peers that it trusts', async () => {
   const image = await sample('one', 3);
   const { held } = node([image.descriptor], 100 * CHUNK);
-  expect(await held.hold({ ...image, from: 'stranger' })).toMatchObject({
+  expect(await held.hold({ ...image, from: stranger })).toMatchObject({
     kind: 'refused',
     reason: expect.stringContaining('trust.publishers') as string,
   });
@@ -129,39 +131,39 @@ test('a node keeps images only for peers that it trusts', async () => {
 test('a seeder keeps a part for each node, and evicts nothing for it', async () => {
   const [one, two] = [asPrivate(await sample('one', 3)), asPrivate(await sample('two', 3))];
   const full = node([one.descriptor], 100 * CHUNK, undefined, { isSeeder: true, freeBytes: 2 * CHUNK });
-  expect(await full.held.hold({ ...one, from: 'stranger' })).toMatchObject({ kind: 'refused' });
+  expect(await full.held.hold({ ...one, from: stranger })).toMatchObject({ kind: 'refused' });
   const { held } = node([one.descriptor, two.descriptor], 16 * CHUNK, undefined, { isSeeder: true });
-  expect(await held.hold({ ...one, from: 'stranger' })).toEqual({ kind: 'accepted' });
-  expect(await held.hold({ ...two, from: 'stranger' })).toMatchObject({ kind: 'refused' });
-  expect(await held.hold({ ...two, from: 'maker' })).toEqual({ kind: 'accepted' });
+  expect(await held.hold({ ...one, from: stranger })).toEqual({ kind: 'accepted' });
+  expect(await held.hold({ ...two, from: stranger })).toMatchObject({ kind: 'refused' });
+  expect(await held.hold({ ...two, from: maker })).toEqual({ kind: 'accepted' });
 });
 
 test('a seeder takes public images only from peers that it trusts', async () => {
   const image = await sample('one', 3);
   const { held } = node([image.descriptor], 100 * CHUNK, undefined, { isSeeder: true });
-  expect(await held.hold({ ...image, from: 'stranger' })).toMatchObject({
+  expect(await held.hold({ ...image, from: stranger })).toMatchObject({
     kind: 'refused',
     reason: expect.stringContaining('public images') as string,
   });
-  expect(await held.hold({ ...image, from: 'maker' })).toEqual({ kind: 'accepted' });
+  expect(await held.hold({ ...image, from: maker })).toEqual({ kind: 'accepted' });
 });
 
 test('requests that come together do not all get the same room', async () => {
   const images = await Promise.all(['1', '2', '3', '4'].map(async (name) => asPrivate(await sample(name, 3))));
   const known = images.map(({ descriptor }) => descriptor);
   const { held } = node(known, 1000 * CHUNK, undefined, { isSeeder: true, freeBytes: 7 * CHUNK });
-  const answers = await Promise.all(images.map((image) => held.hold({ ...image, from: 'stranger' })));
+  const answers = await Promise.all(images.map((image) => held.hold({ ...image, from: stranger })));
   expect(answers.filter(({ kind }) => kind === 'accepted')).toHaveLength(2);
 });
 
 test('what does not fit its bound is refused, and fits again when what was there is forgotten', async () => {
   const [one, two] = [await sample('one', 3), await sample('two', 2)];
   const { held } = node([one.descriptor, two.descriptor], 4 * CHUNK);
-  expect(await held.hold({ ...one, from: 'maker' })).toEqual({ kind: 'accepted' });
+  expect(await held.hold({ ...one, from: maker })).toEqual({ kind: 'accepted' });
   expect(held.state(one.manifest.id)).toEqual({ kind: 'fetching', wantedBytes: 3 * CHUNK, presentBytes: 0 });
-  expect(await held.hold({ ...two, from: 'maker' })).toMatchObject({ kind: 'refused' });
+  expect(await held.hold({ ...two, from: maker })).toMatchObject({ kind: 'refused' });
   held.forget(one.manifest.id);
-  expect(await held.hold({ ...two, from: 'maker' })).toEqual({ kind: 'accepted' });
+  expect(await held.hold({ ...two, from: maker })).toEqual({ kind: 'accepted' });
 });
 
 test('a fetch that failed takes no room, is said to have failed, and may be asked for again', async () => {
@@ -171,7 +173,7 @@ test('a fetch that failed takes no room, is said to have failed, and may be aske
     failures += 1;
     throw new Error('nobody has it');
   });
-  const ask = () => held.hold({ ...image, from: 'maker' });
+  const ask = () => held.hold({ ...image, from: maker });
   for (let time = 1; time <= 2; time += 1) {
     expect(await ask()).toEqual({ kind: 'accepted' });
     while (held.state(image.manifest.id)?.kind !== 'failed') await new Promise((resolve) => setImmediate(resolve));
@@ -202,7 +204,7 @@ test('an image that its asker wants no longer is fetched no further, unless anot
   const { held, fetches, begun } = waitingNode([image.descriptor]);
   const { id } = image.manifest;
   expect(held.release(id, 'maker')).toBe(false);
-  for (const from of ['maker', 'other']) await held.hold({ ...image, from });
+  for (const from of [maker, 'other' as PeerId]) await held.hold({ ...image, from });
   await begun(1);
   expect(held.release(id, 'maker')).toBe(true);
   expect(fetches[0]?.isAborted()).toBe(false);
@@ -211,7 +213,7 @@ test('an image that its asker wants no longer is fetched no further, unless anot
   expect(fetches[0]?.isAborted()).toBe(true);
   expect(held.state(id)).toBeUndefined();
   // asked for again at once, and what ended says nothing of it
-  expect(await held.hold({ ...image, from: 'maker' })).toEqual({ kind: 'accepted' });
+  expect(await held.hold({ ...image, from: maker })).toEqual({ kind: 'accepted' });
   await begun(2);
   expect(held.state(id)).toMatchObject({ kind: 'fetching' });
   await held.close();

@@ -1,7 +1,8 @@
+import type { BytesBySource } from '@quarry/content';
 import { errorCode, type Clock } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
 import { GatewayError, messageOf } from '../gateway-error.ts';
-import type { BytesBySource, Caller, GlanceImage, ImageService, OpenedImage, OriginRead } from '../ports.ts';
+import type { Caller, GlanceImage, ImageService, OpenedImage, GlanceRead } from '../ports.ts';
 
 /** Consecutive bytes of an image, from one place. */
 export interface ByteSource extends Omit<OpenedImage, 'bytes'> {
@@ -70,7 +71,7 @@ export interface Wanted {
 export type Found =
   | { readonly kind: 'quarry'; readonly source: ByteSource }
   /** This host may read from Glance. `read` is undefined if the budget has failed. */
-  | { readonly kind: 'glance'; readonly read: OriginRead | undefined };
+  | { readonly kind: 'glance'; readonly read: GlanceRead | undefined };
 
 export interface FindOptions {
   /**

@@ -2,7 +2,7 @@ import { GatewayError } from '../gateway-error.ts';
 import { boundImage, isSameContent, showImage } from '../glance/image-record.ts';
 import type { GlanceDeps, UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
-import type { GlanceImage, OriginRead } from '../ports.ts';
+import type { GlanceImage, GlanceRead } from '../ports.ts';
 import type { ByteSource } from './byte-source.ts';
 import { isEncoded } from './decide-read.ts';
 import type { Download } from './download-bytes.ts';
@@ -15,7 +15,7 @@ import type { Download } from './download-bytes.ts';
 export async function continueFromGlance(
   deps: GlanceDeps,
   download: Download,
-  read: OriginRead | undefined,
+  read: GlanceRead | undefined,
 ): Promise<ByteSource> {
   const { image, offset, length, path, rawHeaders, signal } = download;
   const shown = await showImage(deps, image.ref, rawHeaders, { signal });
@@ -80,7 +80,7 @@ function changed(image: GlanceImage, why: string): GatewayError {
 
 export interface GlanceSourceOptions {
   /** The origin budget for this read. Released when the source ends. */
-  readonly read: OriginRead | undefined;
+  readonly read: GlanceRead | undefined;
   /** Bytes before the requested range, to be dropped. */
   readonly skipBytes: number;
   /** Bytes of the requested range, if the body continues after it. */

@@ -1,3 +1,4 @@
+import type { ByteRange } from '@quarry/content';
 import { boundImage, PROBE_ALLOWED, type ImageRecord, type ShownImage } from '../glance/image-record.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import type { GlanceImage } from '../ports.ts';
@@ -12,9 +13,7 @@ export interface ReadRequest {
 }
 
 /** The requested part of an image. */
-export interface ByteRange {
-  readonly offset: number;
-  readonly length: number;
+export interface RequestedRange extends ByteRange {
   /** Whether the request has no `Range` header. */
   readonly isWhole: boolean;
 }
@@ -32,7 +31,7 @@ export type ReadStep =
       readonly kind: 'probe';
       readonly image: GlanceImage;
       readonly checksum: string | undefined;
-      readonly range: ByteRange;
+      readonly range: RequestedRange;
     };
 
 export type AllowedRead = Extract<ReadStep, { readonly kind: 'probe' }>;
@@ -71,7 +70,7 @@ export function decideByProbe(status: number): PassRead | { readonly kind: 'allo
  * The bytes that a `Range` header requests. Undefined if Glance has to judge it: several ranges, an impossible one, or
  * another spelling.
  */
-export function findRange(header: string | undefined, imageBytes: number): ByteRange | undefined {
+export function findRange(header: string | undefined, imageBytes: number): RequestedRange | undefined {
   if (header === undefined) return { offset: 0, length: imageBytes, isWhole: true };
   const [, first, last, suffix] = /^bytes=(?:(\d{1,15})-(\d{0,15})|-(\d{1,15}))$/.exec(header) ?? [];
   if (suffix !== undefined) {

@@ -6,7 +6,7 @@ import { messageOf } from '../gateway-error.ts';
 import { probeImage, showImage, type ShownImage } from '../glance/image-record.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
-import type { OriginRead, ReadableImage, Served } from '../ports.ts';
+import type { GlanceRead, ReadableImage, Served } from '../ports.ts';
 import { writeBody, writeHead, writeHeadOf } from '../respond.ts';
 import { holdAnswer } from '../token-expiry.ts';
 import { checkBlock, findSource, nextBlock, sumBySource, type ByteSource } from './byte-source.ts';
@@ -136,7 +136,7 @@ export class FileRequest {
   }
 
   /** Passes Glance's answer on at the speed that the budget allows. A whole image is also stored for other hosts. */
-  async #serveFromGlance(allowed: Allowed, download: Download, read: OriginRead | undefined): Promise<void> {
+  async #serveFromGlance(allowed: Allowed, download: Download, read: GlanceRead | undefined): Promise<void> {
     const { response, signal } = this.#exchange;
     let source: ByteSource | undefined;
     try {

@@ -1,12 +1,6 @@
 import { createHash } from 'node:crypto';
-import type {
-  BytesBySource,
-  GlanceImage,
-  ImageService,
-  OpenedImage,
-  OriginRead,
-  PendingImage,
-} from '../../src/index.ts';
+import type { BytesBySource } from '@quarry/content';
+import type { GlanceImage, ImageService, OpenedImage, GlanceRead, PendingImage } from '../../src/index.ts';
 
 type OpenOptions = Parameters<ImageService['open']>[1];
 
@@ -22,7 +16,7 @@ export interface Taken {
 export interface MemoryImages extends ImageService {
   /** Resolves to undefined if no node knows the image. */
   onOpen: (image: GlanceImage, options: OpenOptions) => Promise<OpenedImage | undefined>;
-  onOriginRead: (signal: AbortSignal) => Promise<OriginRead>;
+  onOriginRead: (signal: AbortSignal) => Promise<GlanceRead>;
   readonly opened: { readonly image: GlanceImage; readonly offset: number; readonly length: number }[];
   readonly taken: Taken[];
   /** For each read of Glance: the image, if one host is to read it for all. */
@@ -45,8 +39,8 @@ export function createMemoryImages(): MemoryImages {
     onOriginRead: async () => {
       origin.held += 1;
       return {
-        async take(bytes, { signal }) {
-          signal.throwIfAborted();
+        async take(bytes, waiting) {
+          waiting?.signal?.throwIfAborted();
           origin.takenBytes += bytes;
         },
         release() {

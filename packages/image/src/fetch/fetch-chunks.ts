@@ -1,5 +1,6 @@
 import { isEmpty, minus } from '@quarry/content';
 import type {
+  BytesBySource,
   FetchProgress,
   Manifest,
   Origin,
@@ -22,8 +23,6 @@ import { fillFromStream } from './fill-from-stream.ts';
 import type { FindDeps, FoundManifest } from './find-image.ts';
 import { originPieceSource } from './origin-piece-source.ts';
 import { bytesOf, planFetch, withWants, type FetchPlan } from './plan-fetch.ts';
-
-export type BytesBySource = Readonly<Record<SourceKind, number>>;
 
 export interface ChunkFetchDeps {
   readonly store: PackStore;

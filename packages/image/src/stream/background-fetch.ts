@@ -1,6 +1,6 @@
 import { verifyPiece } from '@quarry/content';
-import type { ChunkSet, Origin, OriginImage, PackId, PieceSource, VerifiedPiece } from '@quarry/content';
-import { fetchChunks, lastResortOf, prepareFetch, stillWanted, type BytesBySource } from '../fetch/fetch-chunks.ts';
+import type { BytesBySource, ChunkSet, Origin, OriginImage, PackId, PieceSource, VerifiedPiece } from '@quarry/content';
+import { fetchChunks, lastResortOf, prepareFetch, stillWanted } from '../fetch/fetch-chunks.ts';
 import type { FoundManifest } from '../fetch/find-image.ts';
 import { ImageError } from '../image-error.ts';
 import { addStepNeeds } from '../image-layout.ts';

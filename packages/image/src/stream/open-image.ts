@@ -1,4 +1,5 @@
 import type {
+  BytesBySource,
   Domain,
   ImageHash,
   ImageKey,
@@ -9,7 +10,6 @@ import type {
   OriginImage,
   PackStore,
   Signer,
-  SourceKind,
   Swarm,
 } from '@quarry/content';
 import { findImage, type FindDeps, type FoundManifest } from '../fetch/find-image.ts';
@@ -76,7 +76,7 @@ export interface OpenedImage {
    */
   readonly isHashChecked: boolean;
   /** The bytes returned so far, by source. */
-  report(): Readonly<Record<SourceKind, number>>;
+  report(): BytesBySource;
   /** See ImageStream. */
   moves(): number;
   /** Reuses a buffer, which halves the cost of a local image. The caller must not read it afterwards. */

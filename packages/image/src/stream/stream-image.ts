@@ -1,4 +1,4 @@
-import type { ImageCatalog, Manifest, Origin, OriginImage, PackStore, SourceKind, Swarm } from '@quarry/content';
+import type { BytesBySource, ImageCatalog, Manifest, Origin, OriginImage, PackStore, Swarm } from '@quarry/content';
 import { freeBytes } from '@quarry/content/chunk-bytes';
 import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
 import { createChunkReader, readLent, type ChunkReaderDeps } from '../chunk-reader.ts';
@@ -40,7 +40,7 @@ export interface StreamOptions {
 export interface ImageStream {
   /** The work starts with the first call of `next`. */
   readonly bytes: AsyncGenerator<Uint8Array, void, undefined>;
-  report(): Readonly<Record<SourceKind, number>>;
+  report(): BytesBySource;
   /** Grows with every 16 KiB received, and for `spreadMs` also while other hosts receive the image. */
   moves(): number;
   recycle(bytes: Uint8Array): void;

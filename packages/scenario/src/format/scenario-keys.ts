@@ -1,4 +1,5 @@
 import type * as s from './scenario.ts';
+import type { ValueKind } from '@quarry/runtime';
 import {
   choice,
   endSpan,
@@ -15,7 +16,6 @@ import {
   span,
   text,
 } from './value-kind.ts';
-import type { ValueKind } from './value-kind.ts';
 
 export interface Key<T> {
   readonly kind: ValueKind<T>;

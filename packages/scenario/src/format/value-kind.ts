@@ -1,13 +1,6 @@
 import { limits } from '@quarry/content';
-import { parseBytes, parseDuration, parseRate } from '@quarry/runtime';
+import { parseBytes, parseDuration, parseRate, type ValueKind } from '@quarry/runtime';
 import type { HostShare, Rate, Span } from './scenario.ts';
-
-/** The format of a value. `says` completes the sentence "must be …". */
-export interface ValueKind<T> {
-  readonly says: string;
-  /** Undefined if the value has another format. */
-  parse(raw: unknown): T | undefined;
-}
 
 const chunksPerMiB = 2 ** 20 / limits.fixedChunkBytes;
 

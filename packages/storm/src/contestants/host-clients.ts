@@ -1,5 +1,6 @@
 import { constants } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
+import type { Abortable } from '@quarry/runtime';
 import type { StormShelve } from '@quarry/scenario';
 import type { ProcessFault, Stage } from '../contestant.ts';
 import { shelveSnapshot } from '../glance/nova-requests.ts';
@@ -7,12 +8,11 @@ import type { Place } from '../network/storm-network.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
 import { unlessAborted } from '../toolkit/waiting.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 
 /** The processes and the image cache of each host, for contestants other than Quarry. Faults reach both. */
 export interface HostClients {
   /** Runs a client on the host until it ends, and returns its output. */
-  run(host: number, command: readonly string[], options: Waiting): Promise<string>;
+  run(host: number, command: readonly string[], options: Abortable): Promise<string>;
   /** Adds a peer, which runs until the storm is over. */
   add(host: number, peer: RunningProcess): void;
   /**
@@ -22,7 +22,7 @@ export interface HostClients {
   bring(
     what: { readonly host: number; readonly image: number; readonly file: string },
     fetch: () => Promise<unknown>,
-    options: Waiting,
+    options: Abortable,
   ): Promise<void>;
   /** Kills all processes of the host, and resolves when they have ended. The host forgets its images. */
   kill(host: number): Promise<void>;
@@ -132,7 +132,7 @@ export async function shelveFromHost(
   { glance, images }: Pick<Stage, 'glance' | 'images'>,
   clients: HostClients,
   { host, image }: StormShelve,
-  waiting: Waiting,
+  waiting: Abortable,
 ): Promise<void> {
   const source = images.files[image];
   if (!source) throw new RangeError(`the storm has no image ${image}`);

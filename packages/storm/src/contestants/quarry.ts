@@ -1,4 +1,5 @@
 import { evictPacks, explainFetch, listFetches, showStatus } from '@quarry/daemon';
+import type { Abortable } from '@quarry/runtime';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
 import type { Attempt, AttemptAccount, Contestant, ProcessFault, Stage } from '../contestant.ts';
 import { curl, curlArguments, deleteRequest, startCurl, unshelveRequests } from '../glance/nova-requests.ts';
@@ -11,7 +12,6 @@ import type { HoldingsPlan } from '../quarry/plan-holdings.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
 import type { Cluster } from '../quarry/start-cluster.ts';
 import { pollUntilSolved, within } from '../toolkit/waiting.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 import { join } from 'node:path';
 import { writeRuns } from '../source-images.ts';
 
@@ -107,7 +107,7 @@ function needsSeeder({ prefetches, reads }: HoldingsPlan): boolean {
 async function inflictFault(
   { stage, cluster }: { readonly stage: Stage; readonly cluster: Cluster },
   fault: ProcessFault,
-  { signal }: Waiting,
+  { signal }: Abortable,
 ): Promise<boolean> {
   const { clock, lifecycle } = stage;
   switch (fault.kind) {
@@ -152,7 +152,7 @@ export async function accountOf(
   { storm, network, glance }: Pick<Stage, 'storm' | 'network' | 'glance'>,
   { nodes }: Pick<Cluster, 'nodes'>,
   startMs: number,
-  waiting: Waiting,
+  waiting: Abortable,
 ): Promise<AttemptAccount> {
   const names = new Map([
     ...[network.origin, ...network.hosts].map(({ address, name }) => [address, name] as const),

@@ -4,12 +4,12 @@ import { link, mkdir, rename, rm, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createControlClient } from '@quarry/daemon';
 import type { ControlClient } from '@quarry/daemon';
+import type { Abortable } from '@quarry/runtime';
 import type { StormUnshelve } from '@quarry/scenario';
 import type { Contestant, Stage } from '../contestant.ts';
 import { placeOf } from '../network/storm-network.ts';
 import { baseOf, isKnown } from '../quarry/bring-holdings.ts';
 import { runToEnd, startProcess } from '../toolkit/processes.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 
 /**
  * The same contestant, but an unshelve ends when the disk of the instance is ready. Images with a base image are
@@ -86,7 +86,7 @@ export interface NovaFiles {
  */
 export async function makeDisk(
   { base, disk, original }: NovaFiles,
-  running: Waiting & { readonly prefix?: readonly string[] },
+  running: Abortable & { readonly prefix?: readonly string[] },
 ): Promise<void> {
   const qemuImg = (...words: readonly string[]): Promise<unknown> => runToEnd(['qemu-img', ...words], running);
   const [part, converted] = [`${base}.part`, `${base}.converted`];

@@ -1,10 +1,10 @@
 /** The requests that Nova sends to Glance, and how one curl sends them over one connection. */
 import { randomUUID } from 'node:crypto';
+import type { Abortable } from '@quarry/runtime';
 import type { Place } from '../network/storm-network.ts';
 import { StormError } from '../storm-error.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 import { unlessAborted } from '../toolkit/waiting.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 
 export interface NovaRequest {
   readonly method: 'GET' | 'POST' | 'PATCH' | 'PUT' | 'DELETE';
@@ -146,18 +146,18 @@ function get(path: string): NovaRequest {
 const QUIET = ['--silent', '--show-error', '--fail-early'];
 
 /** Runs curl on a host and returns its output. @throws StormError STORM_PART_FAILED for every HTTP error */
-export async function curl(place: Place, words: readonly string[], { signal }: Waiting): Promise<string> {
+export async function curl(place: Place, words: readonly string[], { signal }: Abortable): Promise<string> {
   return (await runToEnd(['curl', ...QUIET, ...words], { prefix: place.prefix, signal })).stdout;
 }
 
 /** Like `curl`, for one call. */
-export type ReadyCurl = (words: readonly string[], waiting: Waiting) => Promise<string>;
+export type ReadyCurl = (words: readonly string[], waiting: Abortable) => Promise<string>;
 
 /**
  * Starts a curl that waits for its arguments. Nova runs long before an unshelve, but a process that starts while many
  * daemons are busy starts late.
  */
-export function startCurl(place: Place, { signal }: Waiting): ReadyCurl {
+export function startCurl(place: Place, { signal }: Abortable): ReadyCurl {
   const config = Promise.withResolvers<string>();
   const abandoned = new AbortController();
   const run = runToEnd(['curl', '--config', '-'], {

@@ -2,12 +2,12 @@ import { randomUUID } from 'node:crypto';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import type { Abortable } from '@quarry/runtime';
 import type { Storm } from '@quarry/scenario';
 import type { Site } from '../site.ts';
 import { StormError } from '../storm-error.ts';
 import { nodeCommand, startProcess } from '../toolkit/processes.ts';
 import { within } from '../toolkit/waiting.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 import type { GlanceFailure, GlancePlan } from './embedded-glance.ts';
 
 /** Glance, on the host of the origin. */
@@ -19,7 +19,7 @@ export interface StormGlance {
   /** The file store of Glance: the name of each file is the id of its image. */
   readonly storeDirectory: string;
   /** Makes reads of image data fail, or work again. */
-  setFailing(how: GlanceFailure, options: Waiting): Promise<void>;
+  setFailing(how: GlanceFailure, options: Abortable): Promise<void>;
   /** Id of an image of the storm; undefined if Glance does not have it yet. */
   id(image: number): string | undefined;
   /** Like `id`. @throws StormError STORM_PART_FAILED if Glance does not have the image yet */

@@ -1,6 +1,6 @@
 /** Creates and changes a network with `ip`, `tc` and `bridge`. */
+import type { Abortable } from '@quarry/runtime';
 import { runToEnd } from '../toolkit/processes.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 import { netOption } from './namespaces.ts';
 import {
   FRAME_BYTES,
@@ -34,7 +34,7 @@ export function segmentRunOf(plan: NetworkPlan): number {
   return largestSegmentRun(Math.min(...rates));
 }
 
-export async function buildNetwork(plan: NetworkPlan, runBytes: number, waiting: Waiting): Promise<void> {
+export async function buildNetwork(plan: NetworkPlan, runBytes: number, waiting: Abortable): Promise<void> {
   const machines = machinesOf(plan);
   const namespaces = [plan.fabric, ...machines.map(({ namespace }) => namespace)];
   // This command dies with the harness. The next run would not find namespaces that are created later.
@@ -75,7 +75,7 @@ export async function inFabric(
   plan: NetworkPlan,
   tool: 'ip' | 'tc' | 'bridge',
   batch: Batch,
-  { signal }: Waiting,
+  { signal }: Abortable,
 ): Promise<void> {
   if (batch.length === 0) return;
   await runToEnd(['nsenter', netOption(plan.fabric), tool, '-batch', '-'], { input: batchText(batch), signal });
@@ -84,7 +84,7 @@ export async function inFabric(
 const SHELLS = 4;
 
 /** Sets what machines send. Each needs a process in its namespace, and a shell starts those faster than Node.js. */
-export async function setOwnSpeeds(machines: readonly Machine[], speeds: Speeds, { signal }: Waiting): Promise<void> {
+export async function setOwnSpeeds(machines: readonly Machine[], speeds: Speeds, { signal }: Abortable): Promise<void> {
   const shells = Array.from({ length: SHELLS }, (_, shell) =>
     machines.filter((_machine, index) => index % SHELLS === shell),
   );

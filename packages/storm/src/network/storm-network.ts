@@ -1,8 +1,7 @@
 import { createSemaphore } from '@quarry/runtime';
-import type { Clock, Lifecycle } from '@quarry/runtime';
+import type { Abortable, Clock, Lifecycle } from '@quarry/runtime';
 import { StormError } from '../storm-error.ts';
 import { runToEnd } from '../toolkit/processes.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 import {
   buildNetwork,
   inFabric,
@@ -35,14 +34,14 @@ export interface StormNetwork {
   /** Glance and the seeders. They share one link, like the link of the store. */
   readonly origin: Place;
   /** Limits the links as the storm says. Before the first call, and after `unshape`, they have no limit. */
-  shape(options: Waiting): Promise<void>;
-  unshape(options: Waiting): Promise<void>;
+  shape(options: Abortable): Promise<void>;
+  unshape(options: Abortable): Promise<void>;
   /** Sets the link of a host to this part of its speed, 0 to 1. Only after `shape`. */
-  setLinkFactor(host: number, factor: number, options: Waiting): Promise<void>;
+  setLinkFactor(host: number, factor: number, options: Abortable): Promise<void>;
   /** Separates these hosts from all others and from the origin, or connects them again. Packets are lost silently. */
-  setCutOff(hosts: readonly number[], isCutOff: boolean, options: Waiting): Promise<void>;
+  setCutOff(hosts: readonly number[], isCutOff: boolean, options: Abortable): Promise<void>;
   /** Payload that left the origin, in bytes: the counters of the kernel without the headers of packets. */
-  originOutBytes(options: Waiting): Promise<number>;
+  originOutBytes(options: Abortable): Promise<number>;
 }
 
 export interface Place {
@@ -99,11 +98,11 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): StormNetwork {
   let isShaped = false;
   const turns = createSemaphore(1);
   const speeds = (): Speeds => ({ isShaped, runBytes, factor: (machine) => factors.get(machine) ?? 1 });
-  const recable = async ({ links, forwarding }: Recabling, waiting: Waiting): Promise<void> => {
+  const recable = async ({ links, forwarding }: Recabling, waiting: Abortable): Promise<void> => {
     await inFabric(plan, 'ip', links, waiting);
     await inFabric(plan, 'bridge', forwarding, waiting);
   };
-  const reset = async (shaped: boolean, waiting: Waiting): Promise<void> => {
+  const reset = async (shaped: boolean, waiting: Abortable): Promise<void> => {
     isShaped = shaped;
     factors.clear();
     await recable(islands.healAll(), waiting);

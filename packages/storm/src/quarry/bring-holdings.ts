@@ -1,13 +1,12 @@
 import { limits } from '@quarry/content';
 import { listImages, purgeImages, showStatus, startPrefetch } from '@quarry/daemon';
-import { createSemaphore, errorCode } from '@quarry/runtime';
+import { createSemaphore, errorCode, type Abortable } from '@quarry/runtime';
 import type { Stage } from '../contestant.ts';
 import { curl, curlArguments, shelveSnapshot } from '../glance/nova-requests.ts';
 import type { NovaRequest } from '../glance/nova-requests.ts';
 import { placeOf } from '../network/storm-network.ts';
 import { StormError } from '../storm-error.ts';
 import { pollUntilSolved } from '../toolkit/waiting.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 import { gatewayUrl } from './node-flags.ts';
 import type { HoldingsPlan, PlannedRead, PlannedShelve } from './plan-holdings.ts';
 import type { Cluster, ClusterDaemon } from './start-cluster.ts';
@@ -52,7 +51,7 @@ export async function bringHoldings(stage: Stage, cluster: Cluster, plan: Holdin
 export async function shelveImage(
   stage: Pick<Stage, 'storm' | 'network' | 'glance' | 'images'>,
   { host, image }: { readonly host: number; readonly image: number },
-  waiting: Waiting,
+  waiting: Abortable,
 ): Promise<string> {
   const { storm, network, glance, images } = stage;
   const [place, source] = [placeOf(network, host), images.files[image]];
@@ -110,7 +109,7 @@ async function readAll(stage: Stage, node: ClusterDaemon, reads: readonly Planne
   }
 }
 
-async function forgetImage(node: ClusterDaemon, what: string, { signal }: Waiting): Promise<void> {
+async function forgetImage(node: ClusterDaemon, what: string, { signal }: Abortable): Promise<void> {
   try {
     await node.client.call(purgeImages, { what, isClusterWide: false }, { signal });
   } catch (error) {
@@ -122,7 +121,7 @@ async function prefetch(
   at: ClusterDaemon,
   images: readonly string[],
   nodes: readonly string[],
-  { signal }: Waiting,
+  { signal }: Abortable,
 ): Promise<void> {
   const report = await at.client.call(startPrefetch, { images, nodes, zones: [], percent: 100 }, { signal });
   const failed = report.nodes.find(({ state }) => state !== 'complete');

@@ -6,7 +6,7 @@
  * - Some hosts have the whole image: the first of them shelves it, the others get copies.
  * - Hosts have parts of the image: they read these ranges through their gateways.
  */
-import { limits } from '@quarry/content';
+import { limits, type ByteRange } from '@quarry/content';
 import type { Storm, StormRun } from '@quarry/scenario';
 
 export interface HoldingsPlan {
@@ -28,11 +28,6 @@ export interface PlannedRead {
   readonly image: number;
   /** In ascending order. */
   readonly ranges: readonly ByteRange[];
-}
-
-export interface ByteRange {
-  readonly offset: number;
-  readonly length: number;
 }
 
 export function planHoldings(storm: Storm): HoldingsPlan {

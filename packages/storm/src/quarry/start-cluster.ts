@@ -2,7 +2,7 @@ import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
 import type { DaemonStatus } from '@quarry/daemon';
-import { createSemaphore } from '@quarry/runtime';
+import { createSemaphore, type Abortable } from '@quarry/runtime';
 import type { Stage, WatchedProcess } from '../contestant.ts';
 import { placeOf } from '../network/storm-network.ts';
 import type { Place } from '../network/storm-network.ts';
@@ -12,7 +12,6 @@ import type { RunningProcess } from '../toolkit/processes.ts';
 import { daemonEnvironment, daemonFlags, makeDaemonBundle, startDaemon } from '../toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
 import { pollUntilSolved } from '../toolkit/waiting.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 import { nodeWords, seederWords } from './node-flags.ts';
 import type { ClusterPlan } from './node-flags.ts';
 
@@ -30,7 +29,7 @@ export interface Cluster {
   readonly seeders: ClusterDaemon[];
   processes(): readonly WatchedProcess[];
   /** Starts the daemon of a host, also again: it keeps its data. Resolves when it is ready. */
-  startNode(host: number, options: Waiting): Promise<ClusterDaemon>;
+  startNode(host: number, options: Abortable): Promise<ClusterDaemon>;
 }
 
 export interface ClusterOptions {
@@ -77,7 +76,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
   const start = async (
     { name, place, host }: { readonly name: string; readonly place: Place; readonly host: number | undefined },
     wordsIn: (place: { readonly directory: string; readonly address: string }) => readonly string[],
-    { signal }: Waiting,
+    { signal }: Abortable,
     lie?: string,
   ): Promise<ClusterDaemon> => {
     const own = join(directory, name);
@@ -142,7 +141,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
   return { nodes, seeders, startNode, processes: () => [...running.values()] };
 }
 
-async function hasSeeded(seeder: ClusterDaemon, options: Waiting): Promise<void> {
+async function hasSeeded(seeder: ClusterDaemon, options: Abortable): Promise<void> {
   const { failures } = await seeder.report('images', options);
   if (Array.isArray(failures) && failures.length > 0)
     throw new StormError('STORM_PART_FAILED', `${seeder.name} could not seed: ${JSON.stringify(failures)}`);

@@ -1,11 +1,10 @@
-import type { Clock } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
 import type { Storm, StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
 import type { Attempt, ProcessFault } from '../contestant.ts';
 import type { StormGlance } from '../glance/storm-glance.ts';
 import type { StormNetwork } from '../network/storm-network.ts';
 import { messageOf } from '../storm-error.ts';
 import { unlessAborted } from '../toolkit/waiting.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 
 export interface PlayDeps {
   readonly clock: Clock;
@@ -157,7 +156,7 @@ function eventsOfFault(
   fault: StormFault,
   { network, glance, inflict }: PlayDeps & { readonly inflict: (fault: ProcessFault) => Promise<void> },
   limitMs: number,
-  waiting: Waiting,
+  waiting: Abortable,
 ): StormEvent[] {
   const { kind, atMs } = fault;
   const until = (untilMs: number, set: (isOn: boolean) => Promise<void>): StormEvent[] => [

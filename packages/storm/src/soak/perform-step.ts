@@ -2,7 +2,7 @@ import { constants } from 'node:fs';
 import { copyFile, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
-import type { Random } from '@quarry/runtime';
+import type { Abortable, Random } from '@quarry/runtime';
 import type { Stage } from '../contestant.ts';
 import { curl, curlArguments, deleteRequest, shelveSnapshot, unshelveRequests } from '../glance/nova-requests.ts';
 import { placeOf } from '../network/storm-network.ts';
@@ -11,7 +11,6 @@ import type { Cluster } from '../quarry/start-cluster.ts';
 import { StormError } from '../storm-error.ts';
 import { countWrongBytes } from '../toolkit/images.ts';
 import { within } from '../toolkit/waiting.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 import type { PerformStep, SoakStep } from './play-soak.ts';
 
 /** Links need only seconds for an image. */
@@ -36,7 +35,12 @@ export function createStepPerformer(stage: Stage, cluster: Cluster, onEnding: (p
   let files = 0;
 
   const instanceOf = (instance: number): Instance => instances.get(instance) ?? missing(`instance ${instance}`);
-  const download = async (host: number, imageId: string, source: string, waiting: Waiting): ReturnType<PerformStep> => {
+  const download = async (
+    host: number,
+    imageId: string,
+    source: string,
+    waiting: Abortable,
+  ): ReturnType<PerformStep> => {
     const file = join(directory, `download-${(files += 1)}`);
     try {
       const words = curlArguments(unshelveRequests(imageId), { url: gatewayUrl, token, file });
@@ -46,7 +50,7 @@ export function createStepPerformer(stage: Stage, cluster: Cluster, onEnding: (p
       await rm(file, { force: true });
     }
   };
-  const remove = async ({ host, instance, isLast }: Extract<SoakStep, { kind: 'delete' }>, waiting: Waiting) => {
+  const remove = async ({ host, instance, isLast }: Extract<SoakStep, { kind: 'delete' }>, waiting: Abortable) => {
     const { disk, random, imageId = missing(`a snapshot of ${instance}`) } = instanceOf(instance);
     const options = { url: gatewayUrl, token };
     await curl(placeOf(network, host), curlArguments([deleteRequest(imageId)], options), waiting);
@@ -63,7 +67,7 @@ export function createStepPerformer(stage: Stage, cluster: Cluster, onEnding: (p
     await writeToDisk(disk, random);
     instances.set(instance, { disk, random });
   };
-  const restart = async (host: number, isClean: boolean, waiting: Waiting): Promise<void> => {
+  const restart = async (host: number, isClean: boolean, waiting: Abortable): Promise<void> => {
     const node = cluster.nodes[host] ?? missing(`a daemon on host ${host}`);
     onEnding(node.pid);
     if (isClean) {
@@ -73,7 +77,7 @@ export function createStepPerformer(stage: Stage, cluster: Cluster, onEnding: (p
     cluster.nodes[host] = undefined;
     await cluster.startNode(host, waiting);
   };
-  const perform = async (step: SoakStep, waiting: Waiting): ReturnType<PerformStep> => {
+  const perform = async (step: SoakStep, waiting: Abortable): ReturnType<PerformStep> => {
     switch (step.kind) {
       case 'boot': {
         const id = glance.requireId(0);

@@ -1,11 +1,10 @@
-import type { Clock, Random } from '@quarry/runtime';
+import type { Abortable, Clock, Random } from '@quarry/runtime';
 import { messageOf } from '../storm-error.ts';
-import type { Waiting } from '../toolkit/waiting.ts';
 
 /** Performs a step. Returns the number of compared and of wrong bytes if the step downloads an image. */
 export type PerformStep = (
   step: SoakStep,
-  options: Waiting,
+  options: Abortable,
 ) => Promise<{ compared: number; wrong: number } | undefined>;
 
 export interface PlayedSoak {

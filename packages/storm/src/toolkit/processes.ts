@@ -2,12 +2,11 @@ import { spawn } from 'node:child_process';
 import { accessSync, closeSync, constants, openSync, readFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { systemClock } from '@quarry/runtime';
+import { systemClock, type Abortable } from '@quarry/runtime';
 import { StormError } from '../storm-error.ts';
 import { usageOfTree } from './process-usage.ts';
 import type { Usage } from './process-usage.ts';
 import { unlessAborted, within } from './waiting.ts';
-import type { Waiting } from './waiting.ts';
 
 /** A process that runs until it is stopped: a server, a BitTorrent client, a daemon. */
 export interface RunningProcess {
@@ -18,7 +17,7 @@ export interface RunningProcess {
   /** Writes a line to standard input. */
   write(line: string): void;
   /** Resolves with the first line of standard output that matches, also an earlier one. Rejects if the process ends. */
-  findLine(matches: (line: string, index: number) => boolean, options?: Partial<Waiting>): Promise<string>;
+  findLine(matches: (line: string, index: number) => boolean, options?: Partial<Abortable>): Promise<string>;
   /** Resolves when the process was stopped or ended with code 0. Otherwise rejects with its last output. */
   readonly ended: Promise<void>;
   /** Never resolves. Rejects when the process has ended for any reason: for Promise.race. */

@@ -2,11 +2,10 @@ import { symlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { createControlClient } from '@quarry/daemon';
 import type { ControlClient } from '@quarry/daemon';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, type Abortable } from '@quarry/runtime';
 import { nodeCommand, runToEnd, startProcess } from './processes.ts';
 import type { RunningProcess, StartOptions } from './processes.ts';
 import { within } from './waiting.ts';
-import type { Waiting } from './waiting.ts';
 
 /** A node or seeder that is ready: it accepts peers, and its control socket answers. */
 export interface RunningDaemon extends RunningProcess {
@@ -16,7 +15,7 @@ export interface RunningDaemon extends RunningProcess {
   readonly socket: string;
   readonly client: ControlClient;
   /** Resolves with the first JSON object on its standard output that has this key, also an earlier one. */
-  report(key: string, options?: Waiting): Promise<Readonly<Record<string, unknown>>>;
+  report(key: string, options?: Abortable): Promise<Readonly<Record<string, unknown>>>;
 }
 
 export interface StartDaemonOptions extends StartOptions {
@@ -89,7 +88,7 @@ const lies: readonly string[] = [
  */
 export async function makeDaemonBundle(
   directory: string,
-  { isLiar = false, signal }: Waiting & { readonly isLiar?: boolean },
+  { isLiar = false, signal }: Abortable & { readonly isLiar?: boolean },
 ): Promise<string> {
   await runToEnd(nodeCommand(join(root, 'tools/bundle.ts'), directory, ...(isLiar ? lies : [])), { signal });
   // The bundle looks for native modules in this directory.

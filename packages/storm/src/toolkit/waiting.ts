@@ -1,13 +1,9 @@
 import { systemClock } from '@quarry/runtime';
-import type { Clock } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
 import { StormError } from '../storm-error.ts';
 
-export interface Waiting {
-  readonly signal: AbortSignal;
-}
-
 /** Settles like `work`, or rejects with the signal's reason if that comes first. */
-export async function unlessAborted<T>(work: Promise<T>, { signal }: Partial<Waiting>): Promise<T> {
+export async function unlessAborted<T>(work: Promise<T>, { signal }: Partial<Abortable>): Promise<T> {
   if (!signal) return await work;
   const aborted = Promise.withResolvers<never>();
   const onAbort = (): void => aborted.reject(signal.reason);
@@ -27,8 +23,8 @@ export async function unlessAborted<T>(work: Promise<T>, { signal }: Partial<Wai
 export async function within<T>(
   limitMs: number,
   failure: string,
-  { signal }: Waiting,
-  work: (waiting: Waiting) => Promise<T>,
+  { signal }: Abortable,
+  work: (waiting: Abortable) => Promise<T>,
 ): Promise<T> {
   const late = new AbortController();
   const cancel = systemClock.after(limitMs, () =>
@@ -48,7 +44,7 @@ export async function within<T>(
  * @throws StormError STORM_PART_FAILED with the last problem after `limitMs`; the signal's reason
  */
 export async function pollUntilSolved(
-  { clock, signal }: Waiting & { readonly clock: Clock },
+  { clock, signal }: Abortable & { readonly clock: Clock },
   { everyMs, limitMs }: { readonly everyMs: number; readonly limitMs: number },
   findProblem: () => Promise<string | undefined>,
 ): Promise<void> {

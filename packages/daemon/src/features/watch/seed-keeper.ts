@@ -12,14 +12,13 @@ import type {
   PackLease,
 } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
-import type { RateLimit } from '@quarry/runtime';
+import type { Abortable, RateLimit } from '@quarry/runtime';
 import type { WatchedImage } from '@quarry/seeder';
 import { DaemonError } from '../../daemon-error.ts';
 import { isOfImage } from '../../images/node-images.ts';
 import type { NodeImages } from '../../images/node-images.ts';
 import { readImage } from '../../images/seed-images.ts';
 import type { ReadImageDeps } from '../../images/seed-images.ts';
-import type { Abortable } from '../../waiting.ts';
 
 export interface SeedKeeperDeps extends ReadImageDeps {
   readonly origin: Origin;

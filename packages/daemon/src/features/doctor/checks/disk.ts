@@ -1,8 +1,7 @@
 import { mkdtemp, open, rm, stat, statfs, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { FindingView } from '@quarry/console';
-import { errorCode, formatBytes, formatRate } from '@quarry/runtime';
-import type { Abortable } from '../../../waiting.ts';
+import { errorCode, formatBytes, formatRate, type Abortable } from '@quarry/runtime';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 

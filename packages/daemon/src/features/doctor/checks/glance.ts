@@ -3,11 +3,10 @@ import type { IncomingMessage } from 'node:http';
 import type * as NodeHttps from 'node:https';
 import process from 'node:process';
 import type { FindingView } from '@quarry/console';
-import { errorCode, formatRate, trustHostAuthorities } from '@quarry/runtime';
+import { errorCode, formatRate, trustHostAuthorities, type Abortable } from '@quarry/runtime';
 import { http } from '../../../control/sockets.ts';
 import { messageOf } from '../../../daemon-error.ts';
 import { tokenFrom, withAuthorities } from '../../../image-sources.ts';
-import type { Abortable } from '../../../waiting.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 

@@ -1,8 +1,7 @@
 import type { FindingView } from '@quarry/console';
-import { counted, formatDuration, shuffled } from '@quarry/runtime';
+import { counted, formatDuration, shuffled, type Abortable } from '@quarry/runtime';
 import { explainConnection, probePort, tcpOf } from '../../../cluster/explain-connection.ts';
 import { version as ownVersion } from '../../../version.ts';
-import type { Abortable } from '../../../waiting.ts';
 import { findingsOf } from '../host.ts';
 import type { DaemonFacts, ExaminedHost } from '../host.ts';
 
