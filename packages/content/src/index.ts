@@ -49,6 +49,7 @@ export { sealPiece, verifyFrame, verifyPiece } from './verified-piece.ts';
 export { isZero } from './chunk-bytes.ts';
 export type { VerifiedPiece } from './verified-piece.ts';
 export type * from './ports/image-catalog.ts';
+export type * from './ports/opened-image.ts';
 export type * from './ports/origin.ts';
 export type * from './ports/pack-store.ts';
 export type * from './ports/swarm.ts';

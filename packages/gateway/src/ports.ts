@@ -1,4 +1,4 @@
-import type { BytesBySource, Domain, ImageHash, ImageRef, OriginRead } from '@quarry/content';
+import type { BytesBySource, Domain, ImageHash, ImageRef, OpenedImage, OriginRead } from '@quarry/content';
 
 /**
  * Headers that identify the caller. They are sent to Glance only, and never written to a log or a file, or sent to a
@@ -31,28 +31,6 @@ export interface GlanceImage extends PendingImage {
   readonly diskFormat?: string | undefined;
   /** Whether the image has a signature (`img_signature`) that Nova may verify. */
   readonly isSigned?: boolean | undefined;
-}
-
-export interface OpenedImage {
-  /**
-   * Exactly the requested bytes, in order and verified; otherwise it throws. Can be read once. Ending the iteration
-   * ends all work.
-   */
-  readonly bytes: AsyncIterable<Uint8Array>;
-  /** The bytes of the image so far, by source. */
-  bytesBySource(): BytesBySource;
-  /**
-   * Grows while parts of the image arrive, also before they can be counted as bytes, or while other hosts receive it.
-   * So it shows whether to go on waiting. Default: unknown.
-   */
-  moves?(): number;
-  /**
-   * Whether the image is verified only with its last bytes. Then no other source may continue a download whose source
-   * has failed, because the bytes before may be wrong. Default false.
-   */
-  readonly isProvenLast?: boolean;
-  /** Reuses a buffer that is not read any more. Ignores buffers of other sources. */
-  recycle?(bytes: Uint8Array): void;
 }
 
 /** Size and hash of the data that was ingested. */

@@ -36,7 +36,7 @@ test('has the chunks when the image is published, and then remembers the image',
   await waitFor(node, packsOf(node));
   const stream = await opened(node, targetOf(image));
   expect((await collect(stream.bytes)).equals(image)).toBe(true);
-  expect(stream.report()).toEqual({ local: image.length, peer: 0, seeder: 0, origin: 0 });
+  expect(stream.bytesBySource()).toEqual({ local: image.length, peer: 0, seeder: 0, origin: 0 });
   expect(await node.catalog.findRecords(anyRef)).toHaveLength(1);
   expect(await node.catalog.findManifest(stream.manifest.id)).toBeDefined();
 });

@@ -45,8 +45,8 @@ describe('an image that is all here', () => {
     const node = connect(seeder, [], []);
     const whole = await opened(node, targetOf(image));
     expect((await collect(whole.bytes)).equals(image)).toBe(true);
-    expect(whole.report()).toEqual({ local: image.length, peer: 0, seeder: 0, origin: 0 });
-    expect(whole).toMatchObject({ isHashChecked: false, record: { ref: anyRef } });
+    expect(whole.bytesBySource()).toEqual({ local: image.length, peer: 0, seeder: 0, origin: 0 });
+    expect(whole).toMatchObject({ isProvenLast: false, record: { ref: anyRef } });
     for (const [offset, length] of [
       [0, 1],
       [65_535, 2],
@@ -162,7 +162,7 @@ describe('an image that is being fetched', () => {
     await node.swarm.deliver(pack, 0);
     const stream = await opening;
     expect((await collect(stream.bytes)).equals(image)).toBe(true);
-    expect(stream.report()).toEqual({ local: 0, peer: image.length, seeder: 0, origin: 0 });
+    expect(stream.bytesBySource()).toEqual({ local: 0, peer: image.length, seeder: 0, origin: 0 });
     const [record] = await node.catalog.findRecords(anyRef);
     expect(record).toEqual(stream.record);
   });
@@ -201,7 +201,7 @@ describe('an image that is being fetched', () => {
     const stream = await opening;
     node.swarm.fail(new CodedError('SWARM_CLOSED', 'the peer is gone'));
     expect((await collect(stream.bytes)).equals(image)).toBe(true);
-    const { peer, origin: fromOrigin } = stream.report();
+    const { peer, origin: fromOrigin } = stream.bytesBySource();
     expect(peer).toBe(10 * 4 * 65_536);
     expect(peer + fromOrigin).toBeGreaterThanOrEqual(image.length);
     expect(fromOrigin).toBeLessThan(image.length - peer + MIB);
@@ -397,10 +397,10 @@ describe('an image of a publisher who is not trusted', () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(stranger, [seeder]);
     const first = await opened(node, targetOf(image));
-    expect(first.isHashChecked).toBe(true);
+    expect(first.isProvenLast).toBe(true);
     expect((await collect(first.bytes)).equals(image)).toBe(true);
     const second = await opened(node, targetOf(image), { offset: 5, length: 10 });
-    expect(second.isHashChecked).toBe(false);
+    expect(second.isProvenLast).toBe(false);
     expect((await collect(second.bytes)).equals(image.subarray(5, 15))).toBe(true);
   });
 
@@ -420,10 +420,10 @@ describe('an image of a publisher who is not trusted', () => {
   test('is hashed before its first byte comes out, if the caller wants that', async () => {
     const node = createFetchNode(stranger, [await seederOf(image)]);
     const whole = await opened(node, targetOf(image), { isHashedFirst: true });
-    expect(whole.isHashChecked).toBe(false);
+    expect(whole.isProvenLast).toBe(false);
     expect((await collect(whole.bytes)).equals(image)).toBe(true);
-    expect(whole.report()).toMatchObject({ origin: 0, seeder: 0 });
-    expect(whole.report().peer).toBeGreaterThan(0);
+    expect(whole.bytesBySource()).toMatchObject({ origin: 0, seeder: 0 });
+    expect(whole.bytesBySource().peer).toBeGreaterThan(0);
   });
 
   test('gives the caller no byte if it has another hash, and the caller wants it hashed first', async () => {

@@ -78,7 +78,7 @@ export function createImageService(deps: ImageServiceDeps, options: { readonly s
       const { ref, imageBytes, hash, domain } = image;
       const known = { ref, name: ref, imageBytes, hash, domain, format: undefined };
       const { origin, described } = lazyOrigin(deps.glanceFor(credentialsIn(caller.headers)), known);
-      const opened = await openImage(
+      return await openImage(
         { ...deps, wrongManifests },
         { ref, imageBytes, hash, domain },
         {
@@ -94,14 +94,6 @@ export function createImageService(deps: ImageServiceDeps, options: { readonly s
           onProgress,
         },
       );
-      if (!opened) return undefined;
-      return {
-        bytes: opened.bytes,
-        bytesBySource: () => opened.report(),
-        moves: () => opened.moves(),
-        isProvenLast: opened.isHashChecked,
-        recycle: (bytes) => opened.recycle(bytes),
-      };
     },
     async take(image, bytes, { stored, algorithm, confirm, signal, onDone }) {
       const locator = stored && imageLocator(stored);

@@ -1,8 +1,8 @@
-import type { BytesBySource } from '@quarry/content';
+import type { BytesBySource, OpenedImage } from '@quarry/content';
 import { errorCode, type Clock } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
 import { GatewayError, messageOf } from '../gateway-error.ts';
-import type { Caller, GlanceImage, ImageService, OpenedImage, GlanceRead } from '../ports.ts';
+import type { Caller, GlanceImage, ImageService, GlanceRead } from '../ports.ts';
 
 /** Consecutive bytes of an image, from one place. */
 export interface ByteSource extends Omit<OpenedImage, 'bytes'> {

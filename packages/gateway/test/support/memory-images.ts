@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
-import type { BytesBySource } from '@quarry/content';
-import type { GlanceImage, ImageService, OpenedImage, GlanceRead, PendingImage } from '../../src/index.ts';
+import type { BytesBySource, OpenedImage } from '@quarry/content';
+import type { GlanceImage, ImageService, GlanceRead, PendingImage } from '../../src/index.ts';
 
 type OpenOptions = Parameters<ImageService['open']>[1];
 

@@ -57,7 +57,7 @@ export async function openChunkedImage(
       const range = { from: 0, to: selection.imageBytes };
       const stream = streamImage(deps, { record, manifest }, { selection, range, patienceMs, stallMs, signal });
       yield* stream.bytes;
-      const { peer, seeder } = stream.report();
+      const { peer, seeder } = stream.bytesBySource();
       fetched.peer += peer;
       fetched.seeder += seeder;
     },

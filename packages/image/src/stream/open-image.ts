@@ -1,11 +1,11 @@
 import type {
-  BytesBySource,
   Domain,
   ImageHash,
   ImageKey,
   ImageRecord,
   Manifest,
   ManifestId,
+  OpenedImage,
   Origin,
   OriginImage,
   PackStore,
@@ -61,7 +61,7 @@ export interface OpenImageOptions {
   readonly onProgress?: (() => void) | undefined;
 }
 
-export interface OpenedImage {
+export interface StreamedImage extends Required<OpenedImage> {
   /**
    * Exactly the requested bytes, in order. Each chunk is hashed before any of it is returned, in buffers of 1 byte to 1
    * MiB that must not be changed. Can be read once. Ending the iteration or aborting the signal ends all work. @throws
@@ -70,17 +70,6 @@ export interface OpenedImage {
   readonly bytes: AsyncGenerator<Uint8Array, void, undefined>;
   readonly record: ImageRecord;
   readonly manifest: Manifest;
-  /**
-   * Whether the hash of the whole image is checked while it is read, because no trusted publisher vouches for it. Then
-   * bytes that came out may be wrong, and no other source may continue where the stream breaks off.
-   */
-  readonly isHashChecked: boolean;
-  /** The bytes returned so far, by source. */
-  report(): BytesBySource;
-  /** See ImageStream. */
-  moves(): number;
-  /** Reuses a buffer, which halves the cost of a local image. The caller must not read it afterwards. */
-  recycle(bytes: Uint8Array): void;
 }
 
 /**
@@ -95,7 +84,7 @@ export async function openImage(
   deps: OpenImageDeps,
   target: OpenTarget,
   options: OpenImageOptions = {},
-): Promise<OpenedImage | undefined> {
+): Promise<StreamedImage | undefined> {
   const { signal, patienceMs = imageDefaults.findPatienceMs, stallMs = imageDefaults.stallMs } = options;
   const range = rangeOf(target.imageBytes, options);
   const found = await find(deps, target, options.findPatienceMs ?? patienceMs, options);
@@ -121,8 +110,8 @@ export async function openImage(
     }
     stream = openStream();
   }
-  const isHashChecked = unproven !== undefined && stream === arriving;
-  const checked = isHashChecked ? check(stream, unproven) : stream.bytes;
+  const isProvenLast = unproven !== undefined && stream === arriving;
+  const checked = isProvenLast ? check(stream, unproven) : stream.bytes;
   const first = await checked.next(); // an error ends the stream
   let isFirst = true;
   const bytes: AsyncGenerator<Uint8Array, void, undefined> = {
@@ -148,8 +137,8 @@ export async function openImage(
     bytes,
     record,
     manifest,
-    isHashChecked,
-    report: () => arriving.report(),
+    isProvenLast,
+    bytesBySource: () => arriving.bytesBySource(),
     moves: () => stream.moves(),
     recycle: (done) => stream.recycle(done),
   };

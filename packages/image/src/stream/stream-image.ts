@@ -40,7 +40,7 @@ export interface StreamOptions {
 export interface ImageStream {
   /** The work starts with the first call of `next`. */
   readonly bytes: AsyncGenerator<Uint8Array, void, undefined>;
-  report(): BytesBySource;
+  bytesBySource(): BytesBySource;
   /** Grows with every 16 KiB received, and for `spreadMs` also while other hosts receive the image. */
   moves(): number;
   recycle(bytes: Uint8Array): void;
@@ -123,7 +123,7 @@ export function streamImage(
   }
   return {
     bytes: iterate(),
-    report() {
+    bytesBySource() {
       const { peer, seeder, origin } = fetch.bytesBySource;
       return { local: Math.max(0, sentBytes - peer - seeder - origin), peer, seeder, origin };
     },

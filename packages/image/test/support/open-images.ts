@@ -4,7 +4,7 @@ import type { ImageHash } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { expect } from 'vitest';
 import { openImage } from '../../src/index.ts';
-import type { OpenedImage, OpenImageOptions, OpenTarget } from '../../src/index.ts';
+import type { StreamedImage, OpenImageOptions, OpenTarget } from '../../src/index.ts';
 import { diskImage } from './any-image.ts';
 import type { FetchNode } from './fetch-node.ts';
 import { createManualSwarm } from './manual-swarm.ts';
@@ -36,7 +36,7 @@ export async function opened(
   node: FetchNode,
   target: OpenTarget,
   options: OpenImageOptions = {},
-): Promise<OpenedImage> {
+): Promise<StreamedImage> {
   const stream = await open(node, target, options);
   if (!stream) throw new Error('the image is known');
   return stream;
