@@ -9,7 +9,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { changeLimits, fetchImage } from '../../packages/daemon/src/control/control-api.ts';
-import type { FetchImageReport } from '../../packages/daemon/src/call-types.ts';
+import type { FetchToFileReport } from '../../packages/daemon/src/call-types.ts';
 
 const IMAGE_BYTES = 24e6;
 
@@ -77,7 +77,7 @@ test.each(['SIGKILL', 'SIGTERM'] as const)(
     const { code, out } = await cluster.run('fetch', 'disk.raw', destination, '--json', '--socket', socket);
     expect(code).toBe(0);
     // A SIGKILL may lose all that has arrived, because it was not on the disk yet.
-    if (signal === 'SIGTERM') expect((JSON.parse(out) as FetchImageReport).bytesBySource.local).toBeGreaterThan(0);
+    if (signal === 'SIGTERM') expect((JSON.parse(out) as FetchToFileReport).bytesBySource.local).toBeGreaterThan(0);
     expect(await isWhole(destination)).toBe(true);
   },
 );

@@ -3,7 +3,7 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import type { FetchImageReport } from '../../packages/daemon/src/call-types.ts';
+import type { FetchToFileReport } from '../../packages/daemon/src/call-types.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
@@ -32,7 +32,7 @@ describeWithGlance('nodes before a real Glance', () => {
     await cluster.stop();
   });
 
-  const fetchOf = async (node: Member, i: number): Promise<FetchImageReport> => {
+  const fetchOf = async (node: Member, i: number): Promise<FetchToFileReport> => {
     const destination = join(node.directory, `${i}.qcow2`);
     const report = await node.client.call(fetchImage, { image: ids[i] ?? '', destination, checkHash: true });
     expect(await countWrongBytes(images[i]?.path ?? '', destination)).toBe(0);

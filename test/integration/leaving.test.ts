@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { changeLimits, fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import type { DaemonStatus, FetchImageReport } from '../../packages/daemon/src/call-types.ts';
+import type { DaemonStatus, FetchToFileReport } from '../../packages/daemon/src/call-types.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
@@ -11,7 +11,7 @@ describe('a seeder that gets SIGTERM while nodes fetch', () => {
   let cluster: Cluster;
   let seeder: Member;
   let image: { readonly name: string; readonly path: string };
-  let fetches: readonly Promise<FetchImageReport>[];
+  let fetches: readonly Promise<FetchToFileReport>[];
 
   /** Two nodes have begun to fetch 8 MiB slowly. The test lifts the limit when it has seen the seeder wait. */
   beforeAll(async () => {

@@ -54,7 +54,7 @@ export interface ImageSize {
 }
 
 /** Callbacks of a caller that writes the image itself. */
-export interface Receiving {
+export interface ImageReceiver {
   /**
    * Called before the first byte, and again if another version of the image takes the place of that one.
    * If it rejects, nothing is fetched or sent.
@@ -64,7 +64,7 @@ export interface Receiving {
   readonly onData?: ((bytes: Uint8Array, offset: number) => Promise<void>) | undefined;
 }
 
-export interface FetchImageRequest {
+export interface FetchToFileRequest {
   readonly image: string;
   /** Absolute path of the file to make, as the daemon sees it. Undefined: the caller receives the bytes. */
   readonly destination?: string | undefined;
@@ -75,7 +75,7 @@ export interface FetchImageRequest {
   readonly expectedHash?: string;
   /**
    * Device number (`stat.dev`) of the directory in which the caller makes the file. If the store is on the same device,
-   * the caller may receive a path instead of the bytes: `FetchImageReport.file`.
+   * the caller may receive a path instead of the bytes: `FetchToFileReport.file`.
    */
   readonly device?: number | undefined;
   /** Chosen by the caller, so that it can stop this download with `stopFetch`. */
@@ -85,7 +85,7 @@ export interface FetchImageRequest {
 /** Limits that are missing do not change. */
 export type LimitsChange = { readonly [Name in keyof LimitsView]?: LimitsView[Name] | undefined };
 
-export interface FetchImageReport {
+export interface FetchToFileReport {
   readonly image: string;
   readonly name?: string;
   /** How many other seeders publish a different image of this name. The latest was fetched. */
@@ -186,7 +186,7 @@ export interface DownloadTotals {
 }
 
 /** An image that this host reads from the origin to serve it to other hosts. */
-export interface OriginRead {
+export interface OriginReadProgress {
   readonly image: string;
   readonly doneBytes: number;
   readonly totalBytes: number;
@@ -197,7 +197,7 @@ export interface ActivityView {
    * Downloads of images to this host. `name` is the name of the image in Glance, or its reference if that is unknown.
    */
   readonly downloads: readonly (TransferView & { readonly name: string })[];
-  readonly reads: readonly (OriginRead & { readonly name: string })[];
+  readonly reads: readonly (OriginReadProgress & { readonly name: string })[];
   readonly sentBytesPerSecond: number;
   /** From other hosts. */
   readonly receivedBytesPerSecond: number;

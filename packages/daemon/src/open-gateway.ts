@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import process from 'node:process';
 import { createGateway, openSpool, openUploadMarks } from '@quarry/gateway';
-import type { AuditEntry, GatewayObserver, ImageService, PreparedDisks } from '@quarry/gateway';
+import type { ServedDownload, GatewayObserver, ImageService, PreparedDisks } from '@quarry/gateway';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
 import type { Config } from './config/config.ts';
@@ -182,7 +182,7 @@ export function createGatewayObserver({
   };
 }
 
-function resultOf({ served, reason }: AuditEntry): string {
+function resultOf({ served, reason }: ServedDownload): string {
   if (served === 'quarry' || served === 'prepared') return 'ok';
   if (served === 'passed') return 'passed';
   return reason === 'GATEWAY_CLIENT_GONE' ? 'cancelled' : 'failed';

@@ -3,7 +3,7 @@ import { imageRef, type ImageRef } from '@quarry/content';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import type { Upstream } from './glance/upstream.ts';
 import type { GatewayNumbers } from './options.ts';
-import type { Caller, GatewayObserver, ImageService, PreparedDisks, UploadMarks } from './ports.ts';
+import type { GlanceCaller, GatewayObserver, ImageService, PreparedDisks, UploadMarks } from './ports.ts';
 import type { Spool } from './spool.ts';
 import type { HostLoad } from './tee.ts';
 
@@ -12,7 +12,7 @@ export interface Exchange {
   readonly route: Route;
   readonly request: IncomingMessage;
   readonly response: ServerResponse;
-  readonly caller: Caller;
+  readonly caller: GlanceCaller;
   /** Address and port of the client. */
   readonly client: string;
   /**
@@ -32,7 +32,7 @@ export interface Exchange {
 export type Handler = (exchange: Exchange) => Promise<void>;
 
 /** The client's headers. Repeated ones are joined as in Node. */
-export function callerOf(request: IncomingMessage): Caller {
+export function callerOf(request: IncomingMessage): GlanceCaller {
   const headers: Record<string, string> = {};
   for (const [name, value] of Object.entries(request.headers)) {
     if (value !== undefined) headers[name] = Array.isArray(value) ? value.join(', ') : value;

@@ -45,9 +45,9 @@ export const gatewayDefaults = {
   returnMs: 5_000,
   /** How long a download lasts before the gateway finds out when its token expires. Most have ended by then. */
   holdAfterMs: 2_000,
-  /** Time before a token expires at which the data is requested from Glance. See HeldAnswer. */
+  /** Time before a token expires at which the data is requested from Glance. See HeldGlanceAnswer. */
   holdBeforeMs: 60_000,
-  /** Interval of small reads from a held answer (see HeldAnswer), so that proxies keep its connection open. */
+  /** Interval of small reads from a held answer (see HeldGlanceAnswer), so that proxies keep its connection open. */
   holdReadMs: 20_000,
   /** Smaller images pass through: the two questions that authorise a read cost Glance more than their data. */
   minImageBytes: 1_048_576,

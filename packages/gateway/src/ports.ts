@@ -4,7 +4,7 @@ import type { BytesBySource, Domain, ImageHash, ImageRef, OpenedImage, OriginRea
  * Headers that identify the caller. They are sent to Glance only, and never written to a log or a file, or sent to a
  * peer.
  */
-export interface Caller {
+export interface GlanceCaller {
   /** By lower-case name: `x-auth-token`, `x-service-token`, `x-openstack-request-id`, … as the caller sent them. */
   readonly headers: Readonly<Record<string, string>>;
 }
@@ -61,7 +61,7 @@ export interface ImageService {
   open(
     image: GlanceImage,
     options: {
-      readonly caller: Caller;
+      readonly caller: GlanceCaller;
       /** First byte; 0 is the image's first. */
       readonly offset: number;
       readonly length: number;
@@ -101,14 +101,17 @@ export interface ImageService {
  */
 export interface PreparedDisks {
   /** Whether Nova on this host is about to download this image for an instance whose disk can be prepared. */
-  expects(image: GlanceImage, options: { readonly caller: Caller; readonly signal: AbortSignal }): Promise<boolean>;
+  expects(
+    image: GlanceImage,
+    options: { readonly caller: GlanceCaller; readonly signal: AbortSignal },
+  ): Promise<boolean>;
   /** Resolves to true when the disk is in place, so that Nova needs no byte of the image. */
   prepare(
     image: GlanceImage,
     options: {
       /** Opens another image for the same caller. Rejects if Glance does not allow it. */
       readonly openImage: (ref: ImageRef) => Promise<ReadableImage>;
-      readonly caller: Caller;
+      readonly caller: GlanceCaller;
       /** When Nova requested the image, by the clock. Nova creates an empty file for it about then. */
       readonly startedAtMs: number;
       readonly signal: AbortSignal;
@@ -136,7 +139,7 @@ export type Served =
   | 'cut';
 
 /** One line of the audit log, which is needed because Glance does not see these reads. Contains nothing of a token. */
-export interface AuditEntry {
+export interface ServedDownload {
   /** The header `x-openstack-request-id`, which is also in Nova's log. */
   readonly requestId: string | undefined;
   /** Address and port of the connection. */
@@ -165,9 +168,9 @@ export interface GatewayObserver {
   /** Once for each answered request, whatever it was. */
   answered(route: string, status: number, durationMs: number): void;
   /** Once for each request for an image's data that Glance allowed. `traceparent` is the header of the request. */
-  served(entry: AuditEntry, traceparent?: string): void;
+  served(entry: ServedDownload, traceparent?: string): void;
   /** A download failed before its body began, here or with a 5xx of Glance. Unlike after a cut, Nova may try again. */
-  failedEarly?(entry: Pick<AuditEntry, 'image' | 'durationMs' | 'reason' | 'message'>, traceparent?: string): void;
+  failedEarly?(entry: Pick<ServedDownload, 'image' | 'durationMs' | 'reason' | 'message'>, traceparent?: string): void;
   /** An upload has ended: whether Glance took it, and whether it was seeded here. */
   uploaded(entry: {
     readonly image: string;

@@ -8,7 +8,7 @@ import { findHeader, type RawHeaders } from './headers.ts';
  * Glance checks a token only when a request begins, but a long download may need Glance after its token has expired. So
  * the client's request is sent to Glance shortly before that, and the answer is kept open without reading it.
  */
-export interface HeldAnswer {
+export interface HeldGlanceAnswer {
   /**
    * Hands over the answer, if there is one; the caller ends it. `skipBytes`: how much of its body lies before
    * `offset`, a byte of the image.
@@ -27,7 +27,7 @@ export interface HeldDownload {
   readonly isExpected: (answer: UpstreamAnswer) => boolean;
 }
 
-export function holdAnswer(deps: HandlerDeps, exchange: Exchange, download: HeldDownload): HeldAnswer {
+export function holdAnswer(deps: HandlerDeps, exchange: Exchange, download: HeldDownload): HeldGlanceAnswer {
   const { clock, numbers } = deps;
   const closing = new AbortController();
   const signal = AbortSignal.any([exchange.signal, closing.signal]);

@@ -1,6 +1,6 @@
 import { imageRef } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
-import { boundImage, parseImageRecord } from '../src/glance/image-record.ts';
+import { boundImage, parseMetadata } from '../src/glance/image-record.ts';
 
 const ID = '1c6b6b63-6f37-4d4a-9d6e-2f0f8b2f6a10';
 const BASE = '9a4d0f8e-0d53-4a86-8d1e-6a1f4a2f9b77';
@@ -8,7 +8,7 @@ const REF = imageRef(ID);
 const HEX = 'ab'.repeat(64);
 
 function parse(fields: Record<string, unknown>) {
-  return parseImageRecord(
+  return parseMetadata(
     JSON.stringify({ id: ID, status: 'queued', visibility: 'private', owner: 'p1', ...fields }),
     REF,
   );
@@ -67,6 +67,6 @@ describe("Glance's record of an image", () => {
     ['no status', JSON.stringify({ id: ID })],
     ['an owner that names no project', JSON.stringify({ id: ID, status: 'active', owner: 'a/../b' })],
   ] as const)('%s is refused', ([, text]) => {
-    expect(() => parseImageRecord(text, REF)).toThrow(expect.objectContaining({ code: 'GATEWAY_BAD_ANSWER' }));
+    expect(() => parseMetadata(text, REF)).toThrow(expect.objectContaining({ code: 'GATEWAY_BAD_ANSWER' }));
   });
 });

@@ -36,7 +36,7 @@ export type {
   IngestProgress,
   IngestReport,
   IngestResult,
-  SeenImage,
+  IngestedData,
 } from './ingest/ingest-image.ts';
 export { imageDefaults } from './options.ts';
 export { packsUsedOnlyBy, removeImage, removeUnnamedPacks, type RemovedImage } from './remove-image.ts';

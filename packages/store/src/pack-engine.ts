@@ -25,8 +25,8 @@ import { createPackReader } from './pack-reader.ts';
 import type { PackReader } from './pack-reader.ts';
 import { createPackRoster } from './pack-roster.ts';
 import type { PackRoster } from './pack-roster.ts';
-import { createPackWriter } from './pack-writer.ts';
-import type { PackWriter } from './pack-writer.ts';
+import { createPieceWriter } from './piece-writer.ts';
+import type { PieceWriter } from './piece-writer.ts';
 import { recoverPacks } from './recover-packs.ts';
 import type { StoreDirectory } from './store-directory.ts';
 import { createSourceFiles } from './source-files.ts';
@@ -55,7 +55,7 @@ export interface PackEngine {
   readonly roster: PackRoster;
   readonly marks: PackMarks;
   readonly reader: PackReader;
-  readonly writer: PackWriter;
+  readonly writer: PieceWriter;
   readonly batcher: SyncBatcher;
   readonly recency: Recency;
   readonly images: ImageFiles;
@@ -118,7 +118,7 @@ export async function openPackEngine(deps: PackEngineDeps, settings: StoreSettin
   });
   const onWritten = (bytes: number, isAwaited?: boolean): void => batcher.noteWritten(bytes, isAwaited);
   const reader = createPackReader({ packs, files, sources, marks, logger });
-  const writer = createPackWriter({ packs, files, freeSpace, marks, reader, onWritten });
+  const writer = createPieceWriter({ packs, files, freeSpace, marks, reader, onWritten });
 
   const indexing = createSemaphore(1);
   const index = createChunkIndex({

@@ -21,7 +21,7 @@ import { version } from '../version.ts';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
-export interface NetworkDeps {
+export interface OpenNetworkDeps {
   readonly identity: Identity;
   readonly clusterKey: ClusterKey;
   readonly banned: readonly { readonly peer: string }[];
@@ -43,7 +43,7 @@ interface OpenNetwork {
 /** Opens the network. The lifecycle closes it, also after an error. Rejects with a coded error if it cannot listen. */
 export async function openNetwork(
   config: Config,
-  { identity, clusterKey, banned, isOffline, ...base }: NetworkDeps,
+  { identity, clusterKey, banned, isOffline, ...base }: OpenNetworkDeps,
   lifecycle: Lifecycle,
 ): Promise<OpenNetwork> {
   const libp2p = await createLibp2pNetwork(

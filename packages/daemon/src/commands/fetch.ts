@@ -9,7 +9,7 @@ import type { Cli, CliContext } from '../cli/feature-cli.ts';
 import * as api from '../control/control-api.ts';
 import type { ControlClient } from '../control/control-client.ts';
 import { codesOf, messageOf } from '../daemon-error.ts';
-import type { FetchImageReport } from '../call-types.ts';
+import type { FetchToFileReport } from '../call-types.ts';
 import { addConfigFlags, configOf } from './flags.ts';
 import { withDaemon } from './with-daemon.ts';
 
@@ -37,7 +37,7 @@ export function addFetch({ program }: Cli, context: CliContext): void {
       throw new CliError('CLI_BAD_ARGUMENT', 'standard output is a terminal: redirect it to a file or a pipe');
     const target = await openImageTarget(destination, { mayOverwrite: overwrite === true, writeOut });
     if (isPiped) process.exitCode = exitCodes.disk.code; // if the reader leaves before the end
-    const fetchInto = async (client: ControlClient): Promise<FetchImageReport> => {
+    const fetchInto = async (client: ControlClient): Promise<FetchToFileReport> => {
       const id = randomUUID();
       /** If this process cannot write the image, the daemon needs the reason before the connection closes. */
       const reported = async (writing: Promise<void>): Promise<void> => {
@@ -49,7 +49,7 @@ export function addFetch({ program }: Cli, context: CliContext): void {
           throw error;
         }
       };
-      const call = (device: number | undefined): Promise<FetchImageReport> =>
+      const call = (device: number | undefined): Promise<FetchToFileReport> =>
         client.call(
           api.fetchImage,
           {
@@ -102,7 +102,7 @@ async function destinationFile(dest: string, image: string): Promise<string> {
   return isDirectory ? resolve(path, image.slice(image.lastIndexOf('/') + 1)) : path;
 }
 
-function fetchSummary(report: FetchImageReport): string {
+function fetchSummary(report: FetchToFileReport): string {
   const { local, peer, seeder, origin } = report.bytesBySource;
   const seconds = formatDuration(report.fetchMs + report.rebuildMs);
   const sources = [
@@ -116,7 +116,7 @@ From ${sources.join(', ')}. Received ${wireText(report)}. ${report.isHashChecked
 }
 
 /** Returns the bytes on the link, and the compression ratio. */
-function wireText({ bytesBySource, wireBytesBySource }: FetchImageReport): string {
+function wireText({ bytesBySource, wireBytesBySource }: FetchToFileReport): string {
   const plain = bytesBySource.peer + bytesBySource.seeder + bytesBySource.origin;
   const wire = wireBytesBySource.peer + wireBytesBySource.seeder + wireBytesBySource.origin;
   return wire === plain || wire === 0

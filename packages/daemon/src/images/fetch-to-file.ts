@@ -7,7 +7,7 @@ import type { FetchImageDeps, RebuildProgress } from '@quarry/image';
 import { CodedError, errorCode, isCodedError } from '@quarry/runtime';
 import type { Clock, Waiting } from '@quarry/runtime';
 import { codesOf, DaemonError, messageOf } from '../daemon-error.ts';
-import type { FetchImageReport, FetchImageRequest, Progress, Progressing, Receiving } from '../call-types.ts';
+import type { FetchToFileReport, FetchToFileRequest, Progress, Progressing, ImageReceiver } from '../call-types.ts';
 import type { FetchLog } from '../fetch-log.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { exists } from '../state-file.ts';
@@ -50,9 +50,9 @@ const REPORT_EVERY_MS = 100;
  */
 export async function fetchToFile(
   deps: FetchToFileDeps,
-  request: FetchImageRequest,
-  options: Waiting & Progressing & Receiving,
-): Promise<FetchImageReport> {
+  request: FetchToFileRequest,
+  options: Waiting & Progressing & ImageReceiver,
+): Promise<FetchToFileReport> {
   const { clock, fetchLog, metrics, via = 'file' } = deps;
   if (request.destination !== undefined && request.overwrite !== true) await refuseExisting(request.destination);
   const startMs = clock.now();
@@ -94,14 +94,14 @@ export async function fetchToFile(
 
 async function fetchAndRebuild(
   deps: FetchToFileDeps,
-  request: FetchImageRequest & { readonly isAlone: boolean },
+  request: FetchToFileRequest & { readonly isAlone: boolean },
   {
     signal,
     onProgress: onAnyProgress,
     onFound,
     onData,
-  }: Waiting & Progressing & Receiving & { readonly onData: NonNullable<Receiving['onData']> },
-): Promise<FetchImageReport> {
+  }: Waiting & Progressing & ImageReceiver & { readonly onData: NonNullable<ImageReceiver['onData']> },
+): Promise<FetchToFileReport> {
   const { clock, logger } = deps;
   const { destination, isAlone } = request;
   const ref = imageRef(request.image);
@@ -182,7 +182,7 @@ async function fetchAndRebuild(
       continue;
     }
     const { report } = fetched;
-    const result: FetchImageReport = {
+    const result: FetchToFileReport = {
       image: ref,
       destination: destination ?? '-',
       ...(fetched.rivals ? { rivals: fetched.rivals } : {}),
@@ -255,7 +255,7 @@ async function refuseExisting(destination: string): Promise<void> {
     });
 }
 
-function countFetch(metrics: Metrics, via: string, report: FetchImageReport): void {
+function countFetch(metrics: Metrics, via: string, report: FetchToFileReport): void {
   metrics.count('quarry_fetches_total', 1, { via, result: 'ok' });
   metrics.observe('quarry_fetch_seconds', (report.fetchMs + report.rebuildMs) / 1000, { via, result: 'ok' });
   for (const [source, bytes] of Object.entries(report.bytesBySource))

@@ -14,7 +14,7 @@ import type { Compute, IngestDeps, IngestReport } from '@quarry/image';
 import { errorCode } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
 import { messageOf } from '../daemon-error.ts';
-import type { OriginRead, Progressing, SeedReport } from '../call-types.ts';
+import type { OriginReadProgress, Progressing, SeedReport } from '../call-types.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import type { ImageLabels } from './image-names.ts';
 
@@ -154,7 +154,7 @@ export function createSeeding(deps: SeedDeps) {
 }
 
 /** The images that are being read from the origin, for `quarry status`. */
-export type OriginReads = Set<OriginRead>;
+export type RunningOriginReads = Set<OriginReadProgress>;
 
 export interface ReadImageDeps extends IngestDeps {
   readonly compute: Compute;
@@ -163,7 +163,7 @@ export interface ReadImageDeps extends IngestDeps {
   readonly encoding: EncodingChoice;
   /** Whether images are served from the files of the origin, without a copy. */
   readonly isInPlace: boolean;
-  readonly originReads: OriginReads;
+  readonly originReads: RunningOriginReads;
   readonly metrics: Metrics;
 }
 

@@ -12,7 +12,7 @@ import { openMetrics } from '../metrics/open-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import type { Base, Disk } from './open-disk.ts';
 
-type SwarmDeps = Base & Disk & { readonly operator: OperatorState; readonly metricSpecs: MetricTable };
+type OpenClusterDeps = Base & Disk & { readonly operator: OperatorState; readonly metricSpecs: MetricTable };
 
 const RATE_SECONDS = 900;
 /** Twice the maximum number of hosts. */
@@ -21,7 +21,7 @@ const MAX_NAMES = 20_000;
 /** The network, the swarm that transfers pieces over it, and everything that records these transfers. */
 export type Cluster = Awaited<ReturnType<typeof openCluster>>;
 
-export async function openCluster(deps: SwarmDeps, lifecycle: Lifecycle) {
+export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const { config, isOffline, self, signer, operator, clock } = deps;
   const configured = config.network.linkBytesPerSecond;
   const linkBytesPerSecond = configured < Infinity ? configured : await findLinkSpeed();

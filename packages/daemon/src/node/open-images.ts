@@ -11,7 +11,7 @@ import { openImageDemand } from '../images/image-demand.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
 import { createNodeImages, isOfImage } from '../images/node-images.ts';
 import { openSealedFiles } from '../images/sealed-files.ts';
-import type { OriginReads } from '../images/seed-images.ts';
+import type { RunningOriginReads } from '../images/seed-images.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
@@ -92,7 +92,7 @@ export async function openImages(
 
   return {
     origin,
-    originReads: new Set() as OriginReads,
+    originReads: new Set() as RunningOriginReads,
     glance,
     watchedGlance,
     skipped,

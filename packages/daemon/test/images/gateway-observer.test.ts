@@ -1,16 +1,16 @@
-import type { AuditEntry } from '@quarry/gateway';
+import type { ServedDownload } from '@quarry/gateway';
 import { silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import type { FetchEnd } from '../../src/fetch-log.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 import { createGatewayObserver } from '../../src/open-gateway.ts';
 
-function recorded(entry: Partial<AuditEntry>): readonly FetchEnd[] {
+function recorded(entry: Partial<ServedDownload>): readonly FetchEnd[] {
   const ends: FetchEnd[] = [];
   const fetchLog = { fetchBegan() {}, fetchEnded: (end: FetchEnd) => void ends.push(end) };
   const observer = createGatewayObserver({ metrics: createMetrics(), logger: silentLogger, fetchLog });
   const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: 0 };
-  observer.served({ image: 'image', durationMs: 1000, bytesBySource, ...entry } as AuditEntry);
+  observer.served({ image: 'image', durationMs: 1000, bytesBySource, ...entry } as ServedDownload);
   return ends;
 }
 

@@ -7,7 +7,7 @@ import type { GlanceImage } from '../ports.ts';
 import type { GlanceDeps, UpstreamAnswer } from './upstream.ts';
 
 /** The current metadata of an image in Glance. */
-export interface ImageRecord extends Omit<GlanceImage, 'imageBytes' | 'hash'> {
+export interface GlanceMetadata extends Omit<GlanceImage, 'imageBytes' | 'hash'> {
   /** `queued`, `saving`, `active`, `deactivated`, … */
   readonly status: string;
   /** Undefined while there is no data. */
@@ -22,7 +22,7 @@ export interface ImageRecord extends Omit<GlanceImage, 'imageBytes' | 'hash'> {
 export interface ShownImage {
   readonly status: number;
   /** Undefined unless the status is 200. */
-  readonly record: ImageRecord | undefined;
+  readonly record: GlanceMetadata | undefined;
 }
 
 /**
@@ -40,7 +40,7 @@ export async function showImage(
   headers.push('Accept', 'application/json', 'Accept-Encoding', 'identity');
   const answer = await deps.upstream.request({ method: 'GET', path: `/v2/images/${ref}`, rawHeaders: headers, signal });
   const body = await deps.upstream.readAnswer(answer);
-  return { status: answer.status, record: answer.status === 200 ? parseImageRecord(body.toString(), ref) : undefined };
+  return { status: answer.status, record: answer.status === 200 ? parseMetadata(body.toString(), ref) : undefined };
 }
 
 /** Headers that describe the client's transfer, not the client. */
@@ -55,7 +55,7 @@ const TRANSFER_HEADERS = [
 ];
 
 /** @throws GatewayError GATEWAY_BAD_ANSWER where it is no record of the image `ref` */
-export function parseImageRecord(json: string, ref: ImageRef): ImageRecord {
+export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
   let record: Readonly<Record<string, unknown>>;
   try {
     record = Object(JSON.parse(json)) as Readonly<Record<string, unknown>>;
@@ -96,7 +96,7 @@ export function isSameContent(one: GlanceImage, other: GlanceImage): boolean {
 }
 
 /** The image of a record. Undefined if it has no data yet, or no hash with a supported algorithm. */
-export function boundImage({ imageBytes, hash, ...image }: ImageRecord): GlanceImage | undefined {
+export function boundImage({ imageBytes, hash, ...image }: GlanceMetadata): GlanceImage | undefined {
   if (imageBytes === undefined || hash === undefined) return undefined;
   const { ref, name, tags, domain: whose, baseImage, instance, diskFormat, isSigned } = image;
   return { ref, name, tags, domain: whose, baseImage, instance, diskFormat, isSigned, imageBytes, hash };

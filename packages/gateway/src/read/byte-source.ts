@@ -2,7 +2,7 @@ import type { BytesBySource, OpenedImage } from '@quarry/content';
 import { errorCode, type Clock } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
 import { GatewayError, messageOf } from '../gateway-error.ts';
-import type { Caller, GlanceImage, ImageService, GlanceRead } from '../ports.ts';
+import type { GlanceCaller, GlanceImage, ImageService, GlanceRead } from '../ports.ts';
 
 /** Consecutive bytes of an image, from one place. */
 export interface ByteSource extends Omit<OpenedImage, 'bytes'> {
@@ -19,7 +19,7 @@ export interface ByteSource extends Omit<OpenedImage, 'bytes'> {
  */
 export async function openQuarrySource(
   images: ImageService,
-  wanted: Wanted,
+  wanted: WantedBytes,
   signal: AbortSignal,
   onProgress?: () => void,
 ): Promise<ByteSource | undefined> {
@@ -59,21 +59,21 @@ export function sumBySource(sources: readonly ByteSource[]): BytesBySource {
   return sum;
 }
 
-export interface Wanted {
+export interface WantedBytes {
   readonly image: GlanceImage;
-  readonly caller: Caller;
+  readonly caller: GlanceCaller;
   /** First byte of the image. */
   readonly offset: number;
   readonly length: number;
   readonly signal: AbortSignal;
 }
 
-export type Found =
+export type FoundSource =
   | { readonly kind: 'quarry'; readonly source: ByteSource }
   /** This host may read from Glance. `read` is undefined if the budget has failed. */
   | { readonly kind: 'glance'; readonly read: GlanceRead | undefined };
 
-export interface FindOptions {
+export interface FindSourceOptions {
   /**
    * How long Quarry may make no progress before the download also queues for a read of Glance; 0 queues at once. It
    * queues earlier if Quarry refuses. Pieces of an image arrive in any order, so the first byte may be late. Hosts that
@@ -97,14 +97,18 @@ export interface FindOptions {
  * Finds a source for the bytes: Quarry, otherwise Glance as soon as its budget has room. Meanwhile Quarry is asked
  * again, since the host that reads the image from Glance is publishing it. Rejects only with the signal's reason.
  */
-export async function findSource(deps: HandlerDeps, wanted: Wanted, options: FindOptions): Promise<Found> {
+export async function findSource(
+  deps: HandlerDeps,
+  wanted: WantedBytes,
+  options: FindSourceOptions,
+): Promise<FoundSource> {
   const { images, clock, numbers } = deps;
   const settled = new AbortController();
   const signal = AbortSignal.any([wanted.signal, settled.signal]);
   const firstRefusal = Promise.withResolvers<void>();
   let progressAtMs = clock.now();
 
-  const tryQuarry = async (): Promise<Found> => {
+  const tryQuarry = async (): Promise<FoundSource> => {
     if (options.openAfterMs > 0) await clock.sleep(options.openAfterMs, { signal });
     for (;;) {
       try {
@@ -123,7 +127,7 @@ export async function findSource(deps: HandlerDeps, wanted: Wanted, options: Fin
     for (let ms = options.headStartMs; ms > 0; ms = progressAtMs + options.headStartMs - clock.now())
       await clock.sleep(ms, { signal });
   };
-  const tryGlance = async (): Promise<Found> => {
+  const tryGlance = async (): Promise<FoundSource> => {
     await Promise.race([firstRefusal.promise, headStart()]);
     signal.throwIfAborted(); // the bytes may have been found in the same moment
     options.onQueue?.();
@@ -131,7 +135,7 @@ export async function findSource(deps: HandlerDeps, wanted: Wanted, options: Fin
   };
 
   const tries = [tryQuarry(), tryGlance()];
-  let winner: Found | undefined;
+  let winner: FoundSource | undefined;
   try {
     winner = await Promise.race(tries);
     return winner;
@@ -142,7 +146,7 @@ export async function findSource(deps: HandlerDeps, wanted: Wanted, options: Fin
   }
 }
 
-function giveBack(found: Found): void {
+function giveBack(found: FoundSource): void {
   if (found.kind === 'glance') found.read?.release();
   else found.source.end(new Error('another source had the bytes'));
 }
@@ -150,7 +154,7 @@ function giveBack(found: Found): void {
 async function queueForGlance(
   { images, logger }: HandlerDeps,
   options: Parameters<ImageService['openOriginRead']>[0],
-): Promise<Found> {
+): Promise<FoundSource> {
   try {
     return { kind: 'glance', read: await images.openOriginRead(options) };
   } catch (error) {

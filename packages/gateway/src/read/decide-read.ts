@@ -1,5 +1,5 @@
 import type { ByteRange } from '@quarry/content';
-import { boundImage, PROBE_ALLOWED, type ImageRecord, type ShownImage } from '../glance/image-record.ts';
+import { boundImage, PROBE_ALLOWED, type GlanceMetadata, type ShownImage } from '../glance/image-record.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import type { GlanceImage } from '../ports.ts';
 
@@ -41,7 +41,7 @@ export function decideRead(request: ReadRequest, shown: ShownImage, minImageByte
   // Glance itself answers these with 204, 400, 403, 404 or 416.
   const refusal = findRefusal(request, shown, minImageBytes);
   if (refusal !== undefined) return { kind: 'pass', reason: refusal };
-  const { record } = shown as { readonly record: ImageRecord };
+  const { record } = shown as { readonly record: GlanceMetadata };
   const image = boundImage(record);
   if (!image) return { kind: 'pass', reason: 'no-hash' };
   const range = findRange(request.range, image.imageBytes);

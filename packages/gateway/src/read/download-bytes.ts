@@ -2,19 +2,27 @@ import { errorCode, isCodedError } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
 import type { GatewayError } from '../gateway-error.ts';
 import type { RawHeaders } from '../headers.ts';
-import type { HeldAnswer } from '../token-expiry.ts';
-import { checkBlock, findSource, nextBlock, progressOf, stalled, type ByteSource, type Wanted } from './byte-source.ts';
+import type { HeldGlanceAnswer } from '../token-expiry.ts';
+import {
+  checkBlock,
+  findSource,
+  nextBlock,
+  progressOf,
+  stalled,
+  type ByteSource,
+  type WantedBytes,
+} from './byte-source.ts';
 import { continueFromGlance, glanceSource, isUnauthorized } from './continue-from-glance.ts';
 import { createReturnToQuarry, type ReturnToQuarry } from './return-to-quarry.ts';
 
-export interface Download extends Wanted {
+export interface Download extends WantedBytes {
   /** Path of the client's request. */
   readonly path: string;
   readonly rawHeaders: RawHeaders;
   /** All sources so far. The last one is in use, and `downloadBytes` ends it. */
   readonly sources: ByteSource[];
   /** Glance's answer from before the token expired, if there is one. */
-  readonly held?: HeldAnswer;
+  readonly held?: HeldGlanceAnswer;
   /** Called with the reason why a source failed or could not be opened. */
   readonly onTrouble: (reason: string) => void;
 }

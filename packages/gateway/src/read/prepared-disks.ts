@@ -5,7 +5,7 @@ import type { ImageRef } from '@quarry/content';
 import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { askGlance, relayAnswer, withHeaders, withLinksToClient } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { boundImage, findAllowedImage, parseImageRecord } from '../glance/image-record.ts';
+import { boundImage, findAllowedImage, parseMetadata } from '../glance/image-record.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import type { GlanceImage, ReadableImage } from '../ports.ts';
 import { downloadBytes } from './download-bytes.ts';
@@ -43,7 +43,7 @@ async function withoutHash(deps: HandlerDeps, exchange: Exchange, answer: Upstre
 function imageIn(body: Buffer, { route }: Exchange): ReturnType<typeof boundImage> {
   if (route.image === undefined) return undefined;
   try {
-    const record = parseImageRecord(body.toString(), route.image);
+    const record = parseMetadata(body.toString(), route.image);
     return record.status === 'active' ? boundImage(record) : undefined;
   } catch {
     return undefined; // the client gets what Glance sent

@@ -1,5 +1,5 @@
 import type { HandlerDeps } from '../exchange.ts';
-import { checkBlock, nextBlock, openQuarrySource, type ByteSource, type Wanted } from './byte-source.ts';
+import { checkBlock, nextBlock, openQuarrySource, type ByteSource, type WantedBytes } from './byte-source.ts';
 
 /**
  * Checks, while a download is read from Glance, whether Quarry can continue it. A short gap often makes many hosts turn
@@ -28,7 +28,7 @@ interface Offer {
  */
 export function createReturnToQuarry(
   { images, clock, numbers }: Pick<HandlerDeps, 'images' | 'clock' | 'numbers'>,
-  wanted: Wanted,
+  wanted: WantedBytes,
   position: () => number,
 ): ReturnToQuarry {
   const closing = new AbortController();

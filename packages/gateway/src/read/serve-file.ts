@@ -27,7 +27,7 @@ export class FileRequest {
   readonly #deps: HandlerDeps;
   readonly #exchange: Exchange;
   readonly #sources: ByteSource[] = [];
-  /** What the audit log will have. See AuditEntry. */
+  /** What the audit log will have. See ServedDownload. */
   readonly #audit = {
     domain: 'unknown',
     served: 'passed' as Served,

@@ -1,7 +1,7 @@
 import { errorCode } from '@quarry/runtime';
 import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
-import type { ImageRecord, ShownImage } from '../glance/image-record.ts';
+import type { GlanceMetadata as ImageRecord, ShownImage } from '../glance/image-record.ts';
 import type { GlanceDeps, UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
 import { freeBuffer, Tee } from '../tee.ts';

@@ -1,10 +1,10 @@
 import { domain, imageRef } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { probeRange, type ImageRecord, type ShownImage } from '../../src/glance/image-record.ts';
+import { probeRange, type GlanceMetadata, type ShownImage } from '../../src/glance/image-record.ts';
 import { decideByProbe, decideRead, findRange, servedHead } from '../../src/read/decide-read.ts';
 
-const record: ImageRecord = {
+const record: GlanceMetadata = {
   ref: imageRef('7f2f0b1c-5d41-4f5c-9a51-0d9a6a9d1b2e'),
   domain: domain('project:alpha'),
   baseImage: undefined,
@@ -17,7 +17,7 @@ const record: ImageRecord = {
   checksum: '0123456789abcdef0123456789abcdef',
 };
 const plain = { range: undefined, hasContentRange: false, hasBody: false };
-const shown = (change: Partial<ImageRecord> = {}): ShownImage => ({ status: 200, record: { ...record, ...change } });
+const shown = (change: Partial<GlanceMetadata> = {}): ShownImage => ({ status: 200, record: { ...record, ...change } });
 
 describe('decideRead', () => {
   it('asks for permission where the image is bound and the request is plain', () => {

@@ -3,7 +3,7 @@ import { connect, type Socket } from 'node:net';
 import { createSeededRandom, systemClock, type Clock, type LogFields, type Logger } from '@quarry/runtime';
 import {
   createGateway,
-  type AuditEntry,
+  type ServedDownload,
   type Gateway,
   type GatewayObserver,
   type GatewayOptions,
@@ -16,8 +16,8 @@ export interface TestGateway {
   readonly url: string;
   readonly port: number;
   readonly images: MemoryImages;
-  readonly failedEarly: Partial<AuditEntry>[];
-  readonly served: AuditEntry[];
+  readonly failedEarly: Partial<ServedDownload>[];
+  readonly served: ServedDownload[];
   readonly answered: { readonly route: string; readonly status: number }[];
   /** All that was logged, as text. */
   readonly log: string[];
@@ -33,8 +33,8 @@ export async function startGateway(
   }: { readonly clock?: Clock; readonly preparedDisks?: PreparedDisks } & Partial<GatewayOptions> = {},
 ): Promise<TestGateway> {
   const images = createMemoryImages();
-  const failedEarly: Partial<AuditEntry>[] = [];
-  const served: AuditEntry[] = [];
+  const failedEarly: Partial<ServedDownload>[] = [];
+  const served: ServedDownload[] = [];
   const answered: { route: string; status: number }[] = [];
   const log: string[] = [];
   const observer: GatewayObserver = {

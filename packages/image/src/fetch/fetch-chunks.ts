@@ -20,7 +20,7 @@ import { rangeOf, type ImageRange } from '../image-steps.ts';
 import { copyLocal } from './copy-local.ts';
 import { getDescriptors, noteParts } from './descriptors.ts';
 import { fillFromStream } from './fill-from-stream.ts';
-import type { FindDeps, FoundManifest } from './find-image.ts';
+import type { FindImageDeps, FoundManifest } from './find-image.ts';
 import { originPieceSource } from './origin-piece-source.ts';
 import { bytesOf, planFetch, withWants, type FetchPlan } from './plan-fetch.ts';
 
@@ -31,7 +31,7 @@ export interface ChunkFetchDeps {
   readonly logger: Logger;
 }
 
-export interface ImageParts {
+export interface FetchParts {
   readonly manifest: Manifest;
   readonly plan: FetchPlan;
   readonly descriptorOf: (pack: PackId) => PackDescriptor;
@@ -67,14 +67,14 @@ export interface ChunkFetchProgress {
  * knows the image, also after a restart. `selection`: see StreamOptions.
  */
 export async function prepareFetch(
-  deps: ChunkFetchDeps & Pick<FindDeps, 'catalog' | 'clock' | 'random'>,
+  deps: ChunkFetchDeps & Pick<FindImageDeps, 'catalog' | 'clock' | 'random'>,
   found: Pick<FoundManifest, 'record' | 'manifest'>,
   options: Waiting & {
     readonly patienceMs: number;
     readonly range?: ImageRange;
     readonly selection?: Manifest | undefined;
   },
-): Promise<Omit<ImageParts, 'described'>> {
+): Promise<Omit<FetchParts, 'described'>> {
   const { signal, selection: manifest = found.manifest, range = rangeOf(manifest.imageBytes) } = options;
   const needed = { ...manifest, packs: packsIn(manifest, range) };
   const descriptors = await getDescriptors(deps, needed, options);
@@ -90,7 +90,7 @@ export async function prepareFetch(
  */
 export async function fetchChunks(
   deps: ChunkFetchDeps,
-  parts: ImageParts,
+  parts: FetchParts,
   options: {
     readonly signal?: AbortSignal | undefined;
     readonly onProgress?: ((progress: ChunkFetchProgress) => void) | undefined;
@@ -177,14 +177,14 @@ async function copyAll(
 
 export function lastResortOf(
   { origin }: ChunkFetchDeps,
-  { described, manifest, descriptorOf }: ImageParts,
+  { described, manifest, descriptorOf }: FetchParts,
 ): PieceSource | undefined {
   return origin && described ? originPieceSource(origin, described, manifest, descriptorOf) : undefined;
 }
 
 async function fillFromOrigin(
   { store, origin, logger }: ChunkFetchDeps,
-  { described, manifest, descriptorOf }: ImageParts,
+  { described, manifest, descriptorOf }: FetchParts,
   wants: readonly PackWant[],
   cause: unknown,
   signal: AbortSignal | undefined,

@@ -24,9 +24,9 @@ import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
 import { openSharedReadOrFind, type SharedRead } from './await-turn.ts';
 import { fetchChunks, prepareFetch, type ChunkFetchProgress, type ChunkFetchReport } from './fetch-chunks.ts';
-import { findImage, type FindDeps, type FoundManifest } from './find-image.ts';
+import { findImage, type FindImageDeps, type FoundManifest } from './find-image.ts';
 
-export interface FetchImageDeps extends FindDeps {
+export interface FetchImageDeps extends FindImageDeps {
   readonly store: PackStore;
   readonly swarm: Swarm;
   /** Signs an image that is ingested from the origin because no host had it. Its own records are always trusted. */

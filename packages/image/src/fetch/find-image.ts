@@ -16,7 +16,7 @@ import { ImageError, messageOf } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import { chooseRecord, rivalsOf, type Candidate, type Choice, type Expectation, type Trust } from './choose-record.ts';
 
-export interface FindDeps {
+export interface FindImageDeps {
   readonly catalog: ImageCatalog;
   readonly swarm: Pick<Swarm, 'findRecords' | 'findManifest'>;
   readonly origin?: Origin | undefined;
@@ -28,7 +28,7 @@ export interface FindDeps {
   readonly signer?: Pick<Signer, 'publicKey'> | undefined;
 }
 
-export interface FindOptions {
+export interface FindImageOptions {
   readonly signal?: AbortSignal | undefined;
   readonly expectedHash?: ImageHash | undefined;
   readonly exceptManifests?: ReadonlySet<ManifestId> | undefined;
@@ -60,7 +60,7 @@ export interface FoundManifest extends Candidate {
 }
 
 /** Gets the current description from the origin, then a matching record and manifest from this host or a peer. */
-export async function findImage(deps: FindDeps, ref: ImageRef, options: FindOptions): Promise<FoundImage> {
+export async function findImage(deps: FindImageDeps, ref: ImageRef, options: FindImageOptions): Promise<FoundImage> {
   const { catalog, swarm } = deps;
   const { signal, patienceMs, exceptManifests = new Set<ManifestId>() } = options;
   const { described, error } = options.described
@@ -95,7 +95,7 @@ export async function findImage(deps: FindDeps, ref: ImageRef, options: FindOpti
   return finish(await askPatiently(deps, ask, { signal, patienceMs }));
 }
 
-function noteRivals({ logger }: FindDeps, image: ImageRef, candidates: readonly Candidate[]): number {
+function noteRivals({ logger }: FindImageDeps, image: ImageRef, candidates: readonly Candidate[]): number {
   const publishers = rivalsOf(candidates).map(({ publisher }) => hexOf(publisher));
   if (publishers.length > 0)
     logger.warn('several seeders publish an image with this name. The latest one is used', { image, publishers });
@@ -108,7 +108,7 @@ interface Judge {
 }
 
 /** chooseRecord, with each refusal logged once however often the peers are asked. */
-function createJudge(deps: FindDeps, expectation: Expectation): Judge {
+function createJudge(deps: FindImageDeps, expectation: Expectation): Judge {
   const logged = new Set<string>();
   let lastChoice: Choice = { candidates: [], refused: [] };
   return {
@@ -130,7 +130,7 @@ function createJudge(deps: FindDeps, expectation: Expectation): Judge {
 }
 
 async function findManifestOf(
-  deps: FindDeps,
+  deps: FindImageDeps,
   candidates: readonly Candidate[],
   signal: AbortSignal | undefined,
 ): Promise<FoundManifest | undefined> {
@@ -149,7 +149,7 @@ async function findManifestOf(
 
 /** The hash that the whole image must have; undefined if a trusted publisher or this node has checked it. */
 async function mustMatch(
-  { catalog, signer }: FindDeps,
+  { catalog, signer }: FindImageDeps,
   { record, mustMatch: expected }: Candidate,
 ): Promise<ImageHash | undefined> {
   const isOwn = signer !== undefined && Buffer.compare(signer.publicKey, record.publisher) === 0;
@@ -166,7 +166,7 @@ export function fits(record: ImageRecord, manifest: Manifest): boolean {
 
 /** Returns the error of the origin instead of throwing it: it only matters if no peer has the image. */
 async function describe(
-  { origin, logger }: FindDeps,
+  { origin, logger }: FindImageDeps,
   ref: ImageRef,
   signal: AbortSignal | undefined,
 ): Promise<{ readonly described: OriginImage | undefined; readonly error: unknown }> {

@@ -20,7 +20,7 @@ export interface OriginReadOptions {
 }
 
 /** A wanted piece, and where the bytes of its chunks lie in the image. */
-interface WantedPiece extends PieceWant {
+interface PlacedPiece extends PieceWant {
   readonly descriptor: PackDescriptor;
   readonly ranges: readonly PlacedRange[];
   readonly length: number;
@@ -39,7 +39,7 @@ export function originPieceSource(
   options: OriginReadOptions = {},
 ): PieceSource {
   const places = chunkPlaces(manifest, descriptorOf);
-  const find = (pack: PackId, piece: number, mask: number): WantedPiece | undefined => {
+  const find = (pack: PackId, piece: number, mask: number): PlacedPiece | undefined => {
     const placed = places.get(pack);
     if (!placed) return undefined;
     const { descriptor, positions } = placed;
@@ -56,7 +56,7 @@ export function originPieceSource(
     }
     return { piece, mask, descriptor, ranges, length };
   };
-  const verified = ({ descriptor, piece, mask }: WantedPiece, bytes: Uint8Array): VerifiedPiece => {
+  const verified = ({ descriptor, piece, mask }: PlacedPiece, bytes: Uint8Array): VerifiedPiece => {
     try {
       return verifyPiece(descriptor, piece, mask, bytes);
     } catch (cause) {
@@ -100,7 +100,7 @@ export function originPieceSource(
               from = Math.min(offset - position, buffer.length); // a gap, read because another request would cost more
               continue;
             }
-            const wanted = pieces[next] as WantedPiece;
+            const wanted = pieces[next] as PlacedPiece;
             if (filled === 0) bytes = Buffer.allocUnsafeSlow(wanted.length);
             const done = position + from - offset;
             const count = Math.min(length - done, buffer.length - from);

@@ -71,7 +71,7 @@ export interface IngestOptions {
    * Called when the whole image is stored and hashed, before it is published. If it rejects, the ingest rejects with
    * the same error, and nothing of the image remains.
    */
-  readonly confirm?: ((seen: SeenImage) => Promise<void>) | undefined;
+  readonly confirm?: ((seen: IngestedData) => Promise<void>) | undefined;
   /** Whether peers fetch the image while it is ingested: the first packs are small then. Default false. */
   readonly isAwaited?: boolean | undefined;
   /**
@@ -82,7 +82,7 @@ export interface IngestOptions {
 }
 
 /** Size and hash of the data that was ingested. */
-export interface SeenImage {
+export interface IngestedData {
   readonly imageBytes: number;
   /** Undefined where none was expected or asked for. */
   readonly hash: ImageHash | undefined;

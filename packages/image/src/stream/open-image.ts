@@ -12,7 +12,7 @@ import type {
   Signer,
   Swarm,
 } from '@quarry/content';
-import { findImage, type FindDeps, type FoundManifest } from '../fetch/find-image.ts';
+import { findImage, type FindImageDeps, type FoundManifest } from '../fetch/find-image.ts';
 import { ImageError, messageOf } from '../image-error.ts';
 import { rangeOf } from '../image-steps.ts';
 import { imageDefaults } from '../options.ts';
@@ -20,7 +20,7 @@ import type { Compute } from '../threads/compute.ts';
 import { createImageHasher, type ImageHasher } from '../threads/image-hasher.ts';
 import { streamImage, type ImageStream } from './stream-image.ts';
 
-export interface OpenImageDeps extends Omit<FindDeps, 'origin'> {
+export interface OpenImageDeps extends Omit<FindImageDeps, 'origin'> {
   readonly store: PackStore;
   readonly swarm: Swarm;
   /** This node's own records are always trusted. */

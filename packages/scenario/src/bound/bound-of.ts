@@ -2,7 +2,7 @@ import { addPackSets, bytesOf, commonPackSets, minusPackSets, packSetsOf } from 
 import type { PackSets } from '../pack-sets.ts';
 import type { Storm, StormFault } from '../storm.ts';
 import { demandOf, holdingsOf, originRateOf, ownBounds } from './storm-demand.ts';
-import type { Demand } from './storm-demand.ts';
+import type { StormDemand } from './storm-demand.ts';
 
 /** Times in milliseconds from the start of the storm. Infinity if no one has the data. */
 export interface Bound {
@@ -53,7 +53,7 @@ export function boundOf(storm: Storm): Bound {
   };
 }
 
-function partsOf(storm: Storm, demands: readonly Demand[]): BoundParts {
+function partsOf(storm: Storm, demands: readonly StormDemand[]): BoundParts {
   const everHeld = everHeldBy(storm);
   const union = (hosts: readonly number[]): PackSets => {
     const sets: PackSets = new Map();

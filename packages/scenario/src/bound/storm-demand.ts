@@ -3,7 +3,7 @@ import type { PackSets } from '../pack-sets.ts';
 import type { Storm } from '../storm.ts';
 
 /** The chunks that one unshelve needs. */
-export interface Demand {
+export interface StormDemand {
   /** Index in `storm.unshelves`. */
   readonly unshelve: number;
   readonly host: number;
@@ -19,7 +19,7 @@ export interface Demand {
 }
 
 /** The demand of all unshelves whose host is alive, in the order of their arrival. */
-export function demandOf(storm: Storm): Demand[] {
+export function demandOf(storm: Storm): StormDemand[] {
   const images = storm.images.map((image) => packSetsOf(image.runs, storm.packs));
   const held = holdingsOf(storm);
   const heldAnywhere: PackSets = new Map();
@@ -29,7 +29,7 @@ export function demandOf(storm: Storm): Demand[] {
   const shelves = storm.shelves.toSorted((a, b) => a.atMs - b.atMs);
   const arrivals = [...storm.unshelves.entries()].toSorted(([, a], [, b]) => a.atMs - b.atMs);
 
-  const demands: Demand[] = [];
+  const demands: StormDemand[] = [];
   let shelved = 0;
   for (const [unshelve, { host, image, atMs }] of arrivals) {
     for (; (shelves[shelved]?.atMs ?? Infinity) <= atMs; shelved += 1) {
@@ -82,9 +82,9 @@ export function originRateOf({ origin }: Storm): number {
  * For a single unshelve this is a lower bound. With several it is only a comparison, because an unshelve that is served
  * early is faster, and another one slower. Uplinks, zones and holders are ignored.
  */
-export function ownBounds(storm: Storm, demands: readonly Demand[]): number[] {
+export function ownBounds(storm: Storm, demands: readonly StormDemand[]): number[] {
   const ownMs = storm.unshelves.map(() => 0);
-  const raise = (demand: Demand, doneMs: number): void => {
+  const raise = (demand: StormDemand, doneMs: number): void => {
     ownMs[demand.unshelve] = Math.max(ownMs[demand.unshelve] ?? 0, doneMs - demand.atMs);
   };
   for (const [host, { downBytesPerSecond }] of storm.hosts.entries()) {
@@ -107,17 +107,17 @@ export function ownBounds(storm: Storm, demands: readonly Demand[]): number[] {
 
 /** Sends the new requests of each demand over a link, and reports when all its missing chunks have arrived. */
 function waitForAll(
-  demands: readonly Demand[],
-  asks: (demand: Demand) => PackSets,
+  demands: readonly StormDemand[],
+  asks: (demand: StormDemand) => PackSets,
   link: (queue: { readonly atMs: number; readonly bytes: number }[]) => LinkTimes,
-  raise: (demand: Demand, doneMs: number) => void,
+  raise: (demand: StormDemand, doneMs: number) => void,
 ): void {
   const queue = demands.map((demand) => ({ atMs: demand.atMs, chunks: asks(demand), bytes: bytesOf(asks(demand)) }));
   const times = link(queue);
   const askedFor = new Map<number, number[]>();
   for (const [job, { chunks }] of queue.entries()) {
     for (const pack of chunks.keys()) askedFor.set(pack, [...(askedFor.get(pack) ?? []), job]);
-    const demand = demands[job] as Demand;
+    const demand = demands[job] as StormDemand;
     const suppliers = new Set([...demand.missing.keys()].flatMap((pack) => askedFor.get(pack) ?? []));
     for (const supplier of suppliers) {
       const bytes = bytesOf(commonPackSets(demand.missing, queue[supplier]?.chunks ?? new Map()));

@@ -12,12 +12,12 @@ export interface ExpandedImages {
   readonly packs: readonly StormPack[];
   readonly images: readonly StormImage[];
   /** For each image, the part from its base, and the rest. They are in different packs. */
-  readonly parts: readonly ImageParts[];
+  readonly parts: readonly ImageRuns[];
   /** The images of each set, by its name. */
   readonly sets: ReadonlyMap<string, readonly number[]>;
 }
 
-export interface ImageParts {
+export interface ImageRuns {
   readonly common: readonly StormRun[];
   readonly own: readonly StormRun[];
 }
@@ -32,7 +32,7 @@ export function expandImages(
   const unit = Math.max(1, Math.round(chunksPerMiB * scale));
   const packs: StormPack[] = [];
   const images: StormImage[] = [];
-  const parts: ImageParts[] = [];
+  const parts: ImageRuns[] = [];
   const sets = new Map<string, number[]>();
   for (const given of scenario.images) {
     const table = scaled(given, scale);

@@ -30,7 +30,7 @@ export function wantsNewsMs(members: number): number {
  * The reports of all members: complete pieces that they have, and packs that they want. One table for all, because a
  * node that misses a message receives the next one.
  */
-export interface Gossip {
+export interface SimGossip {
   changed(node: SimNode, pack: number): void;
   wantsChanged(node: SimNode): void;
   /** Complete pieces of members to which the node is not connected. */
@@ -46,7 +46,7 @@ export interface Gossip {
   gone(node: SimNode): void;
 }
 
-export function createGossip(world: () => World): Gossip {
+export function createGossip(world: () => World): SimGossip {
   const complete = createCompletePieces((pack) => world().packs.at(pack));
   const { elsewhere, seek } = createHolderSearch(world, complete);
   const wanters = new Map<number, Set<number>>();
@@ -166,7 +166,7 @@ export function createGossip(world: () => World): Gossip {
 }
 
 /** Finds members that have a piece, and connects to them. A member that cannot be reached is left out for a minute. */
-function createHolderSearch(world: () => World, complete: CompletePieces): Pick<Gossip, 'elsewhere' | 'seek'> {
+function createHolderSearch(world: () => World, complete: CompletePieces): Pick<SimGossip, 'elsewhere' | 'seek'> {
   const unreachableUntil = new Map<SimNode, Map<number, number>>();
   const isReachable = (node: SimNode, other: number): boolean =>
     (unreachableUntil.get(node)?.get(other) ?? 0) <= node.nowMs;

@@ -7,7 +7,7 @@ import type { Transfer } from './transfers.ts';
 import { DEAD_NOTICE_MS } from './wire.ts';
 
 /** One request between two nodes. */
-export interface Exchange {
+export interface SimExchange {
   readonly receiver: SimNode;
   readonly pack: number;
   readonly piece: number;
@@ -142,7 +142,7 @@ function startRequest(inbox: Inbox, action: ReceiverAction & { kind: 'request' }
     },
   };
   outgoing.set(request, own);
-  const exchange: Exchange = {
+  const exchange: SimExchange = {
     receiver: node,
     pack,
     piece,

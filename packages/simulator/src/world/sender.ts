@@ -1,13 +1,13 @@
 import { createSenderSlots } from '@quarry/swarm/scheduler';
 import type { SimNode } from './sim-node.ts';
-import type { Exchange } from './receiver.ts';
+import type { SimExchange } from './receiver.ts';
 
 /** Serves pieces to other nodes, with the daemon's slots and the host's uplink. */
 export interface Sender {
   /** A request has arrived. */
-  arrive(exchange: Exchange): void;
+  arrive(exchange: SimExchange): void;
   /** The receiver has cancelled the request or died. Returns the number of bytes that were sent in vain. */
-  drop(exchange: Exchange): number;
+  drop(exchange: SimExchange): number;
   /** The connection to a receiver has ended. */
   peerGone(endpoint: number): void;
   lie: 'badChunks' | 'falseHaves' | 'silent' | undefined;
@@ -19,7 +19,7 @@ export interface Sender {
 export function createSender(node: SimNode): Sender {
   const { world } = node;
   const slots = createSenderSlots(() => node.pace.slots);
-  const exchanges = new Map<number, Exchange>();
+  const exchanges = new Map<number, SimExchange>();
   let lastId = 0;
 
   const leave = (id: number): void => {
@@ -28,7 +28,7 @@ export function createSender(node: SimNode): Sender {
     const admitted = next === undefined ? undefined : exchanges.get(next);
     if (admitted && next !== undefined) serve(next, admitted);
   };
-  const serve = (id: number, exchange: Exchange): void => {
+  const serve = (id: number, exchange: SimExchange): void => {
     const isHeld = node.holds(exchange.pack, exchange.piece, exchange.mask) && sender.lie !== 'falseHaves';
     if (!isHeld) {
       leave(id);

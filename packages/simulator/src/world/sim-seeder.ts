@@ -21,13 +21,13 @@ import type { World } from './world.ts';
 
 type AskAction = Extract<FetchAction, { readonly kind: 'ask' }>;
 
-export type AskAnswer =
+export type SimAskAnswer =
   | { readonly kind: 'wait'; readonly ahead: number }
   | { readonly kind: 'dry'; readonly lacking: readonly PackMasks[] };
 
 /** Called with the results of an ask. */
 export interface AskHandlers {
-  readonly answered: (answer: AskAnswer) => void;
+  readonly answered: (answer: SimAskAnswer) => void;
   readonly flowing: (transfer: Transfer) => void;
   readonly arrived: (given: GivenPiece) => void;
   /** The connection broke before the answer was complete. */

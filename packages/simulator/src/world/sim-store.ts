@@ -93,7 +93,7 @@ function whyNotFrom(
 
 type ReadAction = Extract<FetchAction, { readonly kind: 'readLastResort' }>;
 
-export interface OriginRead {
+export interface SimOriginRead {
   readonly passedBytes: () => number;
   cancel(): void;
 }
@@ -112,7 +112,7 @@ interface ReadHandlers {
  * Reads a run of pieces from Glance. Each read has a fixed delay. The pieces then arrive at the speed of the links,
  * each when the budget allows it.
  */
-export function startOriginRead(node: SimNode, action: ReadAction, handlers: ReadHandlers): OriginRead {
+export function startOriginRead(node: SimNode, action: ReadAction, handlers: ReadHandlers): SimOriginRead {
   const { world } = node;
   const { queue, wire, topology, storm, store, packs } = world;
   const pack = packs.indexOf(action.pack);

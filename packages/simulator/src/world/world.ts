@@ -8,7 +8,7 @@ import { FlowNetwork } from '../engine/flow-network.ts';
 import type { SimulatedUnshelve } from '../simulation.ts';
 import type { TraceSink } from '../trace.ts';
 import { connect, createGossip, wantsNewsMs } from './gossip.ts';
-import type { Gossip } from './gossip.ts';
+import type { SimGossip } from './gossip.ts';
 import { createInvariants } from './invariants.ts';
 import type { Invariants } from './invariants.ts';
 import { settleBudgets } from './sim-budget.ts';
@@ -32,7 +32,7 @@ export interface World {
   readonly topology: Topology;
   readonly wire: Wire;
   readonly transfers: Transfers;
-  readonly gossip: Gossip;
+  readonly gossip: SimGossip;
   readonly store: SimStore;
   readonly counts: Record<'wastedBytes' | 'busy' | 'absent' | 'bans' | 'seeks' | 'tells' | 'finished', number>;
   readonly unshelves: SimulatedUnshelve[];

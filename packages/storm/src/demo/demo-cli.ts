@@ -24,7 +24,7 @@ import { startDaemon } from '../toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
 import { pollUntilSolved } from '../toolkit/waiting.ts';
 import { createDemoDisplay, demoText } from './demo-report.ts';
-import type { DemoDisplay, DemoReport, HostView, StormResult, StormView } from './demo-report.ts';
+import type { DemoDisplay, DemoReport, HostView, DemoResult, StormView } from './demo-report.ts';
 
 interface DemoFlags {
   readonly size: string;
@@ -155,7 +155,7 @@ async function runDemo(display: DemoDisplay, options: DemoOptions): Promise<Demo
 }
 
 /** All hosts download at the same time, each one image after the other. Shows them until the last one is complete. */
-async function runStorm(stage: Stage, title: string, download: Download): Promise<StormResult> {
+async function runStorm(stage: Stage, title: string, download: Download): Promise<DemoResult> {
   const { clock, images, link, show, signal } = stage;
   await mkdir(join(stage.root, 'images'));
   const received = images.map((): HostView => ({ disk: 0, peers: 0, store: 0 }));

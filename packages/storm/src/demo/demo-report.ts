@@ -17,7 +17,7 @@ export interface StormView {
   readonly hostBytes: number;
 }
 
-export interface StormResult {
+export interface DemoResult {
   /** Until the last image was complete. */
   readonly seconds: number;
   /** Bytes that crossed the link of the store. */
@@ -31,8 +31,8 @@ export interface DemoReport {
   readonly images: number;
   readonly imageBytes: number;
   readonly linkBytesPerSecond: number;
-  readonly withoutQuarry: StormResult;
-  readonly withQuarry: StormResult;
+  readonly withoutQuarry: DemoResult;
+  readonly withQuarry: DemoResult;
   /** Bytes that differ from the original, in all images that Quarry brought. */
   readonly wrongBytes: number;
 }

@@ -26,10 +26,10 @@ export interface EmbeddedGlanceOptions {
   /** Delay before the first byte of a range. */
   readonly readDelayMs: number;
   /** Images that Glance has from the start. */
-  readonly images: readonly GlanceImage[];
+  readonly images: readonly EmbeddedImage[];
 }
 
-export interface GlanceImage {
+export interface EmbeddedImage {
   readonly id: string;
   readonly name: string;
   readonly sizeBytes: number;
@@ -44,15 +44,15 @@ export interface EmbeddedGlance {
   failing: GlanceFailure;
 }
 
-type ImageRecord = Record<string, unknown> & { readonly id: string; size: number | null };
+type ImageJson = Record<string, unknown> & { readonly id: string; size: number | null };
 
 export function createEmbeddedGlance(
   { clock }: { readonly clock: Clock },
   { token, storeDirectory, readDelayMs, images }: EmbeddedGlanceOptions,
 ): EmbeddedGlance {
   const owner = randomUUID().replaceAll('-', '');
-  const records = new Map<string, ImageRecord>();
-  const add = (id: string, properties: Readonly<Record<string, unknown>>): ImageRecord => {
+  const records = new Map<string, ImageJson>();
+  const add = (id: string, properties: Readonly<Record<string, unknown>>): ImageJson => {
     const at = new Date(clock.wallMs()).toISOString().replace(/\.\d+Z$/, 'Z');
     const own = { id, self: `/v2/images/${id}`, file: `/v2/images/${id}/file`, schema: '/v2/schemas/image' };
     const state = { status: 'queued', size: null, checksum: null, os_hash_algo: null, os_hash_value: null };
@@ -61,14 +61,14 @@ export function createEmbeddedGlance(
     records.set(id, record);
     return record;
   };
-  const activate = (record: ImageRecord, size: number, sha512: string): void =>
+  const activate = (record: ImageJson, size: number, sha512: string): void =>
     void Object.assign(record, { status: 'active', size, os_hash_algo: 'sha512', os_hash_value: sha512 });
   for (const { id, name, visibility, sizeBytes, sha512 } of images)
     activate(add(id, { name, visibility, disk_format: 'raw', container_format: 'bare' }), sizeBytes, sha512);
 
   const glance: EmbeddedGlance = { server: createServer({ keepAliveTimeout: 0, requestTimeout: 0 }), failing: 'works' };
-  const fileOf = ({ id }: ImageRecord): string => join(storeDirectory, id);
-  const send = async ({ headers }: IncomingMessage, response: ServerResponse, record: ImageRecord): Promise<void> => {
+  const fileOf = ({ id }: ImageJson): string => join(storeDirectory, id);
+  const send = async ({ headers }: IncomingMessage, response: ServerResponse, record: ImageJson): Promise<void> => {
     const size = record.size ?? 0;
     const { failing } = glance;
     if (failing === 'errors') return answer(response, 503, 'The image data is not available.');
@@ -91,7 +91,7 @@ export function createEmbeddedGlance(
     if (failing === 'truncates') response.socket?.end();
     else response.end();
   };
-  const receive = async (request: IncomingMessage, response: ServerResponse, record: ImageRecord): Promise<void> => {
+  const receive = async (request: IncomingMessage, response: ServerResponse, record: ImageJson): Promise<void> => {
     if (record['status'] !== 'queued') return answer(response, 409, `Image ${record.id} has data already.`);
     record['status'] = 'saving';
     const [hash, part] = [createHash('sha512'), `${fileOf(record)}.part`];
@@ -159,7 +159,7 @@ function answer(response: ServerResponse, status: number, body: object | string)
 export interface GlancePlan extends EmbeddedGlanceOptions {
   readonly address: string;
   readonly port: number;
-  readonly images: readonly (GlanceImage & { readonly path: string })[];
+  readonly images: readonly (EmbeddedImage & { readonly path: string })[];
 }
 
 async function serve(planFile: string): Promise<void> {

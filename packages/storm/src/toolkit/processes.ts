@@ -30,7 +30,7 @@ export interface RunningProcess {
   signal(name: NodeJS.Signals): boolean;
 }
 
-export interface StartOptions {
+export interface StartProcessOptions {
   /** Stops the process. */
   readonly signal?: AbortSignal;
   /** The whole environment. Default: that of this process. */
@@ -55,7 +55,7 @@ export function nodeCommand(script: string, ...args: readonly string[]): readonl
 export function startProcess(
   name: string,
   command: readonly string[],
-  { signal, env = process.env, prefix = [], logFile }: StartOptions = {},
+  { signal, env = process.env, prefix = [], logFile }: StartProcessOptions = {},
 ): RunningProcess {
   const [file = '', ...args] = [...prefix, ...command];
   const log = logFile === undefined ? undefined : openSync(logFile, 'a');
@@ -130,7 +130,7 @@ export function startProcess(
   };
 }
 
-export interface RunOptions {
+export interface RunProgramOptions {
   /** Kills the command with SIGKILL. */
   readonly signal?: AbortSignal | undefined;
   /** Exit codes that are no failure. Default: 0. */
@@ -148,7 +148,7 @@ export interface RunOptions {
  */
 export function runToEnd(
   command: readonly string[],
-  { signal, fine = [0], prefix = [], onStart = () => {}, input }: RunOptions = {},
+  { signal, fine = [0], prefix = [], onStart = () => {}, input }: RunProgramOptions = {},
 ): Promise<{ readonly stdout: string; readonly stderr: string }> {
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted();

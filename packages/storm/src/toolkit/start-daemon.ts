@@ -4,7 +4,7 @@ import { createControlClient } from '@quarry/daemon';
 import type { ControlClient } from '@quarry/daemon';
 import { errorCode, type Abortable } from '@quarry/runtime';
 import { nodeCommand, runToEnd, startProcess } from './processes.ts';
-import type { RunningProcess, StartOptions } from './processes.ts';
+import type { RunningProcess, StartProcessOptions } from './processes.ts';
 import { within } from './waiting.ts';
 
 /** A node or seeder that is ready: it accepts peers, and its control socket answers. */
@@ -18,7 +18,7 @@ export interface RunningDaemon extends RunningProcess {
   report(key: string, options?: Abortable): Promise<Readonly<Record<string, unknown>>>;
 }
 
-export interface StartDaemonOptions extends StartOptions {
+export interface StartDaemonOptions extends StartProcessOptions {
   /** Called as soon as the process runs, so that the caller can stop a daemon that is not ready yet. */
   readonly onStart?: (process: RunningProcess) => void;
 }

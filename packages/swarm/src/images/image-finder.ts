@@ -28,7 +28,7 @@ const OTHERS = 8;
 /** Maximum number of announcers that are asked for all records. Only one of them is honest about a snapshot. */
 const MAX_ANNOUNCERS = 16;
 
-export interface FindDeps extends ImageDeps {
+export interface ImageFinderDeps extends ImageDeps {
   readonly tickets: TicketBox;
   /** Members that issue tickets for the image, latest first. */
   readonly announcers: (locator: ImageLocator) => readonly PeerId[];
@@ -40,7 +40,7 @@ export interface FindDeps extends ImageDeps {
 }
 
 /** Finds the records of all peers that have published a private image, as far as they answer in time. */
-async function findAllWithKey(deps: FindDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord[]> {
+async function findAllWithKey(deps: ImageFinderDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord[]> {
   const ask = createAsk(deps, key);
   const peers = new Set([...deps.announcers(imageLocator(key)).slice(0, MAX_ANNOUNCERS), ...peersOf(deps, 'seeder')]);
   peers.delete(deps.network.peerId);
@@ -52,7 +52,11 @@ async function findAllWithKey(deps: FindDeps, key: ImageKey, waiting: LookupWait
  * Finds the record of a private image at a node that issues a ticket for it. Keeps the ticket, which is needed for the
  * manifest. Undefined: no reachable node issues one.
  */
-async function findWithKey(deps: FindDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord | undefined> {
+async function findWithKey(
+  deps: ImageFinderDeps,
+  key: ImageKey,
+  waiting: LookupWaiting,
+): Promise<ImageRecord | undefined> {
   const announcers = deps.announcers(imageLocator(key));
   const groups: readonly (() => readonly PeerId[])[] = [
     () => announcers.slice(0, ANNOUNCERS),
@@ -77,7 +81,7 @@ async function findWithKey(deps: FindDeps, key: ImageKey, waiting: LookupWaiting
 }
 
 /** Asks a peer for the record of a private image. The ticket that comes with it is kept for the manifest. */
-function createAsk(deps: FindDeps, key: ImageKey) {
+function createAsk(deps: ImageFinderDeps, key: ImageKey) {
   const { network } = deps;
   const locator = imageLocator(key);
   const secret = imageSecret(key);
@@ -110,7 +114,11 @@ const SEALED_MS = 1500;
 const ALL_MS = 1500;
 
 /** Needed when the host that has the image is dead. Keeps the manifest and the descriptors that it finds. */
-async function restoreSealed(deps: FindDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord | undefined> {
+async function restoreSealed(
+  deps: ImageFinderDeps,
+  key: ImageKey,
+  waiting: LookupWaiting,
+): Promise<ImageRecord | undefined> {
   const parts = await findSealed(deps, key, { ...waiting, timeoutMs: Math.min(waiting.timeoutMs, SEALED_MS) });
   if (!parts) return undefined;
   for (const descriptor of parts.descriptors) await deps.store.addPack(descriptor, waiting);
@@ -118,7 +126,7 @@ async function restoreSealed(deps: FindDeps, key: ImageKey, waiting: LookupWaiti
   return parts.record;
 }
 
-async function findPrivate(deps: FindDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord[]> {
+async function findPrivate(deps: ImageFinderDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord[]> {
   if (deps.isGone(key)) return [];
   const found = await cancellingRest(waiting, (asking) => {
     const byTicket = findWithKey(deps, key, asking);
@@ -129,7 +137,7 @@ async function findPrivate(deps: FindDeps, key: ImageKey, waiting: LookupWaiting
 }
 
 /** Searches for public and private records at once. When one search has a result, the other gets little more time. */
-async function findBoth(deps: FindDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord[]> {
+async function findBoth(deps: ImageFinderDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord[]> {
   const found: ImageRecord[] = [];
   const searches = [findRecords(deps, key.ref, waiting), findPrivate(deps, key, waiting)].map((search) =>
     search.then((records) => void found.push(...records)),
@@ -147,7 +155,7 @@ export type ImageFinder = (
   waiting: LookupWaiting,
 ) => Promise<readonly ImageRecord[]>;
 
-export function createImageFinder(deps: FindDeps): ImageFinder {
+export function createImageFinder(deps: ImageFinderDeps): ImageFinder {
   const flights = createSingleFlight<readonly ImageRecord[]>();
   const find: ImageFinder = async (ref, { imageBytes, hash, domain, isFromAll }, waiting) => {
     if (domain === publicDomain) return findRecords(deps, ref, waiting);

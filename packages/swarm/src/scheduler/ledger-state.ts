@@ -22,7 +22,7 @@ export interface Asker {
   replacements: readonly { readonly pack: LedgerPack; readonly gift: Gift }[];
 }
 
-export interface Waiting {
+export interface WaitingAsk {
   readonly ask: number;
   readonly asker: Asker;
   readonly event: LedgerEvent & { readonly kind: 'ask' };
@@ -38,7 +38,7 @@ export interface LedgerState {
   /** Packs that the store does not have any more. */
   readonly gone: Set<LedgerPack>;
   readonly askers: Map<PeerId, Asker>;
-  readonly waiting: Map<number, Waiting>;
+  readonly waiting: Map<number, WaitingAsk>;
   readonly serving: Map<number, { readonly pack: LedgerPack; readonly gift: Gift }>;
   /** Changes when something can be given that could not be given before. */
   version: number;
@@ -131,7 +131,7 @@ interface GiveChoice {
  * receive an image roughly in order, and a reader gets its last byte soon after the last piece arrived. The choice
  * covers all chunks of the piece that any asker wants, so that they leave together.
  */
-export function choose(state: LedgerState, waiting: Waiting): GiveChoice | undefined {
+export function choose(state: LedgerState, waiting: WaitingAsk): GiveChoice | undefined {
   const packs = waiting.event.entries
     .flatMap(({ pack: id, need }) => {
       const pack = state.packs.get(id);
@@ -193,7 +193,7 @@ export function answerLate(state: LedgerState): void {
   }
 }
 
-export function answerDry(state: LedgerState, waiting: Waiting, lacking: readonly PackMasks[]): void {
+export function answerDry(state: LedgerState, waiting: WaitingAsk, lacking: readonly PackMasks[]): void {
   state.waiting.delete(waiting.ask);
   waiting.asker.place = undefined;
   state.actions.push({ kind: 'dry', ask: waiting.ask, lacking });

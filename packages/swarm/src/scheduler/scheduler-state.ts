@@ -13,7 +13,7 @@ import type { LinkPace, Smoothed } from './link-pace.ts';
 import type { PieceMasks } from './piece-masks.ts';
 import type { SchedulerOptions } from './scheduler-options.ts';
 import type { SchedulerPeer } from './scheduler-peer.ts';
-import type { Patience } from './standing-asks.ts';
+import type { AskPatience } from './standing-asks.ts';
 import type { PackTotals, WantedPack } from './wanted-pack.ts';
 
 export interface FetchState {
@@ -60,7 +60,7 @@ export interface SchedulerState {
   readonly gapMs: Smoothed;
   /** The gaps in the answers of seeders. */
   readonly askGapMs: Smoothed;
-  readonly patience: Patience;
+  readonly patience: AskPatience;
   nextRequest: number;
   /** Announcements that arrived while the window was full. */
   readonly news: Extract<FetchEvent, { readonly kind: 'peerChanged' }>[];

@@ -16,7 +16,7 @@ import { ledgerDefaults } from './ledger-events.ts';
 import type { LedgerAction, LedgerEvent, LedgerOptions, LedgerStatus, RegiveReason } from './ledger-events.ts';
 import { LedgerPack } from './ledger-pack.ts';
 import type { Gift } from './ledger-pack.ts';
-import type { Asker, LedgerState, Waiting } from './ledger-state.ts';
+import type { Asker, LedgerState, WaitingAsk } from './ledger-state.ts';
 import type { Sample } from './leave-watch.ts';
 import { bitCount } from './piece-masks.ts';
 import { pickIndex } from './scheduler-state.ts';
@@ -178,7 +178,7 @@ function takeAsk(state: LedgerState, event: LedgerEvent & { readonly kind: 'ask'
     state.actions.push({ kind: 'dry', ask, lacking: [] });
   }
   asker.place ??= state.nextPlace++;
-  const waiting: Waiting = {
+  const waiting: WaitingAsk = {
     ask: event.ask,
     asker,
     event,

@@ -19,7 +19,7 @@ const MAX_PATIENCE = 16;
 const CALMING = 0.9;
 
 /** The factor by which this node waits longer than usual for a silent seeder, and when it last grew. */
-export interface Patience {
+export interface AskPatience {
   factor: number;
   grownAtMs: number;
 }

@@ -13,11 +13,11 @@ import { coverageOf } from './api.ts';
 import type { metrics, PlanState, PrefetchReport, PrefetchRequest, PrefetchSummary } from './api.ts';
 import type { PlanFiles, PlanTask, StoredPlan } from './plan-file.ts';
 import { isOpenTask, releaseTasks, runPlan } from './run-plan.ts';
-import type { PlanImage, RunDeps } from './run-plan.ts';
+import type { PrefetchImage, RunDeps } from './run-plan.ts';
 
 interface PrefetchDeps extends RunDeps {
   /** Finds the record and manifest of an image, here or on other nodes. */
-  readonly find: (image: string, waiting: Waiting) => Promise<PlanImage>;
+  readonly find: (image: string, waiting: Waiting) => Promise<PrefetchImage>;
   readonly files: PlanFiles;
   readonly metrics: Pick<Metrics<keyof typeof metrics>, 'count' | 'set'>;
   readonly random: Random;
@@ -60,7 +60,7 @@ interface Plan {
   readonly request: PrefetchRequest;
   readonly tasks: PlanTask[];
   state: PlanState;
-  images: ReadonlyMap<string, PlanImage>;
+  images: ReadonlyMap<string, PrefetchImage>;
   readonly watchers: Set<() => void>;
   work: { readonly ending: AbortController; readonly ended: Promise<void> } | undefined;
   saving: Promise<void>;
@@ -101,7 +101,7 @@ export function createPrefetchPlans(deps: PrefetchDeps): PrefetchPlans {
       forgetOldest(plans);
     },
     async start(request, { signal }) {
-      const images = new Map<string, PlanImage>();
+      const images = new Map<string, PrefetchImage>();
       for (const image of new Set(request.images)) images.set(image, await deps.find(image, { signal }));
       const createdAtMs = Math.floor(clock.wallMs());
       const tasks = [...images].flatMap(([image, parts]) => tasksOf(holding.members(), request, image, parts));
@@ -299,7 +299,7 @@ function tasksOf(
   members: Parameters<typeof chooseTargets>[0],
   request: PrefetchRequest,
   image: string,
-  { record, manifest }: PlanImage,
+  { record, manifest }: PrefetchImage,
 ): PlanTask[] {
   const { chosen, unknown } = chooseTargets(members, request, imageRef(image));
   const nodes = members.filter(({ role }) => role === 'node');

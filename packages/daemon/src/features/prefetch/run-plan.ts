@@ -15,7 +15,7 @@ export interface RunDeps {
   readonly logger: Logger;
 }
 
-export interface PlanImage {
+export interface PrefetchImage {
   readonly record: ImageRecord;
   readonly manifest: Manifest;
 }
@@ -23,7 +23,7 @@ export interface PlanImage {
 interface PlanWork {
   /** Updated while the plan runs. */
   readonly tasks: PlanTask[];
-  readonly images: ReadonlyMap<string, PlanImage>;
+  readonly images: ReadonlyMap<string, PrefetchImage>;
   /** Infinity: no limit. */
   readonly bytesPerSecond: number;
 }

@@ -1,5 +1,5 @@
 import type { BytesBySource, ImageRecord, ImageRef } from '@quarry/content';
-import type { Caller, GlanceImage, PreparedDisks, ReadableImage } from '@quarry/gateway';
+import type { GlanceCaller, GlanceImage, PreparedDisks, ReadableImage } from '@quarry/gateway';
 import { createSingleFlight, errorCode } from '@quarry/runtime';
 import type { Abortable, Waiting } from '@quarry/runtime';
 import { messageOf } from '../../daemon-error.ts';
@@ -64,7 +64,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
   /**
    * Undefined: Nova is not about to create a disk from this image. Rejects if it is, and the disk cannot be prepared.
    */
-  async function findPlan(image: GlanceImage, caller: Caller, waiting: Abortable): Promise<Plan | undefined> {
+  async function findPlan(image: GlanceImage, caller: GlanceCaller, waiting: Abortable): Promise<Plan | undefined> {
     if (!isSnapshot(image)) return undefined;
     const { ref, instance, baseImage } = image;
     const { isSpawning, reason, basePath } = await placer.look({ snapshot: ref, instance, base: baseImage }, waiting);
@@ -209,7 +209,7 @@ export function createNovaApi({ url }: { readonly url: string }) {
      * The image from which an instance is started. Only Nova sets it. The properties of an image prove nothing: a user
      * who makes an image can write any instance into them.
      */
-    async imageOf(instance: string, { headers }: Caller, waiting: Waiting): Promise<string | undefined> {
+    async imageOf(instance: string, { headers }: GlanceCaller, waiting: Waiting): Promise<string | undefined> {
       const tokens = Object.entries(headers).filter(([name]) => TOKENS.includes(name));
       const response = await get(`/servers/${instance}`, Object.fromEntries(tokens), waiting);
       if (!response.ok) {

@@ -28,7 +28,7 @@ import { absentMask, addFrame, addPresent, maskRuns } from './presence.ts';
  * Writes chunks to pack files. The caller is registered as a user of the pack. Only one call at a time writes the place
  * of a piece. It decides at its start whether to write plain chunks or a frame, so no place contains parts of both.
  */
-export interface PackWriter {
+export interface PieceWriter {
   /** Writes the missing chunks of a piece, with one system call per run. Returns the chunks that are new. */
   write(pack: KnownPack, piece: VerifiedPiece): Promise<number>;
   /**
@@ -38,7 +38,7 @@ export interface PackWriter {
   recover(pack: KnownPack, descriptor: PackDescriptor, piece: number): Promise<number>;
 }
 
-export interface PackWriterDeps {
+export interface PieceWriterDeps {
   readonly packs: string;
   readonly files: HandlePool;
   readonly freeSpace: FreeSpace;
@@ -48,7 +48,7 @@ export interface PackWriterDeps {
   readonly onWritten: (bytes: number, isAwaited?: boolean) => void;
 }
 
-export function createPackWriter(deps: PackWriterDeps): PackWriter {
+export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
   const { packs, files, freeSpace, marks, reader } = deps;
   const slots = createKeyedLock<number>();
 
