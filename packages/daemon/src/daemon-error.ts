@@ -46,7 +46,3 @@ export function codesOf(error: unknown): string[] {
   }
   return codes;
 }
-
-export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
-}

@@ -18,11 +18,11 @@ import {
   readCredentials,
 } from '@quarry/origin';
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
-import { createLifecycle, systemClock, systemRandom } from '@quarry/runtime';
+import { createLifecycle, messageOf, systemClock, systemRandom } from '@quarry/runtime';
 import type { Abortable, Lifecycle, Waiting } from '@quarry/runtime';
 import { ConfigError } from './config/config.ts';
 import type { Config } from './config/config.ts';
-import { DaemonError, messageOf } from './daemon-error.ts';
+import { DaemonError } from './daemon-error.ts';
 import type { CallerHeaders } from './exports.ts';
 import type { SeedSource } from './images/seed-images.ts';
 import type { SkippedItems } from './images/skipped-items.ts';

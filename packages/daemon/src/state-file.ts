@@ -1,6 +1,6 @@
 import { access, open, readFile, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { createSemaphore, errorCode } from '@quarry/runtime';
+import { createSemaphore, errorCode, syncDirectory } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { DaemonError } from './daemon-error.ts';
 import { parseJson } from './json.ts';
@@ -85,8 +85,7 @@ export async function replaceFile(
   await file.writeFile(content);
   await file.sync();
   await rename(beside, path);
-  await using directory = await open(dirname(path), 'r');
-  await directory.sync();
+  await syncDirectory(dirname(path));
 }
 
 /**

@@ -1,7 +1,8 @@
 /** What the daemon exchanges with systemd: its state, and sockets that already listen. */
 import { execFile } from 'node:child_process';
+import { unlessAborted } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import { unlessAborted, within } from './waiting.ts';
+import { within } from './waiting.ts';
 
 interface ServiceManagerDeps {
   readonly clock: Clock;

@@ -1,6 +1,5 @@
-import { once } from 'node:events';
 import { createSemaphore } from '@quarry/runtime';
-import type { Abortable, Clock, Waiting } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
 import { codesOf, DaemonError } from './daemon-error.ts';
 
 /** Aborts the work after `ms`, with DAEMON_MEMBER_STALLED. Rejects like the work does. */
@@ -24,21 +23,6 @@ export async function within<T>(
 /** Whether `within` aborted the work. */
 export function isTimeout(error: unknown): boolean {
   return codesOf(error).includes('DAEMON_MEMBER_STALLED');
-}
-
-/** Stops waiting when the signal aborts, and rejects with its reason. The work itself goes on. */
-export function unlessAborted<T>(work: Promise<T>, { signal }: Waiting): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const onAbort = (): void => reject(signal?.reason);
-    if (signal?.aborted) onAbort();
-    signal?.addEventListener('abort', onAbort, { once: true });
-    void work.then(resolve, reject).finally(() => signal?.removeEventListener('abort', onAbort));
-  });
-}
-
-/** Resolves when the signal aborts. */
-export async function untilAborted(signal: AbortSignal): Promise<void> {
-  if (!signal.aborted) await once(signal, 'abort');
 }
 
 /** Maximum number of hosts that are asked at the same time. */

@@ -1,10 +1,10 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
-import { errorCode, isCodedError, type Logger } from '@quarry/runtime';
+import { errorCode, isCodedError, messageOf, type Logger } from '@quarry/runtime';
 import { createClientConnections, createServer } from './client-connections.ts';
 import { callerOf, route, type Exchange, type GatewayDeps, type Handler, type Route } from './exchange.ts';
 import { forward, forwardDeletion } from './forward.ts';
-import { clientGone, GatewayError, messageOf } from './gateway-error.ts';
+import { clientGone, GatewayError } from './gateway-error.ts';
 import { createUpstream, type UpstreamOptions } from './glance/upstream.ts';
 import { withDefaults, type GatewayNumbers } from './options.ts';
 import { forwardMetadata } from './read/prepared-disks.ts';

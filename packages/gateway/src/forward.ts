@@ -1,7 +1,7 @@
 import { Readable } from 'node:stream';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, messageOf, untilAborted } from '@quarry/runtime';
 import { hasBody, type Exchange, type HandlerDeps } from './exchange.ts';
-import { GatewayError, messageOf } from './gateway-error.ts';
+import { GatewayError } from './gateway-error.ts';
 import { boundImage, showImage, type ShownImage } from './glance/image-record.ts';
 import { readBody, type GlanceDeps, type UpstreamAnswer } from './glance/upstream.ts';
 import { findHeader } from './headers.ts';
@@ -88,7 +88,7 @@ export async function forwardDeletion(deps: HandlerDeps, exchange: Exchange): Pr
   if (answer.status === 204 && exchange.route.image) deps.preparedDisks?.()?.deleted(exchange.route.image);
   const forgotten = answer.status === 204 && image ? forget(deps, image) : undefined;
   await relayAnswer(deps, exchange, answer);
-  await Promise.race([forgotten, aborted(exchange.signal)]); // a closing gateway waits only for its grace time
+  await Promise.race([forgotten, untilAborted(exchange.signal)]); // a closing gateway waits only for its grace time
 }
 
 /** Never rejects. After a failure, the deletion is noticed at the next use of the image, or the image expires. */
@@ -99,13 +99,6 @@ async function forget({ images, logger }: HandlerDeps, image: GlanceImage): Prom
     const message = messageOf(error);
     logger.warn('could not delete an image on all hosts', { image: image.ref, code: errorCode(error), message });
   }
-}
-
-function aborted(signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    if (signal.aborted) resolve();
-    else signal.addEventListener('abort', () => resolve(), { once: true });
-  });
 }
 
 /**

@@ -34,7 +34,3 @@ export class GatewayError extends CodedError<GatewayErrorCode> {}
 export function clientGone(): GatewayError {
   return new GatewayError('GATEWAY_CLIENT_GONE', 'the client closed the connection');
 }
-
-export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
-}

@@ -25,8 +25,8 @@ import type {
   PieceSource,
   Swarm,
 } from '@quarry/content';
-import { errorCode, type Logger, type Waiting } from '@quarry/runtime';
-import { ImageError, messageOf, storeFailure } from './image-error.ts';
+import { errorCode, messageOf, type Logger, type Waiting } from '@quarry/runtime';
+import { ImageError, storeFailure } from './image-error.ts';
 import type { ImageStep, StepPart } from './image-steps.ts';
 import type { Compute } from './threads/compute.ts';
 import type { CopyPart } from './threads/copy-chunks.ts';

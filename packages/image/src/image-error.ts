@@ -1,4 +1,4 @@
-import { CodedError, errorCode, isCodedError } from '@quarry/runtime';
+import { CodedError, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 
 export type ImageErrorCode =
   /** The source could not be read, or changed meanwhile. Nothing was published. */
@@ -59,8 +59,4 @@ export function storeFailure(doing: string, cause: unknown, signal: AbortSignal 
     cause,
     details: { storeCode: code },
   });
-}
-
-export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

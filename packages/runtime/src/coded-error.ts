@@ -43,6 +43,11 @@ export function errorCode(error: unknown): string | undefined {
   return typeof error.code === 'string' ? error.code : undefined;
 }
 
+/** The message of an error, or the text of another value that was thrown. */
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
 function causesOf(error: Error, depth: number): string[] {
   if (depth === 0 || !(error.cause instanceof Error)) return [];
   return [error.cause.message, ...causesOf(error.cause, depth - 1)];

@@ -33,6 +33,24 @@ export function abortable<T = void>(
   });
 }
 
+/** Stops waiting when the signal aborts, and rejects with its reason. The work itself goes on. */
+export function unlessAborted<T>(work: Promise<T>, { signal }: Waiting): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const onAbort = (): void => reject(signal?.reason);
+    if (signal?.aborted) onAbort();
+    signal?.addEventListener('abort', onAbort, { once: true });
+    void work.then(resolve, reject).finally(() => signal?.removeEventListener('abort', onAbort));
+  });
+}
+
+/** Resolves when the signal aborts. */
+export function untilAborted(signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    if (signal.aborted) resolve();
+    else signal.addEventListener('abort', () => resolve(), { once: true });
+  });
+}
+
 /** Runs at most `limit` functions at the same time. The others wait in the order of their calls. */
 export interface Semaphore {
   run<T>(work: () => Promise<T>, options?: Waiting): Promise<T>;

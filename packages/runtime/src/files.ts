@@ -1,4 +1,4 @@
-import { mkdir } from 'node:fs/promises';
+import { mkdir, open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import type { BigIntStats } from 'node:fs';
@@ -73,6 +73,12 @@ export async function makeDirectory(path: string, options: { readonly mode?: num
     await makeDirectory(parent, options);
     await mkdir(path, options);
   }
+}
+
+/** Makes new names in a directory durable. */
+export async function syncDirectory(path: string): Promise<void> {
+  await using handle = await open(path, 'r');
+  await handle.sync();
 }
 
 /** Lets the disk write a file while more data arrives, so that the last sync is short. */

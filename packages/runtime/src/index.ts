@@ -6,14 +6,14 @@ export { allocateBlock, BLOCK_OFFSET_BYTES, createBufferStock } from './buffer-p
 export type { BufferPool, BufferStock } from './buffer-pool.ts';
 export { createBufferBank } from './buffer-bank.ts';
 export type { BufferBank, BufferBankOptions, BufferBankView } from './buffer-bank.ts';
-export { CodedError, errorCode, isCodedError } from './coded-error.ts';
+export { CodedError, errorCode, isCodedError, messageOf } from './coded-error.ts';
 export type { CodedErrorOptions } from './coded-error.ts';
-export { createWriteBehind, fileState, findHoles, makeDirectory } from './files.ts';
+export { createWriteBehind, fileState, findHoles, makeDirectory, syncDirectory } from './files.ts';
 export type { FileHole } from './files.ts';
 export { trustHostAuthorities } from './host-authorities.ts';
 export { createAlarm, systemClock } from './clock.ts';
 export type { Clock } from './clock.ts';
-export { createSingleFlight, abortable, createSemaphore } from './concurrency.ts';
+export { createSingleFlight, abortable, createSemaphore, unlessAborted, untilAborted } from './concurrency.ts';
 export type { Abortable, Waiting, SingleFlight, Semaphore } from './concurrency.ts';
 export { createVirtualClock } from './virtual-clock.ts';
 export type { VirtualClock } from './virtual-clock.ts';

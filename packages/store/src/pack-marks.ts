@@ -1,13 +1,13 @@
 import { basename, dirname, join } from 'node:path';
 import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
-import { createSemaphore } from '@quarry/runtime';
+import { createSemaphore, syncDirectory } from '@quarry/runtime';
 import type { Database } from './database.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
 import { ioError } from './errors.ts';
 import type { HandlePool } from './handle-pool.ts';
 import { packKey } from './keys.ts';
 import type { KnownPack } from './known-packs.ts';
-import { packDirectory, packFile, syncDirectory } from './store-directory.ts';
+import { packDirectory, packFile } from './store-directory.ts';
 import { encodePackRecord } from './pack-record.ts';
 import type { PackSource } from './source-files.ts';
 import { confirmMark, dropPresent, durableMark, markOf, rollBack } from './presence.ts';

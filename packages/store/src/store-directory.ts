@@ -1,6 +1,6 @@
-import { chmod, open, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises';
+import { chmod, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { errorCode, makeDirectory } from '@quarry/runtime';
+import { errorCode, makeDirectory, syncDirectory } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { packId } from '@quarry/content';
 import type { PackId } from '@quarry/content';
@@ -138,12 +138,6 @@ export async function lockedError(directory: StoreDirectory, cause: unknown): Pr
     `${who} uses the store in ${directory.path}. Stop it, or choose another directory`,
     { cause, details: { directory: directory.path, pid: pid === undefined ? undefined : Number(pid) } },
   );
-}
-
-/** Makes new names in a directory durable. */
-export async function syncDirectory(path: string): Promise<void> {
-  await using handle = await open(path, 'r');
-  await handle.sync();
 }
 
 /** Returns the names in a directory, or none if it does not exist. */

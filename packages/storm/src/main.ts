@@ -1,6 +1,6 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
-import { parseDuration, systemClock } from '@quarry/runtime';
+import { messageOf, parseDuration, systemClock } from '@quarry/runtime';
 import {
   createProgressLine,
   exitCodes,
@@ -26,7 +26,7 @@ import { runStorm } from './run/run-storm.ts';
 import { isGood } from './run/storm-result.ts';
 import { onSite } from './site.ts';
 import { runSoak, soakStorm, soakText } from './soak/run-soak.ts';
-import { messageOf, StormError } from './storm-error.ts';
+import { StormError } from './storm-error.ts';
 
 interface StormOptions {
   readonly scenario?: string;

@@ -1,7 +1,7 @@
 import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createLifecycle } from '@quarry/runtime';
+import { createLifecycle, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle } from '@quarry/runtime';
 import type { ProgressLine, Storm } from '@quarry/scenario';
 import { harnessPrefix, stalePrefixes, whyNoStormNetwork } from './network/namespaces.ts';
@@ -9,7 +9,7 @@ import { createStormNetwork } from './network/storm-network.ts';
 import type { StormNetwork } from './network/storm-network.ts';
 import { makeSourceImages } from './source-images.ts';
 import type { SourceImages } from './source-images.ts';
-import { messageOf, StormError } from './storm-error.ts';
+import { StormError } from './storm-error.ts';
 
 /** The images and the network of a storm. */
 export interface Site {

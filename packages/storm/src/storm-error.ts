@@ -11,7 +11,3 @@ export type StormErrorCode =
   | 'STORM_FILE';
 
 export class StormError extends CodedError<StormErrorCode> {}
-
-export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
-}

@@ -1,8 +1,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-import { messageOf } from '../daemon-error.ts';
 import { isTimeout, within } from '../waiting.ts';
 
 interface ConnectionProblem {

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
 import { resolve } from 'node:path';
-import { formatBytes, formatDuration, systemClock, systemRandom } from '@quarry/runtime';
+import { formatBytes, formatDuration, systemClock, systemRandom, untilAborted } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { configKeys } from '../catalogue.ts';
 import { CliError } from '../cli/cli-error.ts';
@@ -18,7 +18,6 @@ import type { SeedReport } from '../call-types.ts';
 import { showJoinToken } from '../features/join/index.ts';
 import { createServiceManager } from '../systemd.ts';
 import type { ServiceManager } from '../systemd.ts';
-import { untilAborted } from '../waiting.ts';
 import { addConfigFlags, configOf } from './flags.ts';
 import { leavingLine } from './status.ts';
 import { ownAsRoot, whileLocked } from './with-daemon.ts';

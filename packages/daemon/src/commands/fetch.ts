@@ -1,14 +1,14 @@
 import { randomUUID } from 'node:crypto';
 import { stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
-import { formatBytes, formatDuration } from '@quarry/runtime';
+import { formatBytes, formatDuration, messageOf } from '@quarry/runtime';
 import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import { exitCodes } from '../cli/exit-codes.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
 import * as api from '../control/control-api.ts';
 import type { ControlClient } from '../control/control-client.ts';
-import { codesOf, messageOf } from '../daemon-error.ts';
+import { codesOf } from '../daemon-error.ts';
 import type { FetchToFileReport } from '../call-types.ts';
 import { addConfigFlags, configOf } from './flags.ts';
 import { withDaemon } from './with-daemon.ts';

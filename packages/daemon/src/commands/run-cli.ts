@@ -1,4 +1,4 @@
-import { isCodedError, systemClock } from '@quarry/runtime';
+import { isCodedError, messageOf, systemClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { Command, CommanderError } from 'commander';
 import { configKeys } from '../catalogue.ts';
@@ -9,7 +9,7 @@ import { createTerminal } from '../cli/terminal.ts';
 import { showNames } from '../control/control-api.ts';
 import type { ControlCall } from '../control/control-call.ts';
 import type { ControlClient, SendCall } from '../control/control-client.ts';
-import { codesOf, messageOf } from '../daemon-error.ts';
+import { codesOf } from '../daemon-error.ts';
 import type { Progress } from '../call-types.ts';
 import { features } from '../features/index.ts';
 import { loadConfig } from '../load-config.ts';

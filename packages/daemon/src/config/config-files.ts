@@ -1,7 +1,7 @@
 import { accessSync, constants, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { messageOf } from '@quarry/runtime';
 import { parse } from 'smol-toml';
-import { messageOf } from '../daemon-error.ts';
 import { ConfigError } from './config.ts';
 
 /** The configuration files that the packages install. */

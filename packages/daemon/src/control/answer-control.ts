@@ -1,6 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { isCodedError } from '@quarry/runtime';
-import { codesOf, messageOf } from '../daemon-error.ts';
+import { isCodedError, messageOf } from '@quarry/runtime';
+import { codesOf } from '../daemon-error.ts';
 import type { ImageSize, Progress } from '../call-types.ts';
 import { isObject, parseJson } from '../json.ts';
 import type { ControlEvent, ControlFailure } from './control-api.ts';

@@ -6,8 +6,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import process from 'node:process';
 import { promisify } from 'node:util';
-import { errorCode } from '@quarry/runtime';
-import { messageOf } from '../daemon-error.ts';
+import { errorCode, messageOf } from '@quarry/runtime';
 import { ControlError } from './control-error.ts';
 
 interface CertificateRequest {

@@ -4,8 +4,7 @@ import type { Socket } from 'node:net';
 import { userInfo } from 'node:os';
 import process from 'node:process';
 import type * as NodeTls from 'node:tls';
-import { errorCode, trustHostAuthorities } from '@quarry/runtime';
-import { messageOf } from '../daemon-error.ts';
+import { errorCode, messageOf, trustHostAuthorities } from '@quarry/runtime';
 import { ControlError } from './control-error.ts';
 
 /** A daemon on another machine, and how it is known. */

@@ -11,9 +11,8 @@ import type {
 } from '@quarry/content';
 import { ingestImage, openSparse } from '@quarry/image';
 import type { Compute, IngestDeps, IngestReport } from '@quarry/image';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, messageOf } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
-import { messageOf } from '../daemon-error.ts';
 import type { OriginReadProgress, Progressing, SeedReport } from '../call-types.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import type { ImageLabels } from './image-names.ts';

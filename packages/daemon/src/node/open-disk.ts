@@ -2,7 +2,7 @@ import { readdir, rename } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { createCompute } from '@quarry/image';
-import { errorCode, makeDirectory } from '@quarry/runtime';
+import { errorCode, makeDirectory, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
 import type { DiskStore } from '@quarry/store';
@@ -10,7 +10,7 @@ import { loadIdentity, SwarmError } from '@quarry/swarm';
 import type { Identity } from '@quarry/swarm';
 import { openClusterKey } from '../cluster/open-network.ts';
 import type { Config } from '../config/config.ts';
-import { DaemonError, messageOf } from '../daemon-error.ts';
+import { DaemonError } from '../daemon-error.ts';
 import type { Warnings } from '../warnings.ts';
 
 /** The parts that every part of the daemon uses. */

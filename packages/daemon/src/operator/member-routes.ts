@@ -1,4 +1,4 @@
-import { isCodedError } from '@quarry/runtime';
+import { isCodedError, messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
 import { createRouteTable, failureOf, parseBody } from '../control/answer-control.ts';
@@ -8,7 +8,7 @@ import type { ControlFailure } from '../control/control-api.ts';
 import { textOf } from '../control/control-call.ts';
 import type { Body, Caller, ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
-import { codesOf, messageOf } from '../daemon-error.ts';
+import { codesOf } from '../daemon-error.ts';
 import { isObject } from '../json.ts';
 import { isTimeout, within } from '../waiting.ts';
 

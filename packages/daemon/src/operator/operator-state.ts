@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { unlessAborted } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { decodeOrder, encodeOrder, peerOfPublicKey, subjectOf } from '@quarry/swarm';
 import type { Order } from '@quarry/swarm';
@@ -11,7 +12,6 @@ import { finiteOrNull, fits, listOf, optional } from '../json.ts';
 import { openStateFile } from '../state-file.ts';
 import type { Warnings } from '../warnings.ts';
 import type { Origin } from '@quarry/content';
-import { unlessAborted } from '../waiting.ts';
 
 /** What operators set in earlier runs, and the log of what they change. */
 export type OperatorState = Awaited<ReturnType<typeof openOperatorState>>;

@@ -12,12 +12,13 @@ import type {
   SessionView,
   WithHost,
 } from '@quarry/console';
+import { messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle } from '@quarry/runtime';
 import { hostNames } from '../cluster/member-names.ts';
 import { SAMPLE_MS } from '../cluster/transfer-rates.ts';
 import { routeOf, view } from '../control/control-call.ts';
 import type { ControlAnswer, ControlRoute } from '../control/control-call.ts';
-import { DaemonError, messageOf } from '../daemon-error.ts';
+import { DaemonError } from '../daemon-error.ts';
 import { limitsOf } from '../call-types.ts';
 import type { BannedPeer } from '../call-types.ts';
 import { summaryWithHosts } from '../fetch-records/explain-fetch.ts';

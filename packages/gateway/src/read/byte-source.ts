@@ -1,7 +1,7 @@
 import type { BytesBySource, OpenedImage } from '@quarry/content';
-import { errorCode, type Clock } from '@quarry/runtime';
+import { errorCode, messageOf, type Clock } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
-import { GatewayError, messageOf } from '../gateway-error.ts';
+import { GatewayError } from '../gateway-error.ts';
 import type { GlanceCaller, GlanceImage, ImageService, GlanceRead } from '../ports.ts';
 
 /** Consecutive bytes of an image, from one place. */

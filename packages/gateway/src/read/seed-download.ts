@@ -1,6 +1,6 @@
-import { errorCode, type Clock } from '@quarry/runtime';
+import { errorCode, messageOf, type Clock } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
-import { GatewayError, messageOf } from '../gateway-error.ts';
+import { GatewayError } from '../gateway-error.ts';
 import type { GlanceImage, SeenImage } from '../ports.ts';
 import { freeBuffer, Tee } from '../tee.ts';
 import type { ByteSource } from './byte-source.ts';

@@ -1,8 +1,7 @@
 import type { ImageRef } from '@quarry/content';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, messageOf } from '@quarry/runtime';
 import { downloadKey, hasBody, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { askGlance, relayAnswer } from '../forward.ts';
-import { messageOf } from '../gateway-error.ts';
 import { probeImage, showImage, type ShownImage } from '../glance/image-record.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';

@@ -1,6 +1,6 @@
 import type { ImageHash } from '@quarry/content';
-import { errorCode, type Logger } from '@quarry/runtime';
-import { GatewayError, messageOf } from '../gateway-error.ts';
+import { errorCode, messageOf, type Logger } from '@quarry/runtime';
+import { GatewayError } from '../gateway-error.ts';
 import type { ShownImage } from '../glance/image-record.ts';
 import type { ImageService, PendingImage, SeenImage } from '../ports.ts';
 

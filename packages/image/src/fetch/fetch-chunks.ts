@@ -13,8 +13,8 @@ import type {
   SourceKind,
   Swarm,
 } from '@quarry/content';
-import { errorCode, formatBytes, type Logger, type Waiting } from '@quarry/runtime';
-import { ImageError, messageOf } from '../image-error.ts';
+import { errorCode, formatBytes, messageOf, type Logger, type Waiting } from '@quarry/runtime';
+import { ImageError } from '../image-error.ts';
 import { packsIn, rangeNeeds } from '../image-layout.ts';
 import { rangeOf, type ImageRange } from '../image-steps.ts';
 import { copyLocal } from './copy-local.ts';

@@ -1,7 +1,8 @@
 import { chunkLength, copyChunkSet, hasChunk, removeChunk, verifyPiece } from '@quarry/content';
 import type { ChunkSet, Manifest, PackDescriptor, PackId, PackStore, PackWant } from '@quarry/content';
+import { messageOf } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
-import { ImageError, messageOf, storeFailure } from '../image-error.ts';
+import { ImageError, storeFailure } from '../image-error.ts';
 import { readAhead } from '../ingest/source-blocks.ts';
 import { imageDefaults } from '../options.ts';
 

@@ -11,8 +11,8 @@ import type {
   Signer,
   Swarm,
 } from '@quarry/content';
-import { errorCode, type Clock, type Logger, type Random } from '@quarry/runtime';
-import { ImageError, messageOf } from '../image-error.ts';
+import { errorCode, messageOf, type Clock, type Logger, type Random } from '@quarry/runtime';
+import { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import { chooseRecord, rivalsOf, type Candidate, type Choice, type Expectation, type Trust } from './choose-record.ts';
 

@@ -1,8 +1,8 @@
 import type { Stats } from 'node:fs';
 import { lstat, realpath, stat, statfs } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { errorCode, formatBytes } from '@quarry/runtime';
-import { ImageError, messageOf } from '../image-error.ts';
+import { errorCode, formatBytes, messageOf } from '@quarry/runtime';
+import { ImageError } from '../image-error.ts';
 
 /**
  * Resolves the destination, and returns the status of an existing file. Follows symbolic links, like `cp`.

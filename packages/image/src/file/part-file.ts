@@ -2,7 +2,7 @@ import { constants, type Stats } from 'node:fs';
 import { link, open, readdir, rename, unlink, type FileHandle } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { digestHex, isZero } from '@quarry/content';
-import { createWriteBehind, errorCode, type Random } from '@quarry/runtime';
+import { createWriteBehind, errorCode, syncDirectory, type Random } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
 import { checkRoom, destinationExists, destinationFailure, findDestination } from './destination.ts';
 
@@ -245,13 +245,4 @@ async function takeName(path: string, destination: string, mayOverwrite: boolean
     throw cause;
   }
   await unlink(path);
-}
-
-async function syncDirectory(directory: string): Promise<void> {
-  const handle = await open(directory, 'r');
-  try {
-    await handle.sync();
-  } finally {
-    await handle.close();
-  }
 }

@@ -12,8 +12,8 @@ import type {
   PackStore,
   Signer,
 } from '@quarry/content';
-import { errorCode, type BufferPool, type Clock, type Logger } from '@quarry/runtime';
-import { ImageError, messageOf, storeFailure } from '../image-error.ts';
+import { errorCode, messageOf, type BufferPool, type Clock, type Logger } from '@quarry/runtime';
+import { ImageError, storeFailure } from '../image-error.ts';
 import { withoutThoseInUse } from '../remove-image.ts';
 import { createCompute, threadsForIngest, type Compute } from '../threads/compute.ts';
 import { createImageHasher } from '../threads/image-hasher.ts';

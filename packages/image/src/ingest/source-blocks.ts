@@ -1,6 +1,7 @@
 import { limits, type ImageRef } from '@quarry/content';
+import { messageOf } from '@quarry/runtime';
 import type { BufferPool } from '@quarry/runtime';
-import { ImageError, messageOf } from '../image-error.ts';
+import { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 
 /** The bytes of a whole image, and the pool that gets their buffers back. */

@@ -12,8 +12,9 @@ import type {
   Signer,
   Swarm,
 } from '@quarry/content';
+import { messageOf } from '@quarry/runtime';
 import { findImage, type FindImageDeps, type FoundManifest } from '../fetch/find-image.ts';
-import { ImageError, messageOf } from '../image-error.ts';
+import { ImageError } from '../image-error.ts';
 import { rangeOf } from '../image-steps.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';

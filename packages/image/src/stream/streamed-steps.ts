@@ -1,5 +1,6 @@
+import { messageOf } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import { ImageError, messageOf } from '../image-error.ts';
+import { ImageError } from '../image-error.ts';
 import type { ImageStep, VerifiedStep } from '../image-steps.ts';
 import { imageDefaults } from '../options.ts';
 import type { Arrivals } from './arrivals.ts';

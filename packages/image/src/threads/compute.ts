@@ -1,7 +1,14 @@
 import { availableParallelism } from 'node:os';
 import { Worker } from 'node:worker_threads';
-import { createBufferStock, createThreadPool, type BufferStock, type Clock, type ThreadPool } from '@quarry/runtime';
-import { ImageError, messageOf } from '../image-error.ts';
+import {
+  createBufferStock,
+  createThreadPool,
+  messageOf,
+  type BufferStock,
+  type Clock,
+  type ThreadPool,
+} from '@quarry/runtime';
+import { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import { DIGEST_BYTES, perform } from './compute-tasks.ts';
 import type { ComputeReplies, ComputeTask, PieceBytes, WriteFailure, WriteTask } from './compute-tasks.ts';

@@ -1,5 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
+import { messageOf } from '@quarry/runtime';
 import { parse } from 'smol-toml';
 import { faults, tables, topKeys } from './scenario-keys.ts';
 import type { Key, Keys, TableKeys } from './scenario-keys.ts';
@@ -69,10 +70,6 @@ function read(file: string): string {
       details: { file },
     });
   }
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }
 
 type Document = Readonly<Record<string, unknown>>;

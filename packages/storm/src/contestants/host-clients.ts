@@ -1,5 +1,6 @@
 import { constants } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
+import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { StormShelve } from '@quarry/scenario';
 import type { ProcessFault, Stage } from '../contestant.ts';
@@ -7,7 +8,6 @@ import { shelveSnapshot } from '../glance/nova-requests.ts';
 import type { Place } from '../network/storm-network.ts';
 import { runToEnd } from '../toolkit/processes.ts';
 import type { RunningProcess } from '../toolkit/processes.ts';
-import { unlessAborted } from '../toolkit/waiting.ts';
 
 /** The processes and the image cache of each host, for contestants other than Quarry. Faults reach both. */
 export interface HostClients {

@@ -1,10 +1,10 @@
 /** The requests that Nova sends to Glance, and how one curl sends them over one connection. */
 import { randomUUID } from 'node:crypto';
+import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { Place } from '../network/storm-network.ts';
 import { StormError } from '../storm-error.ts';
 import { runToEnd } from '../toolkit/processes.ts';
-import { unlessAborted } from '../toolkit/waiting.ts';
 
 export interface NovaRequest {
   readonly method: 'GET' | 'POST' | 'PATCH' | 'PUT' | 'DELETE';

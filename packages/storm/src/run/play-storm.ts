@@ -1,10 +1,9 @@
+import { messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { Storm, StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
 import type { Attempt, ProcessFault } from '../contestant.ts';
 import type { StormGlance } from '../glance/storm-glance.ts';
 import type { StormNetwork } from '../network/storm-network.ts';
-import { messageOf } from '../storm-error.ts';
-import { unlessAborted } from '../toolkit/waiting.ts';
 
 export interface PlayDeps {
   readonly clock: Clock;

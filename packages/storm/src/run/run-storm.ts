@@ -1,6 +1,6 @@
 import { cp, mkdir, readdir, rm } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
-import { createLifecycle, errorCode } from '@quarry/runtime';
+import { createLifecycle, errorCode, messageOf } from '@quarry/runtime';
 import { bindingPart, boundOf } from '@quarry/scenario';
 import type { Bound, Storm } from '@quarry/scenario';
 import { expectedToFinish, simulate } from '@quarry/simulator';
@@ -9,7 +9,6 @@ import { startStormGlance } from '../glance/storm-glance.ts';
 import { FRAME_BYTES, FRAME_PAYLOAD_BYTES } from '../network/network-plan.ts';
 import { cleanUp } from '../site.ts';
 import type { Site } from '../site.ts';
-import { messageOf } from '../storm-error.ts';
 import { cpuSecondsOfChildren, readMachineTime, usageOfTree } from '../toolkit/process-usage.ts';
 import { findCommand } from '../toolkit/processes.ts';
 import { playStorm } from './play-storm.ts';

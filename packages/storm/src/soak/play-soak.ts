@@ -1,5 +1,5 @@
+import { messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, Random } from '@quarry/runtime';
-import { messageOf } from '../storm-error.ts';
 
 /** Performs a step. Returns the number of compared and of wrong bytes if the step downloads an image. */
 export type PerformStep = (

@@ -2,11 +2,11 @@ import { spawn } from 'node:child_process';
 import { accessSync, closeSync, constants, openSync, readFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { systemClock, type Abortable } from '@quarry/runtime';
+import { systemClock, unlessAborted, type Abortable } from '@quarry/runtime';
 import { StormError } from '../storm-error.ts';
 import { usageOfTree } from './process-usage.ts';
 import type { Usage } from './process-usage.ts';
-import { unlessAborted, within } from './waiting.ts';
+import { within } from './waiting.ts';
 
 /** A process that runs until it is stopped: a server, a BitTorrent client, a daemon. */
 export interface RunningProcess {

@@ -2,20 +2,6 @@ import { systemClock } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { StormError } from '../storm-error.ts';
 
-/** Settles like `work`, or rejects with the signal's reason if that comes first. */
-export async function unlessAborted<T>(work: Promise<T>, { signal }: Partial<Abortable>): Promise<T> {
-  if (!signal) return await work;
-  const aborted = Promise.withResolvers<never>();
-  const onAbort = (): void => aborted.reject(signal.reason);
-  if (signal.aborted) onAbort();
-  signal.addEventListener('abort', onAbort, { once: true });
-  try {
-    return await Promise.race([work, aborted.promise]);
-  } finally {
-    signal.removeEventListener('abort', onAbort);
-  }
-}
-
 /**
  * Runs `work` with a signal that also aborts after `limitMs`.
  * @throws StormError STORM_PART_FAILED with `failure` if the time is over; the signal's reason; errors of `work`

@@ -1,7 +1,6 @@
 import type { FindingView, HealthView } from '@quarry/console';
+import { messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { messageOf } from '../../daemon-error.ts';
-import { unlessAborted } from '../../waiting.ts';
 import { checkDisk, checkDiskSpeed, checkFileSystem } from './checks/disk.ts';
 import { checkBudget, checkGlance, checkOrigin, describeGlance } from './checks/glance.ts';
 import { checkMembers, checkReachability, checkVersions } from './checks/members.ts';

@@ -1,8 +1,9 @@
 /** Stores each plan in a JSON file, so that it continues after a restart and an operator can read it. */
 import { mkdir, readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { messageOf } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
-import { DaemonError, messageOf } from '../../daemon-error.ts';
+import { DaemonError } from '../../daemon-error.ts';
 import { fits, listOf, oneOf, optional } from '../../json.ts';
 import type { Shape } from '../../json.ts';
 import { replaceFile } from '../../state-file.ts';

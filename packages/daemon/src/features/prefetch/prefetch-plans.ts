@@ -4,11 +4,11 @@
  */
 import { imageRef } from '@quarry/content';
 import type { ManifestId } from '@quarry/content';
+import { messageOf, unlessAborted } from '@quarry/runtime';
 import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
-import { DaemonError, messageOf } from '../../daemon-error.ts';
+import { DaemonError } from '../../daemon-error.ts';
 import { chooseTargets } from '../../images/choose-holders.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
-import { unlessAborted } from '../../waiting.ts';
 import { coverageOf } from './api.ts';
 import type { metrics, PlanState, PrefetchReport, PrefetchRequest, PrefetchSummary } from './api.ts';
 import type { PlanFiles, PlanTask, StoredPlan } from './plan-file.ts';

@@ -1,8 +1,7 @@
 import type { BytesBySource, ImageRecord, ImageRef } from '@quarry/content';
 import type { GlanceCaller, GlanceImage, PreparedDisks, ReadableImage } from '@quarry/gateway';
-import { createSingleFlight, errorCode } from '@quarry/runtime';
+import { createSingleFlight, errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable, Waiting } from '@quarry/runtime';
-import { messageOf } from '../../daemon-error.ts';
 import type { FetchLog } from '../../fetch-log.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import { within } from '../../waiting.ts';

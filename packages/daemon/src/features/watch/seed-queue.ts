@@ -1,8 +1,9 @@
 import type { ImageRef, OriginImage } from '@quarry/content';
+import { messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { mayReadAt, minutesToNextEdge } from '@quarry/seeder';
 import type { HourSpan, WatchBook, WatchedImage } from '@quarry/seeder';
-import { codesOf, messageOf } from '../../daemon-error.ts';
+import { codesOf } from '../../daemon-error.ts';
 import type { MetricName } from '../../metrics/core-metrics.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import type { metrics, WatchView } from './api.ts';

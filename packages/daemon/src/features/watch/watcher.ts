@@ -4,10 +4,9 @@
  * again by the next list, without reading an image twice.
  */
 import type { ImageRef, OriginImage } from '@quarry/content';
-import { createSemaphore } from '@quarry/runtime';
+import { createSemaphore, messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { HeldBack, HourSpan, WatchBook, WatchedImage, WatchStage } from '@quarry/seeder';
-import { messageOf } from '../../daemon-error.ts';
 import type { ImageLabels } from '../../images/image-names.ts';
 import type { GlanceWatch } from '../../images/sweep-images.ts';
 import type { MetricName } from '../../metrics/core-metrics.ts';

@@ -2,8 +2,7 @@ import { stat } from 'node:fs/promises';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
 import type { FindingView } from '@quarry/console';
-import { counted, errorCode } from '@quarry/runtime';
-import { messageOf } from '../../../daemon-error.ts';
+import { counted, errorCode, messageOf } from '@quarry/runtime';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 

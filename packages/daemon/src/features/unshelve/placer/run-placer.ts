@@ -1,13 +1,11 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import process from 'node:process';
-import { isCodedError } from '@quarry/runtime';
+import { isCodedError, messageOf, untilAborted } from '@quarry/runtime';
 import type { Logger, Waiting } from '@quarry/runtime';
 import type { Session } from '../../../cli/feature-cli.ts';
 import { createLog } from '../../../cli/log.ts';
 import { claimSocket, closeServer, http, listenOn } from '../../../control/sockets.ts';
-import { messageOf } from '../../../daemon-error.ts';
 import { findInheritedSocket, parseListenFds } from '../../../systemd.ts';
-import { untilAborted } from '../../../waiting.ts';
 import { readNovaConfig } from './nova-config.ts';
 import { openPlacer } from './open-placer.ts';
 import { PlacerError } from './placer.ts';
