@@ -2,14 +2,13 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 import { errorCode, isCodedError, messageOf, type Logger } from '@quarry/runtime';
 import { createClientConnections, createServer } from './client-connections.ts';
-import { callerOf, route, type Exchange, type GatewayDeps, type Handler, type Route } from './exchange.ts';
+import { answerError, callerOf, route, type Exchange, type GatewayDeps, type Handler, type Route } from './exchange.ts';
 import { forward, forwardDeletion } from './forward.ts';
 import { clientGone, GatewayError } from './gateway-error.ts';
 import { createUpstream, type UpstreamOptions } from './glance/upstream.ts';
 import { withDefaults, type GatewayNumbers } from './options.ts';
 import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
-import { answerError } from './respond.ts';
 import { createHostLoad } from './tee.ts';
 import { createTakeUpload } from './upload/take-upload.ts';
 

@@ -1,12 +1,11 @@
 import { Readable } from 'node:stream';
 import { errorCode, messageOf, untilAborted } from '@quarry/runtime';
-import { hasBody, type Exchange, type HandlerDeps } from './exchange.ts';
+import { hasBody, writeBody, writeHeadOf, type BodyListener, type Exchange, type HandlerDeps } from './exchange.ts';
 import { GatewayError } from './gateway-error.ts';
 import { boundImage, showImage, type ShownImage } from './glance/image-record.ts';
 import { readBody, type GlanceDeps, type UpstreamAnswer } from './glance/upstream.ts';
 import { findHeader } from './headers.ts';
 import type { GlanceImage } from './ports.ts';
-import { writeBody, writeHeadOf, type BodyListener } from './respond.ts';
 
 /** Passes a request on to Glance, and its answer back. */
 export async function forward(deps: HandlerDeps, exchange: Exchange): Promise<void> {

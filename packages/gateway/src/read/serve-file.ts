@@ -1,12 +1,19 @@
 import type { ImageRef } from '@quarry/content';
 import { errorCode, messageOf } from '@quarry/runtime';
-import { downloadKey, hasBody, type Exchange, type HandlerDeps } from '../exchange.ts';
+import {
+  downloadKey,
+  hasBody,
+  writeBody,
+  writeHead,
+  writeHeadOf,
+  type Exchange,
+  type HandlerDeps,
+} from '../exchange.ts';
 import { askGlance, relayAnswer } from '../forward.ts';
 import { probeImage, showImage, type ShownImage } from '../glance/image-record.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { GlanceRead, ReadableImage, Served } from '../ports.ts';
-import { writeBody, writeHead, writeHeadOf } from '../respond.ts';
 import { holdAnswer } from '../token-expiry.ts';
 import { checkBlock, findSource, nextBlock, sumBySource, type ByteSource } from './byte-source.ts';
 import { glanceSource } from './continue-from-glance.ts';

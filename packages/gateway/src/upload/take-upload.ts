@@ -5,12 +5,12 @@
  */
 import type { ImageHash } from '@quarry/content';
 import { errorCode, isCodedError } from '@quarry/runtime';
+import { answerError, writeHeadOf } from '../exchange.ts';
 import type { Exchange, Handler, HandlerDeps } from '../exchange.ts';
 import { tryShowImage } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { showImage } from '../glance/image-record.ts';
 import type { UploadMark } from '../ports.ts';
-import { answerError, writeHeadOf } from '../respond.ts';
 import { createClientBody, type ClientBody } from './client-body.ts';
 import { streamUpload, type PutAnswer, type Upload } from './put-image.ts';
 import { uploadAnswer } from './repeated-uploads.ts';
