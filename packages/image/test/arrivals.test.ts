@@ -1,7 +1,7 @@
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { samplePack } from '@quarry/content/conformance';
 import { expect, test } from 'vitest';
-import { createArrivals } from '../src/stream/arrivals.ts';
+import { createArrivals } from '../src/stream/streamed-steps.ts';
 
 test('only chunks that arrive while an image is read count as just hashed', async () => {
   const store = createMemoryPackStore();

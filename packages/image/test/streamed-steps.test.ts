@@ -1,8 +1,7 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import type { ImageStep } from '../src/image-steps.ts';
-import type { Arrivals } from '../src/stream/arrivals.ts';
-import { streamedSteps } from '../src/stream/streamed-steps.ts';
+import { streamedSteps, type Arrivals } from '../src/stream/streamed-steps.ts';
 
 const STALL_MS = 10_000;
 

@@ -8,9 +8,8 @@ import { isAllPresent } from '../image-layout.ts';
 import { createDescriptorCache, imageSteps, type ImageRange, type ImageStep } from '../image-steps.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
-import { createArrivals } from './arrivals.ts';
 import { BackgroundFetch } from './background-fetch.ts';
-import { streamedSteps, type StreamedStepsDeps } from './streamed-steps.ts';
+import { createArrivals, streamedSteps, type StreamedStepsDeps } from './streamed-steps.ts';
 
 export interface StreamDeps {
   readonly store: PackStore;
