@@ -4,35 +4,9 @@ import { ContentError, limits } from './limits.ts';
 import type { CutterSpec } from './cutter.ts';
 import { publicDomain } from './ids.ts';
 import type { PackId } from './ids.ts';
-import type { Extent, Manifest } from './manifest.ts';
+import type { Manifest } from './manifest.ts';
 import { chunkLength } from './pack-descriptor.ts';
 import type { PackDescriptor } from './pack-descriptor.ts';
-
-/**
- * The extents in image order, as one object each: for small images and tests. Use the columns of ExtentTable where
- * speed matters.
- */
-export function* extentsOf(manifest: Manifest): Generator<Extent> {
-  for (let i = 0; i < manifest.extents.count; i += 1) yield extentAt(manifest, i);
-}
-
-/** @throws RangeError if there is no extent `index` */
-export function extentAt(manifest: Manifest, index: number): Extent {
-  const { offsets, packs, firstChunks, chunkCounts } = manifest.extents;
-  const [offset, end, packIndex] = [offsets[index], offsets[index + 1], packs[index]];
-  if (offset === undefined || end === undefined || packIndex === undefined) throw new RangeError(`no extent ${index}`);
-  const length = end - offset;
-  const pack = manifest.packs[packIndex];
-  if (pack === undefined) return { kind: 'zeros', offset, length };
-  return {
-    kind: 'chunks',
-    offset,
-    length,
-    pack,
-    firstChunk: firstChunks[index] ?? 0,
-    chunkCount: chunkCounts[index] ?? 0,
-  };
-}
 
 /**
  * Which chunks of which packs the image needs; packs in the manifest's order. Every caller that writes an image must

@@ -12,7 +12,7 @@ export { ContentError, limits } from './limits.ts';
 export type { ContentErrorCode } from './limits.ts';
 export { digestBackend, digestEquals, digestHex, digestOf, loadNativeDigest, loadPortableDigest } from './digest.ts';
 export type { DigestBackend } from './digest.ts';
-export { chunkNeeds, extentAt, extentsOf, packMisuse } from './extents.ts';
+export { chunkNeeds, packMisuse } from './extents.ts';
 export * from './ids.ts';
 export * from './image-key.ts';
 export {
@@ -27,7 +27,7 @@ export { isSignedBy, decodeTicket, encodeTicket, signTicket, verifyTicket } from
 export { createManifestBuilder } from './manifest-builder.ts';
 export type { ManifestBuilder } from './manifest-builder.ts';
 export { decodeManifest, encodeManifest } from './manifest.ts';
-export type { Extent, ExtentTable, Manifest } from './manifest.ts';
+export type { ExtentTable, Manifest } from './manifest.ts';
 export { createPackDescriptor, decodePackDescriptor, encodePackDescriptor } from './pack-codec.ts';
 export * from './pack-descriptor.ts';
 export { checkPackProof, makePackProof, packLocator, packSalt } from './pack-secret.ts';

@@ -248,14 +248,3 @@ export interface ExtentTable {
   /** Number of consecutive chunks; 0 for zeros. */
   readonly chunkCounts: Uint16Array;
 }
-
-export type Extent =
-  | { readonly kind: 'zeros'; readonly offset: number; readonly length: number }
-  | {
-      readonly kind: 'chunks';
-      readonly offset: number;
-      readonly length: number;
-      readonly pack: PackId;
-      readonly firstChunk: number;
-      readonly chunkCount: number;
-    };

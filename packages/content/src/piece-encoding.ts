@@ -113,10 +113,6 @@ export interface EncodingConditions {
 
 export interface ChosenEncoding {
   readonly encoding: EncodingChoice;
-  /** Time to send one gigabyte plain. */
-  readonly plainSecondsPerGb: number;
-  /** Time to send one gigabyte as frames and decode it. */
-  readonly encodedSecondsPerGb: number;
   /** The reason for the choice, for the log. */
   readonly why: string;
 }
@@ -134,15 +130,14 @@ export function chooseEncoding(conditions: EncodingConditions): ChosenEncoding {
   const { linkBytesPerSecond, cores, decodeBytesPerSecond, encodeBytesPerSecond, ratio } = conditions;
   const plainSecondsPerGb = 1e9 / linkBytesPerSecond;
   const encodedSecondsPerGb = plainSecondsPerGb * ratio + 1e9 / decodeBytesPerSecond;
-  const seconds = { plainSecondsPerGb, encodedSecondsPerGb };
   const [plain, encoded] = [plainSecondsPerGb.toFixed(2), encodedSecondsPerGb.toFixed(2)];
   if (encodedSecondsPerGb >= plainSecondsPerGb) {
-    return { encoding: 'off', ...seconds, why: `1 GB takes ${plain} s without compression and ${encoded} s with it` };
+    return { encoding: 'off', why: `1 GB takes ${plain} s without compression and ${encoded} s with it` };
   }
   if (encodeBytesPerSecond * cores < linkBytesPerSecond) {
-    return { encoding: 'off', ...seconds, why: 'this link is faster than the compression on this host' };
+    return { encoding: 'off', why: 'this link is faster than the compression on this host' };
   }
-  return { encoding: 'zstd', ...seconds, why: `1 GB takes ${encoded} s with compression and ${plain} s without it` };
+  return { encoding: 'zstd', why: `1 GB takes ${encoded} s with compression and ${plain} s without it` };
 }
 
 /** Each piece is measured this often. The fastest run counts, because other processes run on this machine too. */

@@ -25,7 +25,7 @@ describe('what an ingest keeps pieces as', () => {
 
   test('follows from both times, and says them', () => {
     const chosen = chooseEncoding({ ...here, ratio: 0.5, decodeBytesPerSecond: 500e6, linkBytesPerSecond: 100e6 });
-    expect(chosen).toMatchObject({ encoding: 'zstd', plainSecondsPerGb: 10, encodedSecondsPerGb: 7 });
+    expect(chosen.encoding).toBe('zstd');
     expect(chosen.why).toBe('1 GB takes 7.00 s with compression and 10.00 s without it');
   });
 

@@ -2,13 +2,14 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { chunksOf } from '../src/chunk-set.ts';
 import { cdc64k, fixed64k } from '../src/cutter.ts';
-import { chunkNeeds, extentsOf } from '../src/extents.ts';
+import { chunkNeeds } from '../src/extents.ts';
 import { domain, publicDomain } from '../src/ids.ts';
 import type { Domain } from '../src/ids.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';
 import { createPackDescriptor } from '../src/pack-codec.ts';
 import type { PackDescriptor } from '../src/pack-descriptor.ts';
 import { anyFitting, digests } from './arbitraries.ts';
+import { extentsOf } from './conformance/extents-of.ts';
 import { refusal } from './hostile.ts';
 
 const one = 65536;

@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest';
 import { cdc64k, fixed64k } from '../src/cutter.ts';
-import { extentAt, extentsOf } from '../src/extents.ts';
 import { publicDomain } from '../src/ids.ts';
 import type { PackId } from '../src/ids.ts';
 import { limits } from '../src/limits.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';
 import type { ManifestBuilder } from '../src/manifest-builder.ts';
 import { decodeManifest, encodeManifest } from '../src/manifest.ts';
+import { extentAt, extentsOf } from './conformance/extents-of.ts';
 import { refusal } from './hostile.ts';
 
 const [packA, packB] = ['aa'.repeat(32) as PackId, 'bb'.repeat(32) as PackId];

@@ -49,7 +49,7 @@ describe.for([0, 1, 2])('a rebuild from a store that lends its files, with %i th
         const destination = join(directory, 'image');
         const report = await rebuildImage({ ...node, store, compute }, manifest, destination, { mayOverwrite: true });
         expect((await readFile(destination)).equals(bytes)).toBe(true);
-        expect(report.writtenBytes + report.holeBytes).toBe(bytes.length);
+        expect(report.imageBytes).toBe(bytes.length);
         await rm(join(directory, 'packs'), { recursive: true });
         await mkdir(join(directory, 'packs'));
       }),

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
-import { domain, extentsOf, imageRef, limits, publicDomain, verifyImageRecord } from '@quarry/content';
+import { domain, imageRef, limits, publicDomain, verifyImageRecord } from '@quarry/content';
 import type { PackStage, PackStore } from '@quarry/content';
-import { unsalted } from '@quarry/content/conformance';
+import { extentsOf, unsalted } from '@quarry/content/conformance';
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { CodedError, createBufferStock } from '@quarry/runtime';
 import fc from 'fast-check';

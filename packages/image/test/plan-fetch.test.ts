@@ -36,7 +36,7 @@ describe('a pack of many chunks', () => {
   test('that has nothing in common with what is here costs an eighth of the lookups', async () => {
     const { plan, askedFor } = await planWith([]);
     expect(plan.copies).toEqual([]);
-    expect(plan.fetchBytes).toBe(plan.wantedBytes);
+    expect(plan.wants).toEqual([{ pack: wanted.descriptor.id, chunks: fullChunkSet(wanted.descriptor.chunkCount) }]);
     expect(askedFor).toBe(126);
   });
 });

@@ -31,7 +31,6 @@ describe('a rebuilt image', () => {
     expect(report).toEqual({
       imageBytes: image.length,
       writtenBytes: 8 * CHUNK,
-      holeBytes: 47 * CHUNK,
       healedChunks: 0,
     });
     expect((await readFile(destination)).equals(image)).toBe(true);

@@ -1,4 +1,5 @@
-// Test suites for the ports. Every implementation must pass them.
+// Test suites for the ports. Every implementation must pass them. Also samples and helpers for other tests.
+export { extentsOf } from './extents-of.ts';
 export { imageCatalogSuite } from './image-catalog-suite.ts';
 export type { ImageCatalogHarness, ImageCatalogSubject } from './image-catalog-suite.ts';
 export { originSuite } from './origin-suite.ts';

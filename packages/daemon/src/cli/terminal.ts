@@ -18,8 +18,6 @@ export interface Terminal {
    * s and every 10 %.
    */
   progress(progress: Progress): void;
-  /** Removes the progress bar, so that other lines can follow. */
-  endProgress(): void;
 }
 
 interface Screen {
@@ -53,6 +51,7 @@ export function createTerminal(
   let redrawnLines = 0;
   let step: string | undefined;
   let [started, shown]: Mark[] = [];
+  /** Removes the progress bar, so that other lines can follow. */
   const endProgress = (): void => {
     if (isDrawn) err.write('\r\u001b[K');
     isDrawn = false;
@@ -96,7 +95,6 @@ export function createTerminal(
       isDrawn = true;
       err.write(`\r\u001b[K${progressLine(progress, rate, err.columns ?? 80)}`);
     },
-    endProgress,
   };
 }
 

@@ -35,8 +35,6 @@ export interface PackCopies {
 export interface FetchPlan {
   readonly wantedBytes: number;
   readonly presentBytes: number;
-  readonly copyBytes: number;
-  readonly fetchBytes: number;
   readonly copies: readonly PackCopies[];
   /** For the swarm; packs in the order in which the image needs them. */
   readonly wants: readonly PackWant[];
@@ -58,7 +56,6 @@ export async function planFetch(
   const wants: PackWant[] = [];
   let wantedBytes = 0;
   let presentBytes = 0;
-  let copyBytes = 0;
   for (const [pack, need] of needs) {
     const descriptor = descriptorOf(pack);
     const present = store.present(pack);
@@ -68,14 +65,11 @@ export async function planFetch(
     presentBytes += neededBytes - bytesOf(descriptor, missing);
     if (isEmpty(missing)) continue;
     const found = await findElsewhere(store, descriptor, missing, options.signal);
-    for (const { chunk } of found) {
-      copyBytes += chunkLength(descriptor, chunk);
-      removeChunk(missing, chunk);
-    }
+    for (const { chunk } of found) removeChunk(missing, chunk);
     if (found.length > 0) copies.push({ pack, copies: found });
     if (!isEmpty(missing)) wants.push({ pack, chunks: missing });
   }
-  return { wantedBytes, presentBytes, copyBytes, fetchBytes: wantedBytes - presentBytes - copyBytes, copies, wants };
+  return { wantedBytes, presentBytes, copies, wants };
 }
 
 /** Adds chunks to a plan's wants that could not be copied after all. */

@@ -35,7 +35,6 @@ export interface RebuildProgress {
 export interface RebuildReport {
   readonly imageBytes: number;
   readonly writtenBytes: number;
-  readonly holeBytes: number;
   /** Chunks that were bad or gone in the store, and fetched again. */
   readonly healedChunks: number;
 }
@@ -70,7 +69,7 @@ export async function rebuildImage(
         : await copySteps({ ...deps, compute, file }, manifest, options);
       signal?.throwIfAborted();
       await file.publish();
-      return { imageBytes: fileBytes, writtenBytes, holeBytes: fileBytes - writtenBytes, healedChunks };
+      return { imageBytes: fileBytes, writtenBytes, healedChunks };
     } finally {
       await file.discard();
     }

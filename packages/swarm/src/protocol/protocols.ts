@@ -32,8 +32,6 @@ export const protocols = {
   reader: '/quarry/reader/1',
 } as const;
 
-export type ProtocolName = keyof typeof protocols;
-
 export const topics = {
   members: 'quarry/members/2',
   suspects: 'quarry/suspects/1',

@@ -11,7 +11,6 @@ import { decodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import { decodeHavesAnswer, encodeGetHaves } from '../../src/protocol/get-haves.ts';
 import { emptyPieceSet } from '../../src/protocol/piece-set.ts';
 import { protocols, topics } from '../../src/protocol/protocols.ts';
-import type { ProtocolName } from '../../src/protocol/protocols.ts';
 import { contentOf, createMemoryWorld, makePack, sumOf, totalBytes, wantAll } from './memory-world.ts';
 import type { MemoryWorld, TestNode } from './memory-world.ts';
 
@@ -75,7 +74,7 @@ describe('who knows the secret', () => {
 });
 
 /** Every way to ask for something of a pack, with a proof that is none of this asker's, or with none. */
-function questions(pack: PackId, proof: Uint8Array): readonly (readonly [ProtocolName, Uint8Array])[] {
+function questions(pack: PackId, proof: Uint8Array): readonly (readonly [keyof typeof protocols, Uint8Array])[] {
   const all = { whole: Uint8Array.of(255, 255), partial: [] };
   const want = { pack, piece: 0, mask: 0b1111 };
   const asked = { pack, need: all, have: emptyPieceSet };
