@@ -10,7 +10,7 @@ import { gatewayUrl } from '../quarry/node-flags.ts';
 import { planHoldings } from '../quarry/plan-holdings.ts';
 import type { HoldingsPlan } from '../quarry/plan-holdings.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
-import type { Cluster } from '../quarry/start-cluster.ts';
+import type { StormCluster } from '../quarry/start-cluster.ts';
 import { pollUntilSolved, within } from '../toolkit/waiting.ts';
 import { join } from 'node:path';
 import { writeRuns } from '../source-images.ts';
@@ -52,7 +52,7 @@ async function prepare(stage: Stage, bundle: string | undefined): Promise<Attemp
 }
 
 /** Starts the daemons, warms them up, and gives hosts the data that they have at the start. */
-async function prepareCluster(stage: Stage, bundle: string | undefined): Promise<Cluster> {
+async function prepareCluster(stage: Stage, bundle: string | undefined): Promise<StormCluster> {
   const { storm, glance, clock, note } = stage;
   const startedMs = clock.now();
   const seconds = (): string => `${((clock.now() - startedMs) / 1000).toFixed(0)} s`;
@@ -105,7 +105,7 @@ function needsSeeder({ prefetches, reads }: HoldingsPlan): boolean {
  * measurement. `restart` ignores `tornChunks`, because a kill loses no data that the kernel has.
  */
 async function inflictFault(
-  { stage, cluster }: { readonly stage: Stage; readonly cluster: Cluster },
+  { stage, cluster }: { readonly stage: Stage; readonly cluster: StormCluster },
   fault: ProcessFault,
   { signal }: Abortable,
 ): Promise<boolean> {
@@ -150,7 +150,7 @@ const EXPLAINED_HOSTS = 3;
  */
 export async function accountOf(
   { storm, network, glance }: Pick<Stage, 'storm' | 'network' | 'glance'>,
-  { nodes }: Pick<Cluster, 'nodes'>,
+  { nodes }: Pick<StormCluster, 'nodes'>,
   startMs: number,
   waiting: Abortable,
 ): Promise<AttemptAccount> {
@@ -231,7 +231,7 @@ async function makeWarmUpImages(stage: Stage): Promise<readonly string[]> {
  * large. Resolves when no host has chunks of these images.
  * @throws StormError STORM_PART_FAILED
  */
-export async function warmUp(stage: Stage, cluster: Cluster, ids: readonly string[]): Promise<void> {
+export async function warmUp(stage: Stage, cluster: StormCluster, ids: readonly string[]): Promise<void> {
   const { network, glance, clock, signal } = stage;
   const options = { url: gatewayUrl, token: glance.token, file: '/dev/null' };
   await network.shape({ signal });

@@ -9,7 +9,7 @@ import { StormError } from '../storm-error.ts';
 import { pollUntilSolved } from '../toolkit/waiting.ts';
 import { gatewayUrl } from './node-flags.ts';
 import type { HoldingsPlan, PlannedRead, PlannedShelve } from './plan-holdings.ts';
-import type { Cluster, ClusterDaemon } from './start-cluster.ts';
+import type { StormCluster, ClusterDaemon } from './start-cluster.ts';
 
 const HOSTS_AT_ONCE = 4;
 /** A prefetch may have at most 64 images. */
@@ -23,7 +23,7 @@ const READ_TRIES = 20;
  * Gives hosts the data that they have when the storm begins, over links without limits, and checks the result.
  * @throws StormError STORM_PART_FAILED if a host does not have it
  */
-export async function bringHoldings(stage: Stage, cluster: Cluster, plan: HoldingsPlan): Promise<void> {
+export async function bringHoldings(stage: Stage, cluster: StormCluster, plan: HoldingsPlan): Promise<void> {
   const { storm, glance, note, signal } = stage;
   const slots = createSemaphore(HOSTS_AT_ONCE);
   if (plan.prefetches.length > 0) note(`copying ${plan.prefetches.length} images to all hosts`);
@@ -69,7 +69,7 @@ export async function shelveImage(
   return id;
 }
 
-async function shelveAll(stage: Stage, cluster: Cluster, shelves: readonly PlannedShelve[]): Promise<void> {
+async function shelveAll(stage: Stage, cluster: StormCluster, shelves: readonly PlannedShelve[]): Promise<void> {
   const { signal } = stage;
   for (const shelve of shelves) {
     const node = nodeOf(cluster, shelve.host);
@@ -162,13 +162,13 @@ export function baseOf({ images }: Stage['storm'], image: number): number | unde
   return base < 0 ? undefined : base;
 }
 
-function nodeOf({ nodes }: Cluster, host: number): ClusterDaemon {
+function nodeOf({ nodes }: StormCluster, host: number): ClusterDaemon {
   const node = nodes[host];
   if (!node) throw new StormError('STORM_PART_FAILED', `the node of host ${host} ended before the storm`);
   return node;
 }
 
-function seederOf({ seeders: [seeder] }: Cluster): ClusterDaemon {
+function seederOf({ seeders: [seeder] }: StormCluster): ClusterDaemon {
   if (!seeder) throw new StormError('STORM_PART_FAILED', 'there is no seeder to copy images from');
   return seeder;
 }

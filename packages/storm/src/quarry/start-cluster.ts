@@ -23,7 +23,7 @@ export interface ClusterDaemon extends RunningDaemon {
 }
 
 /** The daemons of a storm. */
-export interface Cluster {
+export interface StormCluster {
   /** By host; undefined if it was killed. */
   readonly nodes: (ClusterDaemon | undefined)[];
   readonly seeders: ClusterDaemon[];
@@ -50,7 +50,7 @@ const MEETING_POINTS = 2;
  * The lifecycle of the stage stops them.
  * @throws StormError STORM_PART_FAILED
  */
-export async function startCluster(stage: Stage, options: ClusterOptions): Promise<Cluster> {
+export async function startCluster(stage: Stage, options: ClusterOptions): Promise<StormCluster> {
   const { storm, network, glance, directory, signal, note } = stage;
   const lies = new Map(
     storm.faults.flatMap((fault) => (fault.kind === 'lie' ? [[fault.host, fault.lie] as const] : [])),
@@ -102,7 +102,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     const hosts = isSeederEnough ? [] : nodes.filter((node) => node !== undefined).slice(0, MEETING_POINTS);
     return [...seeders, ...hosts].map(({ address }) => address);
   };
-  const startNode: Cluster['startNode'] = async (host, waiting) => {
+  const startNode: StormCluster['startNode'] = async (host, waiting) => {
     const place = placeOf(network, host);
     const known = { bootstrap: bootstrap(), publishers: seeders.map(({ nodeId }) => nodeId) };
     const node = await start(

@@ -7,7 +7,7 @@ import type { Stage } from '../contestant.ts';
 import { curl, curlArguments, deleteRequest, shelveSnapshot, unshelveRequests } from '../glance/nova-requests.ts';
 import { placeOf } from '../network/storm-network.ts';
 import { gatewayUrl } from '../quarry/node-flags.ts';
-import type { Cluster } from '../quarry/start-cluster.ts';
+import type { StormCluster } from '../quarry/start-cluster.ts';
 import { StormError } from '../storm-error.ts';
 import { countWrongBytes } from '../toolkit/images.ts';
 import { within } from '../toolkit/waiting.ts';
@@ -27,7 +27,7 @@ interface Instance {
  * Performs steps like Nova and an operator: through the gateway of the host, and with signals. Instances boot from
  * image 0. Calls `onEnding` before it stops or kills a daemon.
  */
-export function createStepPerformer(stage: Stage, cluster: Cluster, onEnding: (pid: number) => void): PerformStep {
+export function createStepPerformer(stage: Stage, cluster: StormCluster, onEnding: (pid: number) => void): PerformStep {
   const { storm, network, glance, images, directory } = stage;
   const { token } = glance;
   const base = images.files[0] ?? missing('a base image');

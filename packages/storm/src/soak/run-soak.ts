@@ -7,7 +7,7 @@ import type { Storm } from '@quarry/scenario';
 import type { Stage } from '../contestant.ts';
 import { startStormGlance } from '../glance/storm-glance.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
-import type { Cluster, ClusterDaemon } from '../quarry/start-cluster.ts';
+import type { StormCluster, ClusterDaemon } from '../quarry/start-cluster.ts';
 import { cleanUp } from '../site.ts';
 import type { Site } from '../site.ts';
 import { memoryOf } from '../toolkit/process-usage.ts';
@@ -89,7 +89,7 @@ export async function runSoak(site: Site, durationMs: number): Promise<SoakRepor
 
 /** Starts the cluster of a soak, and records daemons that end by themselves. */
 async function startWatchedCluster(stage: Stage): Promise<{
-  readonly cluster: Cluster;
+  readonly cluster: StormCluster;
   /** Announces that this daemon is going to end. */
   readonly expectEnd: (pid: number) => void;
   /** Grows during the soak. */
