@@ -33,7 +33,7 @@ export class FileRequest {
   readonly #deps: HandlerDeps;
   readonly #exchange: Exchange;
   readonly #sources: ByteSource[] = [];
-  /** What the audit log will have. See ServedDownload. */
+  /** Values for the audit log. See ServedDownload. */
   readonly #audit = {
     domain: 'unknown',
     served: 'passed' as Served,
