@@ -23,11 +23,14 @@ function tally(vitest: Vitest): Tally {
   const skippedForOtherReasons: string[] = [];
   const pattern = vitest.config.testNamePattern;
   for (const module of vitest.state.getTestModules()) {
-    failed += [module, ...module.children.allSuites()].filter((suite) => suite.errors().length > 0).length;
+    const failedSuites = [module, ...module.children.allSuites()].filter((suite) => suite.errors().length > 0).length;
+    failed += failedSuites;
     for (const test of module.children.allTests()) {
       const { state } = test.result();
       if (state === 'passed') passed += 1;
       else if (state === 'failed') failed += 1;
+      else if (failedSuites > 0)
+        continue; // the error of the suite says why its tests did not run
       else if (test.name.startsWith('needs ')) {
         for (const need of test.name.slice('needs '.length).split(', '))
           missing.set(need, (missing.get(need) ?? 0) + 1);

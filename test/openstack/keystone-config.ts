@@ -24,6 +24,7 @@ export async function writeKeystoneConfig(dir: string, port: number): Promise<Ke
     database: { connection: `sqlite:///${at('keystone.sqlite')}` },
     token: { provider: 'fernet' },
     fernet_tokens: { key_repository: at('fernet') },
+    fernet_receipts: { key_repository: at('fernet') },
     credential: { key_repository: at('credential') },
     cache: { enabled: 'true', backend: 'dogpile.cache.memory' },
     // With the policy in /etc/keystone, each request takes a second.

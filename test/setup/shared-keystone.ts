@@ -10,10 +10,10 @@ import type { Keystone } from '../openstack/start-keystone.ts';
 
 /** A request to QUARRY_TEST_KEYSTONE returns the URL of Keystone. The returned function runs after the last file. */
 export default async function offerKeystone(): Promise<() => Promise<void>> {
-  const directory = await mkdtemp(join(tmpdir(), 'quarry-keystone-'));
+  let directory: string | undefined;
   let starting: Promise<Keystone> | undefined;
   const server = createServer((_, response) => {
-    starting ??= startKeystone(directory);
+    starting ??= mkdtemp(join(tmpdir(), 'quarry-keystone-')).then((made) => startKeystone((directory = made)));
     starting.then(
       ({ url }) => response.end(url),
       (error: unknown) => response.writeHead(500).end(String(error)),
@@ -24,6 +24,6 @@ export default async function offerKeystone(): Promise<() => Promise<void>> {
   return async () => {
     server.close();
     await (await starting?.catch(() => undefined))?.stop();
-    await rm(directory, { recursive: true, force: true });
+    if (directory) await rm(directory, { recursive: true, force: true });
   };
 }
