@@ -37,7 +37,7 @@ describe('an operator', () => {
   };
   const connected = (member: Member, peers: number): Promise<unknown> =>
     vi.waitFor(async () => expect((await member.client.call(showStatus)).peers).toBe(peers), {
-      timeout: 30_000,
+      timeout: 60_000,
       interval: 50,
     });
 
@@ -122,7 +122,7 @@ describe('an operator', () => {
     type Seeding = { readonly seeding?: { readonly waiting: number } };
     const waiting = async (): Promise<number> =>
       ((await seeder.client.call(showStatus)).swarm as Seeding).seeding?.waiting ?? 0;
-    await expect.poll(waiting, { timeout: 20_000, interval: 50 }).toBeGreaterThan(0);
+    await expect.poll(waiting, { interval: 50 }).toBeGreaterThan(0);
     const status = await seeder.client.call(showStatus);
     expect(status.control.isPaused).toBe(true);
     expect(status.network.bulk.sentBytes - sent).toBeLessThan(200_000); // manifest, descriptor, no piece

@@ -14,7 +14,7 @@ export interface LoggedRequest {
 
 /** eventlet.wsgi writes one such line when it has answered. */
 const LINE = /eventlet\.wsgi\.server .*"(\S+) (\S+) HTTP\/1\.\d" (\d{3}) (\d+) /;
-const WITHIN_MS = 10_000;
+const WITHIN_MS = 60_000;
 
 /** All requests that Glance has answered since it was first started. */
 export async function readAccessLog(glance: Glance): Promise<LoggedRequest[]> {

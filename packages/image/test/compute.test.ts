@@ -1,7 +1,7 @@
 import { digestOf } from '@quarry/content';
 import fc from 'fast-check';
 import { createVirtualClock } from '@quarry/runtime';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { createCompute, type Compute } from '../src/threads/compute.ts';
 import { noise } from './support/any-image.ts';
@@ -45,19 +45,22 @@ describe.for([0, 1, 2])('work on bytes with %i threads', (threads) => {
 
 describe('a thread for reading', () => {
   const mebibyte = new Uint8Array(2 ** 20);
-  /** Reads this amount at this speed. Resolves to whether a thread runs then. */
+  /** Reads this amount at this speed. Resolves to whether that started a thread. */
   async function isBegunAfter(mebibytes: number, perSecond: number): Promise<boolean> {
     const clock = createVirtualClock();
     const compute = createCompute({ maxThreads: 1, clock });
+    let isBegun = false;
+    const onThread = (): void => void (isBegun = true);
+    process.on('worker', onThread);
     try {
       for (let i = 0; i < mebibytes; i += 1) {
         await compute.read({ from: -1, into: mebibyte, parts: [] });
         await clock.advance(1000 / perSecond);
       }
-      // To begin one takes a while; to ask for it begins none.
-      for (let i = 0; i < 100 && !compute.isThreaded; i += 1) await sleep(20);
-      return compute.isThreaded;
+      await nextTurn(); // Node reports a new thread in the next tick
+      return isBegun;
     } finally {
+      process.off('worker', onThread);
       await compute.close();
     }
   }

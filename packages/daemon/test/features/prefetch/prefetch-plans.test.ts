@@ -64,12 +64,22 @@ function subject(members: Readonly<Record<string, TestMember>>, find = async (na
     said.push({ peer, ...of });
     return heeds;
   };
+  const files = createPlanFiles({ logger: silentLogger }, directory);
+  const diskWork: Promise<unknown>[] = [];
+  const tracked = <T>(work: Promise<T>): Promise<T> => {
+    diskWork.push(work);
+    return work;
+  };
   const plans = createPrefetchPlans({
     clock,
     random: createSeededRandom(3),
     logger: silentLogger,
     metrics: createMetrics(),
-    files: createPlanFiles({ logger: silentLogger }, directory),
+    files: {
+      load: () => tracked(files.load()),
+      save: (plan) => tracked(files.save(plan)),
+      remove: (id) => tracked(files.remove(id)),
+    },
     find,
     holding: {
       members: () => Object.keys(members).map((peer) => ({ peer, zone: peer.slice(0, 1), role: 'node' as const })),
@@ -98,9 +108,8 @@ function subject(members: Readonly<Record<string, TestMember>>, find = async (na
         () => (isDone = true),
         () => (isDone = true),
       );
-      // files are written in real time
       for (let i = 0; i < 2000 && !isDone; i += 1) {
-        await new Promise((resolve) => setTimeout(resolve, 1));
+        await Promise.allSettled(diskWork.splice(0)); // virtual time stands still while the disk works
         await clock.advance(250);
       }
       return work;
