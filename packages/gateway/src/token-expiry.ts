@@ -45,6 +45,7 @@ export function holdAnswer(deps: HandlerDeps, exchange: Exchange, download: Held
     }
   };
   const ask = async (): Promise<UpstreamAnswer | undefined> => {
+    // Not as a request for data: `keepAlive` needs a body whose `readableLength` counts bytes, not blocks.
     const answer = await askGlance(deps, { ...exchange, signal });
     if (download.isExpected(answer)) return answer;
     answer.body.destroy();
