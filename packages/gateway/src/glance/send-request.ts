@@ -3,11 +3,10 @@ import http, { type ClientRequest, type IncomingMessage } from 'node:http';
 import https from 'node:https';
 import { isIP } from 'node:net';
 import type { ConnectionOptions } from 'node:tls';
-import { errorCode, readOverHttp, trustHostAuthorities, type Clock } from '@quarry/runtime';
+import { createStallWatch, errorCode, readOverHttp, trustHostAuthorities, type Clock } from '@quarry/runtime';
 import { GatewayError, type GatewayErrorCode } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
 import type { GatewayNumbers } from '../options.ts';
-import { createStallWatch } from '../stall-watch.ts';
 import { holdWriteErrors, sendBody } from './send-body.ts';
 import type { UpstreamAnswer, UpstreamRequest } from './upstream.ts';
 
@@ -124,13 +123,13 @@ export function sendRequest(
     };
     const onAbort = (): void => end(signal.aborted ? signal.reason : glance.closing.reason);
     const stop = (): void => {
-      watch.close();
+      watch.stop();
       signal.removeEventListener('abort', onAbort);
       glance.closing.removeEventListener('abort', onAbort);
     };
     const silent = (): void => end(fail('GATEWAY_STALLED', silence(isConnected)));
     let watch = createStallWatch(clock, limits.stallMs, silent);
-    watch.await();
+    watch.expect();
     signal.addEventListener('abort', onAbort, { once: true });
     glance.closing.addEventListener('abort', onAbort, { once: true });
 
@@ -138,10 +137,10 @@ export function sendRequest(
       if (body !== undefined) holdWriteErrors(socket, clock, limits.stallMs); // no other request uses this socket
       const ready = (): void => {
         isConnected = true;
-        watch.close();
+        watch.stop();
         // Requests that change something may take any time. They stall only if Glance does not accept their body.
         watch = createStallWatch(clock, isSafe ? limits.answerMs : limits.acceptMs, silent);
-        if (isSafe) watch.await();
+        if (isSafe) watch.expect();
       };
       if (socket.connecting) socket.once(tls ? 'secureConnect' : 'connect', ready);
       else ready();
@@ -149,7 +148,7 @@ export function sendRequest(
     sent.on('continue', () => onContinue?.());
     sent.on('response', (answer) => {
       answered = answer;
-      watch.close();
+      watch.stop();
       answer.on('error', () => {}); // the reader of the body gets the error too
       answer.once('close', () => {
         stop();
@@ -171,8 +170,8 @@ export function sendRequest(
     });
     if (body === undefined) return void sent.end();
     sendBody(body, sent, {
-      waiting: () => watch.await(),
-      moving: () => watch.rest(),
+      waiting: () => watch.expect(),
+      moving: () => watch.pause(),
       done: onDone,
     }).catch((error: unknown) => {
       // A body that breaks off must not look like one that ended.

@@ -1,11 +1,10 @@
 import http from 'node:http';
 import https from 'node:https';
 import type { Readable } from 'node:stream';
-import { createSemaphore, type Clock } from '@quarry/runtime';
+import { createSemaphore, createStallWatch, type Clock } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import type { RawHeaders } from '../headers.ts';
 import { gatewayDefaults, type GatewayNumbers } from '../options.ts';
-import { createStallWatch } from '../stall-watch.ts';
 import { findGlance, readData, SAFE_METHODS, sendRequest, StaleConnection } from './send-request.ts';
 
 export interface UpstreamRequest {
@@ -151,20 +150,20 @@ export async function* readBody({ body }: UpstreamAnswer, clock: Clock, stallMs:
     const message = `Glance sent no data for ${stallMs / 1000} s, after ${readBytes} bytes`;
     body.destroy(new GatewayError('GATEWAY_STALLED', message, { details: { readBytes, stallMs } }));
   });
-  watch.await();
+  watch.expect();
   try {
     for await (const block of body as AsyncIterable<Buffer>) {
       readBytes += block.length;
-      watch.rest();
+      watch.pause();
       yield block;
-      watch.moved();
+      watch.touch();
     }
   } catch (cause) {
     if (cause instanceof GatewayError) throw cause;
     const message = `the connection to Glance broke after ${readBytes} bytes`;
     throw new GatewayError('GATEWAY_GLANCE_TRUNCATED', message, { details: { readBytes }, cause });
   } finally {
-    watch.close();
+    watch.stop();
   }
 }
 

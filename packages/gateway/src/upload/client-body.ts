@@ -1,8 +1,8 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Clock } from '@quarry/runtime';
+import { createStallWatch } from '@quarry/runtime';
 import { hasBody } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { createStallWatch } from '../stall-watch.ts';
 
 /** The body that a client sends. It is read only on demand, by one reader at a time. */
 export interface ClientBody {
@@ -81,11 +81,11 @@ export function createClientBody(
       if (isIdle) {
         throw new GatewayError('GATEWAY_STALLED', `the client sent no data of its upload for ${idleMs / 1000} s`);
       }
-      watch.await();
+      watch.expect();
       await new Promise<void>((resolve) => {
         wake = resolve;
       });
-      watch.rest();
+      watch.pause();
     }
   };
   /** Uses events, because `read` would copy all waiting data into one buffer. */
@@ -140,7 +140,7 @@ export function createClientBody(
     },
     close() {
       socket.off('close', onEvent);
-      watch.close();
+      watch.stop();
     },
   };
 }

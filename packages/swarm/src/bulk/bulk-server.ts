@@ -8,13 +8,12 @@ import { createServer } from 'node:net';
 import type { AddressInfo, Server, Socket } from 'node:net';
 import { createServer as createTlsServer } from 'node:tls';
 import type { TLSSocket } from 'node:tls';
-import type { Clock, Logger } from '@quarry/runtime';
+import type { Clock, Logger, StallWatch } from '@quarry/runtime';
+import { createStallWatch } from '@quarry/runtime';
 import { createExchangeServer } from '../network/exchange-server.ts';
 import type { Service } from '../network/exchange-server.ts';
 import type { FramedStream } from '../network/buffered-stream.ts';
 import { createLimitedConnections, createConnectionBook } from '../network/connection-limits.ts';
-import { watchForStall } from '../network/deadlines.ts';
-import type { StallWatch } from '../network/deadlines.ts';
 import type { TrafficMeter } from '../network/traffic.ts';
 import type { PeerId } from '../ports/network.ts';
 import { BULK_ID_BYTES, BULK_SECRET_BYTES } from '../protocol/bulk-offer.ts';
@@ -118,7 +117,8 @@ export async function createBulkServer(deps: BulkServerDeps, options: BulkOption
         return stream.close();
       }
       await stream.send(Uint8Array.of(ADMITTED));
-      watch = watchForStall(clock, IDLE_FACTOR * options.idleConnectionMs, () => stream.abort(idle(peer)));
+      watch = createStallWatch(clock, IDLE_FACTOR * options.idleConnectionMs, () => stream.abort(idle(peer)));
+      watch.expect();
       stream.onEnd(() => watch?.stop());
       await exchanges.serve(peer, stream, async () => {
         const protocol = await readProtocol(stream);

@@ -24,37 +24,6 @@ export async function withDeadline<T>(
   }
 }
 
-/** Calls `onStall` once when `touch` was not called for `idleMs`. Needs only one timer. */
-export interface StallWatch {
-  /** Call it when data moves. It can be passed on as a callback. */
-  readonly touch: () => void;
-  /** No data is expected until the next `touch`. */
-  pause(): void;
-  stop(): void;
-}
-
-export function watchForStall(clock: Clock, idleMs: number, onStall: () => void): StallWatch {
-  let lastMs = clock.now();
-  let cancel = (): void => {};
-  const arm = (ms: number): void => {
-    cancel = clock.after(ms, () => {
-      const leftMs = lastMs + idleMs - clock.now();
-      if (leftMs > 0) arm(Math.min(idleMs, leftMs));
-      else onStall();
-    });
-  };
-  arm(idleMs);
-  return {
-    touch: () => {
-      lastMs = clock.now();
-    },
-    pause: () => {
-      lastMs = Infinity;
-    },
-    stop: () => cancel(),
-  };
-}
-
 /** Resolves to the result of `work`, or to undefined after `ms`. The work continues then. */
 export function within<T>(clock: Clock, ms: number, work: Promise<T>): Promise<T | undefined> {
   const late = Promise.withResolvers<undefined>();

@@ -1,11 +1,10 @@
-import { createSemaphore } from '@quarry/runtime';
+import { createSemaphore, createStallWatch } from '@quarry/runtime';
 import type { Clock, Semaphore } from '@quarry/runtime';
 import type { Connection, Stream } from '@libp2p/interface';
 import type { PeerId, RequestOptions } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { ANSWER_HEAD_BYTES, parseAnswerHead, requestFrame } from './buffered-stream.ts';
 import type { FramedStream } from './buffered-stream.ts';
-import { watchForStall } from './deadlines.ts';
 
 /**
  * Sends requests on long-lived streams, one at a time on each. Limits the number of simultaneous requests per peer and
@@ -65,7 +64,10 @@ export function createExchangeClient(deps: ExchangeClientDeps, options: Exchange
     // Aborted by the caller, by a stall, and when the network closes.
     const ending = new AbortController();
     const cancel = (): void => ending.abort(signal?.reason);
-    const watch = watchForStall(deps.clock, idleTimeoutMs, () => ending.abort(stalled(peer, protocol, idleTimeoutMs)));
+    const watch = createStallWatch(deps.clock, idleTimeoutMs, () =>
+      ending.abort(stalled(peer, protocol, idleTimeoutMs)),
+    );
+    watch.expect();
     if (signal?.aborted) cancel();
     else signal?.addEventListener('abort', cancel, { once: true });
     running.add(ending);

@@ -1,11 +1,9 @@
-import { createSemaphore, createTokenBucket } from '@quarry/runtime';
-import type { Clock, Logger, Semaphore, TokenBucket } from '@quarry/runtime';
+import { createSemaphore, createStallWatch, createTokenBucket } from '@quarry/runtime';
+import type { Clock, Logger, Semaphore, StallWatch, TokenBucket } from '@quarry/runtime';
 import type { Answer, PeerId, Request } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { answerHead, MAX_FRAME_BYTES, REQUEST_HEAD_BYTES, requestByteLength } from './buffered-stream.ts';
 import type { FramedStream } from './buffered-stream.ts';
-import { watchForStall } from './deadlines.ts';
-import type { StallWatch } from './deadlines.ts';
 
 /** Answers requests of peers: one at a time per stream, and a limited number per peer. */
 export interface ExchangeServer {
@@ -130,11 +128,12 @@ async function answerOne(
   byteLength: number,
   idleTimeoutMs: number,
 ): Promise<void> {
-  const watch = watchForStall(clock, idleTimeoutMs, () =>
+  const watch = createStallWatch(clock, idleTimeoutMs, () =>
     stream.abort(
       new SwarmError('SWARM_STALLED', `no data from or to the peer for ${idleTimeoutMs} ms`, { details: { peer } }),
     ),
   );
+  watch.expect();
   try {
     await answerWatched({ peer, stream, service, watch }, byteLength, logger);
   } finally {

@@ -1,7 +1,7 @@
 import type { Clock } from '@quarry/runtime';
+import { createStallWatch } from '@quarry/runtime';
 import type { Answer, AnswerBuffers, PeerId, RequestOptions } from '../../src/ports/network.ts';
 import { SwarmError } from '../../src/swarm-error.ts';
-import { watchForStall } from '../../src/network/deadlines.ts';
 import type { HubInside, MemoryNetwork } from './memory-network.ts';
 
 /** Maximum number of slices between sender and receiver, as in the buffers of a socket. */
@@ -133,7 +133,8 @@ export async function exchangeOver(
   const idle = new AbortController();
   const ending = AbortSignal.any([connection, idle.signal, ...(signal ? [signal] : [])]);
   const onStall = (): void => idle.abort(new SwarmError('SWARM_STALLED', 'nothing moved between us and the peer'));
-  const watch = idleTimeoutMs === undefined ? undefined : watchForStall(clock, idleTimeoutMs, onStall);
+  const watch = idleTimeoutMs === undefined ? undefined : createStallWatch(clock, idleTimeoutMs, onStall);
+  watch?.expect();
   let taken: Uint8Array | undefined;
   const exchange = async (): Promise<Uint8Array> => {
     await clock.sleep(hub.delayMs(), { signal: ending });

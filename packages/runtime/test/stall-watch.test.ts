@@ -1,4 +1,4 @@
-import { createVirtualClock } from '@quarry/runtime';
+import { createVirtualClock } from '../src/index.ts';
 import { describe, expect, it } from 'vitest';
 import { createStallWatch } from '../src/stall-watch.ts';
 
@@ -15,19 +15,19 @@ function watched(): {
 describe('a stall watch', () => {
   it('notices once that nothing has come since it was awaited', async () => {
     const { clock, watch, stalls } = watched();
-    watch.await();
+    watch.expect();
     await clock.advance(600);
-    watch.await(); // it was awaited already
+    watch.expect(); // it was awaited already
     await clock.advance(5_000);
     expect(stalls).toEqual([1_000]);
   });
 
   it('counts from the last that came, with one timer however much comes', async () => {
     const { clock, watch, stalls } = watched();
-    watch.await();
+    watch.expect();
     for (let i = 0; i < 50; i += 1) {
       await clock.advance(100);
-      watch.moved();
+      watch.touch();
       expect(clock.pending).toBe(1);
     }
     await clock.advance(999);
@@ -38,10 +38,10 @@ describe('a stall watch', () => {
 
   it('lets whoever is not awaited take any time', async () => {
     const { clock, watch, stalls } = watched();
-    watch.await();
-    watch.rest();
+    watch.expect();
+    watch.pause();
     await clock.advance(10_000);
-    watch.await();
+    watch.expect();
     await clock.advance(999);
     expect(stalls).toEqual([]);
     await clock.advance(1);
@@ -50,9 +50,9 @@ describe('a stall watch', () => {
 
   it('leaves no timer behind', async () => {
     const { clock, watch, stalls } = watched();
-    watch.await();
-    watch.close();
-    watch.moved();
+    watch.expect();
+    watch.stop();
+    watch.touch();
     await clock.advance(10_000);
     expect([clock.pending, stalls]).toEqual([0, []]);
   });

@@ -1,4 +1,4 @@
-import type { Clock } from '@quarry/runtime';
+import type { Clock } from './clock.ts';
 
 /**
  * Detects that a source sends nothing for too long. Cheap enough for every block: an event only reads the clock, and a
@@ -6,44 +6,44 @@ import type { Clock } from '@quarry/runtime';
  */
 export interface StallWatch {
   /** Starts the timeout, unless it is already running. */
-  await(): void;
-  /** Restarts the timeout, because data has arrived. */
-  moved(): void;
+  expect(): void;
+  /** Restarts the timeout, because data has moved. Can be passed on as a callback. */
+  readonly touch: () => void;
   /** Stops the timeout while the caller does not wait for the source. */
-  rest(): void;
+  pause(): void;
   /** Ends the watch. */
-  close(): void;
+  stop(): void;
 }
 
-/** `onStall` runs once, when an awaited source sent nothing for `limitMs`. */
+/** `onStall` runs once, when no data has moved for `limitMs`. The watch is paused until `expect` or `touch`. */
 export function createStallWatch(clock: Clock, limitMs: number, onStall: () => void): StallWatch {
   let sinceMs: number | undefined;
   let cancel: (() => void) | undefined;
-  let isClosed = false;
+  let isStopped = false;
   const arm = (ms: number): void => {
     cancel = clock.after(ms, () => {
       cancel = undefined;
-      if (sinceMs === undefined || isClosed) return;
+      if (sinceMs === undefined || isStopped) return;
       const leftMs = sinceMs + limitMs - clock.now();
       if (leftMs > 0) return arm(leftMs);
-      isClosed = true;
+      isStopped = true;
       onStall();
     });
   };
   const from = (nowMs: number): void => {
     sinceMs = nowMs;
-    if (cancel === undefined && !isClosed) arm(limitMs);
+    if (cancel === undefined && !isStopped) arm(limitMs);
   };
   return {
-    await() {
+    expect() {
       if (sinceMs === undefined) from(clock.now());
     },
-    moved: () => from(clock.now()),
-    rest() {
+    touch: () => from(clock.now()),
+    pause() {
       sinceMs = undefined;
     },
-    close() {
-      isClosed = true;
+    stop() {
+      isStopped = true;
       cancel?.();
       cancel = undefined;
     },
