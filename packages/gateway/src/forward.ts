@@ -2,7 +2,7 @@ import { Readable } from 'node:stream';
 import { errorCode, messageOf, untilAborted } from '@quarry/runtime';
 import { hasBody, writeBody, writeHeadOf, type BodyListener, type Exchange, type HandlerDeps } from './exchange.ts';
 import { GatewayError } from './gateway-error.ts';
-import { boundImage, showImage, type ShownImage } from './glance/image-record.ts';
+import { boundImage, showImage, type ShownImage } from './glance/image-metadata.ts';
 import { readBody, type GlanceDeps, type UpstreamAnswer } from './glance/upstream.ts';
 import { findHeader } from './headers.ts';
 import type { GlanceImage } from './ports.ts';

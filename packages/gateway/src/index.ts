@@ -1,15 +1,19 @@
 /**
  * gateway: Glance's image API for Nova on this host. Requests are passed on to Glance. Downloads are served from
  * chunks, uploads are stored as they pass, and images deleted in Glance are forgotten. Uses only ports.
- * - create-gateway.ts routes each request; forward.ts passes it on.
- * - read/ answers downloads. Start at serve-file.ts.
- * - upload/ handles uploads. Start at take-upload.ts.
- * - glance/ is the HTTP client for Glance.
+ *   create-gateway      routes each request. `forward.ts` passes it on, `exchange.ts` has what handlers receive
+ *   client-connections  the HTTP server, and its limit on connections
+ *   read/               answers downloads. Start at `serve-file.ts`
+ *   upload/             handles uploads. Start at `take-upload.ts`
+ *   glance/             the HTTP client for Glance, and the metadata of an image
+ *   tee                 gives one stream to two readers, so that storing chunks never delays Nova or Glance
+ *   spool               temporary files for data that Glance or the store has not taken yet
+ *   token-expiry        sends a request to Glance before the token of a long transfer expires
  */
 export { createGateway, type Gateway, type GatewayOptions, type ListenAt } from './create-gateway.ts';
 export type { GatewayDeps } from './exchange.ts';
 export { GatewayError, type GatewayErrorCode } from './gateway-error.ts';
-export { findAllowedImage } from './glance/image-record.ts';
+export { findAllowedImage } from './glance/image-metadata.ts';
 export { createUpstream } from './glance/upstream.ts';
 export type { Upstream, UpstreamAnswer, UpstreamOptions, UpstreamRequest } from './glance/upstream.ts';
 export { gatewayDefaults, type GatewayNumbers } from './options.ts';

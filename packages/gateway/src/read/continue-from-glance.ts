@@ -1,5 +1,5 @@
 import { GatewayError } from '../gateway-error.ts';
-import { boundImage, isSameContent, showImage } from '../glance/image-record.ts';
+import { boundImage, isSameContent, showImage } from '../glance/image-metadata.ts';
 import type { GlanceDeps, UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { GlanceImage, GlanceRead } from '../ports.ts';

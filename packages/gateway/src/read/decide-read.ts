@@ -1,5 +1,5 @@
 import type { ByteRange } from '@quarry/content';
-import { boundImage, PROBE_ALLOWED, type GlanceMetadata, type ShownImage } from '../glance/image-record.ts';
+import { boundImage, PROBE_ALLOWED, type GlanceMetadata, type ShownImage } from '../glance/image-metadata.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import type { GlanceImage } from '../ports.ts';
 

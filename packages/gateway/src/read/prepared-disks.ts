@@ -5,7 +5,7 @@ import type { ImageRef } from '@quarry/content';
 import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { askGlance, relayAnswer, withHeaders, withLinksToClient } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { boundImage, findAllowedImage, parseMetadata } from '../glance/image-record.ts';
+import { boundImage, findAllowedImage, parseMetadata } from '../glance/image-metadata.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import type { GlanceImage, ReadableImage } from '../ports.ts';
 import { downloadBytes } from './download-bytes.ts';

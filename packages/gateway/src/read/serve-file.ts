@@ -10,7 +10,7 @@ import {
   type HandlerDeps,
 } from '../exchange.ts';
 import { askGlance, relayAnswer } from '../forward.ts';
-import { probeImage, showImage, type ShownImage } from '../glance/image-record.ts';
+import { probeImage, showImage, type ShownImage } from '../glance/image-metadata.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { GlanceRead, ReadableImage, Served } from '../ports.ts';

@@ -1,7 +1,7 @@
 import { errorCode } from '@quarry/runtime';
 import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
-import type { GlanceMetadata as ImageRecord, ShownImage } from '../glance/image-record.ts';
+import type { GlanceMetadata, ShownImage } from '../glance/image-metadata.ts';
 import type { GlanceDeps, UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
 import { freeBuffer, Tee } from '../tee.ts';
@@ -18,7 +18,7 @@ export interface Upload {
   readonly show: (waiting: { readonly signal: AbortSignal }) => Promise<ShownImage>;
   /** Starts to ingest the upload. An earlier ingest of this upload must have ended. */
   readonly seed: (
-    record: ImageRecord,
+    record: GlanceMetadata,
     bytes: AsyncIterable<Uint8Array>,
     onDone?: (bytes: Uint8Array) => void,
   ) => Seeding;

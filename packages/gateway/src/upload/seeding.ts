@@ -1,7 +1,7 @@
 import type { ImageHash } from '@quarry/content';
 import { errorCode, messageOf, type Logger } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
-import type { ShownImage } from '../glance/image-record.ts';
+import type { ShownImage } from '../glance/image-metadata.ts';
 import type { ImageService, PendingImage, SeenImage } from '../ports.ts';
 
 /** The result of ingesting an upload. */

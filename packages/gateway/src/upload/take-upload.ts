@@ -9,7 +9,7 @@ import { answerError, writeHeadOf } from '../exchange.ts';
 import type { Exchange, Handler, HandlerDeps } from '../exchange.ts';
 import { tryShowImage } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { showImage } from '../glance/image-record.ts';
+import { showImage } from '../glance/image-metadata.ts';
 import type { UploadMark } from '../ports.ts';
 import { createClientBody, type ClientBody } from './client-body.ts';
 import { streamUpload, type PutAnswer, type Upload } from './put-image.ts';

@@ -1,7 +1,7 @@
 import { domain, imageRef } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { probeRange, type GlanceMetadata, type ShownImage } from '../../src/glance/image-record.ts';
+import { probeRange, type GlanceMetadata, type ShownImage } from '../../src/glance/image-metadata.ts';
 import { decideByProbe, decideRead, findRange, servedHead } from '../../src/read/decide-read.ts';
 
 const record: GlanceMetadata = {

@@ -1,6 +1,6 @@
 import { imageRef } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
-import { boundImage, parseMetadata } from '../src/glance/image-record.ts';
+import { boundImage, parseMetadata } from '../src/glance/image-metadata.ts';
 
 const ID = '1c6b6b63-6f37-4d4a-9d6e-2f0f8b2f6a10';
 const BASE = '9a4d0f8e-0d53-4a86-8d1e-6a1f4a2f9b77';
