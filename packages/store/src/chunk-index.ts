@@ -3,9 +3,9 @@ import type { ChunkLocation, Domain, PackDescriptor, PackId } from '@quarry/cont
 import { errorCode } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { crc32 } from 'node:zlib';
+import { chunkKeys, unindexedKey } from './database-keys.ts';
 import type { Database } from './database.ts';
-import { chunkKeys, unindexedKey } from './keys.ts';
-import type { KnownPack } from './known-packs.ts';
+import type { KnownPack } from './pack-table.ts';
 
 /**
  * Finds the packs of a chunk by domain and digest. Entries can be damaged or belong to a removed pack, whose number was

@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import { errorCode } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { Level } from 'level';
+import { packPrefix } from './database-keys.ts';
 import { closedError, ioError, isDiskFull } from './errors.ts';
-import { packPrefix } from './keys.ts';
 
 export interface DatabaseWrite {
   readonly key: Uint8Array;

@@ -13,9 +13,17 @@ import type { ImageCatalog, ImageHash, ImageRecord, ImageRef, ManifestId } from 
 import { createSemaphore } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { createCalls } from './calls.ts';
+import {
+  manifestKey,
+  namedByKey,
+  namedByPrefix,
+  recordKey,
+  recordPrefix,
+  refPrefix,
+  verifiedKey,
+} from './database-keys.ts';
 import type { Database, DatabaseWrite } from './database.ts';
 import { closedError } from './errors.ts';
-import { manifestKey, namedByKey, namedByPrefix, recordKey, recordPrefix, refPrefix, verifiedKey } from './keys.ts';
 
 export interface DiskImageCatalog extends ImageCatalog {
   close(): Promise<void>;

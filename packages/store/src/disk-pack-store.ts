@@ -3,19 +3,19 @@ import type { PackInventory, PackStore, PackDescriptor } from '@quarry/content';
 import { allocateBlock } from '@quarry/runtime';
 import { createCalls } from './calls.ts';
 import type { Calls } from './calls.ts';
-import { closedError } from './errors.ts';
-import { dropIfChanged, keepSource } from './keep-packs.ts';
-import { unknownPackError } from './known-packs.ts';
-import type { KnownPack } from './known-packs.ts';
-import { packSource } from './source-files.ts';
 import type { StoreSettings } from './disk-store.ts';
-import { openPackEngine } from './pack-engine.ts';
-import type { PackEngineDeps, PackEngine } from './pack-engine.ts';
+import { closedError } from './errors.ts';
+import { createSpaceCalls } from './evict-packs.ts';
+import { dropIfChanged, keepSource } from './files-to-packs.ts';
 import { createPackStages } from './pack-stage.ts';
+import { openPackStoreParts } from './pack-store-parts.ts';
+import type { PackStorePartsDeps, PackStoreParts } from './pack-store-parts.ts';
+import { unknownPackError } from './pack-table.ts';
+import type { KnownPack } from './pack-table.ts';
+import { startUpkeep } from './recover-packs.ts';
+import { packSource } from './source-files.ts';
 import { findStrayFiles, verifyPacks } from './verify-packs.ts';
 import type { StrayFileUses } from './verify-packs.ts';
-import { startUpkeep } from './recover-packs.ts';
-import { createSpaceCalls } from './evict-packs.ts';
 
 /** A PackStore on disk. Each pack has a sparse file, and a record in the index. */
 export interface DiskPackStore extends PackStore {
@@ -23,19 +23,19 @@ export interface DiskPackStore extends PackStore {
   readonly hasLostIndex: boolean;
 }
 
-export async function openDiskPackStore(deps: PackEngineDeps, settings: StoreSettings): Promise<DiskPackStore> {
-  const engine = await openPackEngine(deps, settings);
-  const { known, roster, writer, marks, batcher, index, directory, onPresent, onAbsent } = engine;
+export async function openDiskPackStore(deps: PackStorePartsDeps, settings: StoreSettings): Promise<DiskPackStore> {
+  const parts = await openPackStoreParts(deps, settings);
+  const { known, lifecycle, writer, marks, batcher, index, directory, onPresent, onAbsent } = parts;
   const calls = createCalls(() => closedError(directory.path));
-  const stages = createPackStages(engine, calls);
+  const stages = createPackStages(parts, calls);
   let closing: Promise<void> | undefined;
-  const hasLostIndex = known.size === 0 && engine.unknown.length > 0;
+  const hasLostIndex = known.size === 0 && parts.unknown.length > 0;
 
-  const upkeep = startUpkeep(engine, calls, deps);
+  const upkeep = startUpkeep(parts, calls, deps);
   const uses: StrayFileUses = {
-    isPack: (id) => roster.isInUse(id),
+    isPack: (id) => lifecycle.isInUse(id),
     isStage: (path) => stages.hasFile(path),
-    whileUnknown: (id, work) => roster.whileUnknown(id, work),
+    whileUnknown: (id, work) => lifecycle.whileUnknown(id, work),
   };
   const close = async (): Promise<void> => {
     upkeep.stop();
@@ -44,24 +44,24 @@ export async function openDiskPackStore(deps: PackEngineDeps, settings: StoreSet
     await index.settled();
     try {
       await batcher.close();
-      await engine.recency.flush();
+      await parts.recency.flush();
     } finally {
-      engine.recency.close();
-      await engine.files.close();
-      await engine.sources.close();
+      parts.recency.close();
+      await parts.files.close();
+      await parts.sources.close();
     }
   };
 
   return {
     hasLostIndex,
     addPack: (descriptor, { signal } = {}) =>
-      calls.run(signal, async () => roster.leave(await roster.enter(descriptor))),
+      calls.run(signal, async () => lifecycle.leave(await lifecycle.enter(descriptor))),
     findPack: (id, { signal } = {}) =>
       calls.run(signal, async () => {
         const pack = known.findAny(id);
         if (!pack) return undefined;
-        await dropIfChanged(engine, pack); // otherwise a plan could contain missing chunks
-        return await roster.descriptorOf(pack);
+        await dropIfChanged(parts, pack); // otherwise a plan could contain missing chunks
+        return await lifecycle.descriptorOf(pack);
       }),
     inventory() {
       calls.check();
@@ -85,7 +85,7 @@ export async function openDiskPackStore(deps: PackEngineDeps, settings: StoreSet
     writePiece: (piece, { signal } = {}) =>
       calls.run(signal, async () => {
         const pack = known.get(piece.descriptor.id);
-        await roster.using(pack, async () => {
+        await lifecycle.using(pack, async () => {
           await batcher.room(signal);
           const added = await writer.write(pack, piece);
           known.touch(pack);
@@ -93,19 +93,19 @@ export async function openDiskPackStore(deps: PackEngineDeps, settings: StoreSet
         });
       }),
     referPack: (descriptor, source, { signal } = {}) =>
-      calls.run(signal, () => keepSource(engine, descriptor, packSource(source, descriptor, source.positions))),
-    beginImage: (image, packs, { signal } = {}) => calls.run(signal, () => engine.images.begin(image, packs)),
+      calls.run(signal, () => keepSource(parts, descriptor, packSource(source, descriptor, source.positions))),
+    beginImage: (image, packs, { signal } = {}) => calls.run(signal, () => parts.images.begin(image, packs)),
     handOverImage: (image, complete, { signal } = {}) =>
-      calls.run(signal, () => engine.images.handOver(image, complete)),
+      calls.run(signal, () => parts.images.handOver(image, complete)),
     stagePack: ({ signal } = {}) => calls.run(signal, () => stages.open()),
-    ...createStoreReads(engine, calls),
+    ...createStoreReads(parts, calls),
     sync: () => calls.run(undefined, () => batcher.sync()),
-    ...createSpaceCalls(engine, calls),
+    ...createSpaceCalls(parts, calls),
     verify: ({ signal, onProgress } = {}) =>
       calls.run(signal, async () => {
         const check = (): void => calls.check(signal);
         await upkeep.recovered;
-        const report = await verifyPacks(engine, [...known.all()], {
+        const report = await verifyPacks(parts, [...known.all()], {
           totalBytes: known.presentBytes(),
           check,
           onProgress,
@@ -117,8 +117,8 @@ export async function openDiskPackStore(deps: PackEngineDeps, settings: StoreSet
       calls.run(signal, async () => {
         const pack = known.find(id);
         if (!pack) return;
-        await roster.using(pack, async () => {
-          const descriptor = await roster.descriptorOf(pack);
+        await lifecycle.using(pack, async () => {
+          const descriptor = await lifecycle.descriptorOf(pack);
           if (descriptor) await marks.drop(pack, descriptor, chunks);
         });
       }),
@@ -146,12 +146,12 @@ type StoreReads = Required<Pick<PackStore, 'readStored' | 'readChunks' | 'lendCh
 
 /** The methods of the pack store that read chunks. */
 function createStoreReads(
-  { known, roster, reader }: Pick<PackEngine, 'known' | 'roster' | 'reader'>,
+  { known, lifecycle, reader }: Pick<PackStoreParts, 'known' | 'lifecycle' | 'reader'>,
   calls: Calls,
 ): StoreReads {
   const reading = <T>(pack: KnownPack, work: (descriptor: PackDescriptor) => Promise<T>): Promise<T> =>
-    roster.using(pack, async () => {
-      const descriptor = await roster.descriptorOf(pack);
+    lifecycle.using(pack, async () => {
+      const descriptor = await lifecycle.descriptorOf(pack);
       if (!descriptor) throw unknownPackError(pack.id);
       const result = await work(descriptor);
       known.touch(pack);

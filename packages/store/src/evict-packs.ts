@@ -1,15 +1,15 @@
 import { dirname } from 'node:path';
 import type { EvictionReport, PackId, DiscardReport, PackStore } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
-import type { KnownPack } from './known-packs.ts';
-import type { PackEngine } from './pack-engine.ts';
 import type { Calls } from './calls.ts';
+import type { PackStoreParts } from './pack-store-parts.ts';
+import type { KnownPack } from './pack-table.ts';
 
 type SpaceCalls = Pick<PackStore, 'lease' | 'pin' | 'unpin' | 'pins' | 'evict' | 'evictable' | 'usage' | 'discard'>;
 
 /** The methods of the pack store that decide which packs stay. */
-export function createSpaceCalls(engine: PackEngine, calls: Calls): SpaceCalls {
-  const { known, holds } = engine;
+export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCalls {
+  const { known, holds } = parts;
   const evicting = createSemaphore(1);
   return {
     lease(packs) {
@@ -26,11 +26,11 @@ export function createSpaceCalls(engine: PackEngine, calls: Calls): SpaceCalls {
     pins: () => calls.run(undefined, async () => holds.pins()),
     evict: (maxBytes, { only, signal } = {}) =>
       calls.run(signal, () =>
-        evicting.run(() => evictPacks(engine, { maxBytes, only }, () => calls.check(signal)), { signal }),
+        evicting.run(() => evictPacks(parts, { maxBytes, only }, () => calls.check(signal)), { signal }),
       ),
     evictable(maxBytes) {
       calls.check();
-      return findVictims(engine, maxBytes).map(({ id }) => id);
+      return findVictims(parts, maxBytes).map(({ id }) => id);
     },
     usage() {
       calls.check();
@@ -43,8 +43,7 @@ export function createSpaceCalls(engine: PackEngine, calls: Calls): SpaceCalls {
         pinnedPacks,
       };
     },
-    discard: (packs, { signal } = {}) =>
-      calls.run(signal, () => discardPacks(engine, packs, () => calls.check(signal))),
+    discard: (packs, { signal } = {}) => calls.run(signal, () => discardPacks(parts, packs, () => calls.check(signal))),
   };
 }
 
@@ -53,19 +52,19 @@ export function createSpaceCalls(engine: PackEngine, calls: Calls): SpaceCalls {
  * stays, and the next plan replaces it. New data counts too.
  */
 export async function evictPacks(
-  engine: Pick<PackEngine, 'known' | 'holds' | 'roster' | 'images'>,
+  parts: Pick<PackStoreParts, 'known' | 'holds' | 'lifecycle' | 'images'>,
   { maxBytes, only }: { readonly maxBytes: number; readonly only?: ReadonlySet<PackId> | undefined },
   check: () => void,
 ): Promise<EvictionReport> {
-  const { known, holds, roster, images } = engine;
+  const { known, holds, lifecycle, images } = parts;
   let evictedPacks = 0;
   let evictedBytes = 0;
   for (let hasProgress = true; hasProgress; ) {
     hasProgress = false;
-    for (const pack of findVictims(engine, maxBytes, only)) {
+    for (const pack of findVictims(parts, maxBytes, only)) {
       check();
       if (only?.has(pack.id) === false) continue; // it was removed from the list meanwhile
-      if (!(await roster.remove(pack))) continue;
+      if (!(await lifecycle.remove(pack))) continue;
       hasProgress = true;
       evictedPacks += 1;
       evictedBytes += pack.presence.storedBytes;
@@ -79,7 +78,7 @@ export async function evictPacks(
 
 /** Returns the next packs to evict. Without `only`, these are the least recently used ones. */
 function findVictims(
-  { known, holds }: Pick<PackEngine, 'known' | 'holds'>,
+  { known, holds }: Pick<PackStoreParts, 'known' | 'holds'>,
   maxBytes: number,
   only?: ReadonlySet<PackId>,
 ): readonly KnownPack[] {
@@ -131,7 +130,7 @@ export function planEviction<Id>(candidates: readonly EvictionCandidate<Id>[], m
 
 /** Discards packs one after the other. Calls `check` in between, which throws to stop. */
 async function discardPacks(
-  { known, roster, images, directory }: Pick<PackEngine, 'known' | 'roster' | 'images' | 'directory'>,
+  { known, lifecycle, images, directory }: Pick<PackStoreParts, 'known' | 'lifecycle' | 'images' | 'directory'>,
   packs: Iterable<PackId>,
   check: () => void,
 ): Promise<DiscardReport> {
@@ -146,14 +145,14 @@ async function discardPacks(
     if (!pack) continue;
     const { storedBytes, source } = pack.presence;
     if (source && dirname(source.path) === directory.images) shared.add(source.path);
-    const fate = await roster.discard(pack);
+    const fate = await lifecycle.discard(pack);
     if (fate === 'pinned') pinnedPacks.push(id);
     if (fate === 'removed') removedPacks.push(id);
     if (fate === 'held') heldPacks.push(id);
     if (fate === 'removed' || fate === 'held') bytes += storedBytes;
   }
   // The data is deleted with the file of its image. Other images can fetch their chunks again.
-  for (const pack of [...shared].flatMap((path) => known.inFile(path))) await roster.remove(pack);
+  for (const pack of [...shared].flatMap((path) => known.inFile(path))) await lifecycle.remove(pack);
   await images.sweep();
   return { removedPacks, heldPacks, pinnedPacks, bytes };
 }

@@ -10,8 +10,8 @@ import {
 } from '@quarry/content';
 import type { ChunkSet, PackDescriptor } from '@quarry/content';
 import { allocateBlock } from '@quarry/runtime';
-import type { KnownPack } from './known-packs.ts';
-import type { ChunkRun } from './presence.ts';
+import type { KnownPack } from './pack-table.ts';
+import type { ChunkRun } from './present-chunks.ts';
 
 /**
  * The frames of a pack: size and checksum for each piece, or size 0 if the piece is stored as plain chunks. Packs

@@ -7,16 +7,16 @@ import type { Clock } from '@quarry/runtime';
 import { randomUUID } from 'node:crypto';
 import { constants } from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
-import { ioError } from './errors.ts';
-import { dropIfChanged } from './keep-packs.ts';
-import type { KnownPack } from './known-packs.ts';
-import type { PackEngine } from './pack-engine.ts';
-import { imageFile, PRIVATE_FILE, namesIn } from './store-directory.ts';
-import { FILLING, isFilling, packSource, placesOf } from './source-files.ts';
 import { createKeyedLock } from './calls.ts';
-import type { PackSource } from './source-files.ts';
+import { ioError } from './errors.ts';
+import { dropIfChanged } from './files-to-packs.ts';
 import { writeFully } from './handle-pool.ts';
-import { isWhole } from './presence.ts';
+import type { PackStoreParts } from './pack-store-parts.ts';
+import type { KnownPack } from './pack-table.ts';
+import { isWhole } from './present-chunks.ts';
+import { FILLING, isFilling, packSource, placesOf } from './source-files.ts';
+import type { PackSource } from './source-files.ts';
+import { imageFile, PRIVATE_FILE, namesIn } from './store-directory.ts';
 
 /**
  * Files of whole images in the store. Each chunk is at its place in the image, so that a fetched image needs no copy.
@@ -37,20 +37,23 @@ export interface ImageFiles {
 const TAKE_WITHIN_MS = 60_000;
 
 export function createImageFiles(
-  engine: Pick<PackEngine, 'known' | 'files' | 'sources' | 'marks' | 'roster' | 'batcher' | 'holds' | 'directory'> & {
+  parts: Pick<
+    PackStoreParts,
+    'known' | 'files' | 'sources' | 'marks' | 'lifecycle' | 'batcher' | 'holds' | 'directory'
+  > & {
     readonly clock: Clock;
   },
 ): ImageFiles {
-  const { known, files, marks, roster } = engine;
-  const { images } = engine.directory;
+  const { known, files, marks, lifecycle } = parts;
+  const { images } = parts.directory;
   /** Prevents a sweep while a file is created. */
   const changing = createSemaphore(1);
-  const handOver = createHandOver(engine);
+  const handOver = createHandOver(parts);
 
   /** Whether the caller may still be going to move the file. */
   const isRecent = async (path: string): Promise<boolean> => {
     const { ctimeMs } = await stat(path).catch(() => ({ ctimeMs: -Infinity }));
-    return engine.clock.wallMs() - ctimeMs < TAKE_WITHIN_MS;
+    return parts.clock.wallMs() - ctimeMs < TAKE_WITHIN_MS;
   };
   /**
    * Returns false if the name cannot be removed, for example because the new owner made the file immutable (`chattr
@@ -99,12 +102,12 @@ export function createImageFiles(
       const path = imageFile(images, image.name);
       const entered = new Map<KnownPack, PackPlaces>();
       try {
-        for (const places of packs) entered.set(await roster.enter(places.descriptor), places);
+        for (const places of packs) entered.set(await lifecycle.enter(places.descriptor), places);
         await changing.run(() => place(path, image, entered));
       } catch (error) {
         throw ioError(error, `beginning ${path}`, { path });
       } finally {
-        for (const pack of entered.keys()) roster.leave(pack);
+        for (const pack of entered.keys()) lifecycle.leave(pack);
       }
     },
     handOver: (image, complete) => handOver.run(image, complete),
@@ -113,7 +116,7 @@ export function createImageFiles(
         const names = await namesIn(images);
         if (names.length === 0) return;
         for (const pack of known.all())
-          if (dirname(pack.presence.source?.path ?? '') === images) await dropIfChanged(engine, pack);
+          if (dirname(pack.presence.source?.path ?? '') === images) await dropIfChanged(parts, pack);
         const used = known.sourcePaths();
         for (const name of names) {
           const path = join(images, name);
@@ -143,10 +146,10 @@ export const TAKEN = '.taken';
 export const MIN_PART = 0.9;
 
 export function createHandOver(
-  engine: Pick<PackEngine, 'known' | 'files' | 'marks' | 'roster' | 'batcher' | 'holds' | 'directory'>,
+  parts: Pick<PackStoreParts, 'known' | 'files' | 'marks' | 'lifecycle' | 'batcher' | 'holds' | 'directory'>,
 ): HandOver {
-  const { known, files, marks, roster, batcher, holds } = engine;
-  const { images } = engine.directory;
+  const { known, files, marks, lifecycle, batcher, holds } = parts;
+  const { images } = parts.directory;
   const handing = createKeyedLock<string>();
   const copying = new Set<string>();
 
@@ -230,7 +233,7 @@ export function createHandOver(
       if (errorCode(error) === 'ENOENT') return undefined; // an operator deleted the file
       throw error;
     } finally {
-      for (const pack of packs) roster.leave(pack);
+      for (const pack of packs) lifecycle.leave(pack);
     }
   };
   return {

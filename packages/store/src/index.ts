@@ -1,9 +1,27 @@
 /**
- * Packs and images on disk.
- *   disk-store          opens a directory with everything in it
- *   disk-pack-store     the port PackStore. `pack-engine` lists its parts
- *   disk-image-catalog  the port ImageCatalog
- *   pack-marks          the order of writes that survives a crash
+ * Packs and images on disk. `disk-store.ts` opens a directory with everything in it. FORMAT.md describes the files.
+ *
+ * The ports
+ *   disk-pack-store     PackStore. `pack-store-parts` opens and connects the parts below
+ *   disk-image-catalog  ImageCatalog
+ * What the store knows
+ *   pack-table          all packs, in memory. `present-chunks`: which chunks of a pack are here
+ *   pack-record         the saved state of a pack. `descriptor-files`: which chunks belong to it
+ *   chunk-index         finds the packs of a chunk
+ *   pins-and-leases     packs that must not be evicted
+ * Writing
+ *   pack-lifecycle      adds and removes packs
+ *   piece-writer        writes pieces from peers. `frame-table`: which pieces are stored compressed
+ *   pack-stage          collects the chunks of a new pack in a file. `staged-frames` fits its frames to the pieces
+ *   files-to-packs      turns such a file, or a file of another program, into a pack
+ *   image-files         files of whole images, which a download does not have to copy
+ *   pack-marks          the order of writes that survives a crash. `sync-batcher` decides when to sync
+ * Reading
+ *   pack-reader         reads chunks. `raw-reader` finds their bytes, `source-files` reads files of other programs
+ * Upkeep
+ *   recover-packs (at the start), evict-packs, verify-packs, free-space
+ * Tools
+ *   store-directory (paths), database and database-keys (LevelDB), handle-pool (open files), calls (closing, locks)
  */
 export { createDiskStore, storeDefaults } from './disk-store.ts';
 export type { DiskStore, StoreOptions } from './disk-store.ts';

@@ -1,17 +1,17 @@
 import { basename, dirname, join } from 'node:path';
 import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
 import { createSemaphore, syncDirectory } from '@quarry/runtime';
+import { packKey } from './database-keys.ts';
 import type { Database } from './database.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
 import { ioError } from './errors.ts';
 import type { HandlePool } from './handle-pool.ts';
-import { packKey } from './keys.ts';
-import type { KnownPack } from './known-packs.ts';
-import { packDirectory, packFile } from './store-directory.ts';
 import { encodePackRecord } from './pack-record.ts';
+import type { KnownPack } from './pack-table.ts';
+import { confirmMark, dropPresent, durableMark, markOf, rollBack } from './present-chunks.ts';
+import type { PresenceMark } from './present-chunks.ts';
 import type { PackSource } from './source-files.ts';
-import { confirmMark, dropPresent, durableMark, markOf, rollBack } from './presence.ts';
-import type { PresenceMark } from './presence.ts';
+import { packDirectory, packFile } from './store-directory.ts';
 
 /**
  * Makes written chunks durable, always in this order:

@@ -3,15 +3,15 @@ import type { FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ContentError, limits, packBytes } from '@quarry/content';
 import type { PackDescriptor, PackStage } from '@quarry/content';
+import type { Calls } from './calls.ts';
 import { StoreError, ioError } from './errors.ts';
+import { keepStaged } from './files-to-packs.ts';
 import { checkOfFrame } from './frame-table.ts';
 import type { FrameTable } from './frame-table.ts';
 import { writeAllFully } from './handle-pool.ts';
+import type { PackStoreParts } from './pack-store-parts.ts';
 import { fitFrames, refitFrames } from './staged-frames.ts';
 import type { StagedFrame } from './staged-frames.ts';
-import type { Calls } from './calls.ts';
-import { keepStaged } from './keep-packs.ts';
-import type { PackEngine } from './pack-engine.ts';
 import { PRIVATE_FILE } from './store-directory.ts';
 
 /** An open file of staged data. */
@@ -37,7 +37,7 @@ type Put = (handle: FileHandle, position: number) => Promise<void>;
 
 /** Calls `onEnd` when the stage has no files any more. */
 async function openStage(
-  engine: PackEngine,
+  parts: PackStoreParts,
   calls: Calls,
   files: StagedFiles,
   onEnd: () => void,
@@ -63,7 +63,7 @@ async function openStage(
   };
   const write = async (put: Put, bytes: number, position: number): Promise<void> => {
     try {
-      await engine.freeSpace.claim(bytes);
+      await parts.freeSpace.claim(bytes);
       await put(file.handle, position);
     } catch (error) {
       // Set immediately, because `finish` may wait for this write.
@@ -95,7 +95,7 @@ async function openStage(
     const staged = file;
     const refitted = await files.open();
     try {
-      const table = await refitFrames(staged, refitted, descriptor, frames, (bytes) => engine.freeSpace.claim(bytes));
+      const table = await refitFrames(staged, refitted, descriptor, frames, (bytes) => parts.freeSpace.claim(bytes));
       file = refitted;
       return table;
     } catch (error) {
@@ -136,12 +136,12 @@ async function openStage(
         let table: FrameTable;
         try {
           table = await fit(descriptor);
-          await engine.batcher.room(signal);
+          await parts.batcher.room(signal);
         } catch (error) {
           await remove();
           throw error;
         }
-        await keepStaged(engine, { file, descriptor, frames: table }).finally(() => {
+        await keepStaged(parts, { file, descriptor, frames: table }).finally(() => {
           files.forget(file);
           onEnd();
         });
@@ -189,8 +189,8 @@ export interface PackStages {
   abandon(): Promise<void>;
 }
 
-export function createPackStages(engine: PackEngine, calls: Calls): PackStages {
-  const directory = engine.directory.stages;
+export function createPackStages(parts: PackStoreParts, calls: Calls): PackStages {
+  const directory = parts.directory.stages;
   const stages = new Set<DiskPackStage>();
   const files = new Set<string>();
   let fileCount = 0;
@@ -208,7 +208,7 @@ export function createPackStages(engine: PackEngine, calls: Calls): PackStages {
   const stagedFiles: StagedFiles = { open: openFile, forget: ({ path }) => void files.delete(path) };
   return {
     async open() {
-      const stage: DiskPackStage = await openStage(engine, calls, stagedFiles, () => stages.delete(stage));
+      const stage: DiskPackStage = await openStage(parts, calls, stagedFiles, () => stages.delete(stage));
       stages.add(stage);
       return stage;
     },

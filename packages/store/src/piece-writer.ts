@@ -10,19 +10,19 @@ import {
   pieceChunks,
 } from '@quarry/content';
 import type { PackDescriptor, VerifiedPiece } from '@quarry/content';
+import { createKeyedLock } from './calls.ts';
 import { StoreError, ioError } from './errors.ts';
 import { checkOfFrame } from './frame-table.ts';
 import type { FreeSpace } from './free-space.ts';
 import type { HandlePool } from './handle-pool.ts';
-import { createKeyedLock } from './calls.ts';
-import type { KnownPack } from './known-packs.ts';
+import { writeFully } from './handle-pool.ts';
 import type { PackMarks } from './pack-marks.ts';
-import { packFile } from './store-directory.ts';
 import { absentError } from './pack-reader.ts';
 import type { PackReader } from './pack-reader.ts';
+import type { KnownPack } from './pack-table.ts';
+import { absentMask, addFrame, addPresent, maskRuns } from './present-chunks.ts';
 import { placesOf } from './source-files.ts';
-import { writeFully } from './handle-pool.ts';
-import { absentMask, addFrame, addPresent, maskRuns } from './presence.ts';
+import { packFile } from './store-directory.ts';
 
 /**
  * Writes chunks to pack files. The caller is registered as a user of the pack. Only one call at a time writes the place

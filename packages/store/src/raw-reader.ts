@@ -4,13 +4,13 @@ import { errorCode } from '@quarry/runtime';
 import { ioError } from './errors.ts';
 import { frameBytes } from './frame-table.ts';
 import type { HandlePool } from './handle-pool.ts';
-import type { KnownPack } from './known-packs.ts';
-import { packFile } from './store-directory.ts';
-import { isFilling, placesOf, readPlaces } from './source-files.ts';
 import { readFully } from './handle-pool.ts';
-import { firstAbsent } from './presence.ts';
-import type { ChunkRun } from './presence.ts';
+import type { KnownPack } from './pack-table.ts';
+import { firstAbsent } from './present-chunks.ts';
+import type { ChunkRun } from './present-chunks.ts';
+import { isFilling, placesOf, readPlaces } from './source-files.ts';
 import type { SourceFiles } from './source-files.ts';
+import { packFile } from './store-directory.ts';
 
 /** Finds the chunks of packs in files. The bytes may be damaged, or belong to a frame. */
 export interface RawReader {

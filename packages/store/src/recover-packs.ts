@@ -4,17 +4,17 @@ import { isEmpty } from '@quarry/content';
 import type { PackId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Logger, Clock } from '@quarry/runtime';
+import type { Calls } from './calls.ts';
+import { discardedPrefix, lastUsePrefix, packKey, packOfKey, packPrefix } from './database-keys.ts';
 import type { Database, DatabaseWrite } from './database.ts';
-import { discardedPrefix, lastUsePrefix, packKey, packOfKey, packPrefix } from './keys.ts';
-import type { KnownPack, KnownPacks } from './known-packs.ts';
+import { decodePackRecord } from './pack-record.ts';
+import type { PackRecord } from './pack-record.ts';
+import type { PackStoreParts } from './pack-store-parts.ts';
+import type { KnownPack, PackTable } from './pack-table.ts';
+import { loseAll, recordedPresentChunks } from './present-chunks.ts';
 import { isFilling } from './source-files.ts';
 import { fileBytes, descriptorFile, listPackFiles, packFile } from './store-directory.ts';
 import type { StoreDirectory } from './store-directory.ts';
-import { decodePackRecord } from './pack-record.ts';
-import type { PackRecord } from './pack-record.ts';
-import { loseAll, recordedPresence } from './presence.ts';
-import type { Calls } from './calls.ts';
-import type { PackEngine } from './pack-engine.ts';
 
 /** With fewer packs, reopening the index does not save enough memory. */
 const MANY_PACKS = 256;
@@ -30,7 +30,7 @@ const MANY_PACKS = 256;
 export async function recoverPacks(deps: {
   readonly directory: StoreDirectory;
   readonly database: Database;
-  readonly known: KnownPacks;
+  readonly known: PackTable;
   readonly logger: Logger;
 }): Promise<{ readonly cut: readonly KnownPack[]; readonly unknown: readonly PackId[] }> {
   const { directory, database, known, logger } = deps;
@@ -42,7 +42,7 @@ export async function recoverPacks(deps: {
 
   const restore = (id: PackId, record: PackRecord): void => {
     const source = record.source && { ...record.source, path: resolve(directory.path, record.source.path) };
-    const pack = known.reserve(id, record, recordedPresence({ ...record, source }));
+    const pack = known.reserve(id, record, recordedPresentChunks({ ...record, source }));
     pack.isAnchored = record.dataEnd > 0;
     pack.hasFile = names.packs.has(id);
     known.publish(pack);
@@ -125,16 +125,16 @@ export interface Upkeep {
 }
 
 export function startUpkeep(
-  engine: PackEngine,
+  parts: PackStoreParts,
   calls: Calls,
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
 ): Upkeep {
   // If the store is closing, this happens at the next start.
-  engine.onUnused.add((id) => {
+  parts.onUnused.add((id) => {
     if (calls.isClosing) return;
     void calls.run(undefined, async () => {
-      await engine.roster.removeHidden(id);
-      await engine.images.sweep();
+      await parts.lifecycle.removeHidden(id);
+      await parts.images.sweep();
     });
   });
   let stop = (): void => {};
@@ -142,7 +142,7 @@ export function startUpkeep(
     if (calls.isClosing) return;
     stop = clock.after(SWEEP_EVERY_MS, () => {
       calls
-        .run(undefined, () => engine.images.sweep())
+        .run(undefined, () => parts.images.sweep())
         .catch((error: unknown) => logger.warn('could not remove unused image files', { error: errorCode(error) }))
         .finally(sweepLater);
     });
@@ -151,10 +151,10 @@ export function startUpkeep(
   // Runs in the background, so that a node with a damaged index can serve Nova immediately with data from peers and
   // Glance.
   const recovered =
-    engine.unknown.length === 0
+    parts.unknown.length === 0
       ? Promise.resolve()
       : calls
-          .run(undefined, () => recoverFiles(engine, engine.unknown, { check: () => calls.check(), logger }))
+          .run(undefined, () => recoverFiles(parts, parts.unknown, { check: () => calls.check(), logger }))
           .catch(() => {}); // the store was closed, and continues at the next start
   return { recovered, stop: () => stop() };
 }
@@ -165,7 +165,7 @@ export function startUpkeep(
  * which throws to stop.
  */
 async function recoverFiles(
-  engine: PackEngine,
+  parts: PackStoreParts,
   packs: Iterable<PackId>,
   { check, logger }: { readonly check: () => void; readonly logger: Logger },
 ): Promise<void> {
@@ -173,7 +173,7 @@ async function recoverFiles(
   for (const id of packs) {
     check();
     try {
-      const bytes = await recoverPack(engine, id, check);
+      const bytes = await recoverPack(parts, id, check);
       if (bytes === undefined) continue;
       if (bytes > 0) sums.packs += 1;
       else sums.removed += 1;
@@ -190,18 +190,18 @@ async function recoverFiles(
 }
 
 /** Returns the number of valid bytes, or undefined if the pack was added meanwhile. */
-async function recoverPack(engine: PackEngine, id: PackId, check: () => void): Promise<number | undefined> {
-  const { known, roster, writer, directory, onPresent } = engine;
-  const descriptor = await engine.descriptors.load(id).catch(() => undefined);
+async function recoverPack(parts: PackStoreParts, id: PackId, check: () => void): Promise<number | undefined> {
+  const { known, lifecycle, writer, directory, onPresent } = parts;
+  const descriptor = await parts.descriptors.load(id).catch(() => undefined);
   if (!descriptor) {
-    await roster.whileUnknown(id, async () => {
+    await lifecycle.whileUnknown(id, async () => {
       await rm(packFile(directory.packs, id), { force: true });
       await rm(descriptorFile(directory.packs, id), { force: true });
     });
     return 0;
   }
   if (known.findAny(id)) return undefined;
-  const pack = await roster.enter(descriptor);
+  const pack = await lifecycle.enter(descriptor);
   try {
     if (pack.hasFile || !isEmpty(pack.presence.present)) return undefined;
     pack.hasFile = true; // otherwise a staged pack could replace the file during the check
@@ -211,8 +211,8 @@ async function recoverPack(engine: PackEngine, id: PackId, check: () => void): P
       if (mask !== 0 && !pack.isHidden) onPresent.emit(id, piece, mask);
     }
   } finally {
-    roster.leave(pack);
+    lifecycle.leave(pack);
   }
-  if (pack.presence.presentBytes === 0) await roster.remove(pack);
+  if (pack.presence.presentBytes === 0) await lifecycle.remove(pack);
   return pack.presence.presentBytes;
 }

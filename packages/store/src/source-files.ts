@@ -5,8 +5,8 @@ import type { ForeignFile, PackDescriptor } from '@quarry/content';
 import { errorCode, fileState } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { chunkOffset } from '@quarry/content';
-import type { ChunkRun } from './presence.ts';
 import { readFully } from './handle-pool.ts';
+import type { ChunkRun } from './present-chunks.ts';
 
 /** Reads packs in files that other programs can change, replace or delete. */
 export interface SourceFiles {

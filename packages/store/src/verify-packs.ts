@@ -19,18 +19,18 @@ import {
 } from '@quarry/content';
 import type { ChunkLocation, ChunkSet, PackDescriptor, VerifyProgress, VerifyReport, PackId } from '@quarry/content';
 import { frameBytes } from './frame-table.ts';
-import type { KnownPack } from './known-packs.ts';
-import type { PackReader } from './pack-reader.ts';
+import type { PackLifecycle } from './pack-lifecycle.ts';
 import type { PackMarks } from './pack-marks.ts';
-import type { PackRoster } from './pack-roster.ts';
-import { maskRuns } from './presence.ts';
-import type { ChunkRun } from './presence.ts';
+import type { PackReader } from './pack-reader.ts';
+import type { KnownPack } from './pack-table.ts';
+import { maskRuns } from './present-chunks.ts';
+import type { ChunkRun } from './present-chunks.ts';
 import { descriptorFile, listPackFiles, packFile, fileBytes, namesIn } from './store-directory.ts';
 
 export interface VerifyPacksDeps {
   readonly reader: PackReader;
   readonly marks: PackMarks;
-  readonly roster: PackRoster;
+  readonly lifecycle: PackLifecycle;
 }
 
 export interface VerifyPacksOptions {
@@ -123,7 +123,7 @@ export async function verifyPacks(
   };
   const verifyPack = async (pack: KnownPack): Promise<void> => {
     const bad = createChunkSet(pack.chunkCount);
-    const descriptor = await deps.roster.descriptorOf(pack);
+    const descriptor = await deps.lifecycle.descriptorOf(pack);
     if (!descriptor) {
       // Without a descriptor the digests are unknown, and the pack is removed.
       for (const chunk of chunksOf(pack.presence.present)) badChunks.push({ pack: pack.id, chunk });
@@ -144,7 +144,7 @@ export async function verifyPacks(
     options.check();
     if (pack.isGone || pack.isHidden) continue;
     checkedPacks += 1;
-    await deps.roster.using(pack, () => verifyPack(pack));
+    await deps.lifecycle.using(pack, () => verifyPack(pack));
   }
   return { packs: checkedPacks, checkedChunks, checkedBytes, badChunks };
 }

@@ -6,12 +6,12 @@ import { silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { createChunkIndex } from '../src/chunk-index.ts';
 import type { ChunkIndex } from '../src/chunk-index.ts';
+import { chunkKeys, unindexedKey, unindexedPrefix } from '../src/database-keys.ts';
 import { openDatabase } from '../src/database.ts';
 import type { Database } from '../src/database.ts';
-import { chunkKeys, unindexedKey, unindexedPrefix } from '../src/keys.ts';
-import { createKnownPacks } from '../src/known-packs.ts';
-import type { KnownPacks } from '../src/known-packs.ts';
-import { createPresence } from '../src/presence.ts';
+import { createPackTable } from '../src/pack-table.ts';
+import type { PackTable } from '../src/pack-table.ts';
+import { createPresentChunks } from '../src/present-chunks.ts';
 import { temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
 
@@ -126,12 +126,12 @@ test('what a process that died had not added to the index yet is added by the ne
 async function ownIndex(change: (database: Database) => Partial<Database>): Promise<{
   readonly index: ChunkIndex;
   readonly database: Database;
-  readonly known: KnownPacks;
+  readonly known: PackTable;
   readonly warnings: readonly string[];
 }> {
   const sizes = { cacheBytes: 2 ** 20, writeBufferBytes: 2 ** 20 };
   const database = await openDatabase(`${temporary.directory}/other-index`, { ...sizes, logger: silentLogger });
-  const known = createKnownPacks({ wallMs: () => 0, onTouch: () => {} });
+  const known = createPackTable({ wallMs: () => 0, onTouch: () => {} });
   const warnings: string[] = [];
   const index = createChunkIndex({
     database: { ...database, ...change(database) },
@@ -147,7 +147,7 @@ test('a failed update of the index is logged, and repeated at the next start', a
   const write = (): Promise<void> => Promise.reject(new Error('no space'));
   const { index, database, known, warnings } = await ownIndex(() => ({ write }));
   const { descriptor } = pack;
-  const added = known.reserve(descriptor.id, descriptor, createPresence(descriptor.chunkCount));
+  const added = known.reserve(descriptor.id, descriptor, createPresentChunks(descriptor.chunkCount));
   known.publish(added);
   await index.add(added, descriptor);
   const options = { domains: [publicDomain], allowAbsent: true };
@@ -169,7 +169,7 @@ test('the index is read only where another pack of the domain could be named', a
   const ask = async (each: Domain): Promise<unknown> =>
     (await index.find(digests, { domains: [each], allowAbsent: true }))[0];
   expect(await ask(publicDomain)).toBeUndefined();
-  const first = known.reserve(descriptor.id, descriptor, createPresence(descriptor.chunkCount));
+  const first = known.reserve(descriptor.id, descriptor, createPresentChunks(descriptor.chunkCount));
   await index.add(first, descriptor);
   known.publish(first);
   expect(await ask(domain('project:another'))).toBeUndefined();
@@ -178,7 +178,7 @@ test('the index is read only where another pack of the domain could be named', a
   expect(reads).toBe(1);
   // the second pack has the same chunk, and must not replace the first
   const twin = samplePack({ seed: 1, chunkCount: 1 });
-  const second = known.reserve(twin.descriptor.id, twin.descriptor, createPresence(1));
+  const second = known.reserve(twin.descriptor.id, twin.descriptor, createPresentChunks(1));
   await index.add(second, twin.descriptor);
   known.publish(second);
   await index.settled();

@@ -16,7 +16,7 @@ import { propertyRuns } from '../../../test/setup/property-runs.ts';
 const KILLS = propertyRuns(20);
 const seed = Number(process.env.QUARRY_SEED ?? 20_260_101);
 
-/** Presence by pack, in hex, as the killed process said it was durable. */
+/** PresentChunks by pack, in hex, as the killed process said it was durable. */
 type Durable = Map<string, string>;
 
 /** Starts a process on the directory, and kills it after `lineCount` lines. Returns what must have survived. */

@@ -4,31 +4,31 @@ import { join } from 'node:path';
 import { samplePack } from '@quarry/content/conformance';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { openDatabase } from '../src/database.ts';
-import { createFrameTable } from '../src/frame-table.ts';
-import { keepStaged } from '../src/keep-packs.ts';
 import { storeSettings } from '../src/disk-store.ts';
-import { openPackEngine } from '../src/pack-engine.ts';
-import type { PackEngine } from '../src/pack-engine.ts';
-import type { StagedPack } from '../src/keep-packs.ts';
+import { keepStaged } from '../src/files-to-packs.ts';
+import type { StagedPack } from '../src/files-to-packs.ts';
+import { createFrameTable } from '../src/frame-table.ts';
+import { openPackStoreParts } from '../src/pack-store-parts.ts';
+import type { PackStoreParts } from '../src/pack-store-parts.ts';
 import { openStoreDirectory } from '../src/store-directory.ts';
 import { deps } from './temporary-store.ts';
 
 /** More than either call needs to reach the pack's file. */
 const STEPS = 40;
 
-let engine: PackEngine;
+let parts: PackStoreParts;
 let close: () => Promise<void>;
 
 beforeEach(async () => {
   const path = await mkdtemp(join(tmpdir(), 'quarry-keep-'));
   const directory = await openStoreDirectory(path);
   const database = await openDatabase(directory.index, { cacheBytes: 1e6, writeBufferBytes: 1e6, logger: deps.logger });
-  engine = await openPackEngine({ ...deps, database, directory }, storeSettings({ directory: path }));
-  await engine.freeSpace.claim(1); // the next are answered at once
+  parts = await openPackStoreParts({ ...deps, database, directory }, storeSettings({ directory: path }));
+  await parts.freeSpace.claim(1); // the next are answered at once
   close = async () => {
-    await engine.batcher.close();
-    engine.recency.close();
-    await engine.files.close();
+    await parts.batcher.close();
+    parts.recency.close();
+    await parts.files.close();
     await database.close();
     await rm(path, { recursive: true });
   };
@@ -38,7 +38,7 @@ afterEach(() => close());
 async function stagedPlain(seed: number) {
   const pack = samplePack({ seed, chunkCount: 8, chunkBytes: () => 900, isCompressible: true });
   const { descriptor } = pack;
-  const path = join(engine.directory.stages, `${seed}.stage`);
+  const path = join(parts.directory.stages, `${seed}.stage`);
   const handle = await open(path, 'wx+');
   await handle.writeFile(pack.bytes);
   const staged: StagedPack = { file: { path, handle }, descriptor, frames: createFrameTable(descriptor.chunkCount) };
@@ -51,8 +51,8 @@ test.each(['before', 'after'])(
   async (order) => {
     for (let steps = 0; steps < STEPS; steps += 1) {
       const { pack, staged } = await stagedPlain(steps);
-      const known = await engine.roster.enter(pack.descriptor);
-      const calls = [() => keepStaged(engine, staged), () => engine.writer.write(known, pack.framed(0))];
+      const known = await parts.lifecycle.enter(pack.descriptor);
+      const calls = [() => keepStaged(parts, staged), () => parts.writer.write(known, pack.framed(0))];
       if (order === 'before') calls.reverse();
       const begun = [calls[0]!()];
       for (let step = 0; step < steps; step += 1) await Promise.resolve();
@@ -63,9 +63,9 @@ test.each(['before', 'after'])(
         `${steps} steps`,
       ).toEqual([]);
       const read = new Uint8Array(pack.bytes.length);
-      await engine.reader.read(known, pack.descriptor, { first: 0, count: 8 }, read);
+      await parts.reader.read(known, pack.descriptor, { first: 0, count: 8 }, read);
       expect(Buffer.compare(read, pack.bytes), `${steps} steps`).toBe(0);
-      engine.roster.leave(known);
+      parts.lifecycle.leave(known);
     }
   },
 );

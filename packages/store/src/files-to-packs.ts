@@ -15,15 +15,15 @@ import { allocateBlock } from '@quarry/runtime';
 import { ioError, StoreError } from './errors.ts';
 import { frameBytes, frameCheck } from './frame-table.ts';
 import type { FrameTable } from './frame-table.ts';
-import type { KnownPack } from './known-packs.ts';
-import type { PackEngine } from './pack-engine.ts';
-import { packFile } from './store-directory.ts';
-import { isFilling } from './source-files.ts';
+import { readFully } from './handle-pool.ts';
 import { removeStagedFile } from './pack-stage.ts';
 import type { StagedFile } from './pack-stage.ts';
-import { readFully } from './handle-pool.ts';
-import { absentMask, addFrame, addPresent, addSource } from './presence.ts';
+import type { PackStoreParts } from './pack-store-parts.ts';
+import type { KnownPack } from './pack-table.ts';
+import { absentMask, addFrame, addPresent, addSource } from './present-chunks.ts';
+import { isFilling } from './source-files.ts';
 import type { PackSource } from './source-files.ts';
+import { packFile } from './store-directory.ts';
 
 export interface StagedPack {
   readonly file: StagedFile;
@@ -36,39 +36,39 @@ export interface StagedPack {
  * Renames a staged file to the file of its pack. If the pack has a file already, copies missing chunks into it. Always
  * takes over the staged file.
  */
-export async function keepStaged(engine: PackEngine, staged: StagedPack): Promise<void> {
+export async function keepStaged(parts: PackStoreParts, staged: StagedPack): Promise<void> {
   const { file, descriptor } = staged;
   let pack: KnownPack | undefined;
   let isOurs = true;
   try {
-    pack = await engine.roster.enter(descriptor);
+    pack = await parts.lifecycle.enter(descriptor);
     // If the record names chunks of a deleted file, it must be written again before there is a new file.
     while (!pack.hasFile && pack.presence.isRecordAhead && !pack.isGone && !pack.isHidden)
-      await engine.marks.settle(pack);
+      await parts.marks.settle(pack);
     const { source } = pack.presence;
     if (source && !isFilling(source)) return; // the source has all chunks
-    if (pack.hasFile || source) await copyStaged(engine, pack, staged);
+    if (pack.hasFile || source) await copyStaged(parts, pack, staged);
     else {
-      await moveStaged(engine, pack, staged);
+      await moveStaged(parts, pack, staged);
       isOurs = false;
     }
-    engine.known.touch(pack);
+    parts.known.touch(pack);
   } catch (error) {
     throw ioError(error, `saving pack ${descriptor.id}`, { pack: descriptor.id });
   } finally {
     if (isOurs) await removeStagedFile(file);
-    if (pack) engine.roster.leave(pack);
+    if (pack) parts.lifecycle.leave(pack);
   }
 }
 
-async function moveStaged(engine: PackEngine, pack: KnownPack, staged: StagedPack): Promise<void> {
+async function moveStaged(parts: PackStoreParts, pack: KnownPack, staged: StagedPack): Promise<void> {
   const { file } = staged;
-  const path = packFile(engine.directory.packs, pack.id);
+  const path = packFile(parts.directory.packs, pack.id);
   const move = async (): Promise<void> => {
     await rename(file.path, path);
-    engine.files.adopt(path, file.handle);
-    engine.files.markWritten(path);
-    markStaged(engine, pack, staged);
+    parts.files.adopt(path, file.handle);
+    parts.files.markWritten(path);
+    markStaged(parts, pack, staged);
   };
   // From now on, writers of pieces wait for this file, and for its chunks to be present.
   pack.hasFile = true;
@@ -81,7 +81,7 @@ async function moveStaged(engine: PackEngine, pack: KnownPack, staged: StagedPac
   }
 }
 
-function markStaged({ marks, batcher, onPresent }: PackEngine, pack: KnownPack, staged: StagedPack): void {
+function markStaged({ marks, batcher, onPresent }: PackStoreParts, pack: KnownPack, staged: StagedPack): void {
   const { descriptor, frames } = staged;
   const storedBefore = pack.presence.storedBytes;
   for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
@@ -96,12 +96,12 @@ function markStaged({ marks, batcher, onPresent }: PackEngine, pack: KnownPack, 
   batcher.noteWritten(pack.presence.storedBytes - storedBefore);
 }
 
-async function copyStaged(engine: PackEngine, pack: KnownPack, staged: StagedPack): Promise<void> {
+async function copyStaged(parts: PackStoreParts, pack: KnownPack, staged: StagedPack): Promise<void> {
   const { descriptor } = staged;
   for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
     if (absentMask(pack.presence, descriptor, piece, fullPieceMask(descriptor, piece)) === 0) continue;
-    const added = await engine.writer.write(pack, await readStaged(staged, piece));
-    if (added !== 0 && !pack.isHidden) engine.onPresent.emit(pack.id, piece, added);
+    const added = await parts.writer.write(pack, await readStaged(staged, piece));
+    if (added !== 0 && !pack.isHidden) parts.onPresent.emit(pack.id, piece, added);
   }
 }
 
@@ -121,46 +121,46 @@ async function readStaged({ file, descriptor, frames }: StagedPack, piece: numbe
  * Marks the chunks of a pack as present in another file. If the pack has its own file already, missing chunks are
  * copied there.
  */
-export async function keepSource(engine: PackEngine, descriptor: PackDescriptor, source: PackSource): Promise<void> {
-  const { marks, roster } = engine;
-  const pack = await roster.enter(descriptor);
+export async function keepSource(parts: PackStoreParts, descriptor: PackDescriptor, source: PackSource): Promise<void> {
+  const { marks, lifecycle } = parts;
+  const pack = await lifecycle.enter(descriptor);
   try {
-    await dropIfChanged(engine, pack);
+    await dropIfChanged(parts, pack);
     while (pack.presence.isRecordAhead && !pack.isGone && !pack.isHidden) await marks.settle(pack);
     if (pack.hasFile || isFilling(pack.presence.source) || !isEmpty(pack.presence.present))
-      await copySource(engine, pack, descriptor, source);
-    else markSource(engine, pack, descriptor, source);
-    engine.known.touch(pack);
+      await copySource(parts, pack, descriptor, source);
+    else markSource(parts, pack, descriptor, source);
+    parts.known.touch(pack);
   } catch (error) {
     throw ioError(error, `using pack ${descriptor.id} in its source file`, { pack: descriptor.id, path: source.path });
   } finally {
-    roster.leave(pack);
+    lifecycle.leave(pack);
   }
 }
 
 /** Drops a pack if its source file has changed or was deleted. */
 export async function dropIfChanged(
-  { marks, roster, sources }: Pick<PackEngine, 'marks' | 'roster' | 'sources'>,
+  { marks, lifecycle, sources }: Pick<PackStoreParts, 'marks' | 'lifecycle' | 'sources'>,
   pack: KnownPack,
 ): Promise<void> {
   const { source } = pack.presence;
   if (!source || isFilling(source)) return;
   const isSame = await sources.use(source, async () => true).catch(() => true); // for example, too many open files
-  const descriptor = isSame ? undefined : await roster.descriptorOf(pack);
+  const descriptor = isSame ? undefined : await lifecycle.descriptorOf(pack);
   if (descriptor) await marks.drop(pack, descriptor, fullChunkSet(descriptor.chunkCount));
 }
 
-function markSource(engine: PackEngine, pack: KnownPack, descriptor: PackDescriptor, source: PackSource): void {
+function markSource(parts: PackStoreParts, pack: KnownPack, descriptor: PackDescriptor, source: PackSource): void {
   addSource(pack.presence, descriptor, source);
-  engine.marks.noteWritten(pack);
-  engine.batcher.noteWritten(0);
+  parts.marks.noteWritten(pack);
+  parts.batcher.noteWritten(0);
   if (pack.isHidden) return;
   for (let piece = 0; piece < descriptor.pieceCount; piece += 1)
-    engine.onPresent.emit(pack.id, piece, fullPieceMask(descriptor, piece));
+    parts.onPresent.emit(pack.id, piece, fullPieceMask(descriptor, piece));
 }
 
 async function copySource(
-  engine: PackEngine,
+  parts: PackStoreParts,
   pack: KnownPack,
   descriptor: PackDescriptor,
   source: PackSource,
@@ -169,9 +169,9 @@ async function copySource(
     const whole = fullPieceMask(descriptor, piece);
     if (absentMask(pack.presence, descriptor, piece, whole) === 0) continue;
     const bytes = allocateBlock(maskedBytes(descriptor, piece, whole));
-    if ((await engine.sources.read(source, descriptor, pieceChunks(descriptor, piece), bytes)) < bytes.length)
+    if ((await parts.sources.read(source, descriptor, pieceChunks(descriptor, piece), bytes)) < bytes.length)
       throw new StoreError('STORE_IO', `${source.path} has changed`, { details: { path: source.path } });
-    const added = await engine.writer.write(pack, verifyPiece(descriptor, piece, whole, bytes));
-    if (added !== 0 && !pack.isHidden) engine.onPresent.emit(pack.id, piece, added);
+    const added = await parts.writer.write(pack, verifyPiece(descriptor, piece, whole, bytes));
+    if (added !== 0 && !pack.isHidden) parts.onPresent.emit(pack.id, piece, added);
   }
 }

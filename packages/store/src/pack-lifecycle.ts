@@ -3,22 +3,22 @@ import type { PackDescriptor, PackId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import { rm } from 'node:fs/promises';
 import type { Logger } from '@quarry/runtime';
-import { ioError } from './errors.ts';
-import type { FreeSpace } from './free-space.ts';
 import { createKeyedLock } from './calls.ts';
-import { discardedKey, unindexedKey, lastUseKey, packKey } from './keys.ts';
-import type { KnownPack, KnownPacks } from './known-packs.ts';
-import type { PackMarks } from './pack-marks.ts';
-import { confirmMark, createPresence, durableMark } from './presence.ts';
 import type { ChunkIndex } from './chunk-index.ts';
+import { discardedKey, unindexedKey, lastUseKey, packKey } from './database-keys.ts';
 import type { Database, DatabaseWrite } from './database.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
+import { ioError } from './errors.ts';
+import type { FreeSpace } from './free-space.ts';
 import type { HandlePool } from './handle-pool.ts';
-import type { Holds } from './holds.ts';
+import type { PackMarks } from './pack-marks.ts';
+import type { KnownPack, PackTable } from './pack-table.ts';
+import type { PinsAndLeases } from './pins-and-leases.ts';
+import { confirmMark, createPresentChunks, durableMark } from './present-chunks.ts';
 import { packFile } from './store-directory.ts';
 
 /** Adds, finds and removes packs. Changes of the same pack run one after the other. */
-export interface PackRoster {
+export interface PackLifecycle {
   /** Adds a pack, or returns it if it is known or hidden. Registers the caller as a user until it leaves. */
   enter(descriptor: PackDescriptor): Promise<KnownPack>;
   leave(pack: KnownPack): void;
@@ -38,7 +38,7 @@ export interface PackRoster {
   removeHidden(id: PackId): Promise<void>;
 }
 
-export interface PackRosterDeps extends PackRemovalDeps {
+export interface PackLifecycleDeps extends PackRemovalDeps {
   readonly freeSpace: FreeSpace;
   readonly marks: PackMarks;
   readonly onWritten: (bytes: number) => void;
@@ -48,13 +48,13 @@ export interface PackRosterDeps extends PackRemovalDeps {
 
 const NOTHING = new Uint8Array(0);
 
-export function createPackRoster(deps: PackRosterDeps): PackRoster {
+export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
   const { database, descriptors, known, marks, logger } = deps;
   const locks = createKeyedLock<PackId>();
   const removal = createPackRemoval(deps);
 
   const add = async (descriptor: PackDescriptor): Promise<KnownPack> => {
-    const pack = known.reserve(descriptor.id, descriptor, createPresence(descriptor.chunkCount));
+    const pack = known.reserve(descriptor.id, descriptor, createPresentChunks(descriptor.chunkCount));
     try {
       await descriptors.write(descriptor);
       const record = marks.record(pack, durableMark(pack.presence));
@@ -167,9 +167,9 @@ export interface PackRemovalDeps {
   readonly database: Database;
   readonly files: HandlePool;
   readonly descriptors: DescriptorFiles;
-  readonly known: KnownPacks;
+  readonly known: PackTable;
   readonly index: ChunkIndex;
-  readonly holds: Pick<Holds, 'isPinned' | 'isLeased' | 'isHeld'>;
+  readonly holds: Pick<PinsAndLeases, 'isPinned' | 'isLeased' | 'isHeld'>;
   /** Runs `work` while there is no flush. */
   readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
   readonly onAbsent: (pack: PackId) => void;

@@ -1,10 +1,10 @@
 import type { Domain, PackId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import { StoreError } from './errors.ts';
-import type { Presence } from './presence.ts';
+import { lastUseKey } from './database-keys.ts';
 import type { Database } from './database.ts';
-import { lastUseKey } from './keys.ts';
+import { StoreError } from './errors.ts';
+import type { PresentChunks } from './present-chunks.ts';
 
 /** A pack in memory. Its descriptor is read from disk when needed. */
 export interface KnownPack {
@@ -13,7 +13,7 @@ export interface KnownPack {
   readonly domain: Domain;
   readonly secret: Uint8Array | undefined;
   readonly chunkCount: number;
-  readonly presence: Presence;
+  readonly presence: PresentChunks;
   /** Time of the last use in Unix milliseconds. Unique, so that it defines an order. */
   usedAt: number;
   /** Number of calls that read or write the pack now. It is not evicted meanwhile. */
@@ -31,7 +31,7 @@ export interface KnownPack {
   failures: number;
 }
 
-export interface KnownPacks {
+export interface PackTable {
   find(id: PackId): KnownPack | undefined;
   /** Also returns hidden packs. */
   findAny(id: PackId): KnownPack | undefined;
@@ -57,7 +57,7 @@ export interface KnownPacks {
   reserve(
     id: PackId,
     record: Pick<KnownPack, 'domain' | 'secret'> & { readonly number?: number },
-    presence: Presence,
+    presence: PresentChunks,
   ): KnownPack;
   /** Also makes a hidden pack visible. */
   publish(pack: KnownPack): void;
@@ -74,7 +74,7 @@ export interface KnownPacks {
   storedBytes(): number;
 }
 
-export function createKnownPacks(deps: { readonly wallMs: () => number; readonly onTouch: () => void }): KnownPacks {
+export function createPackTable(deps: { readonly wallMs: () => number; readonly onTouch: () => void }): PackTable {
   const byId = new Map<PackId, KnownPack>();
   const hidden = new Map<PackId, KnownPack>();
   const byNumber = new Map<number, KnownPack>();

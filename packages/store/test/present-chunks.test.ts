@@ -18,15 +18,15 @@ import {
   addFrame,
   addPresent,
   confirmMark,
-  createPresence,
+  createPresentChunks,
   dropPresent,
   durableMark,
   markOf,
   maskRuns,
-  recordedPresence,
+  recordedPresentChunks,
   rollBack,
-} from '../src/presence.ts';
-import type { Presence, PresenceMark } from '../src/presence.ts';
+} from '../src/present-chunks.ts';
+import type { PresentChunks, PresenceMark } from '../src/present-chunks.ts';
 
 const { descriptor } = samplePack({ seed: 1, chunkCount: 30 });
 
@@ -60,7 +60,7 @@ function storedBytesOf(chunks: readonly number[], frames: FrameTable | undefined
   return bytes;
 }
 
-function check(presence: Presence, recorded: PresenceMark): void {
+function check(presence: PresentChunks, recorded: PresenceMark): void {
   const present = new Set(chunksOf(presence.present));
   const durable = [...chunksOf(presence.durable)];
   expect(
@@ -93,7 +93,7 @@ describe('presence', () => {
   test('whatever is written, dropped, marked and lost, the record never names what is not durable', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
-        const presence = createPresence(30);
+        const presence = createPresentChunks(30);
         let recorded = markOf(presence);
         for (const each of steps) {
           if (each.kind === 'add')
@@ -128,7 +128,7 @@ describe('presence', () => {
           check(presence, recorded);
         }
         const { domain, secret } = descriptor;
-        check(recordedPresence({ number: 1, domain, secret, chunkCount: 30, ...recorded }), recorded);
+        check(recordedPresentChunks({ number: 1, domain, secret, chunkCount: 30, ...recorded }), recorded);
       }),
     );
   });

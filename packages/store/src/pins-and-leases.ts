@@ -1,13 +1,13 @@
 import { idBytes, packIdFrom } from '@quarry/content';
 import type { PackId, PackLease } from '@quarry/content';
+import { pinKey, pinPrefix, reasonOfKey } from './database-keys.ts';
 import type { Database } from './database.ts';
-import { pinKey, pinPrefix, reasonOfKey } from './keys.ts';
 
 /**
  * Protects packs from eviction with leases and pins. Leases end with the process, pins do not. Both can name unknown
  * packs.
  */
-export interface Holds {
+export interface PinsAndLeases {
   isPinned(id: PackId): boolean;
   isLeased(id: PackId): boolean;
   isHeld(id: PackId): boolean;
@@ -17,12 +17,12 @@ export interface Holds {
   pins(): ReadonlyMap<string, readonly PackId[]>;
 }
 
-export async function openHolds(deps: {
+export async function openPinsAndLeases(deps: {
   readonly database: Database;
   readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
   /** Called when the last lease of a pack has ended. */
   readonly onUnleased: (id: PackId) => void;
-}): Promise<Holds> {
+}): Promise<PinsAndLeases> {
   const { database, exclusively, onUnleased } = deps;
   const leases = new Map<PackId, number>();
   const pinCounts = new Map<PackId, number>();

@@ -3,56 +3,49 @@ import { createSemaphore } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { createChunkIndex } from './chunk-index.ts';
 import type { ChunkIndex } from './chunk-index.ts';
+import { packOfKey, unindexedPrefix } from './database-keys.ts';
 import type { Database } from './database.ts';
 import { createDescriptorFiles } from './descriptor-files.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
+import type { StoreSettings } from './disk-store.ts';
 import { evictPacks } from './evict-packs.ts';
 import { createFreeSpace } from './free-space.ts';
 import type { FreeSpace } from './free-space.ts';
 import { createHandlePool } from './handle-pool.ts';
 import type { HandlePool } from './handle-pool.ts';
-import { openHolds } from './holds.ts';
-import type { Holds } from './holds.ts';
 import { createImageFiles } from './image-files.ts';
 import type { ImageFiles } from './image-files.ts';
-import { packOfKey, unindexedPrefix } from './keys.ts';
-import { createKnownPacks, createRecency } from './known-packs.ts';
-import type { KnownPacks, Recency } from './known-packs.ts';
-import type { StoreSettings } from './disk-store.ts';
+import { createPackLifecycle } from './pack-lifecycle.ts';
+import type { PackLifecycle } from './pack-lifecycle.ts';
 import { createPackMarks } from './pack-marks.ts';
 import type { PackMarks } from './pack-marks.ts';
 import { createPackReader } from './pack-reader.ts';
 import type { PackReader } from './pack-reader.ts';
-import { createPackRoster } from './pack-roster.ts';
-import type { PackRoster } from './pack-roster.ts';
+import { createPackTable, createRecency } from './pack-table.ts';
+import type { PackTable, Recency } from './pack-table.ts';
 import { createPieceWriter } from './piece-writer.ts';
 import type { PieceWriter } from './piece-writer.ts';
+import { openPinsAndLeases } from './pins-and-leases.ts';
+import type { PinsAndLeases } from './pins-and-leases.ts';
 import { recoverPacks } from './recover-packs.ts';
-import type { StoreDirectory } from './store-directory.ts';
 import { createSourceFiles } from './source-files.ts';
 import type { SourceFiles } from './source-files.ts';
+import type { StoreDirectory } from './store-directory.ts';
 import { createSyncBatcher } from './sync-batcher.ts';
 import type { SyncBatcher } from './sync-batcher.ts';
 import { verifyPacks } from './verify-packs.ts';
 
-/**
- * The parts of the pack store:
- *   known    all packs, in memory                 holds    packs that must not be evicted
- *   roster   adds and removes packs               images   files with whole images
- *   reader   reads pack files                     writer   writes pack files
- *   marks    makes written chunks durable         batcher  decides when
- *   index    finds the packs of a chunk           recency  last use of packs
- */
-export interface PackEngine {
+/** The opened of the pack store, which its functions share. `index.ts` says what each one does. */
+export interface PackStoreParts {
   readonly directory: StoreDirectory;
-  readonly known: KnownPacks;
-  readonly holds: Holds;
+  readonly known: PackTable;
+  readonly holds: PinsAndLeases;
   readonly files: HandlePool;
   readonly sources: SourceFiles;
   readonly descriptors: DescriptorFiles;
   readonly freeSpace: FreeSpace;
   readonly index: ChunkIndex;
-  readonly roster: PackRoster;
+  readonly lifecycle: PackLifecycle;
   readonly marks: PackMarks;
   readonly reader: PackReader;
   readonly writer: PieceWriter;
@@ -67,14 +60,14 @@ export interface PackEngine {
   readonly unknown: readonly PackId[];
 }
 
-export interface PackEngineDeps {
+export interface PackStorePartsDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly database: Database;
   readonly directory: StoreDirectory;
 }
 
-export async function openPackEngine(deps: PackEngineDeps, settings: StoreSettings): Promise<PackEngine> {
+export async function openPackStoreParts(deps: PackStorePartsDeps, settings: StoreSettings): Promise<PackStoreParts> {
   const { clock, logger, database, directory } = deps;
   const { packs } = directory;
   const onPresent = createListeners<[PackId, number, number]>();
@@ -94,7 +87,7 @@ export async function openPackEngine(deps: PackEngineDeps, settings: StoreSettin
     async evict(bytes) {
       if (settings.reservePart === 0) return;
       const report = await evictPacks(
-        { known, holds, roster, images },
+        { known, holds, lifecycle, images },
         { maxBytes: Math.max(0, known.storedBytes() - bytes) },
         () => {},
       );
@@ -103,7 +96,7 @@ export async function openPackEngine(deps: PackEngineDeps, settings: StoreSettin
     },
   });
   const descriptors = createDescriptorFiles({ packs, cacheBytes: settings.descriptorCacheBytes });
-  const known = createKnownPacks({ wallMs: () => clock.wallMs(), onTouch: () => recency.noteUse() });
+  const known = createPackTable({ wallMs: () => clock.wallMs(), onTouch: () => recency.noteUse() });
   const recency = createRecency({ clock, logger, database, takeTouched: () => known.takeTouched() }, settings);
   const batcher = createSyncBatcher({ clock, logger, flush: () => marks.flush() }, settings);
   const exclusively = <T>(work: () => Promise<T>): Promise<T> => batcher.exclusively(work);
@@ -129,33 +122,33 @@ export async function openPackEngine(deps: PackEngineDeps, settings: StoreSettin
     logger,
   });
   const pinning = createSemaphore(1);
-  const holds = await openHolds({ database, exclusively: (work) => pinning.run(work), onUnleased: emitUnused });
+  const holds = await openPinsAndLeases({ database, exclusively: (work) => pinning.run(work), onUnleased: emitUnused });
   const shared = { packs, database, files, descriptors, known, freeSpace, index, marks, holds, logger };
   const onAdded = (pack: PackId, piece: number, mask: number): void => onPresent.emit(pack, piece, mask);
   const events = { onWritten, onPresent: onAdded, onAbsent: emitAbsent, onUnused: emitUnused };
-  const roster = createPackRoster({ ...shared, exclusively, ...events });
+  const lifecycle = createPackLifecycle({ ...shared, exclusively, ...events });
 
-  const parts = { ...shared, directory, sources, roster, batcher };
-  const images = createImageFiles({ ...parts, clock });
+  const opened = { ...shared, directory, sources, lifecycle, batcher };
+  const images = createImageFiles({ ...opened, clock });
 
-  const { cut, unknown } = await recoverPacks(parts);
+  const { cut, unknown } = await recoverPacks(opened);
   await images.sweep();
   if (cut.length > 0) {
-    const report = await verifyPacks({ reader, marks, roster }, cut, { totalBytes: 0, check: () => {} });
+    const report = await verifyPacks({ reader, marks, lifecycle }, cut, { totalBytes: 0, check: () => {} });
     logger.warn('pack files became shorter. Their incomplete chunks were deleted', { chunks: report.badChunks.length });
   }
-  await indexTheRest(parts, database);
-  return { ...parts, reader, writer, recency, images, onPresent, onAbsent, onUnused, unknown };
+  await indexTheRest(opened, database);
+  return { ...opened, reader, writer, recency, images, onPresent, onAbsent, onUnused, unknown };
 }
 
 /** Adds chunks to the index that the last process did not add. */
 async function indexTheRest(
-  { known, roster, index }: Pick<PackEngine, 'known' | 'roster' | 'index'>,
+  { known, lifecycle, index }: Pick<PackStoreParts, 'known' | 'lifecycle' | 'index'>,
   database: Database,
 ): Promise<void> {
   for await (const { key } of database.scan(unindexedPrefix)) {
     const pack = known.find(packOfKey(key));
-    const descriptor = pack && (await roster.descriptorOf(pack));
+    const descriptor = pack && (await lifecycle.descriptorOf(pack));
     if (descriptor) await index.add(pack, descriptor);
     else await database.write([{ key, value: undefined }], { isDurable: false });
   }

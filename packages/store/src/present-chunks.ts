@@ -32,7 +32,7 @@ import type { PackSource } from './source-files.ts';
  * To save memory, equal sets are the same object, and all complete packs share one set. Therefore a set must be copied
  * before a change, and must not be stored elsewhere.
  */
-export interface Presence {
+export interface PresentChunks {
   present: ChunkSet;
   durable: ChunkSet;
   /** Undefined if no piece is stored as a frame. */
@@ -68,16 +68,16 @@ export interface ChunkRun {
   readonly count: number;
 }
 
-export function createPresence(chunkCount: number): Presence {
+export function createPresentChunks(chunkCount: number): PresentChunks {
   const present = createChunkSet(chunkCount);
   return presenceOf(present, { presentBytes: 0, storedBytes: 0, dataEnd: 0, frames: undefined });
 }
 
-export function recordedPresence({ chunkCount, bits, ...mark }: PackRecord): Presence {
+export function recordedPresentChunks({ chunkCount, bits, ...mark }: PackRecord): PresentChunks {
   return presenceOf({ chunkCount, bits }, mark);
 }
 
-function presenceOf(durable: ChunkSet, mark: Omit<PresenceMark, 'bits'>): Presence {
+function presenceOf(durable: ChunkSet, mark: Omit<PresenceMark, 'bits'>): PresentChunks {
   const { presentBytes, storedBytes, dataEnd, frames, source } = mark;
   const shared = sharedSet(durable);
   return {
@@ -105,31 +105,31 @@ function sharedSet(set: ChunkSet): ChunkSet {
   return Buffer.compare(set.bits, whole.bits) === 0 ? whole : set;
 }
 
-export function isWhole({ present }: Presence): boolean {
+export function isWhole({ present }: PresentChunks): boolean {
   return sharedSet(present) === wholeSets.get(present.chunkCount);
 }
 
 /** Returns a set of present chunks that can be changed. */
-function ownPresent(presence: Presence): ChunkSet {
+function ownPresent(presence: PresentChunks): ChunkSet {
   const { present, durable } = presence;
   if (present === durable || present === wholeSets.get(present.chunkCount)) presence.present = copyChunkSet(present);
   return presence.present;
 }
 
 /** Returns a set of durable chunks that can be changed. */
-function ownDurable(presence: Presence): ChunkSet {
+function ownDurable(presence: PresentChunks): ChunkSet {
   const { present, durable } = presence;
   if (durable === present || durable === wholeSets.get(durable.chunkCount)) presence.durable = copyChunkSet(durable);
   return presence.durable;
 }
 
 /** Returns the absent chunks of the mask. */
-export function absentMask(presence: Presence, descriptor: PackDescriptor, piece: number, mask: number): number {
+export function absentMask(presence: PresentChunks, descriptor: PackDescriptor, piece: number, mask: number): number {
   return mask & ~pieceMask(presence.present, piece, descriptor.chunksPerPiece);
 }
 
 /** Adds plain chunks. Returns those that are new. */
-export function addPresent(presence: Presence, descriptor: PackDescriptor, piece: number, mask: number): number {
+export function addPresent(presence: PresentChunks, descriptor: PackDescriptor, piece: number, mask: number): number {
   const added = absentMask(presence, descriptor, piece, mask);
   if (added === 0) return 0;
   const bytes = maskedBytes(descriptor, piece, added);
@@ -143,7 +143,7 @@ export function addPresent(presence: Presence, descriptor: PackDescriptor, piece
 
 /** Adds a piece as a frame. None of its chunks may be present. Returns its chunks. */
 export function addFrame(
-  presence: Presence,
+  presence: PresentChunks,
   descriptor: PackDescriptor,
   piece: number,
   frame: { readonly bytes: number; readonly check: number },
@@ -162,7 +162,7 @@ export function addFrame(
 }
 
 /** Marks every chunk of an empty pack as present, with its data in another file. */
-export function addSource(presence: Presence, descriptor: PackDescriptor, source: PackSource): void {
+export function addSource(presence: PresentChunks, descriptor: PackDescriptor, source: PackSource): void {
   if (!isEmpty(presence.present)) throw new TypeError('chunks of the pack are in its own file');
   presence.present = sharedSet(fullChunkSet(descriptor.chunkCount));
   presence.presentBytes = packBytes(descriptor);
@@ -170,7 +170,7 @@ export function addSource(presence: Presence, descriptor: PackDescriptor, source
 }
 
 /** Called before the sync. Data that is written during the sync belongs to the next mark. */
-export function markOf({ present, presentBytes, storedBytes, dataEnd, frames, source }: Presence): PresenceMark {
+export function markOf({ present, presentBytes, storedBytes, dataEnd, frames, source }: PresentChunks): PresenceMark {
   return {
     source,
     bits: new Uint8Array(present.bits),
@@ -182,7 +182,7 @@ export function markOf({ present, presentBytes, storedBytes, dataEnd, frames, so
 }
 
 /** Called when the record contains `mark`. */
-export function confirmMark(presence: Presence, mark: PresenceMark): void {
+export function confirmMark(presence: PresentChunks, mark: PresenceMark): void {
   const { present } = presence;
   const isAll = Buffer.compare(present.bits, mark.bits) === 0;
   presence.durable = isAll ? sharedSet(present) : { ...present, bits: new Uint8Array(mark.bits) };
@@ -193,7 +193,7 @@ export function confirmMark(presence: Presence, mark: PresenceMark): void {
 }
 
 /** Returns the content of a record that needs no sync, for a drop. */
-export function durableMark(presence: Presence): PresenceMark {
+export function durableMark(presence: PresentChunks): PresenceMark {
   const { durable, durableBytes, durableStoredBytes, dataEnd, frames, source } = presence;
   return {
     source: isEmpty(durable) ? undefined : source,
@@ -209,7 +209,7 @@ export function durableMark(presence: Presence): PresenceMark {
  * Called when a sync has failed. The state of the data is unknown, so only durable chunks remain. Returns whether
  * chunks were lost.
  */
-export function rollBack(presence: Presence): boolean {
+export function rollBack(presence: PresentChunks): boolean {
   const hasLost = presence.presentBytes !== presence.durableBytes;
   presence.present = presence.durable;
   presence.frames = framesWithin(presence.frames, presence.durable);
@@ -221,7 +221,7 @@ export function rollBack(presence: Presence): boolean {
 }
 
 /** Called when the file with the chunks was deleted. */
-export function loseAll(presence: Presence): void {
+export function loseAll(presence: PresentChunks): void {
   presence.present = createChunkSet(presence.present.chunkCount);
   presence.durable = presence.present;
   presence.frames = undefined;
@@ -236,7 +236,7 @@ export function loseAll(presence: Presence): void {
 }
 
 /** Drops chunks. Also drops all other chunks of the same frame or source file. Returns how many were present. */
-export function dropPresent(presence: Presence, descriptor: PackDescriptor, chunks: ChunkSet): number {
+export function dropPresent(presence: PresentChunks, descriptor: PackDescriptor, chunks: ChunkSet): number {
   if (presence.source && !isFilling(presence.source) && !isEmpty(chunks)) {
     loseAll(presence);
     return descriptor.chunkCount;
@@ -257,7 +257,12 @@ export function dropPresent(presence: Presence, descriptor: PackDescriptor, chun
 }
 
 /** Drops present chunks with `storedBytes` in the file. Either all of them are durable or none. */
-function drop(presence: Presence, descriptor: PackDescriptor, { first, count }: ChunkRun, storedBytes: number): number {
+function drop(
+  presence: PresentChunks,
+  descriptor: PackDescriptor,
+  { first, count }: ChunkRun,
+  storedBytes: number,
+): number {
   const isDurable = hasChunk(presence.durable, first);
   const bytes = chunkOffset(descriptor, first + count) - chunkOffset(descriptor, first);
   const [present, durable] = [ownPresent(presence), ownDurable(presence)];
@@ -275,7 +280,7 @@ function drop(presence: Presence, descriptor: PackDescriptor, { first, count }: 
 }
 
 /** Returns the first absent chunk of a run. */
-export function firstAbsent(presence: Presence, { first, count }: ChunkRun): number | undefined {
+export function firstAbsent(presence: PresentChunks, { first, count }: ChunkRun): number | undefined {
   for (let chunk = first; chunk < first + count; chunk += 1) if (!hasChunk(presence.present, chunk)) return chunk;
   return undefined;
 }
