@@ -6,10 +6,10 @@ import { formatRate } from '@quarry/runtime';
 import type { Lifecycle, Waiting } from '@quarry/runtime';
 import { explainConnection } from '../cluster/explain-connection.ts';
 import { createGlanceCheck, openOrigin, seedSources } from '../image-sources.ts';
-import { createHeldImages } from '../images/held-images.ts';
+import { createHeldForPeers } from '../images/held-for-peers.ts';
 import { openImageDemand } from '../images/image-demand.ts';
+import { createImageLifecycle, isOfImage } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
-import { createNodeImages, isOfImage } from '../images/node-images.ts';
 import { openSealedFiles } from '../images/sealed-files.ts';
 import type { RunningOriginReads } from '../images/seed-images.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
@@ -46,7 +46,7 @@ export async function openImages(
   /** Evicts images after a download. Never rejects. */
   const stayWithinBudget = (): Promise<void> =>
     storeBudget.keep().catch((error: unknown) => logger.error('eviction failed', { error }));
-  const held = createHeldImages(
+  const held = createHeldForPeers(
     {
       ...deps,
       isSeeder: self.role === 'seeder',
@@ -59,7 +59,7 @@ export async function openImages(
   );
   lifecycle.onClose('images that are held for others', () => held.close());
   const watchedGlance = self.role === 'seeder' && glance ? createWatchedGlance(glance) : undefined;
-  const images = createNodeImages({ ...deps, holding: swarm, held, glance: watchedGlance }, config.images);
+  const images = createImageLifecycle({ ...deps, holding: swarm, held, glance: watchedGlance }, config.images);
   lifecycle.onClose('images that are spread', () => images.close());
   const labels = await openImageLabels(deps, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);

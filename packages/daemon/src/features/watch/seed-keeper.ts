@@ -15,14 +15,14 @@ import { errorCode } from '@quarry/runtime';
 import type { Abortable, RateLimit } from '@quarry/runtime';
 import type { WatchedImage } from '@quarry/seeder';
 import { DaemonError } from '../../daemon-error.ts';
-import { isOfImage } from '../../images/node-images.ts';
-import type { NodeImages } from '../../images/node-images.ts';
+import { isOfImage } from '../../images/image-lifecycle.ts';
+import type { ImageLifecycle } from '../../images/image-lifecycle.ts';
 import { readImage } from '../../images/seed-images.ts';
 import type { ReadImageDeps } from '../../images/seed-images.ts';
 
 export interface SeedKeeperDeps extends ReadImageDeps {
   readonly origin: Origin;
-  readonly images: Pick<NodeImages, 'forget' | 'withdraw'>;
+  readonly images: Pick<ImageLifecycle, 'forget' | 'withdraw'>;
   /** Shared by all reads. */
   readonly rate: RateLimit;
   readonly storeMaxBytes: number;

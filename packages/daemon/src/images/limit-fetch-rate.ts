@@ -7,7 +7,7 @@ import type { FetchProgress, FetchReport, PackDescriptor, PackId, PackStore, Pac
 import type { Clock, RateLimit } from '@quarry/runtime';
 import { sumSources } from '../call-types.ts';
 
-interface PacedSwarmDeps {
+interface LimitFetchRateDeps {
   readonly swarm: Swarm;
   readonly store: Pick<PackStore, 'findPack'>;
   readonly clock: Clock;
@@ -25,7 +25,7 @@ const GUESSED_CHUNK_BYTES = 64 * 1024;
  * Counts the bytes on the link, including duplicates. If a slice took fewer bytes than expected, the next one pays
  * less. So the received bytes never exceed rate × time by more than the slices in flight.
  */
-export function createPacedSwarm({ swarm, store, clock }: PacedSwarmDeps, pace: RateLimit): Swarm {
+export function limitFetchRate({ swarm, store, clock }: LimitFetchRateDeps, pace: RateLimit): Swarm {
   return {
     findRecords: (ref, options) => swarm.findRecords(ref, options),
     findManifest: (id, waiting) => swarm.findManifest(id, waiting),

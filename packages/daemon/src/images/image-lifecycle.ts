@@ -1,6 +1,4 @@
-/**
- * What a node does with images beside fetching and seeding them: gives copies to other nodes, finds and deletes images.
- */
+/** What happens to an image after it has arrived: other nodes get copies of it, and in the end it is deleted. */
 import { imageKeyOf, imageRef } from '@quarry/content';
 import type {
   ImageCatalog,
@@ -20,7 +18,7 @@ import type { HoldPort } from '../cluster/daemon-swarm.ts';
 import { DaemonError } from '../daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { askSeeder, rankSeeders } from './choose-holders.ts';
-import type { HeldImages } from './held-images.ts';
+import type { HeldForPeers } from './held-for-peers.ts';
 import { rulePinReason } from './store-budget.ts';
 import { sweepImages } from './sweep-images.ts';
 
@@ -29,7 +27,7 @@ interface ImagesSwarm extends Pick<Swarm, 'findRecords' | 'findManifest'> {
   shareSealed(parts: ImageParts, waiting: Abortable): Promise<number>;
 }
 
-interface NodeImagesDeps {
+interface ImageLifecycleDeps {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   /** Packs are then kept although they belong to no known image: downloads find them again. */
@@ -37,7 +35,7 @@ interface NodeImagesDeps {
   readonly signer: Signer;
   readonly swarm: ImagesSwarm;
   readonly holding: HoldPort;
-  readonly held: HeldImages;
+  readonly held: HeldForPeers;
   /** Glance with a token of this node's own. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
   readonly clock: Clock;
@@ -48,7 +46,7 @@ interface NodeImagesDeps {
 /** Why an image is forgotten; a label of its metric. */
 type ForgetReason = 'deleted' | 'purged' | 'expired' | 'swept';
 
-export interface NodeImages {
+export interface ImageLifecycle {
   /** Deletes an image on this host, and the packs that no other image uses. Resolves to what this freed. */
   forget(
     ref: ImageRef,
@@ -87,18 +85,18 @@ const DOUBTED_SWEEP_MS = 60_000;
 const DOUBTED_TTL_MS = 3_600_000;
 const MAX_ASKED = 65_536;
 
-interface NodeImagesOptions {
+interface ImageLifecycleOptions {
   readonly replicas: number;
   /** A private image is deleted here after this time without a request. */
   readonly privateTtlMs: number;
 }
 
-export function createNodeImages(deps: NodeImagesDeps, options: NodeImagesOptions): NodeImages {
+export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLifecycleOptions): ImageLifecycle {
   const { store, catalog, swarm, holding, held, logger, metrics } = deps;
   const closing = new AbortController();
   const running = new Set<Promise<void>>();
 
-  const forget: NodeImages['forget'] = async (ref, why, which = () => true) => {
+  const forget: ImageLifecycle['forget'] = async (ref, why, which = () => true) => {
     const records = await catalog.findRecords(ref);
     const gone = records.filter(which);
     if (gone.length === 0) return { packs: 0, bytes: 0 };
@@ -112,7 +110,7 @@ export function createNodeImages(deps: NodeImagesDeps, options: NodeImagesOption
     logger.info('image forgotten', { image: ref, why, packs: packs.length, bytes });
     return { packs: packs.length, bytes };
   };
-  const withdraw: NodeImages['withdraw'] = async (image) => {
+  const withdraw: ImageLifecycle['withdraw'] = async (image) => {
     const key = imageKeyOf(image);
     if (key) await swarm.withdraw(key);
   };
@@ -177,13 +175,13 @@ export function createNodeImages(deps: NodeImagesDeps, options: NodeImagesOption
 
 /** Regularly deletes images that Glance has deleted without notice, and private images without requests. */
 function createSweeps(
-  deps: NodeImagesDeps,
+  deps: ImageLifecycleDeps,
   {
     forget,
     withdraw,
     signal,
     privateTtlMs,
-  }: Pick<NodeImages, 'forget' | 'withdraw'> & Pick<NodeImagesOptions, 'privateTtlMs'> & Abortable,
+  }: Pick<ImageLifecycle, 'forget' | 'withdraw'> & Pick<ImageLifecycleOptions, 'privateTtlMs'> & Abortable,
 ) {
   const { catalog, clock, logger } = deps;
   const askedAtMs = new Map<ImageRef, number>();

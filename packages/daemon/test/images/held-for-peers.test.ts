@@ -16,7 +16,7 @@ import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { PeerId } from '@quarry/swarm';
 import { expect, test } from 'vitest';
-import { createHeldImages, createHoldOwners } from '../../src/images/held-images.ts';
+import { createHeldForPeers, createHoldOwners } from '../../src/images/held-for-peers.ts';
 import { createSigner } from '../support/signer.ts';
 
 const CHUNK = 64 * 1024;
@@ -67,7 +67,7 @@ function node(
     fetch,
   };
   const deps = { store, catalog, signer, swarm, trust: { publishers: [] }, encoding: 'off' as const };
-  const held = createHeldImages(
+  const held = createHeldForPeers(
     {
       ...deps,
       isSeeder,

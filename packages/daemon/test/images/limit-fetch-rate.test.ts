@@ -6,7 +6,7 @@ import { createMemoryPackStore } from '@quarry/content/memory';
 import { createRateLimit, createVirtualClock } from '@quarry/runtime';
 import type { VirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createPacedSwarm } from '../../src/images/paced-swarm.ts';
+import { limitFetchRate } from '../../src/images/limit-fetch-rate.ts';
 
 const pack = samplePack({ seed: 1, chunkCount: 256, chunkBytes: () => 4096 });
 const wants: readonly PackWant[] = [{ pack: pack.descriptor.id, chunks: fullChunkSet(256) }];
@@ -79,7 +79,7 @@ test.each([
 ])('with %f of the bytes on the link (%s) the rate holds, and nearly all of it is used', async (wirePart) => {
   const { clock, store, came, swarm } = await subject(wirePart);
   const rate = 100_000;
-  const paced = createPacedSwarm({ swarm, store, clock }, createRateLimit(clock, rate));
+  const paced = limitFetchRate({ swarm, store, clock }, createRateLimit(clock, rate));
   const progress: number[] = [];
   const report = await run(
     clock,
@@ -99,18 +99,18 @@ test.each([
 
 test('without a rate all of it is one fetch', async () => {
   const { clock, store, came, swarm } = await subject(1);
-  await run(clock, createPacedSwarm({ swarm, store, clock }, createRateLimit(clock, Infinity)).fetch(wants));
+  await run(clock, limitFetchRate({ swarm, store, clock }, createRateLimit(clock, Infinity)).fetch(wants));
   expect(came).toHaveLength(1);
 });
 
 test('a slice that fails ends the fetch with its error, and a signal with its reason', async () => {
   const failing = await subject(1, 2);
-  const paced = createPacedSwarm(failing, createRateLimit(failing.clock, 200_000));
+  const paced = limitFetchRate(failing, createRateLimit(failing.clock, 200_000));
   await expect(run(failing.clock, paced.fetch(wants))).rejects.toThrow('nobody has it');
   expect(failing.came).toHaveLength(2);
   const leaving = await subject(1);
   const ending = new AbortController();
   leaving.clock.after(1500, () => ending.abort(new Error('enough')));
-  const slow = createPacedSwarm(leaving, createRateLimit(leaving.clock, 1000));
+  const slow = limitFetchRate(leaving, createRateLimit(leaving.clock, 1000));
   await expect(run(leaving.clock, slow.fetch(wants, { signal: ending.signal }))).rejects.toThrow('enough');
 });

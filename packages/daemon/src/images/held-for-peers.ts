@@ -16,9 +16,9 @@ import { createRateLimit, createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Random, RateLimit } from '@quarry/runtime';
 import type { HoldAnswer, HoldRequest, HoldState } from '@quarry/swarm';
 import type { FetchEnd, FetchLog } from '../fetch-log.ts';
-import { createPacedSwarm } from './paced-swarm.ts';
+import { limitFetchRate } from './limit-fetch-rate.ts';
 
-export interface HeldImages {
+export interface HeldForPeers {
   hold(request: HoldRequest): Promise<HoldAnswer>;
   state(manifest: ManifestId): HoldState | undefined;
   /**
@@ -72,7 +72,7 @@ const STRANGER_IMAGES = 1024;
 /** Maximum number of images whose state is remembered. */
 const MAX_REMEMBERED = 1024;
 
-export function createHeldImages(deps: HeldDeps, options: { readonly maxBytes: number }): HeldImages {
+export function createHeldForPeers(deps: HeldDeps, options: { readonly maxBytes: number }): HeldForPeers {
   const { logger, store } = deps;
   const states = new Map<ManifestId, HoldState>();
   const running = new Map<ManifestId, Running>();
@@ -215,7 +215,7 @@ async function fetchHeld(
   fetchLog?.fetchBegan(record.ref, 'prefetch');
   try {
     await catalog.putManifest(manifest);
-    const { report } = await fetchImage({ ...deps, swarm: createPacedSwarm(deps, pace) }, record, {
+    const { report } = await fetchImage({ ...deps, swarm: limitFetchRate(deps, pace) }, record, {
       signal,
       // the file is not read here: the host that reads it checks Glance's hash
       ...(record.hash ? { expectedHash: record.hash } : {}),
