@@ -3,6 +3,7 @@ import { readdir, stat } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { formatBytes, formatDuration, systemClock, systemRandom, untilAborted } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
+import type { SeedReport } from '../call-types.ts';
 import { configKeys } from '../catalogue.ts';
 import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
@@ -14,7 +15,6 @@ import type { Terminal } from '../cli/terminal.ts';
 import type { RunningDaemon, StartOptions } from '../compose.ts';
 import type { Config, ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
-import type { SeedReport } from '../call-types.ts';
 import { showJoinToken } from '../features/join/index.ts';
 import { createServiceManager } from '../systemd.ts';
 import type { ServiceManager } from '../systemd.ts';
@@ -168,10 +168,10 @@ async function startWithGateway(
   config: Config,
   options: Omit<StartOptions, 'gateway'>,
 ): Promise<RunningDaemon> {
-  const { openGateway } = await import('../open-gateway.ts');
+  const { openGateway } = await import('../nova/open-gateway.ts');
   const { credentialsFile } = config.origin;
   // the credentials may name the certificate authorities of Glance
-  const named = credentialsFile === '' ? config : (await import('../image-sources.ts')).withAuthorities(config);
+  const named = credentialsFile === '' ? config : (await import('../node/image-sources.ts')).withAuthorities(config);
   const gateway = await openGateway(named, { clock: systemClock, random: systemRandom, logger: options.logger });
   try {
     const { startDaemon } = await import('../compose.ts');

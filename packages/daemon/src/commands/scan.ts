@@ -63,7 +63,7 @@ export function addScan({ program }: Cli, context: CliContext): void {
     const paths = isOrigin ? what : await existingPaths(what);
     const terminal = context.terminal();
     const { domain } = await import('@quarry/content');
-    const { withImages } = await import('../image-sources.ts');
+    const { withImages } = await import('../node/image-sources.ts');
     const { scanImages } = await import('../scan/scan-images.ts');
     const skipped = createSkippedItems(({ name, reason }) => terminal.note(`skipped ${name}: ${reason}`));
     const report = await withImages(config, paths, context.signal, skipped, async (sources, deps) => {

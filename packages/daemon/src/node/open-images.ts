@@ -5,7 +5,6 @@ import type { EncodingChoice, ImageRecord, ImageRef } from '@quarry/content';
 import { formatRate } from '@quarry/runtime';
 import type { Lifecycle, Waiting } from '@quarry/runtime';
 import { explainConnection } from '../cluster/explain-connection.ts';
-import { createGlanceCheck, openOrigin, seedSources } from '../image-sources.ts';
 import { createHeldForPeers } from '../images/held-for-peers.ts';
 import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle, isOfImage } from '../images/image-lifecycle.ts';
@@ -18,6 +17,7 @@ import type { DiskRoom } from '../images/store-budget.ts';
 import { createWatchedGlance } from '../images/sweep-images.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { pausableOrigin } from '../operator/operator-state.ts';
+import { createGlanceCheck, openOrigin, seedSources } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base, Disk } from './open-disk.ts';
 

@@ -4,7 +4,7 @@ import type { TransferEvent } from '@quarry/swarm';
 import { describe, expect, test } from 'vitest';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 import { createLoopWatch, createTransferTally, openFileLimit } from '../../src/metrics/open-metrics.ts';
-import { createBoundedLabel } from '../../src/open-gateway.ts';
+import { createBoundedLabel } from '../../src/nova/open-gateway.ts';
 
 describe('the watch of the event loop', () => {
   test('reports the longest delay of the last 30 to 60 seconds', async () => {

@@ -5,7 +5,7 @@ import process from 'node:process';
 import type { FindingView } from '@quarry/console';
 import { errorCode, formatRate, messageOf, trustHostAuthorities, type Abortable } from '@quarry/runtime';
 import { http } from '../../../control/sockets.ts';
-import { tokenFrom, withAuthorities } from '../../../image-sources.ts';
+import { tokenFrom, withAuthorities } from '../../../node/image-sources.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 

@@ -4,39 +4,29 @@ import process from 'node:process';
 import type { ImageRef, Origin } from '@quarry/content';
 import { createUpstream, findAllowedImage, gatewayDefaults } from '@quarry/gateway';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
-import type { Abortable, Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
-import type { Config } from './config/config.ts';
-import { clientLeft, failureOf, readBody, sendJson, stream } from './control/answer-control.ts';
-import { textOf } from './control/control-call.ts';
-import { ControlError } from './control/control-error.ts';
-import { claimSocket, closeServer, http, listenOn } from './control/sockets.ts';
-import { DaemonError } from './daemon-error.ts';
+import type { Abortable, Lifecycle } from '@quarry/runtime';
+import { clientLeft, failureOf, readBody, sendJson, stream } from '../control/answer-control.ts';
+import { textOf } from '../control/control-call.ts';
+import { ControlError } from '../control/control-error.ts';
+import { claimSocket, closeServer, http, listenOn } from '../control/sockets.ts';
+import { DaemonError } from '../daemon-error.ts';
+import { fetchToFile } from '../images/fetch-to-file.ts';
+import { formatImageHash } from '../images/image-names.ts';
+import type { Core } from '../node/node.ts';
 import { createExports } from './exports.ts';
 import type { CallerHeaders, Exports } from './exports.ts';
-import { fetchToFile } from './images/fetch-to-file.ts';
-import type { FetchToFileDeps } from './images/fetch-to-file.ts';
-import { formatImageHash } from './images/image-names.ts';
-import type { ImageLabels } from './images/image-names.ts';
-import { lazyOrigin } from './images/image-service.ts';
+import { lazyOrigin } from './gateway-images.ts';
 
-export interface ExportServerDeps {
-  readonly fetching: Omit<FetchToFileDeps, 'origin'>;
+interface ExportServerDeps extends Omit<Core, 'origin' | 'glance'> {
   /** Glance as a caller's headers see it. */
   readonly glanceFor: (headers: CallerHeaders) => Origin;
-  /** Called when an image is asked for. */
-  readonly onAsked: (ref: ImageRef) => void;
-  readonly labels: ImageLabels;
-  readonly stayWithinBudget: () => Promise<void>;
   readonly preparedDisks: PreparedDisks | undefined;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
 }
 
 /** Images as files for the Nova of this host, each allowed by Glance and fetched with the caller's own tokens. */
-export async function openExports(config: Config, deps: ExportServerDeps, lifecycle: Lifecycle): Promise<void> {
-  const { socket: socketPath, directory, group } = config.exports;
-  const { glance: url, caFile, stallMs } = config.gateway;
+export async function openExports(deps: ExportServerDeps, lifecycle: Lifecycle): Promise<void> {
+  const { socket: socketPath, directory, group } = deps.config.exports;
+  const { glance: url, caFile, stallMs } = deps.config.gateway;
   const groupId = group === '' ? undefined : await groupIdOf(group);
   const numbers = { ...gatewayDefaults, stallMs };
   const upstream = createUpstream(deps, { url, stallMs, ...(caFile === '' ? {} : { caFile }) });
@@ -63,11 +53,11 @@ export async function openExports(config: Config, deps: ExportServerDeps, lifecy
     options: Parameters<typeof fetchToFile>[2],
   ): Promise<void> => {
     const { ref, hash } = image;
-    deps.onAsked(ref);
+    deps.noteAsked(ref);
     const { origin } = lazyOrigin(deps.glanceFor(headers), { ...image, name: ref, format: undefined });
     try {
       const request = { image: ref, destination, expectedHash: formatImageHash(hash) };
-      await fetchToFile({ ...deps.fetching, origin, via: 'export' }, request, options);
+      await fetchToFile({ ...deps, origin, via: 'export' }, request, options);
     } finally {
       await deps.stayWithinBudget();
     }

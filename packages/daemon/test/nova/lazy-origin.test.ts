@@ -1,7 +1,7 @@
 import { imageRef } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { expect, test } from 'vitest';
-import { lazyOrigin } from '../../src/images/image-service.ts';
+import { lazyOrigin } from '../../src/nova/gateway-images.ts';
 
 const REF = imageRef('vm-1');
 const BYTES = Buffer.from('the bytes of an image');

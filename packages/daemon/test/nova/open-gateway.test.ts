@@ -8,10 +8,10 @@ import type { ImageService } from '@quarry/gateway';
 import { createLifecycle, silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import type { LogFields } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
-import { loadConfig } from '../src/load-config.ts';
-import { createMetrics } from '../src/metrics/metrics.ts';
-import { openGateway } from '../src/open-gateway.ts';
-import type { StartingGateway } from '../src/open-gateway.ts';
+import { loadConfig } from '../../src/load-config.ts';
+import { createMetrics } from '../../src/metrics/metrics.ts';
+import { openGateway } from '../../src/nova/open-gateway.ts';
+import type { StartingGateway } from '../../src/nova/open-gateway.ts';
 
 const ID = '7f2f0b1c-5d41-4f5c-9a51-0d9a6a9d1b2e';
 const BYTES = randomBytes(2 ** 20);

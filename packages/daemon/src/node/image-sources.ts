@@ -7,6 +7,7 @@ import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { imageRef } from '@quarry/content';
 import type { ImageRecord, ImageRef, Origin, SkippedItem } from '@quarry/content';
+import type { GlanceCaller } from '@quarry/gateway';
 import { createCompute } from '@quarry/image';
 import {
   authorityFileOf,
@@ -20,16 +21,15 @@ import {
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
 import { createLifecycle, messageOf, systemClock, systemRandom } from '@quarry/runtime';
 import type { Abortable, Lifecycle, Waiting } from '@quarry/runtime';
-import { ConfigError } from './config/config.ts';
-import type { Config } from './config/config.ts';
-import { DaemonError } from './daemon-error.ts';
-import type { CallerHeaders } from './exports.ts';
-import type { SeedSource } from './images/seed-images.ts';
-import type { SkippedItems } from './images/skipped-items.ts';
-import type { ScanDeps, ScanSource } from './scan/scan-images.ts';
+import { ConfigError } from '../config/config.ts';
+import type { Config } from '../config/config.ts';
+import { DaemonError } from '../daemon-error.ts';
+import type { SeedSource } from '../images/seed-images.ts';
+import type { SkippedItems } from '../images/skipped-items.ts';
+import type { ScanDeps, ScanSource } from '../scan/scan-images.ts';
 
 /** Opens Glance with the headers of a caller, never with the token of this node. */
-export function callersGlance({ gateway }: Config, lifecycle: Lifecycle): (headers: CallerHeaders) => Origin {
+export function callersGlance({ gateway }: Config, lifecycle: Lifecycle): (headers: GlanceCaller['headers']) => Origin {
   if (gateway.glance === '') {
     return () => {
       throw new TypeError('this host has no Glance configured');

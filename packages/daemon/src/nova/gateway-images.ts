@@ -21,9 +21,9 @@ import { ingestImage, openImage, openSharedRead } from '@quarry/image';
 import type { Compute, Trust } from '@quarry/image';
 import type { BufferPool, Clock, Logger, Random } from '@quarry/runtime';
 import { DaemonError } from '../daemon-error.ts';
-import { findLocalManifest } from './list-images.ts';
+import { findLocalManifest } from '../images/list-images.ts';
 
-interface ImageServiceDeps {
+interface GatewayImagesDeps {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   readonly swarm: Swarm & ImageReads;
@@ -62,7 +62,7 @@ const STALLS = 3;
 const PATIENCE_MS = 1000;
 const GROW_EVERY_MS = 5000;
 
-export function createImageService(deps: ImageServiceDeps, options: { readonly stallMs: number }): ImageService {
+export function createGatewayImages(deps: GatewayImagesDeps, options: { readonly stallMs: number }): ImageService {
   const { store, catalog, swarm } = deps;
   /**
    * Each false manifest makes a download of Nova fail at its end, and a compromised node can create any number. After

@@ -6,7 +6,7 @@ import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { createCompute, ingestImage } from '@quarry/image';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
-import { createImageService } from '../../src/images/image-service.ts';
+import { createGatewayImages } from '../../src/nova/gateway-images.ts';
 import { createSigner } from '../support/signer.ts';
 
 const bytes = createSeededRandom(1).bytes(3 * 2 ** 20);
@@ -51,7 +51,7 @@ function service(publishers: readonly Uint8Array[] = []): {
   };
   const disk = { store: createMemoryPackStore(), catalog: createMemoryImageCatalog() };
   const base = { clock: createVirtualClock(), random: createSeededRandom(2), logger: silentLogger };
-  const images = createImageService(
+  const images = createGatewayImages(
     {
       ...disk,
       ...base,

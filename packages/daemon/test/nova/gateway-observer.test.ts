@@ -3,7 +3,7 @@ import { silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import type { FetchEnd } from '../../src/fetch-log.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
-import { createGatewayObserver } from '../../src/open-gateway.ts';
+import { createGatewayObserver } from '../../src/nova/open-gateway.ts';
 
 function recorded(entry: Partial<ServedDownload>): readonly FetchEnd[] {
   const ends: FetchEnd[] = [];

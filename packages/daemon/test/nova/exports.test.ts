@@ -8,9 +8,9 @@ import type { GlanceImage } from '@quarry/gateway';
 import { CodedError, createLifecycle, createVirtualClock, systemRandom } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { createExports } from '../src/exports.ts';
-import type { ExportedImage, Exports, ExportsDeps } from '../src/exports.ts';
-import { groupIdOf, serveExports } from '../src/open-exports.ts';
+import { createExports } from '../../src/nova/exports.ts';
+import type { ExportedImage, Exports, ExportsDeps } from '../../src/nova/exports.ts';
+import { groupIdOf, serveExports } from '../../src/nova/open-exports.ts';
 
 const image = '8f1c6c1e-0f1d-4c39-9d5d-6d1f2a3b4c5d';
 const secret = 'gAAAA-a-token-nobody-may-see';

@@ -1,0 +1,45 @@
+/**
+ * Serves images to the Nova of this host: with the API of Glance (`open-gateway.ts`, `gateway-images.ts`), and as files
+ * (`open-exports.ts`, `exports.ts`).
+ *
+ * These are not features. The gateway listens before the node exists. Both use the disks that a feature prepares, so
+ * they start after all features, and stop before them.
+ */
+import type { PreparedDisks } from '@quarry/gateway';
+import type { Lifecycle } from '@quarry/runtime';
+import { callersGlance } from '../node/image-sources.ts';
+import type { Core } from '../node/node.ts';
+import { createGatewayImages } from './gateway-images.ts';
+import { openExports } from './open-exports.ts';
+import type { StartingGateway } from './open-gateway.ts';
+
+export async function serveNova(
+  core: Core & { readonly preparedDisks: PreparedDisks | undefined },
+  gateway: StartingGateway | undefined,
+  lifecycle: Lifecycle,
+): Promise<void> {
+  // Nova reads Glance with its caller's tokens. The token of this node could show images that the caller may not read.
+  const deps = { ...core, origin: undefined, glance: undefined };
+  const { config, swarm, images, labels, noteAsked, history, preparedDisks } = deps;
+  const glanceFor = callersGlance(config, lifecycle);
+  if (gateway) {
+    const service = createGatewayImages(
+      {
+        ...deps,
+        glanceFor,
+        namesInstances: preparedDisks !== undefined,
+        onTaken: (record, manifest, way) => images.spread(record, manifest, way),
+        onAsked({ ref, name, tags }) {
+          labels.note(ref, { name, tags });
+          noteAsked(ref);
+          history.fetchBegan(ref, 'gateway');
+        },
+        isLonely: () => deps.expectsPeers && deps.peers() === 0,
+        forget: (image) => swarm.withdraw(image), // on this node, too: the swarm calls `onWithdrawn`
+      },
+      config.gateway,
+    );
+    gateway.begin({ ...deps, images: service }, lifecycle);
+  }
+  if (config.exports.socket !== '') await openExports({ ...deps, glanceFor }, lifecycle);
+}
