@@ -4,5 +4,6 @@ export type { Terminal } from './cli/terminal.ts';
 export * from './control/control-api.ts';
 export { createControlClient } from './control/control-client.ts';
 export type { ControlClient } from './control/control-client.ts';
+export { explainFetch, listFetches } from './features/explain/index.ts';
 export { startPrefetch } from './features/prefetch/api.ts';
 export type { DaemonStatus } from './call-types.ts';

@@ -1,6 +1,7 @@
 import { isCodedError, messageOf, systemClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { Command, CommanderError } from 'commander';
+import type { Progress } from '../call-types.ts';
 import { configKeys } from '../catalogue.ts';
 import { allCommands, groupCommands, helpFormat } from '../cli/command-help.ts';
 import { exitCodeFor, exitCodes, Interrupted } from '../cli/exit-codes.ts';
@@ -10,7 +11,6 @@ import { showNames } from '../control/control-api.ts';
 import type { ControlCall } from '../control/control-call.ts';
 import type { ControlClient, SendCall } from '../control/control-client.ts';
 import { codesOf } from '../daemon-error.ts';
-import type { Progress } from '../call-types.ts';
 import { features } from '../features/index.ts';
 import { loadConfig } from '../load-config.ts';
 import { version } from '../version.ts';
@@ -18,7 +18,6 @@ import { addAudit, addConsole, addToken } from './access.ts';
 import { addCompletion } from './completion.ts';
 import { addConfig, addKey } from './config.ts';
 import { addNode, addSeed, runNode } from './daemons.ts';
-import { addExplain } from './explain.ts';
 import { addFetch } from './fetch.ts';
 import {
   addClientFlags,
@@ -82,7 +81,6 @@ export function createProgram(context: CliContext): Command {
     addNode,
     addFetch,
     addStatus,
-    addExplain,
     addImages,
     addGc,
     addPurge,

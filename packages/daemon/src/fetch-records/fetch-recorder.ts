@@ -3,12 +3,40 @@
  * is computed from its slices when it ends. Nothing is kept for each piece, and no decision depends on it.
  */
 import { performance } from 'node:perf_hooks';
+import type { BytesBySource } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import type { ReceivedPiece, TransferEvent, TransferObserver } from '@quarry/swarm';
-import type { FetchEnd, FetchLog } from '../fetch-log.ts';
 import { attributeSlice, attributeTime, causes, createTimeTape } from './attribute-time.ts';
 import type { Cause, TapeSlice, TimeByCause } from './attribute-time.ts';
 import type { FetchRecord, LastPiece, PeerUse } from './record-file.ts';
+
+/**
+ * `gateway`: a download by Nova; `file`: by the command line; `export`: for an export; `prefetch`: because another node
+ * asked this one to store the image; `unshelve`: to prepare the disk of an instance.
+ */
+export type FetchVia = 'gateway' | 'file' | 'export' | 'prefetch' | 'unshelve';
+
+/** Receives the start and the end of each download. */
+export interface FetchLog {
+  fetchBegan(image: string, via: FetchVia): void;
+  fetchEnded(end: FetchEnd): void;
+}
+
+export interface FetchEnd {
+  readonly image: string;
+  readonly via: FetchVia;
+  readonly durationMs: number;
+  readonly isOk: boolean;
+  /** Code of the error. */
+  readonly reason?: string | undefined;
+  /** Message of the error. */
+  readonly message?: string | undefined;
+  readonly bytesBySource?: BytesBySource | undefined;
+  /** Time in which the client did not read. */
+  readonly readerMs?: number | undefined;
+  /** Header of a caller that traces its request (W3C Trace Context). */
+  readonly traceparent?: string | undefined;
+}
 
 interface FetchRecorder extends FetchLog {
   readonly observe: TransferObserver;

@@ -1,26 +1,17 @@
 import { join } from 'node:path';
 import type { FetchExplanation, FetchSummary } from '@quarry/console';
-import { imageRef } from '@quarry/content';
-import { errorCode, trustHostAuthorities } from '@quarry/runtime';
+import { trustHostAuthorities } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { TransferObserver } from '@quarry/swarm';
-import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
-import { findMember } from '../cluster/member-names.ts';
-import type { MemberViews } from '../cluster/member-views.ts';
 import type { Config } from '../config/config.ts';
-import * as api from '../control/control-api.ts';
-import { routeOf, textOf } from '../control/control-call.ts';
-import type { ControlRoute } from '../control/control-call.ts';
 import { DaemonError } from '../daemon-error.ts';
-import type { FetchLog } from '../fetch-log.ts';
-import { matchImages } from '../images/image-names.ts';
-import type { ImageLabels } from '../images/image-names.ts';
-import { bytesBySource, fits, isObject, listOf } from '../json.ts';
+import { bytesBySource, fits, listOf } from '../json.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { version } from '../version.ts';
-import { explainFetch, explanationWithHosts, summarizeFetch, summaryWithHosts } from './explain-fetch.ts';
+import { explainFetch, summarizeFetch } from './explain-fetch.ts';
 import type { FetchPlace } from './explain-fetch.ts';
 import { createFetchRecorder } from './fetch-recorder.ts';
+import type { FetchLog } from './fetch-recorder.ts';
 import { openFetchRecords } from './record-file.ts';
 import type { TraceExport } from './trace-export.ts';
 import type { Shape } from '../json.ts';
@@ -63,84 +54,6 @@ export async function openFetchHistory(
       return record && explainFetch(record, place);
     },
   };
-}
-
-/** Serves the fetches of this node, and those of other nodes that trust it. */
-export function fetchRoutes({
-  history,
-  labels,
-  memberViews,
-  self,
-  swarm,
-  network,
-  hostNames,
-}: {
-  readonly history: FetchHistory;
-  readonly labels: ImageLabels;
-  readonly memberViews: MemberViews;
-  readonly self: { readonly peer: string; readonly zone: string; readonly host: string };
-  readonly swarm: Pick<DaemonSwarm, 'members' | 'askView'>;
-  readonly network: { addresses(): readonly string[] };
-  readonly hostNames: () => ReadonlyMap<string, string>;
-}): readonly ControlRoute[] {
-  /** `what`: id of a download, or an image by its name, id or the first characters of the id. */
-  const find = (what: string): FetchExplanation | undefined => {
-    const known = history.list().map((fetch) => ({ ...fetch, name: labels.of(imageRef(fetch.image)).name }));
-    const [named] = matchImages(what, known);
-    return history.find(what) ?? (named && history.find(named.fetch));
-  };
-  memberViews.provide('fetches', (query) => {
-    const most = isObject(query) ? query.most : undefined;
-    return typeof most === 'number' ? notableFetches(history.list(), most) : history.list();
-  });
-  memberViews.provide('fetch', (query) => {
-    const what = isObject(query) ? query.fetch : undefined;
-    return typeof what === 'string' ? find(what) : undefined;
-  });
-  const ask = async (
-    peer: string,
-    view: 'fetches' | 'fetch',
-    query: unknown,
-    signal: AbortSignal,
-  ): Promise<unknown> => {
-    try {
-      return await swarm.askView(peer, view, query, { signal });
-    } catch (cause) {
-      if (errorCode(cause) !== 'SWARM_REFUSED') throw cause;
-      throw new DaemonError(
-        'DAEMON_READ_REFUSED',
-        `${peer} does not show ${view === 'fetch' ? 'this download' : 'its downloads'} to this host. It only answers hosts in its trust.publishers. Run the command there, or on a seeder`,
-        { cause, details: { peer, view } },
-      );
-    }
-  };
-  /** The peer id of the node that the caller named. Undefined: this one. */
-  const hostOf = ({ host }: { readonly host?: unknown }): string | undefined => {
-    const peer =
-      typeof host !== 'string' || host === ''
-        ? self.peer
-        : findMember(host, [{ ...self, addresses: network.addresses() }, ...swarm.members()]);
-    return peer === self.peer ? undefined : peer;
-  };
-  return [
-    routeOf(api.listFetches, async ({ args, signal }) => {
-      const peer = hostOf(args);
-      const fetches = peer === undefined ? history.list() : parseRemoteFetches(await ask(peer, 'fetches', {}, signal));
-      const names = hostNames();
-      return fetches.map((fetch) => summaryWithHosts(fetch, names));
-    }),
-    routeOf(api.explainFetch, async ({ args, signal }) => {
-      const fetch = textOf(args, 'rest');
-      const peer = hostOf(args);
-      const found = peer === undefined ? find(fetch) : parseRemoteFetch(await ask(peer, 'fetch', { fetch }, signal));
-      if (found) return explanationWithHosts(found, hostNames());
-      throw new DaemonError(
-        'DAEMON_IMAGE_NOT_FOUND',
-        `this host has no record of a download ${JSON.stringify(fetch)}. "quarry explain" lists recent downloads`,
-        { details: { fetch } },
-      );
-    }),
-  ];
 }
 
 const WARN_EVERY_MS = 5 * 60_000;

@@ -8,7 +8,7 @@ import { CodedError, errorCode, isCodedError, messageOf } from '@quarry/runtime'
 import type { Clock, Waiting } from '@quarry/runtime';
 import { codesOf, DaemonError } from '../daemon-error.ts';
 import type { FetchToFileReport, FetchToFileRequest, Progress, Progressing, ImageReceiver } from '../call-types.ts';
-import type { FetchLog } from '../fetch-log.ts';
+import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { exists } from '../state-file.ts';
 import { parseImageHash } from './image-names.ts';

@@ -15,7 +15,7 @@ import type { Trust } from '@quarry/image';
 import { createRateLimit, createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Random, RateLimit } from '@quarry/runtime';
 import type { HoldAnswer, HoldRequest, HoldState } from '@quarry/swarm';
-import type { FetchEnd, FetchLog } from '../fetch-log.ts';
+import type { FetchEnd, FetchLog } from '../fetch-records/fetch-recorder.ts';
 import { limitFetchRate } from './limit-fetch-rate.ts';
 
 export interface HeldForPeers {

@@ -6,7 +6,7 @@ import { errorCode } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
 import type { Config } from '../config/config.ts';
 import { parseHostAndPort } from '../config/value-kind.ts';
-import type { FetchLog } from '../fetch-log.ts';
+import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { findInheritedSocket, parseListenFds } from '../systemd.ts';
 

@@ -1,7 +1,7 @@
 import type { ServedDownload } from '@quarry/gateway';
 import { silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import type { FetchEnd } from '../../src/fetch-log.ts';
+import type { FetchEnd } from '../../src/fetch-records/fetch-recorder.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 import { createGatewayObserver } from '../../src/nova/open-gateway.ts';
 

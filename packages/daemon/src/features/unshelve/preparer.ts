@@ -2,7 +2,7 @@ import type { BytesBySource, ImageRecord, ImageRef } from '@quarry/content';
 import type { GlanceCaller, GlanceImage, PreparedDisks, ReadableImage } from '@quarry/gateway';
 import { createSingleFlight, errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable, Waiting } from '@quarry/runtime';
-import type { FetchLog } from '../../fetch-log.ts';
+import type { FetchLog } from '../../fetch-records/fetch-recorder.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import { within } from '../../waiting.ts';
 import { chooseProof, findObstacle, isSnapshot, planDisk, withoutUnchecked } from './decide.ts';

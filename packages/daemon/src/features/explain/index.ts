@@ -1,0 +1,141 @@
+/** `quarry explain`: why a download took as long as it did. The core records the downloads, in `fetch-records/`. */
+import { viewPaths } from '@quarry/console';
+import type { FetchExplanation, FetchSummary } from '@quarry/console';
+import { errorCode, formatBytes } from '@quarry/runtime';
+import { examples } from '../../cli/command-help.ts';
+import type { Cli, Names } from '../../cli/feature-cli.ts';
+import { textTable } from '../../cli/terminal.ts';
+import { findMember } from '../../cluster/member-names.ts';
+import { textOf, view } from '../../control/control-call.ts';
+import { DaemonError } from '../../daemon-error.ts';
+import { isObject } from '../../json.ts';
+import type { Feature, Node } from '../../node/node.ts';
+
+/** `host` names another node: a peer id, the end of one, an address, or a zone with one node. */
+export const listFetches = view<readonly FetchSummary[], { host?: string }>(viewPaths.fetches);
+/** `rest` names a fetch, or an image: then its latest fetch. */
+export const explainFetch = view<FetchExplanation, { rest: string; host?: string }>(`${viewPaths.fetches}/*`);
+
+export const explain: Feature = { name: 'explain', opensOffline: true, addCommands, open };
+
+/** Serves the downloads of this node, and those of other nodes that trust it. */
+async function open(node: Node): Promise<void> {
+  const { history, labels, memberViews, self, swarm, network, hostNames } = node;
+  const { imageRef } = await import('@quarry/content');
+  const { explanationWithHosts, summaryWithHosts } = await import('../../fetch-records/explain-fetch.ts');
+  const { notableFetches, parseRemoteFetch, parseRemoteFetches } = await import(
+    '../../fetch-records/open-fetch-records.ts'
+  );
+  const { matchImages } = await import('../../images/image-names.ts');
+  /** `what`: id of a download, or an image by its name, id or the first characters of the id. */
+  const find = (what: string): FetchExplanation | undefined => {
+    const known = history.list().map((fetch) => ({ ...fetch, name: labels.of(imageRef(fetch.image)).name }));
+    const [named] = matchImages(what, known);
+    return history.find(what) ?? (named && history.find(named.fetch));
+  };
+  memberViews.provide('fetches', (query) => {
+    const most = isObject(query) ? query.most : undefined;
+    return typeof most === 'number' ? notableFetches(history.list(), most) : history.list();
+  });
+  memberViews.provide('fetch', (query) => {
+    const what = isObject(query) ? query.fetch : undefined;
+    return typeof what === 'string' ? find(what) : undefined;
+  });
+  const ask = async (
+    peer: string,
+    name: 'fetches' | 'fetch',
+    query: unknown,
+    signal: AbortSignal,
+  ): Promise<unknown> => {
+    try {
+      return await swarm.askView(peer, name, query, { signal });
+    } catch (cause) {
+      if (errorCode(cause) !== 'SWARM_REFUSED') throw cause;
+      throw new DaemonError(
+        'DAEMON_READ_REFUSED',
+        `${peer} does not show ${name === 'fetch' ? 'this download' : 'its downloads'} to this host. It only answers hosts in its trust.publishers. Run the command there, or on a seeder`,
+        { cause, details: { peer, view: name } },
+      );
+    }
+  };
+  /** The peer id of the node that the caller named. Undefined: this one. */
+  const hostOf = ({ host }: { readonly host?: unknown }): string | undefined => {
+    const peer =
+      typeof host !== 'string' || host === ''
+        ? self.peer
+        : findMember(host, [{ ...self, addresses: network.addresses() }, ...swarm.members()]);
+    return peer === self.peer ? undefined : peer;
+  };
+  node.serve(listFetches, async ({ args, signal }) => {
+    const peer = hostOf(args);
+    const fetches = peer === undefined ? history.list() : parseRemoteFetches(await ask(peer, 'fetches', {}, signal));
+    const names = hostNames();
+    return fetches.map((fetch) => summaryWithHosts(fetch, names));
+  });
+  node.serve(explainFetch, async ({ args, signal }) => {
+    const fetch = textOf(args, 'rest');
+    const peer = hostOf(args);
+    const found = peer === undefined ? find(fetch) : parseRemoteFetch(await ask(peer, 'fetch', { fetch }, signal));
+    if (found) return explanationWithHosts(found, hostNames());
+    throw new DaemonError(
+      'DAEMON_IMAGE_NOT_FOUND',
+      `this host has no record of a download ${JSON.stringify(fetch)}. "quarry explain" lists recent downloads`,
+      { details: { fetch } },
+    );
+  });
+}
+
+function addCommands(cli: Cli): void {
+  const command = cli.program
+    .command('explain')
+    .argument('[download]', 'Id of a download, or an image for its latest one; add @HOST for another host')
+    .description('Explain why a download took long, or list the latest ones')
+    .addHelpText('after', examples('quarry explain', 'quarry explain debian-12@compute-7'));
+  cli.run(command, async ({ send, print }, _, [what = '']) => {
+    const at = what.lastIndexOf('@');
+    const [name, host] = at < 0 ? [what, ''] : [what.slice(0, at), what.slice(at + 1)];
+    if (name !== '') {
+      const explanation = await send(explainFetch, { rest: name, host });
+      const { image } = explanation;
+      return await print(explanation, (shown, names) => explanationText(shown).replaceAll(image, names.image(image)));
+    }
+    const downloads = (await send(listFetches, { host })).toSorted((a, b) => b.durationMs - a.durationMs);
+    await print(downloads, downloadsText);
+  });
+}
+
+const BAR = 40;
+
+function explanationText({ words, waits, timeline, durationMs }: FetchExplanation): string {
+  const whole = Math.max(1, durationMs);
+  const bar = (fromMs: number, toMs: number): string => {
+    const from = Math.min(BAR - 1, Math.max(0, Math.floor((BAR * fromMs) / whole)));
+    const length = Math.max(1, Math.min(BAR - from, Math.round((BAR * (toMs - fromMs)) / whole)));
+    return `${' '.repeat(from)}${'█'.repeat(length)}${' '.repeat(BAR - from - length)}`;
+  };
+  return [
+    ...words,
+    '',
+    ...waits.map(({ cause, ms }) => `${(ms / 1000).toFixed(2).padStart(9)} s  ${cause}`),
+    '',
+    ...timeline.map(
+      ({ fromMs, toMs, what, bytes }) =>
+        `${(fromMs / 1000).toFixed(2).padStart(8)} s │${bar(fromMs, toMs)}│ ${what}${bytes > 0 ? `, ${formatBytes(bytes)}` : ''}`,
+    ),
+  ].join('\n');
+}
+
+function downloadsText(downloads: readonly FetchSummary[], names: Names): string {
+  if (downloads.length === 0) return 'No downloads yet.';
+  return textTable(
+    ['download', 'image', 'via', 'took', 'size', 'cause'],
+    downloads.map(({ fetch, image, via, durationMs, isOk, imageBytes, cause }) => [
+      fetch,
+      names.image(image),
+      via,
+      `${(durationMs / 1000).toFixed(2)} s`,
+      formatBytes(imageBytes),
+      isOk ? cause : `failed: ${cause}`,
+    ]),
+  );
+}
