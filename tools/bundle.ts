@@ -27,7 +27,7 @@ const ENTRIES: Readonly<Record<string, string>> = {
 
 const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level'];
 
-/** Replaces the call of `loadPage` in packages/daemon/src/views/open-views.ts that builds the page from its sources. */
+/** Replaces the call of `loadPage` in packages/daemon/src/features/console/views.ts that builds the page from its sources. */
 const FROM_SOURCE_ONLY = ['@quarry/console/build-page'];
 
 /** Both are paths from the root. */

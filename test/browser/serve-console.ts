@@ -1,10 +1,10 @@
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { answerControl } from '../../packages/daemon/src/control/answer-control.ts';
-import { securityHeaders } from '../../packages/daemon/src/control/remote-control.ts';
-import type { ControlRoute } from '../../packages/daemon/src/control/control-call.ts';
 import { createRouteTable } from '../../packages/daemon/src/control/answer-control.ts';
-import { loadPage, pageRoutes } from '../../packages/daemon/src/views/open-views.ts';
+import type { ControlRoute } from '../../packages/daemon/src/control/control-call.ts';
+import { securityHeaders } from '../../packages/daemon/src/control/remote-control.ts';
+import { loadPage, pageRoutes } from '../../packages/daemon/src/features/console/views.ts';
 
 export interface ServedConsole {
   readonly url: string;

@@ -1,4 +1,4 @@
-/** Who may use a daemon from other machines, and what they changed: `token`, `console` and `audit`. */
+/** Who may use a daemon from other machines, and what they changed: `token` and `audit`. */
 import { rm, writeFile } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';
@@ -13,7 +13,6 @@ import { textTable } from '../cli/terminal.ts';
 import { makeCertificate } from '../control/certificate.ts';
 import { createToken, listChanges, listTokens, revokeToken } from '../control/control-api.ts';
 import type { TokenRole, TokenView } from '../control/token-book.ts';
-import { consoleAddress } from '../call-types.ts';
 import { addConfigFlags, clientKeys, configOf } from './flags.ts';
 
 const flags = { worksOffline: true, isLocalOnly: true };
@@ -136,38 +135,6 @@ async function writeNew(path: string, text: string): Promise<void> {
       cause,
     });
   }
-}
-
-/** Adds `console`, which prints the address of the console and can create a token. */
-export function addConsole(cli: Cli): void {
-  const command = cli.program
-    .command('console')
-    .description('Print the address of the web console')
-    .option('--name <name>', 'Create a token with this name, and print an address that signs in with it')
-    .addOption(
-      new Option('--role <role>', 'With --name: "view" can look, "control" can also change settings')
-        .choices(['view', 'control'])
-        .default('view'),
-    )
-    .addHelpText('after', examples('quarry console', 'quarry console --name alice --role control'));
-  cli.run(
-    command,
-    async ({ config, send, terminal }, { name, role }: { name?: string; role: TokenRole }) => {
-      const url = consoleAddress(config().control.listen, hostname());
-      if (url === null)
-        throw new CliError(
-          'CLI_BAD_ARGUMENT',
-          'The console is off. Set control.listen, control.certFile and control.keyFile ("quarry token certificate" makes both files), and restart the daemon',
-        );
-      if (name === undefined)
-        return terminal.result({ url }, () => `${url}\nIt asks for a token: "quarry console --name NAME" creates one.`);
-      const { token } = await send(createToken, { name, role });
-      // browsers do not send the part after # to the server
-      const address = `${url}#token=${token}`;
-      terminal.result({ url, name, role, address }, () => address);
-    },
-    { settings: ['control.listen'], isLocalOnly: true },
-  );
 }
 
 /** Adds `audit`, which lists changes by operators. */

@@ -14,7 +14,7 @@ import { codesOf } from '../daemon-error.ts';
 import { features } from '../features/index.ts';
 import { loadConfig } from '../load-config.ts';
 import { version } from '../version.ts';
-import { addAudit, addConsole, addToken } from './access.ts';
+import { addAudit, addToken } from './access.ts';
 import { addCompletion } from './completion.ts';
 import { addConfig, addKey } from './config.ts';
 import { addNode, addSeed, runNode } from './daemons.ts';
@@ -85,7 +85,6 @@ export function createProgram(context: CliContext): Command {
     addGc,
     addPurge,
     addLimits,
-    addConsole,
     addScan,
     addPause,
     addDrain,

@@ -1,9 +1,9 @@
 import type { MemberFigures } from '@quarry/console';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
-import { createTransferViews } from '../../src/cluster/transfer-rates.ts';
-import type { TransferViewsDeps } from '../../src/cluster/transfer-rates.ts';
-import { createClusterView, rightsOf } from '../../src/views/open-views.ts';
+import { createTransferViews } from '../../../src/cluster/transfer-rates.ts';
+import type { TransferViewsDeps } from '../../../src/cluster/transfer-rates.ts';
+import { createClusterView, rightsOf } from '../../../src/features/console/views.ts';
 
 const self = { peer: 'me', host: 'storage-1', zone: 'z', role: 'seeder' } as const;
 

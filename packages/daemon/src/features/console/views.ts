@@ -1,89 +1,12 @@
-/**
- * Serves the console: its page, and the data that it shows as JSON. Only the transfer rates are sampled all the time.
- */
+/** The files of the page, the rights of its user, and the list of hosts that it shows. */
 import { readdir, readFile } from 'node:fs/promises';
-import { viewPaths } from '@quarry/console';
-import type {
-  Caller,
-  ClusterView,
-  EgressView,
-  MemberFigures,
-  MemberView,
-  SessionView,
-  WithHost,
-} from '@quarry/console';
+import type { Caller, ClusterView, MemberFigures, MemberView, SessionView } from '@quarry/console';
 import { messageOf } from '@quarry/runtime';
-import type { Clock, Lifecycle } from '@quarry/runtime';
-import { hostNames } from '../cluster/member-names.ts';
-import { SAMPLE_MS } from '../cluster/transfer-rates.ts';
-import { routeOf, view } from '../control/control-call.ts';
-import type { ControlAnswer, ControlRoute } from '../control/control-call.ts';
-import { DaemonError } from '../daemon-error.ts';
-import { limitsOf } from '../call-types.ts';
-import type { BannedPeer } from '../call-types.ts';
-import { summaryWithHosts } from '../fetch-records/explain-fetch.ts';
-import type { Core } from '../node/node.ts';
-import { version } from '../version.ts';
-import { createClusterFetches, createMemberAsker, createMemberWatch } from './member-watch.ts';
-
-export function openViews(core: Core, lifecycle: Lifecycle): readonly ControlRoute[] {
-  const { clock, self, swarm, operator, history, rates } = core;
-  const members = () => swarm.members();
-  const startedAtMs = clock.wallMs();
-  const asker = createMemberAsker({
-    clock,
-    askView: (peer, name, query, waiting) => swarm.askView(peer, name, query, waiting),
-  });
-  const watch = createMemberWatch({ clock, members, asker });
-  lifecycle.onClose('the view of other hosts', async () => watch.close());
-  const cluster = createClusterView({
-    clock,
-    self,
-    addresses: () => core.network.addresses(),
-    selfFigures: core.ownFigures,
-    members,
-    figuresOf: (peer) => watch.figuresOf(peer),
-    banned: () => operator.banned.all,
-  });
-  const clusterFetches = createClusterFetches({ clock, asker, members, own: () => history.list() });
-  const withHosts = <T extends { readonly node: string }>(views: readonly T[]): readonly WithHost<T>[] => {
-    const hosts = core.hostNames();
-    return views.map((view) => ({ ...view, host: hosts.get(view.node) ?? '' }));
-  };
-  return [
-    ...pageRoutes(loadPage),
-    routeOf(
-      view(viewPaths.session),
-      ({ caller }): SessionView => ({
-        ...rightsOf(caller),
-        self: self.peer,
-        host: self.host,
-        role: self.role,
-        zone: self.zone,
-        version,
-        startedAtMs,
-        isPaused: operator.view().isPaused,
-        limits: limitsOf(swarm.rates()),
-      }),
-    ),
-    routeOf(view(viewPaths.cluster), () => {
-      watch.look();
-      return cluster();
-    }),
-    routeOf(
-      view(viewPaths.egress),
-      (): EgressView => ({ everyMs: SAMPLE_MS, bytes: rates.samples('originEgressBytes') }),
-    ),
-    routeOf(view(viewPaths.transfers), () => {
-      watch.look();
-      return withHosts([...core.transfers(), ...watch.transfers()]);
-    }),
-    routeOf(view(viewPaths.clusterFetches), async (request) => {
-      const hosts = core.hostNames();
-      return withHosts(await clusterFetches(request)).map((fetch) => summaryWithHosts(fetch, hosts));
-    }),
-  ];
-}
+import type { Clock } from '@quarry/runtime';
+import type { BannedPeer } from '../../call-types.ts';
+import { hostNames } from '../../cluster/member-names.ts';
+import type { ControlAnswer, ControlRoute } from '../../control/control-call.ts';
+import { DaemonError } from '../../daemon-error.ts';
 
 /** The caller by the name of its token, or as the command line claims. Over HTTPS, the role of the token decides. */
 export function rightsOf(caller: Caller): Pick<SessionView, 'caller' | 'mayControl'> {

@@ -1,15 +1,15 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { madeCluster, madeFetches, madeTransfers } from '../../../console/test/support/made-views.ts';
-import { notableFetches } from '../../src/fetch-records/open-fetch-records.ts';
+import { madeCluster, madeFetches, madeTransfers } from '../../../../console/test/support/made-views.ts';
 import {
   createClusterFetches,
   createMemberAsker,
   createMemberWatch,
   figuresFrom,
   transfersFrom,
-} from '../../src/views/member-watch.ts';
-import type { WatchedMember } from '../../src/views/member-watch.ts';
+} from '../../../src/features/console/member-watch.ts';
+import type { WatchedMember } from '../../../src/features/console/member-watch.ts';
+import { notableFetches } from '../../../src/fetch-records/open-fetch-records.ts';
 
 const figures = { ...madeCluster(1, 1).members[0]?.figures, fetches: 1 };
 const [transfer] = madeTransfers(1);
