@@ -6,10 +6,10 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import type { FetchToFileReport } from '../../packages/daemon/src/common/call-types.ts';
+import { changeLimits, fetchImage } from '../../packages/daemon/src/control/control-api.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { changeLimits, fetchImage } from '../../packages/daemon/src/control/control-api.ts';
-import type { FetchToFileReport } from '../../packages/daemon/src/call-types.ts';
 
 const IMAGE_BYTES = 24e6;
 

@@ -2,8 +2,8 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import type { FetchToFileReport } from '../../packages/daemon/src/common/call-types.ts';
 import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import type { FetchToFileReport } from '../../packages/daemon/src/call-types.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';

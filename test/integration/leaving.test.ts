@@ -1,8 +1,8 @@
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import type { DaemonStatus, FetchToFileReport } from '../../packages/daemon/src/common/call-types.ts';
 import { changeLimits, fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import type { DaemonStatus, FetchToFileReport } from '../../packages/daemon/src/call-types.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';

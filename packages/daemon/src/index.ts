@@ -6,4 +6,4 @@ export { createControlClient } from './control/control-client.ts';
 export type { ControlClient } from './control/control-client.ts';
 export { explainFetch, listFetches } from './features/explain/index.ts';
 export { startPrefetch } from './features/prefetch/api.ts';
-export type { DaemonStatus } from './call-types.ts';
+export type { DaemonStatus } from './common/call-types.ts';

@@ -2,11 +2,11 @@ import { statfsSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { formatBytes } from '@quarry/runtime';
 import { configKeys, settingOf } from './catalogue.ts';
+import { isObject } from './common/json.ts';
 import { isReadable, layersOf, readToml } from './config/config-files.ts';
 import { ConfigError } from './config/config.ts';
 import type { Config, ConfigKey } from './config/config.ts';
 import { parseHostAndPort } from './config/value-kind.ts';
-import { isObject } from './json.ts';
 
 interface ConfigSources {
   /** TOML file. Settings in `dropInsOf` it win over it, and flags over both. */

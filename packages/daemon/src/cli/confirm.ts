@@ -3,7 +3,7 @@ import type { Readable, Writable } from 'node:stream';
 import { counted, formatBytes } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
 import type { Command } from 'commander';
-import type { AffectedImages } from '../call-types.ts';
+import type { AffectedImages } from '../common/call-types.ts';
 import { exitCodes } from './exit-codes.ts';
 import type { Session } from './feature-cli.ts';
 

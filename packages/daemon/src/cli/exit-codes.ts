@@ -1,4 +1,4 @@
-import { codesOf } from '../daemon-error.ts';
+import { codesOf } from '../common/daemon-error.ts';
 
 /** Exit codes of the commands. docs/reference/errors.md is generated from this table. */
 export const exitCodes = {

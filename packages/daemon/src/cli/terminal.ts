@@ -1,6 +1,6 @@
 import { formatBytes, formatRate } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import type { Progress } from '../call-types.ts';
+import type { Progress } from '../common/call-types.ts';
 
 /** Output of a command: results on standard output, everything else on standard error. */
 export interface Terminal {

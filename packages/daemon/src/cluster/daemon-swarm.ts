@@ -2,7 +2,7 @@ import type { ImageRecord, Manifest, ManifestId } from '@quarry/content';
 import type { Waiting } from '@quarry/runtime';
 import { parsePeerId } from '@quarry/swarm';
 import type { AskedAbout, HoldAnswer, HoldState, OrderWord, QuarrySwarm } from '@quarry/swarm';
-import type { ClusterReport } from '../call-types.ts';
+import type { ClusterReport } from '../common/call-types.ts';
 
 /** A node that can be asked to keep an image. `role` is its role as this node sees it. */
 export interface HolderCandidate {

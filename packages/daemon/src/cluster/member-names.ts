@@ -1,4 +1,4 @@
-import { DaemonError } from '../daemon-error.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 
 interface NamedMember {
   readonly peer: string;

@@ -2,7 +2,7 @@ import type { MemberFigures, OwnState } from '@quarry/console';
 import type { PackStore } from '@quarry/content';
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { QuarrySwarm, SwarmCounters } from '@quarry/swarm';
-import type { ControlView } from '../call-types.ts';
+import type { ControlView } from '../common/call-types.ts';
 import { version } from '../version.ts';
 import type { RateRing } from './transfer-rates.ts';
 

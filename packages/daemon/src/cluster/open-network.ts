@@ -15,8 +15,8 @@ import {
   saveClusterKey,
 } from '@quarry/swarm';
 import type { BulkNetwork, ChosenBulkOptions, ClusterKey, Identity, Libp2pNetwork } from '@quarry/swarm';
+import type { NetworkView } from '../common/call-types.ts';
 import type { Config } from '../config/config.ts';
-import type { NetworkView } from '../call-types.ts';
 import { version } from '../version.ts';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';

@@ -6,10 +6,10 @@ import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import { exitCodes } from '../cli/exit-codes.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
+import type { FetchToFileReport } from '../common/call-types.ts';
+import { codesOf } from '../common/daemon-error.ts';
 import * as api from '../control/control-api.ts';
 import type { ControlClient } from '../control/control-client.ts';
-import { codesOf } from '../daemon-error.ts';
-import type { FetchToFileReport } from '../call-types.ts';
 import { addConfigFlags, configOf } from './flags.ts';
 import { withDaemon } from './with-daemon.ts';
 

@@ -5,7 +5,7 @@ import type { FileHandle } from 'node:fs/promises';
 import { createPartFile, findDestination, ImageError } from '@quarry/image';
 import type { PartFile } from '@quarry/image';
 import { createWriteBehind, formatBytes, systemRandom } from '@quarry/runtime';
-import type { ImageSize } from '../call-types.ts';
+import type { ImageSize } from '../common/call-types.ts';
 
 interface ImageTarget {
   /**

@@ -8,10 +8,10 @@ import { addConfirmFlags, confirm } from '../cli/confirm.ts';
 import type { ConfirmFlags } from '../cli/confirm.ts';
 import type { Cli, GivenSettings, Names } from '../cli/feature-cli.ts';
 import { textTable } from '../cli/terminal.ts';
+import type { BannedPeer, ClusterReport, DrainView } from '../common/call-types.ts';
+import { finiteOrNull } from '../common/json.ts';
 import type { ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
-import type { BannedPeer, ClusterReport, DrainView } from '../call-types.ts';
-import { finiteOrNull } from '../json.ts';
 
 /** The text of `--help` for each limit. */
 const limitHelp: readonly (readonly [keyof LimitsView, string])[] = [

@@ -1,16 +1,16 @@
 import { isCodedError, messageOf, systemClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { Command, CommanderError } from 'commander';
-import type { Progress } from '../call-types.ts';
 import { configKeys } from '../catalogue.ts';
 import { allCommands, groupCommands, helpFormat } from '../cli/command-help.ts';
 import { exitCodeFor, exitCodes, Interrupted } from '../cli/exit-codes.ts';
 import type { Cli, CliContext, Names, Session } from '../cli/feature-cli.ts';
 import { createTerminal } from '../cli/terminal.ts';
+import type { Progress } from '../common/call-types.ts';
+import { codesOf } from '../common/daemon-error.ts';
 import { showNames } from '../control/control-api.ts';
 import type { ControlCall } from '../control/control-call.ts';
 import type { ControlClient, SendCall } from '../control/control-client.ts';
-import { codesOf } from '../daemon-error.ts';
 import { features } from '../features/index.ts';
 import { loadConfig } from '../load-config.ts';
 import { version } from '../version.ts';

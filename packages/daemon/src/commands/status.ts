@@ -2,11 +2,11 @@ import type { HealthView } from '@quarry/console';
 import { counted, formatBytes, formatDuration, formatRate } from '@quarry/runtime';
 import type { Cli, Session } from '../cli/feature-cli.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';
+import type { DaemonStatus } from '../common/call-types.ts';
+import { codesOf } from '../common/daemon-error.ts';
+import { isTimeout, within } from '../common/waiting.ts';
 import * as api from '../control/control-api.ts';
-import { codesOf } from '../daemon-error.ts';
-import type { DaemonStatus } from '../call-types.ts';
 import { showHealth } from '../features/doctor/index.ts';
-import { isTimeout, within } from '../waiting.ts';
 
 /** Glance may be slow to answer a health check. */
 const HEALTH_MS = 3000;

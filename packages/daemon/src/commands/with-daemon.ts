@@ -4,13 +4,13 @@ import { isCodedError } from '@quarry/runtime';
 import type { Command } from 'commander';
 import type { CliContext } from '../cli/feature-cli.ts';
 import { createLog } from '../cli/log.ts';
+import { codesOf, DaemonError } from '../common/daemon-error.ts';
+import { exists } from '../common/state-file.ts';
 import type { RunningDaemon } from '../compose.ts';
 import type { Config } from '../config/config.ts';
 import { showStatus } from '../control/control-api.ts';
 import { createControlClient } from '../control/control-client.ts';
 import type { ControlClient } from '../control/control-client.ts';
-import { codesOf, DaemonError } from '../daemon-error.ts';
-import { exists } from '../state-file.ts';
 import { findRemoteClient } from './flags.ts';
 
 type CommandContext = Pick<CliContext, 'clock' | 'signal' | 'terminal'>;

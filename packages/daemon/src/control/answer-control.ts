@@ -1,8 +1,8 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { isCodedError, messageOf } from '@quarry/runtime';
-import { codesOf } from '../daemon-error.ts';
-import type { ImageSize, Progress } from '../call-types.ts';
-import { isObject, parseJson } from '../json.ts';
+import type { ImageSize, Progress } from '../common/call-types.ts';
+import { codesOf } from '../common/daemon-error.ts';
+import { isObject, parseJson } from '../common/json.ts';
 import type { ControlEvent, ControlFailure } from './control-api.ts';
 import type { Body, Caller, ControlAnswer, ControlRoute, WorkOptions } from './control-call.ts';
 import { ControlError } from './control-error.ts';

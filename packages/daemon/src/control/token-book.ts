@@ -2,10 +2,10 @@ import { createHash, timingSafeEqual } from 'node:crypto';
 import { stat } from 'node:fs/promises';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Random } from '@quarry/runtime';
-import { fits, listOf, oneOf } from '../json.ts';
-import type { Shape } from '../json.ts';
-import { openStateFile } from '../state-file.ts';
-import type { Warnings } from '../warnings.ts';
+import { fits, listOf, oneOf } from '../common/json.ts';
+import type { Shape } from '../common/json.ts';
+import { openStateFile } from '../common/state-file.ts';
+import type { Warnings } from '../common/warnings.ts';
 import { ControlError } from './control-error.ts';
 
 export type TokenRole = 'view' | 'control';

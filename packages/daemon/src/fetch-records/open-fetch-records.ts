@@ -3,9 +3,10 @@ import type { FetchExplanation, FetchSummary } from '@quarry/console';
 import { trustHostAuthorities } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { TransferObserver } from '@quarry/swarm';
+import { DaemonError } from '../common/daemon-error.ts';
+import { bytesBySource, fits, listOf } from '../common/json.ts';
+import type { Shape } from '../common/json.ts';
 import type { Config } from '../config/config.ts';
-import { DaemonError } from '../daemon-error.ts';
-import { bytesBySource, fits, listOf } from '../json.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { version } from '../version.ts';
 import { explainFetch, summarizeFetch } from './explain-fetch.ts';
@@ -14,7 +15,6 @@ import { createFetchRecorder } from './fetch-recorder.ts';
 import type { FetchLog } from './fetch-recorder.ts';
 import { openFetchRecords } from './record-file.ts';
 import type { TraceExport } from './trace-export.ts';
-import type { Shape } from '../json.ts';
 
 /** The ended fetches of this node, with the reason for their duration. */
 export interface FetchHistory extends FetchLog {

@@ -1,11 +1,11 @@
 import { appendFile, readFile } from 'node:fs/promises';
 import type { FetchSummary } from '@quarry/console';
 import type { Logger } from '@quarry/runtime';
-import { sumSources } from '../call-types.ts';
-import type { DownloadTotals } from '../call-types.ts';
-import { bytesBySource, fits, listOf, parseJson } from '../json.ts';
-import type { Shape } from '../json.ts';
-import { replaceFile } from '../state-file.ts';
+import { sumSources } from '../common/call-types.ts';
+import type { DownloadTotals } from '../common/call-types.ts';
+import { bytesBySource, fits, listOf, parseJson } from '../common/json.ts';
+import type { Shape } from '../common/json.ts';
+import { replaceFile } from '../common/state-file.ts';
 import type { Cause, TimeByCause } from './attribute-time.ts';
 
 const MAX_RECORDS = 256;

@@ -6,11 +6,17 @@ import { checkRoom, dataBytesOf, fetchImage, handOverImage, rebuildImage, sendIm
 import type { FetchImageDeps, RebuildProgress } from '@quarry/image';
 import { CodedError, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Clock, Waiting } from '@quarry/runtime';
-import { codesOf, DaemonError } from '../daemon-error.ts';
-import type { FetchToFileReport, FetchToFileRequest, Progress, Progressing, ImageReceiver } from '../call-types.ts';
+import type {
+  FetchToFileReport,
+  FetchToFileRequest,
+  Progress,
+  Progressing,
+  ImageReceiver,
+} from '../common/call-types.ts';
+import { codesOf, DaemonError } from '../common/daemon-error.ts';
+import { exists } from '../common/state-file.ts';
 import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
 import type { Metrics } from '../metrics/metrics.ts';
-import { exists } from '../state-file.ts';
 import { parseImageHash } from './image-names.ts';
 
 export interface FetchToFileDeps extends FetchImageDeps {

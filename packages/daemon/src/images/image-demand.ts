@@ -4,10 +4,10 @@ import { errorCode } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Waiting } from '@quarry/runtime';
 import type { DaemonSwarm, HoldPort } from '../cluster/daemon-swarm.ts';
 import type { MemberViews } from '../cluster/member-views.ts';
+import { isAmount, isObject } from '../common/json.ts';
+import { createSaver, readSaved } from '../common/state-file.ts';
+import { askEach } from '../common/waiting.ts';
 import type { Config } from '../config/config.ts';
-import { isAmount, isObject } from '../json.ts';
-import { createSaver, readSaved } from '../state-file.ts';
-import { askEach } from '../waiting.ts';
 
 interface DemandDeps {
   readonly config: Config;

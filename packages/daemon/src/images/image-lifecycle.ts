@@ -15,7 +15,7 @@ import type {
 import { removeImage, removeUnnamedPacks } from '@quarry/image';
 import type { Abortable, Clock, Logger, Waiting } from '@quarry/runtime';
 import type { HoldPort } from '../cluster/daemon-swarm.ts';
-import { DaemonError } from '../daemon-error.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { askSeeder, rankSeeders } from './choose-holders.ts';
 import type { HeldForPeers } from './held-for-peers.ts';

@@ -8,10 +8,10 @@ import { errorCode, formatBytes } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Waiting } from '@quarry/runtime';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
 import type { MemberViews } from '../cluster/member-views.ts';
+import { DaemonError } from '../common/daemon-error.ts';
+import { createSaver, readSaved } from '../common/state-file.ts';
+import { askEach } from '../common/waiting.ts';
 import type { Config } from '../config/config.ts';
-import { DaemonError } from '../daemon-error.ts';
-import { createSaver, readSaved } from '../state-file.ts';
-import { askEach } from '../waiting.ts';
 
 /** Names and tags of images. They come from lists of images and from answers of Glance, and survive a restart. */
 export interface ImageLabels {

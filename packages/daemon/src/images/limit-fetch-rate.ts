@@ -5,7 +5,7 @@
 import { addChunk, chunkLength, chunksOf, chunksPerPieceFor, createChunkSet } from '@quarry/content';
 import type { FetchProgress, FetchReport, PackDescriptor, PackId, PackStore, PackWant, Swarm } from '@quarry/content';
 import type { Clock, RateLimit } from '@quarry/runtime';
-import { sumSources } from '../call-types.ts';
+import { sumSources } from '../common/call-types.ts';
 
 interface LimitFetchRateDeps {
   readonly swarm: Swarm;

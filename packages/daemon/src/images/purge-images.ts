@@ -2,8 +2,8 @@ import { chunkLength, chunksOf, countChunks, imageRef, packBytes } from '@quarry
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore } from '@quarry/content';
 import { packsUsedOnlyBy, removeUnnamedPacks } from '@quarry/image';
 import type { Waiting } from '@quarry/runtime';
-import { DaemonError } from '../daemon-error.ts';
-import type { AffectedImages, PurgeReport, PurgeRequest } from '../call-types.ts';
+import type { AffectedImages, PurgeReport, PurgeRequest } from '../common/call-types.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 import type { ImageLabels } from './image-names.ts';
 import { pinReason } from './store-budget.ts';
 

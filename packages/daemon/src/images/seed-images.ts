@@ -13,7 +13,7 @@ import { ingestImage, openSparse } from '@quarry/image';
 import type { Compute, IngestDeps, IngestReport } from '@quarry/image';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
-import type { OriginReadProgress, Progressing, SeedReport } from '../call-types.ts';
+import type { OriginReadProgress, Progressing, SeedReport } from '../common/call-types.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import type { ImageLabels } from './image-names.ts';
 

@@ -2,8 +2,8 @@ import { statfs } from 'node:fs/promises';
 import type { PackStore } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
+import type { Warnings } from '../common/warnings.ts';
 import type { Metrics } from '../metrics/metrics.ts';
-import type { Warnings } from '../warnings.ts';
 
 interface StoreLimits {
   readonly maxBytes: number;

@@ -6,7 +6,7 @@ import { publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageKey, ImageRecord, ImageRef, Origin, OriginImage } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import { DaemonError } from '../daemon-error.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 
 export interface SweepDeps {
   readonly catalog: ImageCatalog;

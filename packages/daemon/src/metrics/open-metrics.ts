@@ -4,7 +4,7 @@ import type { SourceKind, StoreUsage } from '@quarry/content';
 import { systemClock } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { QuarrySwarm, RefusalReason, SwarmFigures, TransferEvent, TransferObserver } from '@quarry/swarm';
-import type { NetworkView } from '../call-types.ts';
+import type { NetworkView } from '../common/call-types.ts';
 import { version } from '../version.ts';
 import type { MetricTable } from './core-metrics.ts';
 import { createMetrics } from './metrics.ts';

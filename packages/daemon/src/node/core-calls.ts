@@ -2,14 +2,14 @@
 import { digestBackend, imageRef } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import type { Waiting } from '@quarry/runtime';
+import { consoleAddress, limitsOf } from '../common/call-types.ts';
+import type { ActivityView, DaemonStatus } from '../common/call-types.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 import * as api from '../control/control-api.ts';
 import { routeOf, sizeOf, textOf, textsOf } from '../control/control-call.ts';
 import type { ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 import type { HealthCheck } from '../control/control-server.ts';
-import { DaemonError } from '../daemon-error.ts';
-import { consoleAddress, limitsOf } from '../call-types.ts';
-import type { ActivityView, DaemonStatus } from '../call-types.ts';
 import { downloadsToday } from '../fetch-records/record-file.ts';
 import { explained, fetchToFile } from '../images/fetch-to-file.ts';
 import { findLocalManifest, listImages } from '../images/list-images.ts';

@@ -21,9 +21,9 @@ import {
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
 import { createLifecycle, messageOf, systemClock, systemRandom } from '@quarry/runtime';
 import type { Abortable, Lifecycle, Waiting } from '@quarry/runtime';
+import { DaemonError } from '../common/daemon-error.ts';
 import { ConfigError } from '../config/config.ts';
 import type { Config } from '../config/config.ts';
-import { DaemonError } from '../daemon-error.ts';
 import type { SeedSource } from '../images/seed-images.ts';
 import type { SkippedItems } from '../images/skipped-items.ts';
 import type { ScanDeps, ScanSource } from '../scan/scan-images.ts';

@@ -9,9 +9,9 @@ import type { DiskStore } from '@quarry/store';
 import { loadIdentity, SwarmError } from '@quarry/swarm';
 import type { Identity } from '@quarry/swarm';
 import { openClusterKey } from '../cluster/open-network.ts';
+import { DaemonError } from '../common/daemon-error.ts';
+import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
-import { DaemonError } from '../daemon-error.ts';
-import type { Warnings } from '../warnings.ts';
 
 /** The parts that every part of the daemon uses. */
 export interface Base {

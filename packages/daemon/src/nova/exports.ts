@@ -12,8 +12,8 @@ import type { ImageHash, ImageRef } from '@quarry/content';
 import type { GlanceImage, PreparedDisks, ReadableImage } from '@quarry/gateway';
 import { messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, Logger, Random } from '@quarry/runtime';
-import type { Progress, Progressing } from '../call-types.ts';
-import { DaemonError } from '../daemon-error.ts';
+import type { Progress, Progressing } from '../common/call-types.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 
 /** Headers of the caller by lower-case name: both tokens and the request id. They are sent to Glance only. */
 export type CallerHeaders = Readonly<Record<string, string>>;

@@ -20,7 +20,7 @@ import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { ingestImage, openImage, openSharedRead } from '@quarry/image';
 import type { Compute, Trust } from '@quarry/image';
 import type { BufferPool, Clock, Logger, Random } from '@quarry/runtime';
-import { DaemonError } from '../daemon-error.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 import { findLocalManifest } from '../images/list-images.ts';
 
 interface GatewayImagesDeps {

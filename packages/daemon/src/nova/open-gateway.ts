@@ -4,11 +4,11 @@ import { createGateway, openSpool, openUploadMarks } from '@quarry/gateway';
 import type { ServedDownload, GatewayObserver, ImageService, PreparedDisks } from '@quarry/gateway';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import { findInheritedSocket, parseListenFds } from '../common/systemd.ts';
 import type { Config } from '../config/config.ts';
 import { parseHostAndPort } from '../config/value-kind.ts';
 import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
 import type { Metrics } from '../metrics/metrics.ts';
-import { findInheritedSocket, parseListenFds } from '../systemd.ts';
 
 /** The parts of the node that the gateway uses when the node is up. */
 interface GatewayParts {

@@ -3,7 +3,7 @@ import type { ImageCatalog, ImageRecord, Manifest, PackId } from '@quarry/conten
 import type { Logger, Waiting } from '@quarry/runtime';
 import type { SolePack } from '@quarry/swarm';
 import type { HoldPort } from '../cluster/daemon-swarm.ts';
-import type { AffectedImages, DrainView } from '../call-types.ts';
+import type { AffectedImages, DrainView } from '../common/call-types.ts';
 import { askSeeder, rankSeeders } from '../images/choose-holders.ts';
 import { affectedImages } from '../images/purge-images.ts';
 import type { AffectedDeps } from '../images/purge-images.ts';

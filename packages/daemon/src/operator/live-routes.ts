@@ -1,10 +1,10 @@
 import type { LimitsView } from '@quarry/console';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
+import type { BannedPeer, ControlView, LimitsChange } from '../common/call-types.ts';
 import * as api from '../control/control-api.ts';
 import { limitOf, routeOf, textOf } from '../control/control-call.ts';
 import type { ControlRoute, WorkOptions } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
-import type { BannedPeer, ControlView, LimitsChange } from '../call-types.ts';
 import type { NodeDrain } from './drain-node.ts';
 import type { LiveControl, LiveControlDeps } from './live-control.ts';
 import { viewOf } from './operator-state.ts';

@@ -1,6 +1,9 @@
 import { isCodedError, messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
+import { codesOf } from '../common/daemon-error.ts';
+import { isObject } from '../common/json.ts';
+import { isTimeout, within } from '../common/waiting.ts';
 import { createRouteTable, failureOf, parseBody } from '../control/answer-control.ts';
 import { actionOf } from '../control/audit-log.ts';
 import type { AuditLog } from '../control/audit-log.ts';
@@ -8,9 +11,6 @@ import type { ControlFailure } from '../control/control-api.ts';
 import { textOf } from '../control/control-call.ts';
 import type { Body, Caller, ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
-import { codesOf } from '../daemon-error.ts';
-import { isObject } from '../json.ts';
-import { isTimeout, within } from '../waiting.ts';
 
 /** Maximum time to wait for a change on another host. It may still happen later. */
 const ANSWER_MS = 30_000;

@@ -4,13 +4,13 @@ import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { decodeOrder, encodeOrder, peerOfPublicKey, subjectOf } from '@quarry/swarm';
 import type { Order } from '@quarry/swarm';
 import type { PlainOrder } from '../cluster/daemon-swarm.ts';
+import { limitsOf } from '../common/call-types.ts';
+import type { BannedPeer, ControlView } from '../common/call-types.ts';
+import { finiteOrNull, fits, listOf, optional } from '../common/json.ts';
+import { openStateFile } from '../common/state-file.ts';
+import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { createAuditLog } from '../control/audit-log.ts';
-import { limitsOf } from '../call-types.ts';
-import type { BannedPeer, ControlView } from '../call-types.ts';
-import { finiteOrNull, fits, listOf, optional } from '../json.ts';
-import { openStateFile } from '../state-file.ts';
-import type { Warnings } from '../warnings.ts';
 import type { Origin } from '@quarry/content';
 
 /** What operators set in earlier runs, and the log of what they change. */

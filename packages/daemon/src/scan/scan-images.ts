@@ -4,8 +4,8 @@ import { digestImage, openSparse } from '@quarry/image';
 import type { Compute, DigestedBatch } from '@quarry/image';
 import { createRateLimit, createSemaphore, errorCode, messageOf, shuffled } from '@quarry/runtime';
 import type { Clock, Random, RateLimit } from '@quarry/runtime';
-import { codesOf } from '../daemon-error.ts';
-import type { Progressing } from '../call-types.ts';
+import type { Progressing } from '../common/call-types.ts';
+import { codesOf } from '../common/daemon-error.ts';
 import { createDigestTable, createScanTally } from './scan-tally.ts';
 import type { DigestTable, ScanReport } from './scan-tally.ts';
 

@@ -1,7 +1,7 @@
 import { createVirtualClock } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
-import { createServiceManager } from '../../src/systemd.ts';
+import { createServiceManager } from '../../src/common/systemd.ts';
 
 const quiet: Logger = { debug() {}, info() {}, warn() {}, error() {}, child: () => quiet };
 

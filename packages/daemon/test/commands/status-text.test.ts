@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { statusLine, statusText } from '../../src/commands/status.ts';
 import type { StatusReport } from '../../src/commands/status.ts';
-import type { DaemonStatus } from '../../src/call-types.ts';
+import type { DaemonStatus } from '../../src/common/call-types.ts';
 
 const GIB = 2 ** 30;
 const MIB = 2 ** 20;

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { connect as connectTls } from 'node:tls';
 import { createLifecycle, createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { createWarnings } from '../../src/common/warnings.ts';
 import { createRouteTable } from '../../src/control/answer-control.ts';
 import type { RefusedAttempt } from '../../src/control/audit-log.ts';
 import { makeCertificate } from '../../src/control/certificate.ts';
@@ -17,7 +18,6 @@ import { remoteConnection } from '../../src/control/control-connection.ts';
 import { serveRemoteControl } from '../../src/control/remote-control.ts';
 import { loadTokenBook } from '../../src/control/token-book.ts';
 import type { TokenBook } from '../../src/control/token-book.ts';
-import { createWarnings } from '../../src/warnings.ts';
 
 const lifecycle = createLifecycle();
 const clock = createVirtualClock();

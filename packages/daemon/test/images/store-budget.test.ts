@@ -1,8 +1,8 @@
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
+import { createWarnings } from '../../src/common/warnings.ts';
 import { allowedBytes, createStoreBudget } from '../../src/images/store-budget.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
-import { createWarnings } from '../../src/warnings.ts';
 
 const limits = { maxBytes: 500, minFree: 0.1 };
 

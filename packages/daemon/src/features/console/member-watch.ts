@@ -1,10 +1,10 @@
 import type { FetchSummary, MemberFigures, TransferView } from '@quarry/console';
 import { createSingleFlight } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
+import { bytesBySource, fits, isAmount, oneOf, optional } from '../../common/json.ts';
+import type { Shape } from '../../common/json.ts';
+import { askEach } from '../../common/waiting.ts';
 import { notableFetches, parseRemoteFetches } from '../../fetch-records/open-fetch-records.ts';
-import { bytesBySource, fits, isAmount, oneOf, optional } from '../../json.ts';
-import type { Shape } from '../../json.ts';
-import { askEach } from '../../waiting.ts';
 
 interface MemberWatchDeps {
   readonly clock: Clock;

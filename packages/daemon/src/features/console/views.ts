@@ -3,10 +3,10 @@ import { readdir, readFile } from 'node:fs/promises';
 import type { Caller, ClusterView, MemberFigures, MemberView, SessionView } from '@quarry/console';
 import { messageOf } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import type { BannedPeer } from '../../call-types.ts';
 import { hostNames } from '../../cluster/member-names.ts';
+import type { BannedPeer } from '../../common/call-types.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
 import type { ControlAnswer, ControlRoute } from '../../control/control-call.ts';
-import { DaemonError } from '../../daemon-error.ts';
 
 /** The caller by the name of its token, or as the command line claims. Over HTTPS, the role of the token decides. */
 export function rightsOf(caller: Caller): Pick<SessionView, 'caller' | 'mayControl'> {

@@ -1,8 +1,8 @@
 import type { FindingLevel, FindingView, HealthView, LimitsView } from '@quarry/console';
 import type { Abortable, Clock, Random } from '@quarry/runtime';
 import type { KeyReader } from '../../cluster/open-network.ts';
+import type { OriginBudgetView } from '../../common/call-types.ts';
 import type { Config } from '../../config/config.ts';
-import type { OriginBudgetView } from '../../call-types.ts';
 
 /** The host to examine, with everything that a check needs. Tests pass in hosts with problems. */
 export interface ExaminedHost {

@@ -6,9 +6,9 @@ import { examples } from '../../cli/command-help.ts';
 import type { Cli, Names } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import { findMember } from '../../cluster/member-names.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+import { isObject } from '../../common/json.ts';
 import { textOf, view } from '../../control/control-call.ts';
-import { DaemonError } from '../../daemon-error.ts';
-import { isObject } from '../../json.ts';
 import type { Feature, Node } from '../../node/node.ts';
 
 /** `host` names another node: a peer id, the end of one, an address, or a zone with one node. */

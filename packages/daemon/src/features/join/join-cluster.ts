@@ -12,12 +12,12 @@ import { explainConnection } from '../../cluster/explain-connection.ts';
 import { hostOfAddress } from '../../cluster/member-names.ts';
 import { parseJoinToken, readClusterKey, tryToConnect } from '../../cluster/open-network.ts';
 import type { JoinToken } from '../../cluster/open-network.ts';
+import type { DaemonStatus } from '../../common/call-types.ts';
+import { codesOf } from '../../common/daemon-error.ts';
+import { replaceFile } from '../../common/state-file.ts';
 import { dropInsOf, packagedConfig } from '../../config/config-files.ts';
 import type { Config } from '../../config/config.ts';
 import { showStatus } from '../../control/control-api.ts';
-import { codesOf } from '../../daemon-error.ts';
-import type { DaemonStatus } from '../../call-types.ts';
-import { replaceFile } from '../../state-file.ts';
 
 export interface JoinOptions {
   readonly config?: string;

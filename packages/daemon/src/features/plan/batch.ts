@@ -1,8 +1,8 @@
 import { UNKNOWN_LINK_BYTES_PER_SECOND } from '@quarry/content';
 import { formatRate, parseDuration } from '@quarry/runtime';
 import { hostNames, hostOfAddress, matchMembers } from '../../cluster/member-names.ts';
-import { DaemonError } from '../../daemon-error.ts';
-import { isObject, parseJson } from '../../json.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+import { isObject, parseJson } from '../../common/json.ts';
 import type { PlanFacts, PlanMember } from './api.ts';
 
 /** One unshelve as the operator typed it. */

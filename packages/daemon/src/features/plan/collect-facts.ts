@@ -15,9 +15,9 @@ import type {
 } from '@quarry/content';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
-import { DaemonError } from '../../daemon-error.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+import { fits, optional } from '../../common/json.ts';
 import { findDescriptors } from '../../images/list-images.ts';
-import { fits, optional } from '../../json.ts';
 import type { MemberLink, PlanFacts, PlanImage, PlanMember } from './api.ts';
 import { listOfChunks, planPackOf } from './pack-runs.ts';
 

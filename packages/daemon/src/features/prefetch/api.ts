@@ -1,8 +1,8 @@
 /** What other programs see of this feature: control calls, and what they send and return. */
 import { viewPaths } from '@quarry/console';
 import type { HoldState } from '@quarry/swarm';
+import type { Progress } from '../../common/call-types.ts';
 import { view, work } from '../../control/control-call.ts';
-import type { Progress } from '../../call-types.ts';
 import type { PrefetchTargets } from '../../images/choose-holders.ts';
 import { counter, gauge } from '../../metrics/core-metrics.ts';
 

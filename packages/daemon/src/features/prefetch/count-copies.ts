@@ -3,8 +3,8 @@ import type { Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import type { DaemonSwarm, HoldPort } from '../../cluster/daemon-swarm.ts';
+import { askEach } from '../../common/waiting.ts';
 import { findDescriptors } from '../../images/list-images.ts';
-import { askEach } from '../../waiting.ts';
 
 interface CopiesDeps {
   readonly store: Pick<PackStore, 'findPack'>;

@@ -3,10 +3,10 @@ import { mkdir, readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { messageOf } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
-import { DaemonError } from '../../daemon-error.ts';
-import { fits, listOf, oneOf, optional } from '../../json.ts';
-import type { Shape } from '../../json.ts';
-import { replaceFile } from '../../state-file.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+import { fits, listOf, oneOf, optional } from '../../common/json.ts';
+import type { Shape } from '../../common/json.ts';
+import { replaceFile } from '../../common/state-file.ts';
 import type { PlanState, PrefetchedNode, PrefetchRequest } from './api.ts';
 
 /** One image on one node, as stored. */

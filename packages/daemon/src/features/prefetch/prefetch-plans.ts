@@ -6,7 +6,7 @@ import { imageRef } from '@quarry/content';
 import type { ManifestId } from '@quarry/content';
 import { messageOf, unlessAborted } from '@quarry/runtime';
 import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
-import { DaemonError } from '../../daemon-error.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
 import { chooseTargets } from '../../images/choose-holders.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import { coverageOf } from './api.ts';

@@ -6,7 +6,7 @@ import type { ImageRecord, Manifest, ManifestId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import type { HoldPort } from '../../cluster/daemon-swarm.ts';
-import { within } from '../../waiting.ts';
+import { within } from '../../common/waiting.ts';
 import type { PlanTask } from './plan-file.ts';
 
 export interface RunDeps {

@@ -8,7 +8,7 @@ import type { Compute } from '@quarry/image';
 import { CLUSTER_BYTES, isQcow2 } from '@quarry/qcow2';
 import { createSingleFlight, errorCode, findHoles } from '@quarry/runtime';
 import type { Clock, FileHole, Logger, Waiting } from '@quarry/runtime';
-import { DaemonError } from '../../daemon-error.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
 
 export interface BaseDigestsDeps {
   readonly compute: Pick<Compute, 'blocks' | 'digests'>;

@@ -14,11 +14,11 @@ import {
   takeAll,
 } from '@quarry/seeder';
 import type { HourSpan, WatchState } from '@quarry/seeder';
+import { readSaved, replaceFile } from '../../common/state-file.ts';
 import { readToml } from '../../config/config-files.ts';
 import { ConfigError } from '../../config/config.ts';
 import type { Config } from '../../config/config.ts';
 import type { SkippedItems } from '../../images/skipped-items.ts';
-import { readSaved, replaceFile } from '../../state-file.ts';
 import { listGlance, listOrigin } from './image-lister.ts';
 import { createSeedKeeper } from './seed-keeper.ts';
 import type { SeedKeeperDeps } from './seed-keeper.ts';

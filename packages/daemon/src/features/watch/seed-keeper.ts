@@ -14,7 +14,7 @@ import type {
 import { errorCode } from '@quarry/runtime';
 import type { Abortable, RateLimit } from '@quarry/runtime';
 import type { WatchedImage } from '@quarry/seeder';
-import { DaemonError } from '../../daemon-error.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
 import { isOfImage } from '../../images/image-lifecycle.ts';
 import type { ImageLifecycle } from '../../images/image-lifecycle.ts';
 import { readImage } from '../../images/seed-images.ts';

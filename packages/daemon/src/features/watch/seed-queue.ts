@@ -3,7 +3,7 @@ import { messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { mayReadAt, minutesToNextEdge } from '@quarry/seeder';
 import type { HourSpan, WatchBook, WatchedImage } from '@quarry/seeder';
-import { codesOf } from '../../daemon-error.ts';
+import { codesOf } from '../../common/daemon-error.ts';
 import type { MetricName } from '../../metrics/core-metrics.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import type { metrics, WatchView } from './api.ts';

@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { silentLogger } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
-import { isObject } from '../src/json.ts';
-import { openStateFile } from '../src/state-file.ts';
-import { createWarnings } from '../src/warnings.ts';
+import { isObject } from '../../src/common/json.ts';
+import { openStateFile } from '../../src/common/state-file.ts';
+import { createWarnings } from '../../src/common/warnings.ts';
 
 test('two changes at the same time are both saved', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-state-'));
