@@ -17,6 +17,8 @@ export type Domain = Branded<'Domain'>;
  * characters. Another image may get the same name later; see ImageHash.
  */
 export type ImageRef = Branded<'ImageRef'>;
+/** The identity of a node as text, at most 128 characters. The network verifies it for each connection. */
+export type PeerId = Branded<'PeerId'>;
 
 const HEX_ID = /^[0-9a-f]{64}$/;
 const PROJECT_DOMAIN = /^project:[A-Za-z0-9_-]{1,80}$/;

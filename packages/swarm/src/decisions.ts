@@ -38,4 +38,3 @@ export { createMemberRoll, rankGrantors } from './budget/grantor-choice.ts';
 export type { MemberRoll } from './budget/grantor-choice.ts';
 export { createLeaseBucket, BUCKET_BURST_BYTES, BUCKET_LATE_MS } from './budget/lease-bucket.ts';
 export type { LeaseBucket } from './budget/lease-bucket.ts';
-export type { PeerId } from './ports/network.ts';

@@ -1,4 +1,4 @@
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import { createBufferBank, createRateLimit } from '@quarry/runtime';
 import type { BufferBank, RateLimit } from '@quarry/runtime';
 import { createInventory } from './inventory/inventory.ts';
@@ -12,7 +12,6 @@ import { isOtherZone } from './membership/neighbours.ts';
 import type { SwarmHandlers, SwarmOptions } from './options.ts';
 import { createOriginAccess } from './budget/origin-access.ts';
 import type { OriginAccess } from './budget/origin-access.ts';
-import type { PeerId } from './ports/network.ts';
 import type { SwarmDeps } from './quarry-swarm.ts';
 import { createLinkPace } from './scheduler/link-pace.ts';
 import { createServers } from './servers.ts';

@@ -1,6 +1,6 @@
+import type { PeerId } from '@quarry/content';
 import { createTokenBucket } from '@quarry/runtime';
 import type { Clock, TokenBucket } from '@quarry/runtime';
-import type { PeerId } from './ports/network.ts';
 
 const MAX_PEERS = 16_384;
 

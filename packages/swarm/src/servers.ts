@@ -1,8 +1,7 @@
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import { createBufferBank } from '@quarry/runtime';
 import type { BufferBank } from '@quarry/runtime';
 import type { SwarmOptions } from './options.ts';
-import type { PeerId } from './ports/network.ts';
 import type { SwarmDeps } from './quarry-swarm.ts';
 import type { LedgerStatus } from './scheduler/ledger-events.ts';
 import type { LinkPace } from './scheduler/link-pace.ts';

@@ -1,5 +1,5 @@
+import type { PeerId } from '@quarry/content';
 import type { BufferBankView, Clock } from '@quarry/runtime';
-import type { PeerId } from './ports/network.ts';
 import type { Role } from './scheduler/fetch-events.ts';
 import type { SchedulerLoad } from './scheduler/fetch-scheduler.ts';
 import type { LedgerStatus } from './scheduler/ledger-events.ts';

@@ -1,8 +1,9 @@
 import { appendFile, mkdtemp, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import type { PeerId } from '@quarry/content';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
-import type { PeerId, TransferEvent } from '@quarry/swarm';
+import type { TransferEvent } from '@quarry/swarm';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { explainFetch } from '../../src/fetch-records/explain-fetch.ts';
 import { createFetchRecorder } from '../../src/fetch-records/fetch-recorder.ts';

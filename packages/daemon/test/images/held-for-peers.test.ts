@@ -11,10 +11,9 @@ import {
   signImageRecord,
   verifyPiece,
 } from '@quarry/content';
-import type { FetchReport, ImageRecord, Manifest, PackDescriptor, Swarm } from '@quarry/content';
+import type { FetchReport, ImageRecord, Manifest, PackDescriptor, PeerId, Swarm } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
-import type { PeerId } from '@quarry/swarm';
 import { expect, test } from 'vitest';
 import { createHeldForPeers, createHoldOwners } from '../../src/images/held-for-peers.ts';
 import { createSigner } from '../support/signer.ts';

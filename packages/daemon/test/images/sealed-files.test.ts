@@ -1,9 +1,8 @@
 import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { ImageLocator } from '@quarry/content';
+import type { ImageLocator, PeerId } from '@quarry/content';
 import { createVirtualClock } from '@quarry/runtime';
-import type { PeerId } from '@quarry/swarm';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { openSealedFiles } from '../../src/images/sealed-files.ts';
 

@@ -1,7 +1,7 @@
-import type { PackDescriptor, PackId } from '@quarry/content';
+import type { PackDescriptor, PackId, PeerId } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
 import { emptyMasks, fullMask } from '@quarry/swarm/scheduler';
-import type { PeerId, PieceMasks } from '@quarry/swarm/scheduler';
+import type { PieceMasks } from '@quarry/swarm/scheduler';
 import { peerOf } from './sim-node.ts';
 import type { SimNode } from './sim-node.ts';
 import type { World } from './world.ts';

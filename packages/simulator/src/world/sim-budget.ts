@@ -1,3 +1,4 @@
+import type { PeerId } from '@quarry/content';
 import {
   createBudgetGrantor,
   createBudgetHolder,
@@ -14,7 +15,6 @@ import type {
   MemberRoll,
   OriginAllowance,
   OriginBudget,
-  PeerId,
   LeaseBucket,
 } from '@quarry/swarm/scheduler';
 import { endpointOf, peerOf } from './sim-node.ts';

@@ -1,4 +1,4 @@
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
 import type { StormHost } from '@quarry/scenario';
@@ -9,7 +9,6 @@ import type {
   FetchScheduler,
   LinkPace,
   OriginAllowance,
-  PeerId,
   PieceMasks,
   Role,
 } from '@quarry/swarm/scheduler';

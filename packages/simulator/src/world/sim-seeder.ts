@@ -1,5 +1,5 @@
 import { maskedBytes } from '@quarry/content';
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import { createLeaveWatch, createSeederLedger, emptyMasks, fullMasks, leaveDefaults } from '@quarry/swarm/scheduler';
 import type {
   AskEntry,
@@ -8,7 +8,6 @@ import type {
   LedgerAction,
   LedgerEvent,
   PackMasks,
-  PeerId,
   SeederLedger,
 } from '@quarry/swarm/scheduler';
 import { createSimBudget } from './sim-budget.ts';

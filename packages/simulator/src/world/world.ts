@@ -1,8 +1,8 @@
+import type { PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
 import type { Storm } from '@quarry/scenario';
 import { neighbourDefaults, neighboursOf } from '@quarry/swarm/scheduler';
-import type { PeerId } from '@quarry/swarm/scheduler';
 import { EventQueue } from '../engine/event-queue.ts';
 import { FlowNetwork } from '../engine/flow-network.ts';
 import type { SimulatedUnshelve } from '../simulation.ts';

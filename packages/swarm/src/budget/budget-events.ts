@@ -1,4 +1,4 @@
-import type { PeerId } from '../ports/network.ts';
+import type { PeerId } from '@quarry/content';
 import type { BudgetAnswer, BudgetAsk, OriginBudget } from '../protocol/origin-budget.ts';
 import type { OriginAllowance } from '../scheduler/fetch-events.ts';
 

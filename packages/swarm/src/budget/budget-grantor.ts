@@ -1,4 +1,4 @@
-import type { PeerId } from '../ports/network.ts';
+import type { PeerId } from '@quarry/content';
 import type { BudgetAnswer, BudgetAsk, OriginBudget } from '../protocol/origin-budget.ts';
 import { budgetDefaults, isDemand, promiseMsFor } from './budget-events.ts';
 import type { BudgetOptions } from './budget-events.ts';

@@ -1,4 +1,4 @@
-import type { PeerId } from '../ports/network.ts';
+import type { PeerId } from '@quarry/content';
 import { pieceScore, textKey } from '../scheduler/rendezvous.ts';
 
 /** Decides which grantor a node asks for leases. */

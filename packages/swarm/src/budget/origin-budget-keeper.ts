@@ -1,8 +1,8 @@
+import type { PeerId } from '@quarry/content';
 import { unlimitedAllowance } from '../scheduler/fetch-events.ts';
 import type { OriginAllowance, Role } from '../scheduler/fetch-events.ts';
 import { decodeBudgetAnswer, decodeBudgetAsk, encodeBudgetAnswer, encodeBudgetAsk } from '../protocol/origin-budget.ts';
 import type { OriginBudget, BudgetAnswer, BudgetAsk } from '../protocol/origin-budget.ts';
-import type { PeerId } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import type { BaseDeps } from '../scope.ts';
 import { protocolLimits, protocols } from '../protocol/protocols.ts';

@@ -1,10 +1,10 @@
+import type { PeerId } from '@quarry/content';
 import { createSingleFlight } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { FramedStream } from '../network/buffered-stream.ts';
 import type { Libp2pNetwork } from '../network/libp2p-network.ts';
 import type { TrafficMeter } from '../network/traffic.ts';
 import { withDeadline } from '../network/deadlines.ts';
-import type { PeerId } from '../ports/network.ts';
 import { decodeBulkOffer, encodeBulkAsk } from '../protocol/bulk-offer.ts';
 import type { BulkOffer } from '../protocol/bulk-offer.ts';
 import { protocolLimits, protocols } from '../protocol/protocols.ts';

@@ -1,6 +1,6 @@
 import { timingSafeEqual } from 'node:crypto';
+import type { PeerId } from '@quarry/content';
 import type { Random } from '@quarry/runtime';
-import type { PeerId } from '../ports/network.ts';
 import { BULK_ID_BYTES, BULK_SECRET_BYTES } from '../protocol/bulk-offer.ts';
 
 export interface BulkSecret {

@@ -4,13 +4,13 @@
  * libp2p network below. Everything else always does: connections, gossip, small requests, and the secrets for bulk
  * connections (bulk-secrets.ts).
  */
+import type { PeerId } from '@quarry/content';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import { createExchangeClient } from '../network/exchange-client.ts';
 import type { Service } from '../network/exchange-server.ts';
 import type { Libp2pNetwork } from '../network/libp2p-network.ts';
 import { createTrafficMeter } from '../network/traffic.ts';
 import type { Bytes, Traffic, TrafficMeter } from '../network/traffic.ts';
-import type { PeerId } from '../ports/network.ts';
 import { decodeBulkAsk, encodeBulkOffer } from '../protocol/bulk-offer.ts';
 import { protocols } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';

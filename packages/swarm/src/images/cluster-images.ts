@@ -3,6 +3,7 @@ import type {
   ImageKey,
   ImageRecord,
   ManifestId,
+  PeerId,
   Signer,
   ImageRef,
   ImageLocator,
@@ -11,7 +12,6 @@ import type {
 } from '@quarry/content';
 import { peerOfPublicKey } from '../network/addresses.ts';
 import { createRequestLimit } from '../peer-limits.ts';
-import type { PeerId } from '../ports/network.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
 import type { LookupWaiting } from '../membership/lookup.ts';
 import { serveHolding } from './holding.ts';

@@ -1,6 +1,5 @@
 import { publicDomain, verifyImageRecord } from '@quarry/content';
-import type { ImageRecord, Manifest, ManifestId } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { ImageRecord, Manifest, ManifestId, PeerId } from '@quarry/content';
 import {
   decodeHoldMessage,
   decodeHoldReply,

@@ -1,7 +1,6 @@
-import type { PackStore, ImageCatalog } from '@quarry/content';
+import type { PackStore, ImageCatalog, PeerId } from '@quarry/content';
 import type { LookupDeps } from '../membership/lookup.ts';
 import type { Scope } from '../scope.ts';
-import type { PeerId } from '../ports/network.ts';
 
 /** Common dependencies of the parts that handle images. */
 export interface ImageDeps extends Scope, LookupDeps {

@@ -6,9 +6,8 @@ import {
   verifyImageRecord,
   verifyTicket,
 } from '@quarry/content';
-import type { ImageKey, ImageRecord, ImageLocator, Swarm, ImageRef } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageLocator, PeerId, Swarm, ImageRef } from '@quarry/content';
 import { shuffled, createSingleFlight } from '@quarry/runtime';
-import type { PeerId } from '../ports/network.ts';
 import { decodeTicketAnswer, encodeGetTicket, MAX_TICKET_ANSWER_BYTES } from '../protocol/image-messages.ts';
 import type { TicketAnswer } from '../protocol/image-messages.ts';
 import { protocols } from '../protocol/protocols.ts';

@@ -1,6 +1,5 @@
 import { makeGoneVoucher } from '@quarry/content';
-import type { ImageLocator } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { ImageLocator, PeerId } from '@quarry/content';
 import {
   decodeImagesMessage,
   encodeImagesMessage,

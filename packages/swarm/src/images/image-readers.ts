@@ -1,6 +1,5 @@
 import { imageLocator, imageSecret, makeImageProof, isImageProof } from '@quarry/content';
-import type { ImageKey, ImageLocator, ImageReads, FinishedPack, PackId, ReadTurn } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { ImageKey, ImageLocator, ImageReads, FinishedPack, PackId, PeerId, ReadTurn } from '@quarry/content';
 import { protocols, protocolLimits } from '../protocol/protocols.ts';
 import {
   decodeReaderAnswer,

@@ -1,7 +1,6 @@
 import { verifyImageRecord, publicDomain } from '@quarry/content';
-import type { ImageRecord, ImageRef } from '@quarry/content';
+import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
-import type { PeerId } from '../ports/network.ts';
 import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import {
   decodeRecordsAnswer,

@@ -1,6 +1,5 @@
-import type { ImageLocator, PackId } from '@quarry/content';
+import type { ImageLocator, PackId, PeerId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
-import type { PeerId } from '../ports/network.ts';
 import { memberKey, pieceScore } from '../scheduler/rendezvous.ts';
 import { setRecent } from '../peer-limits.ts';
 

@@ -1,6 +1,5 @@
 import { imageKeyOf, imageLocator, openParts, SEAL_NONCE_BYTES, sealParts } from '@quarry/content';
-import type { ImageKey, ImageLocator, ImageParts } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { ImageKey, ImageLocator, ImageParts, PeerId } from '@quarry/content';
 import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import { decodeSealedAsk, encodeSealedAsk, MAX_SEALED_ASK_BYTES, SEALED_KEPT } from '../protocol/reader-messages.ts';
 import type { SealedAsk } from '../protocol/reader-messages.ts';

@@ -9,9 +9,8 @@ import {
   manifestIdFrom,
   verifyTicket,
 } from '@quarry/content';
-import type { ImageRecord, Signer, ManifestId, Ticket, Manifest } from '@quarry/content';
+import type { ImageRecord, PeerId, Signer, ManifestId, Ticket, Manifest } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
-import type { PeerId } from '../ports/network.ts';
 import { decodeGetTicket, encodeTicketAnswer, GET_TICKET_BYTES } from '../protocol/image-messages.ts';
 import type { TicketAnswer } from '../protocol/image-messages.ts';
 import { protocols } from '../protocol/protocols.ts';

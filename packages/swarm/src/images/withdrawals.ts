@@ -1,7 +1,6 @@
 import { isGoneVoucher } from '@quarry/content';
-import type { ImageLocator } from '@quarry/content';
+import type { ImageLocator, PeerId } from '@quarry/content';
 import { publicKeyOfPeer } from '../network/addresses.ts';
-import type { PeerId } from '../ports/network.ts';
 import type { BaseDeps } from '../scope.ts';
 import { isSameKey } from './record-index.ts';
 import type { IndexedImage, RecordIndex } from './record-index.ts';

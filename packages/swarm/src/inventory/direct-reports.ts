@@ -1,6 +1,5 @@
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import { isFirstOf } from '../membership/neighbours.ts';
-import type { PeerId } from '../ports/network.ts';
 import { encodeHavesMessage } from '../protocol/haves-message.ts';
 import type { PackHave } from '../protocol/haves-message.ts';
 import { decodeHavesExchange } from '../protocol/get-haves.ts';

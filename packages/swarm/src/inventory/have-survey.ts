@@ -1,6 +1,5 @@
 import { addPieceMask, createChunkSet } from '@quarry/content';
-import type { PackId, PackStore, ChunkSet } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PackId, PackStore, ChunkSet, PeerId } from '@quarry/content';
 import { decodeHavesAnswer, encodeGetHaves, decodeNeedsAnswer, encodeGetNeeds } from '../protocol/get-haves.ts';
 import type { HavesAnswer } from '../protocol/get-haves.ts';
 import { emptyPieceSet, masksFrom } from '../protocol/piece-set.ts';

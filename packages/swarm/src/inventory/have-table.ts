@@ -1,5 +1,4 @@
-import type { PackId } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PackId, PeerId } from '@quarry/content';
 import { wantName } from '../protocol/haves-message.ts';
 import type { HavesMessage, PackHave } from '../protocol/haves-message.ts';
 import { isEmptyPieceSet } from '../protocol/piece-set.ts';

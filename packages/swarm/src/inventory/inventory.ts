@@ -1,5 +1,5 @@
-import type { PackDescriptor, PackId, PackStore } from '@quarry/content';
-import type { PeerId, Request } from '../ports/network.ts';
+import type { PackDescriptor, PackId, PackStore, PeerId } from '@quarry/content';
+import type { Request } from '../ports/network.ts';
 import { decodeHavesMessage } from '../protocol/haves-message.ts';
 import type { HavesMessage } from '../protocol/haves-message.ts';
 import { decodeGetHaves, encodeHavesAnswer, encodeHavesExchange } from '../protocol/get-haves.ts';

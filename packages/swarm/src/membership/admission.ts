@@ -1,6 +1,6 @@
+import type { PeerId } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
 import { createRequestLimit } from '../peer-limits.ts';
-import type { PeerId } from '../ports/network.ts';
 import {
   decodeGetPresent,
   decodePresent,

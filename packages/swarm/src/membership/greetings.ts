@@ -1,5 +1,5 @@
+import type { PeerId } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
-import type { PeerId } from '../ports/network.ts';
 import {
   decodeHelloAnswer,
   encodeHelloAnswer,

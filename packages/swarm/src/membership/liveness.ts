@@ -1,4 +1,5 @@
-import type { GossipVerdict, PeerId } from '../ports/network.ts';
+import type { PeerId } from '@quarry/content';
+import type { GossipVerdict } from '../ports/network.ts';
 import { encodeMemberRecord, decodeSuspicion, encodeSuspicion } from '../protocol/member-messages.ts';
 import type { MemberRecord, Suspicion } from '../protocol/member-messages.ts';
 import { protocolLimits, topics } from '../protocol/protocols.ts';

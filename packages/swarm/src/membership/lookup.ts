@@ -1,4 +1,5 @@
-import type { Network, PeerId } from '../ports/network.ts';
+import type { PeerId } from '@quarry/content';
+import type { Network } from '../ports/network.ts';
 import { SwarmError, isBadMessage } from '../swarm-error.ts';
 import type { Role } from '../scheduler/fetch-events.ts';
 import { withDeadline } from '../network/deadlines.ts';

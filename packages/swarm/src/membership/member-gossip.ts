@@ -1,6 +1,7 @@
+import type { PeerId } from '@quarry/content';
 import { createTokenBucket } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import type { GossipMessage, Network, PeerId } from '../ports/network.ts';
+import type { GossipMessage, Network } from '../ports/network.ts';
 import { overriding } from '../scope.ts';
 
 /** A network whose subscribers only receive messages of members. */

@@ -1,4 +1,4 @@
-import type { PeerId } from '../ports/network.ts';
+import type { PeerId } from '@quarry/content';
 import type { MemberRecord } from '../protocol/member-messages.ts';
 import { hasZones } from './neighbours.ts';
 import type { Neighbour } from './neighbours.ts';

@@ -1,7 +1,8 @@
+import type { PeerId } from '@quarry/content';
 import { createTokenBucket } from '@quarry/runtime';
 import type { Clock, Waiting } from '@quarry/runtime';
 import { createRequestLimit } from '../peer-limits.ts';
-import type { GossipVerdict, PeerId } from '../ports/network.ts';
+import type { GossipVerdict } from '../ports/network.ts';
 import { decodeMemberRecord, isNewcomer } from '../protocol/member-messages.ts';
 import type { MemberRecord } from '../protocol/member-messages.ts';
 import { topics } from '../protocol/protocols.ts';

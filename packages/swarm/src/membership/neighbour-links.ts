@@ -1,5 +1,5 @@
+import type { PeerId } from '@quarry/content';
 import type { Waiting } from '@quarry/runtime';
-import type { PeerId } from '../ports/network.ts';
 import type { MemberHint } from '../protocol/member-messages.ts';
 import { protocolLimits } from '../protocol/protocols.ts';
 import type { Role } from '../scheduler/fetch-events.ts';

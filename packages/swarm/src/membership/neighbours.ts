@@ -1,4 +1,4 @@
-import type { PeerId } from '../ports/network.ts';
+import type { PeerId } from '@quarry/content';
 import type { Role } from '../scheduler/fetch-events.ts';
 import { pieceScore, textKey } from '../scheduler/rendezvous.ts';
 

@@ -3,7 +3,7 @@ import type { Multiaddr } from '@multiformats/multiaddr';
 import { publicKeyFromRaw } from '@libp2p/crypto/keys';
 import type { Ed25519PeerId } from '@libp2p/interface';
 import { peerIdFromPublicKey, peerIdFromString } from '@libp2p/peer-id';
-import type { PeerId } from '../ports/network.ts';
+import type { PeerId } from '@quarry/content';
 import { SwarmError } from '../swarm-error.ts';
 
 /** Parses a TCP multiaddr. The error contains examples. */

@@ -1,10 +1,10 @@
 import { hkdfSync, createHash } from 'node:crypto';
+import type { PeerId } from '@quarry/content';
 import type { Random } from '@quarry/runtime';
 import { networkInterfaces } from 'node:os';
 import { multiaddr } from '@multiformats/multiaddr';
 import { SwarmError } from '../swarm-error.ts';
 import { createSecretFile, readSecretFile } from './secret-file.ts';
-import type { PeerId } from '../ports/network.ts';
 import { mostUseful, peerOfPublicKey, publicKeyOfPeer } from './addresses.ts';
 
 /**

@@ -1,5 +1,5 @@
 import type { ConnectionGater, MultiaddrConnection, PeerId as Libp2pPeerId } from '@libp2p/interface';
-import type { PeerId } from '../ports/network.ts';
+import type { PeerId } from '@quarry/content';
 import { SwarmError } from '../swarm-error.ts';
 import { hostOfAddress, peerIdOf } from './addresses.ts';
 import type { FramedStream } from './buffered-stream.ts';

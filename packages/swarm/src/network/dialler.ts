@@ -1,6 +1,7 @@
+import type { PeerId } from '@quarry/content';
 import { isCodedError, abortable } from '@quarry/runtime';
 import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
-import type { Network, PeerId, PeerEvents } from '../ports/network.ts';
+import type { Network, PeerEvents } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { parseAddress, peerOfAddress, peerIdOf, toLibp2pPeerId } from './addresses.ts';
 import type { Node } from './create-libp2p-node.ts';

@@ -1,7 +1,8 @@
+import type { PeerId } from '@quarry/content';
 import { createSemaphore, createStallWatch } from '@quarry/runtime';
 import type { Clock, Semaphore } from '@quarry/runtime';
 import type { Connection, Stream } from '@libp2p/interface';
-import type { PeerId, RequestOptions } from '../ports/network.ts';
+import type { RequestOptions } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { ANSWER_HEAD_BYTES, parseAnswerHead, requestFrame } from './buffered-stream.ts';
 import type { FramedStream } from './buffered-stream.ts';

@@ -1,6 +1,7 @@
+import type { PeerId } from '@quarry/content';
 import { createSemaphore, createStallWatch, createTokenBucket } from '@quarry/runtime';
 import type { Clock, Logger, Semaphore, StallWatch, TokenBucket } from '@quarry/runtime';
-import type { Answer, PeerId, Request } from '../ports/network.ts';
+import type { Answer, Request } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { answerHead, MAX_FRAME_BYTES, REQUEST_HEAD_BYTES, requestByteLength } from './buffered-stream.ts';
 import type { FramedStream } from './buffered-stream.ts';

@@ -1,8 +1,9 @@
 import { gossipsub, StrictSign, TopicValidatorResult } from '@libp2p/gossipsub';
 import type { GossipSub, GossipSubComponents, Message } from '@libp2p/gossipsub';
+import type { PeerId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { createRequestLimit } from '../peer-limits.ts';
-import type { GossipMessage, GossipVerdict, Network, PeerId } from '../ports/network.ts';
+import type { GossipMessage, GossipVerdict, Network } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { peerIdOf } from './addresses.ts';
 

@@ -1,9 +1,8 @@
 import { generateKeyPairFromSeed, privateKeyFromProtobuf, privateKeyToProtobuf } from '@libp2p/crypto/keys';
 import type { Ed25519PrivateKey } from '@libp2p/interface';
 import { peerIdFromPrivateKey } from '@libp2p/peer-id';
-import type { Signer } from '@quarry/content';
+import type { PeerId, Signer } from '@quarry/content';
 import type { Random } from '@quarry/runtime';
-import type { PeerId } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { peerIdOf } from './addresses.ts';
 import { createSecretFile, readSecretFile } from './secret-file.ts';

@@ -6,8 +6,9 @@
  */
 import { networkInterfaces } from 'node:os';
 import type { Connection, Stream } from '@libp2p/interface';
+import type { PeerId } from '@quarry/content';
 import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
-import type { Network, PeerId, RequestOptions } from '../ports/network.ts';
+import type { Network, RequestOptions } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { hostOfAddress, mostUsefulFirst, parseAddress, peerIdOf, toLibp2pPeerId } from './addresses.ts';
 import type { ClusterKey } from './cluster-key.ts';

@@ -1,5 +1,5 @@
+import type { PeerId } from '@quarry/content';
 import { createRequestLimit } from '../peer-limits.ts';
-import type { PeerId } from '../ports/network.ts';
 import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';
 import {

@@ -1,8 +1,7 @@
-import type { Signer } from '@quarry/content';
+import type { PeerId, Signer } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import { createRequestLimit } from '../peer-limits.ts';
 import { isFirstOf } from '../membership/neighbours.ts';
-import type { PeerId } from '../ports/network.ts';
 import {
   decodeOrder,
   decodeOrders,

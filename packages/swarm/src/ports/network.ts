@@ -1,8 +1,7 @@
+import type { PeerId } from '@quarry/content';
 import type { Waiting } from '@quarry/runtime';
 
-declare const brand: unique symbol;
-/** The identity of a node as text, at most 128 characters. The network verifies it for each connection. */
-export type PeerId = string & { readonly [brand]: 'PeerId' };
+export type { PeerId };
 
 /** A message with its verified author, who need not be the neighbour that passed it on. */
 export interface GossipMessage {

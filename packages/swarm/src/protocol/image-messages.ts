@@ -8,8 +8,7 @@ import {
   encodeImageRecord,
   encodeTicket,
 } from '@quarry/content';
-import type { ByteReader, ImageLocator, ImageRecord, Ticket } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { ByteReader, ImageLocator, ImageRecord, PeerId, Ticket } from '@quarry/content';
 import { parseMessage, readList, readPeerId, readVersion } from './message.ts';
 import { protocolLimits } from './protocols.ts';
 

@@ -1,7 +1,6 @@
 import { hash } from 'node:crypto';
 import { ByteWriter } from '@quarry/content';
-import type { ByteReader } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { ByteReader, PeerId } from '@quarry/content';
 import type { Role } from '../scheduler/fetch-events.ts';
 import { parseMessage, readList, readPeerId, readText, readVersion } from './message.ts';
 import { protocolLimits } from './protocols.ts';

@@ -1,6 +1,7 @@
 import { ByteReader } from '@quarry/content';
+import type { PeerId } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
-import type { GossipVerdict, Network, PeerId } from '../ports/network.ts';
+import type { GossipVerdict, Network } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { protocolLimits } from './protocols.ts';
 

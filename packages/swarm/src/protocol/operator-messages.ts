@@ -1,6 +1,5 @@
 import { ByteWriter, isSignedBy } from '@quarry/content';
-import type { ByteReader, Signer } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { ByteReader, PeerId, Signer } from '@quarry/content';
 import type { OriginBudget } from './origin-budget.ts';
 import { parseMessage, readList, readPeerId, readText, readVersion } from './message.ts';
 import { protocolLimits } from './protocols.ts';

@@ -1,6 +1,5 @@
 import { ByteWriter, idBytes, packIdFrom } from '@quarry/content';
-import type { Encoding, PackId, ByteReader } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { Encoding, PackId, ByteReader, PeerId } from '@quarry/content';
 import { parseMessage, PROOF_BYTES, readList, readPeerId } from './message.ts';
 import { protocolLimits } from './protocols.ts';
 import { readPackHaves, writePackHaves } from './haves-message.ts';

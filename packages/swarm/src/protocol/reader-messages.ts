@@ -1,6 +1,5 @@
 import { ByteWriter, idBytes, imageLocatorFrom, limits, locatorBytes, packIdFrom, packLocator } from '@quarry/content';
-import type { FinishedPack, ImageLocator } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { FinishedPack, ImageLocator, PeerId } from '@quarry/content';
 import { parseMessage, PROOF_BYTES, readList, readPeerId, readText } from './message.ts';
 import { protocolLimits } from './protocols.ts';
 

@@ -1,6 +1,5 @@
 import { ByteWriter, limits, decodeImageRecord, encodeImageRecord, imageRef } from '@quarry/content';
-import type { ImageRecord, ImageRef } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import { parseMessage, PROOF_BYTES, readList, readPeerId } from './message.ts';
 import { protocolLimits } from './protocols.ts';
 

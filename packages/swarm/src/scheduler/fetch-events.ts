@@ -1,5 +1,4 @@
-import type { PackDescriptor, PackId } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PackDescriptor, PackId, PeerId } from '@quarry/content';
 import type { RunPiece } from './flight.ts';
 import type { PieceMasks } from './piece-masks.ts';
 

@@ -1,6 +1,5 @@
 import { packBytes } from '@quarry/content';
-import type { PackDescriptor } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PackDescriptor, PeerId } from '@quarry/content';
 import { memberKey, pieceScore, commonOrder, textKey } from './rendezvous.ts';
 import type { PackState, SchedulerState } from './scheduler-state.ts';
 import type { FetchEvent } from './fetch-events.ts';

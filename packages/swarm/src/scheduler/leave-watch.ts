@@ -1,6 +1,5 @@
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import type { Random } from '@quarry/runtime';
-import type { PeerId } from '../ports/network.ts';
 import type { AskEntry } from './fetch-events.ts';
 import { isEmptyMasks } from './piece-masks.ts';
 import type { PieceMasks } from './piece-masks.ts';

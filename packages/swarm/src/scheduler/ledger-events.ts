@@ -1,5 +1,4 @@
-import type { PackId } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PackId, PeerId } from '@quarry/content';
 import type { AskEntry, PackMasks } from './fetch-events.ts';
 import type { PieceMasks } from './piece-masks.ts';
 

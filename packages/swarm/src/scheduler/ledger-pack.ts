@@ -1,5 +1,4 @@
-import type { PackId } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PackId, PeerId } from '@quarry/content';
 import type { RegiveReason } from './ledger-events.ts';
 import { emptyMasks, isEmptyMasks } from './piece-masks.ts';
 import type { PieceMasks } from './piece-masks.ts';

@@ -1,5 +1,4 @@
-import type { PackId } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PackId, PeerId } from '@quarry/content';
 import type { LedgerAction, LedgerEvent, LedgerOptions, RegiveReason } from './ledger-events.ts';
 import type { Gift, LedgerPack } from './ledger-pack.ts';
 import type { GiftGrain } from './piece-grain.ts';

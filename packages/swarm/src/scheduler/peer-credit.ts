@@ -1,9 +1,8 @@
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import type { PieceMask, Role } from './fetch-events.ts';
 import { emptyMasks } from './piece-masks.ts';
 import { watchFrom } from './scheduler-state.ts';
 import type { SchedulerState } from './scheduler-state.ts';
-import type { PeerId } from '../ports/network.ts';
 import { restartTurns } from './lease-turns.ts';
 import { losePeerAsMate } from './plan-crossings.ts';
 import { SchedulerPeer } from './scheduler-peer.ts';

@@ -1,4 +1,4 @@
-import type { PeerId } from '../ports/network.ts';
+import type { PeerId } from '@quarry/content';
 import { memberKey, pieceScore } from './rendezvous.ts';
 import type { PackState, SchedulerState } from './scheduler-state.ts';
 import type { Crossing, WantedPack } from './wanted-pack.ts';

@@ -1,5 +1,4 @@
-import type { PackId } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PackId, PeerId } from '@quarry/content';
 
 /**
  * Rendezvous hashing (Thaler and Ravishankar, 1998). The member with the highest score for a piece ranks first. Nodes

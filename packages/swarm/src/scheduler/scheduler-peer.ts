@@ -1,5 +1,4 @@
-import type { PackId } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PackId, PeerId } from '@quarry/content';
 import type { Role } from './fetch-events.ts';
 import type { PieceMasks } from './piece-masks.ts';
 import type { PackPeer, PeerPack, WantedPack } from './wanted-pack.ts';

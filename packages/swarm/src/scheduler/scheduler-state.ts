@@ -1,6 +1,5 @@
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import type { Random } from '@quarry/runtime';
-import type { PeerId } from '../ports/network.ts';
 import { unlimitedAllowance } from './fetch-events.ts';
 import type { OriginAllowance, FetchAction, FetchEvent, FetchWant } from './fetch-events.ts';
 import type { SourceComparison } from './compare-sources.ts';

@@ -1,4 +1,4 @@
-import type { PeerId } from '../ports/network.ts';
+import type { PeerId } from '@quarry/content';
 
 /**
  * Decides which requests a node serves: some at once, and a few more wait in a queue. All others get the answer "busy"

@@ -1,5 +1,5 @@
 import { fullPieceMask, maskedBytes } from '@quarry/content';
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import type { FetchEvent, GivenPiece } from './fetch-events.ts';
 import type { Flight, RunFlight } from './flight.ts';
 import { countAbsent, countGiven, banPeer, replaceMasks, replacePieces } from './peer-credit.ts';
@@ -9,7 +9,6 @@ import { askFailed, asksOf, endAsk, noteBytes, noteGiven } from './standing-asks
 import { forgetIfIdle } from './track-fetches.ts';
 import type { WantedPack } from './wanted-pack.ts';
 import { breakOff, countFailure, endFlight, parkStalled, pauseLeases, breakOffShown } from './watch-flights.ts';
-import type { PeerId } from '../ports/network.ts';
 import { setRivals, noteFreshPieces } from './lease-turns.ts';
 import type { PieceMasks } from './piece-masks.ts';
 import { noteNear, setMates } from './plan-crossings.ts';

@@ -1,5 +1,4 @@
-import type { PackDescriptor } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PackDescriptor, PeerId } from '@quarry/content';
 import type { PieceMask } from './fetch-events.ts';
 import { emptyMasks } from './piece-masks.ts';
 import type { PieceMasks } from './piece-masks.ts';

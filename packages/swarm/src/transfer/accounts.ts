@@ -1,5 +1,6 @@
 import type {
   Encoding,
+  PeerId,
   SourceKind,
   PackStore,
   VerifiedPiece,
@@ -9,7 +10,6 @@ import type {
   PackId,
 } from '@quarry/content';
 import { maskedBytes } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
 import type { PieceMasks } from '../scheduler/piece-masks.ts';
 
 export interface PeerTraffic {

@@ -1,5 +1,4 @@
-import type { PackId, PackStore } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PackId, PackStore, PeerId } from '@quarry/content';
 import { decodeNeedsAnswer, encodeGetNeeds } from '../protocol/get-haves.ts';
 import { masksFrom } from '../protocol/piece-set.ts';
 import { protocolLimits, protocols } from '../protocol/protocols.ts';

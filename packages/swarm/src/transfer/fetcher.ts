@@ -1,7 +1,16 @@
-import type { FetchReport, PackDescriptor, PackId, PackStore, PackWant, PieceSource, Swarm } from '@quarry/content';
+import type {
+  FetchReport,
+  PackDescriptor,
+  PackId,
+  PackStore,
+  PackWant,
+  PeerId,
+  PieceSource,
+  Swarm,
+} from '@quarry/content';
 import { counted, createAlarm } from '@quarry/runtime';
 import type { Clock, Logger, Random } from '@quarry/runtime';
-import type { Network, PeerId } from '../ports/network.ts';
+import type { Network } from '../ports/network.ts';
 import type { FetchAction, FetchEvent, FetchWant, KnownOfPack } from '../scheduler/fetch-events.ts';
 import { createFetchScheduler } from '../scheduler/fetch-scheduler.ts';
 import type { FetchScheduler, SchedulerLoad } from '../scheduler/fetch-scheduler.ts';

@@ -1,7 +1,6 @@
 import { shuffled, createSingleFlight } from '@quarry/runtime';
 import { decodeManifest, decodePackDescriptor, idBytes, limits, makePackProof } from '@quarry/content';
-import type { Manifest, ManifestId, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { Manifest, ManifestId, PackDescriptor, PackId, PackStore, PeerId, Swarm } from '@quarry/content';
 import { decodeBlobAnswer, encodeGetBlob } from '../protocol/record-messages.ts';
 import type { BlobAnswer } from '../protocol/record-messages.ts';
 import { askPeer, firstOf, isReachable, peersOf } from '../membership/lookup.ts';

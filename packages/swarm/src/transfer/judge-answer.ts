@@ -1,10 +1,10 @@
 import { verifyFrame, verifyPiece, makePackProof, maskedBytes } from '@quarry/content';
-import type { Encoding, PackDescriptor, VerifiedPiece, PackStore } from '@quarry/content';
+import type { Encoding, PackDescriptor, PeerId, VerifiedPiece, PackStore } from '@quarry/content';
 import { isCodedError } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { fullMask } from '../scheduler/piece-masks.ts';
 import { SwarmError } from '../swarm-error.ts';
-import type { PeerId, Network } from '../ports/network.ts';
+import type { Network } from '../ports/network.ts';
 import { protocols } from '../protocol/protocols.ts';
 import { decodePieceAnswer, encodeGetPiece } from '../protocol/piece-messages.ts';
 import type { Sample } from '../scheduler/leave-watch.ts';

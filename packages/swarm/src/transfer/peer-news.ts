@@ -1,11 +1,10 @@
-import type { PackDescriptor, PackId } from '@quarry/content';
+import type { PackDescriptor, PackId, PeerId } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import type { HaveNews } from '../inventory/have-table.ts';
 import type { Inventory } from '../inventory/inventory.ts';
 import type { Membership } from '../membership/membership.ts';
 import { isSameZone } from '../membership/neighbours.ts';
-import type { PeerId } from '../ports/network.ts';
 import type { KnownOfPack, PackChange, Role } from '../scheduler/fetch-events.ts';
 import { announceMs } from '../inventory/gossip-reports.ts';
 import type { Scope } from '../scope.ts';

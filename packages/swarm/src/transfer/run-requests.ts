@@ -1,7 +1,7 @@
 import { maskedBytes } from '@quarry/content';
-import type { Encoding, PackDescriptor, PackId, PackStore, SourceKind, VerifiedPiece } from '@quarry/content';
+import type { Encoding, PackDescriptor, PackId, PackStore, PeerId, SourceKind, VerifiedPiece } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
-import type { Network, PeerId, RequestOptions } from '../ports/network.ts';
+import type { Network, RequestOptions } from '../ports/network.ts';
 import {
   decodeAskAnswer,
   decodePieceAnswer,

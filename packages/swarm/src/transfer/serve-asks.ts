@@ -1,7 +1,7 @@
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import { createAlarm } from '@quarry/runtime';
 import type { Clock, Random } from '@quarry/runtime';
-import type { Answer, PeerId, Request } from '../ports/network.ts';
+import type { Answer, Request } from '../ports/network.ts';
 import {
   decodeAsk,
   encodeAskRefusal,

@@ -1,8 +1,8 @@
 import { encodeManifest, encodePackDescriptor, manifestIdFrom, packIdFrom } from '@quarry/content';
-import type { PackId, PackStore } from '@quarry/content';
+import type { PackId, PackStore, PeerId } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
-import type { Answer, PeerId, Request, Network } from '../ports/network.ts';
+import type { Answer, Request, Network } from '../ports/network.ts';
 import type { ManifestRights } from '../images/tickets.ts';
 import { decodeGetBlob, encodeBlobHead, encodeBlobRefusal, GET_BLOB_BYTES } from '../protocol/record-messages.ts';
 import type { GetBlob } from '../protocol/record-messages.ts';

@@ -1,8 +1,8 @@
 import { timingSafeEqual } from 'node:crypto';
 import type { Clock } from '@quarry/runtime';
 import { checkPackProof } from '@quarry/content';
-import type { PackAccess, PackId, PackStore } from '@quarry/content';
-import type { Answer, Network, Request, PeerId } from '../ports/network.ts';
+import type { PackAccess, PackId, PackStore, PeerId } from '@quarry/content';
+import type { Answer, Network, Request } from '../ports/network.ts';
 import { decodeGetPiece, encodePieceHead, GET_PIECE_BYTES, encodePieceRefusal } from '../protocol/piece-messages.ts';
 import { protocols } from '../protocol/protocols.ts';
 import { fullMask } from '../scheduler/piece-masks.ts';

@@ -1,5 +1,4 @@
-import type { SourceKind } from '@quarry/content';
-import type { PeerId } from '../ports/network.ts';
+import type { PeerId, SourceKind } from '@quarry/content';
 
 /** The steps of a request so far. All times are in milliseconds of the node's clock (`Clock.now`). */
 export interface RequestTimes {

@@ -1,3 +1,4 @@
+import type { PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
 import { createBudgetGrantor } from '../../src/budget/budget-grantor.ts';
@@ -9,7 +10,6 @@ import type { Allowance, BudgetHolderEvent } from '../../src/budget/budget-event
 import type { OriginBudget } from '../../src/protocol/origin-budget.ts';
 import { createMemberRoll, rankGrantors } from '../../src/budget/grantor-choice.ts';
 import type { MemberRoll } from '../../src/budget/grantor-choice.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 
 export const TICK_MS = 20;
 const RECORD_EVERY_MS = 3000;

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
+import type { PeerId } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { budgetDefaults } from '../../src/budget/budget-events.ts';
 import { createBudgetHolder } from '../../src/budget/budget-holder.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import { BudgetWorld, TICK_MS } from './budget-world.ts';
 import type { BudgetNode } from './budget-world.ts';

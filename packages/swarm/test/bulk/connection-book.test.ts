@@ -1,7 +1,7 @@
+import type { PeerId } from '@quarry/content';
 import { expect, test } from 'vitest';
 import { createConnectionBook } from '../../src/network/connection-limits.ts';
 import type { FramedStream } from '../../src/network/buffered-stream.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 
 const [greedy, member, other] = ['greedy', 'member', 'other'] as [PeerId, PeerId, PeerId];
 

@@ -1,10 +1,9 @@
 import { digestOf, imageLocatorFrom } from '@quarry/content';
-import type { ImageLocator } from '@quarry/content';
+import type { ImageLocator, PeerId } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { createAuthoredTable } from '../../src/images/withdrawals.ts';
 import type { AuthoredTable } from '../../src/images/withdrawals.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 
 const peer = (name: string): PeerId => name as PeerId;
 const locator = (number: number): ImageLocator => imageLocatorFrom(digestOf(Buffer.from(`${number}`)));

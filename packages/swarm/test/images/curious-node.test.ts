@@ -10,9 +10,8 @@ import {
   makeImageProof,
   signTicket,
 } from '@quarry/content';
-import type { ImageLocator, Signer, Ticket } from '@quarry/content';
+import type { ImageLocator, PeerId, Signer, Ticket } from '@quarry/content';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import type { PeerId } from '../../src/ports/network.ts';
 import {
   decodeBlobAnswer,
   encodeGetBlob,

@@ -1,10 +1,9 @@
 // One node reads an image from its origin, and the others wait for it. When it dies, the next one reads.
 import { domain, imageLocator, imageSecret, makeImageProof } from '@quarry/content';
-import type { FinishedPack, ImageKey, ImageLocator, ReadTurn } from '@quarry/content';
+import type { FinishedPack, ImageKey, ImageLocator, PeerId, ReadTurn } from '@quarry/content';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { chooseReader, rankDeciders } from '../../src/images/reader-choice.ts';
 import type { ChosenSwarmOptions } from '../../src/options.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { protocols } from '../../src/protocol/protocols.ts';
 import { decodeReaderAnswer, encodeReaderAnswer, encodeReaderAsk } from '../../src/protocol/reader-messages.ts';
 import type { ReaderAnswer } from '../../src/protocol/reader-messages.ts';

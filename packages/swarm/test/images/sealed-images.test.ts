@@ -1,9 +1,8 @@
 // Private images whose host is dead: what other nodes keep of them, and who can read it.
 import { imageLocator } from '@quarry/content';
-import type { ImageLocator } from '@quarry/content';
+import type { ImageLocator, PeerId } from '@quarry/content';
 import { afterEach, expect, test } from 'vitest';
 import type { SealedStore } from '../../src/images/sealed-images.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { createPrivateWorld, imageOf, recordOf } from './private-world.ts';
 import type { MemberNode, PrivateWorld } from './private-world.ts';
 

@@ -1,7 +1,7 @@
 // Nodes that know the key of a private image find it, and fetch its manifest from the right nodes.
 import { imageLocator, signTicket } from '@quarry/content';
+import type { PeerId } from '@quarry/content';
 import { afterEach, describe, expect, test } from 'vitest';
-import type { PeerId } from '../../src/ports/network.ts';
 import { decodeTicketAnswer, encodeTicketAnswer, encodeImagesMessage } from '../../src/protocol/image-messages.ts';
 import { protocols, topics } from '../../src/protocol/protocols.ts';
 import { createPrivateWorld, imageOf, project, publicImageOf, recordOf, signerOf } from './private-world.ts';

@@ -1,12 +1,11 @@
 import { packIdFrom } from '@quarry/content';
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import { createSeededRandom, createVirtualClock } from '@quarry/runtime';
 import { beforeEach, expect, test } from 'vitest';
 import { createDirectReports } from '../../src/inventory/direct-reports.ts';
 import type { DirectReports } from '../../src/inventory/direct-reports.ts';
 import { createMemoryHub } from '../memory/memory-network.ts';
 import type { MemoryNetwork } from '../memory/memory-network.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { decodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import { encodeHavesExchange } from '../../src/protocol/get-haves.ts';
 import { protocols } from '../../src/protocol/protocols.ts';

@@ -1,9 +1,8 @@
 import { packIdFrom } from '@quarry/content';
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
 import { createReportMessages } from '../../src/inventory/gossip-reports.ts';
 import { createHaveTable } from '../../src/inventory/have-table.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { decodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import type { HavesMessage } from '../../src/protocol/haves-message.ts';
 import { emptyPieceSet } from '../../src/protocol/piece-set.ts';

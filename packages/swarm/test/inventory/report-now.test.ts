@@ -1,9 +1,9 @@
+import type { PeerId } from '@quarry/content';
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createInventory } from '../../src/inventory/inventory.ts';
 import { createMemoryHub } from '../memory/memory-network.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { decodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import { topics } from '../../src/protocol/protocols.ts';
 import { createLinkPace } from '../../src/scheduler/link-pace.ts';

@@ -1,8 +1,8 @@
+import type { PeerId } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
 import { createSeededRandom, createVirtualClock } from '@quarry/runtime';
 import { createExcess } from '../../src/membership/neighbour-links.ts';
 import { createMemoryHub } from '../memory/memory-network.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 
 const [A, B] = ['a', 'b'] as unknown as [PeerId, PeerId];
 const unused = (): undefined => undefined;

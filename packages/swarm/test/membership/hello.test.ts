@@ -1,10 +1,10 @@
+import type { PeerId } from '@quarry/content';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createMemoryHub } from '../memory/memory-network.ts';
 import { createMembership } from '../../src/membership/membership.ts';
 import { isFirstOf } from '../../src/membership/neighbours.ts';
 import { swarmDefaults } from '../../src/options.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { protocols } from '../../src/protocol/protocols.ts';
 
 const names = ['12D3KooWa', '12D3KooWb', '12D3KooWc', '12D3KooWd', '12D3KooWe', '12D3KooWf'] as PeerId[];

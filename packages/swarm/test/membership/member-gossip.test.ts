@@ -1,8 +1,8 @@
+import type { PeerId } from '@quarry/content';
 import { createSeededRandom, createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createMemoryHub } from '../memory/memory-network.ts';
 import { createMemberGossip } from '../../src/membership/member-gossip.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 
 const [self, member, newcomer, stranger] = ['self', 'member', 'newcomer', 'stranger'] as PeerId[] as [
   PeerId,

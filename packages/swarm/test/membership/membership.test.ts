@@ -1,10 +1,10 @@
+import type { PeerId } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { createDialPlan } from '../../src/membership/neighbour-links.ts';
 import { createMemberTable } from '../../src/membership/member-table.ts';
 import { dialsFirst, neighboursOf } from '../../src/membership/neighbours.ts';
 import type { Neighbour } from '../../src/membership/neighbours.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import type { MemberRecord } from '../../src/protocol/member-messages.ts';
 
 const node = (name: string): Neighbour => ({ peer: name as PeerId, role: 'node' });

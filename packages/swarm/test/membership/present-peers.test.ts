@@ -1,6 +1,6 @@
+import type { PeerId } from '@quarry/content';
 import { expect, test } from 'vitest';
 import { createPresentPeers } from '../../src/membership/admission.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { shortPeerName } from '../../src/protocol/member-messages.ts';
 
 const peers = Array.from({ length: 40 }, (_, i) => `peer-${i}` as PeerId);

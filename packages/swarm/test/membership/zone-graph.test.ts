@@ -1,8 +1,8 @@
+import type { PeerId } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { neighboursOf } from '../../src/membership/neighbours.ts';
 import type { Neighbour } from '../../src/membership/neighbours.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 
 const options = { targetDegree: 24, maxZoneMates: 48 };

@@ -1,14 +1,7 @@
+import type { PeerId } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
 import type { Clock, Random } from '@quarry/runtime';
-import type {
-  Answer,
-  GossipMessage,
-  GossipVerdict,
-  Network,
-  PeerEvents,
-  PeerId,
-  Request,
-} from '../../src/ports/network.ts';
+import type { Answer, GossipMessage, GossipVerdict, Network, PeerEvents, Request } from '../../src/ports/network.ts';
 import { SwarmError } from '../../src/swarm-error.ts';
 import { createMemoryLink, exchangeOver, FOREVER, isStalled, unreachable, waitFor, carry } from './memory-transfer.ts';
 import type { MemoryLink } from './memory-transfer.ts';

@@ -1,6 +1,7 @@
+import type { PeerId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { createStallWatch } from '@quarry/runtime';
-import type { Answer, AnswerBuffers, PeerId, RequestOptions } from '../../src/ports/network.ts';
+import type { Answer, AnswerBuffers, RequestOptions } from '../../src/ports/network.ts';
 import { SwarmError } from '../../src/swarm-error.ts';
 import type { HubInside, MemoryNetwork } from './memory-network.ts';
 

@@ -1,9 +1,9 @@
+import type { PeerId } from '@quarry/content';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { requestFrame } from '../../src/network/buffered-stream.ts';
 import type { FramedStream } from '../../src/network/buffered-stream.ts';
 import { createExchangeServer } from '../../src/network/exchange-server.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { until } from './nodes.ts';
 
 /** A connection with one request. `left` resolves when the bytes of the answer have left. */

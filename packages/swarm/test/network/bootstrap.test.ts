@@ -1,9 +1,9 @@
+import type { PeerId } from '@quarry/content';
 import { createSeededRandom, createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import type { VirtualClock } from '@quarry/runtime';
 import { createIdentity } from '../../src/network/identity.ts';
 import { keepDialling } from '../../src/network/dialler.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import type { SwarmError } from '../../src/swarm-error.ts';
 import { connected, disconnected, startNode } from './nodes.ts';
 

@@ -1,8 +1,9 @@
+import type { PeerId } from '@quarry/content';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import { createGossipPenalties } from '../../src/network/gossip.ts';
 import type { Libp2pNetwork } from '../../src/network/libp2p-network.ts';
-import type { GossipMessage, GossipVerdict, PeerId } from '../../src/ports/network.ts';
+import type { GossipMessage, GossipVerdict } from '../../src/ports/network.ts';
 import { bytes, connected, startNode, text, until } from './nodes.ts';
 
 const TOPIC = 'quarry/test/1';

@@ -1,5 +1,6 @@
 // Real nodes on loopback for tests: each ends with its test, whatever came of it.
 import { setTimeout } from 'node:timers/promises';
+import type { PeerId } from '@quarry/content';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { expect, onTestFinished } from 'vitest';
 import type { BulkMode, BulkOptions } from '../../src/bulk/bulk-options.ts';
@@ -12,7 +13,6 @@ import { createLibp2pNetwork } from '../../src/network/libp2p-network.ts';
 import type { Libp2pNetwork, NetworkDeps } from '../../src/network/libp2p-network.ts';
 import { networkDefaults } from '../../src/network/network-options.ts';
 import type { NetworkOptions } from '../../src/network/network-options.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 
 export function newClusterKey(): ClusterKey {
   return parseClusterKey(generateClusterKey(systemRandom));

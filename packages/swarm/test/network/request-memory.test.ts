@@ -1,6 +1,6 @@
+import type { PeerId } from '@quarry/content';
 import { expect, test } from 'vitest';
 import { createRequestMemory } from '../../src/network/exchange-server.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 
 const [attacker, member] = ['attacker', 'member'] as [PeerId, PeerId];
 

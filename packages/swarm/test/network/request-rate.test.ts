@@ -1,8 +1,8 @@
+import type { PeerId } from '@quarry/content';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createExchangeServer } from '../../src/network/exchange-server.ts';
 import type { FramedStream } from '../../src/network/buffered-stream.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { until } from './nodes.ts';
 
 /** A peer that sends empty requests without end. */

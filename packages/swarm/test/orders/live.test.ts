@@ -1,8 +1,7 @@
 // What an operator does works within a second: measured in virtual time.
-import type { PieceSource, SourceKind } from '@quarry/content';
+import type { PeerId, PieceSource, SourceKind } from '@quarry/content';
 import { afterEach, expect, test } from 'vitest';
 import { isSameKey } from '../../src/images/record-index.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { createPrivateWorld, signerOf } from '../images/private-world.ts';
 import { contentOf, createMemoryWorld, makePack, totalBytes, wantAll } from '../swarm/memory-world.ts';
 

@@ -1,10 +1,10 @@
 // Orders of an operator to the whole cluster, and requests to one member.
+import type { PeerId } from '@quarry/content';
 import { afterEach, describe, expect, test } from 'vitest';
 import { isSameKey } from '../../src/images/record-index.ts';
 import { signerOf, createPrivateWorld } from '../images/private-world.ts';
 import type { MemberNode, PrivateWorld } from '../images/private-world.ts';
 import type { SwarmHandlers } from '../../src/options.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { encodeOrder, encodeOrders, signOrder } from '../../src/protocol/operator-messages.ts';
 import type { OrderWord } from '../../src/protocol/operator-messages.ts';
 import { protocols, topics } from '../../src/protocol/protocols.ts';

@@ -10,10 +10,9 @@ import {
   signImageRecord,
   signTicket,
 } from '@quarry/content';
-import type { ImageRecord } from '@quarry/content';
+import type { ImageRecord, PeerId } from '@quarry/content';
 import { generateKeyPairSync, sign } from 'node:crypto';
 import fc from 'fast-check';
-import type { PeerId } from '../../src/ports/network.ts';
 import type { AskedPack } from '../../src/protocol/piece-messages.ts';
 import { pieceSetOf } from '../../src/protocol/piece-set.ts';
 import { fullMask, shapeFor } from '../../src/scheduler/piece-masks.ts';

@@ -1,4 +1,4 @@
-import type { PackDescriptor } from '@quarry/content';
+import type { PackDescriptor, PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import type { FetchAction, FetchEvent, FetchWant } from '../../src/scheduler/fetch-events.ts';
 import { createFetchScheduler } from '../../src/scheduler/fetch-scheduler.ts';
@@ -9,7 +9,6 @@ import { createLinkPace } from '../../src/scheduler/link-pace.ts';
 import type { LinkPace } from '../../src/scheduler/link-pace.ts';
 import { paceOf } from './pace.ts';
 import { peerId, somePack } from './packs.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 
 /** What most tests fetch. */
 export const pack: PackDescriptor = somePack(80, 1); // 20 pieces of 4 chunks

@@ -1,9 +1,9 @@
 // Several nodes with the production scheduler and an origin, without a seeder. Tests which node reads which run, and
 // that all finish if a reader fails.
+import type { PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import type { PeerId } from '../../src/ports/network.ts';
 import type { FetchAction, FetchEvent } from '../../src/scheduler/fetch-events.ts';
 import { createFetchScheduler } from '../../src/scheduler/fetch-scheduler.ts';
 import type { FetchScheduler } from '../../src/scheduler/fetch-scheduler.ts';

@@ -1,8 +1,7 @@
 import fc from 'fast-check';
-import type { PackId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
-import type { PeerId } from '../../src/ports/network.ts';
 import type { AskEntry } from '../../src/scheduler/fetch-events.ts';
 import { createLeaveWatch, leaveDefaults } from '../../src/scheduler/leave-watch.ts';
 import type { LeaveOptions, LeaveWatch } from '../../src/scheduler/leave-watch.ts';

@@ -1,7 +1,6 @@
 import { createPackDescriptor, publicDomain } from '@quarry/content';
-import type { PackDescriptor } from '@quarry/content';
+import type { PackDescriptor, PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
-import type { PeerId } from '../../src/ports/network.ts';
 
 export const peerId = (name: string): PeerId => name as PeerId;
 

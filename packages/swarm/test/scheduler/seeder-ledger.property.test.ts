@@ -1,7 +1,6 @@
 import fc from 'fast-check';
-import type { PackDescriptor } from '@quarry/content';
+import type { PackDescriptor, PeerId } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
-import type { PeerId } from '../../src/ports/network.ts';
 import { ledgerDefaults } from '../../src/scheduler/ledger-events.ts';
 import type { LedgerEvent } from '../../src/scheduler/ledger-events.ts';
 import { emptyMasks, fullMasks, isEmptyMasks } from '../../src/scheduler/piece-masks.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
+import type { PeerId } from '@quarry/content';
 import fc from 'fast-check';
 import { createSeededRandom } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
-import type { PeerId } from '../../src/ports/network.ts';
 import type { FetchAction, FetchEvent } from '../../src/scheduler/fetch-events.ts';
 import { createFetchScheduler } from '../../src/scheduler/fetch-scheduler.ts';
 import { emptyMasks, fullMasks } from '../../src/scheduler/piece-masks.ts';

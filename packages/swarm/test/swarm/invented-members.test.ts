@@ -1,7 +1,7 @@
 // One host invents members: gossip only proves who signed a message, and every host can create identities.
+import type { PeerId } from '@quarry/content';
 import { afterEach, expect, test } from 'vitest';
 import type { MemoryNetwork } from '../memory/memory-network.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { encodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import { encodeKnownMembers, encodeMemberRecord } from '../../src/protocol/member-messages.ts';
 import { protocols, topics } from '../../src/protocol/protocols.ts';

@@ -1,6 +1,6 @@
+import type { PeerId } from '@quarry/content';
 import { afterEach, expect, test, vi } from 'vitest';
 import { ANNOUNCE_MS } from '../../src/membership/liveness.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { encodeMemberRecord, encodeSuspicion } from '../../src/protocol/member-messages.ts';
 import { topics } from '../../src/protocol/protocols.ts';
 import { createMemoryWorld } from './memory-world.ts';

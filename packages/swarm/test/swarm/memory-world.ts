@@ -7,7 +7,7 @@ import {
   publicDomain,
   sealPiece,
 } from '@quarry/content';
-import type { Domain, FetchReport, PackDescriptor, PackStore, PackWant, Signer } from '@quarry/content';
+import type { Domain, FetchReport, PackDescriptor, PackStore, PackWant, PeerId, Signer } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import type { MemoryImageCatalog } from '@quarry/content/memory';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
@@ -18,7 +18,6 @@ import { createMemoryHub } from '../memory/memory-network.ts';
 import type { MemoryHub, MemoryHubOptions, MemoryNetwork, MemoryNodeOptions } from '../memory/memory-network.ts';
 import type { ChosenSwarmOptions, SwarmHandlers } from '../../src/options.ts';
 import type { TransferObserver } from '../../src/transfer/transfer-events.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { protocols } from '../../src/protocol/protocols.ts';
 
 /**

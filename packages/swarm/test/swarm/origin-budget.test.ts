@@ -1,10 +1,9 @@
 // A limit for the whole cluster on what leaves the store, with real swarms on a network in memory.
 import { verifyPiece } from '@quarry/content';
-import type { PieceSource, SourceKind } from '@quarry/content';
+import type { PeerId, PieceSource, SourceKind } from '@quarry/content';
 import { afterEach, describe, expect, test } from 'vitest';
 import { GRANTOR_TURN_MS, rankGrantors } from '../../src/budget/grantor-choice.ts';
 import type { ChosenSwarmOptions } from '../../src/options.ts';
-import type { PeerId } from '../../src/ports/network.ts';
 import { encodeBudgetAnswer } from '../../src/protocol/origin-budget.ts';
 import { protocols } from '../../src/protocol/protocols.ts';
 import { CHUNK_BYTES, contentOf, createMemoryWorld, makePack, totalBytes, wantAll } from './memory-world.ts';

@@ -1,8 +1,8 @@
 import { domain, makePackProof, publicDomain } from '@quarry/content';
+import type { PeerId } from '@quarry/content';
 import { samplePack, unsalted } from '@quarry/content/conformance';
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { expect, test } from 'vitest';
-import type { PeerId } from '../../src/ports/network.ts';
 import { createPackGate } from '../../src/transfer/serve-pieces.ts';
 
 const [self, friend, other] = ['self', 'friend', 'other'] as [PeerId, PeerId, PeerId];

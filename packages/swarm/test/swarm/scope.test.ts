@@ -1,6 +1,6 @@
+import type { PeerId } from '@quarry/content';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test, vi } from 'vitest';
-import type { PeerId } from '../../src/ports/network.ts';
 import { createScope } from '../../src/scope.ts';
 import { createMemoryHub } from '../memory/memory-network.ts';
 
