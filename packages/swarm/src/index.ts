@@ -38,6 +38,7 @@ export type { Stranger } from './network/cluster-noise.ts';
 export type { Traffic } from './network/traffic.ts';
 export { createSwarm } from './create-swarm.ts';
 export type { QuarrySwarm, SwarmDeps, SwarmMember } from './quarry-swarm.ts';
+export type { Role } from './scheduler/fetch-events.ts';
 export type { HoldRequest } from './images/holding.ts';
 export type { HoldAnswer, HoldState, SteerMessage } from './protocol/hold-messages.ts';
 export { decodeOrder, encodeOrder, subjectOf } from './protocol/operator-messages.ts';

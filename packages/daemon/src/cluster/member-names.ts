@@ -34,7 +34,7 @@ export function matchMembers<Member extends KnownMember>(text: string, members: 
  * Returns the peer id of the one host that fits.
  * @throws DaemonError DAEMON_BAD_REQUEST if no host fits, or several
  */
-export function findMember(text: string, members: readonly KnownMember[]): string {
+export function findMember<Member extends KnownMember>(text: string, members: readonly Member[]): Member['peer'] {
   const found = matchMembers(text, members);
   const [only] = found;
   if (only && found.length === 1) return only.peer;

@@ -1,7 +1,7 @@
 /** What control calls of the core send and return. */
 import type { LimitsView, TransferView } from '@quarry/console';
 import type { BytesBySource, ImageRef, SkippedItem, SourceKind } from '@quarry/content';
-import type { QuarrySwarm, SwarmStatus } from '@quarry/swarm';
+import type { QuarrySwarm, Role, SwarmStatus } from '@quarry/swarm';
 import { finiteOrNull } from './json.ts';
 
 export interface PurgeRequest {
@@ -125,7 +125,7 @@ export interface DaemonStatus {
   /** Name of the host. */
   readonly host: string;
   readonly nodeId: string;
-  readonly role: 'node' | 'seeder';
+  readonly role: Role;
   readonly zone: string;
   readonly uptimeMs: number;
   /** What the daemon does now. */

@@ -1,6 +1,7 @@
 import { accessSync, constants, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { messageOf } from '@quarry/runtime';
+import type { Role } from '@quarry/swarm';
 import { parse } from 'smol-toml';
 import { ConfigError } from './config.ts';
 
@@ -8,7 +9,7 @@ import { ConfigError } from './config.ts';
 export const packagedConfig = { node: '/etc/quarry/quarry.toml', seeder: '/etc/quarry/seeder.toml' } as const;
 
 /** The packaged configuration file of a role. Undefined if this host has none, or this user may not read it. */
-export function findPackagedConfig(role: 'node' | 'seeder'): string | undefined {
+export function findPackagedConfig(role: Role): string | undefined {
   return findConfig(packagedConfig[role]);
 }
 

@@ -1,24 +1,26 @@
-import type { ImageRecord, Manifest } from '@quarry/content';
+import type { ImageRecord, Manifest, PeerId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Logger, Waiting } from '@quarry/runtime';
-import type { HolderCandidate, HoldPort } from '../cluster/daemon-swarm.ts';
+import type { QuarrySwarm, SwarmMember } from '@quarry/swarm';
+
+export type HolderCandidate = Pick<SwarmMember, 'peer' | 'zone' | 'role'>;
 
 /** Peer ids of the seeders, in an order that differs from image to image, so that copies spread. Pure. */
-export function rankSeeders(candidates: readonly HolderCandidate[], image: string): readonly string[] {
+export function rankSeeders(candidates: readonly HolderCandidate[], image: string): readonly PeerId[] {
   const seeders = candidates.filter(({ role }) => role === 'seeder').map(({ peer }) => peer);
   return seeders.sort((a, b) => scoreOf(`${image}/${b}`) - scoreOf(`${image}/${a}`));
 }
 
 /** Asks a seeder to fetch and keep an image. Resolves to whether it accepts. Rejects only with the signal's reason. */
 export async function askSeeder(
-  { holding, logger }: { readonly holding: Pick<HoldPort, 'askToHold'>; readonly logger: Logger },
-  peer: string,
+  { swarm, logger }: { readonly swarm: Pick<QuarrySwarm, 'askToHold'>; readonly logger: Logger },
+  peer: PeerId,
   image: { readonly record: ImageRecord; readonly manifest: Manifest },
   { signal }: Waiting,
 ): Promise<boolean> {
   const { ref } = image.record;
   try {
-    const answer = await holding.askToHold(peer, image, { signal });
+    const answer = await swarm.askToHold(peer, image, { signal });
     if (answer.kind === 'accepted') return true;
     logger.info('a seeder refused to store a copy of an image', { image: ref, peer, reason: answer.reason });
   } catch (error) {
@@ -52,7 +54,7 @@ export function chooseTargets(
   image: string,
 ): { readonly chosen: readonly HolderCandidate[]; readonly unknown: readonly string[] } {
   const members = candidates.filter(({ role }) => role === 'node');
-  const known = new Set(members.map(({ peer }) => peer));
+  const known = new Set<string>(members.map(({ peer }) => peer));
   const knownZones = new Set(members.map(({ zone }) => zone));
   const unknown = [...nodes.filter((peer) => !known.has(peer)), ...zones.filter((zone) => !knownZones.has(zone))];
   const chosen = new Map(

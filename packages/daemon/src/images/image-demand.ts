@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import type { ImageRef } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Waiting } from '@quarry/runtime';
-import type { DaemonSwarm, HoldPort } from '../cluster/daemon-swarm.ts';
+import type { QuarrySwarm, Role } from '@quarry/swarm';
 import type { MemberViews } from '../cluster/member-views.ts';
 import { isAmount, isObject } from '../common/json.ts';
 import { createSaver, readSaved } from '../common/state-file.ts';
@@ -11,8 +11,8 @@ import type { Config } from '../config/config.ts';
 
 interface DemandDeps {
   readonly config: Config;
-  readonly self: { readonly role: 'node' | 'seeder' };
-  readonly swarm: Pick<HoldPort, 'members'> & Pick<DaemonSwarm, 'askView'>;
+  readonly self: { readonly role: Role };
+  readonly swarm: Pick<QuarrySwarm, 'members' | 'askView'>;
   readonly memberViews: Pick<MemberViews, 'provide'>;
   readonly clock: Clock;
   readonly logger: Logger;

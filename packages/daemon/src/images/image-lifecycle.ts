@@ -1,20 +1,9 @@
 /** What happens to an image after it has arrived: other nodes get copies of it, and in the end it is deleted. */
 import { imageKeyOf, imageRef } from '@quarry/content';
-import type {
-  ImageCatalog,
-  ImageKey,
-  ImageParts,
-  ImageRecord,
-  ImageRef,
-  Manifest,
-  Origin,
-  PackStore,
-  Signer,
-  Swarm,
-} from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore, Signer } from '@quarry/content';
 import { removeImage, removeUnnamedPacks } from '@quarry/image';
 import type { Abortable, Clock, Logger, Waiting } from '@quarry/runtime';
-import type { HoldPort } from '../cluster/daemon-swarm.ts';
+import type { QuarrySwarm } from '@quarry/swarm';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { askSeeder, rankSeeders } from './choose-holders.ts';
@@ -22,19 +11,16 @@ import type { HeldForPeers } from './held-for-peers.ts';
 import { rulePinReason } from './store-budget.ts';
 import { sweepImages } from './sweep-images.ts';
 
-interface ImagesSwarm extends Pick<Swarm, 'findRecords' | 'findManifest'> {
-  withdraw(key: ImageKey): Promise<void>;
-  shareSealed(parts: ImageParts, waiting: Abortable): Promise<number>;
-}
-
 interface ImageLifecycleDeps {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   /** Packs are then kept although they belong to no known image: downloads find them again. */
   readonly hasLostRecords: boolean;
   readonly signer: Signer;
-  readonly swarm: ImagesSwarm;
-  readonly holding: HoldPort;
+  readonly swarm: Pick<
+    QuarrySwarm,
+    'findRecords' | 'findManifest' | 'withdraw' | 'shareSealed' | 'members' | 'askToHold'
+  >;
   readonly held: HeldForPeers;
   /** Glance with a token of this node's own. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
@@ -92,7 +78,7 @@ interface ImageLifecycleOptions {
 }
 
 export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLifecycleOptions): ImageLifecycle {
-  const { store, catalog, swarm, holding, held, logger, metrics } = deps;
+  const { store, catalog, swarm, held, logger, metrics } = deps;
   const closing = new AbortController();
   const running = new Set<Promise<void>>();
 
@@ -125,7 +111,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
     const known = descriptors.filter((descriptor) => descriptor !== undefined);
     await swarm.shareSealed({ record, manifest, descriptors: known }, { signal });
     let missing = replicas;
-    for (const peer of rankSeeders(holding.members(), record.ref)) {
+    for (const peer of rankSeeders(swarm.members(), record.ref)) {
       if (missing === 0 || signal.aborted) return;
       if (await askSeeder(deps, peer, { record, manifest }, { signal })) missing -= 1;
     }

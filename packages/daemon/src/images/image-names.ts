@@ -6,7 +6,7 @@ import { imageRef, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageRef } from '@quarry/content';
 import { errorCode, formatBytes } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Waiting } from '@quarry/runtime';
-import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
+import type { QuarrySwarm } from '@quarry/swarm';
 import type { MemberViews } from '../cluster/member-views.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { createSaver, readSaved } from '../common/state-file.ts';
@@ -126,7 +126,7 @@ const MAX_AGE_MS = 10_000;
 export function createImageNames(deps: {
   readonly catalog: ImageCatalog;
   readonly labels: ImageLabels;
-  readonly swarm: Pick<DaemonSwarm, 'members' | 'askView' | 'findRecords' | 'listRecords'>;
+  readonly swarm: Pick<QuarrySwarm, 'members' | 'askView' | 'findRecords' | 'listRecords'>;
   readonly memberViews: MemberViews;
   readonly trustsPeer: (peer: string) => boolean;
   readonly clock: Clock;

@@ -1,7 +1,6 @@
 import { setFlagsFromString } from 'node:v8';
 import type { Clock, Lifecycle } from '@quarry/runtime';
 import { createSwarm, parsePeerId, peerOfPublicKey, publicKeyOfPeer } from '@quarry/swarm';
-import { plainPeers } from '../cluster/daemon-swarm.ts';
 import { findLinkSpeed, openNetwork } from '../cluster/open-network.ts';
 import { hostNames } from '../cluster/member-names.ts';
 import { createMemberFigures, createMemberViews } from '../cluster/member-views.ts';
@@ -37,26 +36,24 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   };
   const { network, libp2p, figures: networkFigures } = await openNetwork(config, joined, lifecycle);
   const growHeap = createHeapRoom({ clock }, process) ?? (() => {});
-  const swarm = plainPeers(
-    createSwarm(
-      {
-        ...deps,
-        network,
-        observe(event) {
-          history.observe(event);
-          observe(event);
-          growHeap();
-        },
+  const swarm = createSwarm(
+    {
+      ...deps,
+      network,
+      observe(event) {
+        history.observe(event);
+        observe(event);
+        growHeap();
       },
-      {
-        role: self.role,
-        zone: self.zone,
-        host: self.host,
-        ...operator.limits,
-        linkBytesPerSecond: linkBytesPerSecond ?? 0,
-        budget: isOffline ? { joinMs: 0 } : {}, // without a network there are no other nodes to wait for
-      },
-    ),
+    },
+    {
+      role: self.role,
+      zone: self.zone,
+      host: self.host,
+      ...operator.limits,
+      linkBytesPerSecond: linkBytesPerSecond ?? 0,
+      budget: isOffline ? { joinMs: 0 } : {}, // without a network there are no other nodes to wait for
+    },
   );
   lifecycle.onClose('the swarm', () => swarm.close());
   const rates = createRateRing(clock, () => swarm.counters(), { seconds: RATE_SECONDS });

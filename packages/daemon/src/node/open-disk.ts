@@ -7,7 +7,7 @@ import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
 import type { DiskStore } from '@quarry/store';
 import { loadIdentity, SwarmError } from '@quarry/swarm';
-import type { Identity } from '@quarry/swarm';
+import type { Identity, Role } from '@quarry/swarm';
 import { openClusterKey } from '../cluster/open-network.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { Warnings } from '../common/warnings.ts';
@@ -16,7 +16,7 @@ import type { Config } from '../config/config.ts';
 /** The parts that every part of the daemon uses. */
 export interface Base {
   readonly config: Config;
-  readonly role: 'node' | 'seeder';
+  readonly role: Role;
   /** Whether it runs without any network, for a command that only works on the store. */
   readonly isOffline: boolean;
   readonly clock: Clock;

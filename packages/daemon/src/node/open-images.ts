@@ -59,7 +59,7 @@ export async function openImages(
   );
   lifecycle.onClose('images that are held for others', () => held.close());
   const watchedGlance = self.role === 'seeder' && glance ? createWatchedGlance(glance) : undefined;
-  const images = createImageLifecycle({ ...deps, holding: swarm, held, glance: watchedGlance }, config.images);
+  const images = createImageLifecycle({ ...deps, held, glance: watchedGlance }, config.images);
   lifecycle.onClose('images that are spread', () => images.close());
   const labels = await openImageLabels(deps, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);

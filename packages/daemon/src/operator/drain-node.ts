@@ -1,8 +1,7 @@
 import { publicDomain } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, Manifest, PackId } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, Manifest, PackId, PeerId } from '@quarry/content';
 import type { Logger, Waiting } from '@quarry/runtime';
-import type { SolePack } from '@quarry/swarm';
-import type { HoldPort } from '../cluster/daemon-swarm.ts';
+import type { QuarrySwarm } from '@quarry/swarm';
 import type { AffectedImages, DrainView } from '../common/call-types.ts';
 import { askSeeder, rankSeeders } from '../images/choose-holders.ts';
 import { affectedImages } from '../images/purge-images.ts';
@@ -13,9 +12,7 @@ const IMAGES_A_ROUND = 16;
 
 interface DrainNodeDeps extends AffectedDeps {
   readonly catalog: ImageCatalog;
-  /** Finds chunks that only this node has. */
-  readonly findSole: (options: Waiting) => Promise<readonly SolePack[]>;
-  readonly holding: HoldPort;
+  readonly swarm: Pick<QuarrySwarm, 'findSole' | 'members' | 'askToHold' | 'holdStatus'>;
   readonly logger: Logger;
 }
 
@@ -26,9 +23,9 @@ export type NodeDrain = ReturnType<typeof createNodeDrain>;
  * never ran there. Each round finds these images and asks a seeder to fetch and keep them.
  */
 export function createNodeDrain(deps: DrainNodeDeps) {
-  const { catalog, holding } = deps;
+  const { catalog, swarm } = deps;
   /** The node that accepted each manifest, so that the next round does not ask again while it fetches. */
-  const takers = new Map<string, string>();
+  const takers = new Map<string, PeerId>();
   /** Pairs of manifest and peer that refused, did not answer or failed. Cleared when a drain starts again. */
   const unable = new Set<string>();
 
@@ -44,14 +41,14 @@ export function createNodeDrain(deps: DrainNodeDeps) {
   const isUnderWay = async ({ manifest }: Found, { signal }: Waiting): Promise<boolean> => {
     const peer = takers.get(manifest.id);
     if (peer === undefined) return false;
-    const state = await holding.holdStatus(peer, manifest.id, { signal }).catch(() => undefined);
+    const state = await swarm.holdStatus(peer, manifest.id, { signal }).catch(() => undefined);
     if (state?.kind === 'fetching' || state?.kind === 'complete') return true;
     takers.delete(manifest.id);
     unable.add(`${manifest.id} ${peer}`);
     return false;
   };
-  const candidates = ({ record, manifest }: Found): string[] =>
-    rankSeeders(holding.members(), record.ref).filter((peer) => !unable.has(`${manifest.id} ${peer}`));
+  const candidates = ({ record, manifest }: Found): PeerId[] =>
+    rankSeeders(swarm.members(), record.ref).filter((peer) => !unable.has(`${manifest.id} ${peer}`));
   /** Whether another host takes the image. */
   const handOver = async (image: Found, { signal }: Waiting): Promise<boolean> => {
     for (const peer of candidates(image)) {
@@ -69,11 +66,11 @@ export function createNodeDrain(deps: DrainNodeDeps) {
     preview: async (options: Waiting): Promise<AffectedImages> =>
       affectedImages(
         deps,
-        (await deps.findSole(options)).map(({ pack }) => pack),
+        (await swarm.findSole(options)).map(({ pack }) => pack),
         options,
       ),
     async round({ isAnew = false, ...options }: Waiting & { readonly isAnew?: boolean }): Promise<DrainView> {
-      const sole = await deps.findSole(options);
+      const sole = await swarm.findSole(options);
       const packs = new Set(sole.map(({ pack }) => pack));
       // other hosts can find a private image only by its hash, so without one it cannot be handed over
       const images = (await imagesWith(packs, options)).filter(

@@ -3,11 +3,10 @@
  * is saved first and then applied, so it survives a restart.
  */
 import type { LimitsView } from '@quarry/console';
-import type { ImageCatalog, PackStore } from '@quarry/content';
+import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
 import type { Clock, Logger } from '@quarry/runtime';
 import { decodeOrder, parsePeerId } from '@quarry/swarm';
-import type { Libp2pNetwork } from '@quarry/swarm';
-import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
+import type { Libp2pNetwork, QuarrySwarm } from '@quarry/swarm';
 import { findMember } from '../cluster/member-names.ts';
 import { limitsOf } from '../common/call-types.ts';
 import type { LimitsChange } from '../common/call-types.ts';
@@ -29,9 +28,9 @@ import type { BannedPeers, OperatorState, OrderFile, SavedState, StandingOrder }
  */
 export function openLiveControl(deps: {
   readonly operator: OperatorState;
-  readonly self: { readonly peer: string; readonly zone: string; readonly host: string };
+  readonly self: { readonly peer: PeerId; readonly zone: string; readonly host: string };
   readonly hostNames: () => ReadonlyMap<string, string>;
-  readonly swarm: DaemonSwarm;
+  readonly swarm: QuarrySwarm;
   readonly network: Libp2pNetwork;
   readonly trustsPeer: (peer: string) => boolean;
   readonly trustsKey: (key: Uint8Array) => boolean;
@@ -44,22 +43,22 @@ export function openLiveControl(deps: {
 }): readonly ControlRoute[] {
   const { operator, self, swarm, logger } = deps;
   const { audit, state, orders } = operator;
-  const connected = (): readonly string[] => deps.network.peers();
+  const connected = (): readonly PeerId[] => deps.network.peers();
   const live = createLiveControl({
     ...operator,
     warnings: deps.warnings,
     self: self.peer,
     swarm,
     connected,
-    hangUp: (peer) => deps.network.hangUp(parsePeerId(peer)),
+    hangUp: (peer) => deps.network.hangUp(peer),
     logger,
   });
-  const findPeer = (host: string): string => {
+  const findPeer = (host: string): PeerId => {
     const members = [{ ...self, addresses: deps.network.addresses() }, ...swarm.members()];
     // A banned host is no member any more.
     const names = deps.hostNames();
     const banned = operator.banned.all.map(({ peer }) => ({
-      peer,
+      peer: parsePeerId(peer),
       zone: '',
       host: names.get(peer) ?? '',
       addresses: [],
@@ -72,7 +71,7 @@ export function openLiveControl(deps: {
     swarm,
     connected,
     hostOf: (peer) => deps.network.hostOf(parsePeerId(peer)),
-    drain: createNodeDrain({ ...deps, findSole: (waiting) => swarm.findSole(waiting), holding: swarm }),
+    drain: createNodeDrain(deps),
     findPeer,
     logger,
   });
@@ -88,15 +87,14 @@ export function openLiveControl(deps: {
       logger,
     }),
   });
-  const askMember: DaemonSwarm['askMember'] = (peer, bytes, waiting) => swarm.askMember(peer, bytes, waiting);
-  return routes.map((route) => forwarding(route, { self: self.peer, findPeer, askMember, clock: deps.clock }));
+  return routes.map((route) => forwarding(route, { self: self.peer, findPeer, swarm, clock: deps.clock }));
 }
 
 export interface LiveControlDeps {
   readonly self: string;
-  readonly swarm: Pick<DaemonSwarm, 'rates' | 'setRates' | 'ban' | 'unban' | 'members'>;
-  readonly connected: () => readonly string[];
-  readonly hangUp: (peer: string) => void;
+  readonly swarm: Pick<QuarrySwarm, 'rates' | 'setRates' | 'ban' | 'unban' | 'members'>;
+  readonly connected: () => readonly PeerId[];
+  readonly hangUp: (peer: PeerId) => void;
   readonly state: StateFile<SavedState>;
   readonly orders: OrderFile;
   readonly banned: BannedPeers;
@@ -128,7 +126,7 @@ function createLiveControl(deps: LiveControlDeps) {
   };
   const ban = async (peer: string, reason: string): Promise<void> => {
     checkPeer(peer);
-    swarm.ban(peer, reason);
+    swarm.ban(parsePeerId(peer), reason);
     await banned.saved();
   };
   const admit = async (admitted: readonly string[] | undefined): Promise<void> => {
@@ -140,7 +138,7 @@ function createLiveControl(deps: LiveControlDeps) {
     const { admitted } = state.value;
     if (admitted && !admitted.includes(peer)) await admit([...admitted, peer]);
     const wasBanned = await banned.remove(peer);
-    swarm.unban(peer);
+    swarm.unban(parsePeerId(peer));
     return wasBanned;
   };
   const apply = async (order: StandingOrder): Promise<void> => {

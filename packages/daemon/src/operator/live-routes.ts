@@ -1,6 +1,8 @@
 import type { LimitsView } from '@quarry/console';
-import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
-import type { BannedPeer, ControlView, LimitsChange } from '../common/call-types.ts';
+import type { Waiting } from '@quarry/runtime';
+import { parsePeerId } from '@quarry/swarm';
+import type { OrderWord, QuarrySwarm } from '@quarry/swarm';
+import type { BannedPeer, ClusterReport, ControlView, LimitsChange } from '../common/call-types.ts';
 import * as api from '../control/control-api.ts';
 import { limitOf, routeOf, textOf } from '../control/control-call.ts';
 import type { ControlRoute, WorkOptions } from '../control/control-call.ts';
@@ -15,7 +17,7 @@ const PEER_ID = /^[1-9A-HJ-NP-Za-km-z]{30,128}$/;
 
 interface LiveRoutesDeps extends Pick<LiveControlDeps, 'connected' | 'state' | 'orders' | 'banned' | 'logger'> {
   readonly live: LiveControl;
-  readonly swarm: Pick<DaemonSwarm, 'setPaused' | 'issueOrder'>;
+  readonly swarm: Pick<QuarrySwarm, 'setPaused' | 'issueOrder'>;
   readonly gate: PauseGate;
   readonly drain: NodeDrain;
   /** The address at which a connected peer is reached. */
@@ -46,6 +48,10 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     swarm.setPaused(isPaused);
     return after;
   };
+  const issueOrder = async (word: OrderWord, waiting: Waiting): Promise<ClusterReport> => {
+    const { taken, notTaken } = await swarm.issueOrder(word, waiting);
+    return { taken, notTaken };
+  };
   const peerOf = (args: { readonly peer?: unknown }): string => {
     const host = textOf(args, 'peer');
     return PEER_ID.test(host) ? host : deps.findPeer(host);
@@ -60,7 +66,7 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
         return after;
       }
       note?.({ before });
-      const cluster = await swarm.issueOrder(budgetOrder(args, change, before), { signal });
+      const cluster = await issueOrder(budgetOrder(args, change, before), { signal });
       const after = { ...live.limits(), cluster };
       note?.({ after });
       return after;
@@ -79,18 +85,18 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     routeOf(api.undrain, ({ note }) => setState({ isDraining: false }, note, 'this host takes new images again')),
     routeOf(api.lock, async ({ args, signal, note }) => {
       note?.({ before: view() });
-      if (args.isLocked === false) return await swarm.issueOrder({ kind: 'unlock' }, { signal });
+      if (args.isLocked === false) return await issueOrder({ kind: 'unlock' }, { signal });
       // A host that was broken into may have connected under more than one peer id.
       for (const { peer, reason } of othersAtSameHost(banned.all, deps.connected(), deps.hostOf))
-        await swarm.issueOrder({ kind: 'ban', peer, reason }, { signal });
-      return await swarm.issueOrder({ kind: 'lock' }, { signal });
+        await issueOrder({ kind: 'ban', peer: parsePeerId(peer), reason }, { signal });
+      return await issueOrder({ kind: 'lock' }, { signal });
     }),
     routeOf(api.listBans, () => banned.all),
     routeOf(api.ban, async ({ args, signal }) => {
       const [peer, reason] = [peerOf(args), reasonOf(args)];
       live.checkPeer(peer);
       if (args.isClusterWide === true)
-        return { peer, cluster: await swarm.issueOrder({ kind: 'ban', peer, reason }, { signal }) };
+        return { peer, cluster: await issueOrder({ kind: 'ban', peer: parsePeerId(peer), reason }, { signal }) };
       await live.ban(peer, reason);
       return { peer };
     }),
@@ -98,7 +104,7 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
       const peer = peerOf(args);
       note?.({ before: banned.all.find((one) => one.peer === peer) ?? null });
       if (args.isClusterWide === true)
-        return { peer, cluster: await swarm.issueOrder({ kind: 'unban', peer }, { signal }) };
+        return { peer, cluster: await issueOrder({ kind: 'unban', peer: parsePeerId(peer) }, { signal }) };
       return { peer, wasBanned: await live.unban(peer) };
     }),
   ];
@@ -114,11 +120,7 @@ function limitsChange(args: { readonly [Name in keyof LimitsChange]?: unknown })
 }
 
 /** Sets the cluster's limits on reads from Glance. Omitted limits keep the value that this node has. */
-function budgetOrder(
-  { isReset }: { readonly isReset?: unknown },
-  change: LimitsChange,
-  now: LimitsView,
-): Parameters<DaemonSwarm['issueOrder']>[0] {
+function budgetOrder({ isReset }: { readonly isReset?: unknown }, change: LimitsChange, now: LimitsView): OrderWord {
   if (change.uploadBytesPerSecond !== undefined || change.downloadBytesPerSecond !== undefined)
     throw new ControlError(
       'CONTROL_BAD_REQUEST',

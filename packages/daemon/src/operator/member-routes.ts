@@ -1,6 +1,7 @@
+import type { PeerId } from '@quarry/content';
 import { isCodedError, messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import type { DaemonSwarm } from '../cluster/daemon-swarm.ts';
+import type { QuarrySwarm } from '@quarry/swarm';
 import { codesOf } from '../common/daemon-error.ts';
 import { isObject } from '../common/json.ts';
 import { isTimeout, within } from '../common/waiting.ts';
@@ -20,9 +21,9 @@ const MAX_FOR_LENGTH = 200;
 export function forwarding(
   route: ControlRoute,
   deps: {
-    readonly self: string;
-    readonly findPeer: (host: string) => string;
-    readonly askMember: DaemonSwarm['askMember'];
+    readonly self: PeerId;
+    readonly findPeer: (host: string) => PeerId;
+    readonly swarm: Pick<QuarrySwarm, 'askMember'>;
     readonly clock: Clock;
   },
 ): ControlRoute {
@@ -40,13 +41,13 @@ export function forwarding(
 }
 
 async function ask(
-  node: string,
+  node: PeerId,
   message: object,
-  { askMember, clock }: { readonly askMember: DaemonSwarm['askMember']; readonly clock: Clock },
+  { swarm, clock }: { readonly swarm: Pick<QuarrySwarm, 'askMember'>; readonly clock: Clock },
   signal: AbortSignal,
 ): Promise<unknown> {
   try {
-    const bytes = await within(clock, ANSWER_MS, signal, (waiting) => askMember(node, encoded(message), waiting));
+    const bytes = await within(clock, ANSWER_MS, signal, (waiting) => swarm.askMember(node, encoded(message), waiting));
     const answer = JSON.parse(Buffer.from(bytes).toString()) as { result?: unknown; error?: ControlFailure };
     if (!answer.error) return answer.result;
     throw new ControlError('CONTROL_REMOTE', `${node}: ${answer.error.message}`, {

@@ -2,8 +2,7 @@ import { join } from 'node:path';
 import { unlessAborted } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { decodeOrder, encodeOrder, peerOfPublicKey, subjectOf } from '@quarry/swarm';
-import type { Order } from '@quarry/swarm';
-import type { PlainOrder } from '../cluster/daemon-swarm.ts';
+import type { Order, OrderWord } from '@quarry/swarm';
 import { limitsOf } from '../common/call-types.ts';
 import type { BannedPeer, ControlView } from '../common/call-types.ts';
 import { finiteOrNull, fits, listOf, optional } from '../common/json.ts';
@@ -132,7 +131,7 @@ async function loadBannedPeers(
 
 /** A signed order, as the swarm carries it. */
 export interface StandingOrder {
-  readonly word: PlainOrder;
+  readonly word: OrderWord;
   /** Peer id. */
   readonly issuer: string;
   /** What the order changes. Of two orders about the same thing the later one counts. */

@@ -1,23 +1,19 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import type { HolderCandidate } from '../../src/cluster/daemon-swarm.ts';
 import { chooseTargets, rankSeeders } from '../../src/images/choose-holders.ts';
+import { memberOf } from '../support/member.ts';
 
-const node = (peer: string, zone: string): HolderCandidate => ({ peer, zone, role: 'node' });
 const members = [
-  node('a1', 'a'),
-  node('a2', 'a'),
-  node('b1', 'b'),
-  node('b2', 'b'),
-  node('c1', 'c'),
-  { peer: 's', zone: 'b', role: 'seeder' as const },
+  memberOf('a1', 'a'),
+  memberOf('a2', 'a'),
+  memberOf('b1', 'b'),
+  memberOf('b2', 'b'),
+  memberOf('c1', 'c'),
+  memberOf('s', 'b', 'seeder'),
 ];
 
 test('copies go to seeders only, and spread over them', () => {
-  const seeders = Array.from(
-    { length: 10 },
-    (_, i): HolderCandidate => ({ peer: `12D3KooW${i}`, zone: 'b', role: 'seeder' }),
-  );
+  const seeders = Array.from({ length: 10 }, (_, i) => memberOf(`12D3KooW${i}`, 'b', 'seeder'));
   const firsts = Array.from({ length: 400 }, (_, i) => rankSeeders([...members, ...seeders], `image-${i}`)[0]);
   for (const { peer } of seeders) expect(firsts.filter((first) => first === peer).length).toBeLessThan(80);
   expect(rankSeeders(members, 'image-1')).toEqual(['s']);

@@ -7,6 +7,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { createRequestCounts, openImageDemand } from '../../src/images/image-demand.ts';
 import type { ImageDemand } from '../../src/images/image-demand.ts';
 import { loadConfig } from '../../src/load-config.ts';
+import { memberOf } from '../support/member.ts';
 
 const DAY = 86_400_000;
 const [base, web, other] = ['base', 'web', 'other'].map(imageRef) as [
@@ -28,7 +29,7 @@ async function during(
 ): Promise<void> {
   const lifecycle = createLifecycle();
   const swarm = {
-    members: () => Object.keys(answers).map((peer) => ({ peer, zone: 'a', role: 'node' as const })),
+    members: () => Object.keys(answers).map((peer) => memberOf(peer)),
     async askView(peer: string): Promise<unknown> {
       if (answers[peer] instanceof Error) throw answers[peer];
       return answers[peer];

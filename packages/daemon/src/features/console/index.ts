@@ -23,10 +23,7 @@ async function open(node: Node): Promise<void> {
   const { createClusterView, loadPage, pageRoutes, rightsOf } = await import('./views.ts');
   const members = () => swarm.members();
   const startedAtMs = clock.wallMs();
-  const asker = createMemberAsker({
-    clock,
-    askView: (peer, name, query, waiting) => swarm.askView(peer, name, query, waiting),
-  });
+  const asker = createMemberAsker(node);
   const watch = createMemberWatch({ clock, members, asker });
   node.onClose(() => watch.close());
   const cluster = createClusterView({

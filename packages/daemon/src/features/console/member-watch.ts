@@ -1,6 +1,8 @@
 import type { FetchSummary, MemberFigures, TransferView } from '@quarry/console';
+import type { PeerId } from '@quarry/content';
 import { createSingleFlight } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
+import type { QuarrySwarm } from '@quarry/swarm';
 import { bytesBySource, fits, isAmount, oneOf, optional } from '../../common/json.ts';
 import type { Shape } from '../../common/json.ts';
 import { askEach } from '../../common/waiting.ts';
@@ -28,7 +30,7 @@ export function createMemberWatch(deps: MemberWatchDeps) {
   const round = async (): Promise<void> => {
     const nowMs = clock.now();
     const members = deps.members();
-    const there = new Set(members.map(({ peer }) => peer));
+    const there = new Set<string>(members.map(({ peer }) => peer));
     for (const known of [figures, fetching]) for (const peer of known.keys()) if (!there.has(peer)) known.delete(peer);
     if (nowMs - roundAtMs >= ROUND_MS) {
       roundAtMs = nowMs;
@@ -41,7 +43,7 @@ export function createMemberWatch(deps: MemberWatchDeps) {
     if (clock.now() - transfersAtMs >= TRANSFERS_MS) {
       transfersAtMs = clock.now();
       const busy = members.filter(({ peer }) => (figures.get(peer)?.reported.fetches ?? 0) > 0);
-      const names = new Set(busy.map(({ peer }) => peer));
+      const names = new Set<string>(busy.map(({ peer }) => peer));
       for (const peer of fetching.keys()) if (!names.has(peer)) fetching.delete(peer);
       const take = (member: WatchedMember, reported: unknown): void =>
         void fetching.set(member.peer, { atMs: clock.now(), reported: transfersFrom(reported, member) });
@@ -126,17 +128,14 @@ export function transfersFrom(
 }
 
 export interface WatchedMember {
-  readonly peer: string;
+  readonly peer: PeerId;
   readonly zone: string;
   readonly isConnected: boolean;
 }
 
-/** Requests a view from a member. Rejects if it refuses or does not answer. */
-type AskView = (peer: string, view: string, query: unknown, waiting: Abortable) => Promise<unknown>;
-
 interface MemberAskerDeps {
   readonly clock: Clock;
-  readonly askView: AskView;
+  readonly swarm: Pick<QuarrySwarm, 'askView'>;
 }
 
 /** Requests a view from many members, a few at a time. Members without a connection are skipped. */
@@ -156,7 +155,7 @@ interface MemberAsker {
 /** Time until a member that refused or did not answer is asked again. */
 const REFUSED_MS = 60_000;
 
-export function createMemberAsker({ clock, askView }: MemberAskerDeps): MemberAsker {
+export function createMemberAsker({ clock, swarm }: MemberAskerDeps): MemberAsker {
   const refusedAtMs = new Map<string, number>();
   return {
     async ask(members, { view, query = {} }, take, { signal }) {
@@ -164,7 +163,7 @@ export function createMemberAsker({ clock, askView }: MemberAskerDeps): MemberAs
       await askEach(
         members.filter(({ peer, isConnected }) => isConnected && !refusedAtMs.has(`${view} ${peer}`)),
         { clock, signal },
-        async (member, waiting) => take(member, await askView(member.peer, view, query, waiting)),
+        async (member, waiting) => take(member, await swarm.askView(member.peer, view, query, waiting)),
         ({ peer }) => refusedAtMs.set(`${view} ${peer}`, clock.now()),
       );
     },

@@ -1,5 +1,6 @@
 import type { FindingLevel, FindingView, HealthView, LimitsView } from '@quarry/console';
 import type { Abortable, Clock, Random } from '@quarry/runtime';
+import type { Role } from '@quarry/swarm';
 import type { KeyReader } from '../../cluster/open-network.ts';
 import type { OriginBudgetView } from '../../common/call-types.ts';
 import type { Config } from '../../config/config.ts';
@@ -8,7 +9,7 @@ import type { Config } from '../../config/config.ts';
 export interface ExaminedHost {
   readonly config: Config;
   /** Undefined if no daemon runs. */
-  readonly role: 'node' | 'seeder' | undefined;
+  readonly role: Role | undefined;
   /** Facts from the running daemon. Undefined if none runs. */
   readonly daemon: DaemonFacts | undefined;
   readonly clock: Clock;
@@ -48,7 +49,7 @@ export interface DaemonFacts {
 
 export interface MemberFacts {
   readonly peer: string;
-  readonly role: 'node' | 'seeder';
+  readonly role: Role;
   readonly zone: string;
   readonly addresses: readonly string[];
   /** Difference between this clock and the clock of the node. Positive: this one is ahead. */

@@ -1,6 +1,7 @@
 /** `quarry explain`: why a download took as long as it did. The core records the downloads, in `fetch-records/`. */
 import { viewPaths } from '@quarry/console';
 import type { FetchExplanation, FetchSummary } from '@quarry/console';
+import type { PeerId } from '@quarry/content';
 import { errorCode, formatBytes } from '@quarry/runtime';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Names } from '../../cli/feature-cli.ts';
@@ -42,7 +43,7 @@ async function open(node: Node): Promise<void> {
     return typeof what === 'string' ? find(what) : undefined;
   });
   const ask = async (
-    peer: string,
+    peer: PeerId,
     name: 'fetches' | 'fetch',
     query: unknown,
     signal: AbortSignal,
@@ -59,7 +60,7 @@ async function open(node: Node): Promise<void> {
     }
   };
   /** The peer id of the node that the caller named. Undefined: this one. */
-  const hostOf = ({ host }: { readonly host?: unknown }): string | undefined => {
+  const hostOf = ({ host }: { readonly host?: unknown }): PeerId | undefined => {
     const peer =
       typeof host !== 'string' || host === ''
         ? self.peer

@@ -5,6 +5,7 @@
  * has nothing to compute.
  */
 import type { LimitsView } from '@quarry/console';
+import type { Role } from '@quarry/swarm';
 import { work } from '../../control/control-call.ts';
 
 /** What the daemon knows of these images and of the cluster. */
@@ -32,7 +33,7 @@ export interface PlanMember {
   readonly zone: string;
   /** Name of the host. Undefined or empty: unknown. */
   readonly host?: string | undefined;
-  readonly role: 'node' | 'seeder';
+  readonly role: Role;
   readonly addresses: readonly string[];
   /** Speed of the link as the node reports it. Null: it refused, for example because it does not trust this daemon. */
   readonly link: MemberLink | null;

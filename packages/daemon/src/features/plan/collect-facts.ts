@@ -11,6 +11,7 @@ import type {
   PackDescriptor,
   PackId,
   PackStore,
+  PeerId,
   Swarm,
 } from '@quarry/content';
 import { createSemaphore, errorCode } from '@quarry/runtime';
@@ -21,7 +22,7 @@ import { findDescriptors } from '../../images/list-images.ts';
 import type { MemberLink, PlanFacts, PlanImage, PlanMember } from './api.ts';
 import { listOfChunks, planPackOf } from './pack-runs.ts';
 
-export type PlanningMember = Omit<PlanMember, 'link' | 'holds' | 'silence'>;
+export type PlanningMember = Omit<PlanMember, 'link' | 'holds' | 'silence'> & { readonly peer: PeerId };
 
 export interface PlanningDeps {
   readonly self: PlanningMember;
@@ -36,7 +37,7 @@ export interface PlanningDeps {
     waiting: Waiting,
   ) => Promise<ReadonlyMap<PackId, ChunkSet>>;
   /** Asks another node for the speed of its link. It may refuse. */
-  readonly askLink: (peer: string, waiting: Waiting) => Promise<unknown>;
+  readonly askLink: (peer: PeerId, waiting: Waiting) => Promise<unknown>;
   /** Returns the id of the image that an operator means. */
   readonly findId: (image: string, waiting: Waiting) => Promise<string>;
   /** The origin, read with this daemon's own token if it has one. */

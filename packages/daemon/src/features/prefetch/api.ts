@@ -1,5 +1,6 @@
 /** What other programs see of this feature: control calls, and what they send and return. */
 import { viewPaths } from '@quarry/console';
+import type { PeerId } from '@quarry/content';
 import type { HoldState } from '@quarry/swarm';
 import type { Progress } from '../../common/call-types.ts';
 import { view, work } from '../../control/control-call.ts';
@@ -37,7 +38,7 @@ export interface PrefetchRequest extends PrefetchTargets {
 /** One image on one node. `waiting`: not started yet. `asked`: the node has not reported its progress yet. */
 export interface PrefetchedNode {
   readonly image: string;
-  readonly peer: string;
+  readonly peer: PeerId;
   readonly zone: string;
   readonly state: 'waiting' | 'asked' | HoldState['kind'] | 'refused' | 'unreachable' | 'cancelled';
   readonly wantedBytes: number;

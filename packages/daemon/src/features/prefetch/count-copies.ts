@@ -1,14 +1,14 @@
 import { chunkNeeds, chunksOf } from '@quarry/content';
-import type { Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
+import type { Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
-import type { DaemonSwarm, HoldPort } from '../../cluster/daemon-swarm.ts';
+import type { QuarrySwarm } from '@quarry/swarm';
 import { askEach } from '../../common/waiting.ts';
 import { findDescriptors } from '../../images/list-images.ts';
 
 interface CopiesDeps {
   readonly store: Pick<PackStore, 'findPack'>;
-  readonly swarm: Pick<HoldPort, 'members'> & Pick<DaemonSwarm, 'askHoldings'> & Pick<Swarm, 'findDescriptor'>;
+  readonly swarm: Pick<QuarrySwarm, 'members' | 'askHoldings' | 'findDescriptor'>;
   readonly clock: Clock;
   readonly logger: Logger;
 }

@@ -29,7 +29,7 @@ export const prefetch: Feature<{}, typeof api.metrics> = {
     ]);
     const plans = createPrefetchPlans({
       ...node,
-      holding: swarm,
+      swarm,
       find: (image, waiting) => images.find(image, waiting),
       files: createPlanFiles(node, join(config.node.dataDirectory, 'prefetch')),
     });

@@ -80,7 +80,7 @@ const FIND_PATIENCE_MS = 60_000;
 const FIND_EVERY_MS = 2000;
 
 export function createPrefetchPlans(deps: PrefetchDeps): PrefetchPlans {
-  const { holding, files, metrics, clock, random, logger } = deps;
+  const { swarm, files, metrics, clock, random, logger } = deps;
   const plans: Plans = { deps, all: new Map(), closing: new AbortController() };
   const get = (id: string): Plan => {
     const plan = plans.all.get(id);
@@ -104,7 +104,7 @@ export function createPrefetchPlans(deps: PrefetchDeps): PrefetchPlans {
       const images = new Map<string, PrefetchImage>();
       for (const image of new Set(request.images)) images.set(image, await deps.find(image, { signal }));
       const createdAtMs = Math.floor(clock.wallMs());
-      const tasks = [...images].flatMap(([image, parts]) => tasksOf(holding.members(), request, image, parts));
+      const tasks = [...images].flatMap(([image, parts]) => tasksOf(swarm.members(), request, image, parts));
       const id = nameOf(createdAtMs, random);
       const plan = add(plans, { version: 1, id, createdAtMs, state: 'running', request, tasks });
       plan.images = images;

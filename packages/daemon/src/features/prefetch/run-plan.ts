@@ -5,12 +5,12 @@
 import type { ImageRecord, Manifest, ManifestId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
-import type { HoldPort } from '../../cluster/daemon-swarm.ts';
+import type { QuarrySwarm } from '@quarry/swarm';
 import { within } from '../../common/waiting.ts';
 import type { PlanTask } from './plan-file.ts';
 
 export interface RunDeps {
-  readonly holding: HoldPort;
+  readonly swarm: Pick<QuarrySwarm, 'members' | 'askToHold' | 'holdStatus' | 'steerHold'>;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -99,8 +99,8 @@ export async function runPlan(
 }
 
 /** Number of tasks that use a part of the rate. */
-function busySlots({ tasks, holding, answeredAtMs, clock }: Run): number {
-  const members = new Set(holding.members().map(({ peer }) => peer));
+function busySlots({ tasks, swarm, answeredAtMs, clock }: Run): number {
+  const members = new Set(swarm.members().map(({ peer }) => peer));
   const mayFetch = ({ state, peer }: PlanTask, index: number): boolean =>
     state === 'unreachable' && members.has(peer) && clock.now() - (answeredAtMs.get(index) ?? 0) < SILENT_MS;
   return tasks.filter((task, index) => isUnderWay(task) || mayFetch(task, index)).length;
@@ -137,13 +137,13 @@ async function setPace(run: Run, index: number, bytesPerSecond: number): Promise
   const manifest = task && run.images.get(task.image)?.manifest.id;
   if (!task || !manifest) return;
   await within(run.clock, ANSWER_MS, run.signal, (waiting) =>
-    run.holding.paceHold(task.peer, manifest, bytesPerSecond, waiting),
+    run.swarm.steerHold(task.peer, { kind: 'pace', manifest, bytesPerSecond }, waiting),
   );
   run.paces.set(index, bytesPerSecond);
 }
 
 async function ask(run: Run, index: number): Promise<void> {
-  const { holding, clock, signal, slots, bytesPerSecond } = run;
+  const { swarm, clock, signal, slots, bytesPerSecond } = run;
   const task = run.tasks[index];
   const image = task && run.images.get(task.image);
   if (!task || !image) return;
@@ -152,7 +152,7 @@ async function ask(run: Run, index: number): Promise<void> {
   run.answeredAtMs.set(index, clock.now());
   try {
     if (isLimited) await setPace(run, index, Math.floor(bytesPerSecond / slots));
-    const answer = await within(clock, ANSWER_MS, signal, (waiting) => holding.askToHold(task.peer, image, waiting));
+    const answer = await within(clock, ANSWER_MS, signal, (waiting) => swarm.askToHold(task.peer, image, waiting));
     run.answeredAtMs.set(index, clock.now());
     run.unsure.delete(index);
     if (answer.kind === 'refused') change(run, index, { state: 'refused', reason: answer.reason });
@@ -178,7 +178,7 @@ async function poll(run: Run, index: number): Promise<void> {
   if (!task || !manifest) return;
   try {
     const state = await within(run.clock, ANSWER_MS, run.signal, (waiting) =>
-      run.holding.holdStatus(task.peer, manifest, waiting),
+      run.swarm.holdStatus(task.peer, manifest, waiting),
     );
     run.answeredAtMs.set(index, run.clock.now());
     if (!state && run.unsure.delete(index)) return change(run, index, { state: 'waiting' });
@@ -220,7 +220,7 @@ export async function releaseTasks(
   tasks: PlanTask[],
   options: { readonly signal: AbortSignal; readonly onRound: () => Promise<void> },
 ): Promise<void> {
-  const { holding, clock } = deps;
+  const { swarm, clock } = deps;
   const { signal } = options;
   const giveUpAtMs = clock.now() + PATIENCE_MS;
   for (const [index, task] of tasks.entries())
@@ -232,7 +232,9 @@ export async function releaseTasks(
       if (task.manifest === undefined) return end('cancelled');
       const manifest = task.manifest as ManifestId;
       try {
-        await within(clock, ANSWER_MS, signal, (waiting: Waiting) => holding.releaseHold(task.peer, manifest, waiting));
+        await within(clock, ANSWER_MS, signal, (waiting: Waiting) =>
+          swarm.steerHold(task.peer, { kind: 'release', manifest }, waiting),
+        );
         end('cancelled');
       } catch (error) {
         signal.throwIfAborted();

@@ -1,3 +1,4 @@
+import type { PeerId } from '@quarry/content';
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { madeCluster, madeFetches, madeTransfers } from '../../../../console/test/support/made-views.ts';
@@ -18,26 +19,28 @@ function start(count: number, answer: (peer: string, view: string) => Promise<un
   const clock = createVirtualClock();
   const asked: string[] = [];
   const members: WatchedMember[] = Array.from({ length: count }, (_, index) => ({
-    peer: `p${index}`,
+    peer: `p${index}` as PeerId,
     zone: 'z',
     isConnected: index !== 1,
   }));
   let [now, most] = [0, 0];
   const asker = createMemberAsker({
     clock,
-    async askView(peer, view, _, { signal }) {
-      asked.push(`${view} ${peer}`);
-      most = Math.max(most, (now += 1));
-      try {
-        return await Promise.race([
-          answer(peer, view),
-          new Promise<never>((_, reject) => {
-            signal.addEventListener('abort', () => reject(signal.reason));
-          }),
-        ]);
-      } finally {
-        now -= 1;
-      }
+    swarm: {
+      async askView(peer, view, _, { signal } = {}) {
+        asked.push(`${view} ${peer}`);
+        most = Math.max(most, (now += 1));
+        try {
+          return await Promise.race([
+            answer(peer, view),
+            new Promise<never>((_, reject) => {
+              signal?.addEventListener('abort', () => reject(signal.reason));
+            }),
+          ]);
+        } finally {
+          now -= 1;
+        }
+      },
     },
   });
   const watch = createMemberWatch({ clock, members: () => members, asker });

@@ -12,7 +12,7 @@ import {
   publicDomain,
   signImageRecord,
 } from '@quarry/content';
-import type { Domain, ImageRecord, Manifest, Origin, PackDescriptor, Signer } from '@quarry/content';
+import type { Domain, ImageRecord, Manifest, Origin, PackDescriptor, PeerId, Signer } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { CodedError, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
@@ -73,8 +73,8 @@ interface Choice extends Partial<PlanningDeps> {
   readonly published?: readonly Sample[];
 }
 
-const self: PlanningMember = { peer: 'self', zone: '', role: 'seeder', addresses: [] };
-const other: PlanningMember = { peer: 'other', zone: 'z1', role: 'node', addresses: ['/ip4/10.0.0.2/tcp/1'] };
+const self: PlanningMember = { peer: 'self' as PeerId, zone: '', role: 'seeder', addresses: [] };
+const other: PlanningMember = { peer: 'other' as PeerId, zone: 'z1', role: 'node', addresses: ['/ip4/10.0.0.2/tcp/1'] };
 
 function planningOf({ published = [], ...deps }: Choice = {}) {
   const all: PlanningDeps = {

@@ -4,6 +4,7 @@ import { samplePack } from '@quarry/content/conformance';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { countCopies } from '../../../src/features/prefetch/count-copies.ts';
+import { memberOf } from '../../support/member.ts';
 
 const CHUNK = 64 * 1024;
 const { descriptor } = samplePack({ seed: 1, chunkCount: 4, chunkBytes: () => CHUNK });
@@ -20,9 +21,9 @@ const some = (first: number, count: number): ChunkSet => {
 
 /** `held`: what each compute host has. Errors are thrown. There is also a seeder that has everything. */
 function copies(held: readonly (ChunkSet | Error)[], isKnown = true): Promise<number | null> {
-  const nodes = held.map((_, i) => ({ peer: `${i}`, zone: 'a', role: 'node' as const }));
+  const nodes = held.map((_, i) => memberOf(`${i}`));
   const swarm = {
-    members: () => [{ peer: 'seeder', zone: 'a', role: 'seeder' as const }, ...nodes],
+    members: () => [memberOf('seeder', 'a', 'seeder'), ...nodes],
     findDescriptor: async () => undefined,
     async askHoldings({ peer }: { readonly peer: string }) {
       const answer = peer === 'seeder' ? fullChunkSet(4) : held[Number(peer)];

@@ -14,6 +14,7 @@ import { createPlanFiles } from '../../../src/features/prefetch/plan-file.ts';
 import { createPrefetchPlans } from '../../../src/features/prefetch/prefetch-plans.ts';
 import type { PrefetchPlans } from '../../../src/features/prefetch/prefetch-plans.ts';
 import { createMetrics } from '../../../src/metrics/metrics.ts';
+import { memberOf } from '../../support/member.ts';
 
 let directory: string;
 beforeEach(async () => {
@@ -81,9 +82,9 @@ function subject(members: Readonly<Record<string, TestMember>>, find = async (na
       remove: (id) => tracked(files.remove(id)),
     },
     find,
-    holding: {
-      members: () => Object.keys(members).map((peer) => ({ peer, zone: peer.slice(0, 1), role: 'node' as const })),
-      async askToHold(peer, { manifest }, { signal }) {
+    swarm: {
+      members: () => Object.keys(members).map((peer) => memberOf(peer, peer.slice(0, 1))),
+      async askToHold(peer, { manifest }, { signal } = {}) {
         said.push({ peer, what: 'hold', manifest: manifest.id });
         if (members[peer]?.isMute) await clock.sleep(3_600_000, { signal });
         return members[peer]?.answer ?? { kind: 'accepted' };
@@ -94,8 +95,7 @@ function subject(members: Readonly<Record<string, TestMember>>, find = async (na
         if (next instanceof Error) throw next;
         return next;
       },
-      paceHold: async (peer, manifest, bytesPerSecond) => steer(peer, { what: 'pace', manifest, bytesPerSecond }),
-      releaseHold: async (peer, manifest) => steer(peer, { what: 'release', manifest }),
+      steerHold: async (peer, { kind, ...message }) => steer(peer, { what: kind, ...message }),
     },
   });
   return {
@@ -350,7 +350,7 @@ describe('a prefetch plan', () => {
 test('coverage counts reported bytes, in total and by zone, and is complete if nothing is needed', () => {
   const node = (peer: string, zone: string, presentBytes: number, wantedBytes: number): PrefetchedNode => ({
     image: 'i',
-    peer,
+    peer: memberOf(peer).peer,
     zone,
     state: 'fetching',
     wantedBytes,
