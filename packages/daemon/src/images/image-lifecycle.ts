@@ -1,4 +1,4 @@
-/** What happens to an image after it has arrived: other nodes get copies of it, and in the end it is deleted. */
+/** Finds images, gives copies of them to other nodes, and deletes them. */
 import { imageKeyOf, imageRef } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore, Signer } from '@quarry/content';
 import { removeImage, removeUnnamedPacks } from '@quarry/image';

@@ -1,3 +1,13 @@
+/**
+ * Opens the parts in `images/`.
+ *   seed-images       reads images from an origin into the store
+ *   fetch-to-file     downloads an image into a file
+ *   image-lifecycle   gives copies to other nodes (`choose-holders`), and deletes images (`sweep-images`)
+ *   held-for-peers    images that this node keeps because a peer asked for it. `limit-fetch-rate` slows their download
+ *   sealed-files      manifests of private images that this node keeps for peers, and cannot read
+ *   store-budget      evicts images when the store is too large
+ *   image-names, image-demand, list-images, purge-images: what operators see and command
+ */
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { chooseEncoding, domain, measureEncoding, TYPICAL_RATIO, UNKNOWN_LINK_BYTES_PER_SECOND } from '@quarry/content';
