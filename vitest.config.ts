@@ -30,6 +30,8 @@ const integrationWorkers = availableParallelism() + 1;
 
 /** One download, one crash and one attack with real daemons: the part of the integration tests that `npm test` runs. */
 const essentials = ['test/integration/essentials.test.ts'];
+/** Integration tests inside packages: whole clusters in one process, and real network namespaces. */
+const clusters = ['packages/swarm/test/clusters/*.test.ts', 'packages/storm/test/network/namespaces.test.ts'];
 
 /** `npm test` runs the projects `unit` and `essentials`; `npm run test:all` runs all of them. */
 const projects = [
@@ -37,12 +39,13 @@ const projects = [
     ...common,
     name: 'unit',
     include: ['packages/*/test/**/*.test.ts', 'test/*.test.ts', 'test/dedup/*.test.ts'],
+    exclude: clusters,
   },
   { ...withProcesses, name: 'essentials', include: essentials },
   {
     ...withProcesses,
     name: 'integration',
-    include: ['test/integration/**/*.test.ts'],
+    include: ['test/integration/**/*.test.ts', ...clusters],
     exclude: essentials,
     globalSetup: [...withProcesses.globalSetup, 'test/setup/shared-keystone.ts'],
     maxWorkers: integrationWorkers,

@@ -14,8 +14,8 @@ import { createSeededRandom, silentLogger } from '@quarry/runtime';
 import { afterEach, describe, expect, test } from 'vitest';
 import { findBlob } from '../../src/transfer/find-blob.ts';
 import { protocols } from '../../src/protocol/protocols.ts';
-import { contentOf, createMemoryWorld, makePack, wantAll } from './memory-world.ts';
-import type { MemoryWorld, TestNode } from './memory-world.ts';
+import { contentOf, createMemoryWorld, makePack, wantAll } from '../swarm/memory-world.ts';
+import type { MemoryWorld, TestNode } from '../swarm/memory-world.ts';
 
 let world: MemoryWorld;
 afterEach(() => world.close());

@@ -2,8 +2,8 @@
 import { afterEach, expect, test } from 'vitest';
 import { decodeAsk } from '../../src/protocol/piece-messages.ts';
 import { protocols } from '../../src/protocol/protocols.ts';
-import { createMemoryWorld, LINK_BYTES_PER_SECOND, makePack, wantAll } from './memory-world.ts';
-import type { MemoryWorld, TestNode } from './memory-world.ts';
+import { createMemoryWorld, LINK_BYTES_PER_SECOND, makePack, wantAll } from '../swarm/memory-world.ts';
+import type { MemoryWorld, TestNode } from '../swarm/memory-world.ts';
 
 let world: MemoryWorld;
 afterEach(() => world.close());

@@ -5,8 +5,8 @@ import type { MemoryNetwork } from '../memory/memory-network.ts';
 import { encodeHavesMessage } from '../../src/protocol/haves-message.ts';
 import { encodeKnownMembers, encodeMemberRecord } from '../../src/protocol/member-messages.ts';
 import { protocols, topics } from '../../src/protocol/protocols.ts';
-import { createMemoryWorld } from './memory-world.ts';
-import type { MemoryWorld, TestNode } from './memory-world.ts';
+import { createMemoryWorld } from '../swarm/memory-world.ts';
+import type { MemoryWorld, TestNode } from '../swarm/memory-world.ts';
 
 let world: MemoryWorld;
 afterEach(() => world.close());

@@ -3,8 +3,8 @@ import { afterEach, expect, test, vi } from 'vitest';
 import { ANNOUNCE_MS } from '../../src/membership/liveness.ts';
 import { encodeMemberRecord, encodeSuspicion } from '../../src/protocol/member-messages.ts';
 import { topics } from '../../src/protocol/protocols.ts';
-import { createMemoryWorld } from './memory-world.ts';
-import type { MemoryWorld, TestNode } from './memory-world.ts';
+import { createMemoryWorld } from '../swarm/memory-world.ts';
+import type { MemoryWorld, TestNode } from '../swarm/memory-world.ts';
 
 let world: MemoryWorld;
 afterEach(() => world.close());

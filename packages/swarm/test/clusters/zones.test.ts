@@ -1,7 +1,14 @@
 import { afterEach, describe, expect, test } from 'vitest';
 import { neighboursOf } from '../../src/membership/neighbours.ts';
-import { contentOf, createMemoryWorld, LINK_BYTES_PER_SECOND, makePack, totalBytes, wantAll } from './memory-world.ts';
-import type { MemoryWorld, NodeChoice, TestNode } from './memory-world.ts';
+import {
+  contentOf,
+  createMemoryWorld,
+  LINK_BYTES_PER_SECOND,
+  makePack,
+  totalBytes,
+  wantAll,
+} from '../swarm/memory-world.ts';
+import type { MemoryWorld, NodeChoice, TestNode } from '../swarm/memory-world.ts';
 
 let world: MemoryWorld;
 afterEach(() => world.close());

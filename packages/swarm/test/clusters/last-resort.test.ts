@@ -12,8 +12,8 @@ import {
   totalBytes,
   wantAll,
   wantRun,
-} from './memory-world.ts';
-import type { MemoryWorld, TestNode, TestPack } from './memory-world.ts';
+} from '../swarm/memory-world.ts';
+import type { MemoryWorld, TestNode, TestPack } from '../swarm/memory-world.ts';
 
 let world: MemoryWorld;
 afterEach(() => world.close());

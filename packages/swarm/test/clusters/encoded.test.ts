@@ -16,8 +16,8 @@ import {
   sumOf,
   wantAll,
   wantRun,
-} from './memory-world.ts';
-import type { MemoryWorld, NodeChoice, TestNode, TestPack } from './memory-world.ts';
+} from '../swarm/memory-world.ts';
+import type { MemoryWorld, NodeChoice, TestNode, TestPack } from '../swarm/memory-world.ts';
 
 let world: MemoryWorld;
 afterEach(() => world.close());

@@ -6,8 +6,8 @@ import { GRANTOR_TURN_MS, rankGrantors } from '../../src/budget/grantor-choice.t
 import type { ChosenSwarmOptions } from '../../src/options.ts';
 import { encodeBudgetAnswer } from '../../src/protocol/origin-budget.ts';
 import { protocols } from '../../src/protocol/protocols.ts';
-import { CHUNK_BYTES, contentOf, createMemoryWorld, makePack, totalBytes, wantAll } from './memory-world.ts';
-import type { MemoryWorld, TestNode, TestPack } from './memory-world.ts';
+import { CHUNK_BYTES, contentOf, createMemoryWorld, makePack, totalBytes, wantAll } from '../swarm/memory-world.ts';
+import type { MemoryWorld, TestNode, TestPack } from '../swarm/memory-world.ts';
 
 let world: MemoryWorld;
 afterEach(() => world.close());

@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, test } from 'vitest';
 import type { LeaveStatus } from '../../src/transfer/drain.ts';
-import { contentOf, createMemoryWorld, isPiece, makePack, totalBytes, wantAll } from './memory-world.ts';
-import type { MemoryWorld, TestNode } from './memory-world.ts';
+import { contentOf, createMemoryWorld, isPiece, makePack, totalBytes, wantAll } from '../swarm/memory-world.ts';
+import type { MemoryWorld, TestNode } from '../swarm/memory-world.ts';
 
 let world: MemoryWorld;
 afterEach(() => world.close());
