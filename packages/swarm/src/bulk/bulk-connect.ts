@@ -3,6 +3,7 @@ import type { OnReadOpts, Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
 import type { ConnectionOptions, SecureContextOptions } from 'node:tls';
 import { constants } from 'node:crypto';
+import { asError } from '../network/buffered-stream.ts';
 import type { FramedStream } from '../network/buffered-stream.ts';
 import type { BulkOffer, BulkPlace } from '../protocol/bulk-offer.ts';
 import { SwarmError } from '../swarm-error.ts';
@@ -40,7 +41,7 @@ export async function connectBulk(
     stream.expect(false);
     return stream;
   } catch (error) {
-    stream.abort(error instanceof Error ? error : new Error(String(error)));
+    stream.abort(asError(error));
     throw options.signal.aborted ? options.signal.reason : error;
   } finally {
     forget();

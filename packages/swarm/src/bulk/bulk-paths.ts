@@ -3,7 +3,6 @@ import { createSingleFlight } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { FramedStream } from '../network/buffered-stream.ts';
 import type { Libp2pNetwork } from '../network/libp2p-network.ts';
-import type { TrafficMeter } from '../network/traffic.ts';
 import { withDeadline } from '../network/deadlines.ts';
 import { decodeBulkOffer, encodeBulkAsk } from '../protocol/bulk-offer.ts';
 import type { BulkOffer } from '../protocol/bulk-offer.ts';
@@ -12,6 +11,7 @@ import { SwarmError } from '../swarm-error.ts';
 import { createConnectionBook } from '../network/connection-limits.ts';
 import type { ConnectionBook } from '../network/connection-limits.ts';
 import { connectBulk } from './bulk-connect.ts';
+import type { BulkCounters } from './bulk-counters.ts';
 import type { BulkOptions } from './bulk-options.ts';
 
 /** No bulk connection is available now. The request was not sent, and takes the libp2p connection instead. */
@@ -27,7 +27,6 @@ export class NoBulkPath extends Error {}
 export interface BulkPaths {
   /** Rejects with NoBulkPath, or with the signal's reason. */
   open(peer: PeerId, signal: AbortSignal): Promise<FramedStream>;
-  readonly openConnections: number;
   /** Closes this node's connections to the peer, and forgets the peer's offer. */
   cut(peer: PeerId, error: Error): void;
   close(error: Error): void;
@@ -38,7 +37,7 @@ export interface BulkPathsDeps {
   readonly isConnected: (peer: PeerId) => boolean;
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly meter: TrafficMeter;
+  readonly traffic: BulkCounters;
 }
 
 /** A peer that could not be reached. */
@@ -56,7 +55,12 @@ export function createBulkPaths(deps: BulkPathsDeps, options: BulkOptions): Bulk
   /** Connection attempts that took longer than a request waits. No other attempt to that peer starts meanwhile. */
   const late = new Map<PeerId, Promise<FramedStream>>();
   const asks = createSingleFlight<BulkOffer | undefined>();
-  const book = createConnectionBook({ maxPerPeer: Infinity, maxConnections: Infinity, fairPerPeer: Infinity });
+  const book = createConnectionBook({
+    maxPerPeer: Infinity,
+    maxConnections: Infinity,
+    fairPerPeer: Infinity,
+    onChange: (by) => void (deps.traffic.openConnections += by),
+  });
   const spares = createSpares(clock, book, options.idleConnectionMs);
   const closing = new AbortController();
   let opening = 0;
@@ -152,9 +156,6 @@ export function createBulkPaths(deps: BulkPathsDeps, options: BulkOptions): Bulk
       book.add(peer, stream);
       return stream;
     },
-    get openConnections() {
-      return book.size;
-    },
     cut(peer, error) {
       offers.delete(peer);
       aways.delete(peer);
@@ -221,7 +222,7 @@ async function askForOffer(
 
 /** Tries the addresses of an offer one after the other. */
 async function connectToAny(
-  { network, clock, meter }: BulkPathsDeps,
+  { network, clock, traffic }: BulkPathsDeps,
   peer: PeerId,
   offer: BulkOffer,
   signal: AbortSignal,
@@ -240,8 +241,8 @@ async function connectToAny(
           clock,
           sendPartBytes: options.sendPartBytes,
           retireBytes: options.retireConnectionBytes,
-          onSent: (byteLength) => meter.sent(peer, byteLength),
-          onReceived: (byteLength) => meter.received(peer, byteLength),
+          onSent: (byteLength) => void (traffic.sentBytes += byteLength),
+          onReceived: (byteLength) => void (traffic.receivedBytes += byteLength),
         },
       );
     } catch (error) {

@@ -13,9 +13,9 @@ import type { Clock, Logger, StallWatch } from '@quarry/runtime';
 import { createStallWatch } from '@quarry/runtime';
 import { createExchangeServer } from '../network/exchange-server.ts';
 import type { Service } from '../network/exchange-server.ts';
+import { asError } from '../network/buffered-stream.ts';
 import type { FramedStream } from '../network/buffered-stream.ts';
 import { createLimitedConnections, createConnectionBook } from '../network/connection-limits.ts';
-import type { TrafficMeter } from '../network/traffic.ts';
 import { BULK_ID_BYTES, BULK_SECRET_BYTES } from '../protocol/bulk-offer.ts';
 import type { BulkPlace } from '../protocol/bulk-offer.ts';
 import { SwarmError } from '../swarm-error.ts';
@@ -29,6 +29,7 @@ import {
   TLS_FIRST_BYTE,
   tlsOptions,
 } from './bulk-connect.ts';
+import type { BulkCounters } from './bulk-counters.ts';
 import type { BulkOptions } from './bulk-options.ts';
 import type { BulkSecrets } from './bulk-secrets.ts';
 import { SocketStream } from './socket-stream.ts';
@@ -36,10 +37,6 @@ import { SocketStream } from './socket-stream.ts';
 export interface BulkServer {
   /** The addresses and actual ports on which this node listens. May be empty. */
   readonly places: readonly BulkPlace[];
-  readonly openConnections: number;
-  readonly openExchanges: number;
-  /** Number of connections that failed to authenticate. */
-  readonly refused: number;
   /** Closes all incoming connections of the peer. */
   cut(peer: PeerId, error: Error): void;
   close(error: Error): Promise<void>;
@@ -49,7 +46,7 @@ export interface BulkServerDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly secrets: BulkSecrets;
-  readonly meter: TrafficMeter;
+  readonly traffic: BulkCounters;
   readonly services: ReadonlyMap<string, Service>;
 }
 
@@ -65,19 +62,20 @@ const IDLE_FACTOR = 4;
 
 /** Rejects with SWARM_BAD_ADDRESS when it cannot listen; nothing is left open then. */
 export async function createBulkServer(deps: BulkServerDeps, options: BulkOptions): Promise<BulkServer> {
-  const { clock, logger, secrets, meter, services } = deps;
+  const { clock, logger, secrets, traffic, services } = deps;
   const exchanges = createExchangeServer(deps, { ...options, idleTimeoutMs: options.answerIdleMs });
   const book = createConnectionBook({
     maxPerPeer: 2 * options.maxConnectionsPerPeer * options.protocols.length,
     maxConnections: options.maxConnections,
     // An honest peer rarely has more than one for each request that it may send at once.
     fairPerPeer: 2 * options.maxConnectionsPerPeer,
+    onChange: (by) => void (traffic.openConnections += by),
   });
   const refuse = (socket: Socket, why: string): void => {
     logger.debug('refused a data connection', { address: socket.remoteAddress, why });
     socket.destroy();
   };
-  const sockets = createOpenSockets(clock, options, refuse);
+  const sockets = createOpenSockets(deps, options, refuse);
 
   const tls = createHandshakes(secrets, { refuse, onPeer: (peer, socket) => serveConnection(peer, socket) });
   /** TLS and plain TCP share one port, and differ in their first byte. A silent client uses no TLS state. */
@@ -96,16 +94,16 @@ export async function createBulkServer(deps: BulkServerDeps, options: BulkOption
     let peer = proof;
     let watch: StallWatch | undefined;
     const onBytes =
-      (count: 'sent' | 'received') =>
+      (count: 'sentBytes' | 'receivedBytes') =>
       (byteLength: number): void => {
         watch?.touch();
-        if (peer !== undefined) meter[count](peer, byteLength);
+        if (peer !== undefined) traffic[count] += byteLength;
       };
     const stream = new SocketStream(() => socket, {
       clock,
       sendPartBytes: options.sendPartBytes,
-      onSent: onBytes('sent'),
-      onReceived: onBytes('received'),
+      onSent: onBytes('sentBytes'),
+      onReceived: onBytes('receivedBytes'),
     });
     const begin = async (): Promise<void> => {
       stream.expect(true);
@@ -125,7 +123,7 @@ export async function createBulkServer(deps: BulkServerDeps, options: BulkOption
         return services.get(protocol) ?? refusing(protocol);
       });
     };
-    begin().catch((error: unknown) => stream.abort(error instanceof Error ? error : new Error(String(error))));
+    begin().catch((error: unknown) => stream.abort(asError(error)));
     socket.resume(); // the first byte may have been read and put back
   };
 
@@ -159,15 +157,6 @@ export async function createBulkServer(deps: BulkServerDeps, options: BulkOption
   }
   return {
     places,
-    get openConnections() {
-      return book.size;
-    },
-    get openExchanges() {
-      return exchanges.openExchanges;
-    },
-    get refused() {
-      return sockets.refused;
-    },
     cut(peer, error) {
       book.abort(peer, error);
       exchanges.forget(peer);
@@ -213,8 +202,6 @@ function createHandshakes(
 
 /** All open connections. Closes connections that do not authenticate in time. */
 interface OpenSockets {
-  /** Connections that ended before they were authenticated. */
-  readonly refused: number;
   add(socket: Socket): void;
   proven(socket: Socket): void;
   /** Closes all, and those that are added later. */
@@ -222,7 +209,7 @@ interface OpenSockets {
 }
 
 function createOpenSockets(
-  clock: Clock,
+  { clock, traffic }: BulkServerDeps,
   options: BulkOptions,
   refuse: (socket: Socket, why: string) => void,
 ): OpenSockets {
@@ -230,12 +217,8 @@ function createOpenSockets(
   const pending = createLimitedConnections<string>({ max: options.maxStrangers, drops: 'oldest' });
   const sockets = new Map<string, Socket>();
   const deadlines = new Map<string, () => void>();
-  let refused = 0;
   let hasClosed = false;
   return {
-    get refused() {
-      return refused;
-    },
     add(socket) {
       const name = endpointOf(socket);
       socket.on('error', () => {}); // 'close' follows
@@ -247,11 +230,11 @@ function createOpenSockets(
         cancel();
         sockets.delete(name);
         deadlines.delete(name);
-        if (pending.remove(name)) refused += 1;
+        if (pending.remove(name)) traffic.refused += 1;
       });
       const dropped = sockets.get(pending.add(name, socket.remoteAddress ?? '') ?? '');
       if (!dropped) return;
-      refused += 1;
+      traffic.refused += 1;
       refuse(dropped, 'too many connections whose peer is not known');
     },
     proven(socket) {

@@ -9,12 +9,12 @@ import type { Clock, Logger, Random } from '@quarry/runtime';
 import { createExchangeClient } from '../network/exchange-client.ts';
 import type { Service } from '../network/exchange-server.ts';
 import type { Libp2pNetwork } from '../network/libp2p-network.ts';
-import { createTrafficMeter } from '../network/traffic.ts';
-import type { Bytes, Traffic, TrafficMeter } from '../network/traffic.ts';
+import type { Traffic } from '../network/traffic.ts';
 import { decodeBulkAsk, encodeBulkOffer } from '../protocol/bulk-offer.ts';
 import { protocols } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { bulkAddressOf, parseBulkAddress } from './bulk-connect.ts';
+import { countersIn, createCounterMemory } from './bulk-counters.ts';
 import { bulkOptions } from './bulk-options.ts';
 import type { ChosenBulkOptions } from './bulk-options.ts';
 import { createBulkPaths, NoBulkPath } from './bulk-paths.ts';
@@ -64,15 +64,15 @@ export async function createBulkNetwork(
   const options = bulkOptions(chosen);
   const announced = options.announce.map(parseBulkAddress);
   const services = new Map<string, Service>();
-  const meter = createTrafficMeter();
+  const traffic = countersIn(createCounterMemory());
   const secrets = createBulkSecrets(deps.random, {
     maxTicketsPerPeer: options.protocols.length * options.maxConnectionsPerPeer,
   });
-  const server = await createBulkServer({ ...deps, secrets, meter, services }, options);
+  const server = await createBulkServer({ ...deps, secrets, traffic, services }, options);
   const connected = new Set<PeerId>();
-  const paths = createBulkPaths({ ...deps, network, meter, isConnected: (peer) => connected.has(peer) }, options);
+  const paths = createBulkPaths({ ...deps, network, traffic, isConnected: (peer) => connected.has(peer) }, options);
   const client = createExchangeClient(
-    { clock: deps.clock, open: (peer, _protocol, signal) => paths.open(peer, signal) },
+    { clock: deps.clock, traffic, open: (peer, _protocol, signal) => paths.open(peer, signal) },
     {
       maxStreamsPerPeer: options.maxConnectionsPerPeer,
       idleTimeoutMs: options.idleTimeoutMs,
@@ -87,7 +87,6 @@ export async function createBulkNetwork(
   const join = (peer: PeerId): void => {
     connected.add(peer);
     secrets.admit(peer);
-    meter.begin(peer);
   };
   const cut = (peer: PeerId, message: string): void => {
     const error = new SwarmError('SWARM_UNREACHABLE', message, { details: { peer }, canRetry: true });
@@ -98,7 +97,6 @@ export async function createBulkNetwork(
   const leave = (peer: PeerId): void => {
     connected.delete(peer);
     cut(peer, GONE);
-    meter.forget(peer);
   };
   const forgetPeers = network.listen({ peerConnected: join, peerDisconnected: leave });
   for (const peer of network.peers()) join(peer);
@@ -141,17 +139,14 @@ export async function createBulkNetwork(
       network.ban(peer, reason);
     },
     unban: (peer) => network.unban(peer),
-    traffic() {
-      const { openExchanges: openRequests } = client;
-      return addTraffic(network.traffic(), meter, { openRequests, openServed: server.openExchanges });
-    },
+    traffic: () => addTraffic(network.traffic(), traffic),
     bulkAddresses: () => (closed || !options.offers ? [] : places.map(bulkAddressOf)),
     bulk: () => ({
-      sentBytes: meter.sentBytes,
-      receivedBytes: meter.receivedBytes,
-      openConnections: paths.openConnections + server.openConnections,
+      sentBytes: traffic.sentBytes,
+      receivedBytes: traffic.receivedBytes,
+      openConnections: traffic.openConnections,
       fallbacks,
-      refused: server.refused,
+      refused: traffic.refused,
     }),
     close() {
       closed ??= (async () => {
@@ -166,20 +161,11 @@ export async function createBulkNetwork(
   };
 }
 
-/** Adds the bytes and requests of bulk connections to those of the network below. */
-function addTraffic(below: Traffic, bulk: TrafficMeter, open: Pick<Traffic, 'openRequests' | 'openServed'>): Traffic {
-  const peers = [...below.peers].map(([peer, bytes]) => [peer, sumOf(bytes, bulk.peers.get(peer))] as const);
+function addTraffic(one: Traffic, other: Traffic): Traffic {
   return {
-    ...sumOf(below, bulk),
-    peers: new Map(peers),
-    openRequests: below.openRequests + open.openRequests,
-    openServed: below.openServed + open.openServed,
-  };
-}
-
-function sumOf(one: Bytes, other: Bytes | undefined): Bytes {
-  return {
-    sentBytes: one.sentBytes + (other?.sentBytes ?? 0),
-    receivedBytes: one.receivedBytes + (other?.receivedBytes ?? 0),
+    sentBytes: one.sentBytes + other.sentBytes,
+    receivedBytes: one.receivedBytes + other.receivedBytes,
+    openRequests: one.openRequests + other.openRequests,
+    openServed: one.openServed + other.openServed,
   };
 }

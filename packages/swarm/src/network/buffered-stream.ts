@@ -40,7 +40,6 @@ export interface FramedStream {
  */
 export const REQUEST_HEAD_BYTES = 4;
 export const ANSWER_HEAD_BYTES = 5;
-export const MAX_FRAME_BYTES = 0xffff_ffff;
 
 /** `protocol`: only for a stream that carries requests of any protocol. */
 export function requestFrame(request: Uint8Array, protocol?: string): Uint8Array {
@@ -254,4 +253,8 @@ function violation(what: string): SwarmError {
 
 export function broken(what: string, cause?: unknown): SwarmError {
   return new SwarmError('SWARM_UNREACHABLE', what, { cause, canRetry: true });
+}
+
+export function asError(reason: unknown): Error {
+  return reason instanceof Error ? reason : new Error(String(reason));
 }

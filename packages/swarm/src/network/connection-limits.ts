@@ -103,6 +103,8 @@ export function createConnectionBook(options: {
   readonly maxPerPeer: number;
   readonly maxConnections: number;
   readonly fairPerPeer: number;
+  /** Called with 1 for a new connection, and with -1 when it has ended. */
+  readonly onChange?: (by: number) => void;
 }): ConnectionBook {
   const byPeer = new Map<PeerId, Set<FramedStream>>();
   let size = 0;
@@ -127,9 +129,11 @@ export function createConnectionBook(options: {
       if (size >= options.maxConnections && !makeRoom()) return false;
       byPeer.set(peer, streams.add(stream));
       size += 1;
+      options.onChange?.(1);
       stream.onEnd(() => {
         streams.delete(stream);
         size -= 1;
+        options.onChange?.(-1);
         if (streams.size === 0 && byPeer.get(peer) === streams) byPeer.delete(peer);
       });
       return true;

@@ -4,8 +4,9 @@ import type { Clock, Semaphore } from '@quarry/runtime';
 import type { Connection, Stream } from '@libp2p/interface';
 import type { RequestOptions } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
-import { ANSWER_HEAD_BYTES, parseAnswerHead, requestFrame } from './buffered-stream.ts';
+import { ANSWER_HEAD_BYTES, asError, parseAnswerHead, requestFrame } from './buffered-stream.ts';
 import type { FramedStream } from './buffered-stream.ts';
+import type { Traffic } from './traffic.ts';
 
 /**
  * Sends requests on long-lived streams, one at a time on each. Limits the number of simultaneous requests per peer and
@@ -13,12 +14,12 @@ import type { FramedStream } from './buffered-stream.ts';
  */
 export interface ExchangeClient {
   request(peer: PeerId, protocol: string, bytes: Uint8Array, options: RequestOptions): Promise<Uint8Array>;
-  readonly openExchanges: number;
   close(error: Error): void;
 }
 
 export interface ExchangeClientDeps {
   readonly clock: Clock;
+  readonly traffic: Traffic;
   /**
    * Opens a stream for requests of this protocol, or of any protocol. Rejects with a SwarmError or the signal's reason.
    */
@@ -72,6 +73,7 @@ export function createExchangeClient(deps: ExchangeClientDeps, options: Exchange
     if (signal?.aborted) cancel();
     else signal?.addEventListener('abort', cancel, { once: true });
     running.add(ending);
+    deps.traffic.openRequests += 1;
     let stream: FramedStream | undefined;
     try {
       stream = idles.take(key) ?? (await deps.open(peer, protocol, ending.signal));
@@ -117,6 +119,7 @@ export function createExchangeClient(deps: ExchangeClientDeps, options: Exchange
     } finally {
       watch.stop();
       running.delete(ending);
+      deps.traffic.openRequests -= 1;
       signal?.removeEventListener('abort', cancel);
     }
   };
@@ -129,9 +132,6 @@ export function createExchangeClient(deps: ExchangeClientDeps, options: Exchange
         return exchange([peer, protocol, bytes], requestOptions);
       };
       return await turnsFor(`${peer} ${protocol}`).run(work, requestOptions);
-    },
-    get openExchanges() {
-      return running.size;
     },
     close(error) {
       closed = error;
@@ -225,10 +225,6 @@ function stalled(peer: PeerId, protocol: string, idleTimeoutMs: number): SwarmEr
     details: { peer, protocol, idleTimeoutMs },
     canRetry: true,
   });
-}
-
-function asError(reason: unknown): Error {
-  return reason instanceof Error ? reason : new Error(String(reason));
 }
 
 export interface StreamTarget {

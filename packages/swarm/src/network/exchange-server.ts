@@ -1,10 +1,11 @@
 import type { PeerId } from '@quarry/content';
 import { createSemaphore, createStallWatch, createTokenBucket } from '@quarry/runtime';
 import type { Clock, Logger, Semaphore, StallWatch, TokenBucket } from '@quarry/runtime';
-import type { Answer, Request } from '../ports/network.ts';
+import type { Answer, PacedAnswer, Request } from '../ports/network.ts';
 import { SwarmError } from '../swarm-error.ts';
-import { answerHead, MAX_FRAME_BYTES, REQUEST_HEAD_BYTES, requestByteLength } from './buffered-stream.ts';
+import { answerHead, asError, REQUEST_HEAD_BYTES, requestByteLength } from './buffered-stream.ts';
 import type { FramedStream } from './buffered-stream.ts';
+import type { Traffic } from './traffic.ts';
 
 /** Answers requests of peers: one at a time per stream, and a limited number per peer. */
 export interface ExchangeServer {
@@ -14,7 +15,6 @@ export interface ExchangeServer {
    */
   serve(peer: PeerId, stream: FramedStream, readService: () => Promise<Service>): Promise<void>;
   forget(peer: PeerId): void;
-  readonly openExchanges: number;
   close(error: Error): void;
 }
 
@@ -37,6 +37,8 @@ const MIN_PROGRESS_BYTES = 64 * 1024;
 /** Limit on requests of one peer. At 10 Gbit/s a peer can ask for 4,800 pieces of 256 KiB in a second. */
 const REQUEST_RATE = { burst: 10_000, tokensPerSecond: 5000 };
 
+const NO_BYTES = new Uint8Array(0);
+
 interface Turns {
   readonly atOnce: Semaphore;
   readonly rate: TokenBucket;
@@ -52,13 +54,12 @@ interface Exchange {
 type SendPart = (part: Uint8Array, isMoreComing: boolean) => Promise<void>;
 
 export function createExchangeServer(
-  deps: { readonly clock: Clock; readonly logger: Logger },
+  deps: { readonly clock: Clock; readonly logger: Logger; readonly traffic: Traffic },
   options: ExchangeServerOptions,
 ): ExchangeServer {
   const turnsByPeer = new Map<PeerId, Turns>();
   const streams = new Set<FramedStream>();
   const memory = createRequestMemory({ maxBytes: MAX_REQUEST_MEMORY_BYTES });
-  let openExchanges = 0;
 
   const turnsOf = (peer: PeerId): Turns => {
     const turns = turnsByPeer.get(peer) ?? {
@@ -93,11 +94,11 @@ export function createExchangeServer(
             const waitMs = rate.take(deps.clock.now(), 1);
             if (waitMs > 0) await deps.clock.sleep(waitMs);
             await atOnce.run(async () => {
-              openExchanges += 1;
+              deps.traffic.openServed += 1;
               try {
                 await answerOne(deps, { peer, stream, service }, byteLength, options.idleTimeoutMs);
               } finally {
-                openExchanges -= 1;
+                deps.traffic.openServed -= 1;
               }
             });
           } finally {
@@ -105,7 +106,7 @@ export function createExchangeServer(
           }
         }
       } catch (error) {
-        stream.abort(error instanceof Error ? error : new Error(String(error)));
+        stream.abort(asError(error));
         if (!(error instanceof SwarmError && error.code === 'SWARM_UNREACHABLE')) {
           deps.logger.debug('broke off a request', { peer, protocol, error });
         }
@@ -114,9 +115,6 @@ export function createExchangeServer(
       }
     },
     forget: (peer) => void turnsByPeer.delete(peer),
-    get openExchanges() {
-      return openExchanges;
-    },
     close(error) {
       for (const stream of streams) stream.abort(error);
     },
@@ -156,7 +154,7 @@ async function answerWatched(
     watch.touch();
   });
   watch.pause();
-  /** A part may be reported as sent while the next one is being created. */
+  /** A part may be reported as sent while the next one waits for its turn. */
   let isSending = false;
   const onPart = (): void => {
     if (isSending) watch.touch();
@@ -175,17 +173,21 @@ async function answerWatched(
       isSending = false;
       watch.pause();
     };
-    const flush = async (): Promise<void> => {
-      isSending = true;
-      watch.touch();
-      await stream.flush?.();
-    };
+    const paced = typeof answer === 'object' && 'body' in answer ? answer : undefined;
+    let isWhole = false;
     try {
       stream.expect(true); // The peer may receive the answer before this side knows that it was sent.
-      await send(answerHead(answer), typeof answer === 'object' && answer.byteLength > 0);
-      if (typeof answer === 'object') await sendAnswer(answer, send, flush);
+      await sendAnswer(answer, send);
+      isSending = true;
+      watch.touch();
+      await stream.flush?.(); // The source of the answer counts it as in flight until then.
+      isWhole = true;
+    } catch (error) {
+      stream.abort(asError(error)); // The socket must let go of the body first.
+      throw error;
     } finally {
-      if (stream.flush && typeof answer === 'object' && 'parts' in answer) answer.release?.();
+      paced?.onEnd?.(isWhole);
+      if (stream.flush) paced?.release?.();
     }
   } finally {
     forget();
@@ -203,9 +205,7 @@ async function tryHandle(
   logger: Logger,
 ): Promise<Answer | 'failed' | 'refused'> {
   try {
-    const answer = await handler(request);
-    if (answer.byteLength <= MAX_FRAME_BYTES) return answer;
-    throw new RangeError(`an answer of ${answer.byteLength} bytes does not fit a frame`);
+    return await handler(request);
   } catch (error) {
     if (error instanceof SwarmError && error.code === 'SWARM_REFUSED') return 'refused';
     if (!request.signal.aborted) logger.warn('a request handler failed', { peer: request.peer, protocol, error });
@@ -213,26 +213,19 @@ async function tryHandle(
   }
 }
 
-/**
- * Ends the iteration over the parts only after all data was sent, because their source counts the data in flight until
- * then.
- */
-async function sendAnswer(answer: Answer, send: SendPart, flush: () => Promise<void>): Promise<void> {
-  if (answer instanceof Uint8Array) {
-    await send(answer, false);
-    return await flush();
-  }
-  let sentBytes = 0;
-  for await (const part of answer.parts) {
-    sentBytes += part.byteLength;
-    if (sentBytes > answer.byteLength) break;
-    await send(part, sentBytes < answer.byteLength);
-    if (sentBytes === answer.byteLength) await flush();
-  }
-  if (sentBytes === answer.byteLength) return;
-  throw new TypeError(
-    `the parts of an answer add up to ${sentBytes} bytes or more, not to the ${answer.byteLength} declared`,
-  );
+async function sendAnswer(answer: Answer | 'failed' | 'refused', send: SendPart): Promise<void> {
+  if (typeof answer === 'string') return await send(answerHead(answer), false);
+  const { head, body, pace }: PacedAnswer = 'body' in answer ? answer : { head: NO_BYTES, body: answer };
+  let heads: Uint8Array = Buffer.concat([answerHead({ byteLength: head.length + body.length }), head]);
+  let at = 0;
+  do {
+    const end = pace && at < body.length ? at + (await pace(body.length - at)) : body.length;
+    // The heads wait for the first slice, because a peer takes them as the sign that the piece is on its way.
+    if (heads.length > 0) await send(heads, end > 0);
+    heads = NO_BYTES;
+    await send(body.subarray(at, end), end < body.length);
+    at = end;
+  } while (at < body.length);
 }
 
 /**

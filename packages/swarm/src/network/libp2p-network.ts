@@ -28,7 +28,7 @@ import { networkOptions } from './network-options.ts';
 import type { NetworkOptions } from './network-options.ts';
 import { createStrangers } from './cluster-noise.ts';
 import type { Stranger } from './cluster-noise.ts';
-import { createTrafficMeter } from './traffic.ts';
+import { noTraffic } from './traffic.ts';
 import type { Traffic } from './traffic.ts';
 
 /** Maximum data that may arrive between two steps of reading an answer: a few yamux frames. */
@@ -207,44 +207,39 @@ function connectionsTo(node: Node, peer: PeerId): Connection[] {
 
 /** Sends and serves requests over libp2p streams, and counts their bytes. */
 function createRequests({ clock, logger }: NetworkDeps, node: Node, peers: ConnectedPeers, options: NetworkOptions) {
-  const meter = createTrafficMeter();
-  const framed = (peer: PeerId, stream: Stream, maxBacklogBytes: number): FramedStream =>
+  const traffic = noTraffic();
+  const framed = (stream: Stream, maxBacklogBytes: number): FramedStream =>
     new Libp2pStream(stream, {
       clock,
       sendPartBytes: options.sendPartBytes,
       maxBacklogBytes,
-      onSent: (byteLength) => meter.sent(peer, byteLength),
-      onReceived: (byteLength) => meter.received(peer, byteLength),
+      onSent: (byteLength) => void (traffic.sentBytes += byteLength),
+      onReceived: (byteLength) => void (traffic.receivedBytes += byteLength),
     });
   const client = createExchangeClient(
     {
       clock,
+      traffic,
       open: async (peer, protocol, signal) => {
         const stream = await openStream(
           connectionsTo(node, peer),
           { peer, protocol, signal },
           options.maxStreamsPerPeer,
         );
-        return framed(peer, stream, MAX_ANSWER_BACKLOG_BYTES);
+        return framed(stream, MAX_ANSWER_BACKLOG_BYTES);
       },
     },
     options,
   );
-  const server = createExchangeServer({ clock, logger }, options);
-  peers.listen({
-    peerConnected: (peer) => meter.begin(peer),
-    peerDisconnected(peer) {
-      meter.forget(peer);
-      server.forget(peer);
-    },
-  });
+  const server = createExchangeServer({ clock, logger, traffic }, options);
+  peers.listen({ peerDisconnected: (peer) => server.forget(peer) });
   /** Registers the handler of a protocol. Returns a function that removes it. */
   const serve = (service: Service): (() => void) => {
     const { protocol, maxRequestBytes } = service;
     if (node.getProtocols().includes(protocol)) throw new TypeError(`${protocol} already has a handler`);
     const onStream = (stream: Stream, { remotePeer }: Connection): void => {
       const peer = peerIdOf(remotePeer);
-      void server.serve(peer, framed(peer, stream, maxRequestBytes), async () => service);
+      void server.serve(peer, framed(stream, maxRequestBytes), async () => service);
     };
     node.handle(protocol, onStream, { maxInboundStreams: 2 * options.maxStreamsPerPeer }).catch((error: unknown) =>
       logger.error('cannot register a protocol, so this host does not answer its requests', {
@@ -261,13 +256,7 @@ function createRequests({ clock, logger }: NetworkDeps, node: Node, peers: Conne
   return {
     client,
     serve,
-    traffic: () => ({
-      sentBytes: meter.sentBytes,
-      receivedBytes: meter.receivedBytes,
-      peers: new Map(meter.peers),
-      openRequests: client.openExchanges,
-      openServed: server.openExchanges,
-    }),
+    traffic: () => ({ ...traffic }),
     close(error: SwarmError): void {
       client.close(error);
       server.close(error);

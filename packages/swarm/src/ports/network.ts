@@ -22,22 +22,23 @@ export interface Request {
   readonly signal: AbortSignal;
 }
 
-/**
- * The bytes of an answer: all at once, or in parts that the network takes one by one as the connection drains. So the
- * source can limit the speed. The parts must add up to `byteLength`, or the answer is cancelled. The network neither
- * changes nor keeps them.
- */
-export type Answer =
-  | Uint8Array
-  | {
-      readonly byteLength: number;
-      readonly parts: AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
-      /**
-       * Called once when the network does not need the parts any more, because they were sent or never will be. Not
-       * called by networks that cannot know this.
-       */
-      readonly release?: (() => void) | undefined;
-    };
+/** The bytes of an answer. The network neither changes nor keeps them. */
+export type Answer = Uint8Array | PacedAnswer;
+
+/** An answer of a few bytes of `head` and a long `body`, whose source limits the speed and learns the result. */
+export interface PacedAnswer {
+  readonly head: Uint8Array;
+  readonly body: Uint8Array;
+  /**
+   * Resolves to the number of bytes of the body that may be sent next, from 1 to `leftBytes`. The network asks as the
+   * connection drains. A rejection cancels the answer. Default: no limit.
+   */
+  readonly pace?: ((leftBytes: number) => number | Promise<number>) | undefined;
+  /** Called once: with true when all bytes have left, with false if they never will. */
+  readonly onEnd?: ((isWhole: boolean) => void) | undefined;
+  /** Called after `onEnd`, if the network knows that it no longer reads the body. */
+  readonly release?: (() => void) | undefined;
+}
 
 /**
  * Provides buffers for answers. If `request` resolves, the caller owns the buffer. If it rejects, the buffer was given

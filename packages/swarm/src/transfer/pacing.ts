@@ -1,6 +1,6 @@
 import { createRateLimit } from '@quarry/runtime';
 import type { Clock, BufferBank, RateLimit } from '@quarry/runtime';
-import type { Answer, AnswerBuffers } from '../ports/network.ts';
+import type { AnswerBuffers, PacedAnswer } from '../ports/network.ts';
 
 /** Maximum number of bytes to send between two checks of the origin budget. */
 const GATE_SLICE_BYTES = 64 * 1024;
@@ -16,21 +16,15 @@ export interface UploadGate {
 /** Limits the rate of all answers of this node together. Counts heads and encoded bodies. */
 export interface UploadPacer {
   setRate(bytesPerSecond: number): void;
-  /**
-   * An answer whose parts are sent no faster than the rate. `onEnd` is called once: with true when all was sent, with
-   * false if it broke off. Neither part is copied.
-   */
-  answer(head: Uint8Array, body: Uint8Array, options: AnswerOptions): Answer;
+  /** An answer that is sent no faster than the rate. Neither part is copied. */
+  answer(head: Uint8Array, body: Uint8Array, options: AnswerOptions): PacedAnswer;
   readonly bytesPerSecond: number;
 }
 
-export interface AnswerOptions {
-  /** The signal of the request. */
+export interface AnswerOptions extends Pick<PacedAnswer, 'onEnd' | 'release'> {
+  /** Cancels the answer. `onEnd` is then called at once. */
   readonly signal: AbortSignal;
   readonly onSent?: (bytes: number) => void;
-  readonly onEnd?: (isWhole: boolean) => void;
-  /** Called after `onEnd`, if the connection knows that it no longer reads the buffer. */
-  readonly release?: () => void;
 }
 
 export function createUploadPacer(clock: Clock, bytesPerSecond: number, gate?: UploadGate): UploadPacer {
@@ -42,8 +36,7 @@ export function createUploadPacer(clock: Clock, bytesPerSecond: number, gate?: U
     },
     answer(head, body, { signal, onSent, onEnd, release }) {
       let hasEnded = false;
-      let at = 0;
-      let isHeadOut = false;
+      let headBytes = head.length;
       const end = (isWhole: boolean): void => {
         if (hasEnded) return;
         hasEnded = true;
@@ -53,44 +46,22 @@ export function createUploadPacer(clock: Clock, bytesPerSecond: number, gate?: U
       const onAbort = (): void => end(false);
       signal.addEventListener('abort', onAbort, { once: true });
       if (signal.aborted) end(false);
-      const pass = async (part: Uint8Array): Promise<IteratorResult<Uint8Array>> => {
-        const turn = limit.take(part.length, { signal });
-        if (turn) await turn;
-        if (gate?.isLimited) await gate.take(part.length, { signal });
-        else gate?.passed(part.length);
-        onSent?.(part.length);
-        return { done: false, value: part };
+      const pace = (leftBytes: number): number | Promise<number> => {
+        signal.throwIfAborted();
+        const most = limit.slice(leftBytes);
+        const slice = gate?.isLimited ? Math.min(most, GATE_SLICE_BYTES) : most;
+        const bytes = headBytes + slice;
+        headBytes = 0;
+        const turn = limit.take(bytes, { signal });
+        const pass = (): number => {
+          onSent?.(bytes);
+          return slice;
+        };
+        if (gate?.isLimited) return Promise.resolve(turn).then(() => gate.take(bytes, { signal }).then(pass));
+        gate?.passed(bytes);
+        return turn ? turn.then(pass) : pass();
       };
-      // Not a generator, because a generator that never started does not run its cleanup on `return`.
-      const iterator: AsyncIterator<Uint8Array> = {
-        async next() {
-          if (hasEnded) return { done: true, value: undefined };
-          if (!isHeadOut) {
-            isHeadOut = true;
-            return pass(head);
-          }
-          if (at >= body.length) {
-            end(true);
-            return { done: true, value: undefined };
-          }
-          const most = limit.slice(body.length - at);
-          const part = body.subarray(at, at + (gate?.isLimited ? Math.min(most, GATE_SLICE_BYTES) : most));
-          at += part.length;
-          return pass(part);
-        },
-        async return() {
-          end(isHeadOut && at >= body.length); // A reader that knows the length stops after the last part.
-          return { done: true, value: undefined };
-        },
-      };
-      return {
-        byteLength: head.length + body.length,
-        parts: { [Symbol.asyncIterator]: () => iterator },
-        release: () => {
-          end(isHeadOut && at >= body.length);
-          release?.();
-        },
-      };
+      return { head, body, pace, onEnd: end, release };
     },
   };
 }

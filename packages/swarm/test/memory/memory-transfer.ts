@@ -1,7 +1,7 @@
 import type { PeerId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { createStallWatch } from '@quarry/runtime';
-import type { Answer, AnswerBuffers, RequestOptions } from '../../src/ports/network.ts';
+import type { Answer, AnswerBuffers, PacedAnswer, RequestOptions } from '../../src/ports/network.ts';
 import { SwarmError } from '../../src/swarm-error.ts';
 import type { HubInside, MemoryNetwork } from './memory-network.ts';
 
@@ -21,21 +21,42 @@ export interface TransferPath {
 
 /** Sends an answer over the uplink of one node and the downlink of another. Resolves to the received bytes. */
 export async function carry(answer: Answer, path: TransferPath): Promise<Uint8Array> {
+  const paced = pacedOf(answer);
+  let hasEnded = false;
+  const end = (isWhole: boolean): void => {
+    if (hasEnded) return;
+    hasEnded = true;
+    paced.onEnd?.(isWhole);
+    paced.release?.(); // The sent data was copied.
+  };
   try {
-    return await carryParts(answer, path);
+    return await carryParts(paced, path, () => end(true));
   } finally {
-    if (!(answer instanceof Uint8Array)) answer.release?.(); // The sent data was copied.
+    end(false);
   }
 }
 
-async function carryParts(answer: Answer, path: TransferPath): Promise<Uint8Array> {
-  const { byteLength, parts } = answer instanceof Uint8Array ? { byteLength: answer.length, parts: [answer] } : answer;
-  const bytes = path.into ?? new Uint8Array(byteLength);
+function pacedOf(answer: Answer): PacedAnswer {
+  return answer instanceof Uint8Array ? { head: new Uint8Array(0), body: answer } : answer;
+}
+
+async function* partsOf({ head, body, pace }: PacedAnswer): AsyncGenerator<Uint8Array> {
+  if (body.length === 0) yield head;
+  for (let at = 0; at < body.length; ) {
+    const end = pace ? at + (await Promise.try(pace, body.length - at).catch(cancelled)) : body.length;
+    if (at === 0) yield head;
+    yield body.subarray(at, end);
+    at = end;
+  }
+}
+
+/** Calls `onSent` when the last slice has left the sender. */
+async function carryParts(answer: PacedAnswer, path: TransferPath, onSent: () => void): Promise<Uint8Array> {
+  const bytes = path.into ?? new Uint8Array(answer.head.length + answer.body.length);
   const arrivals: Promise<void>[] = [];
   let received = 0;
   let at = 0;
-  for await (const part of parts) {
-    if (at + part.length > byteLength) throw broken('longer');
+  for await (const part of partsOf(answer)) {
     for (let from = 0; from < part.length; ) {
       const most = Math.min(path.sliceBytes, part.length - from);
       const slice = part.subarray(from, from + Math.min(most, (await path.pace?.(most, path)) ?? most));
@@ -57,14 +78,14 @@ async function carryParts(answer: Answer, path: TransferPath): Promise<Uint8Arra
       if (arrivals.length >= MAX_ON_THE_WAY) await arrivals[arrivals.length - MAX_ON_THE_WAY];
     }
   }
-  if (at !== byteLength) throw broken('shorter');
+  onSent();
   await Promise.all(arrivals);
   path.signal.throwIfAborted();
   return bytes;
 }
 
-function broken(how: string): SwarmError {
-  return new SwarmError('SWARM_UNREACHABLE', `the answer is ${how} than it said`, { canRetry: true });
+function cancelled(cause: unknown): never {
+  throw new SwarmError('SWARM_UNREACHABLE', 'the peer cancelled its answer', { cause, canRetry: true });
 }
 
 /**
@@ -144,7 +165,8 @@ export async function exchangeOver(
     const answer = await other.wire.serve(protocol, { peer: self, bytes, signal: ending }).catch((cause: unknown) => {
       throw cause instanceof SwarmError && cause.code === 'SWARM_REFUSED' ? cause : unreachable(peer);
     });
-    const byteLength = answer instanceof Uint8Array ? answer.length : answer.byteLength;
+    const { head, body } = pacedOf(answer);
+    const byteLength = head.length + body.length;
     if (byteLength > maxBytes) {
       throw new SwarmError('SWARM_TOO_LARGE', `the answer has ${byteLength} bytes, over ${maxBytes}`);
     }

@@ -1,7 +1,7 @@
 // Answers that are put into buffers of the asker's, and read no faster than it says.
 import { describe, expect, test } from 'vitest';
 import type { AnswerBuffers } from '../../src/ports/network.ts';
-import { carriers, expectNoFallback } from './nodes.ts';
+import { carriers, expectNoFallback, inSlices } from './nodes.ts';
 
 const PART_BYTES = 64 * 1024;
 /** More than the buffers of sockets and streams hold together. */
@@ -45,12 +45,14 @@ describe.for(carriers)('over $name', ({ startPair }) => {
     const [one, other] = await startPair();
     let made = 0;
     const part = bytes(PART_BYTES);
-    other.handle('/quarry/a/1', { maxRequestBytes: 10 }, async () => ({
-      byteLength: PARTS * PART_BYTES,
-      parts: (function* () {
-        for (; made < PARTS; made += 1) yield part;
-      })(),
-    }));
+    other.handle('/quarry/a/1', { maxRequestBytes: 10 }, async () =>
+      inSlices(
+        Buffer.alloc(PARTS * PART_BYTES, part),
+        (function* () {
+          for (; made < PARTS; made += 1) yield PART_BYTES;
+        })(),
+      ),
+    );
     other.handle('/quarry/b/1', { maxRequestBytes: 10 }, async () => bytes(1));
     let goOn = (): void => {};
     let hold: Promise<void> | undefined;
@@ -86,10 +88,7 @@ describe.for(carriers)('over $name', ({ startPair }) => {
 
   test('what was taken is given back when the answer breaks off, however it does', async () => {
     const [one, other] = await startPair();
-    other.handle('/quarry/a/1', { maxRequestBytes: 10 }, async () => ({
-      byteLength: 100_000,
-      parts: [bytes(50_000), bytes(20_000)], // shorter than it said
-    }));
+    other.handle('/quarry/a/1', { maxRequestBytes: 10 }, async () => inSlices(100_000, [50_000, 20_000].values()));
     const buffers = counting();
     const options = { maxBytes: 1e6, buffers };
     await expect(one.request(other.peerId, '/quarry/a/1', bytes(1), options)).rejects.toThrow();

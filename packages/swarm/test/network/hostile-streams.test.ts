@@ -2,7 +2,7 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import type { Libp2pNetwork } from '../../src/network/libp2p-network.ts';
-import { bytes, carriers, newClusterKey, text, until } from './nodes.ts';
+import { bytes, carriers, inSlices, newClusterKey, text, until } from './nodes.ts';
 import { rawCarrierOf, startRawNode, u32 } from './raw-node.ts';
 import type { RawNode } from './raw-node.ts';
 
@@ -116,15 +116,17 @@ describe.for(carriers)('over $name', ({ bulk, startNode }) => {
         await startRawNode(clusterKey),
       ];
       let made = 0;
-      node.handle(PROTOCOL, { maxRequestBytes: 100 }, async () => ({
-        byteLength: 64 * 1024 * 1024,
-        parts: (function* () {
-          while (made < 64) {
-            made += 1;
-            yield new Uint8Array(1024 * 1024);
-          }
-        })(),
-      }));
+      node.handle(PROTOCOL, { maxRequestBytes: 100 }, async () =>
+        inSlices(
+          64 * 1024 * 1024,
+          (function* () {
+            while (made < 64) {
+              made += 1;
+              yield 1024 * 1024;
+            }
+          })(),
+        ),
+      );
       const stream = await converse.open(raw, node, PROTOCOL);
       stream.stopReading();
       stream.send(Buffer.concat([u32(1), bytes('a')]));

@@ -13,6 +13,7 @@ import { createLibp2pNetwork } from '../../src/network/libp2p-network.ts';
 import type { Libp2pNetwork, NetworkDeps } from '../../src/network/libp2p-network.ts';
 import { networkDefaults } from '../../src/network/network-options.ts';
 import type { NetworkOptions } from '../../src/network/network-options.ts';
+import type { PacedAnswer } from '../../src/ports/network.ts';
 
 export function newClusterKey(): ClusterKey {
   return parseClusterKey(generateClusterKey(systemRandom));
@@ -160,4 +161,17 @@ export function text(bytes: Uint8Array): string {
 
 export function bytes(content: string): Uint8Array {
   return new Uint8Array(Buffer.from(content, 'utf8'));
+}
+
+/** An answer that is sent in slices of the sizes that `slices` yields. A number as `body` stands for so many zeros. */
+export function inSlices(body: Uint8Array | number, slices: Iterator<number> | AsyncIterator<number>): PacedAnswer {
+  return {
+    head: new Uint8Array(0),
+    body: typeof body === 'number' ? new Uint8Array(body) : body,
+    async pace(leftBytes) {
+      const next = await slices.next();
+      if (next.done) throw new Error('the source of the answer has failed');
+      return Math.min(leftBytes, next.value);
+    },
+  };
 }

@@ -2,6 +2,7 @@ import type { PeerId } from '@quarry/content';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createExchangeServer } from '../../src/network/exchange-server.ts';
+import { noTraffic } from '../../src/network/traffic.ts';
 import type { FramedStream } from '../../src/network/buffered-stream.ts';
 import { until } from './nodes.ts';
 
@@ -21,7 +22,10 @@ function floodingStream(): FramedStream {
 
 test('a peer that floods a node with requests is slowed down, and other peers are not', async () => {
   const clock = createVirtualClock();
-  const server = createExchangeServer({ clock, logger: silentLogger }, { maxServedPerPeer: 1, idleTimeoutMs: 10_000 });
+  const server = createExchangeServer(
+    { clock, logger: silentLogger, traffic: noTraffic() },
+    { maxServedPerPeer: 1, idleTimeoutMs: 10_000 },
+  );
   const served = new Map<PeerId, number>();
   const serve = (peer: PeerId): void =>
     void server.serve(peer, floodingStream(), async () => ({

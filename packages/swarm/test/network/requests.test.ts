@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import type { Libp2pNetwork } from '../../src/network/libp2p-network.ts';
 import type { Answer, Request } from '../../src/ports/network.ts';
 import { SwarmError } from '../../src/swarm-error.ts';
-import { bytes, carriers, expectNoFallback, pattern, text, until } from './nodes.ts';
+import { bytes, carriers, expectNoFallback, inSlices, pattern, text, until } from './nodes.ts';
 
 const PROTOCOL = '/quarry/test/1';
 const MIB = 1024 * 1024;
@@ -39,10 +39,9 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
       const [asker, peer] = await startPair();
       const body = pattern(3 * MIB);
       serve(peer, () => ({
-        byteLength: body.byteLength,
-        parts: (async function* () {
-          for (let at = 0; at < body.byteLength; at += 300_000) yield body.subarray(at, at + 300_000);
-        })(),
+        head: body.subarray(0, 7),
+        body: body.subarray(7),
+        pace: (left) => Math.min(left, 300_000),
       }));
       const progress: number[] = [];
       const answer = await asker.request(peer.peerId, PROTOCOL, bytes('x'), {
@@ -55,12 +54,9 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
       expect(progress.length).toBeGreaterThan(1);
     });
 
-    test.for([
-      ['short of', 10],
-      ['beyond', 1_000],
-    ] as const)('fails when the parts of its answer end %s what was declared', async ([, byteLength]) => {
+    test('fails when the source of its answer fails', async () => {
       const [asker, peer] = await startPair();
-      serve(peer, () => ({ byteLength: 100, parts: [new Uint8Array(byteLength)] }));
+      serve(peer, () => inSlices(100, [10].values()));
       const answer = asker.request(peer.peerId, PROTOCOL, bytes('x'), { maxBytes: 1024 });
       await expect(answer).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
     });
@@ -89,16 +85,18 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
       const [asker, peer] = await startPair();
       const gone = Promise.withResolvers<void>();
       let made = 0;
-      serve(peer, ({ signal }) => ({
-        byteLength: 64 * MIB,
-        parts: (function* () {
-          signal.addEventListener('abort', () => gone.resolve(), { once: true });
-          while (made < 64) {
-            made += 1;
-            yield new Uint8Array(MIB);
-          }
-        })(),
-      }));
+      serve(peer, ({ signal }) =>
+        inSlices(
+          64 * MIB,
+          (function* () {
+            signal.addEventListener('abort', () => gone.resolve(), { once: true });
+            while (made < 64) {
+              made += 1;
+              yield MIB;
+            }
+          })(),
+        ),
+      );
       const controller = new AbortController();
       const given: Uint8Array[] = [];
       const room = Promise.withResolvers<Uint8Array>();
@@ -135,8 +133,8 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
         const released: string[] = [];
         serve(peer, (request) => {
           const name = text(request.bytes);
-          const parts = name === 'whole' ? [new Uint8Array(MIB), new Uint8Array(MIB)] : [new Uint8Array(MIB)];
-          return { byteLength: 2 * MIB, parts, release: () => released.push(name) };
+          const slices = name === 'whole' ? [MIB, MIB] : [MIB];
+          return { ...inSlices(2 * MIB, slices.values()), release: () => released.push(name) };
         });
         const ask = (name: string): Promise<Uint8Array> =>
           asker.request(peer.peerId, PROTOCOL, bytes(name), { maxBytes: 2 * MIB });
@@ -189,20 +187,20 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
       const cancelled = Promise.withResolvers<void>();
       serve(peer, ({ signal }) => {
         signal.addEventListener('abort', () => cancelled.resolve(), { once: true });
-        // 4 GiB declared, none of it ever made.
-        return {
-          byteLength: 0xffff_ffff,
-          parts: (async function* () {
+        return inSlices(
+          huge,
+          (async function* () {
+            yield 1;
             await cancelled.promise;
-            yield new Uint8Array(0);
           })(),
-        };
+        );
       });
+      const huge = new Uint8Array(256 * MIB);
       const before = process.memoryUsage().arrayBuffers;
       const answer = asker.request(peer.peerId, PROTOCOL, bytes('x'), { maxBytes: 1000 });
       await expect(answer).rejects.toMatchObject({
         code: 'SWARM_TOO_LARGE',
-        details: { byteLength: 0xffff_ffff, maxBytes: 1000 },
+        details: { byteLength: 256 * MIB, maxBytes: 1000 },
       });
       await cancelled.promise;
       expect(process.memoryUsage().arrayBuffers - before).toBeLessThan(64 * MIB);
@@ -246,20 +244,16 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
       const [asker, peer] = await startPair();
       const stopped = Promise.withResolvers<number>();
       const byteLength = 256 * MIB;
-      serve(peer, ({ signal }) => ({
-        byteLength,
-        parts: (async function* () {
-          let made = 0;
-          try {
-            while (made < byteLength) {
-              made += MIB;
-              yield new Uint8Array(MIB);
-            }
-          } finally {
-            expect(signal.aborted).toBe(true);
-            stopped.resolve(made);
-          }
-        })(),
+      let made = 0;
+      serve(peer, () => ({
+        head: bytes(''),
+        body: new Uint8Array(byteLength),
+        pace() {
+          made += MIB;
+          return MIB;
+        },
+        onEnd: (isWhole) => stopped.resolve(isWhole ? Infinity : made),
+        release() {},
       }));
       const controller = new AbortController();
       const answer = asker.request(peer.peerId, PROTOCOL, bytes('x'), {
@@ -326,9 +320,9 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
       const names = bulk ? 1_000 * (1 + PROTOCOL.length) : 0;
       expectBytes(asker.traffic().sentBytes, 4_000 + digits + names);
       expectBytes(asker.traffic().receivedBytes, 5_000 + digits);
-      const counted = peer.traffic().peers.get(asker.peerId);
-      expectBytes(counted?.sentBytes, 5_000 + digits);
-      expectBytes(counted?.receivedBytes, 4_000 + digits + names);
+      const counted = peer.traffic();
+      expectBytes(counted.sentBytes, 5_000 + digits);
+      expectBytes(counted.receivedBytes, 4_000 + digits + names);
       expectNoFallback(asker);
     });
 

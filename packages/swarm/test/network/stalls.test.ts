@@ -2,7 +2,7 @@ import { createVirtualClock } from '@quarry/runtime';
 import type { VirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import type { Libp2pNetwork } from '../../src/network/libp2p-network.ts';
-import { bytes, carriers, text, until } from './nodes.ts';
+import { bytes, carriers, inSlices, text, until } from './nodes.ts';
 
 const PROTOCOL = '/quarry/test/1';
 
@@ -58,15 +58,17 @@ describe.for(carriers)('over $name', ({ bulk, startNode }) => {
   test('a peer that stops in the middle of an answer is left at the idle timeout after its last byte', async () => {
     const { asker, peer, clock } = await startAsker();
     const goOn = Promise.withResolvers<void>();
-    peer.handle(PROTOCOL, { maxRequestBytes: 10 }, async ({ signal }) => ({
-      byteLength: 30,
-      parts: (async function* () {
-        yield new Uint8Array(10);
-        await goOn.promise;
-        yield new Uint8Array(10);
-        await new Promise<void>((resolve) => signal.addEventListener('abort', () => resolve(), { once: true }));
-      })(),
-    }));
+    peer.handle(PROTOCOL, { maxRequestBytes: 10 }, async ({ signal }) =>
+      inSlices(
+        30,
+        (async function* () {
+          yield 10;
+          await goOn.promise;
+          yield 10;
+          await new Promise<void>((resolve) => signal.addEventListener('abort', () => resolve(), { once: true }));
+        })(),
+      ),
+    );
     let received = 0;
     const answer = asker.request(peer.peerId, PROTOCOL, bytes('?'), {
       maxBytes: 100,
@@ -92,16 +94,18 @@ describe.for(carriers)('over $name', ({ bulk, startNode }) => {
     const peer = await startNode({ idleTimeoutMs: 4_000 }, { clock });
     await asker.dial(peer.peerId, peer.addresses());
     const made = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
-    peer.handle(PROTOCOL, { maxRequestBytes: 10 }, async () => ({
-      byteLength: 30,
-      parts: (async function* () {
-        for (const { promise } of made) {
-          yield new Uint8Array(10);
-          await promise;
-        }
-        yield new Uint8Array(10);
-      })(),
-    }));
+    peer.handle(PROTOCOL, { maxRequestBytes: 10 }, async () =>
+      inSlices(
+        30,
+        (async function* () {
+          for (const { promise } of made) {
+            yield 10;
+            await promise;
+          }
+          yield 10;
+        })(),
+      ),
+    );
     let received = 0;
     const answer = asker.request(peer.peerId, PROTOCOL, bytes('?'), {
       maxBytes: 100,

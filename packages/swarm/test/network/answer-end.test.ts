@@ -4,6 +4,7 @@ import { expect, test } from 'vitest';
 import { requestFrame } from '../../src/network/buffered-stream.ts';
 import type { FramedStream } from '../../src/network/buffered-stream.ts';
 import { createExchangeServer } from '../../src/network/exchange-server.ts';
+import { noTraffic } from '../../src/network/traffic.ts';
 import { until } from './nodes.ts';
 
 /** A connection with one request. `left` resolves when the bytes of the answer have left. */
@@ -26,32 +27,35 @@ function streamWith(request: Uint8Array, left: Promise<void>): FramedStream {
   };
 }
 
-test('parts are asked for their end when all have left, not when they have been taken', async () => {
+test('an answer ends when its bytes have left, not when the connection has taken them', async () => {
   const left = Promise.withResolvers<void>();
   let given = 0;
   let hasEnded = false;
-  async function* parts(): AsyncGenerator<Uint8Array> {
-    for (const part of [new Uint8Array(10), new Uint8Array(20)]) {
+  const answer = {
+    head: new Uint8Array(2),
+    body: new Uint8Array(20),
+    pace() {
       given += 1;
-      yield part;
-    }
-    hasEnded = true;
-  }
+      return 10;
+    },
+    onEnd: (isWhole: boolean) => void (hasEnded = isWhole),
+  };
+  const traffic = noTraffic();
   const server = createExchangeServer(
-    { clock: createVirtualClock(), logger: silentLogger },
+    { clock: createVirtualClock(), logger: silentLogger, traffic },
     { maxServedPerPeer: 1, idleTimeoutMs: 10_000 },
   );
   const stream = streamWith(requestFrame(new Uint8Array(3)), left.promise);
   void server.serve('peer' as PeerId, stream, async () => ({
     protocol: '/quarry/test/1',
     maxRequestBytes: 100,
-    handler: async () => ({ byteLength: 30, parts: parts() }),
+    handler: async () => answer,
   }));
   await until(() => given === 2);
   for (let turn = 0; turn < 20; turn += 1) await Promise.resolve();
   expect(hasEnded).toBe(false);
-  expect(server.openExchanges).toBe(1);
+  expect(traffic.openServed).toBe(1);
   left.resolve();
   await until(() => hasEnded);
-  await until(() => server.openExchanges === 0);
+  await until(() => traffic.openServed === 0);
 });
