@@ -45,7 +45,7 @@ export type { ChosenEncoding, EncodingChoice, EncodingConditions, Encoding } fro
 export type { Ticket, TicketFields } from './ticket.ts';
 export { openParts, SEAL_NONCE_BYTES, sealParts } from './sealed-parts.ts';
 export type { ImageParts } from './sealed-parts.ts';
-export { sealPiece, verifyFrame, verifyPiece } from './verified-piece.ts';
+export { sealFrame, sealPiece, verifyFrame, verifyPiece } from './verified-piece.ts';
 export { isZero } from './chunk-bytes.ts';
 export type { VerifiedPiece } from './verified-piece.ts';
 export type * from './ports/image-catalog.ts';

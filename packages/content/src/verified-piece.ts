@@ -8,8 +8,8 @@ import { freeBytes } from './chunk-bytes.ts';
 declare const verified: unique symbol;
 
 /**
- * Chunks of one piece whose digests have been checked against the descriptor. Only `verifyPiece`, `verifyFrame` and
- * `sealPiece` create one, and a store accepts nothing else. So unverified bytes from a peer cannot get into the store.
+ * Chunks of one piece whose digests have been checked against the descriptor. Only the functions of this file create
+ * one, and a store accepts nothing else. So unverified bytes from a peer cannot get into the store.
  */
 export interface VerifiedPiece {
   readonly descriptor: PackDescriptor;
@@ -63,15 +63,21 @@ export function verifyPiece(descriptor: PackDescriptor, piece: number, mask: num
  * @throws ContentError CONTENT_MALFORMED, CONTENT_DIGEST_MISMATCH
  */
 export function verifyFrame(descriptor: PackDescriptor, piece: number, frame: Uint8Array): VerifiedPiece {
-  checkPiece(descriptor, piece);
-  const mask = fullPieceMask(descriptor, piece);
-  const plainBytes = maskedBytes(descriptor, piece, mask);
-  const plain = decodePiece(frame, plainBytes);
+  const sealed = sealFrame(descriptor, piece, frame);
+  const plain = sealed.bytes;
   try {
-    verifyPiece(descriptor, piece, mask, plain);
+    verifyPiece(descriptor, piece, sealed.mask, plain);
   } finally {
     freeBytes(plain);
   }
+  return sealed;
+}
+
+/** Only for a frame that another thread has just passed to `verifyFrame`. Does not decode or hash it again. */
+export function sealFrame(descriptor: PackDescriptor, piece: number, frame: Uint8Array): VerifiedPiece {
+  checkPiece(descriptor, piece);
+  const mask = fullPieceMask(descriptor, piece);
+  const plainBytes = maskedBytes(descriptor, piece, mask);
   const verifiedFrame = {
     descriptor,
     piece,
@@ -86,11 +92,11 @@ export function verifyFrame(descriptor: PackDescriptor, piece: number, frame: Ui
 }
 
 /**
- * Only for the ingest, which has just computed the digests of these bytes. Checks the length and the mask, and does not
- * hash again.
+ * Only for bytes that were just hashed, by the ingest or by another thread. Checks the length and the mask, and does not
+ * hash again. The default mask is the whole piece.
  */
-export function sealPiece(descriptor: PackDescriptor, piece: number, bytes: Uint8Array): VerifiedPiece {
-  const mask = piece >= 0 && piece < descriptor.pieceCount ? fullPieceMask(descriptor, piece) : 0;
+export function sealPiece(descriptor: PackDescriptor, piece: number, bytes: Uint8Array, part?: number): VerifiedPiece {
+  const mask = part ?? (piece >= 0 && piece < descriptor.pieceCount ? fullPieceMask(descriptor, piece) : 0);
   checkShape(descriptor, piece, mask, bytes);
   return { descriptor, piece, mask, plainBytes: bytes.length, bytes, frame: undefined } as VerifiedPiece;
 }

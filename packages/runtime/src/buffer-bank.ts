@@ -13,7 +13,11 @@ import type { Waiting } from './concurrency.ts';
 export interface BufferBank {
   /** Returns a buffer of exactly this length. The content is arbitrary. Rejects with the signal's reason. */
   take(bytes: number, options?: TakeOptions): Promise<Uint8Array<ArrayBuffer>>;
-  /** Returns a buffer that is not in use any more. */
+  /** Like `take`, for a caller that may not need the buffer. Returns undefined unless half of the memory stays free. */
+  takeSpare(bytes: number): Uint8Array<ArrayBuffer> | undefined;
+  /** The memory of `buffer` was transferred to another thread and back. From now on `returned` stands for it. */
+  moved(buffer: Uint8Array, returned: Uint8Array): void;
+  /** Returns a buffer that is not in use any more. If its memory is in another thread, it is only not counted. */
   give(buffer: Uint8Array): void;
   /**
    * For a buffer that another reader may still use: it does not count any more, and is reused only after a later
@@ -97,24 +101,39 @@ export function createBufferBank(deps: { readonly clock: Clock }, options: Buffe
     takenBytes -= bytes;
     admitWaiting();
   };
+  const hand = (bytes: number, counted: number): Uint8Array<ArrayBuffer> => {
+    const size = sizeFor(BLOCK_OFFSET_BYTES + bytes);
+    const known = free.take(size);
+    free.shrinkTo(Math.max(0, maxBytes - takenBytes));
+    const memory = known ?? new ArrayBuffer(size);
+    out.set(memory, counted);
+    return new Uint8Array(memory, BLOCK_OFFSET_BYTES, bytes);
+  };
 
   return {
     async take(bytes, { signal, besidesBytes = 0 } = {}) {
-      const size = sizeFor(BLOCK_OFFSET_BYTES + bytes);
-      const counted = size + besidesBytes;
+      const counted = sizeFor(BLOCK_OFFSET_BYTES + bytes) + besidesBytes;
       await enter(counted, signal);
-      const known = free.take(size);
-      free.shrinkTo(Math.max(0, maxBytes - takenBytes));
-      const memory = known ?? new ArrayBuffer(size);
-      out.set(memory, counted);
-      return new Uint8Array(memory, BLOCK_OFFSET_BYTES, bytes);
+      return hand(bytes, counted);
+    },
+    takeSpare(bytes) {
+      const counted = sizeFor(BLOCK_OFFSET_BYTES + bytes);
+      if (queue.size > 0 || takenBytes + counted > maxBytes / 2) return undefined;
+      takenBytes += counted;
+      return hand(bytes, counted);
+    },
+    moved({ buffer: before }, { buffer: memory }) {
+      const counted = out.get(before);
+      if (dropped.delete(before)) dropped.add(memory);
+      out.delete(before);
+      if (counted !== undefined) out.set(memory, counted);
     },
     give({ buffer: memory }) {
       const counted = out.get(memory);
       if (!(memory instanceof ArrayBuffer) || (counted === undefined && !dropped.delete(memory))) return;
       out.delete(memory);
       if (counted !== undefined) takenBytes -= counted;
-      if (takenBytes + free.bytes() + memory.byteLength <= maxBytes) free.keep(memory);
+      if (!memory.detached && takenBytes + free.bytes() + memory.byteLength <= maxBytes) free.keep(memory);
       admitWaiting();
     },
     drop({ buffer: memory }) {

@@ -25,9 +25,8 @@ export interface RateLimit {
 
 /** Duration of a slice. */
 const SLICE_MS = 10;
-/** Smaller slices cost more than their data, and larger ones make other flows wait. */
+/** Smaller slices cost more than their data. */
 const MIN_SLICE_BYTES = 4 * 1024;
-const MAX_SLICE_BYTES = 256 * 1024;
 /** A caller that returns within this time was only late because of timers or a busy host, so the time counts for it. */
 const CATCH_UP_MS = 100;
 /** Maximum delay that is compensated at once. */
@@ -77,7 +76,7 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
   return {
     slice(bytes) {
       if (rate === Infinity) return bytes;
-      const most = Math.max(MIN_SLICE_BYTES, Math.min(MAX_SLICE_BYTES, Math.floor((rate * SLICE_MS) / 1000)));
+      const most = Math.max(MIN_SLICE_BYTES, Math.floor((rate * SLICE_MS) / 1000));
       return Math.min(bytes, most);
     },
     take(bytes, { signal } = {}) {

@@ -93,14 +93,19 @@ export interface ByteTakers extends Pick<LeaseBucket, 'waiting' | 'releasedBytes
   /** Resumes the callers whose bytes are available. Call it at `wakeAtMs`. */
   release(): void;
   wakeAtMs(): number;
+  /** How much a sender should take at once. Each slice costs CPU time, so fast leases have larger ones. */
+  readonly sliceBytes: number;
 }
 
 const WAIT_REPORT_MS = 1000;
+const MIN_SLICE_BYTES = 64 * 1024;
+const SLICE_MS = 10;
 
 export function createByteTakers(clock: Clock): ByteTakers {
   const bucket = createLeaseBucket(clock.now());
   const takers = new Map<number, () => void>();
   let last = 0;
+  let sliceBytes = MIN_SLICE_BYTES;
   const release = (): void => {
     for (const id of bucket.release(clock.now())) {
       const resolve = takers.get(id);
@@ -112,7 +117,11 @@ export function createByteTakers(clock: Clock): ByteTakers {
     release,
     allow(allowance) {
       bucket.allow(allowance, clock.now());
+      sliceBytes = Math.max(MIN_SLICE_BYTES, Math.floor((allowance.bytesPerSecond * SLICE_MS) / 1000));
       release();
+    },
+    get sliceBytes() {
+      return sliceBytes;
     },
     take(bytes, { signal, onWait }) {
       signal.throwIfAborted();

@@ -40,6 +40,8 @@ export interface OriginBudgetKeeper {
   demand(wantsReads: number, heldReads: number): void;
   /** Whether bytes are paced at all. */
   readonly isLimited: boolean;
+  /** How much a sender should pass to `take` at once. */
+  readonly sliceBytes: number;
   /** Resolves when this number of bytes may be read over the store's link. Rejects with the signal's reason. */
   take(bytes: number, waiting: { readonly signal: AbortSignal; readonly onWait?: () => void }): Promise<void>;
   /** Bytes that this node read or sent over the store's link since it started, with or without a limit. */
@@ -147,6 +149,9 @@ export function createOriginBudgetKeeper(
     },
     get isLimited() {
       return exchange !== undefined;
+    },
+    get sliceBytes() {
+      return takers.sliceBytes;
     },
     async take(bytes, waiting) {
       if (!exchange) {

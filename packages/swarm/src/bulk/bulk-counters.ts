@@ -19,6 +19,11 @@ export function countersIn(memory: SharedArrayBuffer): BulkCounters {
   const values = new Float64Array(memory);
   const counters = {};
   for (const [at, name] of NAMES.entries())
-    Object.defineProperty(counters, name, { get: () => values[at], set: (value: number) => void (values[at] = value) });
+    Object.defineProperty(counters, name, {
+      get: () => values[at],
+      set(value: number) {
+        values[at] = value;
+      },
+    });
   return counters as BulkCounters;
 }

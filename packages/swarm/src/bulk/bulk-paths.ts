@@ -2,11 +2,8 @@ import type { PeerId } from '@quarry/content';
 import { createSingleFlight } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { FramedStream } from '../network/buffered-stream.ts';
-import type { Libp2pNetwork } from '../network/libp2p-network.ts';
 import { withDeadline } from '../network/deadlines.ts';
-import { decodeBulkOffer, encodeBulkAsk } from '../protocol/bulk-offer.ts';
 import type { BulkOffer } from '../protocol/bulk-offer.ts';
-import { protocolLimits, protocols } from '../protocol/protocols.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { createConnectionBook } from '../network/connection-limits.ts';
 import type { ConnectionBook } from '../network/connection-limits.ts';
@@ -33,7 +30,8 @@ export interface BulkPaths {
 }
 
 export interface BulkPathsDeps {
-  readonly network: Pick<Libp2pNetwork, 'request' | 'hostOf'>;
+  /** Resolves to undefined if the peer has no data port. */
+  readonly askForOffer: (peer: PeerId, signal: AbortSignal) => Promise<BulkOffer | undefined>;
   readonly isConnected: (peer: PeerId) => boolean;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -48,7 +46,7 @@ interface Unreachable {
 }
 
 export function createBulkPaths(deps: BulkPathsDeps, options: BulkOptions): BulkPaths {
-  const { network, isConnected, clock, logger } = deps;
+  const { askForOffer: ask, isConnected, clock, logger } = deps;
   /** Cached offers with a TLS key. Tickets are not cached, because each is valid for one connection. */
   const offers = new Map<PeerId, BulkOffer>();
   const aways = new Map<PeerId, Unreachable>();
@@ -65,15 +63,11 @@ export function createBulkPaths(deps: BulkPathsDeps, options: BulkOptions): Bulk
   const closing = new AbortController();
   let opening = 0;
 
-  const ask = (peer: PeerId, signal: AbortSignal): Promise<BulkOffer | undefined> =>
-    askForOffer(network, peer, signal, options);
-  const connect = (peer: PeerId, offer: BulkOffer, signal: AbortSignal): Promise<FramedStream> =>
-    connectToAny(deps, peer, offer, signal, options);
   const attempt = async (peer: PeerId, signal: AbortSignal): Promise<FramedStream> => {
     const known = offers.get(peer);
     if (known) {
       try {
-        return await connect(peer, known, signal);
+        return await connectToAny(deps, known, signal, options);
       } catch {
         signal.throwIfAborted();
         offers.delete(peer); // The peer may have deleted the key after a disconnect.
@@ -87,7 +81,7 @@ export function createBulkPaths(deps: BulkPathsDeps, options: BulkOptions): Bulk
     if (offer.mode === 'plain' && options.mode !== 'plain') {
       throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer offered plain TCP, but this host requires TLS');
     }
-    const stream = await connect(peer, offer, signal);
+    const stream = await connectToAny(deps, offer, signal, options);
     if (offer.mode === 'tls') offers.set(peer, offer);
     return stream;
   };
@@ -202,49 +196,24 @@ function rejected(signal: AbortSignal): Promise<never> {
   return new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason), { once: true }));
 }
 
-/** Asks a peer how to connect to its data port. */
-async function askForOffer(
-  network: Pick<Libp2pNetwork, 'request'>,
-  peer: PeerId,
-  signal: AbortSignal,
-  options: Pick<BulkOptions, 'mode' | 'connectTimeoutMs'>,
-): Promise<BulkOffer | undefined> {
-  const request = encodeBulkAsk({ wantsPlain: options.mode === 'plain' });
-  const waiting = { maxBytes: protocolLimits.maxBulkOfferBytes, idleTimeoutMs: options.connectTimeoutMs };
-  try {
-    return decodeBulkOffer(await network.request(peer, protocols.bulk, request, { ...waiting, signal }));
-  } catch (error) {
-    // The operator has turned off the data port of the peer.
-    if (error instanceof SwarmError && error.code === 'SWARM_REFUSED') return undefined;
-    throw error;
-  }
-}
-
 /** Tries the addresses of an offer one after the other. */
 async function connectToAny(
-  { network, clock, traffic }: BulkPathsDeps,
-  peer: PeerId,
+  { clock, traffic }: BulkPathsDeps,
   offer: BulkOffer,
   signal: AbortSignal,
   options: Pick<BulkOptions, 'sendPartBytes' | 'retireConnectionBytes'>,
 ): Promise<FramedStream> {
   let failure: unknown = new NoBulkPath('the peer names no place');
-  for (const { host, port } of offer.places) {
-    const reached = host === '' ? network.hostOf(peer) : host;
-    if (reached === undefined) continue;
+  for (const place of offer.places) {
     try {
-      return await connectBulk(
-        offer,
-        { host: reached, port },
-        {
-          signal,
-          clock,
-          sendPartBytes: options.sendPartBytes,
-          retireBytes: options.retireConnectionBytes,
-          onSent: (byteLength) => void (traffic.sentBytes += byteLength),
-          onReceived: (byteLength) => void (traffic.receivedBytes += byteLength),
-        },
-      );
+      return await connectBulk(offer, place, {
+        signal,
+        clock,
+        sendPartBytes: options.sendPartBytes,
+        retireBytes: options.retireConnectionBytes,
+        onSent: (byteLength) => void (traffic.sentBytes += byteLength),
+        onReceived: (byteLength) => void (traffic.receivedBytes += byteLength),
+      });
     } catch (error) {
       signal.throwIfAborted();
       failure = error;

@@ -101,13 +101,11 @@ export interface BufferedStreamOptions {
 /** If more data than this waits for a reader, the sender has to wait, too. */
 const PAUSE_BACKLOG_BYTES = 64 * 1024;
 /**
- * Progress is reported for the first data in a buffer, then after this number of bytes or this time, and when the
- * buffer is full. A report for each record of 16 KiB would cost more than the data.
+ * Progress is reported for the first data in a buffer, and when it is full. In between it is reported after this number
+ * of bytes or this time. Most pieces need no such report, which would wake the main thread.
  */
-const REPORT_BYTES = 128 * 1024;
-const REPORT_MS = 5;
-/** The last data before a pause is reported after this time. */
-const LATE_REPORT_MS = 50;
+const REPORT_BYTES = 2 * 1024 * 1024;
+const REPORT_MS = 50;
 
 /**
  * The receiving half of a framed stream. Data goes directly into the buffer of the reader. Data that arrives before
@@ -121,7 +119,6 @@ export abstract class BufferedStream implements FramedStream {
   #isExpected = false;
   #isPaused = false;
   #maxBacklogBytes = 0;
-  #reportedAtMs = -Infinity;
   #wakeWriter = (): void => {};
   #cancelReport: (() => void) | undefined;
   protected reader: Reader | undefined;
@@ -226,11 +223,10 @@ export abstract class BufferedStream implements FramedStream {
   #advance(reader: Reader, byteLength: number): void {
     reader.filled += byteLength;
     const isFull = reader.filled === reader.target.byteLength;
-    const { clock } = this.#options;
     const isDue = reader.reported === 0 || reader.filled - reader.reported >= REPORT_BYTES;
-    if (isFull || isDue || clock.now() - this.#reportedAtMs >= REPORT_MS) this.#report(reader);
+    if (isFull || isDue) this.#report(reader);
     else
-      this.#cancelReport ??= clock.after(LATE_REPORT_MS, () => {
+      this.#cancelReport ??= this.#options.clock.after(REPORT_MS, () => {
         this.#cancelReport = undefined;
         if (this.reader) this.#report(this.reader);
       });
@@ -240,7 +236,6 @@ export abstract class BufferedStream implements FramedStream {
   }
 
   #report(reader: Reader): void {
-    this.#reportedAtMs = this.#options.clock.now();
     if (reader.reported === reader.filled) return;
     reader.reported = reader.filled;
     reader.onPart?.(reader.filled); // may abort

@@ -187,7 +187,7 @@ async function answerWatched(
       throw error;
     } finally {
       paced?.onEnd?.(isWhole);
-      if (stream.flush) paced?.release?.();
+      if (stream.flush) paced?.release?.(paced.body);
     }
   } finally {
     forget();

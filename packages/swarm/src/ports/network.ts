@@ -1,4 +1,4 @@
-import type { PeerId } from '@quarry/content';
+import type { PackDescriptor, PackId, PeerId } from '@quarry/content';
 import type { Waiting } from '@quarry/runtime';
 
 export type { PeerId };
@@ -36,19 +36,30 @@ export interface PacedAnswer {
   readonly pace?: ((leftBytes: number) => number | Promise<number>) | undefined;
   /** Called once: with true when all bytes have left, with false if they never will. */
   readonly onEnd?: ((isWhole: boolean) => void) | undefined;
-  /** Called after `onEnd`, if the network knows that it no longer reads the body. */
-  readonly release?: (() => void) | undefined;
+  /**
+   * Called after `onEnd`, if the network knows that it no longer reads the body. With this function the source lends all
+   * memory of the body: the network may move it to another thread, which empties `body`. It comes back as `returned`.
+   */
+  readonly release?: ((returned: Uint8Array) => void) | undefined;
 }
 
 /**
  * Provides buffers for answers. If `request` resolves, the caller owns the buffer. If it rejects, the buffer was given
- * back.
+ * back. The network may move all memory of a buffer to another thread and back.
  */
 export interface AnswerBuffers {
   /** Resolves to a buffer of exactly this size, as soon as there is memory. Rejects with the signal's reason. */
   take(bytes: number, waiting: { readonly signal: AbortSignal }): Promise<Uint8Array>;
-  /** Returns the buffer of an answer that was cancelled. */
+  /**
+   * A buffer for the expected answer, if there is plenty of memory. It saves another thread from asking for one. The
+   * network uses it for an answer that nearly fills it, or for a refusal of a few bytes. Otherwise it calls `give` and
+   * `take`.
+   */
+  readonly takeAhead?: (() => Uint8Array | undefined) | undefined;
+  /** Returns a buffer that holds no answer. */
   give(buffer: Uint8Array): void;
+  /** The memory of `buffer` is back from another thread. From now on `returned` stands for it. */
+  moved(buffer: Uint8Array, returned: Uint8Array): void;
   /**
    * Limits the speed of reading: resolves to the number of bytes that may be read next, from 1 to `leftBytes`. The
    * sender notices when the network stops reading. Default: no limit. Rejects with the signal's reason.
@@ -71,6 +82,14 @@ export interface RequestOptions {
   readonly buffers?: AnswerBuffers | undefined;
   /** Called with the number of bytes received so far. Must not throw. */
   readonly onProgress?: ((receivedBytes: number) => void) | undefined;
+  /** For a request for a piece, or an ask. A network with a thread of its own hashes the piece there. */
+  readonly pieces?: ExpectedPieces | undefined;
+}
+
+export interface ExpectedPieces {
+  descriptorOf(pack: PackId): PackDescriptor | undefined;
+  /** Called before the request resolves, if the answer has a piece whose chunks all match their digests. */
+  onVerified(): void;
 }
 
 export interface PeerEvents {

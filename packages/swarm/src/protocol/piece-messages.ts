@@ -1,5 +1,15 @@
-import { ByteWriter, idBytes, packIdFrom } from '@quarry/content';
-import type { Encoding, PackId, ByteReader, PeerId } from '@quarry/content';
+import {
+  ByteWriter,
+  fullPieceMask,
+  idBytes,
+  packIdFrom,
+  sealFrame,
+  sealPiece,
+  verifyFrame,
+  verifyPiece,
+} from '@quarry/content';
+import type { Encoding, PackDescriptor, PackId, ByteReader, PeerId, VerifiedPiece } from '@quarry/content';
+import { SwarmError } from '../swarm-error.ts';
 import { parseMessage, PROOF_BYTES, readList, readPeerId } from './message.ts';
 import { protocolLimits } from './protocols.ts';
 import { readPackHaves, writePackHaves } from './haves-message.ts';
@@ -86,6 +96,24 @@ export function decodePieceAnswer(bytes: Uint8Array): PieceAnswer {
       default:
         throw reader.malformed(`has the unknown status ${status}`);
     }
+  });
+}
+
+/**
+ * Checks the piece of an answer against its digests. `isHashed`: the bulk thread has just done that with the same bytes.
+ * @throws ContentError CONTENT_MALFORMED, CONTENT_DIGEST_MISMATCH; SwarmError SWARM_BAD_MESSAGE
+ */
+export function verified(
+  descriptor: PackDescriptor,
+  answer: { readonly piece: number; readonly mask: number; readonly encoding: Encoding; readonly body: Uint8Array },
+  isHashed = false,
+): VerifiedPiece {
+  const { piece, mask, encoding, body } = answer;
+  if (encoding === 'plain')
+    return isHashed ? sealPiece(descriptor, piece, body, mask) : verifyPiece(descriptor, piece, mask, body);
+  if (mask === fullPieceMask(descriptor, piece)) return (isHashed ? sealFrame : verifyFrame)(descriptor, piece, body);
+  throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer sent a frame of a part of a piece', {
+    details: { pack: descriptor.id, piece, mask },
   });
 }
 

@@ -1,26 +1,11 @@
-import { verifyFrame, verifyPiece, makePackProof, maskedBytes } from '@quarry/content';
-import type { Encoding, PackDescriptor, PeerId, VerifiedPiece, PackStore } from '@quarry/content';
+import { makePackProof, maskedBytes } from '@quarry/content';
+import type { PackDescriptor, PeerId, PackStore } from '@quarry/content';
 import { isCodedError } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import { fullMask } from '../scheduler/piece-masks.ts';
-import { SwarmError } from '../swarm-error.ts';
 import type { Network } from '../ports/network.ts';
 import { protocols } from '../protocol/protocols.ts';
-import { decodePieceAnswer, encodeGetPiece } from '../protocol/piece-messages.ts';
+import { decodePieceAnswer, encodeGetPiece, verified } from '../protocol/piece-messages.ts';
 import type { Sample } from '../scheduler/leave-watch.ts';
-
-/** Checks the data of a peer against its digests. Only whole pieces have a frame. */
-export function verified(
-  descriptor: PackDescriptor,
-  answer: { readonly piece: number; readonly mask: number; readonly encoding: Encoding; readonly body: Uint8Array },
-): VerifiedPiece {
-  const { piece, mask, encoding, body } = answer;
-  if (encoding === 'plain') return verifyPiece(descriptor, piece, mask, body);
-  if (mask === fullMask(descriptor, piece)) return verifyFrame(descriptor, piece, body);
-  throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer sent a frame of a part of a piece', {
-    details: { pack: descriptor.id, piece, mask },
-  });
-}
 
 /** Whether the error can come from a damaged disk of an honest node that sends its bytes as they are stored. */
 export function isDamage(error: unknown): boolean {

@@ -1,13 +1,13 @@
 import { createRateLimit } from '@quarry/runtime';
 import type { Clock, BufferBank, RateLimit } from '@quarry/runtime';
 import type { AnswerBuffers, PacedAnswer } from '../ports/network.ts';
-
-/** Maximum number of bytes to send between two checks of the origin budget. */
-const GATE_SLICE_BYTES = 64 * 1024;
+import { GIVEN_HEAD_BYTES } from '../protocol/piece-messages.ts';
 
 /** The origin budget as a second limit on the data that a seeder sends. */
 export interface UploadGate {
   readonly isLimited: boolean;
+  /** Maximum number of bytes to send between two calls of `take`. */
+  readonly sliceBytes: number;
   take(bytes: number, waiting: { readonly signal: AbortSignal }): Promise<void>;
   /** Counts bytes that were sent while there was no limit. */
   passed(bytes: number): void;
@@ -49,7 +49,7 @@ export function createUploadPacer(clock: Clock, bytesPerSecond: number, gate?: U
       const pace = (leftBytes: number): number | Promise<number> => {
         signal.throwIfAborted();
         const most = limit.slice(leftBytes);
-        const slice = gate?.isLimited ? Math.min(most, GATE_SLICE_BYTES) : most;
+        const slice = gate?.isLimited ? Math.min(most, gate.sliceBytes) : most;
         const bytes = headBytes + slice;
         headBytes = 0;
         const turn = limit.take(bytes, { signal });
@@ -118,12 +118,17 @@ export function createReceiving(deps: {
         const buffer = bank.take(bytes, { signal, besidesBytes });
         return await (bank.view().waiting > 0 ? waiting(buffer, onWait, (ms) => held('roomMs', ms)) : buffer);
       },
+      takeAhead: () => bank.takeSpare(plainBytes + GIVEN_HEAD_BYTES),
       give: (buffer) => bank.give(buffer),
-      pace(leftBytes, { signal }) {
-        const bytes = leftBytes <= REFUSAL_BYTES ? leftBytes : limit.slice(leftBytes);
-        const turn = bytes <= REFUSAL_BYTES ? undefined : limit.take(bytes, { signal });
-        return turn ? waiting(turn, onWait, (ms) => held('limitMs', ms)).then(() => bytes) : bytes;
-      },
+      moved: (buffer, returned) => bank.moved(buffer, returned),
+      pace:
+        limit.bytesPerSecond === Infinity
+          ? undefined
+          : (leftBytes, { signal }) => {
+              const bytes = leftBytes <= REFUSAL_BYTES ? leftBytes : limit.slice(leftBytes);
+              const turn = bytes <= REFUSAL_BYTES ? undefined : limit.take(bytes, { signal });
+              return turn ? waiting(turn, onWait, (ms) => held('limitMs', ms)).then(() => bytes) : bytes;
+            },
     }),
   };
 }

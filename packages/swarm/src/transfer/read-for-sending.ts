@@ -49,8 +49,8 @@ export interface OutgoingPiece {
   readonly bytes: Uint8Array;
   /** Uncompressed size of the chunks. */
   readonly plainBytes: number;
-  /** Returns the buffer for reuse. */
-  release(): void;
+  /** Returns the buffer for reuse. `returned`: see `PacedAnswer.release`. */
+  release(returned: Uint8Array): void;
   /** Gives up the buffer without reuse, because the connection may still read it. */
   drop(): void;
 }
@@ -88,7 +88,13 @@ export async function readForSending(
       ? store.readStored(descriptor.id, piece, { into: buffer, signal })
       : readSome(store, wanted, buffer, signal));
     if (encoding === 'zstd' || (await areGood(deps, wanted, bytes))) {
-      return { encoding, bytes, plainBytes, release: () => buffers.give(buffer), drop: () => buffers.drop(buffer) };
+      // The network takes the memory away, so it must not be the store's.
+      if (bytes.buffer !== buffer.buffer) throw new TypeError('the store has not used the given buffer');
+      const release = (returned: Uint8Array): void => {
+        buffers.moved(buffer, returned);
+        buffers.give(returned);
+      };
+      return { encoding, bytes, plainBytes, release, drop: () => buffers.drop(buffer) };
     }
   } catch (error) {
     buffers.give(buffer);

@@ -8,6 +8,7 @@ import {
   encodeAsk,
   encodeGetPiece,
   GIVEN_HEAD_BYTES,
+  verified,
 } from '../protocol/piece-messages.ts';
 import type { AskAnswer, AskedPack } from '../protocol/piece-messages.ts';
 import { masksFrom, pieceSetOf } from '../protocol/piece-set.ts';
@@ -17,7 +18,7 @@ import { fullMask } from '../scheduler/piece-masks.ts';
 import { SwarmError } from '../swarm-error.ts';
 import { duplicateBytesOf } from './accounts.ts';
 import type { ArrivedFrom, CountedPiece } from './accounts.ts';
-import { createPackProofs, DiskSuspects, isDamage, isLie, verified } from './judge-answer.ts';
+import { createPackProofs, DiskSuspects, isDamage, isLie } from './judge-answer.ts';
 import type { PackProofs } from './judge-answer.ts';
 import type { Receiving } from './pacing.ts';
 import { readRun } from './read-origin.ts';
@@ -72,6 +73,8 @@ export interface RunningRequest {
   readonly pack: PackId | undefined;
   /** The times of the piece that arrives now. */
   times: RequestTimes;
+  /** Whether the network has hashed the piece of the last answer, and found it right. */
+  isHashed: boolean;
   receivedBytes: number;
   reportedAtMs: number;
   reportedBytes: number;
@@ -112,6 +115,7 @@ export class RequestRunner {
       times: beginTimes(nowMs),
       controller: new AbortController(),
       pack: action.kind === 'ask' ? undefined : action.pack,
+      isHashed: false,
       receivedBytes: 0,
       // The first bytes from a seeder are reported at once, because then the next ask can be sent.
       reportedAtMs: action.kind === 'ask' ? -Infinity : nowMs,
@@ -198,7 +202,7 @@ export class RequestRunner {
     try {
       const answer = decodePieceAnswer(bytes);
       if (answer.kind === 'piece')
-        return await this.#land(current, verified(descriptor, { ...action, ...answer }), 'peer');
+        return await this.#land(current, verified(descriptor, { ...action, ...answer }, current.isHashed), 'peer');
       if (answer.kind !== 'busy') return this.#fail(current, answer.kind === 'absent' ? 'absent' : 'error');
       this.#observeRefusal(current, 'busy');
       return dispatch({ kind: 'failed', request, reason: 'busy', queueLength: answer.queueLength });
@@ -275,7 +279,7 @@ export class RequestRunner {
     const descriptor = asked.get(answer.pack);
     if (!descriptor || answer.piece >= descriptor.pieceCount || answer.mask & ~fullMask(descriptor, answer.piece))
       throw new SwarmError('SWARM_BAD_MESSAGE', 'the seeder sent data that was not requested');
-    await this.#land(current, verified(descriptor, answer), 'seeder');
+    await this.#land(current, verified(descriptor, answer, current.isHashed), 'seeder');
   }
 
   /** Reports that a piece has arrived, writes it, and reports that it is written. */
@@ -315,6 +319,7 @@ export class RequestRunner {
   }
 
   #receiving(current: RunningRequest, plainBytes: number, maxBytes: number): RequestOptions {
+    current.isHashed = false;
     return {
       signal: current.controller.signal,
       maxBytes,
@@ -324,6 +329,10 @@ export class RequestRunner {
         held: (by, ms) => void (current.times[by] += ms),
       }),
       onProgress: (bytes) => this.#onProgress(current, bytes),
+      pieces: {
+        descriptorOf: (pack) => this.#deps.fetches.descriptorOf(pack),
+        onVerified: () => void (current.isHashed = true),
+      },
     };
   }
 

@@ -54,7 +54,7 @@ export function pieceAnswer(
       deps.observe?.({ kind: 'sent' });
       onEnd(isWhole);
     },
-    release: () => body.release(),
+    release: (returned) => body.release(returned),
   });
 }
 
@@ -103,8 +103,9 @@ export function servePieces(deps: ServeDeps & { readonly pace: LinkPace }, slots
     try {
       const body = await readForSending(deps, { descriptor, piece, mask, mustCheck }, request);
       if (body) {
+        const wireBytes = body.bytes.length;
         return pieceAnswer(deps, encodePieceHead(body.encoding), body, request, (isWhole) => {
-          if (isWhole) deps.pace.sent(body.bytes.length, deps.clock.now());
+          if (isWhole) deps.pace.sent(wireBytes, deps.clock.now());
           leave(id);
         });
       }

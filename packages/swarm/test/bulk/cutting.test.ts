@@ -43,7 +43,7 @@ describe.for(['tls', 'plain'] as const)('bulk connections (%s)', (mode) => {
     await over;
     await Promise.all([disconnected(asker, peer.peerId), disconnected(peer, asker.peerId)]);
     await until(() => asker.bulk().openConnections + peer.bulk().openConnections === 0);
-    expect([asker.traffic().openRequests, peer.traffic().openServed]).toEqual([0, 0]);
+    await until(() => asker.traffic().openRequests + peer.traffic().openServed === 0);
   });
 
   test('carry requests of all protocols in turn, and another one is opened only for what runs beside them', async () => {

@@ -27,7 +27,7 @@ export async function carry(answer: Answer, path: TransferPath): Promise<Uint8Ar
     if (hasEnded) return;
     hasEnded = true;
     paced.onEnd?.(isWhole);
-    paced.release?.(); // The sent data was copied.
+    paced.release?.(paced.body); // The sent data was copied.
   };
   try {
     return await carryParts(paced, path, () => end(true));

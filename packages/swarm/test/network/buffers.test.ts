@@ -23,6 +23,7 @@ function counting(pace?: AnswerBuffers['pace']): AnswerBuffers & { taken: Uint8A
       return buffer;
     },
     give: (buffer) => void given.push(buffer),
+    moved: (buffer, returned) => void (taken[taken.indexOf(buffer)] = returned),
     ...(pace ? { pace } : {}),
   };
 }

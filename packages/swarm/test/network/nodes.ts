@@ -1,9 +1,12 @@
 // Real nodes on loopback for tests: each ends with its test, whatever came of it.
+import { once } from 'node:events';
 import { setTimeout } from 'node:timers/promises';
 import type { PeerId } from '@quarry/content';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { expect, onTestFinished } from 'vitest';
 import type { BulkMode, BulkOptions } from '../../src/bulk/bulk-options.ts';
+import { runBulkThread } from '../../src/bulk/bulk-thread.ts';
+import type { BulkThreadStart } from '../../src/bulk/bulk-thread.ts';
 import { createBulkNetwork } from '../../src/bulk/create-bulk-network.ts';
 import type { BulkNetwork } from '../../src/bulk/create-bulk-network.ts';
 import { generateClusterKey, parseClusterKey } from '../../src/network/cluster-key.ts';
@@ -71,7 +74,7 @@ export async function startBulkNode(
   const { maxStreamsPerPeer, maxServedPerPeer, idleTimeoutMs, idleStreamMs } = { ...networkDefaults, ...options };
   const network = await createBulkNetwork(
     node,
-    { clock: systemClock, random: systemRandom, logger: silentLogger, ...deps },
+    { logger: deps.logger ?? silentLogger, runThread: (start) => runInThisThread(start, deps) },
     {
       mode,
       protocols: BULK_PROTOCOLS,
@@ -88,6 +91,13 @@ export async function startBulkNode(
   );
   onTestFinished(() => network.close());
   return network;
+}
+
+/** With the clock of the test, and without the time that a worker needs to start. Its messages travel as usual. */
+export async function runInThisThread(start: BulkThreadStart, deps: Partial<NetworkDeps> = {}): Promise<void> {
+  const closed = once(start.port, 'close');
+  await runBulkThread({ clock: systemClock, random: systemRandom, ...deps }, start);
+  await closed;
 }
 
 /** That nothing took another way than it should have. */

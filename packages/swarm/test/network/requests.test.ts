@@ -1,6 +1,6 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import type { Libp2pNetwork } from '../../src/network/libp2p-network.ts';
-import type { Answer, Request } from '../../src/ports/network.ts';
+import type { Answer, AnswerBuffers, Request } from '../../src/ports/network.ts';
 import { SwarmError } from '../../src/swarm-error.ts';
 import { bytes, carriers, expectNoFallback, inSlices, pattern, text, until } from './nodes.ts';
 
@@ -66,18 +66,20 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
       const body = pattern(MIB + 3);
       serve(peer, () => body);
       const taken: number[] = [];
-      const room = new Uint8Array(2 * MIB);
+      let room: Uint8Array = new Uint8Array(2 * MIB);
       const buffers = {
         take: async (byteLength: number) => {
           taken.push(byteLength);
           return room.subarray(7, 7 + byteLength);
         },
+        moved: (_: Uint8Array, returned: Uint8Array) => void (room = returned),
         give: () => {
           throw new Error('nothing was broken off');
         },
       };
       const answer = await asker.request(peer.peerId, PROTOCOL, bytes('x'), { maxBytes: 2 * MIB, buffers });
-      expect([answer.buffer, answer.byteOffset, taken]).toEqual([room.buffer, 7, [body.byteLength]]);
+      expect(answer.buffer).toBe(room.buffer);
+      expect([answer.buffer.byteLength, answer.byteOffset, taken]).toEqual([2 * MIB, 7, [body.byteLength]]);
       expect(Buffer.compare(answer, body)).toBe(0);
     });
 
@@ -99,6 +101,7 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
       );
       const controller = new AbortController();
       const given: Uint8Array[] = [];
+      let buffer: Uint8Array = new Uint8Array(64 * MIB);
       const room = Promise.withResolvers<Uint8Array>();
       const asked = Promise.withResolvers<void>();
       const buffers = {
@@ -107,6 +110,7 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
           return room.promise;
         },
         give: (buffer: Uint8Array) => given.push(buffer),
+        moved: (_: Uint8Array, returned: Uint8Array) => void (buffer = returned),
       };
       const answer = asker.request(peer.peerId, PROTOCOL, bytes('x'), {
         maxBytes: 64 * MIB,
@@ -118,7 +122,6 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
       await asked.promise;
       for (let i = 0; i < 300; i += 1) await new Promise((resolve) => setImmediate(resolve));
       expect(made).toBeLessThan(32);
-      const buffer = new Uint8Array(64 * MIB);
       room.resolve(buffer);
       await rejected;
       expect(given).toHaveLength(1);
@@ -188,22 +191,22 @@ describe.for(carriers)('over $name', ({ bulk, startNode, startPair }) => {
       serve(peer, ({ signal }) => {
         signal.addEventListener('abort', () => cancelled.resolve(), { once: true });
         return inSlices(
-          huge,
+          MIB,
           (async function* () {
             yield 1;
             await cancelled.promise;
           })(),
         );
       });
-      const huge = new Uint8Array(256 * MIB);
-      const before = process.memoryUsage().arrayBuffers;
-      const answer = asker.request(peer.peerId, PROTOCOL, bytes('x'), { maxBytes: 1000 });
+      const take = vi.fn<AnswerBuffers['take']>();
+      const buffers = { take, give() {}, moved() {} };
+      const answer = asker.request(peer.peerId, PROTOCOL, bytes('x'), { maxBytes: 1000, buffers });
       await expect(answer).rejects.toMatchObject({
         code: 'SWARM_TOO_LARGE',
-        details: { byteLength: 256 * MIB, maxBytes: 1000 },
+        details: { byteLength: MIB, maxBytes: 1000 },
       });
       await cancelled.promise;
-      expect(process.memoryUsage().arrayBuffers - before).toBeLessThan(64 * MIB);
+      expect(take).not.toHaveBeenCalled();
     });
 
     test('that is larger than the handler takes is broken off unread', async () => {

@@ -16,18 +16,6 @@ describe.for(carriers)('over $name', ({ bulk, startNode }) => {
     return { asker, peer, clock };
   }
 
-  /** Progress is reported up to 50 ms after the last data, and the clock of the asker stands still. */
-  async function untilReported(
-    { asker, clock }: { readonly asker: Libp2pNetwork; readonly clock: VirtualClock },
-    isSo: () => boolean,
-  ): Promise<void> {
-    for (let seenBytes = -1; !isSo(); ) {
-      await until(() => asker.traffic().receivedBytes > seenBytes);
-      seenBytes = asker.traffic().receivedBytes;
-      await clock.advance(50);
-    }
-  }
-
   test('a peer that does not begin to answer is left at the idle timeout, and hears of it', async () => {
     const { asker, peer, clock } = await startAsker();
     const cancelled = Promise.withResolvers<void>();
@@ -77,10 +65,13 @@ describe.for(carriers)('over $name', ({ bulk, startNode }) => {
       },
     });
     const rejected = expect(answer).rejects.toMatchObject({ code: 'SWARM_STALLED' });
-    await untilReported({ asker, clock }, () => received === 10);
+    await until(() => received === 10);
+    const { receivedBytes } = asker.traffic();
     await clock.advance(3_000);
     goOn.resolve();
-    await untilReported({ asker, clock }, () => received === 20);
+    await until(() => asker.traffic().receivedBytes > receivedBytes);
+    await clock.advance(50); // Only the first data is reported at once.
+    await until(() => received === 20);
     await clock.advance(3_000);
     expect(asker.traffic().openRequests).toBe(1);
     await clock.advance(1_000);
@@ -133,6 +124,7 @@ describe.for(carriers)('over $name', ({ bulk, startNode }) => {
     );
     const answer = asker.request(peer.peerId, PROTOCOL, bytes('?'), { maxBytes: 10, idleTimeoutMs: 200 });
     const rejected = expect(answer).rejects.toMatchObject({ code: 'SWARM_STALLED', details: { idleTimeoutMs: 200 } });
+    await until(() => asker.traffic().openRequests > 0);
     await clock.advance(200);
     await rejected;
   });
