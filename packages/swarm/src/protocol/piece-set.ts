@@ -42,7 +42,8 @@ export function pieceSetOf(masks: PieceMasks, shape: PackShape): PieceSet {
 /** Ignores pieces and chunks that the pack does not have, because the set comes from another node. */
 export function masksFrom(set: PieceSet, shape: PackShape): PieceMasks {
   const masks = new Uint16Array(shape.pieceCount);
-  for (let piece = 0; piece < masks.length; piece += 1) {
+  const end = Math.min(masks.length, 8 * set.whole.length);
+  for (let piece = 0; piece < end; piece += 1) {
     if (isWhole(set, piece)) masks[piece] = fullMask(shape, piece);
   }
   for (const { piece, mask } of set.partial) {

@@ -110,11 +110,7 @@ export class LedgerPack {
     const missed: Gift[] = [];
     const before = this.#wants.get(asker);
     const gifts = this.giftsTo(asker);
-    const fromUs = emptyMasks(have.length);
-    for (const { piece, mask } of gifts) fromUs[piece] = (fromUs[piece] ?? 0) | mask;
-    const hasGained = have.some(
-      (mask, piece) => before !== undefined && (mask & ~(before.have[piece] ?? 0) & ~(fromUs[piece] ?? 0)) !== 0,
-    );
+    const hasGained = before !== undefined && hasOtherChunks(have, before.have, gifts);
     const isWanting = !isEmptyMasks(need);
     this.askers += Number(isWanting) - Number(before?.isWanting ?? false);
     for (const gift of gifts) {
@@ -128,12 +124,12 @@ export class LedgerPack {
       this.#settledAtMs[gift.piece] = nowMs;
       this.#drop(gift);
     }
-    for (let piece = 0; piece < have.length; piece += 1) {
-      this.held[piece] = (this.held[piece] ?? 0) | ((have[piece] ?? 0) & (this.ever[piece] ?? 0));
-    }
+    const { held, ever, given } = this;
     const deniedSinceMs = new Map<number, number>();
-    for (let piece = 0; isWanting && piece < need.length; piece += 1) {
-      const denied = (need[piece] ?? 0) & ((this.given[piece] ?? 0) | (this.held[piece] ?? 0));
+    for (let piece = 0; piece < have.length; piece += 1) {
+      if (ever[piece] === 0) continue;
+      held[piece] = (held[piece] ?? 0) | ((have[piece] ?? 0) & (ever[piece] ?? 0));
+      const denied = (need[piece] ?? 0) & ((given[piece] ?? 0) | (held[piece] ?? 0));
       if (denied !== 0) deniedSinceMs.set(piece, before?.deniedSinceMs.get(piece) ?? nowMs);
     }
     this.#wants.set(asker, { need, have, isWanting, deniedSinceMs });
@@ -228,4 +224,15 @@ export class LedgerPack {
     else this.#gifts.set(piece, gifts);
     this.given[piece] = gifts.reduce((given, other) => given | other.mask, 0);
   }
+}
+
+/** Whether `have` contains chunks that are neither in `before` nor in one of the gifts. */
+function hasOtherChunks(have: PieceMasks, before: PieceMasks, gifts: readonly Gift[]): boolean {
+  for (let piece = 0; piece < have.length; piece += 1) {
+    let gained = (have[piece] ?? 0) & ~(before[piece] ?? 0);
+    if (gained === 0) continue;
+    for (const gift of gifts) if (gift.piece === piece) gained &= ~gift.mask;
+    if (gained !== 0) return true;
+  }
+  return false;
 }

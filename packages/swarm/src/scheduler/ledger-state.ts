@@ -11,6 +11,8 @@ import { isEmptyMasks } from './piece-masks.ts';
 export interface Asker {
   readonly id: PeerId;
   readonly packs: Set<LedgerPack>;
+  /** The packs of its last ask. Empty if it has stopped asking. */
+  named: ReadonlySet<LedgerPack>;
   lastAskMs: number;
   /** When it last received a chunk that it needed from another node. Until that stops, no piece must be given again. */
   lastGainMs: number;
@@ -63,6 +65,7 @@ export function askerFor(state: LedgerState, id: PeerId): Asker {
     asker = {
       id,
       packs: new Set(),
+      named: new Set(),
       lastAskMs: state.nowMs,
       lastGainMs: state.nowMs,
       place: undefined,
@@ -138,8 +141,8 @@ export function choose(state: LedgerState, waiting: WaitingAsk): GiveChoice | un
     })
     .sort((a, b) => b.pack.askers - a.pack.askers);
   for (const { pack, need } of packs) {
-    for (const [piece, needed] of need.entries()) {
-      const own = pack.fresh(piece, needed);
+    for (let piece = 0; piece < need.length; piece += 1) {
+      const own = pack.fresh(piece, need[piece] ?? 0);
       if (own === 0) continue;
       const fresh = pack.fresh(piece, pack.wanted(piece));
       return { pack, piece, mask: pack.isPlain ? partOf(fresh, state.giftGrain.chunks, own) : fresh };

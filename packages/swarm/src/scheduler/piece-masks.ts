@@ -45,7 +45,7 @@ export function masksOf(set: ChunkSet): PieceMasks {
 }
 
 export function isEmptyMasks(masks: PieceMasks): boolean {
-  for (const mask of masks) if (mask !== 0) return false;
+  for (let piece = 0; piece < masks.length; piece += 1) if (masks[piece] !== 0) return false;
   return true;
 }
 

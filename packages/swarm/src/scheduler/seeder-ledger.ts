@@ -169,8 +169,7 @@ function takeAsk(state: LedgerState, event: LedgerEvent & { readonly kind: 'ask'
     if (hasGained) asker.lastGainMs = state.nowMs;
   }
   if (event.arriving !== undefined) loseMissed(state, asker, missed, event.arriving);
-  // The asker has everything of a pack that it does not name any more.
-  for (const pack of asker.packs) if (!named.has(pack)) pack.endWant(asker.id);
+  setNamed(asker, named);
   for (const [ask, waiting] of state.waiting) {
     if (waiting.asker !== asker) continue;
     state.waiting.delete(ask);
@@ -189,12 +188,18 @@ function takeAsk(state: LedgerState, event: LedgerEvent & { readonly kind: 'ask'
   replaceDistrusted(state, asker, event);
   if (state.waiting.has(event.ask)) reclaimOverdue(state, asker, event);
   if (!state.waiting.has(event.ask)) return;
-  const lacking = lackingOf(state, event);
   const isNews = state.nowMs - asker.lackingReportedAtMs >= state.options.regiveAfterMs;
-  if ((lacking.length > 0 || event.isLacking) && isNews && !choose(state, waiting)) {
-    asker.lackingReportedAtMs = state.nowMs;
-    answerDry(state, waiting, lacking);
-  }
+  if (!isNews || choose(state, waiting)) return;
+  const lacking = lackingOf(state, event);
+  if (lacking.length === 0 && !event.isLacking) return;
+  asker.lackingReportedAtMs = state.nowMs;
+  answerDry(state, waiting, lacking);
+}
+
+/** An asker wants only the packs that it has named last. */
+function setNamed(asker: Asker, named: ReadonlySet<LedgerPack>): void {
+  for (const pack of asker.named) if (!named.has(pack)) pack.endWant(asker.id);
+  asker.named = named;
 }
 
 interface Missed {
@@ -291,7 +296,6 @@ function endServing(state: LedgerState, ask: number, reason: RegiveReason): void
 /** Ignores the needs of nodes that have stopped asking, so that no one transfers chunks for them. */
 function forgetSilent(state: LedgerState): void {
   for (const asker of state.askers.values()) {
-    if (state.nowMs - asker.lastAskMs < state.options.forgetAskMs) continue;
-    for (const pack of asker.packs) pack.endWant(asker.id);
+    if (state.nowMs - asker.lastAskMs >= state.options.forgetAskMs && asker.named.size > 0) setNamed(asker, new Set());
   }
 }
