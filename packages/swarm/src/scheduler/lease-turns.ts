@@ -156,6 +156,7 @@ function firstsOf(state: SchedulerState, { lease, wanted }: PackState): Uint8Arr
 }
 
 export function setMembers(state: SchedulerState, event: FetchEvent & { readonly kind: 'members' }): void {
+  state.memberCount = event.members.length;
   state.lease.members = event.isSettled ? event.members : [];
   state.lease.newsMs = event.newsMs;
   for (const { lease } of state.packs.values()) lease.firsts = undefined;

@@ -136,12 +136,12 @@ export class LedgerPack {
     return { tookMs, hasGained, missed };
   }
 
-  /** The asker needs nothing more of the pack. Its chunks still count. */
+  /** The asker needs nothing of the pack for now. Its chunks still count. */
   endWant(asker: PeerId): void {
     const want = this.#wants.get(asker);
     if (!want?.isWanting) return;
     this.askers -= 1;
-    this.#wants.set(asker, { ...want, isWanting: false });
+    this.#wants.set(asker, { ...want, isWanting: false, deniedSinceMs: new Map() });
   }
 
   /** The chunks of `need` whose last receiver is one of these peers. */

@@ -40,6 +40,7 @@ export class SchedulerPeer implements PackPeer {
     fruitlessSinceMs: undefined,
     ahead: Infinity,
     lacks: new Map(),
+    informedAtMs: -Infinity,
   };
 
   constructor(id: PeerId, role: Role, isNear: boolean = false) {
@@ -72,6 +73,8 @@ export interface SeederState {
   failures: number;
   /** Time since which it has had nothing to give. */
   fruitlessSinceMs: number | undefined;
+  /** Time of the last ask that it answered with a piece. -Infinity if there is none, or if it was dry since. */
+  informedAtMs: number;
   /** Number of asks before this node's in its queue, from its last answer. */
   ahead: number;
   /**

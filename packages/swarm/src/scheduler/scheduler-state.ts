@@ -32,6 +32,10 @@ export interface PackState {
   readonly lease: LeaseState;
   /** Time of the last progress: data, or an announcement. */
   progressAtMs: number;
+  /** Time at which a fetch last began to want the pack, or chunks of it became present. */
+  changedAtMs: number;
+  /** Whether a seeder has given this node some of the pack. */
+  hasGift: boolean;
 }
 
 /** The state of a node's fetch scheduler. Each module beside this one implements one rule. */
@@ -61,6 +65,8 @@ export interface SchedulerState {
   readonly askGapMs: Smoothed;
   readonly patience: AskPatience;
   nextRequest: number;
+  /** Number of other nodes that are known so far. */
+  memberCount: number;
   /** Announcements that arrived while the window was full. */
   readonly news: Extract<FetchEvent, { readonly kind: 'peerChanged' }>[];
   /** Time at which a peer last delivered data. */
@@ -140,6 +146,7 @@ export function createSchedulerState(
     askGapMs: createSmoothed(100),
     patience: { factor: 1, grownAtMs: -Infinity },
     nextRequest: 1,
+    memberCount: 0,
     news: [],
     cameAtMs: -Infinity,
     giveUpAtMs: Infinity,

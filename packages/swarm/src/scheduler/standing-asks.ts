@@ -5,6 +5,7 @@ import { memberKey, pieceScore } from './rendezvous.ts';
 import type { SchedulerPeer, StandingAsk } from './scheduler-peer.ts';
 import { watchFrom } from './scheduler-state.ts';
 import type { PackState, SchedulerState } from './scheduler-state.ts';
+import type { WantedPack } from './wanted-pack.ts';
 import { QUEUES } from './watch-flights.ts';
 
 /** Pause before the next ask if there is nothing to ask for. */
@@ -17,6 +18,11 @@ const MAX_FAILURES = 2;
 const MAX_PATIENCE = 16;
 /** Factor for each delivered piece. Seven pieces make up for one ask that was given up. */
 const CALMING = 0.9;
+/**
+ * Minimum number of needed pieces that an ask names behind the last pack with a gift. Other nodes get pieces from there
+ * before the seeder answers this ask: each has up to three asks open. If none is left, the seeder holds the ask.
+ */
+const PIECES_AHEAD = { base: 64, perMember: 4 };
 
 /** The factor by which this node waits longer than usual for a silent seeder, and when it last grew. */
 export interface AskPatience {
@@ -185,21 +191,45 @@ export function seededMask(state: SchedulerState, pack: PackState, piece: number
   return mask;
 }
 
+/**
+ * The packs that an ask must name. An ask is sent for every piece, so its cost must not grow with the image. A seeder
+ * gives pieces in order, and so needs only the first packs of each fetch, and those that have changed since it was last
+ * informed. These are all packs at the start of a fetch, and after the seeder was dry.
+ */
+function packsToName(state: SchedulerState, { seeder }: SchedulerPeer): PackState[] {
+  const next = new Set<WantedPack>();
+  const piecesAhead = PIECES_AHEAD.base + PIECES_AHEAD.perMember * state.memberCount;
+  for (const fetch of state.fetches.values()) {
+    const packs = [...fetch.needs.keys()];
+    const lastGiven = packs.findLastIndex(({ descriptor }) => state.packs.get(descriptor.id)?.hasGift);
+    // A seeder reports what it lacks only every few seconds. Until then it would hold an ask for such packs alone.
+    const hasGaps = packs.some(({ descriptor }) => seeder.lacks.has(descriptor.id));
+    let ahead = 0;
+    for (const [index, wanted] of packs.entries()) {
+      if (ahead >= piecesAhead && !hasGaps) break;
+      if (wanted.unmet > 0) next.add(wanted);
+      if (index > lastGiven) ahead += wanted.unmet;
+    }
+  }
+  return [...state.packs.values()].filter((pack) => next.has(pack.wanted) || pack.changedAtMs >= seeder.informedAtMs);
+}
+
 /** Packs with needed chunks come first. The others only prove what has arrived. */
 function entriesFor(state: SchedulerState, seeder: SchedulerPeer): AskEntry[] {
   const rivals = [...state.seeders].filter((peer) => peer !== seeder && isResponsive(state, peer));
-  const packs = [...state.packs.values()].sort((a, b) => Number(b.wanted.unmet > 0) - Number(a.wanted.unmet > 0));
+  const packs = packsToName(state, seeder).sort((a, b) => Number(b.wanted.unmet > 0) - Number(a.wanted.unmet > 0));
   return packs.slice(0, state.options.maxAskPacks).map(({ wanted }) => {
     const pack = wanted.descriptor.id;
     const need = emptyMasks(wanted.need.length);
     if (wanted.unmet > 0) {
-      const ownKey = memberKey(seeder.id, pack);
+      const ownKey = rivals.length > 0 ? memberKey(seeder.id, pack) : 0;
       const others = rivals.map((peer) => ({ key: memberKey(peer.id, pack), lacks: peer.seeder.lacks.get(pack) }));
       for (let piece = 0; piece < need.length; piece += 1) {
         let mask = wanted.unmetMask(piece);
         if (mask === 0) continue;
-        const own = pieceScore(ownKey, piece);
-        for (const other of others) if (pieceScore(other.key, piece) > own) mask &= other.lacks?.[piece] ?? 0;
+        for (const { key, lacks } of others) {
+          if (pieceScore(key, piece) > pieceScore(ownKey, piece)) mask &= lacks?.[piece] ?? 0;
+        }
         need[piece] = mask;
       }
     }

@@ -169,6 +169,7 @@ function takeAskNews(state: SchedulerState, ask: StandingAsk, event: AnswerEvent
     seeder.dryPauseMs = Math.min(options.maxDryPauseMs, Math.max(options.firstDryPauseMs, seeder.dryPauseMs * 2));
     seeder.notBeforeMs = nowMs + seeder.dryPauseMs;
     seeder.fruitlessSinceMs ??= nowMs;
+    seeder.informedAtMs = -Infinity;
     seeder.lacks.clear();
     for (const { pack, masks } of event.lacking) seeder.lacks.set(pack, masks);
   } else if (event.given) {
@@ -177,6 +178,7 @@ function takeAskNews(state: SchedulerState, ask: StandingAsk, event: AnswerEvent
     seeder.fruitlessSinceMs = undefined;
     seeder.notBeforeMs = nowMs;
     seeder.ahead = Infinity;
+    seeder.informedAtMs = ask.askedAtMs;
     landGiven(state, ask, event.given, event.wireBytes);
   }
 }
@@ -188,6 +190,7 @@ function takeAskNews(state: SchedulerState, ask: StandingAsk, event: AnswerEvent
 function landGiven(state: SchedulerState, ask: StandingAsk, given: GivenPiece, wireBytes: number | undefined): void {
   const pack = state.packs.get(given.pack);
   if (!pack) return;
+  pack.hasGift = true;
   const flight: Flight = {
     request: ask.request,
     source: 'seeder',

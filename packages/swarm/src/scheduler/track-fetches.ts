@@ -34,6 +34,7 @@ export function startFetch(state: SchedulerState, event: FetchEvent & { readonly
     }
     fetch.needs.set(wanted, need);
     pack.fetches.add(fetch);
+    pack.changedAtMs = state.nowMs;
     refreshCover(pack);
   }
   for (const need of fetch.needs.values()) fetch.missingChunks += countMasked(need);
@@ -72,6 +73,7 @@ export function becomePresent(state: SchedulerState, event: GivenPiece): void {
   const { wanted } = pack;
   const { piece, mask } = event;
   wanted.have[piece] = (wanted.have[piece] ?? 0) | mask;
+  pack.changedAtMs = state.nowMs;
   if (((wanted.need[piece] ?? 0) & mask) === 0) return;
   wanted.setNeed(piece, (wanted.need[piece] ?? 0) & ~mask);
   pack.progressAtMs = state.nowMs;
@@ -140,6 +142,8 @@ export function packFor(state: SchedulerState, descriptor: WantedPack['descripto
     fetches: new Set(),
     lease: createLeaseState(descriptor, state.self, state.options.leaseRunBytes),
     progressAtMs: state.nowMs,
+    changedAtMs: state.nowMs,
+    hasGift: false,
   };
   state.packs.set(descriptor.id, pack);
   return pack;

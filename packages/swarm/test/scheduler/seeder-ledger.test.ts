@@ -199,6 +199,17 @@ describe('the seeder ledger', () => {
     expect(given(ledger.ask(B, all, lateMs + regiveAfterMs).actions)).toMatchObject({ regive: 'unshown' });
   });
 
+  test('counts that time again from the start if the asker has left the pack out of an ask', () => {
+    const ledger = createLedger();
+    const first = ledger.ask(A, all, 0);
+    ledger.say({ kind: 'sent', ask: first.ask }, 100);
+    ledger.ask(A, none, 200, all);
+    ledger.ask(B, all, 300);
+    ledger.ask(B, emptyMasks(large.pieceCount), 400);
+    expect(given(ledger.ask(B, all, 400 + regiveAfterMs).actions)).toBeUndefined();
+    expect(given(ledger.ask(B, all, 400 + 2 * regiveAfterMs).actions)).toMatchObject({ regive: 'unserved' });
+  });
+
   test('waits longer for a node that is silent after it was given a piece', () => {
     const ledger = createLedger();
     const first = ledger.ask(A, all, 0);
