@@ -154,3 +154,21 @@ test('whatever is taken, given, dropped and given up, the bound holds and nothin
     { numRuns: 60 },
   );
 });
+
+test('spare buffers leave half of the memory to takers that need theirs', () => {
+  const { bank } = bankOf(7 * MIB);
+  const spares = Array.from({ length: 5 }, () => bank.takeSpare(MIB)?.length);
+  expect(spares).toEqual([MIB, MIB, MIB, undefined, undefined]);
+});
+
+test('memory that was in another thread is used again, and memory that stays there does not count', async () => {
+  const { bank } = bankOf(8 * MIB);
+  const [back, lost] = [await bank.take(MIB), await bank.take(MIB)];
+  const [returned] = structuredClone([back, lost] as const, { transfer: [back.buffer, lost.buffer] });
+  bank.moved(back, returned);
+  bank.give(returned);
+  bank.give(lost);
+  expect(bank.view()).toMatchObject({ takenBytes: 0, freeBytes: returned.buffer.byteLength });
+  expect((await bank.take(MIB)).buffer).toBe(returned.buffer);
+  expect(await bank.take(MIB)).toHaveLength(MIB);
+});
