@@ -29,6 +29,8 @@ export interface TeeOptions {
 const BUFFER_COST_BYTES = 1024;
 /** Once the file is in use, the memory limit is this multiple of `maxAheadBytes`. */
 const MAX_UNSAVED = 4;
+/** Maximum bytes per write. Larger writes use large folios, which take four times as long in a virtual machine. */
+const WRITE_BYTES = 448 * 1024;
 
 export class Tee {
   /** To be read once. Rejects with the error of the source. */
@@ -86,6 +88,8 @@ export class Tee {
         if (this.#dropped) this.done(bytes);
         else this.#keep(bytes);
         yield bytes;
+        // A fast source delivers megabytes in one turn of the event loop, but the file gets only one write per turn.
+        if (this.#nextWriteCount() > 0) await nextTurn();
       }
       this.#isEnded = true;
       this.#wakeSecond();
@@ -130,7 +134,7 @@ export class Tee {
   async #rest(): Promise<void> {
     const { openFile, load } = this.#deps;
     while (openFile && !this.#isEnded && !this.#dropped && this.#options.isUrgent?.() !== true) {
-      await new Promise((resolve) => setImmediate(resolve));
+      await nextTurn();
       if ((await load?.isBusy()) !== true) return;
     }
   }
@@ -154,8 +158,7 @@ export class Tee {
   async #save(opening: Promise<SpoolFile>): Promise<void> {
     const opened = await opening;
     while (!this.#dropped) {
-      const buffers = this.#unsaved;
-      this.#unsaved = [];
+      const buffers = this.#unsaved.splice(0, this.#nextWriteCount());
       if (buffers.length > 0) {
         await opened.append(buffers);
         for (const bytes of buffers) {
@@ -165,6 +168,14 @@ export class Tee {
       } else if (this.#isEnded) return opened.end();
       else await new Promise<void>((resolve) => (this.#wakeFile = resolve));
     }
+  }
+
+  /** The number of unsaved buffers that make the next write. 0 while more buffers can come and would fit into it. */
+  #nextWriteCount(): number {
+    let room = Math.min(WRITE_BYTES, this.#options.maxAheadBytes);
+    const count = this.#unsaved.findIndex(({ length }) => (room -= length + BUFFER_COST_BYTES) < 0);
+    if (count >= 0) return Math.max(1, count);
+    return this.#isEnded ? this.#unsaved.length : 0;
   }
 
   #fail(reason: unknown): void {
@@ -181,6 +192,10 @@ export class Tee {
     };
     this.#file?.then(release).catch(() => {}); // a file that could not be opened
   }
+}
+
+function nextTurn(): Promise<void> {
+  return new Promise((resolve) => setImmediate(resolve));
 }
 
 /**

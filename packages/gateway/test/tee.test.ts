@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { openSpool, type Spool } from '../src/spool.ts';
+import { openSpool, type Spool, type SpoolFile } from '../src/spool.ts';
 import { Tee } from '../src/tee.ts';
 
 const OPTIONS = { maxAheadBytes: 10_000 };
@@ -63,6 +63,25 @@ describe('a tee', () => {
     while (spool.usedBytes > 0) await turn();
   });
 
+  test('saves a source that never waits in writes of medium size, without falling behind', async () => {
+    const writes: number[] = [];
+    const openFile = async (): Promise<SpoolFile> => ({
+      writtenBytes: 0,
+      async append(buffers) {
+        writes.push(buffers.length);
+        await turn();
+      },
+      end() {},
+      fail() {},
+      async *read() {},
+      async release() {},
+    });
+    const tee = new Tee(chunksOf(75, MIB / 8), { openFile }, { maxAheadBytes: MIB });
+    await drain(tee.first);
+    await expect(drain(tee.second)).resolves.toBeDefined();
+    expect(new Set(writes.slice(0, -1))).toEqual(new Set([3]));
+  });
+
   test('on a busy host gives the second reader nothing before the first has ended, unless it is urgent', async () => {
     const load = { isBusy: async () => true };
     for (const isUrgent of [false, true]) {
@@ -98,8 +117,9 @@ describe('a tee', () => {
     const failing = (async () => {
       for await (const _ of tee.second) throw new Error('the disk is full');
     })();
+    const failed = expect(failing).rejects.toThrow('the disk is full');
     expect((await drain(tee.first)).length).toBe(100_000);
-    await expect(failing).rejects.toThrow('the disk is full');
+    await failed;
     while (spool.usedBytes > 0) await turn();
   });
 
