@@ -1,7 +1,7 @@
 import { constants } from 'node:fs';
 import { mkdir, open, readdir, statfs, unlink, type FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
-import { allocateBlock, errorCode, formatBytes, type Logger } from '@quarry/runtime';
+import { allocateBlock, errorCode, formatBytes, type BufferPool, type Logger } from '@quarry/runtime';
 import { GatewayError } from './gateway-error.ts';
 
 /** Where uploads are kept until Glance has taken them. */
@@ -30,8 +30,11 @@ export interface SpoolFile {
   end(): void;
   /** Marks the file as incomplete. Readers reject with `reason`. */
   fail(reason: unknown): void;
-  /** Reads from the first byte, and waits for data that is not written yet. Several readers may run at once. */
-  read(): AsyncGenerator<Uint8Array, void, undefined>;
+  /**
+   * Reads from the first byte, and waits for data that is not written yet. Several readers may run at once. With a
+   * `pool`, large buffers come from it, and the reader may give them back.
+   */
+  read(pool?: BufferPool): AsyncGenerator<Uint8Array, void, undefined>;
   /** Waits for running reads, then frees the disk space. Unfinished readers reject. */
   release(): Promise<void>;
 }
@@ -45,7 +48,8 @@ export interface SpoolOptions {
   readonly reserveBytes: number;
 }
 
-const READ_BYTES = 2 ** 20;
+/** Bytes per read from a file. */
+export const READ_BYTES: number = 2 ** 20;
 /** An upload of unknown length reserves disk space in steps of this size. */
 const CLAIM_BYTES = 16 * 2 ** 20;
 const FILE_NAME = /^upload-\d+-\d+\.spool$/;
@@ -147,11 +151,13 @@ function createSpoolFile(handle: FileHandle, firstClaimBytes: number, room: Room
   };
   const changed = (): Promise<void> => new Promise((resolve) => waiting.add(resolve));
 
-  const readAt = async (at: number): Promise<Uint8Array> => {
+  const readAt = async (at: number, pool: BufferPool | undefined): Promise<Uint8Array> => {
     reads += 1;
     try {
-      const buffer = allocateBlock(Math.min(READ_BYTES, writtenBytes - at));
-      const { bytesRead } = await handle.read(buffer, 0, buffer.length, at);
+      const length = Math.min(pool?.bufferBytes ?? READ_BYTES, writtenBytes - at);
+      // Readers limit their memory by the length of the data, so a short read must not hold a large buffer.
+      const buffer = pool && length >= pool.bufferBytes / 4 ? pool.take() : allocateBlock(length);
+      const { bytesRead } = await handle.read(buffer, 0, length, at);
       if (bytesRead === 0)
         throw new Error(`the file of a saved upload became shorter (${at} of ${writtenBytes} bytes)`);
       return buffer.subarray(0, bytesRead);
@@ -187,11 +193,11 @@ function createSpoolFile(handle: FileHandle, firstClaimBytes: number, room: Room
       failed ??= { reason };
       wakeAll();
     },
-    async *read() {
+    async *read(pool) {
       for (let at = 0; ; ) {
         if (failed) throw failed.reason;
         if (at < writtenBytes) {
-          const bytes = await readAt(at);
+          const bytes = await readAt(at, pool);
           at += bytes.length;
           yield bytes;
         } else if (hasEnded) return;

@@ -7,9 +7,9 @@
  */
 import { readFile } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
-import { BLOCK_OFFSET_BYTES, type Clock } from '@quarry/runtime';
+import { BLOCK_OFFSET_BYTES, createBufferStock, type Clock } from '@quarry/runtime';
 import { GatewayError } from './gateway-error.ts';
-import type { SpoolFile } from './spool.ts';
+import { READ_BYTES, type SpoolFile } from './spool.ts';
 
 export interface TeeDeps {
   readonly openFile?: (() => Promise<SpoolFile>) | undefined;
@@ -21,7 +21,7 @@ export interface TeeOptions {
   readonly maxAheadBytes: number;
   /** Whether the second reader must continue although the host is busy. */
   readonly isUrgent?: (() => boolean) | undefined;
-  /** Called with each buffer that both readers have released. */
+  /** Called with each buffer of the source that both readers have released. */
   readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
 }
 
@@ -56,6 +56,8 @@ export class Tee {
   #wakeFile = (): void => {};
   /** How many readers have not released a buffer yet. */
   readonly #users = new WeakMap<Uint8Array, number>();
+  /** Buffers for reading the file. They are reused, because the kernel has to map and clear each new one. */
+  readonly #pool = createBufferStock({ bufferBytes: READ_BYTES }).openPool();
 
   constructor(source: AsyncIterable<Uint8Array>, deps: TeeDeps, options: TeeOptions) {
     this.#deps = deps;
@@ -66,6 +68,7 @@ export class Tee {
 
   /** A reader releases a buffer. Buffers that are never released are left to the garbage collector. */
   readonly done = (bytes: Uint8Array): void => {
+    this.#pool.give(bytes); // ignores buffers of the source
     const left = (this.#users.get(bytes) ?? 0) - 1;
     if (left > 0) return void this.#users.set(bytes, left);
     if (this.#users.delete(bytes)) this.#options.onDone?.(bytes);
@@ -113,8 +116,7 @@ export class Tee {
           yield bytes;
           this.#aheadBytes -= length + BUFFER_COST_BYTES; // the reader held the buffer until now
         } else if (this.#file) {
-          for await (const saved of (await this.#file).read()) {
-            this.#users.set(saved, 1);
+          for await (const saved of (await this.#file).read(this.#pool)) {
             yield saved;
             await this.#rest();
           }

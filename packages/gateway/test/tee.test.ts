@@ -82,6 +82,17 @@ describe('a tee', () => {
     expect(new Set(writes.slice(0, -1))).toEqual(new Set([3]));
   });
 
+  test('reads its file into buffers that the second reader has released, and into no others', async () => {
+    const tee = new Tee(chunksOf(3, MIB), withFile, { maxAheadBytes: MIB });
+    await drain(tee.first);
+    const blocks: Uint8Array[] = [];
+    for await (const bytes of tee.second) {
+      if (blocks.push(bytes) > 1) tee.done(bytes);
+    }
+    expect(new Set(blocks.map(({ buffer }) => buffer)).size).toBe(2);
+    expect(blocks[0]?.includes(1)).toBe(false);
+  });
+
   test('on a busy host gives the second reader nothing before the first has ended, unless it is urgent', async () => {
     const load = { isBusy: async () => true };
     for (const isUrgent of [false, true]) {
