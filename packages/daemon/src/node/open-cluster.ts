@@ -35,7 +35,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     admits: (peer: string) => operator.admits(peer),
   };
   const { network, libp2p, figures: networkFigures } = await openNetwork(config, joined, lifecycle);
-  const growHeap = createHeapRoom({ clock }, process) ?? (() => {});
+  const growHeap = createHeapRoom({ clock }, process);
   const swarm = createSwarm(
     {
       ...deps,
@@ -119,16 +119,11 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
 
 const SMALL_HEAP = '--optimize-for-size';
 
-/** How eagerly V8 collects. */
-const FLAGS = {
-  /** A node that waits is a guest on the hypervisor, and its heap stays small. */
-  idle: [SMALL_HEAP, '--heap-growing-percent=0'],
-  /**
-   * The heap may double before V8 collects everything. V8 also counts the buffers of pieces, which come and go all the
-   * time. With less room four hosts spend a sixth of their CPU on garbage collection.
-   */
-  busy: ['--no-optimize-for-size', '--heap-growing-percent=100'],
-} as const;
+/**
+ * While pieces move, the heap may triple before V8 collects everything. V8 counts the buffer of a piece as growth each
+ * time it comes from the bulk thread. With the usual limit, a fifth of the CPU time went into garbage collection.
+ */
+const BUSY_FLAGS = ['--no-optimize-for-size', '--heap-growing-percent=200'];
 
 /** Time after the last piece. */
 const QUIET_MS = 10_000;
@@ -136,15 +131,15 @@ const QUIET_MS = 10_000;
 /**
  * The returned function lets the heap grow. Call it for each piece that arrives or leaves.
  * V8 reads these flags whenever it decides how often to collect
- * (Heap::ShouldOptimizeForMemoryUsage, MemoryController::GrowingFactor). Undefined if the process was not started with
- * a small heap.
+ * (Heap::ShouldOptimizeForMemoryUsage, MemoryController::GrowingFactor).
  */
 export function createHeapRoom(
   deps: { readonly clock: Clock },
   { execArgv, setFlags = setFlagsFromString }: { execArgv: readonly string[]; setFlags?: (flags: string) => void },
-): (() => void) | undefined {
+): () => void {
   const { clock } = deps;
-  if (!execArgv.includes(SMALL_HEAP)) return undefined;
+  // A node that waits is a guest on the hypervisor, so its heap gets its usual size again.
+  const idleFlags = [...execArgv.filter((flag) => flag === SMALL_HEAP), '--heap-growing-percent=0'];
   let isBusy = false;
   let lastAtMs = 0;
   const restAfter = (ms: number): void => {
@@ -152,7 +147,7 @@ export function createHeapRoom(
       const leftMs = lastAtMs + QUIET_MS - clock.now();
       if (leftMs > 0) return restAfter(leftMs);
       isBusy = false;
-      for (const flag of FLAGS.idle) setFlags(flag);
+      for (const flag of idleFlags) setFlags(flag);
     });
   };
   return () => {
@@ -160,6 +155,6 @@ export function createHeapRoom(
     if (isBusy) return;
     isBusy = true;
     restAfter(QUIET_MS);
-    for (const flag of FLAGS.busy) setFlags(flag);
+    for (const flag of BUSY_FLAGS) setFlags(flag);
   };
 }

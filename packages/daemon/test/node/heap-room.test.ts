@@ -2,12 +2,10 @@ import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createHeapRoom } from '../../src/node/open-cluster.ts';
 
-function create() {
+function create(execArgv = ['--max-semi-space-size=1', '--optimize-for-size']) {
   const clock = createVirtualClock();
   const flags: string[] = [];
-  const execArgv = ['--max-semi-space-size=1', '--optimize-for-size'];
   const room = createHeapRoom({ clock }, { execArgv, setFlags: (flag) => flags.push(flag) });
-  if (!room) throw new Error('there is no room for a small heap');
   return {
     clock,
     piece: room,
@@ -16,7 +14,7 @@ function create() {
   };
 }
 
-const busy = ['--no-optimize-for-size', '--heap-growing-percent=100'];
+const busy = ['--no-optimize-for-size', '--heap-growing-percent=200'];
 const idle = ['--optimize-for-size', '--heap-growing-percent=0'];
 
 test('the heap may grow from the first piece until ten seconds after the last', async () => {
@@ -32,6 +30,9 @@ test('the heap may grow from the first piece until ten seconds after the last', 
   expect(take()).toEqual(busy);
 });
 
-test('a process that was started with the usual heap keeps it', () => {
-  expect(createHeapRoom({ clock: createVirtualClock() }, { execArgv: [] })).toBeUndefined();
+test('a process that was started with the usual heap gets that one back', async () => {
+  const { clock, piece, take } = create([]);
+  piece();
+  await clock.advance(10_000);
+  expect(take()).toEqual([...busy, '--heap-growing-percent=0']);
 });
