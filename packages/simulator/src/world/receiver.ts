@@ -53,8 +53,8 @@ interface Outgoing {
 interface Inbox {
   readonly node: SimNode;
   readonly outgoing: Map<number, Outgoing>;
-  /** Verifies and stores a piece that has arrived. */
-  readonly receive: (request: number, given: GivenPiece, isGood: boolean, isAsk: boolean) => void;
+  /** Verifies and stores a piece that has arrived, and `more` following ones. */
+  readonly receive: (request: number, given: GivenPiece, isGood: boolean, isAsk: boolean, more?: number) => void;
   readonly isDead: () => boolean;
 }
 
@@ -63,8 +63,8 @@ export function createReceiver(node: SimNode): Receiver {
   const outgoing = new Map<number, Outgoing>();
   let isDead = false;
 
-  const receive: Inbox['receive'] = (request, given, isGood, isAsk) => {
-    const verifyMs = world.storm.control.verifyMs * world.wire.slowness(node.endpoint);
+  const receive: Inbox['receive'] = (request, given, isGood, isAsk, more = 0) => {
+    const verifyMs = (1 + more) * world.storm.control.verifyMs * world.wire.slowness(node.endpoint);
     world.queue.at(world.queue.nowMs + verifyMs, () => {
       if (isDead || !outgoing.delete(request)) return;
       if (!isGood && world.verifies) {
@@ -72,14 +72,18 @@ export function createReceiver(node: SimNode): Receiver {
         return;
       }
       const pack = world.packs.indexOf(given.pack);
-      const { piece, mask } = given;
+      const { mask } = given;
       const descriptor = world.packs.at(pack);
-      const bytes = maskedBytes(descriptor, piece, mask);
-      const known = (node.have.get(pack)?.[piece] ?? 0) & mask;
-      if (known !== 0) world.counts.wastedBytes += maskedBytes(descriptor, piece, known);
-      node.handle({ kind: 'verified', request, given: isAsk ? given : undefined });
+      const pieces = Array.from({ length: 1 + more }, (_, i) => given.piece + i);
+      let bytes = 0;
+      for (const piece of pieces) {
+        bytes += maskedBytes(descriptor, piece, mask);
+        const known = (node.have.get(pack)?.[piece] ?? 0) & mask;
+        if (known !== 0) world.counts.wastedBytes += maskedBytes(descriptor, piece, known);
+      }
+      node.handle({ kind: 'verified', request, given: isAsk ? given : undefined, more });
       node.write(bytes, () => {
-        node.becomePresent(pack, piece, mask, isGood);
+        for (const piece of pieces) node.becomePresent(pack, piece, mask, isGood);
         node.handle({ kind: 'landed', request });
       });
     });
@@ -219,8 +223,8 @@ function startAsk(inbox: Inbox, action: ReceiverAction & { kind: 'ask' }): void 
           if (outgoing.get(request) === own) node.handle({ kind: 'progress', request });
         });
       },
-      arrived: (given) => {
-        if (outgoing.get(request) === own) receive(request, given, true, true);
+      arrived: (given, more) => {
+        if (outgoing.get(request) === own) receive(request, given, true, true, more);
       },
       broken: () => {
         if (outgoing.delete(request)) node.handle({ kind: 'failed', request, reason: 'error' });

@@ -28,7 +28,7 @@ export type SimAskAnswer =
 export interface AskHandlers {
   readonly answered: (answer: SimAskAnswer) => void;
   readonly flowing: (transfer: Transfer) => void;
-  readonly arrived: (given: GivenPiece) => void;
+  readonly arrived: (given: GivenPiece, more: number) => void;
   /** The connection broke before the answer was complete. */
   readonly broken: () => void;
 }
@@ -152,7 +152,7 @@ export class SimSeeder {
       open?.handlers.answered(kind === 'wait' ? { kind, ahead: action.ahead } : { kind, lacking: action.lacking });
       return;
     }
-    const { ask, pack, piece, mask, regive } = action;
+    const { ask, pack, piece, mask, more, regive } = action;
     const descriptor = this.world.packs.at(this.world.packs.indexOf(pack));
     if (!open) {
       this.#handle({ kind: 'sendFailed', ask });
@@ -160,14 +160,19 @@ export class SimSeeder {
     }
     const { world } = this;
     const want = { pack: world.packs.indexOf(pack), piece, mask, staleMs: world.queue.nowMs - open.askedAtMs };
-    recordLeaving(world, want, () => regive ?? whyAgain(world, open.node, want) ?? this.#whyMine(open));
+    let bytes = 0;
+    for (let i = 0; i <= more; i += 1) {
+      const one = { ...want, piece: piece + i };
+      recordLeaving(world, one, () => (i === 0 && regive) || (whyAgain(world, open.node, one) ?? this.#whyMine(open)));
+      bytes += maskedBytes(descriptor, one.piece, mask);
+    }
     open.transfer = this.world.transfers.start(
       this.endpoint,
       open.node.endpoint,
-      maskedBytes(descriptor, piece, mask),
+      bytes,
       () => {
         this.#asks.delete(ask);
-        open.handlers.arrived({ pack, piece, mask });
+        open.handlers.arrived({ pack, piece, mask }, more);
         this.#handle({ kind: 'sent', ask });
       },
       {

@@ -1,6 +1,12 @@
 import type { PackDescriptor, PackId } from '@quarry/content';
 import { setRecent } from '../peer-limits.ts';
-import { decodeAskAnswer, decodeGetPiece, decodePieceAnswer, verified } from '../protocol/piece-messages.ts';
+import {
+  decodeAskAnswer,
+  decodeGetPiece,
+  decodePieceAnswer,
+  verified,
+  verifiedGift,
+} from '../protocol/piece-messages.ts';
 import { protocols } from '../protocol/protocols.ts';
 
 interface Exchange {
@@ -10,7 +16,7 @@ interface Exchange {
 }
 
 /**
- * Resolves to true if the answer contains a piece, and all its chunks match their digests. Never rejects: the main
+ * Resolves to true if the answer contains pieces, and all their chunks match their digests. Never rejects: the main
  * thread examines all other answers itself, and decides what they say about the peer.
  */
 export type PieceCheck = (
@@ -30,7 +36,8 @@ export function createPieceCheck(): PieceCheck {
       const descriptor = piece && (descriptors.get(piece.pack) ?? (await findDescriptor(piece.pack)));
       if (!descriptor) return false;
       setRecent(descriptors, piece.pack, descriptor, CACHED_DESCRIPTORS);
-      verified(descriptor, piece);
+      if (piece.kind === 'given') verifiedGift(descriptor, piece);
+      else verified(descriptor, piece);
       return true;
     } catch {
       return false;

@@ -2,6 +2,7 @@ import {
   ByteWriter,
   fullPieceMask,
   idBytes,
+  maskedBytes,
   packIdFrom,
   sealFrame,
   sealPiece,
@@ -147,8 +148,8 @@ export interface Ask {
   /** Peers that sent wrong bytes to the asker. */
   readonly distrusts: readonly PeerId[];
   /**
-   * Number of pieces from this seeder that are on their way or being written. Earlier ones that `have` does not show
-   * are lost.
+   * Number of answers from this seeder that are on their way or being written. Earlier pieces that `have` does not
+   * show are lost.
    */
   readonly arriving: number;
 }
@@ -161,6 +162,8 @@ export type AskAnswer =
       readonly pack: PackId;
       readonly piece: number;
       readonly mask: number;
+      /** Number of following pieces of which the body has the same chunks. 0 for a frame. */
+      readonly more: number;
       readonly body: Uint8Array;
     }
   /** All slots are taken. The asker should ask again, and keeps its place. */
@@ -202,7 +205,7 @@ function readProof(reader: ByteReader): Uint8Array | undefined {
 }
 
 /** Size of the head of a given piece. A shorter answer may still be a refusal. */
-export const GIVEN_HEAD_BYTES = 37;
+export const GIVEN_HEAD_BYTES = 38;
 
 /** Encodes the head of a given piece. The seeder sends the body after it. */
 export function encodeGivenHead(given: Omit<AskAnswer & { kind: 'given' }, 'kind' | 'body'>): Uint8Array {
@@ -212,7 +215,26 @@ export function encodeGivenHead(given: Omit<AskAnswer & { kind: 'given' }, 'kind
   writer.raw(idBytes(given.pack));
   writer.u8(given.piece);
   writer.u16(given.mask);
+  writer.u8(given.more);
   return writer.finish();
+}
+
+/** Like `verified`, for all pieces of a seeder's answer. */
+export function verifiedGift(
+  descriptor: PackDescriptor,
+  given: AskAnswer & { readonly kind: 'given' },
+  isHashed = false,
+): VerifiedPiece[] {
+  const last = given.piece + given.more;
+  if (last >= descriptor.pieceCount || given.mask & ~fullPieceMask(descriptor, last))
+    throw new SwarmError('SWARM_BAD_MESSAGE', 'the seeder sent chunks that the pack does not have');
+  const pieces: VerifiedPiece[] = [];
+  for (let piece = given.piece, at = 0; piece <= last; piece += 1) {
+    const end = piece === last ? given.body.length : at + maskedBytes(descriptor, piece, given.mask);
+    pieces.push(verified(descriptor, { ...given, piece, body: given.body.subarray(at, end) }, isHashed));
+    at = end;
+  }
+  return pieces;
 }
 
 export function encodeAskRefusal(answer: Exclude<AskAnswer, { readonly kind: 'given' }>): Uint8Array {
@@ -239,7 +261,9 @@ export function decodeAskAnswer(bytes: Uint8Array): AskAnswer {
         const piece = reader.u8();
         const mask = reader.u16();
         if (mask === 0) throw reader.malformed('gives no chunk');
-        return { kind: 'given', encoding, pack, piece, mask, body: reader.view(reader.remaining) };
+        const more = reader.u8();
+        if (more > 0 && encoding !== 'plain') throw reader.malformed('has a frame of several pieces');
+        return { kind: 'given', encoding, pack, piece, mask, more, body: reader.view(reader.remaining) };
       }
       case WAIT:
         return { kind: 'wait', ahead: reader.varint() };

@@ -17,7 +17,7 @@ export const protocols = {
    */
   uncheckedPiece: '/quarry/piece/3',
   checkedPiece: '/quarry/piece/2',
-  ask: '/quarry/ask/5',
+  ask: '/quarry/ask/6',
   needs: '/quarry/needs/1',
   originBudget: '/quarry/budget/1',
   bulk: '/quarry/bulk/2',
@@ -78,8 +78,8 @@ export const protocolLimits = {
   maxRedirects: 8,
   /** Status, encoding and a piece of maximum size. */
   maxPieceAnswerBytes: (16 + limits.maxPieceBytes) as number,
-  /** A piece with its name. The list of missing chunks is smaller. */
-  maxAskAnswerBytes: (64 + limits.maxPieceBytes) as number,
+  /** 64 chunks of maximum size with their name. The list of missing chunks is smaller. */
+  maxAskAnswerBytes: (64 + 4 * limits.maxPieceBytes) as number,
   /** A request for a part of the origin budget, or its answer. */
   maxBudgetBytes: 96,
   /** Maximum duration of a lease, and of a promise. */

@@ -106,6 +106,8 @@ export type FetchEvent =
       readonly kind: 'verified';
       readonly request: number;
       readonly given?: GivenPiece | undefined;
+      /** Number of further pieces in the answer of a seeder: see LedgerAction. `wireBytes` does not count them. */
+      readonly more?: number | undefined;
       /**
        * Number of bytes received. Less than the size of the piece if it was compressed. Default: the size of the piece.
        */

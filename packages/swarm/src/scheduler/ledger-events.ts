@@ -43,7 +43,7 @@ export type LedgerEvent =
       readonly entries: readonly AskEntry[];
       readonly isLacking: boolean;
       /**
-       * Number of pieces, the last ones that the asker was given, that may still be on their way. Undefined: unknown.
+       * Number of answers, the last ones that the asker was given, that may still be on their way. Undefined: unknown.
        */
       readonly arriving?: number | undefined;
       /** Peers that sent wrong data to this asker, or do not deliver. */
@@ -75,6 +75,8 @@ export type LedgerAction =
       readonly pack: PackId;
       readonly piece: number;
       readonly mask: number;
+      /** Number of following pieces of which the answer has the same chunks. No node was given these before. */
+      readonly more: number;
       /** Set if some of the chunks were given before. */
       readonly regive: RegiveReason | undefined;
     }

@@ -6,7 +6,8 @@ import type { SeederSlots } from './sender-slots.ts';
 import type { Smoothed } from './link-pace.ts';
 import type { PackMasks } from './fetch-events.ts';
 import { partOf } from './piece-grain.ts';
-import { isEmptyMasks } from './piece-masks.ts';
+import { bitCount, isEmptyMasks } from './piece-masks.ts';
+import type { PieceMasks } from './piece-masks.ts';
 
 export interface Asker {
   readonly id: PeerId;
@@ -40,7 +41,7 @@ export interface LedgerState {
   readonly gone: Set<LedgerPack>;
   readonly askers: Map<PeerId, Asker>;
   readonly waiting: Map<number, WaitingAsk>;
-  readonly serving: Map<number, { readonly pack: LedgerPack; readonly gift: Gift }>;
+  readonly serving: Map<number, { readonly pack: LedgerPack; readonly gifts: readonly [Gift, ...Gift[]] }>;
   /** Changes when something can be given that could not be given before. */
   version: number;
   nextPlace: number;
@@ -117,7 +118,7 @@ export function serveWaiting(state: LedgerState): void {
     if (state.serving.size >= state.slots.count) return;
     if (waiting.checkedAt === state.version) continue;
     const choice = choose(state, waiting);
-    if (choice) give(state, waiting.ask, waiting.asker, choice.pack, choice.piece, choice.mask);
+    if (choice) give(state, waiting.ask, waiting.asker, choice);
     else waiting.checkedAt = state.version;
   }
 }
@@ -126,7 +127,12 @@ interface GiveChoice {
   readonly pack: LedgerPack;
   readonly piece: number;
   readonly mask: number;
+  /** See LedgerAction. Default: 0. */
+  readonly more?: number;
 }
+
+/** Maximum number of long answers at once. Each needs about 4 MiB, and the others must still find memory. */
+const MAX_LONG_ANSWERS = 4;
 
 /**
  * Chooses the piece to give next: the first one that no node has yet, of the pack that most askers want. So all nodes
@@ -145,38 +151,44 @@ export function choose(state: LedgerState, waiting: WaitingAsk): GiveChoice | un
       const own = pack.fresh(piece, need[piece] ?? 0);
       if (own === 0) continue;
       const fresh = pack.fresh(piece, pack.wanted(piece));
-      return { pack, piece, mask: pack.isPlain ? partOf(fresh, state.giftGrain.chunks, own) : fresh };
+      if (!pack.isPlain) return { pack, piece, mask: fresh };
+      const choice = { pack, piece, mask: partOf(fresh, state.giftGrain.chunks, own) };
+      return { ...choice, more: waiting.event.distrusts.length > 0 ? 0 : morePieces(state, choice, need) };
     }
   }
   return undefined;
 }
 
-export function give(
-  state: LedgerState,
-  ask: number,
-  asker: Asker,
-  pack: LedgerPack,
-  piece: number,
-  mask: number,
-  why?: RegiveReason,
-): Gift {
-  const gift: Gift = {
-    ask,
-    holder: asker.id,
-    piece,
-    mask,
-    givenAtMs: state.nowMs,
-    sentAtMs: undefined,
-    isMissed: false,
-  };
-  const regive = pack.give(gift, state.nowMs, why);
+/**
+ * Number of following pieces to add to an answer. Only if no other node wants the pack, because it would have to wait
+ * for the whole answer. Long answers save CPU time and round trips.
+ */
+function morePieces(state: LedgerState, { pack, piece, mask }: GiveChoice, need: PieceMasks): number {
+  let longAnswers = 0;
+  for (const { gifts } of state.serving.values()) if (gifts.length > 1) longAnswers += 1;
+  if (pack.askers > 1 || longAnswers >= MAX_LONG_ANSWERS || mask !== pack.ours[piece]) return 0;
+  const most = Math.floor(state.giftGrain.chunks / bitCount(mask)) - 1;
+  const isSame = (next: number): boolean => pack.ever[next] === 0 && pack.fresh(next, need[next] ?? 0) === mask;
+  let more = 0;
+  while (more < most && isSame(piece + more + 1)) more += 1;
+  return more;
+}
+
+/** Answers an ask. Returns the gift of the first piece. */
+export function give(state: LedgerState, ask: number, asker: Asker, choice: GiveChoice, why?: RegiveReason): Gift {
+  const { pack, piece, mask, more = 0 } = choice;
+  const { nowMs } = state;
+  const gift: Gift = { ask, holder: asker.id, piece, mask, givenAtMs: nowMs, sentAtMs: undefined, isMissed: false };
+  const following = Array.from({ length: more }, (_, i) => ({ ...gift, piece: piece + 1 + i }));
+  const regive = pack.give(gift, nowMs, why);
+  for (const next of following) pack.give(next, nowMs);
   state.waiting.delete(ask);
   asker.place = undefined;
   asker.packs.add(pack);
-  state.serving.set(ask, { pack, gift });
-  state.gives += 1;
+  state.serving.set(ask, { pack, gifts: [gift, ...following] });
+  state.gives += 1 + more;
   if (regive !== undefined) state.regives[regive] += 1;
-  state.actions.push({ kind: 'give', ask, pack: pack.id, piece, mask, regive });
+  state.actions.push({ kind: 'give', ask, pack: pack.id, piece, mask, more, regive });
   return gift;
 }
 

@@ -40,8 +40,8 @@ export function partOf(mask: number, chunks: number, of: number = mask): number 
 }
 
 /**
- * Number of chunks of a piece that a seeder sends at once. Other nodes can only pass chunks on once they have arrived.
- * So on slow links a piece is sent in parts. On fast links, parts would only mean more answers.
+ * Number of chunks that a seeder sends in one answer. Other nodes can only pass chunks on once they have arrived. So on
+ * slow links a piece is sent in parts. On fast links an answer may have several pieces, because each one costs CPU time.
  */
 export interface GiftGrain {
   /** A power of 2. */
@@ -50,7 +50,8 @@ export interface GiftGrain {
   sent(chunks: number, tookMs: number): void;
 }
 
-const MAX_CHUNKS = 16;
+/** Four pieces of a large pack. */
+const MAX_CHUNKS = 64;
 /** Minimum time that one part should take to send, in parallel with others. */
 const MIN_GIFT_MS = 150;
 

@@ -128,9 +128,12 @@ function take(state: LedgerState, event: LedgerEvent): void {
     case 'sent': {
       const served = state.serving.get(event.ask);
       state.serving.delete(event.ask);
-      served?.pack.sent(served.gift, state.nowMs);
-      if (served) state.giftGrain.sent(bitCount(served.gift.mask), state.nowMs - served.gift.givenAtMs);
-      if (served) state.slots.sent(bitCount(served.gift.mask), isShort(state), state.nowMs);
+      if (!served) return;
+      const [{ mask, givenAtMs }] = served.gifts;
+      const chunks = served.gifts.length * bitCount(mask);
+      for (const gift of served.gifts) served.pack.sent(gift, state.nowMs);
+      state.giftGrain.sent(chunks, state.nowMs - givenAtMs);
+      state.slots.sent(chunks, isShort(state), state.nowMs);
       return;
     }
     case 'sendFailed':
@@ -208,14 +211,17 @@ interface Missed {
 }
 
 /**
- * Pieces that the asker was given and does not have, except for the last `arriving` ones, were lost on the way. They
+ * Pieces that the asker was given and does not have, except those of the last `arriving` answers, were lost. They
  * can be given again now. Otherwise all nodes would wait for them at the end.
  */
 function loseMissed(state: LedgerState, asker: Asker, missed: readonly Missed[], arriving: number): void {
   let leaving = 0;
-  for (const { gift } of state.serving.values()) if (gift.holder === asker.id) leaving += 1;
+  for (const { gifts } of state.serving.values()) if (gifts[0].holder === asker.id) leaving += 1;
   const latestFirst = [...missed].sort((a, b) => b.gift.givenAtMs - a.gift.givenAtMs);
-  for (const { pack, gift } of latestFirst.slice(Math.max(0, arriving - leaving))) {
+  const answers = [...new Set(latestFirst.map(({ gift }) => gift.ask))];
+  const lost = new Set(answers.slice(Math.max(0, arriving - leaving)));
+  for (const { pack, gift } of missed) {
+    if (!lost.has(gift.ask)) continue;
     pack.lose(gift, 'sendFailed');
     state.version += 1;
   }
@@ -237,7 +243,7 @@ function replaceDistrusted(state: LedgerState, asker: Asker, event: LedgerEvent 
     for (const piece of pack?.wantOf(asker.id)?.deniedSinceMs.keys() ?? []) {
       const mask = pack?.lastGivenTo(distrusts, piece, need[piece] ?? 0) ?? 0;
       if (!pack || mask === 0) continue;
-      const gift = give(state, event.ask, asker, pack, piece, mask, 'distrusted');
+      const gift = give(state, event.ask, asker, { pack, piece, mask }, 'distrusted');
       asker.replacements = [...asker.replacements, { pack, gift }];
       return;
     }
@@ -261,7 +267,7 @@ function reclaimOverdue(state: LedgerState, asker: Asker, event: LedgerEvent & {
       if (!pack || state.nowMs - sinceMs < waitMs) continue;
       const mask = pack.overdue(piece, need[piece] ?? 0, state.nowMs, waitMs);
       if (mask === 0 || state.serving.size >= state.slots.count) continue;
-      give(state, event.ask, asker, pack, piece, mask);
+      give(state, event.ask, asker, { pack, piece, mask });
       return;
     }
   }
@@ -282,14 +288,14 @@ function takePlain(state: LedgerState, event: LedgerEvent & { readonly kind: 'pl
     state.actions.push({ kind: 'wait', ask, ahead: state.waiting.size });
     return;
   }
-  give(state, ask, askerFor(state, event.asker), pack, piece, mask);
+  give(state, ask, askerFor(state, event.asker), { pack, piece, mask });
 }
 
 function endServing(state: LedgerState, ask: number, reason: RegiveReason): void {
   const served = state.serving.get(ask);
   if (!served) return;
   state.serving.delete(ask);
-  served.pack.lose(served.gift, reason);
+  for (const gift of served.gifts) served.pack.lose(gift, reason);
   state.version += 1;
 }
 

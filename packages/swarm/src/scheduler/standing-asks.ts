@@ -61,8 +61,8 @@ export function placeAsks(state: SchedulerState): void {
 }
 
 /**
- * Number of pieces from this seeder that are being written or were requested directly. `have` does not contain them
- * yet.
+ * Number of answers from this seeder that are being written or were requested directly. `have` does not contain their
+ * pieces yet.
  */
 function flightsFrom({ flights }: SchedulerState, seeder: SchedulerPeer): number {
   let count = 0;

@@ -179,15 +179,20 @@ function takeAskNews(state: SchedulerState, ask: StandingAsk, event: AnswerEvent
     seeder.notBeforeMs = nowMs;
     seeder.ahead = Infinity;
     seeder.informedAtMs = ask.askedAtMs;
-    landGiven(state, ask, event.given, event.wireBytes);
+    landGiven(state, ask, event.given, event);
   }
 }
 
 /**
  * Reserves the chunks that a seeder gave until they are written. There may be more than this node needs, because others
- * need the rest.
+ * need the rest. Further pieces of the answer need no reservation, because no other node has them.
  */
-function landGiven(state: SchedulerState, ask: StandingAsk, given: GivenPiece, wireBytes: number | undefined): void {
+function landGiven(
+  state: SchedulerState,
+  ask: StandingAsk,
+  given: GivenPiece,
+  { wireBytes, more = 0 }: AnswerEvent & { readonly kind: 'verified' },
+): void {
   const pack = state.packs.get(given.pack);
   if (!pack) return;
   pack.hasGift = true;
@@ -213,9 +218,11 @@ function landGiven(state: SchedulerState, ask: StandingAsk, given: GivenPiece, w
   noteEncoding(pack.wanted, given.piece, given.mask, wireBytes);
   state.flights.add(flight);
   state.flights.land(flight);
-  const bytes = wireBytes ?? maskedBytes(pack.wanted.descriptor, given.piece, given.mask);
-  state.pace.received(bytes, state.nowMs);
-  state.sources.storeBytes += bytes;
+  for (let i = 0; i <= more; i += 1) {
+    const bytes = (i === 0 && wireBytes) || maskedBytes(pack.wanted.descriptor, given.piece + i, given.mask);
+    state.pace.received(bytes, state.nowMs);
+    state.sources.storeBytes += bytes;
+  }
   pack.progressAtMs = state.nowMs;
 }
 

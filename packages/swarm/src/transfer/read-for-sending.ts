@@ -2,13 +2,10 @@ import {
   addChunk,
   chunkDigest,
   chunkLength,
-  chunkOffset,
   createChunkSet,
   digestEquals,
   digestOf,
   fullPieceMask,
-  maskedBytes,
-  pieceChunks,
 } from '@quarry/content';
 import type { Encoding, PackDescriptor, PackId, PackStore, StoredPiece } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
@@ -65,6 +62,8 @@ export interface WantedPiece {
   readonly descriptor: PackDescriptor;
   readonly piece: number;
   readonly mask: number;
+  /** Number of following pieces of which the same chunks are wanted. They are read uncompressed. Default: 0. */
+  readonly more?: number;
   /** Whether to hash plain bytes before sending. Peers forgive a bad piece unless they asked for a check. */
   readonly mustCheck: boolean;
 }
@@ -80,13 +79,14 @@ export async function readForSending(
   { signal }: { readonly signal?: AbortSignal | undefined },
 ): Promise<OutgoingPiece | undefined> {
   const { store, buffers } = deps;
-  const { descriptor, piece, mask } = wanted;
-  const plainBytes = maskedBytes(descriptor, piece, mask);
+  const { descriptor, piece, mask, more = 0 } = wanted;
+  const runs = runsOf(wanted);
+  const plainBytes = runs.reduce((sum, { bytes }) => sum + bytes, 0);
   const buffer = await buffers.take(plainBytes, { signal });
   try {
-    const { encoding, bytes } = await (mask === fullPieceMask(descriptor, piece)
+    const { encoding, bytes } = await (more === 0 && mask === fullPieceMask(descriptor, piece)
       ? store.readStored(descriptor.id, piece, { into: buffer, signal })
-      : readSome(store, wanted, buffer, signal));
+      : readRuns(store, descriptor.id, runs, buffer, signal));
     if (encoding === 'zstd' || (await areGood(deps, wanted, bytes))) {
       // The network takes the memory away, so it must not be the store's.
       if (bytes.buffer !== buffer.buffer) throw new TypeError('the store has not used the given buffer');
@@ -106,32 +106,44 @@ export async function readForSending(
   return undefined;
 }
 
-/** Reads each run of chunks into its place. */
-async function readSome(
+interface ChunkRun {
+  readonly first: number;
+  count: number;
+  bytes: number;
+}
+
+/** The wanted chunks, as runs of consecutive ones. */
+function runsOf({ descriptor, piece, mask, more = 0 }: WantedPiece): ChunkRun[] {
+  const { chunksPerPiece } = descriptor;
+  const runs: ChunkRun[] = [];
+  for (let chunk = piece * chunksPerPiece; chunk < (piece + 1 + more) * chunksPerPiece; chunk += 1) {
+    if (((mask >> (chunk % chunksPerPiece)) & 1) === 0) continue;
+    let run = runs.at(-1);
+    if (!run || run.first + run.count < chunk) runs.push((run = { first: chunk, count: 0, bytes: 0 }));
+    run.count += 1;
+    run.bytes += chunkLength(descriptor, chunk);
+  }
+  return runs;
+}
+
+async function readRuns(
   store: PackStore,
-  { descriptor, piece, mask }: WantedPiece,
+  pack: PackId,
+  runs: readonly ChunkRun[],
   into: Uint8Array,
   signal: AbortSignal | undefined,
 ): Promise<StoredPiece> {
-  const { first, count } = pieceChunks(descriptor, piece);
   let at = 0;
-  for (let i = 0; i < count; i += 1) {
-    if (((mask >> i) & 1) === 0) continue;
-    const from = i;
-    while ((mask >> (i + 1)) & 1) i += 1;
-    const bytes = chunkOffset(descriptor, first + i + 1) - chunkOffset(descriptor, first + from);
-    await store.readChunks(descriptor.id, first + from, i + 1 - from, {
-      into: into.subarray(at, at + bytes),
-      ...(signal ? { signal } : {}),
-    });
+  for (const { first, count, bytes } of runs) {
+    await store.readChunks(pack, first, count, { into: into.subarray(at, at + bytes), signal });
     at += bytes;
   }
   return { encoding: 'plain', bytes: into };
 }
 
 async function areGood(deps: ReadDeps, wanted: WantedPiece, bytes: Uint8Array): Promise<boolean> {
-  const { descriptor, piece, mask, mustCheck } = wanted;
-  const bad = mustCheck ? badChunks(descriptor, piece, mask, bytes) : [];
+  const { descriptor, mustCheck } = wanted;
+  const bad = mustCheck ? badChunks(descriptor, runsOf(wanted), bytes) : [];
   if (bad.length === 0) return true;
   deps.logger.error('deleted damaged chunks from the store', { pack: descriptor.id, chunks: bad });
   const dropped = createChunkSet(descriptor.chunkCount);
@@ -140,15 +152,15 @@ async function areGood(deps: ReadDeps, wanted: WantedPiece, bytes: Uint8Array): 
   return false;
 }
 
-function badChunks(descriptor: PackDescriptor, piece: number, mask: number, bytes: Uint8Array): number[] {
-  const { first, count } = pieceChunks(descriptor, piece);
+function badChunks(descriptor: PackDescriptor, runs: readonly ChunkRun[], bytes: Uint8Array): number[] {
   const bad: number[] = [];
   let at = 0;
-  for (let chunk = first; chunk < first + count; chunk += 1) {
-    if (((mask >> (chunk - first)) & 1) === 0) continue;
-    const length = chunkLength(descriptor, chunk);
-    if (!digestEquals(digestOf(bytes.subarray(at, at + length)), chunkDigest(descriptor, chunk))) bad.push(chunk);
-    at += length;
+  for (const { first, count } of runs) {
+    for (let chunk = first; chunk < first + count; chunk += 1) {
+      const length = chunkLength(descriptor, chunk);
+      if (!digestEquals(digestOf(bytes.subarray(at, at + length)), chunkDigest(descriptor, chunk))) bad.push(chunk);
+      at += length;
+    }
   }
   return bad;
 }

@@ -9,6 +9,7 @@ import {
   encodeGetPiece,
   GIVEN_HEAD_BYTES,
   verified,
+  verifiedGift,
 } from '../protocol/piece-messages.ts';
 import type { AskAnswer, AskedPack } from '../protocol/piece-messages.ts';
 import { masksFrom, pieceSetOf } from '../protocol/piece-set.ts';
@@ -80,11 +81,10 @@ export interface RunningRequest {
   reportedBytes: number;
 }
 
-/** A piece that has arrived and is being written. */
+/** The pieces of an answer that are being written. */
 interface Landing {
-  readonly piece: VerifiedPiece;
+  readonly pieces: readonly VerifiedPiece[];
   readonly source: SourceKind;
-  readonly wireBytes: number;
 }
 
 /**
@@ -137,9 +137,9 @@ export class RequestRunner {
 
   /** The source of chunks that have just become present. Undefined if no request of this node delivered them. */
   arrivedFrom(pack: PackId, piece: number, mask: number): ArrivedFrom | undefined {
-    for (const { piece: landing, source, wireBytes } of this.#landings.values()) {
-      if (landing.descriptor.id !== pack || landing.piece !== piece || (landing.mask & mask) === 0) continue;
-      return { source, wireRatio: wireBytes / landing.plainBytes };
+    for (const { pieces, source } of this.#landings.values()) {
+      const found = pieces.find((one) => one.piece === piece && one.descriptor.id === pack && (one.mask & mask) !== 0);
+      if (found) return { source, wireRatio: wireBytesOf(found) / found.plainBytes };
     }
     return undefined;
   }
@@ -180,7 +180,7 @@ export class RequestRunner {
     try {
       await readRun(this.#deps, action, current, {
         onProgress: (bytes) => this.#onProgress(current, bytes),
-        land: (piece, source, request) => this.#land(current, piece, source, request),
+        land: (piece, source, request) => this.#land(current, [piece], source, request),
       });
     } catch (error) {
       if (!current.controller.signal.aborted) this.#deps.onNews({ kind: 'lastResortFailed', pack: action.pack, error });
@@ -202,7 +202,7 @@ export class RequestRunner {
     try {
       const answer = decodePieceAnswer(bytes);
       if (answer.kind === 'piece')
-        return await this.#land(current, verified(descriptor, { ...action, ...answer }, current.isHashed), 'peer');
+        return await this.#land(current, [verified(descriptor, { ...action, ...answer }, current.isHashed)], 'peer');
       if (answer.kind !== 'busy') return this.#fail(current, answer.kind === 'absent' ? 'absent' : 'error');
       this.#observeRefusal(current, 'busy');
       return dispatch({ kind: 'failed', request, reason: 'busy', queueLength: answer.queueLength });
@@ -277,45 +277,57 @@ export class RequestRunner {
       return dispatch({ kind: 'dry', request, lacking });
     }
     const descriptor = asked.get(answer.pack);
-    if (!descriptor || answer.piece >= descriptor.pieceCount || answer.mask & ~fullMask(descriptor, answer.piece))
-      throw new SwarmError('SWARM_BAD_MESSAGE', 'the seeder sent data that was not requested');
-    await this.#land(current, verified(descriptor, answer, current.isHashed), 'seeder');
+    if (!descriptor) throw new SwarmError('SWARM_BAD_MESSAGE', 'the seeder sent data that was not requested');
+    await this.#land(current, verifiedGift(descriptor, answer, current.isHashed), 'seeder');
   }
 
-  /** Reports that a piece has arrived, writes it, and reports that it is written. */
+  /** Reports that the pieces of an answer have arrived, writes them, and reports that they are written. */
   async #land(
     current: RunningRequest,
-    piece: VerifiedPiece,
+    pieces: readonly VerifiedPiece[],
     source: SourceKind,
     request: number = current.action.request,
   ): Promise<void> {
     const { store, clock, dispatch, onNews, observe } = this.#deps;
     const { action, times } = current;
+    const [first] = pieces;
+    if (!first) return;
+    const { id: pack } = first.descriptor;
     const { from } = senderOf(action);
-    const { plainBytes, frame, mask } = piece;
-    const { id } = piece.descriptor;
-    const wireBytes = frame?.length ?? plainBytes;
-    const encoding: Encoding = frame ? 'zstd' : 'plain';
-    onNews({ kind: 'piece', peer: from, source, counted: { encoding, wireBytes, plainBytes } });
-    const duplicateBytes = duplicateBytesOf(store, piece);
-    if (duplicateBytes > 0) onNews({ kind: 'duplicate', pack: id, bytes: duplicateBytes });
+    for (const piece of pieces) this.#count(piece, source, from);
     const isHedge = action.kind === 'request' && action.isHedge;
-    const arrival = { piece: piece.piece, from, source, wireBytes, isHedge, verifiedAtMs: clock.now() };
-    this.#landings.set(request, { piece, source, wireBytes });
-    const given = action.kind === 'ask' ? { pack: id, piece: piece.piece, mask } : undefined;
-    dispatch({ kind: 'verified', request, given, wireBytes });
+    const arrival = { from, source, isHedge, verifiedAtMs: clock.now(), ...times };
+    this.#landings.set(request, { pieces, source });
+    const given = action.kind === 'ask' ? { pack, piece: first.piece, mask: first.mask } : undefined;
+    dispatch({ kind: 'verified', request, given, more: pieces.length - 1, wireBytes: wireBytesOf(first) });
     try {
-      await store.writePiece(piece);
-      // A store need not call its listeners for what it had already.
-      dispatch({ kind: 'present', pack: id, piece: piece.piece, mask });
-      observe?.({ kind: 'received', ...arrival, ...times, presentAtMs: clock.now() });
+      for (const one of pieces) {
+        const { piece, mask } = one;
+        await store.writePiece(one);
+        // A store need not call its listeners for what it had already.
+        dispatch({ kind: 'present', pack, piece, mask });
+        observe?.({ kind: 'received', ...arrival, piece, wireBytes: wireBytesOf(one), presentAtMs: clock.now() });
+      }
     } catch (error) {
       this.#observeRefusal(current, 'writeFailed');
-      onNews({ kind: 'writeFailed', pack: id, error });
+      onNews({ kind: 'writeFailed', pack, error });
     } finally {
       this.#landings.delete(request);
       dispatch({ kind: 'landed', request });
     }
+  }
+
+  #count(piece: VerifiedPiece, source: SourceKind, peer: PeerId | undefined): void {
+    const { store, onNews } = this.#deps;
+    const encoding: Encoding = piece.frame ? 'zstd' : 'plain';
+    onNews({
+      kind: 'piece',
+      peer,
+      source,
+      counted: { encoding, wireBytes: wireBytesOf(piece), plainBytes: piece.plainBytes },
+    });
+    const bytes = duplicateBytesOf(store, piece);
+    if (bytes > 0) onNews({ kind: 'duplicate', pack: piece.descriptor.id, bytes });
   }
 
   #receiving(current: RunningRequest, plainBytes: number, maxBytes: number): RequestOptions {
@@ -354,6 +366,10 @@ export class RequestRunner {
     const packs = action.kind === 'ask' ? action.entries.map(({ pack }) => pack) : [action.pack];
     this.#deps.onNews({ kind: 'bytes', packs, bytes });
   }
+}
+
+function wireBytesOf({ frame, plainBytes }: VerifiedPiece): number {
+  return frame?.length ?? plainBytes;
 }
 
 function senderOf(action: RequestAction): { readonly source: SourceKind; readonly from: PeerId | undefined } {

@@ -62,8 +62,8 @@ export function serveAsks(
   ): Promise<OutgoingPiece | undefined> => {
     try {
       const descriptor = await deps.descriptors.find(given.pack, request);
-      const { piece, mask } = given;
-      const body = descriptor && (await readForSending(deps, { descriptor, piece, mask, mustCheck }, request));
+      const { piece, mask, more } = given;
+      const body = descriptor && (await readForSending(deps, { descriptor, piece, mask, more, mustCheck }, request));
       if (body?.encoding === 'zstd') packs.hasFrame(given.pack);
       if (body) return body;
     } catch (error) {

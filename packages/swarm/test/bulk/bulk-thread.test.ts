@@ -41,7 +41,7 @@ async function meet(asker: BulkNetwork, peer: Network, { memoryBytes = 8 * PIECE
     next = answer;
     let isVerified = false;
     const bytes = await asker.request(peer.peerId, protocol, encodeGetPiece({ pack: id, piece: 1, mask: 15 }), {
-      maxBytes: 2 * PIECE_BYTES,
+      maxBytes: 2.5 * PIECE_BYTES,
       buffers: receiving.buffersFor(PIECE_BYTES, { onWait() {}, held() {} }),
       pieces: {
         descriptorOf: (named) => (named === id ? pack.descriptor : undefined),
@@ -57,8 +57,8 @@ async function meet(asker: BulkNetwork, peer: Network, { memoryBytes = 8 * PIECE
 test('a worker thread says that a piece is right only if it is the requested one, with every byte', async () => {
   const asker = await startBulk({});
   const { ask, bank } = await meet(asker, await startBulk());
-  const given = (piece: number, body: Uint8Array, named = id): Uint8Array =>
-    Buffer.concat([encodeGivenHead({ encoding: 'plain', pack: named, piece, mask: 15 }), body]);
+  const given = (piece: number, body: Uint8Array, named = id, more = 0): Uint8Array =>
+    Buffer.concat([encodeGivenHead({ encoding: 'plain', pack: named, piece, mask: 15, more }), body]);
   const framed = (piece: number): Uint8Array => Buffer.concat([encodePieceHead('zstd'), pack.framed(piece).frame]);
   const flipped = plain(1).map((byte, at, { length }) => (at === length - 1 ? byte ^ 1 : byte));
   const cases: readonly [string, string, Uint8Array, boolean][] = [
@@ -70,6 +70,16 @@ test('a worker thread says that a piece is right only if it is the requested one
     ['the frame of another piece', PIECE, framed(0), false],
     ['a refusal', PIECE, encodePieceRefusal({ kind: 'absent' }), false],
     ['a gift', protocols.ask, given(0, pack.piece(0).bytes), true],
+    ['a gift of two pieces', protocols.ask, given(0, pack.bytes, id, 1), true],
+    [
+      'two pieces, the second one wrong',
+      protocols.ask,
+      given(0, Buffer.concat([pack.run(0, 4), pack.run(0, 4)]), id, 1),
+      false,
+    ],
+    ['two pieces, the second one missing', protocols.ask, given(0, pack.run(0, 4), id, 1), false],
+    ['two pieces as one', protocols.ask, given(0, pack.bytes), false],
+    ['more pieces than the pack has', protocols.ask, given(1, pack.run(4, 4), id, 1), false],
     ['a gift under a wrong number', protocols.ask, given(1, pack.piece(0).bytes), false],
     [
       'a gift of an unknown pack',

@@ -238,9 +238,13 @@ export const messageKinds: readonly MessageKind[] = [
   ),
   kind(
     'given piece',
-    fc
-      .tuple(encodingArb, pieceArb, bodyArb)
-      .map(([encoding, piece, body]) => ({ kind: 'given' as const, encoding, ...piece, body })),
+    fc.tuple(encodingArb, pieceArb, fc.nat(255), bodyArb).map(([encoding, piece, more, body]) => ({
+      kind: 'given' as const,
+      encoding,
+      ...piece,
+      more: encoding === 'plain' ? more : 0,
+      body,
+    })),
     (given) => joined(encodeGivenHead(given), given.body),
     decodeAskAnswer,
   ),

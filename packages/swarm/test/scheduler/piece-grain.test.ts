@@ -37,7 +37,9 @@ describe('the grain of a piece', () => {
     for (let i = 0; i < 50; i += 1) grain.sent(2, 840);
     expect(grain.chunks).toBe(2);
     for (let i = 0; i < 50; i += 1) grain.sent(2, 17);
-    expect(grain.chunks).toBe(16);
+    expect(grain.chunks).toBe(32);
+    for (let i = 0; i < 50; i += 1) grain.sent(64, 1);
+    expect(grain.chunks).toBe(64);
   });
 });
 

@@ -16,7 +16,7 @@ const SLOTS = 2;
 interface Sending {
   readonly asker: PeerId;
   readonly pack: string;
-  readonly piece: number;
+  readonly pieces: readonly number[];
   readonly mask: number;
 }
 
@@ -44,7 +44,7 @@ class Observer {
       expect(asker, 'answers each ask once').toBeDefined();
       this.asks.delete(action.ask);
       if (action.kind !== 'give' || asker === undefined) continue;
-      const { pack, piece, mask } = action;
+      const { pack, piece, mask, more } = action;
       const ever = this.given.get(pack) ?? emptyMasks(256);
       this.given.set(pack, ever);
       expect(mask, 'gives something').toBeGreaterThan(0);
@@ -53,8 +53,12 @@ class Observer {
         ((ever[piece] ?? 0) & mask) !== 0,
       );
       if (action.regive !== undefined) this.regives += 1;
-      ever[piece] = (ever[piece] ?? 0) | mask;
-      this.sending.set(action.ask, { asker, pack, piece, mask });
+      const pieces = Array.from({ length: 1 + more }, (_, i) => piece + i);
+      for (const next of pieces.slice(1)) {
+        expect([ever[next], this.need(asker, pack)[next]], 'adds only new pieces that it needs').toEqual([0, mask]);
+      }
+      for (const next of pieces) ever[next] = (ever[next] ?? 0) | mask;
+      this.sending.set(action.ask, { asker, pack, pieces, mask });
     }
     expect(this.sending.size).toBeLessThanOrEqual(SLOTS);
     const { regives, serving } = this.#ledger.status();
@@ -92,8 +96,8 @@ class Observer {
     const sending = this.sending.get(ask);
     if (!sending) return;
     this.sending.delete(ask);
-    const { asker, pack, piece, mask } = sending;
-    if (arrived) {
+    const { asker, pack, pieces, mask } = sending;
+    for (const piece of arrived ? pieces : []) {
       const [need, have] = [this.need(asker, pack), this.have(asker, pack)];
       need[piece] = (need[piece] ?? 0) & ~mask;
       have[piece] = (have[piece] ?? 0) | mask;
@@ -105,7 +109,9 @@ class Observer {
   spread(asker: PeerId, pack: string): void {
     const [need, have] = [this.need(asker, pack), this.have(asker, pack)];
     for (const [piece, mask] of (this.given.get(pack) ?? []).entries()) {
-      const isOnItsWay = [...this.sending.values()].some((sending) => sending.pack === pack && sending.piece === piece);
+      const isOnItsWay = [...this.sending.values()].some(
+        (sending) => sending.pack === pack && sending.pieces.includes(piece),
+      );
       if (isOnItsWay || piece >= need.length) continue;
       need[piece] = (need[piece] ?? 0) & ~mask;
       have[piece] = (have[piece] ?? 0) | mask;
