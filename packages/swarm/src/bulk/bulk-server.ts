@@ -112,6 +112,7 @@ export async function createBulkServer(deps: BulkServerDeps, options: BulkOption
       sockets.proven(socket);
       if (!book.add(peer, stream)) {
         await stream.send(Uint8Array.of(FULL));
+        await stream.flush();
         return stream.close();
       }
       await stream.send(Uint8Array.of(ADMITTED));

@@ -63,11 +63,8 @@ export class SocketStream extends BufferedStream {
       this.#receivedBytes += chunk.byteLength;
       this.receive(chunk, false);
     });
-    this.#socket.on('end', () => {
-      // The reader decides whether the data was complete.
-      this.end(broken('the peer closed the connection'));
-      this.#socket.destroySoon();
-    });
+    // A peer may close only its own half, and go on reading. So queued parts must not stay in the socket.
+    this.#socket.on('end', () => this.abort(broken('the peer closed the connection')));
     this.#socket.on('error', (error) => this.end(broken('the connection to the peer broke', error)));
     this.#socket.on('close', () => this.end(broken('the connection to the peer broke')));
   }
@@ -98,15 +95,16 @@ export class SocketStream extends BufferedStream {
   }
 
   abort(error: Error): void {
-    if (this.ended) return;
-    // The socket first, because listeners may reuse its buffer.
+    // The socket first, because listeners may fill its buffers with the data of another tenant.
     this.#socket.destroy();
     this.end(error);
   }
 
   close(): void {
     if (this.ended) return;
-    this.end(broken('this side closed the connection'));
+    const error = broken('this side closed the connection');
+    if (this.#queuedParts > 0) return this.abort(error); // A peer that does not read would keep the socket open.
+    this.end(error);
     this.#socket.destroySoon();
   }
 

@@ -20,7 +20,7 @@ export interface FramedStream {
   readonly flush?: () => Promise<void>;
   /** Resets the stream, so that the other side notices. Pending calls reject with `error`. */
   abort(error: Error): void;
-  /** Ends sending. The other side then closes, too. */
+  /** Ends sending, after `flush`. The other side then closes, too. */
   close(): void;
   /**
    * Calls `listener` once when the stream has ended, or at once if it has. The returned function removes the listener.

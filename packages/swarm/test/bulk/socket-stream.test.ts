@@ -176,3 +176,22 @@ describe('a socket as a framed stream', () => {
     }
   });
 });
+
+test('sends nothing from a buffer after its end, even if the peer has closed only its own half', async () => {
+  const server = createServer({ allowHalfOpen: true, pauseOnConnect: true }).listen(0, '127.0.0.1');
+  onTestFinished(() => void server.close());
+  await once(server, 'listening');
+  const { port } = server.address() as AddressInfo;
+  // More than the buffers of the kernel hold, in one part.
+  const body = new Uint8Array(64 * MIB);
+  const stream = new SocketStream(() => connect(port, '127.0.0.1'), { sendPartBytes: body.length, ...counting });
+  const [peer] = (await once(server, 'connection')) as [Socket];
+  stream.onEnd(() => body.fill(0x53)); // The buffer gets the piece of another tenant.
+  await stream.send(body);
+  peer.end();
+  await expect(stream.flush()).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
+  let isLeaked = false;
+  peer.on('data', (data: Buffer) => (isLeaked ||= data.includes(0x53))).on('error', () => {});
+  await new Promise((resolve) => peer.resume().once('close', resolve));
+  expect(isLeaked).toBe(false);
+});
