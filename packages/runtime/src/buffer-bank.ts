@@ -17,7 +17,7 @@ export interface BufferBank {
   takeSpare(bytes: number): Uint8Array<ArrayBuffer> | undefined;
   /** The memory of `buffer` was transferred to another thread and back. From now on `returned` stands for it. */
   moved(buffer: Uint8Array, returned: Uint8Array): void;
-  /** Returns a buffer that is not in use any more. If its memory is in another thread, it is only not counted. */
+  /** Returns a buffer that is not in use any more. Memory that stays in another thread just stops counting. */
   give(buffer: Uint8Array): void;
   /**
    * For a buffer that another reader may still use: it does not count any more, and is reused only after a later

@@ -1,6 +1,6 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { PeerId } from '@quarry/content';
-import { messageOf, unlessAborted } from '@quarry/runtime';
+import { createTokenBucket, messageOf, unlessAborted } from '@quarry/runtime';
 import type { Clock, LogFields, Logger, Random } from '@quarry/runtime';
 import { createExchangeClient } from '../network/exchange-client.ts';
 import type { BulkOffer, BulkPlace } from '../protocol/bulk-offer.ts';
@@ -41,6 +41,9 @@ export interface InMainThread {
   log(level: Level, message: string, fields: LogFields): void;
 }
 
+/** Any host can cause debug lines, and they wait in memory while the main thread is busy. */
+const DEBUG_LINES = { burst: 1000, tokensPerSecond: 100 };
+
 type Level = Exclude<keyof Logger, 'child'>;
 
 /**
@@ -53,7 +56,8 @@ export async function runBulkThread(
 ): Promise<void> {
   const link = createThreadLink(port);
   const main = link.remote<InMainThread>();
-  const deps = { clock, logger: loggerOf(main), traffic: countersIn(counters) };
+  const lines = createTokenBucket({ ...DEBUG_LINES, nowMs: clock.now() });
+  const deps = { clock, logger: loggerOf(main, () => lines.tryTake(clock.now(), 1)), traffic: countersIn(counters) };
   const admitted = new Set<PeerId>();
   const secrets = createBulkSecrets(random, {
     maxTicketsPerPeer: options.protocols.length * options.maxConnectionsPerPeer,
@@ -103,17 +107,17 @@ export async function runBulkThread(
   });
 }
 
-/** Logs in the main thread. Errors become text, because not all of them can be copied. */
-function loggerOf(main: Remote<InMainThread>, common: LogFields = {}): Logger {
+/** Logs in the main thread. The field `error` becomes text, because not every error can be copied. */
+function loggerOf(main: Remote<InMainThread>, mayDebug: () => boolean, common: LogFields = {}): Logger {
   const at =
     (level: Level) =>
     (message: string, { error, ...fields }: LogFields = {}): void =>
       main.tell('log', level, message, { ...common, ...fields, ...(error ? { error: messageOf(error) } : {}) });
   return {
-    debug: at('debug'),
+    debug: (message, fields) => void (mayDebug() && at('debug')(message, fields)),
     info: at('info'),
     warn: at('warn'),
     error: at('error'),
-    child: (fields) => loggerOf(main, { ...common, ...fields }),
+    child: (fields) => loggerOf(main, mayDebug, { ...common, ...fields }),
   };
 }

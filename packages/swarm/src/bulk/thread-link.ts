@@ -6,7 +6,7 @@ import type { SwarmErrorCode } from '../swarm-error.ts';
 
 /**
  * Calls between two threads. Laws:
- * - Calls and their results arrive in the order in which they were made.
+ * - Calls arrive in the order in which they were made.
  * - All of one turn of the event loop travel in one message, because waking a thread costs more than the calls.
  * - Arguments and results are copied. A SwarmError keeps its code and details; other errors keep their message.
  * - When either side has closed, open and later calls reject with SWARM_CLOSED.
@@ -17,8 +17,8 @@ export interface ThreadLink {
   /** The functions of the other side. */
   remote<Other extends Functions<Other>>(): Remote<Other>;
   /**
-   * Moves the whole memory of `bytes` to the other thread instead of copying it. Pass `bytes` in the same turn of the
-   * event loop. Afterwards all views of the memory are empty here.
+   * Moves the whole memory of `bytes` to the other thread instead of copying it. All views of it are empty at once.
+   * Returns a new one, which must be passed in this turn of the event loop.
    */
   move(bytes: Uint8Array): Uint8Array;
   /** Sends what waits, and closes both sides. */
@@ -49,16 +49,16 @@ type Message =
 export function createThreadLink(port: MessagePort): ThreadLink {
   const own: Record<string, (...given: unknown[]) => unknown> = {};
   const open = new Map<number, PromiseWithResolvers<unknown>>();
-  const moving = new Set<ArrayBuffer>();
+  let moving: ArrayBuffer[] = [];
   let waiting: Message[] = [];
   let lastId = 0;
   let isClosed = false;
 
   const flush = (): void => {
     if (waiting.length === 0) return;
-    port.postMessage(waiting, [...moving]);
+    port.postMessage(waiting, moving);
     waiting = [];
-    moving.clear();
+    moving = [];
   };
   const send = (message: Message): void => {
     if (!isClosed && waiting.push(message) === 1) setImmediate(flush);
@@ -103,9 +103,11 @@ export function createThreadLink(port: MessagePort): ThreadLink {
   return {
     offer: (functions) => void Object.assign(own, functions),
     remote: <Other extends Functions<Other>>() => remote as Remote<Other>,
-    move(bytes) {
-      if (!isClosed) moving.add(bytes.buffer as ArrayBuffer);
-      return bytes;
+    move({ buffer, byteOffset, length }) {
+      // Not only in `flush`, or the memory could get a new owner before it leaves.
+      const memory = (buffer as ArrayBuffer).transfer();
+      if (!isClosed) moving.push(memory);
+      return new Uint8Array(memory, byteOffset, length);
     },
     close() {
       flush();

@@ -8,7 +8,7 @@ function linkTo<Own extends Record<keyof Own, (...given: never[]) => unknown>>(f
   const [here, there] = [createThreadLink(port1), createThreadLink(port2)];
   there.offer(functions);
   onTestFinished(() => here.close());
-  return { remote: here.remote<Own>(), there, port: port2 };
+  return { remote: here.remote<Own>(), here, there, port: port2 };
 }
 
 test('the calls of one turn travel in one message, in their order', async () => {
@@ -37,6 +37,14 @@ test('open and later calls fail when the other side closes', async () => {
   const { remote, there } = linkTo({ wait: () => new Promise(() => there.close()) });
   await expect(remote.call('wait')).rejects.toMatchObject({ code: 'SWARM_CLOSED' });
   await expect(remote.call('wait')).rejects.toMatchObject({ code: 'SWARM_CLOSED' });
+});
+
+test('moved memory is gone at once, so that no one can take it while the message waits', async () => {
+  const { remote, here } = linkTo({ read: (bytes: Uint8Array) => [bytes.buffer.byteLength, ...bytes] });
+  const bytes = Uint8Array.of(1, 2, 3, 4).subarray(1, 3);
+  const read = remote.call('read', here.move(bytes));
+  expect(bytes.buffer.detached).toBe(true);
+  expect(await read).toEqual([4, 2, 3]);
 });
 
 test('a few bytes of a large buffer are copied without the rest of it', () => {
