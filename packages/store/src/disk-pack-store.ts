@@ -77,6 +77,10 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
       const pack = known.find(id);
       return pack && packAccess(pack);
     },
+    hasFrames(id) {
+      calls.check();
+      return known.find(id)?.presence.frames !== undefined;
+    },
     findChunks: (digests, { domains, allowAbsent = false, signal }) =>
       calls.run(signal, async () => {
         if (digests.length % limits.digestBytes !== 0) throw new TypeError('digests are 32 bytes each');

@@ -4,6 +4,7 @@ import type { BufferBank } from '@quarry/runtime';
 import type { SwarmOptions } from './options.ts';
 import type { SwarmDeps } from './quarry-swarm.ts';
 import type { LedgerStatus } from './scheduler/ledger-events.ts';
+import { MAX_LONG_ANSWERS } from './scheduler/ledger-state.ts';
 import type { LinkPace } from './scheduler/link-pace.ts';
 import { createSeederLedger } from './scheduler/seeder-ledger.ts';
 import { createSenderSlots } from './scheduler/sender-slots.ts';
@@ -75,7 +76,13 @@ export function createServers(
         serveBlobs({ ...serving, rights, isConnected }, { redirects: isSeeder, blobGives: options.blobGives }),
       );
       if (isSeeder) {
-        asks = serveAsks({ ...serving, checks, onPacksAsked }, createSeederLedger(options.ledger));
+        // Long answers may take half of the buffers.
+        const longAnswerBytes = Math.min(
+          options.ledger.longAnswerBytes,
+          buffers.view().maxBytes / 2 / MAX_LONG_ANSWERS,
+        );
+        const ledger = createSeederLedger({ ...options.ledger, longAnswerBytes });
+        asks = serveAsks({ ...serving, checks, onPacksAsked }, ledger);
         asks.setPaused(isPaused);
       } else stops.push(servePieces(serving, slots), serveNeeds({ ...deps, needs: () => fetcher.needs() }));
     },

@@ -41,6 +41,8 @@ export interface PackStore {
   present(pack: PackId): ChunkSet | undefined;
   /** Which nodes may read a known pack from this host; undefined for an unknown pack. From memory. */
   access(pack: PackId): PackAccess | undefined;
+  /** Whether pieces of the pack may be stored as frames. From memory. */
+  hasFrames(pack: PackId): boolean;
   /**
    * Returns for each digest (32 bytes each, concatenated) a present chunk in one of `domains`. If there is none and
    * `allowAbsent` is set, returns a known absent chunk. Otherwise returns undefined.

@@ -17,7 +17,7 @@ function findCalls(
   state: MemoryPacks,
 ): Pick<
   PackStore,
-  'addPack' | 'findPack' | 'inventory' | 'present' | 'access' | 'findChunks' | 'writePiece' | 'stagePack'
+  'addPack' | 'findPack' | 'inventory' | 'present' | 'access' | 'hasFrames' | 'findChunks' | 'writePiece' | 'stagePack'
 > {
   return {
     async addPack(descriptor, { signal } = {}) {
@@ -36,6 +36,11 @@ function findCalls(
       state.enter();
       const known = state.packs.get(pack);
       return known && copyChunkSet(known.present);
+    },
+    hasFrames(pack) {
+      state.enter();
+      const known = state.packs.get(pack);
+      return known !== undefined && known.storedBytes < known.presentBytes;
     },
     access(pack) {
       state.enter();

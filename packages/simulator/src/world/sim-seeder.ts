@@ -60,7 +60,9 @@ export class SimSeeder {
     this.ledger = createSeederLedger();
     this.budget = createSimBudget(world, { endpoint, isSeeder: true, joinMs: 0, onAllowance: () => {} });
     for (const descriptor of world.packs.descriptors) {
-      this.#handle({ kind: 'holds', pack: descriptor.id, masks: fullMasks(descriptor), isPlain: true });
+      const masks = fullMasks(descriptor);
+      const pieceBytes = maskedBytes(descriptor, 0, masks[0] ?? 0);
+      this.#handle({ kind: 'holds', pack: descriptor.id, masks, isPlain: true, pieceBytes });
     }
   }
 

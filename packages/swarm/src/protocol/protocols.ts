@@ -78,8 +78,8 @@ export const protocolLimits = {
   maxRedirects: 8,
   /** Status, encoding and a piece of maximum size. */
   maxPieceAnswerBytes: (16 + limits.maxPieceBytes) as number,
-  /** 64 chunks of maximum size with their name. The list of missing chunks is smaller. */
-  maxAskAnswerBytes: (64 + 4 * limits.maxPieceBytes) as number,
+  /** A piece of maximum size, or several smaller ones, with their name. The list of missing chunks is smaller. */
+  maxAskAnswerBytes: (64 + limits.maxPieceBytes) as number,
   /** A request for a part of the origin budget, or its answer. */
   maxBudgetBytes: 96,
   /** Maximum duration of a lease, and of a promise. */

@@ -29,6 +29,8 @@ export type LedgerEvent =
       readonly pack: PackId;
       readonly masks: PieceMasks;
       readonly isPlain?: boolean | undefined;
+      /** Size of its largest piece. An answer has several pieces only if that is known. */
+      readonly pieceBytes?: number | undefined;
       /**
        * The store does not have the pack any more. The ledger forgets it when no node wants it and none of it is being
        * sent.
@@ -95,6 +97,8 @@ export const ledgerDefaults = {
   /** Minimum number of chunks to send at once on slow links: 1, 2, 4, 8 or 16. Compressed pieces are never divided. */
   // With 2, sending 32 MiB at 20 Mbit/s to 20 and 40 hosts takes 1 to 4 % longer.
   minPartChunks: 1,
+  /** Maximum size of an answer with several pieces. The protocol allows no more. */
+  longAnswerBytes: 4_194_304,
   /** An ask is answered after this time, even if there is nothing to give. */
   longPollMs: 1500,
   /** A piece that is still requested this long after it was sent is given again. */

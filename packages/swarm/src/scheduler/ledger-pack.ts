@@ -43,6 +43,8 @@ export class LedgerPack {
   ours: PieceMasks;
   /** No chunk is compressed, so a piece can be sent in parts. */
   isPlain = false;
+  /** Size of the largest piece. */
+  pieceBytes: number = Infinity;
   /** Given, and not announced by the receiver yet. */
   readonly given: PieceMasks;
   /** Given at some time, and announced by an asker that is still connected. */

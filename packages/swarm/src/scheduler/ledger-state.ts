@@ -131,8 +131,8 @@ interface GiveChoice {
   readonly more?: number;
 }
 
-/** Maximum number of long answers at once. Each needs about 4 MiB, and the others must still find memory. */
-const MAX_LONG_ANSWERS = 4;
+/** Maximum number of answers with several pieces at once, so that the others still find memory. */
+export const MAX_LONG_ANSWERS = 4;
 
 /**
  * Chooses the piece to give next: the first one that no node has yet, of the pack that most askers want. So all nodes
@@ -167,7 +167,8 @@ function morePieces(state: LedgerState, { pack, piece, mask }: GiveChoice, need:
   let longAnswers = 0;
   for (const { gifts } of state.serving.values()) if (gifts.length > 1) longAnswers += 1;
   if (pack.askers > 1 || longAnswers >= MAX_LONG_ANSWERS || mask !== pack.ours[piece]) return 0;
-  const most = Math.floor(state.giftGrain.chunks / bitCount(mask)) - 1;
+  const most =
+    Math.floor(Math.min(state.giftGrain.chunks / bitCount(mask), state.options.longAnswerBytes / pack.pieceBytes)) - 1;
   const isSame = (next: number): boolean => pack.ever[next] === 0 && pack.fresh(next, need[next] ?? 0) === mask;
   let more = 0;
   while (more < most && isSame(piece + more + 1)) more += 1;

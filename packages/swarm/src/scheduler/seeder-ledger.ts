@@ -112,6 +112,7 @@ function take(state: LedgerState, event: LedgerEvent): void {
       if (event.isGone) state.gone.add(pack);
       else state.gone.delete(pack);
       pack.isPlain = event.isPlain ?? pack.isPlain;
+      pack.pieceBytes = event.pieceBytes ?? Infinity;
       state.version += 1;
       return;
     }

@@ -19,7 +19,7 @@ const MAX_PATIENCE = 16;
 /** Factor for each delivered piece. Seven pieces make up for one ask that was given up. */
 const CALMING = 0.9;
 /**
- * Minimum number of needed pieces that an ask names behind the last pack with a gift. Other nodes get pieces from there
+ * Minimum number of needed pieces that an ask names after the last pack with a gift. Other nodes get pieces from there
  * before the seeder answers this ask: each has up to three asks open. If none is left, the seeder holds the ask.
  */
 const PIECES_AHEAD = { base: 64, perMember: 4 };
@@ -192,9 +192,9 @@ export function seededMask(state: SchedulerState, pack: PackState, piece: number
 }
 
 /**
- * The packs that an ask must name. An ask is sent for every piece, so its cost must not grow with the image. A seeder
+ * The packs that an ask must name. An ask is sent for every answer, so its cost must not grow with the image. A seeder
  * gives pieces in order, and so needs only the first packs of each fetch, and those that have changed since it was last
- * informed. These are all packs at the start of a fetch, and after the seeder was dry.
+ * informed. At the start of a fetch, and after the seeder was dry, every pack is named.
  */
 function packsToName(state: SchedulerState, { seeder }: SchedulerPeer): PackState[] {
   const next = new Set<WantedPack>();

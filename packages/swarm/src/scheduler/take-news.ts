@@ -185,7 +185,7 @@ function takeAskNews(state: SchedulerState, ask: StandingAsk, event: AnswerEvent
 
 /**
  * Reserves the chunks that a seeder gave until they are written. There may be more than this node needs, because others
- * need the rest. Further pieces of the answer need no reservation, because no other node has them.
+ * need the rest. Further pieces of the answer need none: the seeder has given them to no other node.
  */
 function landGiven(
   state: SchedulerState,

@@ -62,9 +62,9 @@ export function serveAsks(
   ): Promise<OutgoingPiece | undefined> => {
     try {
       const descriptor = await deps.descriptors.find(given.pack, request);
+      if (descriptor) packs.measure(descriptor);
       const { piece, mask, more } = given;
       const body = descriptor && (await readForSending(deps, { descriptor, piece, mask, more, mustCheck }, request));
-      if (body?.encoding === 'zstd') packs.hasFrame(given.pack);
       if (body) return body;
     } catch (error) {
       dispatch({ kind: 'sendFailed', ask: given.ask });
@@ -89,7 +89,6 @@ export function serveAsks(
     const isAdmitted = ({ pack, proof }: (typeof asked)[number]): boolean =>
       deps.gate.admits(pack, request.peer, proof, packs.accessOf(pack));
     const admitted = new Set(asked.filter(isAdmitted));
-    await packs.sample([...admitted].map(({ pack }) => pack));
     deps.onPacksAsked(
       request.peer,
       [...admitted].filter(({ need }) => !isEmptyPieceSet(need)).map(({ pack }) => pack),

@@ -57,8 +57,11 @@ function keepingFrames(written: VerifiedPiece[] = []): (store: PackStore) => Pac
     async readStored(pack, piece, options) {
       const plain = await store.readStored(pack, piece, options);
       const frame = kept.get(`${pack} ${piece}`) ?? encodePiece(plain.bytes);
-      return frame ? { encoding: 'zstd', bytes: frame } : plain;
+      if (!frame) return plain;
+      options?.into?.set(frame);
+      return { encoding: 'zstd', bytes: options?.into?.subarray(0, frame.length) ?? frame };
     },
+    hasFrames: () => true,
   });
 }
 

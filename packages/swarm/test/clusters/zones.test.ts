@@ -61,7 +61,7 @@ describe('three racks', () => {
     const tookMs = world.clock.now() - startedMs;
     await expectWhole(nodes);
     for (const zone of zones) expect(copiesInto(inZone(nodes, zone)), zone).toBeLessThan(1.1);
-    expect(tookMs).toBeLessThan(2.1 * 128 * pieceMs); // 1.67 to 1.97 with twelve seeds
+    expect(tookMs).toBeLessThan(2.3 * 128 * pieceMs); // 1.71 to 2.27 with sixteen seeds
     const sent = nodes.reduce((sum, { swarm }) => sum + swarm.figures().crossZoneSentBytes, 0);
     expect(sent).toBeGreaterThan(1.5 * unique);
   });

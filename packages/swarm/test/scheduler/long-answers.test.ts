@@ -9,7 +9,7 @@ const pack = somePack(4096, 1); // 256 pieces of 16 chunks
 const [A, B] = [peerId('a'), peerId('b')];
 
 /** A ledger that has sent its first chunk to A in `chunkMs`, and then the rest of that piece. */
-function ledgerAfter(chunkMs: number, isPlain = true) {
+function ledgerAfter(chunkMs: number, { isPlain = true, pieceBytes = 2 ** 20 } = {}) {
   const ledger = createSeederLedger();
   const [need, have] = [fullMasks(pack), emptyMasks(pack.pieceCount)];
   let [nowMs, last] = [0, 0];
@@ -28,7 +28,7 @@ function ledgerAfter(chunkMs: number, isPlain = true) {
     if (action?.kind !== 'give') throw new Error('the ledger gave nothing');
     return action;
   };
-  say({ kind: 'holds', pack: pack.id, masks: fullMasks(pack), isPlain });
+  say({ kind: 'holds', pack: pack.id, masks: fullMasks(pack), isPlain, pieceBytes });
   while (need[0] !== 0) {
     const { mask, ask: id } = ask();
     nowMs += chunkMs * mask.toString(2).replaceAll('0', '').length;
@@ -49,6 +49,10 @@ test.for([
   expect(ask()).toMatchObject({ piece: 2 + more, regive: undefined });
 });
 
+test('an answer with several pieces has at most 4 MiB, however large the chunks are', () => {
+  expect([1.5, 2, 2.5, 4].map((mib) => ledgerAfter(1, { pieceBytes: mib * 2 ** 20 }).ask().more)).toEqual([1, 1, 0, 0]);
+});
+
 test('an answer ends before a piece that the asker does not need completely', () => {
   const { ask, need } = ledgerAfter(1);
   need[3] = 0x00ff;
@@ -56,7 +60,7 @@ test('an answer ends before a piece that the asker does not need completely', ()
 });
 
 test('an answer has one piece if the pack is compressed, another node wants it, or the asker distrusts a peer', () => {
-  expect(ledgerAfter(1, false).ask().more).toBe(0);
+  expect(ledgerAfter(1, { isPlain: false }).ask().more).toBe(0);
   expect(ledgerAfter(1).ask({ asker: B }).more).toBe(0);
   expect(ledgerAfter(1).ask({ distrusts: [B] }).more).toBe(0);
 });

@@ -34,7 +34,7 @@ class Observer {
 
   constructor() {
     for (const [i, pack] of PACKS.entries()) {
-      this.say({ kind: 'holds', pack: pack.id, masks: fullMasks(pack), isPlain: i % 2 === 0 });
+      this.say({ kind: 'holds', pack: pack.id, masks: fullMasks(pack), isPlain: i % 2 === 0, pieceBytes: 1000 });
     }
   }
 

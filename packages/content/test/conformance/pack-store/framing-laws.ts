@@ -57,9 +57,11 @@ export function framingLaws({ open }: Laws): void {
     const pack = samplePack(compressible);
     const { id } = pack.descriptor;
     await store.addPack(pack.descriptor);
-    await store.writePiece(pack.framed(0));
     await store.writePiece(pack.piece(1));
+    expect(store.hasFrames(id)).toBe(false);
+    await store.writePiece(pack.framed(0));
     await store.writePiece(pack.piece(2, 0b011));
+    expect(store.hasFrames(id)).toBe(true);
     const framed = await store.readStored(id, 0);
     expect(framed.encoding).toBe('zstd');
     expectBytes(framed.bytes, pack.framed(0).frame);
