@@ -1,6 +1,6 @@
 /**
  * Everything between hosts. `create-swarm.ts` connects the parts.
- *   network, bulk  libp2p, and TLS connections for image data
+ *   network, bulk  libp2p, and a thread with TLS connections for image data
  *   protocol       the encoding of messages
  *   membership     which peers exist, and to which this node connects
  *   inventory      which peer has which pieces

@@ -16,7 +16,7 @@ import { sendRelayedRequests } from './relay-requests.ts';
 import { createThreadLink } from './thread-link.ts';
 import type { Remote } from './thread-link.ts';
 
-/** What a bulk thread is started with. */
+/** The arguments of a bulk thread. */
 export interface BulkThreadStart {
   readonly port: MessagePort;
   readonly options: BulkOptions;

@@ -152,13 +152,16 @@ test('a request that the bulk thread has read before a ban is not served after i
   await connected(peer, asker.peerId);
   const handler = vi.fn(async () => new Uint8Array(1));
   peer.handle(PIECE, { maxRequestBytes: 100 }, handler);
-  const answer = asker.request(peer.peerId, PIECE, new Uint8Array(1), { maxBytes: 1 });
+  const ask = (): Promise<Uint8Array> => asker.request(peer.peerId, PIECE, new Uint8Array(1), { maxBytes: 1 });
+  await ask(); // opens the connection
+  await until(() => peer.traffic().openServed === 0);
+  const answer = ask();
   // The call to the main thread waits for the end of this turn of the event loop, and arrives in the next one.
   while (peer.traffic().openServed === 0) await new Promise(setImmediate);
   peer.ban(asker.peerId, 'a test');
   await expect(answer).rejects.toThrow();
   await until(() => peer.traffic().openServed === 0);
-  expect(handler).not.toHaveBeenCalled();
+  expect(handler).toHaveBeenCalledOnce();
 });
 
 test('if the thread fails, its requests fail, the log says so, and later requests use libp2p', async () => {

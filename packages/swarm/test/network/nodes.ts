@@ -173,7 +173,7 @@ export function bytes(content: string): Uint8Array {
   return new Uint8Array(Buffer.from(content, 'utf8'));
 }
 
-/** An answer that is sent in slices of the sizes that `slices` yields. A number as `body` stands for so many zeros. */
+/** An answer that is sent in slices of the sizes that `slices` yields. If `body` is a length, it has zeros. */
 export function inSlices(body: Uint8Array | number, slices: Iterator<number> | AsyncIterator<number>): PacedAnswer {
   return {
     head: new Uint8Array(0),
