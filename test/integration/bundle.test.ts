@@ -57,11 +57,11 @@ test('a node from the bundle reads an image from an HTTP server', async () => {
   }
 });
 
-// 29 MiB were measured; from source without the flags it is more than 60. Memory shared with other processes is not
-// counted, since it depends on them.
-test.runIf(process.platform === 'linux')('an idle node from the bundle has less than 48 MiB to itself', async () => {
+// 51 MiB were measured, 12 of them for the bulk thread. Memory shared with other processes is not counted, since it
+// depends on them.
+test.runIf(process.platform === 'linux')('an idle node from the bundle has less than 62 MiB to itself', async () => {
   cluster = await createCluster({ command: [...daemonFlags, script] });
   const node = await cluster.startNode('node');
   await node.client.call(showStatus);
-  expect((await memoryOf(node.process.pid)).privateMiB).toBeLessThan(48);
+  expect((await memoryOf(node.process.pid)).privateMiB).toBeLessThan(62);
 });
