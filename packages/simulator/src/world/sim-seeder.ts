@@ -79,7 +79,7 @@ export class SimSeeder {
   ask(
     ask: number,
     node: SimNode,
-    { entries, arriving, distrusts: parked }: Pick<AskAction, 'entries' | 'arriving' | 'distrusts'>,
+    { entries, arriving, isFast, distrusts: parked }: Pick<AskAction, 'entries' | 'arriving' | 'isFast' | 'distrusts'>,
     handlers: AskHandlers,
   ): void {
     if (!this.isAlive) return;
@@ -87,7 +87,7 @@ export class SimSeeder {
     if (this.#banned.has(node.endpoint)) return void this.world.queue.at(this.world.queue.nowMs, handlers.broken);
     this.#asks.set(ask, { node, handlers, askedAtMs: this.world.queue.nowMs, transfer: undefined });
     const distrusts = [...new Set([...parked, ...[...node.banned].map(peerOf)])];
-    this.#handle({ kind: 'ask', ask, asker: node.peer, entries, isLacking: false, distrusts, arriving });
+    this.#handle({ kind: 'ask', ask, asker: node.peer, entries, isLacking: false, distrusts, arriving, isFast });
   }
 
   /** Bans nodes that send bad chunks. The daemon finds them by requesting a chunk from each accused node. */

@@ -152,6 +152,8 @@ export interface Ask {
    * show are lost.
    */
   readonly arriving: number;
+  /** Whether the asker receives fast enough for several pieces in one answer. */
+  readonly isFast: boolean;
 }
 
 export type AskAnswer =
@@ -174,10 +176,12 @@ export type AskAnswer =
 const GIVEN = 0;
 const WAIT = 1;
 const DRY = 2;
+/** The highest bit of the first byte of an ask. */
+const FAST = 128;
 
-export function encodeAsk({ packs, distrusts, arriving }: Ask): Uint8Array {
+export function encodeAsk({ packs, distrusts, arriving, isFast }: Ask): Uint8Array {
   const writer = new ByteWriter(9 + packs.length * 112);
-  writer.u8(Math.min(arriving, 255));
+  writer.u8(Math.min(arriving, FAST - 1) + (isFast ? FAST : 0));
   writeAskedPacks(writer, packs);
   writer.varint(distrusts.length);
   for (const peer of distrusts) writer.text(peer);
@@ -191,10 +195,11 @@ export function encodeAsk({ packs, distrusts, arriving }: Ask): Uint8Array {
 export function decodeAsk(bytes: Uint8Array): Ask {
   const { maxAskBytes, maxAskPacks, maxDistrusts } = protocolLimits;
   return parseMessage('ask', bytes, maxAskBytes, (reader) => {
-    const arriving = reader.u8();
+    const first = reader.u8();
+    const state = { arriving: first % FAST, isFast: first >= FAST };
     const packs = readAskedPacks(reader, maxAskPacks);
     const distrusts = readList(reader, 'distrusts', { max: maxDistrusts, itemBytes: 2 }, () => readPeerId(reader));
-    return { packs: packs.map((asked) => ({ ...asked, proof: readProof(reader) })), distrusts, arriving };
+    return { packs: packs.map((asked) => ({ ...asked, proof: readProof(reader) })), distrusts, ...state };
   });
 }
 

@@ -154,7 +154,7 @@ export type FetchAction =
     }
   | { readonly kind: 'cancel'; readonly request: number }
   /**
-   * Send the standing ask to a seeder. `arriving`: number of pieces from this seeder that are on their way or being
+   * Send the standing ask to a seeder. `arriving`: number of answers from this seeder that are on their way or being
    * written, so that `have` does not contain them yet.
    */
   | {
@@ -163,6 +163,8 @@ export type FetchAction =
       readonly seeder: PeerId;
       readonly entries: readonly AskEntry[];
       readonly arriving: number;
+      /** Whether the answer may have several pieces. */
+      readonly isFast: boolean;
       /** Peers that do not deliver. Pieces that the seeder gave to them do not reach this node. */
       readonly distrusts: readonly PeerId[];
     }

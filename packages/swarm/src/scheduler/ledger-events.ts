@@ -48,6 +48,8 @@ export type LedgerEvent =
        * Number of answers, the last ones that the asker was given, that may still be on their way. Undefined: unknown.
        */
       readonly arriving?: number | undefined;
+      /** Whether the answer may have several pieces. Default: false. */
+      readonly isFast?: boolean | undefined;
       /** Peers that sent wrong data to this asker, or do not deliver. */
       readonly distrusts: readonly PeerId[];
     }

@@ -153,7 +153,8 @@ export function choose(state: LedgerState, waiting: WaitingAsk): GiveChoice | un
       const fresh = pack.fresh(piece, pack.wanted(piece));
       if (!pack.isPlain) return { pack, piece, mask: fresh };
       const choice = { pack, piece, mask: partOf(fresh, state.giftGrain.chunks, own) };
-      return { ...choice, more: waiting.event.distrusts.length > 0 ? 0 : morePieces(state, choice, need) };
+      const { isFast, distrusts } = waiting.event;
+      return { ...choice, more: isFast && distrusts.length === 0 ? morePieces(state, choice, need) : 0 };
     }
   }
   return undefined;

@@ -41,6 +41,7 @@ export class SchedulerPeer implements PackPeer {
     ahead: Infinity,
     lacks: new Map(),
     informedAtMs: -Infinity,
+    isFast: false,
   };
 
   constructor(id: PeerId, role: Role, isNear: boolean = false) {
@@ -75,6 +76,8 @@ export interface SeederState {
   fruitlessSinceMs: number | undefined;
   /** Time of the last ask that it answered with a piece. -Infinity if there is none, or if it was dry since. */
   informedAtMs: number;
+  /** Whether its last answer arrived fast. The seeder cannot know that, because socket buffers take whole answers. */
+  isFast: boolean;
   /** Number of asks before this node's in its queue, from its last answer. */
   ahead: number;
   /**

@@ -53,10 +53,10 @@ export function placeAsks(state: SchedulerState): void {
     state.nextRequest += 1;
     seeder.seeder.ask = ask;
     watchFrom(state, state.nowMs + askStallAfterMs(state));
-    const { answered, replaced } = seeder.seeder;
+    const { answered, replaced, isFast } = seeder.seeder;
     const arriving = answered.size + replaced.size + flightsFrom(state, seeder);
     const distrusts = [...state.parked].filter(({ parks }) => parks > 0).map(({ id }) => id);
-    state.actions.push({ kind: 'ask', request: ask.request, seeder: seeder.id, entries, arriving, distrusts });
+    state.actions.push({ kind: 'ask', request: ask.request, seeder: seeder.id, entries, arriving, isFast, distrusts });
   }
 }
 

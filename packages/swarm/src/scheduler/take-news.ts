@@ -1,4 +1,5 @@
 import { fullPieceMask, maskedBytes } from '@quarry/content';
+import { bitCount } from './piece-masks.ts';
 import type { PackId, PeerId } from '@quarry/content';
 import type { FetchEvent, GivenPiece } from './fetch-events.ts';
 import type { Flight, RunFlight } from './flight.ts';
@@ -22,6 +23,8 @@ const MIN_BUSY_ANSWERS = 5;
  */
 const MAX_BUSY_PIECES = 16;
 const MAX_BUSY_MS = 1000;
+/** Maximum time per chunk of a fast answer. The longest answer then takes 320 ms. */
+const FAST_CHUNK_MS = 5;
 
 export type AnswerEvent = Extract<FetchEvent, { readonly request: number }>;
 
@@ -223,6 +226,7 @@ function landGiven(
     state.pace.received(bytes, state.nowMs);
     state.sources.storeBytes += bytes;
   }
+  ask.seeder.seeder.isFast = state.nowMs - ask.askedAtMs <= (1 + more) * bitCount(given.mask) * FAST_CHUNK_MS;
   pack.progressAtMs = state.nowMs;
 }
 

@@ -239,7 +239,7 @@ export class RequestRunner {
     const mustCheck = this.#suspects.has(seeder);
     const suspects = new Set([...action.distrusts, ...distrusted(), ...(mustCheck ? [seeder] : [])]);
     const distrusts = [...suspects].slice(-protocolLimits.maxDistrusts);
-    const ask = encodeAsk({ packs, distrusts, arriving: action.arriving });
+    const ask = encodeAsk({ packs, distrusts, arriving: action.arriving, isFast: action.isFast });
     const options = this.#receiving(current, plainBytes, protocolLimits.maxAskAnswerBytes);
     const bytes = await network.request(seeder, protocols.ask, ask, options);
     current.times.wholeAtMs = clock.now();

@@ -83,7 +83,7 @@ export function serveAsks(
   };
 
   const takeAsk = async (request: Request): Promise<Answer> => {
-    const { packs: asked, distrusts, arriving } = decodeAsk(request.bytes);
+    const { packs: asked, distrusts, arriving, isFast } = decodeAsk(request.bytes);
     for (const peer of distrusts) deps.checks.accused(peer, (accused) => ledger.sampleOf(accused, deps.random));
     const unknown: PackHave[] = [];
     const isAdmitted = ({ pack, proof }: (typeof asked)[number]): boolean =>
@@ -103,7 +103,7 @@ export function serveAsks(
       return [];
     });
     const ask = nextAsk();
-    const state = { entries, isLacking: unknown.length > 0, distrusts, arriving };
+    const state = { entries, isLacking: unknown.length > 0, distrusts, arriving, isFast };
     const action = await decide(ask, { kind: 'ask', ask, asker: request.peer, ...state }, request.signal);
     if (action.kind === 'wait') return encodeAskRefusal({ kind: 'wait', ahead: action.ahead });
     if (action.kind === 'give') {

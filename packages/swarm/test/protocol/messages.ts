@@ -220,7 +220,8 @@ export const messageKinds: readonly MessageKind[] = [
     fc.record({
       packs: askedPacksArb,
       distrusts: fc.array(peerArb, { maxLength: 3 }),
-      arriving: fc.nat(255),
+      arriving: fc.nat(127),
+      isFast: fc.boolean(),
     }),
     encodeAsk,
     decodeAsk,
@@ -230,7 +231,8 @@ export const messageKinds: readonly MessageKind[] = [
     fc.record({
       packs: fc.tuple(provenPackArb, askedPacksArb, fc.array(provenPackArb, { maxLength: 2 })).map(uniquePacks),
       distrusts: fc.array(peerArb, { maxLength: 3 }),
-      arriving: fc.nat(255),
+      arriving: fc.nat(127),
+      isFast: fc.boolean(),
     }),
     encodeAsk,
     decodeAsk,

@@ -22,6 +22,7 @@ function ledgerAfter(chunkMs: number, { isPlain = true, pieceBytes = 2 ** 20 } =
       asker: A,
       entries,
       isLacking: false,
+      isFast: true,
       distrusts: [],
       ...more,
     });
@@ -59,8 +60,9 @@ test('an answer ends before a piece that the asker does not need completely', ()
   expect(ask()).toMatchObject({ piece: 1, more: 1 });
 });
 
-test('an answer has one piece if the pack is compressed, another node wants it, or the asker distrusts a peer', () => {
+test('an answer has one piece if the pack is compressed, another node wants it, or the asker is slow or distrusts a peer', () => {
   expect(ledgerAfter(1, { isPlain: false }).ask().more).toBe(0);
+  expect(ledgerAfter(1).ask({ isFast: false }).more).toBe(0);
   expect(ledgerAfter(1).ask({ asker: B }).more).toBe(0);
   expect(ledgerAfter(1).ask({ distrusts: [B] }).more).toBe(0);
 });

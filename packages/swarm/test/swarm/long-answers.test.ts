@@ -3,7 +3,7 @@ import { afterEach, expect, test } from 'vitest';
 import type { PackStore } from '@quarry/content';
 import { decodeAskAnswer } from '../../src/protocol/piece-messages.ts';
 import { protocols } from '../../src/protocol/protocols.ts';
-import { createMemoryWorld, makePack, wantAll } from './memory-world.ts';
+import { CHUNK_BYTES, createMemoryWorld, makePack, wantAll } from './memory-world.ts';
 import type { MemoryWorld, TestNode } from './memory-world.ts';
 
 let world: MemoryWorld;
@@ -13,10 +13,10 @@ afterEach(() => world.close());
 const image = makePack(510, 1);
 
 /** Returns what the node has stored, and the number of pieces in each answer. */
-async function fetchFrom(wrapStore = (store: PackStore): PackStore => store) {
+async function fetchFrom(wrapStore = (store: PackStore): PackStore => store, downloadBytesPerSecond = Infinity) {
   world = createMemoryWorld(1);
   const seeder = await world.add('seeder', { holds: [image], options: { role: 'seeder' }, wrapStore });
-  const node = await world.add('node', { bootstrap: [seeder], knows: [image] });
+  const node = await world.add('node', { bootstrap: [seeder], knows: [image], options: { downloadBytesPerSecond } });
   await world.clock.advance(3000);
   const pieces: number[] = [];
   const request = node.network.request.bind(node.network);
@@ -52,4 +52,9 @@ test('a wrong bit in the last piece of an answer is not stored, and the seeder i
     },
   }));
   expect({ isRight, flips, peers: node.network.peers() }).toEqual({ isRight: true, flips: 1, peers: ['seeder'] });
+});
+
+test('a node with a low download limit gets one piece at a time, although the seeder sends fast', async () => {
+  const { isRight, pieces } = await fetchFrom(undefined, 50 * CHUNK_BYTES);
+  expect({ isRight, most: Math.max(...pieces) }).toEqual({ isRight: true, most: 1 });
 });

@@ -86,8 +86,8 @@ function questions(pack: PackId, proof: Uint8Array): readonly (readonly [keyof t
     ['uncheckedPiece', encodeGetPiece({ ...want, proof })],
     ['descriptor', encodeGetBlob(blob)],
     ['descriptor', encodeGetBlob({ ...blob, insists: true, proof })],
-    ['ask', encodeAsk({ packs: [{ ...asked, proof }], distrusts: [], arriving: 0 })],
-    ['ask', encodeAsk({ packs: [asked], distrusts: [], arriving: 0 })],
+    ['ask', encodeAsk({ packs: [{ ...asked, proof }], distrusts: [], arriving: 0, isFast: false })],
+    ['ask', encodeAsk({ packs: [asked], distrusts: [], arriving: 0, isFast: false })],
   ];
 }
 
