@@ -92,7 +92,7 @@ export function sealFrame(descriptor: PackDescriptor, piece: number, frame: Uint
 }
 
 /**
- * Only for bytes that were just hashed, by the ingest or by another thread. Checks the length and the mask, and does not
+ * Only for bytes that the ingest or another thread has just hashed. Checks the length and the mask, and does not
  * hash again. The default mask is the whole piece.
  */
 export function sealPiece(descriptor: PackDescriptor, piece: number, bytes: Uint8Array, part?: number): VerifiedPiece {

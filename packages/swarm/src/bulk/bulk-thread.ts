@@ -47,7 +47,7 @@ const DEBUG_LINES = { burst: 1000, tokensPerSecond: 100 };
 type Level = Exclude<keyof Logger, 'child'>;
 
 /**
- * Runs all bulk connections of a node: their sockets, their encryption, and the hashing of arriving pieces. It touches no
+ * Runs all bulk connections of a node: sockets, encryption, and the hashing of arriving pieces. It touches no
  * file, because a slow disk or NFS server would stop all sockets. `random` must be cryptographically secure.
  */
 export async function runBulkThread(

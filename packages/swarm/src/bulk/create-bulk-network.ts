@@ -169,7 +169,7 @@ function runWorker(start: BulkThreadStart): Promise<unknown> {
   return once(new Worker(script, { workerData: start, transferList: [start.port], name: 'bulk' }), 'exit');
 }
 
-/** Asks a peer how to connect to its data port. A place without a host gets the one at which libp2p reaches the peer. */
+/** Asks a peer for its data port. A place without a host gets the one at which libp2p reaches the peer. */
 async function askForOffer(network: Libp2pNetwork, peer: PeerId, options: BulkOptions): Promise<BulkOffer | undefined> {
   const request = encodeBulkAsk({ wantsPlain: options.mode === 'plain' });
   const waiting = { maxBytes: protocolLimits.maxBulkOfferBytes, idleTimeoutMs: options.connectTimeoutMs };

@@ -1,6 +1,6 @@
 /**
  * The way of a request through the bulk thread. The main thread sends the request with an empty buffer. The bulk thread
- * receives the answer into it, hashes the piece, and returns the buffer. Further calls are only needed for progress, for
+ * receives the answer into it, hashes the piece, and returns the buffer. More calls are only needed for progress, for
  * a download limit, and if memory is short.
  */
 import type { PackDescriptor, PackId, PeerId } from '@quarry/content';

@@ -37,7 +37,7 @@ export interface PacedAnswer {
   /** Called once: with true when all bytes have left, with false if they never will. */
   readonly onEnd?: ((isWhole: boolean) => void) | undefined;
   /**
-   * Called after `onEnd`, if the network knows that it no longer reads the body. With this function the source lends all
+   * Called after `onEnd`, if the network knows that the body is free. With this function the source lends all
    * memory of the body: the network may move it to another thread, which empties `body`. It comes back as `returned`.
    */
   readonly release?: ((returned: Uint8Array) => void) | undefined;

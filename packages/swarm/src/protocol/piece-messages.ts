@@ -101,7 +101,7 @@ export function decodePieceAnswer(bytes: Uint8Array): PieceAnswer {
 }
 
 /**
- * Checks the piece of an answer against its digests. `isHashed`: the bulk thread has just done that with the same bytes.
+ * Checks the piece of an answer against its digests. `isHashed`: the bulk thread has just checked these bytes.
  * @throws ContentError CONTENT_MALFORMED, CONTENT_DIGEST_MISMATCH; SwarmError SWARM_BAD_MESSAGE
  */
 export function verified(

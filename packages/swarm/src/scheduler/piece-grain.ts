@@ -41,7 +41,7 @@ export function partOf(mask: number, chunks: number, of: number = mask): number 
 
 /**
  * Number of chunks that a seeder sends in one answer. Other nodes can only pass chunks on once they have arrived. So on
- * slow links a piece is sent in parts. On fast links an answer may have several pieces, because each one costs CPU time.
+ * slow links a piece is sent in parts. On fast links an answer may have several pieces, which saves CPU time.
  */
 export interface GiftGrain {
   /** A power of 2. */

@@ -60,7 +60,7 @@ test('an answer ends before a piece that the asker does not need completely', ()
   expect(ask()).toMatchObject({ piece: 1, more: 1 });
 });
 
-test('an answer has one piece if the pack is compressed, another node wants it, or the asker is slow or distrusts a peer', () => {
+test('an answer has one piece for a compressed or shared pack, and for a slow or distrustful asker', () => {
   expect(ledgerAfter(1, { isPlain: false }).ask().more).toBe(0);
   expect(ledgerAfter(1).ask({ isFast: false }).more).toBe(0);
   expect(ledgerAfter(1).ask({ asker: B }).more).toBe(0);
