@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import http from 'node:http';
+import { createVirtualClock } from '@quarry/runtime';
 import { afterEach, describe, expect, test } from 'vitest';
 import { takes } from './support/upload-glance.ts';
 import { blocks, startUploadGateway, type UploadGateway } from './support/upload-gateway.ts';
@@ -175,11 +176,14 @@ describe('an upload', () => {
   });
 
   test('that Glance reads slowly goes on, however long a download may stall', async () => {
-    const { glance, put } = await open({ stallMs: 1 });
+    const clock = createVirtualClock();
+    const { glance, put } = await open({ clock, stallMs: 1 });
     const { id } = glance.add();
     glance.puts = [
       async (scene) => {
         await scene.read(MIB);
+        // Time passes while the buffers of the connection fill up.
+        for (let turn = 0; turn < 200; turn += 1) await clock.advance(1);
         await scene.read();
         scene.answer(204);
       },

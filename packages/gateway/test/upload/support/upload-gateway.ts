@@ -1,4 +1,4 @@
-import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
+import { silentLogger, systemClock, systemRandom, type Clock } from '@quarry/runtime';
 import {
   createGateway,
   type Gateway,
@@ -26,15 +26,19 @@ export interface UploadGateway {
 }
 
 export async function startUploadGateway(
-  options: Partial<GatewayOptions> & { readonly spool?: Spool; readonly uploadMarks?: UploadMarks } = {},
+  options: Partial<GatewayOptions> & {
+    readonly clock?: Clock;
+    readonly spool?: Spool;
+    readonly uploadMarks?: UploadMarks;
+  } = {},
 ): Promise<UploadGateway> {
   const glance = await startUploadGlance();
   const images = createTakingImages();
   const ended = Promise.withResolvers<Uploaded>();
   const observer: GatewayObserver = { answered: () => {}, served: () => {}, uploaded: (entry) => ended.resolve(entry) };
-  const { spool, uploadMarks, ...numbers } = options;
+  const { clock = systemClock, spool, uploadMarks, ...numbers } = options;
   const gateway = createGateway(
-    { images, observer, clock: systemClock, random: systemRandom, logger: silentLogger, spool, uploadMarks },
+    { images, observer, clock, random: systemRandom, logger: silentLogger, spool, uploadMarks },
     { continueMs: 100, ...numbers, glance: { url: glance.url } },
   );
   const { port } = await gateway.listen({ host: '127.0.0.1', port: 0 });
