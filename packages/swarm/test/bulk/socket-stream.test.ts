@@ -1,9 +1,11 @@
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
+import { connect as connectTls, createServer as createTlsServer } from 'node:tls';
 import fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { systemClock } from '@quarry/runtime';
+import { tlsOptions } from '../../src/bulk/bulk-connect.ts';
 import { SocketStream } from '../../src/bulk/socket-stream.ts';
 import type { FramedStream } from '../../src/network/buffered-stream.ts';
 import { pattern, until } from '../network/nodes.ts';
@@ -177,21 +179,27 @@ describe('a socket as a framed stream', () => {
   });
 });
 
-test('sends nothing from a buffer after its end, even if the peer has closed only its own half', async () => {
-  const server = createServer({ allowHalfOpen: true, pauseOnConnect: true }).listen(0, '127.0.0.1');
+test.for(['TCP', 'TLS'])('sends nothing from a buffer after a peer has closed its half of %s', async (kind) => {
+  const psk = Buffer.alloc(32, 1);
+  const server =
+    kind === 'TLS'
+      ? createTlsServer({ ...tlsOptions, allowHalfOpen: true, pskCallback: () => psk })
+      : createServer({ allowHalfOpen: true });
   onTestFinished(() => void server.close());
-  await once(server, 'listening');
-  const { port } = server.address() as AddressInfo;
-  // More than the buffers of the kernel hold, in one part.
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const place = { host: '127.0.0.1', port: (server.address() as AddressInfo).port };
+  const keys = { pskCallback: () => ({ identity: 'a', psk }), checkServerIdentity: () => undefined };
+  const open = (): Socket => (kind === 'TLS' ? connectTls({ ...tlsOptions, ...place, ...keys }) : connect(place));
+  // Two parts, each larger than the buffers of the kernel. TLS encrypts the second one only when the first has left.
   const body = new Uint8Array(64 * MIB);
-  const stream = new SocketStream(() => connect(port, '127.0.0.1'), { sendPartBytes: body.length, ...counting });
-  const [peer] = (await once(server, 'connection')) as [Socket];
+  const stream = new SocketStream(open, { sendPartBytes: body.length / 2, ...counting });
+  const [peer] = (await once(server, kind === 'TLS' ? 'secureConnection' : 'connection')) as [Socket];
   stream.onEnd(() => body.fill(0x53)); // The buffer gets the piece of another tenant.
   await stream.send(body);
   peer.end();
   await expect(stream.flush()).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
   let isLeaked = false;
   peer.on('data', (data: Buffer) => (isLeaked ||= data.includes(0x53))).on('error', () => {});
-  await new Promise((resolve) => peer.resume().once('close', resolve));
+  await new Promise((resolve) => peer.once('close', resolve));
   expect(isLeaked).toBe(false);
 });
