@@ -24,7 +24,7 @@ export type PieceCheck = (
   findDescriptor: (pack: PackId) => Promise<PackDescriptor | undefined>,
 ) => Promise<boolean>;
 
-/** Pieces arrive nearly in the order of their image, so few packs are in use at once. Each takes up to 144 KiB. */
+/** Pieces arrive nearly in the order of their image, so few descriptors are in use. Each has up to 144 KiB. */
 const CACHED_DESCRIPTORS = 64;
 
 export function createPieceCheck(): PieceCheck {

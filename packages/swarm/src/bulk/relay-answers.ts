@@ -1,6 +1,6 @@
 /**
- * The way of an answer through the bulk thread. The bulk thread passes a request to the main thread, gets
- * the buffer with the answer, sends it, and returns the buffer. Further calls are only needed for an upload limit.
+ * The way of an answer through the bulk thread. The bulk thread passes a request to the main thread, gets the buffer
+ * with the answer, sends it, and returns the buffer. Further calls are only needed for an upload limit.
  */
 import type { PeerId } from '@quarry/content';
 import { unlessAborted } from '@quarry/runtime';

@@ -1,7 +1,7 @@
 /**
  * The way of a request through the bulk thread. The main thread sends the request with an empty buffer. The bulk thread
- * receives the answer into it, hashes the piece, and returns the buffer. More calls are only needed for progress, for
- * a download limit, and if memory is short.
+ * receives the answer into it, hashes the piece, and returns the buffer. More calls report progress, ask for a download
+ * limit or a descriptor, and get another buffer if memory is short or the answer has another size.
  */
 import type { PackDescriptor, PackId, PeerId } from '@quarry/content';
 import { unlessAborted } from '@quarry/runtime';
@@ -71,7 +71,7 @@ export function relayRequests(link: ThreadLink): RelayRequest {
 
   const waitingOf = (id: number) => {
     const request = open.get(id);
-    if (!request?.options.buffers) throw new SwarmError('SWARM_CLOSED', 'the request has ended');
+    if (!request?.options.buffers) throw ENDED;
     request.waits ??= new AbortController();
     return { request, buffers: request.options.buffers, signal: request.waits.signal };
   };
@@ -206,8 +206,8 @@ function borrowBuffers(link: ThreadLink, id: number, how: RelayedOptions): Answe
 
 /** See `AnswerBuffers.takeAhead`. */
 function isFitting(bytes: number, roomBytes: number): boolean {
-  return bytes <= roomBytes && (bytes >= roomBytes * FULL_PART || bytes <= REFUSAL_BYTES);
+  return bytes <= roomBytes && (bytes >= roomBytes * FULL_PART || bytes <= SHORT_ANSWER_BYTES);
 }
 
 const FULL_PART = 0.9;
-const REFUSAL_BYTES = 64;
+const SHORT_ANSWER_BYTES = 64;

@@ -22,7 +22,7 @@ export interface Request {
   readonly signal: AbortSignal;
 }
 
-/** The bytes of an answer. The network neither changes nor keeps them. */
+/** The bytes of an answer. The network neither changes nor keeps them, unless they are lent with `release`. */
 export type Answer = Uint8Array | PacedAnswer;
 
 /** An answer of a few bytes of `head` and a long `body`, whose source limits the speed and learns the result. */

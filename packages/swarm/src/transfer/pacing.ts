@@ -16,7 +16,7 @@ export interface UploadGate {
 /** Limits the rate of all answers of this node together. Counts heads and encoded bodies. */
 export interface UploadPacer {
   setRate(bytesPerSecond: number): void;
-  /** An answer that is sent no faster than the rate. Neither part is copied. */
+  /** An answer that is sent no faster than the rate. */
   answer(head: Uint8Array, body: Uint8Array, options: AnswerOptions): PacedAnswer;
   readonly bytesPerSecond: number;
 }
