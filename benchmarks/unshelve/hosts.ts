@@ -1,7 +1,6 @@
 import { createHash, randomUUID } from 'node:crypto';
-import { mkdir, readdir, rm } from 'node:fs/promises';
+import { mkdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { systemClock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { startProcess } from '@quarry/storm';
 import { purgeImages } from '../../packages/daemon/src/control/control-api.ts';
@@ -36,13 +35,6 @@ interface StartedNode {
   readonly pids: readonly number[];
 }
 
-const LOOK_MS = 100;
-
-/** Resolves when there is a file in the directory. */
-async function untilThere(directory: string, signal: AbortSignal): Promise<void> {
-  while ((await readdir(directory).catch(() => [])).length === 0) await systemClock.sleep(LOOK_MS, { signal });
-}
-
 /**
  * Starts Glance and the nodes, shelves the instance on one host, and returns a host for each way that can unshelve it.
  */
@@ -64,7 +56,7 @@ export async function startHosts(
   const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
   const [instance, path] = [randomUUID(), disks.snapshot];
   const { id: base } = await glance.createImage({ name: 'original', diskFormat: 'qcow2', path: disks.original });
-  const shelving = await startGatewayNode(cluster, 'shelving', glance.url, ['--unshelve-nova', novaApi.url]);
+  const shelving = await startGatewayNode(cluster, 'shelving', glance.url);
   const snapshot = await nova
     .at(shelving.url, identity)
     .shelve({ path, base, name: 'instance-shelved', instance, format: 'qcow2' });
@@ -81,8 +73,6 @@ export async function startHosts(
     lifecycle.onClose('the placer', () => placer.stop());
     const own = ['--unshelve-nova', novaApi.url, '--unshelve-instances', instances, '--unshelve-placer', socket];
     const node = await startGatewayNode(cluster, way, glance.url, [...flags, ...own]);
-    // A host reads each original image once. On a host that runs instances, that was long ago.
-    await untilThere(join(node.directory, 'base-digests'), signal);
     return { node, pids: [placer.pid] };
   };
   const start = async (way: Way): Promise<UnshelvingHost> => {

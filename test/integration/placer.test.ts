@@ -1,26 +1,25 @@
 // `quarry placer` as systemd starts it: with the first connection to its socket.
-import { execFile, spawn } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { promisify } from 'node:util';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { createPlacerClient } from '../../packages/daemon/src/features/unshelve/placer-client.ts';
 import type { Placer } from '../../packages/daemon/src/features/unshelve/placer/placer.ts';
-import { createStandIn, isStandIn } from '../../packages/daemon/src/features/unshelve/placer/stand-in.ts';
 import {
+  bytesOf,
   createNovaHost,
   instance,
-  original,
+  placementOf,
+  qcow2Of,
   snapshot,
 } from '../../packages/daemon/test/features/unshelve/nova-host.ts';
 import type { NovaHost } from '../../packages/daemon/test/features/unshelve/nova-host.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { until } from './support/until.ts';
 
-describeWith(['systemd'], 'quarry placer', () => {
+describeWith(['systemd', 'qemu-utils'], 'quarry placer', () => {
   let host: NovaHost;
   let placer: Placer;
   let child: ChildProcess;
@@ -46,35 +45,16 @@ describeWith(['systemd'], 'quarry placer', () => {
     await host.remove();
   });
 
-  test('starts with the first request, places a disk, and removes the stand-in when it stops', async () => {
+  test('starts with the first request, places a disk, and leaves it to Nova when it stops', async () => {
     await host.spawn();
-    expect(await placer.look({ snapshot, instance, base: original })).toEqual({ isSpawning: true, canPrepare: true });
-    await host.download();
-    async function* disk(): AsyncGenerator<Uint8Array> {
-      yield Buffer.from('the disk');
-    }
-    await placer.place({ snapshot, instance, startedMs: 0 }, disk());
-    expect(await readFile(host.disk, 'utf8')).toBe('the disk');
-    expect(await isStandIn(`${host.base(snapshot)}.part`)).toBe(true);
+    expect(await placer.look({ snapshot, instance })).toEqual({ isSpawning: true, disks: [] });
+    const raw = Buffer.alloc(2 ** 20, 'the disk');
+    const file = qcow2Of(raw);
+    await placer.place(placementOf(file), bytesOf(file), { onBuilt: () => void host.download() });
     child.kill('SIGTERM');
-    await once(child, 'close');
-    expect(await host.files()).not.toContainEqual(expect.stringContaining('_base/'));
+    expect(await once(child, 'close')).toEqual([0, null]);
+    expect((await readFile(`${host.base(snapshot)}.part`)).equals(raw)).toBe(true);
+    expect(await host.files()).toContain(`${instance}/disk`);
     await expect(placer.status()).rejects.toMatchObject({ code: 'PLACER_UNREACHABLE' });
-  });
-});
-
-describeWith(['python3-nova'], 'the stand-in of a snapshot', () => {
-  test('passes the inspection of Nova', async () => {
-    const directory = await mkdtemp(join(tmpdir(), 'quarry-stand-in-'));
-    try {
-      const path = join(directory, 'stand-in');
-      await writeFile(path, createStandIn());
-      const code = `
-from nova.virt import images
-print(images.do_image_deep_inspection({'disk_format': 'qcow2'}, 'snapshot', '${path}'))`;
-      expect((await promisify(execFile)('/usr/bin/python3', ['-c', code])).stdout).toBe('qcow2\n');
-    } finally {
-      await rm(directory, { recursive: true });
-    }
   });
 });

@@ -110,6 +110,12 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect(downloads).toMatchObject([{ via: 'unshelve', isOk: true, imageBytes: (await stat(disks.snapshot)).size }]);
   };
   const nameInBase = (image: string): string => createHash('sha1').update(image).digest('hex');
+  /** `_base` has the true snapshot. Deletes it, as Nova's cache manager does later. */
+  const expectCachedAndClean = async (snapshot: string): Promise<void> => {
+    const cached = join(instances, '_base', nameInBase(snapshot));
+    await runToEnd(['qemu-img', 'compare', '-f', 'raw', cached, disks.snapshot], { signal });
+    await rm(cached);
+  };
 
   beforeAll(async () => {
     cluster = await createCluster();
@@ -121,7 +127,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
       startNovaClient(cluster.root),
       makeGuestDisks(cluster.root, { sizeBytes: diskBytes, changedPart: 0.25, signal }),
     ]);
-    first = await startGatewayNode(cluster, 'first', cloud.glance.url, ['--unshelve-nova', novaApi.url]);
+    first = await startGatewayNode(cluster, 'first', cloud.glance.url);
     const own = ['--unshelve-nova', novaApi.url, '--unshelve-instances', instances, '--unshelve-placer', socket()];
     own.push('--export-socket', exportSocket());
     second = await startGatewayNode(cluster, 'second', cloud.glance.url, ['--bootstrap', first.address, ...own]);
@@ -155,8 +161,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     const requests = await readAccessLog(cloud.glance);
     expect(shelved.flatMap(({ snapshot }) => readsOfImageData(requests, snapshot))).toEqual([]);
 
-    for (const { snapshot } of shelved) await here.delete(snapshot);
-    await until(async () => (await readdir(join(instances, '_base'))).join() === nameInBase(base));
+    for (const { snapshot } of shelved) await expectCachedAndClean(snapshot);
     for (const { path } of ready) await isSame(path, disks.snapshot);
   });
 
@@ -174,7 +179,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     await isSame(path, disks.snapshot);
     expect(calls).not.toContain('write snapshot.part');
     expect(readsOfImageData(await readAccessLog(cloud.glance), shelved.snapshot)).toEqual([]);
-    await until(async () => (await readdir(join(instances, '_base'))).join() === nameInBase(base));
+    await expectCachedAndClean(shelved.snapshot);
     await isSame(path, disks.snapshot);
   });
 
@@ -192,8 +197,8 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     await novaOn(here).delete(snapshot);
   });
 
-  test.for(['name the disk', 'replace the download', 'answer'])(
-    'is not wrong if the placer has received all of it and dies before it can %s',
+  test.for(['replace the download', 'name the disk', 'answer'])(
+    'is not there if the placer dies before it can %s, and the next unshelve succeeds',
     async (lastStep) => {
       const dying = await startPlacer('qcow2', lastStep);
       const { instance, snapshot } = await shelve();
@@ -202,14 +207,27 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
       await expect(dying.ended).rejects.toThrow('SIGKILL');
 
       await startPlacer('qcow2');
-      expect(await readdir(join(instances, instance))).toEqual(['disk.info']);
-      expect(await readdir(join(instances, '_base'))).toEqual([nameInBase(base)]);
+      await expect.poll(() => readdir(join(instances, instance))).toEqual(['disk.info']);
+      expect(await readdir(join(instances, '_base'))).not.toContainEqual(expect.stringMatching(nameInBase(snapshot)));
       const { path } = await novaOn(hosts()[1]).unshelveDisk({ instance, snapshot, base, diskBytes });
       await isSame(path, disks.snapshot);
-      expect(await count()).toEqual({ ...counted, prepared: counted.prepared + 1 });
-      await novaOn(hosts()[1]).delete(snapshot);
+      expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
     },
   );
+
+  test.for([
+    ['the snapshot names the instance', true],
+    ['the user has changed the instance in the snapshot', false],
+  ] as const)('is new although a failed unshelve has left one, if %s', async ([, isNamed]) => {
+    const { instance: named, snapshot } = await shelve();
+    const instance = isNamed ? named : randomUUID();
+    startedFrom.set(instance, snapshot);
+    const directory = await beginSpawn(instance);
+    await runToEnd(['qemu-img', 'create', '-f', 'qcow2', join(directory, 'disk'), `${diskBytes}`], { signal });
+    const { path } = await novaOn(hosts()[1]).unshelveDisk({ instance, snapshot, base, diskBytes });
+    await isSame(path, disks.snapshot);
+    expect(await readdir(directory)).toContain('disk.quarry-stale');
+  });
 
   test('is there although the placer dies before it can answer, if Nova has the plug-in', async () => {
     const here = await startNovaWithPlugin();
@@ -219,7 +237,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     await expect(dying.ended).rejects.toThrow('SIGKILL');
     expect(readsOfImageData(await readAccessLog(cloud.glance), shelved.snapshot)).toHaveLength(1);
     await startPlacer('qcow2');
-    expect((await readdir(dirname(path))).toSorted()).toEqual(['disk', 'disk.info']);
+    await expect.poll(async () => (await readdir(dirname(path))).toSorted()).toEqual(['disk', 'disk.info']);
     await isSame(path, disks.snapshot);
     await rm(join(instances, '_base', nameInBase(shelved.snapshot)));
   });
@@ -248,22 +266,18 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect(await count()).toEqual(counted);
   });
 
-  test('leaves nothing behind if Nova dies, and Nova gets the snapshot if it does not download in the expected way', async () => {
+  test('leaves nothing behind if Nova dies, and Nova gets the snapshot the next time', async () => {
     const { instance, snapshot } = await shelve();
     const directory = await beginSpawn(instance);
     const url = `${hosts()[1].url}/v2/images/${snapshot}`;
     const headers = { 'x-auth-token': cloud.alice.token, 'x-openstack-request-id': 'req-1' };
-    const ask = async (waiting: { readonly signal: AbortSignal }): Promise<Response> => {
-      expect(await (await fetch(url, { headers })).json()).not.toHaveProperty('os_hash_value');
-      return await fetch(`${url}/file`, { headers, ...waiting });
-    };
+    expect(await (await fetch(url, { headers })).json()).not.toHaveProperty('os_hash_value');
     const dying = new AbortController();
-    await ask(dying);
+    await fetch(`${url}/file`, { headers, signal: dying.signal });
     dying.abort();
-    // This client does not create the file that Nova creates.
-    const answer = await ask({ signal });
-    expect(Buffer.from(await answer.arrayBuffer()).equals(await readFile(disks.snapshot))).toBe(true);
-    expect(await readdir(directory)).toEqual(['disk.info']);
+    await expect.poll(() => readdir(directory)).toEqual(['disk.info']);
+    const { path } = await novaOn(hosts()[1]).unshelveDisk({ instance, snapshot, base, diskBytes });
+    await isSame(path, disks.snapshot);
     expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
   });
 

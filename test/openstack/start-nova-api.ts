@@ -2,7 +2,10 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 
-/** Answers as Nova's API does for `GET /servers/{id}`: Nova itself would need a database, a message queue and cells. */
+/**
+ * Answers as Nova's API does for `GET /servers/{id}` while instances are unshelved. Nova itself would need a database,
+ * a message queue and cells.
+ */
 export async function startNovaApi(
   imageOf: (instance: string) => string | undefined,
 ): Promise<{ readonly url: string; stop(): Promise<void> }> {
@@ -10,7 +13,8 @@ export async function startNovaApi(
     const instance = /^\/v2[.]1\/servers\/([^/]+)$/.exec(request.url ?? '')?.[1] ?? '';
     const id = imageOf(instance);
     response.writeHead(id === undefined || request.headers['x-auth-token'] === undefined ? 404 : 200);
-    response.end(JSON.stringify({ server: { id: instance, image: { id } } }));
+    const states = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
+    response.end(JSON.stringify({ server: { id: instance, image: { id }, flavor: { disk: 0 }, ...states } }));
   });
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');

@@ -28,12 +28,6 @@ def check_destination(path):
         raise QuarryError('%s is not a plain file' % path)
 
 
-def create(path):
-    """Creates an empty file. Replaces the file that a killed download has left."""
-    remove(path)
-    _create(path).close()
-
-
 def place(source, destination):
     """Returns 'reflink', 'link' or 'copy'. If it raises OSError, there is no `destination`."""
     remove(destination)

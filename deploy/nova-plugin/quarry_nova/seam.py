@@ -28,7 +28,8 @@ def handle(context, url_parts, dst_path, metadata=None):
     if _current.is_tried:
         raise QuarryError('Quarry has already failed for another location of image %s' % image_id)
     _current.is_tried = True
-    fetch.fetch_image(context, image_id, dst_path)
+    if fetch.fetch_image(context, image_id, dst_path):
+        _current.raw_image = image_id
 
 
 def install(service, schemes):
@@ -52,11 +53,14 @@ def install(service, schemes):
         if config.ANY in schemes and getattr(_current, 'image_id', None) == image_id and 'locations' in image:
             here = {'url': '%s:///%s' % (config.ANY, image_id), 'metadata': {}}
             image['locations'] = [here] + list(image['locations'] or [])
+        if getattr(_current, 'raw_image', None) == image_id and _current.image_id is None:
+            # After the download, Nova compares its file with this format.
+            image['disk_format'], _current.raw_image = 'raw', None
         return image
 
     @functools.wraps(download)
     def download_with_id(self, context, image_id, *args, **kwargs):
-        _current.image_id, _current.is_tried = image_id, False
+        _current.image_id, _current.is_tried, _current.raw_image = image_id, False, None
         try:
             return download(self, context, image_id, *args, **kwargs)
         finally:

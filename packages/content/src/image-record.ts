@@ -20,10 +20,7 @@ export interface ImageRecord {
   readonly manifest: ManifestId;
   /** Unix milliseconds; of two records of one publisher for one ref the later counts. */
   readonly publishedAtMs: number;
-  /**
-   * The Nova instance whose disk this image is. Only a node that passed the image from Nova to Glance states it; a user
-   * can set any `instance_uuid` in Glance.
-   */
+  /** The Nova instance whose disk this image is. Only records of earlier builds have it. */
   readonly instance?: string | undefined;
   /** Raw Ed25519 public key, 32 bytes: the publisher's node identity. */
   readonly publisher: Uint8Array;

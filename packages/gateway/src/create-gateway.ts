@@ -34,7 +34,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   const { clock, logger, observer } = deps;
   const numbers = withDefaults(options);
   const upstream = createUpstream(deps, { ...numbers, ...options.glance });
-  const parts = { ...deps, upstream, numbers, load: createHostLoad(deps), hiddenHashes: new Set<string>() };
+  const parts = { ...deps, upstream, numbers, load: createHostLoad(deps), preparations: new Map() };
   const handlers: Record<Route['kind'], Handler> = {
     show: (exchange) => forwardMetadata(parts, exchange),
     'file-get': (exchange) => new FileRequest(parts, exchange).serve(),

@@ -6,7 +6,7 @@ import { clientGone } from './gateway-error.ts';
 import type { Upstream, UpstreamAnswer } from './glance/upstream.ts';
 import { endToEndHeaders } from './headers.ts';
 import type { GatewayNumbers } from './options.ts';
-import type { GlanceCaller, GatewayObserver, ImageService, PreparedDisks, UploadMarks } from './ports.ts';
+import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks, UploadMarks } from './ports.ts';
 import type { Spool } from './spool.ts';
 import type { HostLoad } from './tee.ts';
 
@@ -64,8 +64,7 @@ export interface GatewayDeps {
    * whole. See openUploadMarks.
    */
   readonly uploadMarks?: UploadMarks | undefined;
-  /** Undefined, or returns undefined, if this host prepares no disks. */
-  readonly preparedDisks?: (() => PreparedDisks | undefined) | undefined;
+  readonly preparedDisks?: PreparedDisks | undefined;
 }
 
 /** The parts of the gateway that handlers use. */
@@ -73,11 +72,11 @@ export interface HandlerDeps extends GatewayDeps {
   readonly upstream: Upstream;
   readonly numbers: GatewayNumbers;
   readonly load: HostLoad;
-  /** Downloads whose client got the metadata without the hash, by `downloadKey`. See prepared-disks.ts. */
-  readonly hiddenHashes: Set<string>;
+  /** The next step of each download that a prepared disk replaces, by `downloadKey`. See prepared-disks.ts. */
+  readonly preparations: Map<string, Preparation | 'placed'>;
 }
 
-/** Connects the two requests of a download: Nova sends the same request id with both. Other clients send none. */
+/** Connects the requests of a download: Nova sends the same request id with each. Other clients send none. */
 export function downloadKey({ request, route }: Exchange): string | undefined {
   const requestId = request.headers['x-openstack-request-id'];
   return typeof requestId === 'string' ? `${requestId} ${route.image}` : undefined;

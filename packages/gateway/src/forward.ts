@@ -84,7 +84,6 @@ export async function forwardDeletion(deps: HandlerDeps, exchange: Exchange): Pr
   const record = (await tryShowImage(deps, exchange))?.record;
   const image = record && boundImage(record);
   const answer = await askGlance(deps, exchange);
-  if (answer.status === 204 && exchange.route.image) deps.preparedDisks?.()?.deleted(exchange.route.image);
   const forgotten = answer.status === 204 && image ? forget(deps, image) : undefined;
   await relayAnswer(deps, exchange, answer);
   await Promise.race([forgotten, untilAborted(exchange.signal)]); // a closing gateway waits only for its grace time

@@ -92,39 +92,38 @@ export interface ImageService {
   }): Promise<GlanceRead>;
 }
 
-/**
- * Makes the disk of a shelved instance while Nova waits for the download of its snapshot. Laws:
- * - `expects` rejects only with the signal's reason. If anything else fails, the answer is false.
- * - `prepare` resolves to false if the image may follow. If it rejects, the download must be cut.
- * - `prepare` is only called after Glance has allowed this caller to read the image.
- * - If `prepare` resolves to false, it has left nothing behind. If it rejects, what is left is removed later.
- */
+/** Prepares the disks of unshelved instances, so that Nova need not download their snapshots. */
 export interface PreparedDisks {
-  /** Whether Nova on this host is about to download this image for an instance whose disk can be prepared. */
-  expects(
-    image: GlanceImage,
-    options: { readonly caller: GlanceCaller; readonly signal: AbortSignal },
-  ): Promise<boolean>;
-  /** Resolves to true when the disk is in place, so that Nova needs no byte of the image. */
-  prepare(
+  /**
+   * Called whenever a client gets the metadata of an image, which Nova does before each download. Resolves to undefined
+   * if the client is to get the ordinary download. Rejects if Nova must not get the image.
+   */
+  plan(
     image: GlanceImage,
     options: {
-      /** Opens another image for the same caller. Rejects if Glance does not allow it. */
-      readonly openImage: (ref: ImageRef) => Promise<ReadableImage>;
       readonly caller: GlanceCaller;
-      /** When Nova requested the image, by the clock. Nova creates an empty file for it about then. */
-      readonly startedAtMs: number;
+      /** Asks Glance whether the same caller may read another image. */
+      readonly mayRead: (ref: ImageRef, waiting: { readonly signal: AbortSignal }) => Promise<boolean>;
       readonly signal: AbortSignal;
     },
-  ): Promise<boolean>;
-  /** Glance has deleted the image. */
-  deleted(ref: ImageRef): void;
+  ): Promise<Preparation | undefined>;
 }
 
-export interface ReadableImage {
+/** Work that can replace one download. It holds no resources until it runs. */
+export interface Preparation {
   readonly image: GlanceImage;
-  /** The whole image. Ends with an error if its hash is not the one in Glance. */
-  readonly bytes: AsyncIterable<Uint8Array>;
+  /**
+   * Puts the raw form of the image in place of Nova's download, and the disk of the instance beside it. Laws:
+   * - The caller runs it only after Glance has allowed the download.
+   * - True: both files are in place. Nova must get an empty body, and `disk_format` "raw" with its next request.
+   * - False: `beginAnswer` was not called, and the image may follow.
+   * - If it rejects, the download must be cut.
+   */
+  run(options: {
+    /** Sends the headers, after which Nova opens and empties its file. Undefined if Nova will not open the file. */
+    readonly beginAnswer?: () => void;
+    readonly signal: AbortSignal;
+  }): Promise<boolean>;
 }
 
 /** How a request for an image's data was answered. */

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
-import type { PreparedDisks } from '../src/index.ts';
+import { GatewayError } from '../src/index.ts';
+import type { Preparation, PreparedDisks } from '../src/index.ts';
 import { asGlance, bytes, FILE, image, start } from './support/file-gateway.ts';
 import { ID } from './support/glance-images.ts';
 import { openBytes } from './support/memory-images.ts';
@@ -10,17 +11,16 @@ import { ask } from './support/start-gateway.ts';
 const SHOW = `/v2/images/${ID}`;
 const headers = { 'X-OpenStack-Request-ID': 'req-nova', 'X-Auth-Token': 'secret' };
 
-const disks = (changes: Partial<PreparedDisks> = {}): PreparedDisks => ({
-  expects: async () => true,
-  prepare: async () => true,
-  deleted: () => {},
-  ...changes,
-});
+const disks = (run: Preparation['run']): PreparedDisks => ({ plan: async (planned) => ({ image: planned, run }) });
+const placed: Preparation['run'] = async ({ beginAnswer }) => {
+  beginAnswer?.();
+  return true;
+};
+const show = async (url: string, sent: Record<string, string> = headers): Promise<unknown> =>
+  JSON.parse((await ask(url, SHOW, { headers: sent })).body.toString());
 
 test('Nova gets an empty image without a hash while its disk is prepared', async () => {
-  const prepared: string[] = [];
-  const prepare: PreparedDisks['prepare'] = async ({ ref, instance }) => prepared.push(`${ref} ${instance}`) > 0;
-  const { gateway } = await start(asGlance, { preparedDisks: disks({ prepare }) });
+  const { gateway } = await start(asGlance, { preparedDisks: disks(placed) });
   const shown = await ask(gateway.url, SHOW, { headers });
   const { checksum: _, os_hash_algo: __, os_hash_value: ___, ...rest } = image.record;
   expect(JSON.parse(shown.body.toString())).toEqual(rest);
@@ -29,22 +29,46 @@ test('Nova gets an empty image without a hash while its disk is prepared', async
   const answer = await ask(gateway.url, FILE, { headers });
   expect(answer).toMatchObject({ status: 200, isWhole: true, headers: { 'transfer-encoding': 'chunked' } });
   expect([answer.body.length, answer.headers['content-md5']]).toEqual([0, undefined]);
-  expect(prepared).toEqual([`${ID} ${String(image.record['instance_uuid'])}`]);
   expect(gateway.served).toMatchObject([{ served: 'prepared', sentBytes: 0, reason: undefined }]);
 });
 
-test('the image follows on the same answer if the disk cannot be prepared', async () => {
-  const { gateway } = await start(asGlance, { preparedDisks: disks({ prepare: async () => false }) });
+test('only the next request of the same download is told that the image is raw', async () => {
+  const { gateway } = await start(asGlance, { preparedDisks: disks(placed) });
+  await show(gateway.url);
+  await ask(gateway.url, FILE, { headers });
+  const other = { ...headers, 'X-OpenStack-Request-ID': 'req-other' };
+  expect(await show(gateway.url, other)).not.toMatchObject({ disk_format: 'raw' });
+  expect(await show(gateway.url)).toEqual({ ...image.record, disk_format: 'raw' });
+  expect(await show(gateway.url)).not.toMatchObject({ disk_format: 'raw' });
+});
+
+test('the download breaks off if the files cannot be placed after the headers, and the image stays qcow2', async () => {
+  const failing: Preparation['run'] = async ({ beginAnswer }) => {
+    beginAnswer?.();
+    throw new Error('the placer has died');
+  };
+  const { gateway } = await start(asGlance, { preparedDisks: disks(failing) });
+  await show(gateway.url);
+  expect(await ask(gateway.url, FILE, { headers })).toMatchObject({ status: 200, isWhole: false });
+  expect(await show(gateway.url)).not.toMatchObject({ disk_format: 'raw' });
+});
+
+test('the image follows if the disk cannot be prepared, with what a client needs to notice a broken download', async () => {
+  const { gateway } = await start(asGlance, { preparedDisks: disks(async () => false) });
   gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
   await ask(gateway.url, SHOW, { headers });
   const answer = await ask(gateway.url, FILE, { headers });
   expect(answer.body.equals(bytes)).toBe(true);
   expect(answer.isWhole).toBe(true);
+  expect(answer.headers).toMatchObject({
+    'content-md5': image.record['checksum'],
+    'content-length': `${bytes.length}`,
+  });
   expect(gateway.served).toMatchObject([{ served: 'quarry', sentBytes: bytes.length }]);
 });
 
 test('the gateway compares the hash that Nova does not know: a wrong image breaks off', async () => {
-  const { gateway } = await start(asGlance, { preparedDisks: disks({ prepare: async () => false }) });
+  const { gateway } = await start(asGlance, { preparedDisks: disks(async () => false) });
   const wrong = Buffer.from(bytes).fill(7, 1000, 1001);
   gateway.images.onOpen = async (_, options) => openBytes(wrong, options);
   await ask(gateway.url, SHOW, { headers });
@@ -58,7 +82,9 @@ test.for([
   ['an image of which no disk is expected', headers, false],
   ['a client that is not Nova', { 'X-Auth-Token': 'secret' }, true],
 ] as const)('%s: metadata and image are the usual ones', async ([, sent, isExpected]) => {
-  const { gateway } = await start(asGlance, { preparedDisks: disks({ expects: async () => isExpected }) });
+  const { gateway } = await start(asGlance, {
+    preparedDisks: isExpected ? disks(placed) : { plan: async () => undefined },
+  });
   gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
   expect(JSON.parse((await ask(gateway.url, SHOW, { headers: sent })).body.toString())).toEqual(image.record);
   const answer = await ask(gateway.url, FILE, { headers: sent });
@@ -73,37 +99,30 @@ test('no disk is prepared for a caller that Glance refuses', async () => {
     request.target === FILE
       ? reply(request, '403 Forbidden', [['Content-Type', 'text/html']], 'no')
       : asGlance(request);
-  const { gateway } = await start(answer, { preparedDisks: disks({ prepare }) });
+  const { gateway } = await start(answer, { preparedDisks: disks(prepare) });
   await ask(gateway.url, SHOW, { headers });
   expect((await ask(gateway.url, FILE, { headers })).status).toBe(403);
   expect(asked).toBe(0);
 });
 
-test('the original image is opened only if Glance lets the same caller read it', async () => {
+test('Glance is asked with the token of the same caller whether it may read the original image', async () => {
+  const allowed: boolean[] = [];
   const { gateway, glance } = await start(asGlance, {
-    preparedDisks: disks({
-      async prepare({ ref, baseImage }, { openImage }) {
-        const opened = await openImage(ref);
-        const blocks: Uint8Array[] = [];
-        for await (const block of opened.bytes) blocks.push(block);
-        expect(bytes.equals(Buffer.concat(blocks))).toBe(true);
-        await expect(openImage(baseImage ?? ref)).rejects.toThrow('does not let this user read image');
-        return true;
+    preparedDisks: {
+      async plan({ ref, baseImage = ref }, { mayRead, signal }) {
+        allowed.push(await mayRead(ref, { signal }), await mayRead(baseImage, { signal }));
+        return undefined;
       },
-    }),
+    },
   });
-  gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
-  await ask(gateway.url, SHOW, { headers });
-  expect(await ask(gateway.url, FILE, { headers })).toMatchObject({ status: 200, isWhole: true });
+  await show(gateway.url);
+  expect(allowed).toEqual([true, false]);
   expect(new Set(glance.requests.map((request) => request.headers['x-auth-token']))).toEqual(new Set(['secret']));
 });
 
-test('a deleted snapshot is reported', async () => {
-  const gone: string[] = [];
-  const { gateway } = await start(
-    (request) => (request.method === 'DELETE' ? reply(request, '204 No Content', [], '') : asGlance(request)),
-    { preparedDisks: disks({ deleted: (ref) => void gone.push(ref) }) },
-  );
-  await ask(gateway.url, SHOW, { method: 'DELETE', headers });
-  expect(gone).toEqual([ID]);
+test('Nova gets an error instead of the metadata if it must not download the image', async () => {
+  const refusal = new GatewayError('GATEWAY_NOT_TAKEN', 'an old disk is in the way');
+  const { gateway } = await start(asGlance, { preparedDisks: { plan: () => Promise.reject(refusal) } });
+  const answer = await ask(gateway.url, SHOW, { headers });
+  expect([answer.status, answer.body.toString()]).toEqual([503, 'an old disk is in the way\n']);
 });

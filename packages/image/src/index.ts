@@ -41,7 +41,7 @@ export type {
 export { imageDefaults } from './options.ts';
 export { packsUsedOnlyBy, removeImage, removeUnnamedPacks, type RemovedImage } from './remove-image.ts';
 export { openChunkedImage, type ChunkedImage } from './stream/chunked-image.ts';
-export { openImage } from './stream/open-image.ts';
+export { findManifest, openImage } from './stream/open-image.ts';
 export type { StreamedImage, OpenImageDeps, OpenImageOptions, OpenTarget } from './stream/open-image.ts';
 export type { StreamDeps } from './stream/stream-image.ts';
 export { createCompute, type Compute, type ComputeOptions } from './threads/compute.ts';

@@ -17,9 +17,9 @@ async function opened(
   bytes: Buffer,
 ): Promise<{ readonly chunked: ChunkedImage | undefined; readonly node: FetchNode }> {
   const seeder = createTestNode();
-  const { record } = await ingestBytes(seeder, bytes);
+  const published = await ingestBytes(seeder, bytes);
   const node = createFetchNode(seeder, [seeder]);
-  return { chunked: await openChunkedImage(node, record), node };
+  return { chunked: await openChunkedImage(node, published), node };
 }
 
 test('the chosen chunks come in the order in which they were chosen, and no others are fetched', async () => {

@@ -19,7 +19,3 @@ export class Qcow2Error extends CodedError<'QCOW2_UNSUPPORTED'> {}
 export function unsupported(reason: string): Qcow2Error {
   return new Qcow2Error('QCOW2_UNSUPPORTED', `the qcow2 image cannot be used: ${reason}`);
 }
-
-export function isQcow2(head: Uint8Array): boolean {
-  return Buffer.from(head.buffer, head.byteOffset, head.byteLength).readUInt32BE(0) === MAGIC;
-}

@@ -5,8 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
-import { CLUSTER_BYTES, encodeDisk, Qcow2Error, readClusterMap } from '../src/index.ts';
-import type { ClusterMap } from '../src/index.ts';
+import { CLUSTER_BYTES, createClusterMapper, encodeDisk, Qcow2Error } from '../src/index.ts';
 
 const MIB = 2 ** 20;
 
@@ -19,8 +18,16 @@ function clustersOf(file: Buffer, clusters: readonly number[]): Buffer {
   return Buffer.concat(padded);
 }
 
-const mapOf = (file: Buffer): Promise<ClusterMap> =>
-  readClusterMap(async (clusters) => clustersOf(file, clusters), file.length);
+/** `clusters` has for each guest cluster the cluster of the file with its data, or 0. */
+async function mapOf(file: Buffer): Promise<{ readonly virtualBytes: number; readonly clusters: Uint32Array }> {
+  const mapper = createClusterMapper(file.length);
+  const guests = Array.from({ length: Math.ceil(file.length / CLUSTER_BYTES) }, (_, at) =>
+    mapper.next(clustersOf(file, [at])),
+  );
+  const clusters = new Uint32Array(Math.ceil(mapper.virtualBytes / CLUSTER_BYTES));
+  for (const [at, guest] of guests.entries()) if (guest !== undefined) clusters[guest] = at;
+  return { virtualBytes: mapper.virtualBytes, clusters };
+}
 
 describeWith(['qemu-utils'], 'qcow2', () => {
   let cwd = '';
@@ -122,11 +129,16 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     const l2 = Number(image.readBigUInt64BE(l1) & 0xffffffffffffffn);
     for (const [at, value, reason] of [
       [0, 1n, 'it is not a qcow2 image'],
-      [24, 2n ** 60n, 'its disk is larger than 2 TiB'],
+      [24, 2n ** 60n, 'its disk is larger than 1 TiB'],
       [24, 2n ** 40n, 'its L1 table is too short'],
-      [40, 2n ** 50n, 'its L1 table is not in the file'],
+      [40, 2n ** 50n, 'outside of the file'],
       [l1, 2n ** 63n + 2n ** 50n, 'outside of the file'],
       [l2, 2n ** 63n + 512n, 'outside of the file'],
+      [24, 1000n, 'no whole sectors'],
+      [l1, BigInt(l2) + 1n, 'outside of the file'],
+      [l2, 2n ** 56n + BigInt(l2 + CLUSTER_BYTES), 'unknown flags'],
+      [l2, BigInt(l1), 'a table comes after a cluster that it names'],
+      [l2 + 8, image.readBigUInt64BE(l2), 'it uses one cluster twice'],
     ] as const) {
       const damaged = Buffer.from(image);
       damaged.writeBigUInt64BE(value, at);

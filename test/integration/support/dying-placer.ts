@@ -5,11 +5,11 @@ import { syncBuiltinESMExports } from 'node:module';
 type Call = (...args: readonly unknown[]) => unknown;
 
 const functions = fs as unknown as Record<string, Call>;
-let isReplaced = false;
+let isNamed = false;
 const steps: Readonly<Record<string, (name: string, target: string) => boolean>> = {
   'name the disk': (name, target) => name === 'link' && target.endsWith('/disk'),
   'replace the download': (name, target) => name === 'rename' && target.endsWith('.part'),
-  answer: () => isReplaced,
+  answer: () => isNamed,
 };
 const isLast = steps[process.env.QUARRY_LAST_STEP ?? ''];
 
@@ -19,7 +19,7 @@ for (const name of ['link', 'rename', 'rm']) {
     const target = String(args[1]);
     if (isLast?.(name, target)) process.kill(process.pid, 'SIGKILL');
     await usual?.(...args);
-    isReplaced ||= name === 'rename' && target.endsWith('.part');
+    isNamed ||= name === 'link' && target.endsWith('/disk');
   };
 }
 syncBuiltinESMExports();

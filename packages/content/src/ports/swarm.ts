@@ -39,11 +39,6 @@ export interface Swarm {
       readonly imageBytes?: number | undefined;
       readonly hash?: ImageHash | undefined;
       readonly domain?: Domain | undefined;
-      /**
-       * Waits for all peers that have published the private image, up to 1.5 seconds, instead of the first one that
-       * answers. Use it to find out whether their records agree. Default false.
-       */
-      readonly isFromAll?: boolean | undefined;
     },
   ): Promise<readonly ImageRecord[]>;
   /** Finds a private manifest only if `findRecords` found its record with the image's key within the last minute. */

@@ -3,13 +3,12 @@
  * is deleted as soon as it was taken. A program that takes it by hard link is therefore its only user. Files of a
  * program that died are deleted after some time, those of a daemon that died when the next one starts.
  */
-import { createReadStream } from 'node:fs';
 import { chmod, chown, mkdir, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import process from 'node:process';
 import { imageRef } from '@quarry/content';
 import type { ImageHash, ImageRef } from '@quarry/content';
-import type { GlanceImage, PreparedDisks, ReadableImage } from '@quarry/gateway';
+import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
 import { messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, Logger, Random } from '@quarry/runtime';
 import type { Progress, Progressing } from '../common/call-types.ts';
@@ -35,7 +34,7 @@ export interface ExportsDeps {
     options: Progressing & Abortable,
   ) => Promise<void>;
   /** Undefined if this host prepares no disks. */
-  readonly preparedDisks?: Pick<PreparedDisks, 'prepare'> | undefined;
+  readonly preparedDisks?: PreparedDisks | undefined;
 }
 
 export interface ExportsOptions {
@@ -112,25 +111,17 @@ export async function createExports(deps: ExportsDeps, { directory, groupId }: E
   const prepareDisk = async (
     image: GlanceImage,
     headers: CallerHeaders,
-    { startedAtMs, signal, report }: Abortable & { readonly startedAtMs: number; readonly report: () => void },
+    { signal, report }: Abortable & { readonly report: () => void },
   ): Promise<boolean> => {
-    if (!deps.preparedDisks) return false;
-    const bytesOf = async function* (original: GlanceImage): AsyncGenerator<Uint8Array, void, undefined> {
-      const { path } = newFile();
-      try {
-        await deps.rebuild(original, headers, path, { signal });
-        yield* createReadStream(path) as AsyncIterable<Uint8Array>;
-      } finally {
-        await rm(path, { force: true });
-      }
-    };
-    const openImage = async (ref: ImageRef): Promise<ReadableImage> => {
-      const original = await deps.authorise(ref, headers, { signal });
-      return { image: original, bytes: bytesOf(original) };
-    };
+    const mayRead = (ref: ImageRef, waiting: Abortable): Promise<boolean> =>
+      deps.authorise(ref, headers, waiting).then(
+        () => true,
+        () => false,
+      );
     const stopReports = repeat(clock, REPORT_EVERY_MS, report);
     try {
-      return await deps.preparedDisks.prepare(image, { openImage, caller: { headers }, startedAtMs, signal });
+      const preparation = await deps.preparedDisks?.plan(image, { caller: { headers }, mayRead, signal });
+      return (await preparation?.run({ signal })) ?? false;
     } finally {
       stopReports();
     }
@@ -152,7 +143,7 @@ export async function createExports(deps: ExportsDeps, { directory, groupId }: E
       const { imageBytes, hash, domain } = authorised;
       const report = (): void => onProgress?.(step(0, imageBytes));
       report();
-      if (await prepareDisk(authorised, headers, { startedAtMs: startedMs, signal, report })) return undefined;
+      if (await prepareDisk(authorised, headers, { signal, report })) return undefined;
       const { id, path } = newFile();
       try {
         await deps.rebuild(authorised, headers, path, { signal, onProgress });

@@ -1,5 +1,5 @@
 /** The gateway's interface to a node: opens, ingests and forgets images, using fresh metadata from Glance. */
-import { imageLocator, isInstanceId } from '@quarry/content';
+import { imageLocator } from '@quarry/content';
 import type {
   EncodingChoice,
   ImageCatalog,
@@ -33,8 +33,6 @@ interface GatewayImagesDeps {
   /** Glance as a caller's headers see it. */
   readonly glanceFor: (headers: Readonly<Record<string, string>>) => Origin;
   readonly encoding: EncodingChoice;
-  /** Whether records of uploaded images name the instance, so that other hosts can prepare its disk. Default false. */
-  readonly namesInstances?: boolean;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
@@ -111,12 +109,9 @@ export function createGatewayImages(deps: GatewayImagesDeps, options: { readonly
         const original = image.baseImage && (await findLocalManifest(catalog, image.baseImage));
         if (original) lease = store.lease(original.packs);
         const { ref, domain } = image;
-        // Only an upload comes from the Nova that had the instance.
-        const isNamed = deps.namesInstances === true && !stored && isInstanceId(image.instance ?? '');
-        const instance = isNamed ? image.instance : undefined;
         const { record, manifest } = await ingestImage(
           deps,
-          { ref, domain, instance, bytes, hash: algorithm, ...(onDone && { pool: givingTo(onDone) }) },
+          { ref, domain, bytes, hash: algorithm, ...(onDone && { pool: givingTo(onDone) }) },
           {
             signal,
             encoding: deps.encoding,

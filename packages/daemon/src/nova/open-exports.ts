@@ -75,8 +75,8 @@ const EXPORT_PATH = '/v1/export';
  * can delete images and write files.
  *
  * `POST /v1/export` with `{"image": "<id>"}` and the caller's tokens as headers answers like the control socket, with
- * an `ExportedImage` as result, or without a result if Nova does not need the image. Quarry has then replaced the empty
- * file that the plug-in had created for the download. `DELETE /v1/export/<id>?<outcome>` returns the file: 204, or 404
+ * an `ExportedImage` as result, or without a result if Nova does not need the image. Quarry has then put the raw form of
+ * the image at the path of Nova's download. `DELETE /v1/export/<id>?<outcome>` returns the file: 204, or 404
  * if it is gone.
  */
 export async function serveExports(

@@ -3,7 +3,7 @@ import process from 'node:process';
 import { createGateway, openSpool, openUploadMarks } from '@quarry/gateway';
 import type { ServedDownload, GatewayObserver, ImageService, PreparedDisks } from '@quarry/gateway';
 import { errorCode } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import type { Abortable, Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
 import { findInheritedSocket, parseListenFds } from '../common/systemd.ts';
 import type { Config } from '../config/config.ts';
 import { parseHostAndPort } from '../config/value-kind.ts';
@@ -55,9 +55,16 @@ export async function openGateway(
     );
   if (glance === '' || (listen === '' && fd === undefined)) return undefined;
 
-  let preparedDisks: PreparedDisks | undefined;
   const node = Promise.withResolvers<GatewayParts & { readonly observer: GatewayObserver }>();
   node.promise.catch(() => {}); // startDaemon reports why Quarry did not start
+  let hasBegun = false;
+  const whenStarted = async (waiting: Abortable): Promise<GatewayParts> => {
+    if (hasBegun) return await node.promise;
+    const isLate = clock.sleep(START_MS, waiting).then(() => {
+      throw new Error(`Quarry did not start within ${START_MS / 1000} s`);
+    });
+    return await Promise.race([node.promise, isLate]);
+  };
   const observe = (tell: (observer: GatewayObserver) => void): void =>
     void node.promise.then(({ observer }) => tell(observer)).catch(() => {});
   /** Uploads also work without their directories. */
@@ -82,12 +89,7 @@ export async function openGateway(
         open: async (image, options) => (await node.promise).images.open(image, options),
         take: async (image, bytes, options) => (await node.promise).images.take(image, bytes, options),
         forget: async (image) => (await node.promise).images.forget(image),
-        async openOriginRead(waiting) {
-          const isLate = clock.sleep(START_MS, waiting).then(() => {
-            throw new Error(`Quarry did not start within ${START_MS / 1000} s`);
-          });
-          return (await Promise.race([node.promise, isLate])).images.openOriginRead(waiting);
-        },
+        openOriginRead: async (waiting) => (await whenStarted(waiting)).images.openOriginRead(waiting),
       },
       observer: {
         answered: (...answer) => observe((observer) => observer.answered(...answer)),
@@ -97,7 +99,14 @@ export async function openGateway(
       },
       overflow,
       spool: spool ? overflow : undefined,
-      preparedDisks: () => preparedDisks,
+      preparedDisks: {
+        async plan(image, options) {
+          // A snapshot waits for the node, which has to look for a disk that an earlier unshelve has left.
+          const mayWait = hasBegun || image.instance !== undefined;
+          const parts = mayWait ? await whenStarted(options).catch(() => undefined) : undefined;
+          return await parts?.preparedDisks?.plan(image, options);
+        },
+      },
       uploadMarks: await unlessUnusable(openUploadMarks(base, { directory: join(dataDirectory, 'uploads') })),
     },
     { glance: { url: glance, ...(caFile === '' ? {} : { caFile }) }, stallMs },
@@ -113,11 +122,9 @@ export async function openGateway(
           error,
         }),
     );
-  let hasBegun = false;
   return {
     begin(parts, lifecycle) {
       hasBegun = true;
-      preparedDisks = parts.preparedDisks;
       lifecycle.onClose('the gateway', () => gateway.close({ graceMs: drainMs }));
       node.resolve({ ...parts, observer: createGatewayObserver({ ...parts, logger }) });
     },

@@ -20,14 +20,13 @@ export async function serveNova(
 ): Promise<void> {
   // Nova reads Glance with its caller's tokens. The token of this node could show images that the caller may not read.
   const deps = { ...core, origin: undefined, glance: undefined };
-  const { config, swarm, images, labels, noteAsked, history, preparedDisks } = deps;
+  const { config, swarm, images, labels, noteAsked, history } = deps;
   const glanceFor = callersGlance(config, lifecycle);
   if (gateway) {
     const service = createGatewayImages(
       {
         ...deps,
         glanceFor,
-        namesInstances: preparedDisks !== undefined,
         onTaken: (record, manifest, way) => images.spread(record, manifest, way),
         onAsked({ ref, name, tags }) {
           labels.note(ref, { name, tags });

@@ -92,23 +92,22 @@ describe('exports', () => {
   test('makes no file if the disk of an instance is prepared instead, and reports that it still works', async () => {
     const original = imageRef('99999999-8888-7777-6666-555555555555');
     let isPrepared = true;
-    const content: Buffer[] = [];
     const exports = await make({
       preparedDisks: {
-        async prepare({ ref }, { openImage, caller }) {
-          expect([ref, caller.headers]).toEqual([image, tokens]);
-          const opened = await openImage(original);
-          expect(opened.image.ref).toBe(original);
-          for await (const part of opened.bytes) content.push(Buffer.from(part));
-          await clock.advance(95_000);
-          return isPrepared;
+        async plan(planned, { mayRead, caller }) {
+          expect([planned.ref, caller.headers]).toEqual([image, tokens]);
+          expect(await mayRead(original, { signal })).toBe(true);
+          const run = async (): Promise<boolean> => {
+            await clock.advance(95_000);
+            return isPrepared;
+          };
+          return { image: planned, run };
         },
       },
     });
     const reports: number[] = [];
     const onProgress = (): void => void reports.push(clock.now());
     expect(await exports.create(image, tokens, { signal, onProgress })).toBeUndefined();
-    expect(Buffer.concat(content).toString()).toBe('image');
     expect(reports.length).toBeGreaterThan(9);
     expect(readdirSync(directory)).toEqual([]);
     expect(clock.pending).toBe(0);

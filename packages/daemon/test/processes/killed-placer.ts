@@ -1,11 +1,11 @@
 // Places one disk, and is killed before the n-th step that changes files.
-// Arguments: instances_path, snapshot, instance, size of the disk in bytes, n.
+// Arguments: instances_path, the file of the snapshot, n.
+import { truncateSync } from 'node:fs';
 import fs from 'node:fs/promises';
 import { syncBuiltinESMExports } from 'node:module';
 import { silentLogger, systemClock } from '@quarry/runtime';
 
-const [path = '', snapshot = '', instance = '', bytes = '', last = ''] = process.argv.slice(2);
-const PARTS = 3;
+const [path = '', source = '', last = ''] = process.argv.slice(2);
 let steps = 0;
 
 function step(): void {
@@ -14,7 +14,7 @@ function step(): void {
 }
 
 const functions = fs as unknown as Record<string, (...args: readonly unknown[]) => unknown>;
-for (const name of ['link', 'rename', 'rm']) {
+for (const name of ['link', 'rename', 'rm', 'writeFile']) {
   const usual = functions[name];
   functions[name] = (...args) => {
     step();
@@ -28,11 +28,9 @@ const { readNovaConfig } = await import('../../src/features/unshelve/placer/nova
 const nova = await readNovaConfig({ files: [], overrides: [`instances_path=${path}`] });
 const placer = openPlacer(nova, { clock: systemClock, logger: silentLogger });
 
-async function* data(): AsyncGenerator<Uint8Array> {
-  for (let part = 0; part < PARTS; part += 1) {
-    yield Buffer.alloc(Number(bytes) / PARTS, 'data');
-    step();
-  }
-}
+const { baseFilesOf } = await import('../../src/features/unshelve/placer/instance-files.ts');
+const { bytesOf, placementOf, snapshot } = await import('../features/unshelve/nova-host.ts');
+const file = await fs.readFile(source);
 steps = 0;
-await placer.place({ snapshot, instance, startedMs: 0 }, data());
+await placer.place(placementOf(file), bytesOf(file), { onBuilt: () => truncateSync(baseFilesOf(nova, snapshot).part) });
+await placer.close();

@@ -1,70 +1,80 @@
-// What the gateway does if this host makes the disk of a shelved instance instead of sending its snapshot.
+/**
+ * What the gateway does if this host prepares the disk of an unshelved instance. Nova's download has three requests:
+ * 1. The metadata. Nova gets it without the hash, because glanceclient would compare the empty body with it.
+ * 2. The data (serve-file.ts). The body is empty, and Nova's file is replaced with the raw form of the image.
+ * 3. The metadata again. Nova compares its file with `disk_format`, so that is "raw" now.
+ */
 import { createHash } from 'node:crypto';
 import { Readable } from 'node:stream';
 import type { ImageRef } from '@quarry/content';
+import type { Abortable } from '@quarry/runtime';
 import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { askGlance, relayAnswer, withHeaders, withLinksToClient } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { boundImage, findAllowedImage, parseMetadata } from '../glance/image-metadata.ts';
+import { boundImage, findAllowedImage, parseMetadata, type GlanceMetadata } from '../glance/image-metadata.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
-import type { GlanceImage, ReadableImage } from '../ports.ts';
-import { downloadBytes } from './download-bytes.ts';
+import type { GlanceImage, Preparation } from '../ports.ts';
 
-const MAX_HIDDEN = 1024;
+/** Maximum number of downloads whose next step is remembered. */
+const MAX_STEPS = 256;
 
-/**
- * `GET /v2/images/{id}`: Glance's answer, without the hash if the disk of an instance will be prepared. glanceclient
- * compares what it receives with this hash, so a download can only end without data if the client does not know it.
- */
+/** `GET /v2/images/{id}`: Glance's answer, changed only for a download that a prepared disk replaces. */
 export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Promise<void> {
   const answer = await withLinksToClient(deps, exchange, await askGlance(deps, exchange));
-  await relayAnswer(deps, exchange, await withoutHash(deps, exchange, answer));
+  await relayAnswer(deps, exchange, await withChanges(deps, exchange, answer));
 }
 
-async function withoutHash(deps: HandlerDeps, exchange: Exchange, answer: UpstreamAnswer): Promise<UpstreamAnswer> {
-  const { hiddenHashes } = deps;
-  const disks = deps.preparedDisks?.();
-  const key = downloadKey(exchange);
+async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: UpstreamAnswer): Promise<UpstreamAnswer> {
   const isPlain = answer.status === 200 && answer.header('content-encoding') === undefined;
-  if (!disks || !isPlain || key === undefined) return answer;
+  if (!deps.preparedDisks || !isPlain || downloadKey(exchange) === undefined) return answer;
   const body = await deps.upstream.readAnswer(answer);
-  const image = imageIn(body, exchange);
-  const isHidden = image !== undefined && (await disks.expects(image, exchange));
-  hiddenHashes.delete(key);
-  if (!isHidden) return { ...answer, body: Readable.from([body]) };
-  const [oldest = key] = hiddenHashes.add(key);
-  if (hiddenHashes.size > MAX_HIDDEN) hiddenHashes.delete(oldest);
-  const record = JSON.parse(body.toString()) as Record<string, unknown>;
-  for (const name of ['checksum', 'os_hash_algo', 'os_hash_value']) delete record[name];
-  const bytes = Buffer.from(JSON.stringify(record));
+  const changes = await findChanges(deps, exchange, metadataIn(body, exchange));
+  if (!changes) return { ...answer, body: Readable.from([body]) };
+  const bytes = Buffer.from(JSON.stringify({ ...(JSON.parse(body.toString()) as object), ...changes }));
   return { ...withHeaders(answer, { 'content-length': `${bytes.length}` }), body: Readable.from([bytes]) };
 }
 
-function imageIn(body: Buffer, { route }: Exchange): ReturnType<typeof boundImage> {
-  if (route.image === undefined) return undefined;
+/** Fields of the metadata that get another value. The value undefined removes a field. */
+async function findChanges(
+  deps: HandlerDeps,
+  exchange: Exchange,
+  metadata: GlanceMetadata | undefined,
+): Promise<object | undefined> {
+  if (takeStep(deps, exchange) === 'placed') return metadata && { disk_format: 'raw' };
+  const image = metadata?.status === 'active' ? boundImage(metadata) : undefined;
+  if (!image) return undefined;
+  const { request, caller, signal } = exchange;
+  const mayRead = async (ref: ImageRef, waiting: Abortable): Promise<boolean> =>
+    (await findAllowedImage(deps, { ref, rawHeaders: request.rawHeaders }, waiting)).image !== undefined;
+  const preparation = await deps.preparedDisks?.plan(image, { caller, mayRead, signal });
+  // Without a checksum for `Content-Md5`, the client could not check the image if the preparation fails.
+  if (!preparation || metadata?.checksum === undefined) return undefined;
+  rememberStep(deps, exchange, preparation);
+  return { checksum: undefined, os_hash_algo: undefined, os_hash_value: undefined };
+}
+
+function metadataIn(body: Buffer, { route }: Exchange): GlanceMetadata | undefined {
   try {
-    const record = parseMetadata(body.toString(), route.image);
-    return record.status === 'active' ? boundImage(record) : undefined;
+    return route.image && parseMetadata(body.toString(), route.image);
   } catch {
     return undefined; // the client gets what Glance sent
   }
 }
 
-/**
- * Opens an image that the client of an exchange did not ask for, if Glance lets this client read it.
- * @throws GatewayError GATEWAY_BAD_ANSWER if Glance refuses, and as showImage
- */
-export async function openAllowedImage(deps: HandlerDeps, exchange: Exchange, ref: ImageRef): Promise<ReadableImage> {
-  const { request, caller, signal } = exchange;
-  const { rawHeaders } = request;
-  const { image, status } = await findAllowedImage(deps, { ref, rawHeaders }, { signal });
-  if (!image)
-    throw new GatewayError('GATEWAY_BAD_ANSWER', `Glance does not let this user read image ${ref} (HTTP ${status})`, {
-      details: { ref, status },
-    });
-  const wanted = { image, caller, offset: 0, length: image.imageBytes, signal };
-  const download = { ...wanted, path: `/v2/images/${ref}/file`, rawHeaders, sources: [], onTrouble: () => {} };
-  return { image, bytes: checkedBytes(image, downloadBytes(deps, download)) };
+/** Remembers what the next request of this download gets. */
+export function rememberStep({ preparations }: HandlerDeps, exchange: Exchange, step: Preparation | 'placed'): void {
+  const key = downloadKey(exchange);
+  if (key === undefined) return;
+  const [oldest = key] = preparations.set(key, step).keys();
+  if (preparations.size > MAX_STEPS) preparations.delete(oldest);
+}
+
+/** Returns what the previous request of this download has remembered, and forgets it. */
+export function takeStep({ preparations }: HandlerDeps, exchange: Exchange): Preparation | 'placed' | undefined {
+  const key = downloadKey(exchange) ?? '';
+  const step = preparations.get(key);
+  preparations.delete(key);
+  return step;
 }
 
 /** Passes an image on. If its hash is not the one in Glance, it throws instead of yielding the last block. */

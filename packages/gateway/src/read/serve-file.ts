@@ -1,25 +1,16 @@
-import type { ImageRef } from '@quarry/content';
 import { errorCode, messageOf } from '@quarry/runtime';
-import {
-  downloadKey,
-  hasBody,
-  writeBody,
-  writeHead,
-  writeHeadOf,
-  type Exchange,
-  type HandlerDeps,
-} from '../exchange.ts';
+import { hasBody, writeBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { askGlance, relayAnswer } from '../forward.ts';
-import { probeImage, showImage, type ShownImage } from '../glance/image-metadata.ts';
+import { isSameContent, probeImage, showImage, type ShownImage } from '../glance/image-metadata.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
-import type { GlanceRead, ReadableImage, Served } from '../ports.ts';
+import type { GlanceRead, Preparation, Served } from '../ports.ts';
 import { holdAnswer } from '../token-expiry.ts';
 import { checkBlock, findSource, nextBlock, sumBySource, type ByteSource } from './byte-source.ts';
 import { glanceSource } from './continue-from-glance.ts';
 import { decideByProbe, decideRead, isExpected, servedHead, type AllowedRead } from './decide-read.ts';
 import { downloadBytes, type Download } from './download-bytes.ts';
-import { checkedBytes, openAllowedImage } from './prepared-disks.ts';
+import { checkedBytes, rememberStep, takeStep } from './prepared-disks.ts';
 import { leavingSlowClient, seedDownload, type SeededDownload } from './seed-download.ts';
 
 /** A download that Glance has allowed. `requestId` is that of Glance's answer. */
@@ -105,8 +96,8 @@ export class FileRequest {
     const onTrouble = (reason: string): void => void (this.#audit.reason ??= reason);
     const download = { image, ...range, caller, path, rawHeaders, signal, sources: this.#sources, held, onTrouble };
     try {
-      const isHashHidden = this.#deps.hiddenHashes.delete(downloadKey(this.#exchange) ?? '');
-      if (isHashHidden && range.isWhole) await this.#serveWithoutHash(allowed, download);
+      const step = takeStep(this.#deps, this.#exchange);
+      if (typeof step === 'object' && range.isWhole) await this.#serveWithoutHash(allowed, download, step);
       else await this.#serveFromAnySource(allowed, download);
     } finally {
       held.close();
@@ -170,19 +161,23 @@ export class FileRequest {
   }
 
   /**
-   * Sends an empty body if the disk of the instance can be prepared, else the image. The client got no hash, so the
-   * gateway compares it, and cuts the connection before the end of a wrong image. The headers go out first: Nova then
-   * creates the file that the prepared disk needs. They have no length, because the body may be empty.
+   * Sends an empty body if the disk of the instance can be prepared, else the image. The headers wait for that result,
+   * because the client got no hash: with the image it gets `Content-Md5`, by which it notices a download that breaks
+   * off behind a proxy. The gateway compares the real hash, and cuts the connection before the end of a wrong image.
    */
-  async #serveWithoutHash(allowed: Allowed, download: Download): Promise<void> {
-    const { response, caller, signal, startedAtMs } = this.#exchange;
-    this.#writeHead(allowed, ['content-length', 'content-md5']);
-    response.flushHeaders();
-    const openImage = (ref: ImageRef): Promise<ReadableImage> => openAllowedImage(this.#deps, this.#exchange, ref);
-    if (await this.#deps.preparedDisks?.()?.prepare(allowed.image, { openImage, caller, startedAtMs, signal })) {
+  async #serveWithoutHash(allowed: Allowed, download: Download, preparation: Preparation): Promise<void> {
+    const { response, signal } = this.#exchange;
+    const beginAnswer = (): void => {
+      response.setHeader('X-Accel-Buffering', 'no'); // nginx would keep the headers until the body ends
+      this.#writeHead(allowed, ['content-length', 'content-md5']);
+      response.flushHeaders();
+    };
+    if (isSameContent(preparation.image, allowed.image) && (await preparation.run({ beginAnswer, signal }))) {
       this.#audit.served = 'prepared';
+      rememberStep(this.#deps, this.#exchange, 'placed');
       return writeBody(this.#exchange, []);
     }
+    this.#writeHead(allowed);
     await this.#writeBody(checkedBytes(allowed.image, downloadBytes(this.#deps, download)));
     if (this.#sources.some(({ kind }) => kind === 'quarry')) this.#audit.served = 'quarry';
   }

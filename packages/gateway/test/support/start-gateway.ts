@@ -49,7 +49,7 @@ export async function startGateway(
     random: createSeededRandom(1),
     logger: recordingLogger(log),
     observer,
-    preparedDisks: preparedDisks && (() => preparedDisks),
+    preparedDisks,
   };
   const gateway = createGateway(deps, { minImageBytes: 1, ...options, glance: { url: glanceUrl, ...options.glance } });
   const { port } = await gateway.listen({ host: '127.0.0.1', port: 0 });

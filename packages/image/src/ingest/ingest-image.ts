@@ -52,8 +52,6 @@ export interface ImageSource {
   readonly expectedHash?: ImageHash | undefined;
   /** Algorithm of the hash to compute and publish if there is no expected hash. */
   readonly hash?: ImageHash['algorithm'] | undefined;
-  /** See ImageRecord. */
-  readonly instance?: string | undefined;
 }
 
 export interface IngestOptions {
@@ -166,7 +164,6 @@ export async function ingestImage(
         hash,
         manifest: manifest.id,
         publishedAtMs: await nextPublishTime(catalog, source.ref, clock),
-        instance: source.instance,
       },
       signer,
     );

@@ -1,8 +1,7 @@
 import { fixed64k, limits } from '@quarry/content';
-import type { ExtentTable, ImageRecord, Manifest, PackDescriptor, PackId } from '@quarry/content';
+import type { ExtentTable, Manifest, PackDescriptor, PackId } from '@quarry/content';
 import { getDescriptors, noteParts } from '../fetch/descriptors.ts';
-import { askPatiently, fits } from '../fetch/find-image.ts';
-import { ImageError } from '../image-error.ts';
+import type { FoundManifest } from '../fetch/find-image.ts';
 import { rangeNeeds } from '../image-layout.ts';
 import { extentAtOffset } from '../image-steps.ts';
 import { imageDefaults } from '../options.ts';
@@ -26,14 +25,14 @@ export interface ChunkedImage {
 }
 
 /**
- * Opens an image by the manifest that `record` names. The caller has decided to trust the record. Peers are asked for
- * what this host does not have, the origin never. The signal also ends reads. Undefined if the image was cut in
- * another way, as compressed images are.
+ * Opens an image by its manifest. The caller must compare the image's hash. Peers are asked for what this host does not
+ * have, the origin never. The signal also ends reads. Undefined if the image was cut in another way, as compressed
+ * images are.
  * @throws ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST, IMAGE_STORE_FAILED, IMAGE_NO_SPACE; the signal's reason
  */
 export async function openChunkedImage(
   deps: StreamDeps,
-  record: ImageRecord,
+  { record, manifest }: Pick<FoundManifest, 'record' | 'manifest'>,
   options: {
     readonly signal?: AbortSignal | undefined;
     readonly patienceMs?: number;
@@ -41,7 +40,6 @@ export async function openChunkedImage(
   } = {},
 ): Promise<ChunkedImage | undefined> {
   const { signal, patienceMs = imageDefaults.findPatienceMs, stallMs = imageDefaults.stallMs } = options;
-  const manifest = await findManifest(deps, record, { signal, patienceMs });
   if (manifest.cutter.name !== fixed64k.name) return undefined;
   const descriptors = await getDescriptors(deps, manifest, { patienceMs, signal });
   const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
@@ -62,25 +60,6 @@ export async function openChunkedImage(
       fetched.seeder += seeder;
     },
   };
-}
-
-async function findManifest(
-  deps: StreamDeps,
-  record: ImageRecord,
-  options: { readonly signal: AbortSignal | undefined; readonly patienceMs: number },
-): Promise<Manifest> {
-  const { catalog, swarm } = deps;
-  const { ref, manifest: id } = record;
-  const here = await catalog.findManifest(id, options);
-  const manifest = here ?? (await askPatiently(deps, () => swarm.findManifest(id, options), options));
-  const details = { ref, manifests: [id] };
-  if (!manifest) {
-    const message = `no connected host has the manifest of image ${ref}. Try again when more hosts are running`;
-    throw new ImageError('IMAGE_UNKNOWN_PARTS', message, { details, canRetry: true });
-  }
-  if (!fits(record, manifest))
-    throw new ImageError('IMAGE_BAD_MANIFEST', `the record of image ${ref} does not match its manifest`, { details });
-  return manifest;
 }
 
 function digestsOf(

@@ -88,7 +88,7 @@ export async function openImage(
 ): Promise<StreamedImage | undefined> {
   const { signal, patienceMs = imageDefaults.findPatienceMs, stallMs = imageDefaults.stallMs } = options;
   const range = rangeOf(target.imageBytes, options);
-  const found = await find(deps, target, options.findPatienceMs ?? patienceMs, options);
+  const found = await findManifest(deps, target, { patienceMs: options.findPatienceMs ?? patienceMs, signal });
   if (!found) return undefined;
   const { record, manifest, mustMatch } = found;
   const isWhole = range.from === 0 && range.to === target.imageBytes;
@@ -148,11 +148,14 @@ export async function openImage(
 /** Limits the memory. Only an attacker sends more wrong manifests than this. */
 const MAX_WRONG_MANIFESTS = 1000;
 
-async function find(
+/**
+ * Finds a record and a manifest of the image on this host or at a peer. Asks peers for at most `patienceMs`. Undefined
+ * if no host knows them. The manifest may be wrong unless `mustMatch` is undefined.
+ */
+export async function findManifest(
   deps: OpenImageDeps,
   target: OpenTarget,
-  patienceMs: number,
-  { signal }: OpenImageOptions,
+  { patienceMs, signal }: { readonly patienceMs: number; readonly signal?: AbortSignal | undefined },
 ): Promise<FoundManifest | undefined> {
   const { ref, imageBytes, hash, domain } = target;
   const described: OriginImage = { ref, name: ref, imageBytes, hash, format: undefined, version: hash.value };

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
-import { existsSync } from 'node:fs';
-import { link, mkdir, rename, rm, utimes, writeFile } from 'node:fs/promises';
+import { constants, existsSync } from 'node:fs';
+import { link, mkdir, rename, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createControlClient } from '@quarry/daemon';
 import type { ControlClient } from '@quarry/daemon';
@@ -54,7 +54,10 @@ export function untilDisk(contestant: Contestant): Contestant {
         shelve,
         async unshelve(unshelve, file, waiting) {
           const nova = (await hosts.beginInstance(unshelve)) ?? { base: `${file}.base`, disk: `${file}.disk` };
-          await attempt.unshelve(unshelve, file, waiting);
+          const downloaded = new AbortController();
+          const opening = openLikeNova(`${nova.base}.part`, stage, downloaded);
+          await attempt.unshelve(unshelve, file, waiting).finally(() => downloaded.abort());
+          await opening;
           if (existsSync(nova.disk)) prepared += 1;
           else await rename(file, `${nova.base}.part`);
           await makeDisk(nova, { ...waiting, prefix: placeOf(network, unshelve.host).prefix });
@@ -71,6 +74,20 @@ export function untilDisk(contestant: Contestant): Contestant {
   };
 }
 
+const POLL_MS = 10;
+
+/**
+ * Nova empties the file of its download when the headers arrive, and the placer waits for that. curl writes to another
+ * file, so this function does it when the placer has made the file write-only. Never rejects.
+ */
+async function openLikeNova(part: string, { clock }: Stage, { signal }: Abortable): Promise<void> {
+  while (!signal.aborted) {
+    const found = await stat(part).catch(() => undefined);
+    if (found && (found.mode & constants.S_IRUSR) === 0) return await truncate(part).catch(() => {});
+    await clock.sleep(POLL_MS, { signal }).catch(() => {});
+  }
+}
+
 /** Files of nova-compute. */
 export interface NovaFiles {
   /** The image of the instance in `_base`. Its name during the download ends with `.part`. */
@@ -82,7 +99,7 @@ export interface NovaFiles {
 
 /**
  * Does what Nova does after its download: `images.fetch_to_raw`, `imagebackend.Qcow2`, `_rebase_original_qcow2_image`.
- * Shelved instances are qcow2 images, the others are raw.
+ * Shelved instances are qcow2 images unless Quarry has prepared their disks. The others are raw.
  */
 export async function makeDisk(
   { base, disk, original }: NovaFiles,
@@ -91,18 +108,23 @@ export async function makeDisk(
   const qemuImg = (...words: readonly string[]): Promise<unknown> => runToEnd(['qemu-img', ...words], running);
   const [part, converted] = [`${base}.part`, `${base}.converted`];
   await qemuImg('info', '--force-share', '--output=json', part);
-  if (original !== undefined) {
+  const isRaw = original === undefined || existsSync(disk);
+  if (!isRaw) {
     await qemuImg('convert', '-O', 'raw', '-f', 'qcow2', part, converted);
     await rm(part);
   }
-  await rename(original === undefined ? part : converted, base);
+  await rename(isRaw ? part : converted, base);
   if (!existsSync(disk)) await qemuImg('create', '-f', 'qcow2', '-F', 'raw', '-b', base, disk);
   if (original !== undefined) await qemuImg('rebase', '-F', 'raw', '-b', original, disk);
 }
 
 const NOVA_PORT = 8774;
-/** Maximum time of the requests before the download. */
-const REQUESTS_MS = 60_000;
+/** A flavor without a size accepts each snapshot. */
+const UNSHELVING = {
+  'OS-EXT-STS:vm_state': 'shelved_offloaded',
+  'OS-EXT-STS:task_state': 'spawning',
+  flavor: { disk: 0 },
+};
 
 /** Makes the directories of nova-compute on each host, and starts a server that answers like the API of Nova. */
 async function prepareHosts(stage: Stage): Promise<{
@@ -158,10 +180,6 @@ async function prepareHosts(stage: Stage): Promise<{
       const disk = join(own, 'disk');
       await mkdir(own, { recursive: true });
       await writeFile(`${disk}.info`, JSON.stringify({ [disk]: 'qcow2' }));
-      // Nova creates this file when its download begins, some requests later. Quarry then replaces it.
-      await writeFile(`${base}.part`, '');
-      const soon = new Date(stage.clock.wallMs() + REQUESTS_MS);
-      await utimes(`${base}.part`, soon, soon);
       return { base, disk, original: cached(host, original) };
     },
     async addInstance(image) {
@@ -170,7 +188,10 @@ async function prepareHosts(stage: Stage): Promise<{
       const { stdout } = await runToEnd(request, { signal, prefix });
       const { instance_uuid: instance } = JSON.parse(stdout) as { readonly instance_uuid: string };
       instances.set(image, instance);
-      await writeFile(join(servers, instance), JSON.stringify({ server: { id: instance, image: { id } } }));
+      await writeFile(
+        join(servers, instance),
+        JSON.stringify({ server: { id: instance, image: { id }, ...UNSHELVING } }),
+      );
     },
   };
 }

@@ -24,8 +24,6 @@ import { findSealed } from './sealed-images.ts';
 const ANNOUNCERS = 4;
 /** Number of nodes that are asked although they announced nothing, because gossip gets lost. */
 const OTHERS = 8;
-/** Maximum number of announcers that are asked for all records. Only one of them is honest about a snapshot. */
-const MAX_ANNOUNCERS = 16;
 
 export interface ImageFinderDeps extends ImageDeps {
   readonly tickets: TicketBox;
@@ -36,15 +34,6 @@ export interface ImageFinderDeps extends ImageDeps {
   readonly isWithdrawn: (record: ImageRecord) => boolean;
   /** Time after which further peers are asked. */
   readonly hedgeMs: number;
-}
-
-/** Finds the records of all peers that have published a private image, as far as they answer in time. */
-async function findAllWithKey(deps: ImageFinderDeps, key: ImageKey, waiting: LookupWaiting): Promise<ImageRecord[]> {
-  const ask = createAsk(deps, key);
-  const peers = new Set([...deps.announcers(imageLocator(key)).slice(0, MAX_ANNOUNCERS), ...peersOf(deps, 'seeder')]);
-  peers.delete(deps.network.peerId);
-  const records = await Promise.all([...peers].map((peer) => ask(peer, waiting)));
-  return records.filter((record) => record !== undefined);
 }
 
 /**
@@ -109,8 +98,6 @@ function createAsk(deps: ImageFinderDeps, key: ImageKey) {
 
 /** Timeout for each node that may keep sealed parts, in milliseconds. Nova waits meanwhile. */
 const SEALED_MS = 1500;
-/** Timeout for each publisher if the records of all of them are wanted, in milliseconds. */
-const ALL_MS = 1500;
 
 /** Needed when the host that has the image is dead. Keeps the manifest and the descriptors that it finds. */
 async function restoreSealed(
@@ -156,15 +143,14 @@ export type ImageFinder = (
 
 export function createImageFinder(deps: ImageFinderDeps): ImageFinder {
   const flights = createSingleFlight<readonly ImageRecord[]>();
-  const find: ImageFinder = async (ref, { imageBytes, hash, domain, isFromAll }, waiting) => {
+  const find: ImageFinder = async (ref, { imageBytes, hash, domain }, waiting) => {
     if (domain === publicDomain) return findRecords(deps, ref, waiting);
     if (imageBytes === undefined || !hash) return domain === undefined ? findRecords(deps, ref, waiting) : [];
     const key = { ref, imageBytes, hash };
-    const where = domain === undefined ? 'anywhere' : isFromAll ? 'allPrivate' : 'private';
+    const where = domain === undefined ? 'anywhere' : 'private';
     const search = async (signal: AbortSignal): Promise<readonly ImageRecord[]> => {
       if (where === 'anywhere') return cancellingRest({ ...waiting, signal }, (asking) => findBoth(deps, key, asking));
-      const all = where === 'allPrivate' ? await findAllWithKey(deps, key, { timeoutMs: ALL_MS, signal }) : [];
-      return all.length > 0 ? latestFirst(all) : findPrivate(deps, key, { ...waiting, signal });
+      return findPrivate(deps, key, { ...waiting, signal });
     };
     return flights.run(`${where} ${imageLocator(key)}`, search, waiting);
   };

@@ -46,18 +46,6 @@ describe('a private image', () => {
     }
   });
 
-  test('is described by all peers that published it, if their records must agree', async () => {
-    world = createPrivateWorld(3);
-    const { publisher, others } = await clusterOf(3);
-    const [asker, liar] = others as [MemberNode, MemberNode];
-    const record = await world.publish(publisher, image);
-    const lie = await world.publish(liar, { ...image, manifest: large.manifest });
-    await world.clock.advance(1000);
-    const { ref, ...key } = image.key;
-    const search = asker.swarm.findRecords(ref, { ...key, domain: project, isFromAll: true });
-    expect(new Set(await world.until(search, 20_000))).toEqual(new Set([record, lie]));
-  });
-
   test('is not found without the key, nor with another hash or size', async () => {
     world = createPrivateWorld(2);
     const { publisher, others } = await clusterOf(2);

@@ -1,136 +1,78 @@
-import { isInstanceId, limits, verifyImageRecord } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, ImageRef } from '@quarry/content';
+import { isInstanceId, limits } from '@quarry/content';
+import type { ImageRef } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
-import type { ClusterMap } from '@quarry/qcow2';
+import type { NovaInstance } from './nova-api.ts';
+import { FROM_DAEMON, FROM_ORIGINAL, ZEROS } from './placer/placer.ts';
+import type { ChunkSources, Download } from './placer/placer.ts';
 
-/** An image that names an instance and its original image. Users can set these properties, so they prove nothing. */
-export interface Snapshot extends GlanceImage {
-  readonly instance: string;
-  readonly baseImage: ImageRef;
+/** The ids that an image names. Users can set these properties, so they only say where to look. */
+export function downloadOf({ ref, instance, baseImage }: GlanceImage): Download {
+  const asId = (text: string | undefined): string | undefined => (isInstanceId(text ?? '') ? text : undefined);
+  return { snapshot: ref, instance: asId(instance), original: asId(baseImage) };
 }
 
-export function isSnapshot(image: GlanceImage): image is Snapshot {
-  return image.baseImage !== undefined && image.instance !== undefined && isInstanceId(image.instance);
-}
-
-/** Judges publishers by their public keys. */
-export interface Publishers {
-  /** Whether it is a seeder that this host trusts, or this host. */
-  readonly trustsKey: (publisher: Uint8Array) => boolean;
-  readonly isBanned: (publisher: Uint8Array) => boolean;
-}
-
-/** Why no disk can be prepared from this snapshot, as a clause. Undefined: it can. */
-export function findObstacle({ name, diskFormat, isSigned }: Snapshot): string | undefined {
-  // Another snapshot of the instance may be in use for another purpose at the same moment.
-  if (!name.endsWith('-shelved'))
-    return 'its name does not end with "-shelved", the ending that Nova uses for a shelve';
+/** Why no disk can be prepared from this image for this instance, as a clause. Undefined: it can. */
+export function findObstacle(image: GlanceImage, instance: NovaInstance | undefined): string | undefined {
+  const { ref, diskFormat, isSigned } = image;
+  // A rebuild, an evacuation and a new instance send the same requests to Glance.
+  if (instance?.vmState !== 'shelved_offloaded' || instance.taskState !== 'spawning')
+    return 'Nova is not unshelving the instance that it names';
+  if (instance.image !== ref) return 'Nova starts the instance that it names from another image';
   if (diskFormat !== 'qcow2') return `its format is ${diskFormat ?? 'unknown'}, not qcow2`;
   if (isSigned) return 'it has a signature, which Nova may verify';
   return undefined;
 }
 
 /**
- * Chooses a record that describes the content of this snapshot truthfully: that of a trusted publisher, who has read
- * the snapshot from Glance, or that of the host through which Nova uploaded it. Nova uploads a snapshot once. So if two
- * hosts claim the upload and name different content, one of them lies.
+ * Whether a disk of this instance is left from an earlier unshelve, given that Nova has not downloaded `snapshot` yet.
+ * An offloaded instance has no disk on any host until Nova has the snapshot from which it is unshelved.
  */
-export function chooseProof(
-  { ref, domain, instance, imageBytes, hash }: Snapshot,
-  records: readonly ImageRecord[],
-  { trustsKey, isBanned }: Publishers,
-): ImageRecord | { readonly reason: string } {
-  const matching = records.filter(
-    (record) =>
-      record.ref === ref &&
-      record.domain === domain &&
-      record.imageBytes === imageBytes &&
-      record.hash?.algorithm === hash.algorithm &&
-      record.hash.value === hash.value &&
-      !isBanned(record.publisher) &&
-      isValid(record),
-  );
-  const trusted = matching.find(({ publisher }) => trustsKey(publisher));
-  if (trusted) return trusted;
-  const proofs = matching.filter((record) => record.instance === instance);
-  const [proof] = proofs;
-  if (!proof) return { reason: 'no seeder has it, and Nova did not upload it through Quarry' };
-  const isOther = ({ manifest, publisher }: ImageRecord): boolean =>
-    manifest !== proof.manifest && Buffer.compare(publisher, proof.publisher) !== 0;
-  if (proofs.some(isOther)) return { reason: 'two hosts describe its content differently, so one of them is wrong' };
-  return proof;
+export function isStale(instance: NovaInstance | undefined, snapshot: ImageRef): boolean {
+  if (instance?.vmState !== 'shelved_offloaded') return false;
+  return instance.taskState !== 'spawning' || instance.image === snapshot;
 }
 
-/**
- * Removes records that this host has signed without checking the hash of the image. It signs such records when it keeps
- * images for other hosts, and those hosts may lie.
- */
-export async function withoutUnchecked(
-  records: readonly ImageRecord[],
-  {
-    isOwn,
-    catalog,
-  }: { readonly isOwn: (publisher: Uint8Array) => boolean; readonly catalog: Pick<ImageCatalog, 'findVerified'> },
-): Promise<readonly ImageRecord[]> {
-  const checked = await Promise.all(
-    records.map(async ({ publisher, manifest, hash }) => {
-      if (!isOwn(publisher)) return true;
-      return hash !== undefined && (await catalog.findVerified(manifest))?.value === hash.value;
-    }),
-  );
-  return records.filter((_, index) => checked[index]);
-}
+const GIB = 2 ** 30;
 
-function isValid(record: ImageRecord): boolean {
-  try {
-    verifyImageRecord(record);
-    return true;
-  } catch {
-    return false;
-  }
-}
-
-/** How an instance's disk differs from the original image. Clusters and chunks have 64 KiB. */
-export interface DiskPlan {
-  /** Guest clusters with data of their own, in the order in which the snapshot's file has them. */
-  readonly data: Uint32Array;
-  /** For each of them: the chunk of the snapshot's file that has its data. */
-  readonly chunks: Uint32Array;
-  /** Guest clusters that became zeros. */
-  readonly zeroed: Uint32Array;
+/** The largest snapshot that Nova accepts for the instance. If Nova shows no flavor, the smallest one is assumed. */
+export function maxDiskBytesOf({ flavorGiB = 1 }: Pick<NovaInstance, 'flavorGiB'>): number {
+  return flavorGiB === 0 ? Number.MAX_SAFE_INTEGER : Math.floor(flavorGiB * GIB);
 }
 
 /** Digests are compared by words of 4 bytes. */
 const WORDS = limits.digestBytes / 4;
-const ZEROS = new Uint32Array(WORDS);
+const NO_DIGEST = new Uint32Array(WORDS);
+/** Maximum number of slots that are tried for one digest. Users can choose data whose digests collide in the table. */
+const MAX_PROBES = 16;
 
 /**
- * Compares a snapshot with the raw original image by their digests: 32 bytes for each 64 KiB, all zero for zeros.
- * `snapshotDigests` are those of the qcow2 file, `originalDigests` those of the guest's data. After the end of the
- * original image the guest reads zeros.
+ * Finds the chunks of a snapshot that the original image has, at any place. Both lists have 32 bytes for each 64 KiB,
+ * all zero for zeros. The time is proportional to their length.
  */
-export function planDisk({ clusters }: ClusterMap, snapshotDigests: Uint8Array, originalDigests: Uint8Array): DiskPlan {
-  const snapshot = wordsOf(snapshotDigests);
-  const original = wordsOf(originalDigests);
-  const data: number[] = [];
-  const zeroed: number[] = [];
-  for (let guest = 0; guest < clusters.length; guest += 1) {
-    const chunk = clusters[guest] ?? 0;
-    const isZeros = chunk === 0 || isSame(snapshot, chunk, ZEROS, 0);
-    if (isZeros ? isSame(ZEROS, 0, original, guest) : isSame(snapshot, chunk, original, guest)) continue;
-    (isZeros ? zeroed : data).push(guest);
-  }
-  data.sort((a, b) => (clusters[a] ?? 0) - (clusters[b] ?? 0));
-  return {
-    data: Uint32Array.from(data),
-    chunks: Uint32Array.from(data, (guest) => clusters[guest] ?? 0),
-    zeroed: Uint32Array.from(zeroed),
+export function chooseSources(snapshotDigests: Uint8Array, originalDigests: Uint8Array): ChunkSources {
+  const [snapshot, original] = [wordsOf(snapshotDigests), wordsOf(originalDigests)];
+  const clusters = original.length / WORDS;
+  // A hash table with linear probing. Each slot has the source of a digest, or FROM_DAEMON if it is empty.
+  const table = new Uint32Array(2 * clusters + 1);
+  const slotOf = (digests: Uint32Array, index: number): number | undefined => {
+    for (let probe = 0; probe < MAX_PROBES; probe += 1) {
+      const slot = ((digests[index * WORDS] ?? 0) + probe) % table.length;
+      const source = table[slot] ?? FROM_DAEMON;
+      if (source === FROM_DAEMON || isSame(digests, index, original, source - FROM_ORIGINAL)) return slot;
+    }
+    return undefined;
   };
+  for (let cluster = 0; cluster < clusters; cluster += 1) {
+    const slot = isSame(original, cluster, NO_DIGEST, 0) ? undefined : slotOf(original, cluster);
+    if (slot !== undefined) table[slot] = FROM_ORIGINAL + cluster;
+  }
+  return new Uint32Array(snapshot.length / WORDS).map((_, chunk) =>
+    isSame(snapshot, chunk, NO_DIGEST, 0) ? ZEROS : (table[slotOf(snapshot, chunk) ?? -1] ?? FROM_DAEMON),
+  );
 }
 
 function isSame(a: Uint32Array, aIndex: number, b: Uint32Array, bIndex: number): boolean {
-  for (let word = 0; word < WORDS; word += 1)
-    if ((a[aIndex * WORDS + word] ?? 0) !== (b[bIndex * WORDS + word] ?? 0)) return false;
+  for (let word = 0; word < WORDS; word += 1) if (a[aIndex * WORDS + word] !== b[bIndex * WORDS + word]) return false;
   return true;
 }
 

@@ -24,13 +24,13 @@ const settings = {
     kind: text,
     default: '',
     flag: 'unshelve-nova',
-    doc: 'URL of the Nova API, such as "http://controller:8774/v2.1". With it, Quarry prepares the disks of unshelved instances instead of giving Nova their whole snapshots. It asks Nova from which image an instance is started. Set it when all hosts have this version of Quarry. Needs `quarry-placer.socket`. Empty: Nova downloads snapshots.',
+    doc: 'URL of the Nova API, such as "http://controller:8774/v2.1". With it, Quarry prepares the disks of unshelved instances instead of giving Nova their whole snapshots. It asks Nova for the state and the flavor of the instance. Needs `quarry-placer.socket`. Empty: Nova downloads snapshots.',
   },
   instancesPath: {
     kind: text,
     default: '/var/lib/nova/instances',
     flag: 'unshelve-instances',
-    doc: '`instances_path` of Nova. Quarry reads the original images in its directory `_base`.',
+    doc: '`instances_path` of Nova. Quarry looks there for disks that failed unshelves have left, and reads the original images in `_base`.',
   },
   placer: {
     kind: text,
@@ -47,27 +47,21 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
   addCommands,
   async open(node) {
     const { nova: novaUrl, instancesPath, placer: socketPath } = node.settings;
-    if (novaUrl === '') return;
+    if (novaUrl === '') {
+      const { refuseStaleDisk } = await import('./refuse-stale-disk.ts');
+      return node.prepareDisks({ plan: (image) => refuseStaleDisk(image, instancesPath) });
+    }
     const { createBaseDigests } = await import('./base-digests.ts');
-    const { checkPlacer, createPlacerClient } = await import('./placer-client.ts');
-    const { createNovaApi, createPreparer } = await import('./preparer.ts');
+    const { checkPlacer } = await import('./check-placer.ts');
+    const { createNovaApi } = await import('./nova-api.ts');
+    const { createPlacerClient } = await import('./placer-client.ts');
+    const { createPreparer } = await import('./preparer.ts');
     if (novaUrl.startsWith('https:')) trustHostAuthorities();
     const nova = createNovaApi({ url: novaUrl });
     const placer = createPlacerClient({ socketPath });
     node.addCheck('unshelve', (waiting) => checkPlacer({ placer, nova, instancesPath }, waiting));
     const baseDigests = createBaseDigests(node, { directory: join(node.config.node.dataDirectory, 'base-digests') });
-    node.onStart(() => baseDigests.watch(join(instancesPath, '_base')));
-    node.onClose(() => baseDigests.close());
-    node.prepareDisks(
-      createPreparer({
-        ...node,
-        baseDigests,
-        placer,
-        nova,
-        isOwn: (publisher) => node.peerOfKey(publisher) === node.self.peer,
-        isBanned: (publisher) => node.operator.banned.all.some(({ peer }) => peer === node.peerOfKey(publisher)),
-      }),
-    );
+    node.prepareDisks(createPreparer({ ...node, baseDigests, placer, nova, instancesPath }));
   },
 };
 

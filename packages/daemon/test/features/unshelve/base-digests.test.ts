@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { digestOf } from '@quarry/content';
 import { createCompute } from '@quarry/image';
-import { createVirtualClock, silentLogger } from '@quarry/runtime';
+import { silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { noise } from '../../../../image/test/support/any-image.ts';
 import { createBaseDigests } from '../../../src/features/unshelve/base-digests.ts';
@@ -26,10 +26,9 @@ beforeEach(async () => {
 });
 afterEach(() => rm(directory, { recursive: true }));
 
-const clock = createVirtualClock();
 /** As after a start of the daemon. */
 const started = (): BaseDigests =>
-  createBaseDigests({ compute: createCompute({ maxThreads: 0 }), clock, logger: silentLogger }, { directory: lists });
+  createBaseDigests({ compute: createCompute({ maxThreads: 0 }), logger: silentLogger }, { directory: lists });
 const hex = (digests: Uint8Array): string => Buffer.from(digests).toString('hex');
 
 function digestsOf(image: Uint8Array): string {
@@ -75,10 +74,11 @@ test('another image under the same name is read', async () => {
   expect(hex(await started().find(path, { signal }))).toBe(digestsOf(noise(MIB, 2)));
 });
 
-test('another image in the same file is read', async () => {
+test('another image in the same file is read when its list has proved wrong', async () => {
   await writeFile(path, noise(MIB, 1));
   await started().find(path, { signal });
   await writeFile(path, noise(MIB, 2));
+  await started().forget(path);
   expect(hex(await started().find(path, { signal }))).toBe(digestsOf(noise(MIB, 2)));
 });
 
@@ -90,22 +90,19 @@ test('a list that a crash cut off is made again', async () => {
   expect(hex(await started().find(path, { signal }))).toBe(digestsOf(noise(MIB, 1)));
 });
 
-test('a qcow2 file is refused, because its clusters are not those of the guest', async () => {
-  await writeFile(path, Buffer.concat([Buffer.from('514649fb00000003', 'hex'), noise(MIB, 1)]));
-  await expect(started().find(path, { signal })).rejects.toMatchObject({ code: 'DAEMON_FILE_UNUSABLE' });
+test('the list of a huge sparse file is small', async () => {
+  await writeFile(path, noise(MIB, 1));
+  await truncate(path, 2 ** 41);
+  const digests = await started().find(path, { signal });
+  expect(digests.length).toBe(32 * MIB);
+  expect(hex(digests.subarray(0, 16 * 32))).toBe(digestsOf(noise(MIB, 1)));
 });
 
-test('lists are made in the background, and go with their images', async () => {
-  const digests = started();
-  digests.watch(base);
-  await writeFile(`${path}.part`, noise(MIB, 1));
-  const look = async (): Promise<number> => {
-    await clock.advance(10_000);
-    return (await readdir(lists).catch(() => [])).length;
-  };
-  await rename(`${path}.part`, path);
-  await expect.poll(look).toBe(1);
+test('lists go with their images', async () => {
+  const other = join(base, 'b'.repeat(40));
+  for (const each of [path, other]) await writeFile(each, noise(MIB, 1));
+  await started().find(path, { signal });
   await rm(path);
-  await expect.poll(look).toBe(0);
-  await digests.close();
+  await started().find(other, { signal });
+  expect(await readdir(lists)).toHaveLength(1);
 });

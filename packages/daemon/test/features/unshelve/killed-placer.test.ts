@@ -1,19 +1,20 @@
 import { execFile } from 'node:child_process';
-import { readFile, stat } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
+import { describeWith } from '../../../../../test/setup/describe-with.ts';
 import { openPlacer } from '../../../src/features/unshelve/placer/open-placer.ts';
-import { isStandIn } from '../../../src/features/unshelve/placer/stand-in.ts';
-import { createNovaHost, instance, snapshot } from './nova-host.ts';
+import { createNovaHost, instance, qcow2Of, snapshot } from './nova-host.ts';
 
 const script = fileURLToPath(new URL('../../processes/killed-placer.ts', import.meta.url));
-const DISK_BYTES = 3 * 2 ** 18;
+const raw = Buffer.alloc(3 * 2 ** 18, 'data');
 
 /** Returns whether the process was killed. */
-async function placeUntil(step: number, instancesPath: string): Promise<boolean> {
-  const words = ['--conditions=source', script, instancesPath, snapshot, instance, `${DISK_BYTES}`, `${step}`];
+async function placeUntil(step: number, instancesPath: string, source: string): Promise<boolean> {
+  const words = ['--conditions=source', script, instancesPath, source, `${step}`];
   return await promisify(execFile)(process.execPath, words).then(
     () => false,
     (error: { readonly signal?: string }) => {
@@ -23,33 +24,30 @@ async function placeUntil(step: number, instancesPath: string): Promise<boolean>
   );
 }
 
-test('killed before any of its steps, the placer leaves no wrong disk, and nothing after the next start', async () => {
-  const ends = new Set<string>();
-  for (let step = 0, isKilled = true; isKilled; step += 1) {
-    const host = await createNovaHost();
-    try {
-      await host.spawn();
-      await host.download();
-      const part = `${host.base(snapshot)}.part`;
-      isKilled = await placeUntil(step, host.nova.instancesPath);
+describeWith(['qemu-utils'], 'a placer that is killed before any of its steps', () => {
+  test('leaves nothing wrong that Nova can read, and nothing at all once Nova has given up', async () => {
+    const ends = new Set<string>();
+    for (let step = 0, isKilled = true; isKilled; step += 1) {
+      const host = await createNovaHost();
+      const placer = openPlacer(host.nova, { clock: systemClock, logger: silentLogger });
+      try {
+        await host.spawn();
+        const [source, part] = [`${host.nova.instancesPath}/source`, `${host.base(snapshot)}.part`];
+        await writeFile(source, qcow2Of(raw));
+        isKilled = await placeUntil(step, host.nova.instancesPath, source);
 
-      const disk = await readFile(host.disk).catch(() => undefined);
-      const hasStandIn = await isStandIn(part);
-      if (disk) expect(disk.equals(Buffer.alloc(DISK_BYTES, 'data')), `step ${step}`).toBe(true);
-      // Without a disk, Nova would create one from the stand-in.
-      else expect(hasStandIn, `step ${step}`).toBe(false);
-      // Nova's own download goes on in this file.
-      if (!hasStandIn) expect((await stat(part)).size).toBe(0);
-      ends.add(`${disk ? 'disk' : 'no disk'}, ${hasStandIn ? 'stand-in' : 'download'}`);
+        const isSealed = ((await stat(part)).mode & 0o444) === 0;
+        const isPlaced = !isSealed && (await readFile(part)).equals(raw);
+        ends.add(`${isSealed ? 'sealed' : isPlaced ? 'placed' : 'claimed'}${existsSync(host.disk) ? ', disk' : ''}`);
 
-      await openPlacer(host.nova, { clock: systemClock, logger: silentLogger }).cleanUp();
-      const expected = [`${host.disk}.info`, ...(hasStandIn ? [] : [part])];
-      expect(await host.files()).toEqual(
-        expected.map((path) => path.slice(host.nova.instancesPath.length + 1)).toSorted(),
-      );
-    } finally {
-      await host.remove();
+        for (const path of [source, part]) await rm(path);
+        await placer.recover();
+        await expect.poll(() => host.files()).toEqual([`${instance}/disk.info`]);
+      } finally {
+        await placer.close();
+        await host.remove();
+      }
     }
-  }
-  expect([...ends]).toEqual(['no disk, download', 'disk, download', 'disk, stand-in']);
+    expect([...ends]).toEqual(['claimed', 'sealed', 'placed', 'placed, disk']);
+  });
 });

@@ -2,6 +2,9 @@ import { createHash } from 'node:crypto';
 import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { encodeDisk } from '@quarry/qcow2';
+import { FROM_DAEMON } from '../../../src/features/unshelve/placer/placer.ts';
+import type { Placement } from '../../../src/features/unshelve/placer/placer.ts';
 import { parseNovaConfig } from '../../../src/features/unshelve/placer/nova-config.ts';
 import type { NovaConfig } from '../../../src/features/unshelve/placer/nova-config.ts';
 
@@ -17,7 +20,7 @@ export interface NovaHost {
   base(image: string): string;
   /** Nova has decided to create the disk of the instance. */
   spawn(format?: string): Promise<void>;
-  /** Nova has received the headers of the snapshot. */
+  /** Nova opens and empties the file of its download, as it does when it gets the headers. */
   download(): Promise<void>;
   /** All files, as paths from `instances_path`. */
   files(): Promise<readonly string[]>;
@@ -49,4 +52,23 @@ export async function createNovaHost(): Promise<NovaHost> {
     },
     remove: () => rm(instancesPath, { recursive: true, force: true }),
   };
+}
+
+const CLUSTER = 65536;
+
+/** A qcow2 file with these bytes at the beginning of its disk. Their length is a multiple of 64 KiB. */
+export function qcow2Of(raw: Buffer, virtualBytes = raw.length): Buffer {
+  const data = Uint32Array.from({ length: raw.length / CLUSTER }, (_, i) => i);
+  return Buffer.concat([encodeDisk({ virtualBytes, data, zeroed: new Uint32Array() }).head, raw]);
+}
+
+export function placementOf(file: Buffer): Placement {
+  const hash = { algorithm: 'sha512', value: createHash('sha512').update(file).digest('hex') } as const;
+  return { snapshot, instance, imageBytes: file.length, hash, maxDiskBytes: 2 ** 30, waitsForNova: true };
+}
+
+/** What the daemon sends if the host has no chunk of the file. */
+export async function* bytesOf(file: Buffer): AsyncGenerator<Uint8Array> {
+  yield new Uint8Array(new Uint32Array(Math.ceil(file.length / CLUSTER)).fill(FROM_DAEMON).buffer);
+  for (let at = 0; at < file.length; at += 100_000) yield file.subarray(at, at + 100_000);
 }

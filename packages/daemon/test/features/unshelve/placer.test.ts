@@ -1,33 +1,36 @@
 // The placer's own server and client on a socket, with real files.
-import { execFile } from 'node:child_process';
-import { mkdir, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { appendFile, open as openFile, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises';
+import type { FileHandle } from 'node:fs/promises';
 import type { Server } from 'node:http';
 import { dirname, join } from 'node:path';
-import { promisify } from 'node:util';
 import { createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { describeWith } from '../../../../../test/setup/describe-with.ts';
 import { closeServer, listenOn } from '../../../src/control/sockets.ts';
 import { createPlacerClient } from '../../../src/features/unshelve/placer-client.ts';
 import { openPlacer } from '../../../src/features/unshelve/placer/open-placer.ts';
 import type { PlacerProcess } from '../../../src/features/unshelve/placer/open-placer.ts';
-import type { Placer } from '../../../src/features/unshelve/placer/placer.ts';
+import type { Placement, Placer } from '../../../src/features/unshelve/placer/placer.ts';
 import { createPlacerServer } from '../../../src/features/unshelve/placer/run-placer.ts';
-import { createStandIn, isStandIn } from '../../../src/features/unshelve/placer/stand-in.ts';
-import { createNovaHost, instance, original, snapshot } from './nova-host.ts';
+import { bytesOf, createNovaHost, instance, original, placementOf, qcow2Of, snapshot } from './nova-host.ts';
 import type { NovaHost } from './nova-host.ts';
 
-const wanted = { snapshot, instance, base: original };
-const content = Buffer.alloc(3 * 2 ** 20, 'the disk of an instance ');
+const download = { snapshot, instance, original };
+const raw = Buffer.alloc(3 * 2 ** 20, 'the disk of an instance ');
+const file = qcow2Of(raw);
 
 let host: NovaHost;
 let server: Server;
 let worker: PlacerProcess;
 let placer: Placer;
+let part: string;
 
 async function open(overrides: Partial<NovaHost['nova']> = {}, clock = systemClock): Promise<void> {
   if (server) await closeServer(server);
+  await worker?.close();
   worker = openPlacer({ ...host.nova, ...overrides }, { clock, logger: silentLogger });
+  await worker.recover();
   server = createPlacerServer(worker, silentLogger);
   const socketPath = join(host.nova.instancesPath, 'socket');
   await rm(socketPath, { force: true });
@@ -37,47 +40,48 @@ async function open(overrides: Partial<NovaHost['nova']> = {}, clock = systemClo
 
 beforeEach(async () => {
   host = await createNovaHost();
+  part = `${host.base(snapshot)}.part`;
   await open();
 });
 afterEach(async () => {
   await closeServer(server);
+  await worker.close();
   await host.remove();
 });
 
-async function* parts(bytes: Uint8Array = content, size = 100_000): AsyncGenerator<Uint8Array> {
-  for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size);
-}
+const place = (sent = file, changes: Partial<Placement> = {}, bytes = bytesOf(sent)): Promise<void> =>
+  placer.place({ ...placementOf(sent), ...changes }, bytes, { onBuilt: () => void host.download() });
 
-const place = (bytes: AsyncIterable<Uint8Array> = parts(), startedMs = 0): Promise<void> =>
-  placer.place({ snapshot, instance, startedMs }, bytes);
+/** After Nova has asked for the image again, nothing of a failed preparation is left. */
+const expectNothingLeft = (): Promise<void> =>
+  expect.poll(() => placer.look(download).then(() => host.files())).toEqual([`${instance}/disk.info`, 'socket']);
 
 describe('whether a disk can be prepared', () => {
   test('depends on what Nova is doing', async () => {
-    expect(await placer.look(wanted)).toMatchObject({ isSpawning: false, canPrepare: false });
+    expect(await placer.look(download)).toMatchObject({ isSpawning: false });
     await host.spawn();
-    expect(await placer.look(wanted)).toEqual({ isSpawning: true, canPrepare: true });
+    expect(await placer.look(download)).toEqual({ isSpawning: true, disks: [] });
     await writeFile(host.base(original), 'the original image');
-    expect(await placer.look(wanted)).toMatchObject({ canPrepare: true, basePath: host.base(original) });
-    await writeFile(host.base(snapshot), 'a snapshot that another instance uses');
-    expect(await placer.look(wanted)).toMatchObject({ isSpawning: true, canPrepare: false });
-    await rm(host.base(snapshot));
-    await writeFile(host.disk, 'a disk');
-    expect(await placer.look(wanted)).toMatchObject({ isSpawning: false, canPrepare: false });
+    expect(await placer.look(download)).toEqual({ isSpawning: true, disks: [], originalPath: host.base(original) });
+    await writeFile(part, 'a download of Nova');
+    expect(await placer.look(download)).toMatchObject({ obstacle: 'the file of another download of it exists' });
+    await rename(part, host.base(snapshot));
+    expect(await placer.look(download)).toMatchObject({ isSpawning: false });
+    await expect(place()).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
   });
 
   test.for(['raw', 'flat', 'rbd', 'lvm'])('is refused with images_type %s', async (imagesType) => {
     await open({ imagesType });
     await host.spawn();
-    await host.download();
-    const reason = `images_type is ${imagesType}`;
-    expect(await placer.look(wanted)).toMatchObject({ isSpawning: true, canPrepare: false, reason });
-    await expect(place()).rejects.toMatchObject({ code: 'PLACER_REFUSED', message: reason });
-    expect((await placer.status()).problems.map(({ says }) => says)).toEqual([reason]);
+    const obstacle = `images_type is ${imagesType}`;
+    expect(await placer.look(download)).toMatchObject({ isSpawning: true, obstacle });
+    await expect(place()).rejects.toMatchObject({ code: 'PLACER_REFUSED', message: obstacle });
+    expect((await placer.status()).problems.map(({ says }) => says)).toEqual([obstacle]);
   });
 
   test('is refused if Nova itself has chosen another format, whatever its configuration says', async () => {
     await host.spawn('raw');
-    expect(await placer.look(wanted)).toMatchObject({ canPrepare: false, reason: 'Nova creates the disk as raw' });
+    expect(await placer.look(download)).toMatchObject({ obstacle: 'Nova creates the disk as raw' });
   });
 
   test('is refused if the directory of the instance is a link to another place', async () => {
@@ -85,205 +89,161 @@ describe('whether a disk can be prepared', () => {
     await host.spawn();
     await rename(dirname(host.disk), elsewhere);
     await symlink(elsewhere, dirname(host.disk));
-    try {
-      await host.download();
-      expect(await placer.look(wanted)).toMatchObject({ canPrepare: false });
-      await expect(place()).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
-    } finally {
-      await rm(elsewhere, { recursive: true });
-    }
+    await expect(place().finally(() => rm(elsewhere, { recursive: true }))).rejects.toThrow('is elsewhere');
   });
 
-  test.for([
-    '..',
-    '../../etc',
-    '',
-    `${instance}/..`,
-    `${instance}\n`,
-    `${instance}\0`,
-    instance.toUpperCase(),
-    '%2e%2e',
-    '_base',
-  ])('is not even examined for the id %j', async (id) => {
-    await host.spawn();
-    await host.download();
-    const before = await host.files();
-    const refusal = { code: 'PLACER_BAD_REQUEST' };
-    for (const ids of [{ snapshot: id }, { instance: id }, { base: id }])
-      await expect(placer.look({ ...wanted, ...ids })).rejects.toMatchObject(refusal);
-    for (const ids of [{ snapshot: id }, { instance: id }])
-      await expect(placer.place({ snapshot, instance, ...ids, startedMs: 0 }, parts())).rejects.toMatchObject(refusal);
-    await expect(placer.addBase({ image: id, format: 'raw' }, parts())).rejects.toMatchObject(refusal);
-    await expect(placer.release({ snapshot: id })).rejects.toMatchObject(refusal);
-    expect(await host.files()).toEqual(before);
-  });
+  test.for(['..', '../../etc', '', `${instance}/..`, `${instance}\n`, `${instance}\0`, '%2e%2e', '_base'])(
+    'is not even examined for the id %j',
+    async (id) => {
+      await host.spawn();
+      const bad = { code: 'PLACER_BAD_REQUEST' };
+      for (const name of ['snapshot', 'instance', 'original']) {
+        await expect(placer.look({ ...download, [name]: id })).rejects.toMatchObject(bad);
+        await expect(place(file, { [name]: id })).rejects.toMatchObject(bad);
+      }
+      await expect(placer.setAside(snapshot, { instance: id, state: '' })).rejects.toMatchObject(bad);
+      await expectNothingLeft();
+    },
+  );
 });
 
-describe('a disk', () => {
-  test('is complete, has the mode of other disks, and Nova finds a stand-in in place of its download', async () => {
-    await host.spawn();
-    const placed = place();
-    await host.download();
-    await placed;
-    expect((await readFile(host.disk)).equals(content)).toBe(true);
-    const { mode, nlink } = await stat(host.disk);
-    expect([mode & 0o777, nlink]).toEqual([0o644, 1]);
-    expect(await isStandIn(`${host.base(snapshot)}.part`)).toBe(true);
-    expect((await placer.status()).standIns).toBe(1);
+describeWith(['qemu-utils'], 'a disk', () => {
+  beforeEach(() => host.spawn());
+
+  test('has the mode of other disks, and Nova finds the true snapshot in place of its download', async () => {
+    await place();
+    expect((await readFile(part)).equals(raw)).toBe(true);
+    expect((await readFile(host.disk)).includes(host.base(snapshot))).toBe(true);
+    const usual = (await stat(`${host.disk}.info`)).mode & 0o644;
+    for (const path of [part, host.disk]) expect((await stat(path)).mode & 0o777).toBe(usual);
   });
 
   test('is not written over one that Nova has created in the meantime', async () => {
-    await host.spawn();
-    await host.download();
-    async function* late(): AsyncGenerator<Uint8Array> {
-      yield content;
-      await writeFile(host.disk, 'of Nova');
-    }
-    await expect(place(late())).rejects.toMatchObject({ code: 'PLACER_FAILED' });
+    const onBuilt = (): void => void writeFile(host.disk, 'of Nova').then(() => host.download());
+    await expect(placer.place(placementOf(file), bytesOf(file), { onBuilt })).rejects.toThrow('EEXIST');
     expect(await readFile(host.disk, 'utf8')).toBe('of Nova');
-    expect((await stat(`${host.base(snapshot)}.part`)).size).toBe(0);
+  });
+
+  test('is refused if another download begins meanwhile, and that download is left alone', async () => {
+    async function* bytes(): AsyncGenerator<Uint8Array> {
+      let parts = 0;
+      for await (const some of bytesOf(file)) {
+        yield some;
+        if (++parts !== 2) continue;
+        await expect.poll(async () => (await readFile(part).catch(() => '')).length).toBeGreaterThan(0);
+        await writeFile(part, 'of Nova');
+      }
+    }
+    await expect(place(file, {}, bytes())).rejects.toThrow('another download');
+    await placer.look(download);
+    expect(await readFile(part, 'utf8')).toBe('of Nova');
   });
 
   test('is not there if its data ends early, and the error of the data is the one that is thrown', async () => {
-    await host.spawn();
-    await host.download();
-    const before = await host.files();
-    async function* broken(): AsyncGenerator<Uint8Array> {
-      yield content;
-      throw new RangeError('no peer has the rest');
+    async function* bytes(): AsyncGenerator<Uint8Array> {
+      yield* bytesOf(file.subarray(0, -1));
+      throw new Error('no peer has the rest');
     }
-    await expect(place(broken())).rejects.toThrow('no peer has the rest');
-    await expect.poll(() => host.files()).toEqual(before);
+    await expect(place(file, {}, bytes())).rejects.toThrow('no peer has the rest');
+    await expectNothingLeft();
+    await expect(place(file, {}, bytesOf(file.subarray(0, -1)))).rejects.toThrow('ends too early');
+    await expectNothingLeft();
   });
 
-  test('is not there if the caller gives up', async () => {
-    await host.spawn();
-    await host.download();
-    const before = await host.files();
-    const giveUp = new AbortController();
-    async function* endless(): AsyncGenerator<Uint8Array> {
-      yield content;
-      giveUp.abort(new Error('Nova has left'));
-      await new Promise((resolve) => giveUp.signal.addEventListener('abort', resolve));
-    }
-    const options = { signal: giveUp.signal };
-    await expect(placer.place({ snapshot, instance, startedMs: 0 }, endless(), options)).rejects.toThrow(
-      'Nova has left',
-    );
-    await expect.poll(() => host.files()).toEqual(before);
+  test('is not placed if an early sync lost data, although the last sync succeeds', async () => {
+    await using handle = await openFile(host.nova.instancesPath);
+    using datasync = vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, 'datasync');
+    datasync.mockRejectedValueOnce(new Error('EIO'));
+    await expect(place(qcow2Of(Buffer.alloc(20 * 2 ** 20, 1)))).rejects.toThrow('EIO');
+    await expectNothingLeft();
   });
 
-  test('is not written if Nova does not download, and the file of an earlier download does not count', async () => {
-    await host.spawn();
-    await host.download();
+  test('is not placed if Nova does not open its download, which is then of no use to Nova', async () => {
     const clock = createVirtualClock();
-    await open({}, { ...clock, sleep: (ms) => clock.advance(ms) });
-    const later = Date.now() + 60_000;
-    await expect(place(parts(), later)).rejects.toMatchObject({ code: 'PLACER_NO_DOWNLOAD' });
-    await writeFile(`${host.base(snapshot)}.part`, 'the first part of the snapshot');
-    await expect(place()).rejects.toMatchObject({ code: 'PLACER_NO_DOWNLOAD' });
+    await open({}, clock);
+    let failure: unknown;
+    placer.place(placementOf(file), bytesOf(file)).catch((error: unknown) => (failure = error));
+    await expect.poll(() => clock.advance(30_000).then(() => failure)).toMatchObject({ code: 'PLACER_NO_DOWNLOAD' });
+    expect((await stat(part)).mode & 0o777).toBe(0o200);
+    await expectNothingLeft();
+  });
+
+  const startingWith = (text: string, at = 0): Buffer =>
+    qcow2Of(Buffer.from(raw).fill(text, at, at + text.length, 'latin1'));
+  const descriptor = '# x\nversion=1\nCID=fffffffe\ncreateType="monolithicFlat"\nRW 128 FLAT "/etc/passwd" 0\n';
+  test.for([
+    ['is larger than the flavor', qcow2Of(raw, 2 ** 30 + 512), 'larger than that of the flavor'],
+    ['is no qcow2 file', raw, 'not a qcow2 image'],
+    ['contains another qcow2 file', qcow2Of(file), 'format qcow2'],
+    ['contains a VMDK descriptor', startingWith(descriptor), 'format vmdk'],
+    ['contains an ISO image', startingWith('CD001', 32_769), 'format iso'],
+    [
+      'contains a format that only qemu-img knows',
+      startingWith('#!/bin/sh\n#V2.0 Format\nmodprobe cloop file=$0 && mount -r -t iso9660 /dev/cloop $1\n'),
+      'cloop|block.size',
+    ],
+  ] as const)('is not made of a snapshot that %s', async ([, sent, reason]) => {
+    await expect(place(sent)).rejects.toThrow(new RegExp(reason));
+    await expectNothingLeft();
+  });
+
+  test('is not made of a snapshot with one wrong byte', async () => {
+    const wrong = Buffer.from(file).fill(0, file.length - 1);
+    await expect(place(file, {}, bytesOf(wrong))).rejects.toMatchObject({ code: 'PLACER_WRONG_HASH' });
+    await expectNothingLeft();
+  });
+
+  test('stays when Nova has used it, whatever happens to the snapshot', async () => {
+    await place();
+    await appendFile(host.disk, 'rebased');
+    await rm(part);
+    await open();
+    await expect.poll(() => host.files()).toEqual([`${instance}/disk`, `${instance}/disk.info`, 'socket']);
+  });
+
+  test('goes when Nova has given up, and the snapshot gets the ordinary download from then on', async () => {
+    await place();
+    await rm(part);
+    await expectNothingLeft();
+    expect(await placer.look(download)).toMatchObject({ obstacle: expect.stringContaining('earlier attempt') });
+  });
+
+  test('goes when Nova has not used it for a quarter of an hour, also after a restart of the placer', async () => {
+    await place();
+    await rename(part, host.base(snapshot));
+    const clock = createVirtualClock();
+    await open({}, clock);
+    await clock.advance(14 * 60_000);
+    await expect.poll(() => clock.pending).toBe(1);
+    expect(existsSync(host.disk)).toBe(true);
+    await expect.poll(() => clock.advance(60_000).then(() => existsSync(host.disk))).toBe(false);
   });
 });
 
-describe('a stand-in', () => {
-  const part = (): string => `${host.base(snapshot)}.part`;
+describe('a disk that a failed unshelve may have left', () => {
   beforeEach(async () => {
     await host.spawn();
-    await host.download();
+    await writeFile(host.disk, 'old');
+  });
+  const found = async () => (await placer.look(download)).disks[0] ?? { instance, state: 'none' };
+
+  test('is reported for other snapshots only if Nova has never started it', async () => {
+    expect((await placer.look({ snapshot })).disks).toMatchObject([{ instance }]);
+    await writeFile(join(dirname(host.disk), 'console.log'), '');
+    expect((await placer.look({ snapshot })).disks).toEqual([]);
+    expect((await placer.look(download)).disks).toMatchObject([{ instance }]);
   });
 
-  test('goes when Nova deletes the snapshot, under each name that Nova gives it', async () => {
-    await place();
-    await rename(part(), host.base(snapshot));
-    await placer.release({ snapshot });
-    expect(await host.files()).not.toContainEqual(expect.stringContaining('_base/'));
-    expect((await placer.status()).standIns).toBe(0);
+  test('keeps its data under another name', async () => {
+    await placer.setAside(snapshot, await found());
+    expect(await readFile(`${host.disk}.quarry-stale`, 'utf8')).toBe('old');
+    expect(await placer.look(download)).toEqual({ isSpawning: true, disks: [] });
   });
 
-  test.for(['changed the disk', 'deleted the instance'])('goes when Nova has %s', async (what) => {
-    await place();
-    await rename(part(), host.base(snapshot));
-    if (what === 'changed the disk') await writeFile(host.disk, 'rebased', { flag: 'r+' });
-    else await rm(dirname(host.disk), { recursive: true });
-    await expect.poll(() => isStandIn(host.base(snapshot))).toBe(false);
-    await expect.poll(() => worker.standIns).toBe(0);
-  });
-
-  test('goes with the disk when Nova has given up, or the disk would be out of date at the next unshelve', async () => {
-    await place();
-    await rm(part());
-    await expect.poll(() => host.files()).not.toContainEqual(expect.stringMatching(/disk$|unused/));
-    await expect.poll(() => worker.standIns).toBe(0);
-  });
-
-  test('goes when the placer starts, with files that are not finished, and nothing else does', async () => {
-    await place();
-    await writeFile(host.disk, 'rebased', { flag: 'r+' });
-    await mkdir(join(host.nova.instancesPath, original));
-    const kept = [host.base(original), `${host.base(original)}_20`, join(host.nova.baseDirectory, 'swap_512')];
-    for (const path of kept) await writeFile(path, 'used by instances');
-    const before = await host.files();
-    await writeFile(`${host.base(original)}.quarry`, 'half an image');
-    await writeFile(`${host.disk}.quarry`, 'half a disk');
-    await openPlacer(host.nova, { clock: systemClock, logger: silentLogger }).cleanUp();
-    const removed = [part(), `${host.disk}.quarry-unused`].map((path) =>
-      path.slice(host.nova.instancesPath.length + 1),
-    );
-    expect(await host.files()).toEqual(before.filter((file) => !removed.includes(file)));
-  });
-});
-
-describeWith(['qemu-utils'], 'an original image', () => {
-  const run = (...words: readonly string[]) => promisify(execFile)('qemu-img', words);
-  const file = (name: string): string => join(host.nova.instancesPath, name);
-  const add = async (name: string, format = 'qcow2') =>
-    placer.addBase({ image: original, format }, parts(await readFile(file(name))));
-
-  test('is added as raw, once', async () => {
-    await writeFile(file('raw'), content);
-    await run('convert', '-c', '-f', 'raw', '-O', 'qcow2', file('raw'), file('qcow2'));
-    expect(await add('qcow2')).toEqual({ basePath: host.base(original) });
-    expect((await readFile(host.base(original))).equals(content)).toBe(true);
-    const { ino, mode } = await stat(host.base(original));
-    expect(mode & 0o777).toBe(0o644);
-    await add('raw', 'raw');
-    expect((await stat(host.base(original))).ino).toBe(ino);
-    expect(await host.files()).toEqual([
-      host.base(original).slice(host.nova.instancesPath.length + 1),
-      'qcow2',
-      'raw',
-      'socket',
-    ]);
-  });
-
-  test('is refused while Nova downloads it, and while a stand-in has its place', async () => {
-    await writeFile(file('raw'), content);
-    const refusal = { code: 'PLACER_REFUSED' };
-    await writeFile(`${host.base(original)}.part`, '');
-    await expect(add('raw', 'raw')).rejects.toMatchObject(refusal);
-    await rm(`${host.base(original)}.part`);
-    await writeFile(host.base(original), createStandIn());
-    await expect(add('raw', 'raw')).rejects.toMatchObject(refusal);
-    expect(await placer.look(wanted)).not.toHaveProperty('basePath');
-  });
-
-  test('is refused if it could read other files of the host, or is not what Glance says', async () => {
-    await writeFile(file('secret'), content);
-    await run('create', '-f', 'qcow2', '-b', file('secret'), '-F', 'raw', file('backed'));
-    await run('create', '-f', 'qcow2', '-o', `data_file=${file('data')},data_file_raw=on`, file('split'), '1M');
-    await run('convert', '-f', 'raw', '-O', 'qcow2', file('backed'), file('nested'));
-    await run('convert', '-f', 'raw', '-O', 'vmdk', file('secret'), file('vmdk'));
-    const before = await host.files();
-    for (const [name, format] of [
-      ['backed', 'qcow2'],
-      ['split', 'qcow2'],
-      ['nested', 'qcow2'],
-      ['secret', 'qcow2'],
-      ['backed', 'raw'],
-      ['vmdk', 'raw'],
-      ['vmdk', 'vmdk'],
-    ] as const)
-      await expect(add(name, format), `${name} as ${format}`).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
-    expect(await host.files()).toEqual(before);
+  test.for(['has changed the disk', 'has finished the download'])('stays if Nova %s meanwhile', async (what) => {
+    const disk = await found();
+    await appendFile(what.endsWith('disk') ? host.disk : host.base(snapshot), 'new');
+    await expect(placer.setAside(snapshot, disk)).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
+    expect(existsSync(host.disk)).toBe(true);
   });
 });

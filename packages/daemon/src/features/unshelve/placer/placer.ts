@@ -1,3 +1,4 @@
+import type { ImageHash } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
 
@@ -7,59 +8,78 @@ import type { Waiting } from '@quarry/runtime';
  * Rejects with PlacerError.
  */
 export interface Placer {
-  /** Finds out whether Nova is about to create this instance's disk, and whether the disk can be prepared instead. */
-  look(wanted: Wanted & { readonly base: string }, waiting?: Waiting): Promise<Outlook>;
-  /** Converts the original image to raw, and adds it to `_base` if Nova has not done so in the meantime. */
-  addBase(image: BaseImage, bytes: AsyncIterable<Uint8Array>, waiting?: Waiting): Promise<BaseAdded>;
+  /** Reports what Nova's files show before a download. */
+  look(download: Download, waiting?: Waiting): Promise<Outlook>;
   /**
-   * Writes the disk of an instance while Nova downloads the snapshot, and puts a stand-in in place of the download.
-   * When it resolves, the download may end without data. When it rejects, the download has to go on.
+   * Renames a disk that an earlier unshelve has left, so that Nova creates a new one. Refuses if the disk has changed
+   * since `look`, or if Nova has finished the download of `snapshot` and may be using the disk.
    */
-  place(disk: PreparedDisk, bytes: AsyncIterable<Uint8Array>, waiting?: Waiting): Promise<void>;
-  /** Removes the stand-in of a snapshot that Nova deleted. */
-  release(snapshot: { readonly snapshot: string }, waiting?: Waiting): Promise<void>;
+  setAside(snapshot: string, disk: FoundDisk, waiting?: Waiting): Promise<void>;
+  /**
+   * Puts the raw form of a qcow2 snapshot in place of Nova's download, and a disk on it into the instance's directory.
+   * Both are written only if the snapshot has its hash, and are synced when this resolves.
+   *
+   * `bytes` begins with the ChunkSources of the snapshot, in the byte order of this host. The chunks whose source is
+   * FROM_DAEMON follow.
+   */
+  place(placement: Placement, bytes: AsyncIterable<Uint8Array>, options?: PlaceOptions): Promise<void>;
   status(waiting?: Waiting): Promise<PlacerStatus>;
 }
 
-/** Ids of an image in Glance and of an instance in Nova. */
-export interface Wanted {
+/** Ids in Glance and Nova. Users can write any instance and original image into a snapshot. */
+export interface Download {
   readonly snapshot: string;
-  readonly instance: string;
+  readonly instance?: string | undefined;
+  readonly original?: string | undefined;
 }
 
 export interface Outlook {
-  /** Nova has created `disk.info`, and no `disk` yet. */
+  /** Whether Nova has created `disk.info` for the instance, and no `disk` yet. */
   readonly isSpawning: boolean;
-  readonly canPrepare: boolean;
-  /** Why no disk can be prepared, as a clause without a full stop. */
-  readonly reason?: string;
-  /** The original image in `_base`. Undefined if Nova has not downloaded it yet. */
-  readonly basePath?: string;
+  /** Why no disk can be prepared, as a clause without a full stop. Undefined: it can. */
+  readonly obstacle?: string | undefined;
+  /** The original image in `_base`. Undefined if Nova has not downloaded it. */
+  readonly originalPath?: string | undefined;
+  /** Disks that a failed unshelve may have left: that of the instance, and those that Nova has never started. */
+  readonly disks: readonly FoundDisk[];
 }
 
-export interface BaseImage {
-  readonly image: string;
-  /** Glance's `disk_format`. Only `qcow2` and `raw` are accepted. */
-  readonly format: string;
+export interface FoundDisk {
+  readonly instance: string;
+  /** Changes whenever the disk is written or replaced. */
+  readonly state: string;
 }
 
-export interface BaseAdded {
-  /** The raw image in `_base`. */
-  readonly basePath: string;
+export interface Placement extends Download {
+  readonly instance: string;
+  /** Size and hash of the snapshot in Glance. */
+  readonly imageBytes: number;
+  readonly hash: ImageHash;
+  /** Size of the flavor's root disk. A larger snapshot is refused. */
+  readonly maxDiskBytes: number;
+  /** Whether Nova will open and empty the file of its download after `onBuilt`. The plug-in does not. */
+  readonly waitsForNova: boolean;
 }
 
-export interface PreparedDisk extends Wanted {
-  /** Unix time in milliseconds at which Nova's download began. An older `.part` file is left over from another one. */
-  readonly startedMs: number;
+export interface PlaceOptions extends Waiting {
+  /** Called when both files are complete. Before that, Nova can still get the ordinary download. */
+  readonly onBuilt?: (() => void) | undefined;
 }
+
+/** Where the placer gets each 64 KiB of a snapshot: FROM_DAEMON, ZEROS, or FROM_ORIGINAL + the number of a cluster. */
+export type ChunkSources = Uint32Array;
+export const FROM_DAEMON = 0;
+export const ZEROS = 1;
+export const FROM_ORIGINAL = 2;
+
+/** The line that stands for `onBuilt` in an answer. */
+export const BUILT = 'built';
 
 export interface PlacerStatus {
   readonly instancesPath: string;
   readonly baseDirectory: string;
   /** Reasons why no disk can be prepared on this host. */
   readonly problems: readonly HostProblem[];
-  /** Number of stand-ins that Nova still needs. */
-  readonly standIns: number;
 }
 
 export interface HostProblem {
@@ -71,8 +91,10 @@ export interface HostProblem {
 export type PlacerErrorCode =
   /** `quarry placer` does not run, or ended during a request. */
   | 'PLACER_UNREACHABLE'
-  /** This disk or image cannot be prepared now. Nova downloads it as usual. */
+  /** This disk cannot be prepared now. Nova downloads the snapshot as usual. */
   | 'PLACER_REFUSED'
+  /** The chunks of a snapshot do not have its hash in Glance. Nova downloads the snapshot as usual. */
+  | 'PLACER_WRONG_HASH'
   /** Nova did not begin the download for which a disk is to be prepared. */
   | 'PLACER_NO_DOWNLOAD'
   /** A request has a wrong value. */
@@ -81,3 +103,7 @@ export type PlacerErrorCode =
   | 'PLACER_FAILED';
 
 export class PlacerError extends CodedError<PlacerErrorCode> {}
+
+export function refused(reason: string): PlacerError {
+  return new PlacerError('PLACER_REFUSED', reason);
+}

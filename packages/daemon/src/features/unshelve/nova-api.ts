@@ -1,0 +1,67 @@
+import type { GlanceCaller } from '@quarry/gateway';
+import type { Waiting } from '@quarry/runtime';
+
+/** What Nova reports about an instance. Users cannot write any of it. */
+export interface NovaInstance {
+  readonly vmState: string | undefined;
+  readonly taskState: string | undefined;
+  /** The image from which the instance is started: during an unshelve, the snapshot. */
+  readonly image: string | undefined;
+  /** Size of the flavor's root disk in GiB. 0: the disk has the size of the image. */
+  readonly flavorGiB: number | undefined;
+}
+
+/** https://docs.openstack.org/api-ref/compute/#show-server-details */
+interface ServerAnswer {
+  readonly server?: {
+    readonly 'OS-EXT-STS:vm_state'?: string;
+    readonly 'OS-EXT-STS:task_state'?: string | null;
+    readonly image?: { readonly id?: string };
+    readonly flavor?: { readonly disk?: number };
+  };
+}
+
+const TOKENS = ['x-auth-token', 'x-service-token'];
+/** The first version that shows the flavor's sizes with the instance (Pike). */
+const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
+
+export type NovaApi = ReturnType<typeof createNovaApi>;
+
+/** `url` ends with the version of the API, as in "http://controller:8774/v2.1". */
+export function createNovaApi({ url }: { readonly url: string }) {
+  const base = url.replace(/\/+$/, '');
+  const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: Waiting) => {
+    try {
+      return await fetch(`${base}${path}`, { headers, redirect: 'error', ...(signal && { signal }) });
+    } catch (cause) {
+      signal?.throwIfAborted();
+      throw new Error(`Nova does not answer at ${base}`, { cause });
+    }
+  };
+  return {
+    /** Asks with the tokens of a download. Undefined if Nova does not show the instance to this caller. */
+    async show(instance: string, { headers }: GlanceCaller, waiting: Waiting): Promise<NovaInstance | undefined> {
+      const tokens = Object.fromEntries(Object.entries(headers).filter(([name]) => TOKENS.includes(name)));
+      const response = await get(`/servers/${instance}`, { ...tokens, ...MICROVERSION }, waiting);
+      if (!response.ok) {
+        await response.body?.cancel();
+        if (response.status === 404) return undefined;
+        throw new Error(`Nova does not show the instance (HTTP ${response.status})`);
+      }
+      const { server } = (await response.json()) as ServerAnswer;
+      return {
+        vmState: server?.['OS-EXT-STS:vm_state'],
+        taskState: server?.['OS-EXT-STS:task_state'] ?? undefined,
+        image: server?.image?.id,
+        flavorGiB: server?.flavor?.disk,
+      };
+    },
+    /** Rejects unless this is version 2.1 of the Nova API. Its version document needs no token. */
+    async check(waiting: Waiting): Promise<void> {
+      const response = await get('/', {}, waiting);
+      const answer = (await response.json().catch(() => undefined)) as { version?: { id?: string } } | undefined;
+      if (answer?.version?.id === 'v2.1') return;
+      throw new Error(`${base} is not version 2.1 of the Nova API (HTTP ${response.status})`);
+    },
+  };
+}

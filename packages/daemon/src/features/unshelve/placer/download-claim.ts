@@ -1,0 +1,65 @@
+/**
+ * The file of Nova's download (`HASH.part`) while the placer builds its replacement.
+ *
+ * Nova opens this file when it gets the headers, which empties it. Later Nova reads it again by name. So the placer may
+ * replace the file only after Nova has opened it. If that fails, a proxy may still report a complete, empty body. The
+ * file is write-only by then, so Nova fails and does not take an empty file for the image.
+ */
+import { lstat, open, readFile, rm } from 'node:fs/promises';
+import { errorCode } from '@quarry/runtime';
+import type { Clock, Waiting } from '@quarry/runtime';
+import { FILE_MODE, ignoreMissing } from './instance-files.ts';
+import { PlacerError, refused } from './placer.ts';
+
+const TEXT = 'Quarry prepares this image.\n';
+const WRITE_ONLY = 0o200;
+/** Maximum time that Nova may take to open the file after the headers are sent. */
+const OPEN_MS = 20_000;
+const POLL_MS = 5;
+
+export interface DownloadClaim extends AsyncDisposable {
+  /** Makes the file useless for an ordinary download. @throws PlacerError PLACER_REFUSED if one has begun */
+  seal(): Promise<void>;
+  /** Resolves when Nova has opened the file. @throws PlacerError PLACER_NO_DOWNLOAD */
+  opened(waiting: Waiting): Promise<void>;
+}
+
+/**
+ * Creates the file. It is not deleted after a failure, because Nova may be about to use it.
+ * @throws PlacerError PLACER_REFUSED if it exists
+ */
+export async function claimDownload(part: string, clock: Clock): Promise<DownloadClaim> {
+  const file = await open(part, 'wx', FILE_MODE).catch((error: unknown) => {
+    throw errorCode(error) === 'EEXIST' ? refused(OTHER_DOWNLOAD) : error;
+  });
+  await file.writeFile(TEXT).catch(async (error: unknown) => {
+    await file.close();
+    throw error;
+  });
+  return {
+    async seal() {
+      const { size, nlink } = await file.stat();
+      if (size !== TEXT.length || nlink === 0) throw refused(OTHER_DOWNLOAD);
+      await file.chmod(WRITE_ONLY);
+    },
+    async opened({ signal }) {
+      const endMs = clock.now() + OPEN_MS;
+      while ((await file.stat()).size !== 0) {
+        if (clock.now() > endMs) throw new PlacerError('PLACER_NO_DOWNLOAD', `Nova has not opened ${part}`);
+        await clock.sleep(POLL_MS, { signal });
+      }
+    },
+    [Symbol.asyncDispose]: () => file.close(),
+  };
+}
+
+export const OTHER_DOWNLOAD = 'the file of another download of it exists';
+
+/** Deletes the file if a failed preparation has left it. Never deletes a download of Nova. */
+export async function removeClaim(part: string): Promise<void> {
+  const found = await lstat(part).catch(ignoreMissing);
+  if (!found) return;
+  const isSealed = (found.mode & 0o777) === WRITE_ONLY;
+  if (isSealed || (found.size === TEXT.length && (await readFile(part, 'latin1')) === TEXT))
+    await rm(part, { force: true });
+}

@@ -1,0 +1,116 @@
+import { constants } from 'node:fs';
+import { open } from 'node:fs/promises';
+import { Worker } from 'node:worker_threads';
+import { CLUSTER_BYTES, MAX_FILE_BYTES } from '@quarry/qcow2';
+import { createSemaphore, createThreadPool, createWriteBehind } from '@quarry/runtime';
+import type { Waiting } from '@quarry/runtime';
+import { FILE_MODE } from './instance-files.ts';
+import { FROM_DAEMON, PlacerError, refused } from './placer.ts';
+import type { Placement } from './placer.ts';
+import type { SnapshotTask } from './snapshot-worker.ts';
+import type { SnapshotJob } from './snapshot-writer.ts';
+
+/** Chunks in one task of the thread: 2 MiB. */
+const CHUNKS_PER_TASK = 32;
+/** Limits the memory: the tables of a disk of 1 TiB take 200 MiB while they are written. */
+const finishing = createSemaphore(1);
+
+export interface SnapshotPaths {
+  readonly original: string | undefined;
+  /** The path that the raw file will have in `_base`. */
+  readonly backingFile: string;
+  /** Files to create. */
+  readonly raw: string;
+  readonly disk: string;
+}
+
+/**
+ * Writes and syncs the raw form of a snapshot and a disk on it, on a thread of its own. `bytes` is as in
+ * `Placer.place`. If it rejects, the caller must delete both files.
+ */
+export async function writeSnapshot(
+  { imageBytes, hash, maxDiskBytes }: Placement,
+  paths: SnapshotPaths,
+  bytes: AsyncIterable<Uint8Array>,
+  { signal }: Waiting,
+): Promise<void> {
+  if (imageBytes > MAX_FILE_BYTES) throw refused('it is larger than 1 TiB');
+  const { original: originalPath, backingFile } = paths;
+  await using original = originalPath === undefined ? undefined : await open(originalPath, constants.O_NOFOLLOW);
+  await using raw = await open(paths.raw, 'wx', FILE_MODE);
+  await using disk = await open(paths.disk, 'wx', FILE_MODE);
+  const files = { originalFd: original?.fd, rawFd: raw.fd, diskFd: disk.fd };
+  await using thread = startThread({ imageBytes, hash, maxDiskBytes, backingFile, ...files });
+
+  const { read, end } = createReader(bytes);
+  const chunks = Math.ceil(imageBytes / CLUSTER_BYTES);
+  const all = new Uint32Array((await read(chunks * Uint32Array.BYTES_PER_ELEMENT)).buffer);
+  const behind = createWriteBehind(raw);
+  let previous: Promise<void> | undefined;
+  for (let first = 0; first < chunks; first += CHUNKS_PER_TASK) {
+    const sources = all.slice(first, first + CHUNKS_PER_TASK);
+    const sizeOf = (i: number): number => Math.min(CLUSTER_BYTES, imageBytes - (first + i) * CLUSTER_BYTES);
+    const sent = await read(sources.reduce((sum, source, i) => sum + (source === FROM_DAEMON ? sizeOf(i) : 0), 0));
+    const writing = thread.run({ sources, sent }, [sent.buffer]);
+    writing.catch(() => {}); // awaited in the next round
+    await previous;
+    previous = writing;
+    behind.wrote(sources.length * CLUSTER_BYTES);
+    signal?.throwIfAborted();
+  }
+  await Promise.all([previous, end()]);
+  await finishing.run(() => thread.run({ isEnd: true }), { signal });
+  await behind.settle();
+  await Promise.all([raw.sync(), disk.sync()]);
+}
+
+function startThread(workerData: SnapshotJob) {
+  const script = new URL(`./snapshot-worker.${import.meta.url.endsWith('.ts') ? 'ts' : 'js'}`, import.meta.url);
+  const pool = createThreadPool({
+    start: () => new Worker(script, { workerData, name: 'snapshot-worker' }),
+    maxThreads: 1,
+    diedError: (cause) => new Error('the thread that writes the snapshot has ended', { cause }),
+  });
+  void pool.warmUp();
+  return {
+    async run(task: SnapshotTask, transfer: readonly ArrayBuffer[] = []): Promise<void> {
+      await pool.run(task, { transfer }).catch((error: unknown) => {
+        const { code, message } = error as { readonly code?: string; readonly message: string };
+        if (code === 'PLACER_WRONG_HASH' || code === 'PLACER_BAD_REQUEST') throw new PlacerError(code, message);
+        if (code === 'PLACER_REFUSED' || code === 'QCOW2_UNSUPPORTED') throw refused(message);
+        throw new PlacerError('PLACER_FAILED', message);
+      });
+    },
+    [Symbol.asyncDispose]: () => pool.close(),
+  };
+}
+
+function createReader(bytes: AsyncIterable<Uint8Array>) {
+  const parts = bytes[Symbol.asyncIterator]();
+  let rest: Uint8Array = new Uint8Array();
+  const hasMore = async (): Promise<boolean> => {
+    while (rest.length === 0) {
+      const next = await parts.next();
+      if (next.done) return false;
+      rest = next.value;
+    }
+    return true;
+  };
+  return {
+    /** Reads exactly `length` bytes into a new buffer. */
+    read: async (length: number): Promise<Uint8Array<ArrayBuffer>> => {
+      const result = new Uint8Array(length);
+      for (let filled = 0; filled < length; ) {
+        if (!(await hasMore())) throw new PlacerError('PLACER_BAD_REQUEST', 'the data of the snapshot ends too early');
+        const part = rest.subarray(0, length - filled);
+        result.set(part, filled);
+        filled += part.length;
+        rest = rest.subarray(part.length);
+      }
+      return result;
+    },
+    end: async (): Promise<void> => {
+      if (await hasMore()) throw new PlacerError('PLACER_BAD_REQUEST', 'the request has more data than the snapshot');
+    },
+  };
+}

@@ -1,0 +1,83 @@
+import { fixed64k } from '@quarry/content';
+import type { ImageRef } from '@quarry/content';
+import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
+import { findManifest } from '@quarry/image';
+import type { OpenImageDeps } from '@quarry/image';
+import type { Abortable } from '@quarry/runtime';
+import { downloadOf, findObstacle, isStale, maxDiskBytesOf } from './decide.ts';
+import type { NovaApi } from './nova-api.ts';
+import type { Outlook, Placement, Placer } from './placer/placer.ts';
+
+export interface PlannerDeps extends OpenImageDeps {
+  readonly placer: Placer;
+  readonly nova: Pick<NovaApi, 'show'>;
+}
+
+/** The client of a download. */
+export type Asker = Omit<Parameters<PreparedDisks['plan']>[1], 'signal'>;
+
+export interface Plan {
+  readonly image: GlanceImage;
+  readonly placement: Omit<Placement, 'waitsForNova'>;
+  /** Says which chunks the snapshot is made of. It may be false; the placer compares the hash. */
+  readonly found: NonNullable<Awaited<ReturnType<typeof findManifest>>>;
+  /** The original image in Nova's `_base`, if it is there and Glance lets the caller read it. */
+  readonly originalPath: string | undefined;
+}
+
+/** How long peers are asked for the manifest. A daemon that has just started has no peers yet. */
+const PATIENCE_MS = 1000;
+
+/**
+ * Has the placer move away the disks that failed unshelves have left, and returns what Nova's files show afterwards.
+ * Rejects if the instance that the image names may still have such a disk.
+ */
+export async function clearStaleDisks(
+  { placer, nova, logger }: PlannerDeps,
+  image: GlanceImage,
+  { caller }: Asker,
+  waiting: Abortable,
+): Promise<Outlook> {
+  const download = downloadOf(image);
+  const outlook = await placer.look(download, waiting);
+  const clearing = outlook.disks.map(async (disk) => {
+    const { instance } = disk;
+    try {
+      if (!isStale(await nova.show(instance, caller, waiting), image.ref)) return false;
+      await placer.setAside(image.ref, disk, waiting);
+      logger.warn('moved away a disk that a failed unshelve has left', { audit: true, instance });
+      return true;
+    } catch (error) {
+      if (instance === download.instance) throw error;
+      return false;
+    }
+  });
+  return (await Promise.all(clearing)).includes(true) ? await placer.look(download, waiting) : outlook;
+}
+
+/** Finds out how to prepare the disk that Nova is about to create. Rejects with the reason why that is not possible. */
+export async function findPlan(
+  deps: PlannerDeps,
+  image: GlanceImage,
+  { obstacle, originalPath }: Outlook,
+  { caller, mayRead }: Asker,
+  waiting: Abortable,
+): Promise<Plan> {
+  const { snapshot, instance = '', original } = downloadOf(image);
+  if (obstacle !== undefined) throw new Error(obstacle);
+  const [shown, found, isAllowed] = await Promise.all([
+    deps.nova.show(instance, caller, waiting),
+    findManifest(deps, image, { patienceMs: PATIENCE_MS, ...waiting }),
+    original !== undefined && mayRead(original as ImageRef, waiting),
+  ]);
+  const reason = findObstacle(image, shown);
+  if (reason !== undefined || !shown) throw new Error(reason);
+  if (!found) throw new Error('no seeder has it, and Nova did not upload it through Quarry');
+  if (found.manifest.cutter.name !== fixed64k.name) throw new Error('it is compressed');
+  if (!isAllowed && originalPath === undefined)
+    throw new Error('its original image is gone, so Nova copies all its data into the disk');
+  const { imageBytes, hash } = image;
+  const placement = { snapshot, instance, imageBytes, hash, maxDiskBytes: maxDiskBytesOf(shown) };
+  if (!isAllowed || originalPath === undefined) return { image, found, placement, originalPath: undefined };
+  return { image, found, placement: { ...placement, original }, originalPath };
+}
