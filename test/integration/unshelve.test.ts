@@ -235,7 +235,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     const shelved = await shelve();
     const { path } = await here.unshelveDisk({ ...shelved, base, diskBytes });
     await expect(dying.ended).rejects.toThrow('SIGKILL');
-    expect(readsOfImageData(await readAccessLog(cloud.glance), shelved.snapshot)).toHaveLength(1);
+    expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
     await startPlacer('qcow2');
     await expect.poll(async () => (await readdir(dirname(path))).toSorted()).toEqual(['disk', 'disk.info']);
     await isSame(path, disks.snapshot);
