@@ -1,7 +1,8 @@
 import { constants } from 'node:fs';
-import { access, readdir, readFile, realpath, stat, statfs } from 'node:fs/promises';
+import { access, realpath, stat, statfs } from 'node:fs/promises';
 import { join, sep } from 'node:path';
 import { errorCode } from '@quarry/runtime';
+import { parseNovaSettings, readNovaFiles } from '../../../common/nova-settings.ts';
 import { ignoreMissing } from './instance-files.ts';
 import type { HostProblem } from './placer.ts';
 
@@ -18,10 +19,6 @@ export interface NovaConfig {
   readonly unreadable: readonly string[];
 }
 
-/** Where nova-compute finds its settings: in these files, and in those of the directories. Later ones win. */
-const FILES = ['/usr/share/nova/nova-dist.conf', '/etc/nova/nova.conf', '/etc/nova/nova-compute.conf'];
-const DIRECTORIES = ['/etc/nova/nova.conf.d', '/etc/nova/nova-compute.conf.d'];
-
 /**
  * Reads the configuration of this host's nova-compute, or only `files`. `overrides` are lines such as
  * `libvirt.images_type=qcow2`; settings without a section belong to `[DEFAULT]`.
@@ -33,26 +30,12 @@ export async function readNovaConfig({
   readonly files?: readonly string[] | undefined;
   readonly overrides?: readonly string[] | undefined;
 }): Promise<NovaConfig> {
-  const unreadable: string[] = [];
-  const texts: string[] = [];
-  for (const file of files ?? [...FILES, ...(await Promise.all(DIRECTORIES.map(filesIn))).flat()])
-    try {
-      texts.push(await readFile(file, 'utf8'));
-    } catch (error) {
-      const code = errorCode(error) ?? String(error);
-      if (code !== 'ENOENT' || files) unreadable.push(`${file} (${code})`);
-    }
-  if (texts.length === 0 && unreadable.length === 0 && overrides.length === 0)
-    unreadable.push('/etc/nova/nova.conf (ENOENT)');
-  return { ...parseNovaConfig([...texts, ...overrides.map(asSection)]), unreadable };
-}
-
-async function filesIn(directory: string): Promise<readonly string[]> {
-  const names = await readdir(directory).catch(() => []);
-  return names
-    .filter((name) => name.endsWith('.conf'))
-    .toSorted()
-    .map((name) => join(directory, name));
+  const { texts, unreadable } = await readNovaFiles({ files });
+  const isMissing = texts.length === 0 && unreadable.length === 0 && overrides.length === 0;
+  return {
+    ...parseNovaConfig([...texts, ...overrides.map(asSection)]),
+    unreadable: isMissing ? ['/etc/nova/nova.conf (ENOENT)'] : unreadable,
+  };
 }
 
 function asSection(line: string): string {
@@ -62,7 +45,7 @@ function asSection(line: string): string {
 
 /** The defaults are those of Nova. */
 export function parseNovaConfig(texts: readonly string[]): Omit<NovaConfig, 'unreadable'> {
-  const settings = new Map(texts.flatMap(parseIni));
+  const settings = parseNovaSettings(texts);
   const textOf = (key: string, otherwise: string): string =>
     (settings.get(key) ?? otherwise).replaceAll(/\$\{?(\w+)\}?/g, (_, name: string) =>
       name === 'state_path' ? textOf('DEFAULT.state_path', '/var/lib/nova') : `$${name}`,
@@ -79,19 +62,6 @@ export function parseNovaConfig(texts: readonly string[]): Omit<NovaConfig, 'unr
     forceRawImages: isOn('DEFAULT.force_raw_images', true),
     verifiesSignatures: isOn('glance.verify_glance_signatures', false),
   };
-}
-
-/** Settings as `section.name` and value, in their order. Lines that continue a value are left out. */
-function parseIni(text: string): (readonly [string, string])[] {
-  let section = 'DEFAULT';
-  const settings: (readonly [string, string])[] = [];
-  for (const line of text.split(/\r?\n/)) {
-    const [, title] = /^\[(.+?)\]/.exec(line) ?? [];
-    const [, name, value = ''] = /^([^\s#;=:][^=:]*?)\s*[=:]\s*(.*?)\s*$/.exec(line) ?? [];
-    if (title !== undefined) section = title;
-    else if (name !== undefined) settings.push([`${section}.${name}`, value]);
-  }
-  return settings;
 }
 
 /** File systems that other hosts may write to: statfs(2), `f_type`. */
