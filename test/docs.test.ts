@@ -110,6 +110,15 @@ test('every setting that a page names exists', () => {
   expect(wrong).toEqual([]);
 });
 
+test('the comments of seeder.toml, which the README uses, have the settings of docs/install.md', () => {
+  const settingsIn = (text: string): string[] =>
+    [...text.matchAll(/^(?:# )?(\[\w+\]|\w+ = \S+)/gm)].map(([, setting = '']) => setting);
+  const [, documented = ''] = /^```toml\n(.*?)^```/ms.exec(read('docs/install.md')) ?? [];
+  const [packaged = ''] = /^# \[origin\].*?\n\n/ms.exec(read('deploy/seeder.toml')) ?? [];
+  expect(settingsIn(documented)).toContain('[watch]');
+  expect(settingsIn(packaged)).toEqual(settingsIn(documented));
+});
+
 test('no comment follows a value of OpenStack’s settings: it would become part of the value', () => {
   const blocks = forOperators.flatMap(([page, text]) =>
     [...text.matchAll(/^```ini\n(.*?)^```/gms)].map(([, block = '']) => ({ page, lines: block.split('\n') })),

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
-import { resolve } from 'node:path';
+import { basename, join, resolve } from 'node:path';
 import { formatBytes, formatDuration, systemClock, systemRandom, untilAborted } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { configKeys } from '../catalogue.ts';
@@ -12,6 +12,7 @@ import type { DaemonLog } from '../cli/log.ts';
 import { shortId } from '../cli/terminal.ts';
 import type { Terminal } from '../cli/terminal.ts';
 import type { SeedReport } from '../common/call-types.ts';
+import { refuseOpenStackFile } from '../common/openstack-file.ts';
 import { createServiceManager } from '../common/systemd.ts';
 import type { ServiceManager } from '../common/systemd.ts';
 import type { RunningDaemon, StartOptions } from '../compose.ts';
@@ -67,11 +68,18 @@ export function addSeed({ program }: Cli, context: CliContext): void {
     .command('seed')
     .argument('[what...]', 'Image files or directories; with --origin, ids of images')
     .description('Run the daemon next to the image store, and share its images')
-    .addHelpText('after', examples('quarry seed /var/lib/glance/images', 'quarry seed -c /etc/quarry/seeder.toml'));
+    .addHelpText('after', examples('quarry seed -c /etc/quarry/seeder.toml', 'quarry seed /srv/public-images'))
+    .addHelpText(
+      'after',
+      `
+Every host of the cluster can read the files that you name, without a token. So Quarry refuses the
+files of Glance and Nova. For the images of Glance, set [origin] in seeder.toml (docs/install.md).`,
+    );
   const shown: readonly ConfigKey[] = [...daemonKeys, 'origin.kind', 'origin.path', 'origin.url', 'store.maxBytes'];
   addConfigFlags(command, configKeys, shown).action(async (what: string[]) => {
     const config = configOf(command);
     const paths = config.origin.kind === 'none' ? await existingPaths(what) : what;
+    if (config.origin.kind === 'none' && config.origin.domain === 'public') await refuseOpenStackPaths(paths);
     const logger = createLog(config.log);
     await createMissingKey(config, logger);
     const options = { role: 'seeder', logger, signal: context.signal } as const;
@@ -115,6 +123,15 @@ export function addSeed({ program }: Cli, context: CliContext): void {
       await daemon.close();
     }
   });
+}
+
+/** The daemon would skip these files, too. This check ends the command before it creates a cluster without images. */
+async function refuseOpenStackPaths(paths: readonly string[]): Promise<void> {
+  for (const path of paths) {
+    const entries = (await stat(path)).isDirectory() ? await readdir(path, { withFileTypes: true }) : undefined;
+    const files = entries?.filter((entry) => entry.isFile()).map(({ name }) => join(path, name)) ?? [path];
+    for (const file of files) await refuseOpenStackFile(basename(file), file);
+  }
 }
 
 function seededText({ images, failures }: SeedReport): string {

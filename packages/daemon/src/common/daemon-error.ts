@@ -9,6 +9,8 @@ type DaemonErrorCode =
   | 'DAEMON_IMAGE_CHANGED'
   /** The file, directory or image to seed does not exist, or the origin cannot list its images. */
   | 'DAEMON_SEED_NOT_FOUND'
+  /** The file has a name that Glance, Nova or Cinder give their files. It may be private, so it is not seeded. */
+  | 'DAEMON_OPENSTACK_FILE'
   /** No trusted seeder has described the image, and its hash is unknown. */
   | 'DAEMON_PUBLISHER_UNTRUSTED'
   /** A request has a wrong value, such as a hash or a path. */

@@ -118,7 +118,8 @@ export async function withImages<T>(
   const lifecycle = createLifecycle();
   try {
     const { origin } = openOrigin(withAuthorities(config).origin, lifecycle);
-    const sources = await imageSources(what, origin, { lifecycle, signal, skipped });
+    // This work publishes nothing, so it may read the files of Glance.
+    const sources = await imageSources(what, origin, { lifecycle, signal, skipped, guard: (opened) => opened });
     const compute = createCompute();
     lifecycle.onClose('compute threads', () => compute.close());
     return await work(sources, { clock: systemClock, random: systemRandom, compute });
@@ -148,13 +149,15 @@ interface SourceOptions {
   readonly lifecycle: Lifecycle;
   readonly signal?: AbortSignal | undefined;
   readonly skipped: SkippedItems;
+  /** Wraps the origins that are opened for files and directories. */
+  readonly guard: (origin: Origin) => Origin;
 }
 
 /** With an origin, `what` names its images (default: all). Without one, it names files and directories. */
 export async function seedSources(
   what: readonly string[],
   origin: Origin | undefined,
-  { lifecycle, signal, skipped }: SourceOptions,
+  { lifecycle, signal, skipped, guard }: SourceOptions,
 ): Promise<readonly SeedSource[]> {
   if (origin) {
     if (what.length > 0) return what.map((ref) => ({ origin, ref }));
@@ -174,10 +177,11 @@ export async function seedSources(
     lifecycle.onClose(`the directory ${path}`, () => directory.close());
     if (file) {
       const name = basename(path);
-      return [{ origin: renamed(directory, imageRef(basename(file)), name), ref: name }];
+      return [{ origin: guard(renamed(directory, imageRef(basename(file)), name)), ref: name }];
     }
-    const list = skipped.during(path, (onSkipped) => directory.list({ signal, onSkipped }));
-    return await Array.fromAsync(list, (image) => ({ origin: directory, ref: image.ref }));
+    const guarded = guard(directory);
+    const list = skipped.during(path, (onSkipped) => guarded.list({ signal, onSkipped }));
+    return await Array.fromAsync(list, (image) => ({ origin: guarded, ref: image.ref }));
   };
   return await eachOrSkipped(what, (path) => path, sourcesAt, skipped);
 }

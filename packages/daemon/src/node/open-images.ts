@@ -1,6 +1,7 @@
 /**
  * Opens the parts in `images/`.
  *   seed-images       reads images from an origin into the store
+ *   openstack-files   keeps the files of Glance and Nova out of the public domain
  *   fetch-to-file     downloads an image into a file
  *   image-lifecycle   gives copies to other nodes (`choose-holders`), and deletes images (`sweep-images`)
  *   held-for-peers    images that this node keeps because a peer asked for it. `limit-fetch-rate` slows their download
@@ -10,8 +11,15 @@
  */
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
-import { chooseEncoding, domain, measureEncoding, TYPICAL_RATIO, UNKNOWN_LINK_BYTES_PER_SECOND } from '@quarry/content';
-import type { EncodingChoice, ImageRecord, ImageRef } from '@quarry/content';
+import {
+  chooseEncoding,
+  domain,
+  measureEncoding,
+  publicDomain,
+  TYPICAL_RATIO,
+  UNKNOWN_LINK_BYTES_PER_SECOND,
+} from '@quarry/content';
+import type { EncodingChoice, ImageRecord, ImageRef, Origin } from '@quarry/content';
 import { formatRate } from '@quarry/runtime';
 import type { Lifecycle, Waiting } from '@quarry/runtime';
 import { explainConnection } from '../cluster/explain-connection.ts';
@@ -19,6 +27,7 @@ import { createHeldForPeers } from '../images/held-for-peers.ts';
 import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle, isOfImage } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
+import { forgetOpenStackFiles, withoutOpenStackFiles } from '../images/openstack-files.ts';
 import { openSealedFiles } from '../images/sealed-files.ts';
 import type { RunningOriginReads } from '../images/seed-images.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
@@ -45,7 +54,10 @@ export async function openImages(
 ) {
   const { config, isOffline, self, swarm, libp2p, history, operator, logger } = deps;
   const { origin: opened, glance } = openOrigin(config.origin, lifecycle);
-  const origin = opened && pausableOrigin(opened, operator.gate);
+  /** Every origin of the daemon passes here. Without Glance, all its images get the domain of the configuration. */
+  const guard = (source: Origin): Origin =>
+    !glance && config.origin.domain === publicDomain ? withoutOpenStackFiles(source) : source;
+  const origin = opened && pausableOrigin(guard(opened), operator.gate);
   const skipped = createSkippedItems((item, place) =>
     logger.warn('skipped a file or image that cannot be used', { ...item, place }),
   );
@@ -71,6 +83,7 @@ export async function openImages(
   const watchedGlance = self.role === 'seeder' && glance ? createWatchedGlance(glance) : undefined;
   const images = createImageLifecycle({ ...deps, held, glance: watchedGlance }, config.images);
   lifecycle.onClose('images that are spread', () => images.close());
+  if (!isOffline) await forgetOpenStackFiles({ ...deps, forget: images.forget });
   const labels = await openImageLabels(deps, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);
   swarm.handle({
@@ -119,7 +132,7 @@ export async function openImages(
       demand.note(ref);
     },
     seedSources: (what: readonly string[], { signal }: Waiting) =>
-      seedSources(what, origin, { lifecycle, signal, skipped }),
+      seedSources(what, origin, { lifecycle, signal, skipped, guard }),
     domain: domain(config.origin.domain),
     isInPlace: config.origin.inPlace,
     expectsPeers: !isOffline && (config.network.mdns || config.network.bootstrap.length > 0),

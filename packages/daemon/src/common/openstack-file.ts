@@ -1,0 +1,41 @@
+/**
+ * Recognises the files of Glance, Nova and Cinder, which may be private. The rule uses only their names: these are the
+ * same in every directory, mount and container, and need no configuration file of OpenStack.
+ */
+import { realpath } from 'node:fs/promises';
+import { DaemonError } from './daemon-error.ts';
+
+const UUID = '[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}';
+
+const NAMES = [
+  // The file store, the cache and the staging directory of Glance. An import adds a suffix such as ".raw".
+  { what: 'an image of Glance', pattern: `${UUID}([.][^/]*)?` },
+  // The SHA-1 of the id of the image, with a suffix such as ".part".
+  { what: 'an image in the cache of Nova', pattern: '[0-9a-f]{40}([._][^/]*)?' },
+  { what: 'a disk of an instance', pattern: `${UUID}(_[a-z]+)?/(disk|kernel|ramdisk)([.][^/]*)?` },
+  { what: 'a snapshot that Nova is writing', pattern: 'tmp[^/]*/[0-9a-f]{32}([.]delta)?' },
+  { what: 'a volume of Cinder', pattern: `volume-${UUID}([.][^/]*)?` },
+].map(({ what, pattern }) => ({ what, pattern: new RegExp(`(^|/)${pattern}$`, 'i') }));
+
+/** Returns what OpenStack stores under this name or path, such as "an image of Glance". Undefined for other names. */
+export function recogniseOpenStackFile(path: string): string | undefined {
+  return NAMES.find(({ pattern }) => pattern.test(path))?.what;
+}
+
+/**
+ * Checks that a file may be offered as public. `name` is its name in the cluster, and `path` is where it is on this
+ * host. Symbolic links are followed.
+ * @throws DaemonError DAEMON_OPENSTACK_FILE
+ */
+export async function refuseOpenStackFile(name: string, path: string | undefined): Promise<void> {
+  const target = path === undefined ? name : await realpath(path).catch(() => path);
+  for (const file of [target, name]) {
+    const what = recogniseOpenStackFile(file);
+    if (what === undefined) continue;
+    throw new DaemonError(
+      'DAEMON_OPENSTACK_FILE',
+      `${file} has the name of ${what} and may be private, so Quarry does not offer it as public. To seed the images of Glance, set origin.kind = "glance-store", origin.path, origin.url and origin.credentialsFile in /etc/quarry/seeder.toml, and start the service quarry-seeder (docs/install.md, step 2). If every host may read this file, seed a copy with another name`,
+      { details: { file } },
+    );
+  }
+}

@@ -1,0 +1,122 @@
+// No way of seeding offers a file of Glance or Nova as public.
+import { mkdir, readdir, symlink, writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { domain, imageRef, publicDomain } from '@quarry/content';
+import type { Domain, ImageHash } from '@quarry/content';
+import { createCompute, ingestImage } from '@quarry/image';
+import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
+import { createDiskStore } from '@quarry/store';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { fetchImage, listImages, seedImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
+import { createSigner } from '../../packages/daemon/test/support/signer.ts';
+import { createCluster } from './support/cluster.ts';
+import type { Cluster, Member } from './support/cluster.ts';
+
+const ID = '6f1c2a4e-0b1d-4c3a-9e55-7a13ad148fcf';
+const SHA1 = 'da39a3ee5e6b4b0d3255bfef95601890afd80709';
+const ADVICE = 'origin.kind = "glance-store"';
+
+let cluster: Cluster;
+const at = (...path: string[]): string => join(cluster.root, ...path);
+const offered = async ({ client }: Member): Promise<string[]> =>
+  (await client.call(listImages, {})).map(({ image }) => image).toSorted();
+
+async function put(path: string): Promise<string> {
+  await mkdir(dirname(at(path)), { recursive: true });
+  await writeFile(at(path), createSeededRandom(1).bytes(100_000));
+  return at(path);
+}
+
+beforeEach(async () => {
+  cluster = await createCluster();
+  await put(`glance/images/${ID}`);
+});
+afterEach(() => cluster.stop());
+
+test('the command refuses the store of Glance, says what to do, and creates nothing', async () => {
+  await symlink(at('glance/images'), at('link'));
+  await symlink(at('glance/images', ID), at('debian.img'));
+  for (const path of ['glance/images', 'link', 'debian.img']) {
+    const { code, err } = await cluster.run('seed', at(path), '--data', at('data'));
+    expect({ path, code, err }).toEqual({ path, code: 2, err: expect.stringContaining(ADVICE) });
+  }
+  expect(await readdir(cluster.root)).not.toContain('data');
+});
+
+test('a running daemon seeds no file of OpenStack, however it is named in the call', async () => {
+  const files = [
+    at('glance/images', ID),
+    await put(`staging/${ID}.raw`),
+    await put(`cache/incomplete/${ID.toUpperCase()}`),
+    await put(`instances/_base/${SHA1}`),
+    await put(`instances/_base/${SHA1}.part`),
+    await put(`instances/${ID}/disk`),
+    await put(`instances/${ID}_resize/disk.config`),
+    await put(`instances/snapshots/tmpx1/${SHA1.slice(8)}`),
+    await put(`cinder/volume-${ID}`),
+  ];
+  const seeder = await cluster.startSeeder([]);
+  for (const [i, file] of files.entries()) {
+    const [beside, elsewhere, directory] = [join(dirname(file), `${i}.img`), at(`${i}.img`), at(`directory-${i}`)];
+    await symlink(file, beside);
+    await symlink(file, elsewhere);
+    await symlink(dirname(file), directory);
+    for (const path of [file, beside, elsewhere, dirname(file), directory, dirname(dirname(file))]) {
+      if (path === cluster.root) continue;
+      expect((await seeder.client.call(seedImages, { what: [path] })).images, path).toEqual([]);
+    }
+  }
+  expect(await offered(seeder)).toEqual([]);
+
+  const others = [await put(`media/${ID}/debian.qcow2`), await put(`ubuntu-${ID}.img`), await put('mine/disk')];
+  await seeder.client.call(seedImages, { what: others });
+  expect(await offered(seeder)).toEqual(['debian.qcow2', 'disk', `ubuntu-${ID}.img`]);
+});
+
+test.for(['directory', 'glance-store'])('a watched %s without Glance skips a file that appears later', async (kind) => {
+  await mkdir(at('empty'));
+  const seeder = await cluster.startSeeder([], ['--origin', kind, '--origin-path', at('empty'), '--watch', '1h']);
+  await put(`empty/${ID}`);
+  const { counts } = await seeder.client.call(listNow);
+  expect(counts).toEqual({ queued: 0, seeded: 0, skipped: 1 });
+  const { skipped } = await seeder.client.call(showStatus);
+  expect(skipped).toEqual([{ name: ID, reason: expect.stringContaining(ADVICE) }]);
+  const { failures } = await seeder.client.call(seedImages, { what: [ID] });
+  expect(failures).toMatchObject([{ code: 'DAEMON_OPENSTACK_FILE' }]);
+  expect(await offered(seeder)).toEqual([]);
+});
+
+test('a node does not publish a file of Glance when it downloads from its own origin', async () => {
+  const node = await cluster.startNode('node', ['--origin', 'directory', '--origin-path', at('glance/images')]);
+  await expect(node.client.call(fetchImage, { image: ID, destination: at('out') })).rejects.toThrow(ADVICE);
+  expect(await offered(node)).toEqual([]);
+});
+
+test('files may be seeded for one project, and scanned', async () => {
+  const seeder = await cluster.startSeeder([at('glance/images')], ['--domain', 'project:alpha']);
+  expect(await seeder.client.call(listImages, {})).toMatchObject([{ image: ID, domain: 'project:alpha' }]);
+  expect((await cluster.run('scan', at('glance/images'))).code).toBe(0);
+});
+
+test('a daemon deletes the files of Glance that an earlier version has published, and no other image', async () => {
+  const base = { clock: systemClock, logger: silentLogger };
+  const disk = await createDiskStore(base, { directory: at('node', 'store') });
+  const compute = createCompute({ maxThreads: 0 });
+  const deps = { ...base, store: disk.packs, catalog: disk.images, signer: createSigner(), compute };
+  const images: readonly (readonly [string, Domain, ImageHash['algorithm']?])[] = [
+    [ID, publicDomain],
+    [`1${ID.slice(1)}`, publicDomain, 'sha512'],
+    [`2${ID.slice(1)}`, domain('project:alpha')],
+    ['debian.img', publicDomain],
+  ];
+  for (const [i, [ref, whose, hash]] of images.entries()) {
+    const bytes = ReadableStream.from([createSeededRandom(i).bytes(100_000)]);
+    await ingestImage(deps, { ref: imageRef(ref), domain: whose, hash, bytes });
+  }
+  await disk.close();
+
+  const node = await cluster.startNode('node');
+  expect(await offered(node)).toEqual(images.slice(1).map(([ref]) => ref));
+  expect((await node.client.call(showStatus)).store.presentBytes).toBe(300_000);
+});
