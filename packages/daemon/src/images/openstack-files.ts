@@ -43,14 +43,14 @@ function isOpenStackFile({ ref, domain, hash }: ImageRecord): boolean {
 export async function forgetOpenStackFiles(deps: {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
-  readonly forget: ImageLifecycle['forget'];
+  readonly images: Pick<ImageLifecycle, 'forget'>;
   readonly logger: Logger;
 }): Promise<void> {
-  const { store, catalog, forget, logger } = deps;
+  const { store, catalog, images, logger } = deps;
   const records = (await Array.fromAsync(catalog.listRecords())).filter(isOpenStackFile);
   for (const { ref } of records) {
     await store.unpin(pinReason(ref));
-    await forget(ref, 'purged', isOpenStackFile);
+    await images.forget(ref, 'purged', isOpenStackFile);
     logger.warn('deleted an image that was offered as public, but may be private. Read docs/security.md', {
       image: ref,
     });

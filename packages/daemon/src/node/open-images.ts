@@ -83,7 +83,7 @@ export async function openImages(
   const watchedGlance = self.role === 'seeder' && glance ? createWatchedGlance(glance) : undefined;
   const images = createImageLifecycle({ ...deps, held, glance: watchedGlance }, config.images);
   lifecycle.onClose('images that are spread', () => images.close());
-  if (!isOffline) await forgetOpenStackFiles({ ...deps, forget: images.forget });
+  if (!isOffline) await forgetOpenStackFiles({ ...deps, images });
   const labels = await openImageLabels(deps, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);
   swarm.handle({
