@@ -2,6 +2,7 @@ import { isCodedError } from '@quarry/runtime';
 import type { LogFields, Logger } from '@quarry/runtime';
 import { destination, pino } from 'pino';
 import type { Logger as PinoLogger } from 'pino';
+import { isLoggingToJournal, withPriority } from '../common/systemd.ts';
 import type { Config } from '../config/config.ts';
 
 type Level = Config['log']['level'];
@@ -22,14 +23,16 @@ export function createLog(options: Config['log']): DaemonLog {
   const isOn = (level: Level): boolean => LEVELS.indexOf(level) >= least;
   const { isTTY } = process.stderr;
   const isText = options.format === 'text' || (options.format === 'auto' && isTTY);
-  const stream =
-    isText || isTTY
-      ? {
-          // On a terminal, the line replaces the progress bar, which is drawn again below it.
-          write: (line: string) =>
-            void process.stderr.write((isTTY ? '\r\u001b[K' : '') + (isText ? asText(line) : line)),
-        }
-      : destination({ dest: 2, sync: true });
+  const isJournal = isLoggingToJournal();
+  const output = isText || isTTY ? process.stderr : destination({ dest: 2, sync: true });
+  const stream = {
+    write(line: string): void {
+      const text = isText ? asText(line) : line;
+      if (isJournal) output.write(withPriority((JSON.parse(line) as { level: Level }).level, text));
+      // On a terminal, the line replaces the progress bar, which is drawn again below it.
+      else output.write(isTTY ? `\r\u001b[K${text}` : text);
+    },
+  };
   const log = pino(
     {
       level: 'debug',

@@ -8,6 +8,7 @@ import type { Cli, CliContext, Names, Session } from '../cli/feature-cli.ts';
 import { createTerminal } from '../cli/terminal.ts';
 import type { Progress } from '../common/call-types.ts';
 import { codesOf } from '../common/daemon-error.ts';
+import { isLoggingToJournal, withPriority } from '../common/systemd.ts';
 import { showNames } from '../control/control-api.ts';
 import type { ControlCall } from '../control/control-call.ts';
 import type { ControlClient, SendCall } from '../control/control-client.ts';
@@ -112,14 +113,15 @@ export function createProgram(context: CliContext): Command {
 function report(error: unknown, isJson: boolean): void {
   const code = codesOf(error)[0] ?? (error instanceof Interrupted ? 'INTERRUPTED' : 'INTERNAL');
   const message = messageOf(error);
+  const write = (text: string): void =>
+    void process.stderr.write(isLoggingToJournal() ? withPriority('error', text) : text);
   if (isJson) {
     const details = isCodedError(error) ? error.details : {};
-    process.stderr.write(`${JSON.stringify({ error: { code, message, details } })}\n`);
+    write(`${JSON.stringify({ error: { code, message, details } })}\n`);
     return;
   }
-  process.stderr.write(`quarry: ${message.replace(/(?=\n)|$/, ` [${code}]`)}\n`);
-  if (exitCodeFor(error) === exitCodes.internal.code && error instanceof Error)
-    process.stderr.write(`${error.stack}\n`);
+  write(`quarry: ${message.replace(/(?=\n)|$/, ` [${code}]`)}\n`);
+  if (exitCodeFor(error) === exitCodes.internal.code && error instanceof Error) write(`${error.stack}\n`);
 }
 
 export function createCli(program: Command, context: CliContext): Cli {

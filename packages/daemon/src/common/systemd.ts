@@ -1,5 +1,6 @@
-/** What the daemon exchanges with systemd: its state, and sockets that already listen. */
+/** What the daemon exchanges with systemd: its state, the priority of log lines, and sockets that already listen. */
 import { execFile } from 'node:child_process';
+import { fstatSync } from 'node:fs';
 import { unlessAborted } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { within } from './waiting.ts';
@@ -63,6 +64,25 @@ function systemdNotify(words: readonly string[]): Promise<void> {
   return new Promise((resolve, reject) => {
     execFile('systemd-notify', words, { timeout: 5000 }, (error) => (error ? reject(error) : resolve()));
   });
+}
+
+/** The priorities of syslog(3). */
+const PRIORITIES = { debug: 7, info: 6, warn: 4, error: 3 } as const;
+
+/**
+ * Whether standard error is the journal. `JOURNAL_STREAM` names its device and inode (systemd.exec(5)), because a child
+ * with another standard error inherits the variable, too.
+ */
+export function isLoggingToJournal(): boolean {
+  const stream = process.env.JOURNAL_STREAM;
+  if (stream === undefined) return false;
+  const { dev, ino } = fstatSync(2, { bigint: true });
+  return stream === `${dev}:${ino}`;
+}
+
+/** Begins each line with the priority, which the journal removes and `journalctl -p` selects by (sd-daemon(3)). */
+export function withPriority(level: keyof typeof PRIORITIES, text: string): string {
+  return text.replaceAll(/(?<=^|\n)(?=[^\n])/g, `<${PRIORITIES[level]}>`);
 }
 
 /** A listening socket that systemd passed to this process. */

@@ -9,9 +9,10 @@ const root = join(import.meta.dirname, '..', '..', '..', '..');
 const TOKEN = 'gAAAAABmZ-a_token-that-nobody-may-see';
 
 /** What a process of its own writes to its log. */
-async function logged(format: 'json' | 'text', level: string, script: string): Promise<string> {
+async function logged(format: 'json' | 'text', level: string, script: string, before = ''): Promise<string> {
   const log = join(root, 'packages/daemon/src/cli/log.ts');
   const text = `import { createLog } from ${JSON.stringify(log)};
+    ${before}
     const log = createLog({ format: '${format}', level: '${level}' });
     const TOKEN = '${TOKEN}';
     ${script}`;
@@ -47,6 +48,15 @@ describe('the log', () => {
     const line = JSON.parse(text) as Record<string, unknown>;
     expect(line).toMatchObject({ level: 'warn', msg: 'image not fetched', image: 'one', error: { message: 'why' } });
     expect(new Date(String(line.time)).getTime()).toBeGreaterThan(0);
+  });
+
+  test.each(['json', 'text'] as const)('has priorities in the journal, and only there (%s)', async (format) => {
+    const script = `log.debug('a'); log.info('b'); log.warn('c'); log.child({ peer: 'p' }).error('d');`;
+    const asJournal = `const { dev, ino } = process.getBuiltinModule('node:fs').fstatSync(2, { bigint: true });
+      process.env.JOURNAL_STREAM = dev + ':' + ino;`;
+    const lines = (await logged(format, 'debug', script, asJournal)).trimEnd().split('\n');
+    expect(lines.map((line) => line.slice(0, 3))).toEqual(['<7>', '<6>', '<4>', '<3>']);
+    expect(await logged(format, 'debug', script, `process.env.JOURNAL_STREAM = '1:1';`)).not.toContain('<');
   });
 
   test('keeps what is no secret as it is', () => {
