@@ -312,6 +312,22 @@ describe('the doctor', () => {
     ]);
   });
 
+  test.for([1000, 10_000, 25_000, 400_000])('accepts the defaults of the kernel at %i Mbit/s', async (mbits) => {
+    const root = join(ward.directory, `defaults-${mbits}`);
+    const write = async (file: string, text: string): Promise<void> => {
+      await mkdir(join(root, file, '..'), { recursive: true });
+      await writeFile(join(root, file), `${text}\n`);
+    };
+    await write('proc/net/route', 'eth0 00000000 0100000A 0003 0 0 0 00000000');
+    await write('sys/class/net/eth0/speed', String(mbits));
+    await write('proc/sys/net/ipv4/tcp_rmem', '4096 131072 6291456');
+    await write('proc/sys/net/ipv4/tcp_wmem', '4096 16384 4194304');
+    expect(await findingsFor(ward.patient({}, { root }), 'kernel')).toMatchObject([{ level: 'ok' }]);
+    await write('proc/sys/net/ipv4/tcp_wmem', '4096 16384 2097152');
+    const level = mbits > 1000 ? 'warning' : 'ok';
+    expect(await findingsFor(ward.patient({}, { root }), 'kernel')).toMatchObject([{ level }]);
+  });
+
   test('finds an origin that is not there', async () => {
     const flags = { 'origin.kind': 'directory', 'origin.path': join(ward.directory, 'unmounted') };
     expect(await findingsFor(ward.patient(flags), 'origin')).toMatchObject([

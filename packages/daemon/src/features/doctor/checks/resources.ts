@@ -75,8 +75,10 @@ export async function checkResources({ config, root, daemon }: ExaminedHost): Pr
 const ROUND_TRIP_SECONDS = 0.002;
 /** Smallest useful window. A node has dozens of connections. */
 const LEAST_WINDOW_BYTES = 2 ** 20;
+/** The default of Linux for `tcp_wmem`. It also fits faster links, because several connections share them. */
+const DEFAULT_WINDOW_BYTES = 4 * 2 ** 20;
 
-/** Checks whether the TCP windows fit the link. */
+/** Checks whether the TCP windows were made too small for the link. */
 export async function checkKernel({ root }: ExaminedHost): Promise<readonly FindingView[]> {
   const { ok, warning } = findingsOf('kernel');
   const read = async (name: string): Promise<string | undefined> =>
@@ -84,7 +86,8 @@ export async function checkKernel({ root }: ExaminedHost): Promise<readonly Find
   const [rmem, wmem] = await Promise.all(['tcp_rmem', 'tcp_wmem'].map(read));
   if (rmem === undefined && wmem === undefined) return [ok('this system does not show its TCP settings')];
   const linkBytesPerSecond = (await findLinkSpeed(root)) ?? 125e6;
-  const needed = Math.max(LEAST_WINDOW_BYTES, linkBytesPerSecond * ROUND_TRIP_SECONDS * 2);
+  const wanted = Math.max(LEAST_WINDOW_BYTES, linkBytesPerSecond * ROUND_TRIP_SECONDS * 2);
+  const needed = Math.min(DEFAULT_WINDOW_BYTES, wanted);
   const findings: FindingView[] = [];
   for (const [name, text] of [
     ['tcp_rmem', rmem],
