@@ -14,7 +14,7 @@ export interface ExaminedHost {
   readonly daemon: DaemonFacts | undefined;
   readonly clock: Clock;
   readonly random: Random;
-  /** Directory that contains `proc` and `sys`. */
+  /** Directory that contains `proc`, `sys` and `etc`. */
   readonly root: string;
   readonly keys: KeyReader;
 }

@@ -94,7 +94,7 @@ function addCommands(cli: Cli): void {
     .option('--verbose', 'Also show the checks that found no problem')
     .addHelpText(
       'after',
-      `${examples('quarry doctor -c /etc/quarry/quarry.toml', 'quarry doctor --verify')}\n\nReturns 0 without findings, 1 with warnings, 2 with errors.`,
+      `${examples('quarry doctor -c /etc/quarry/quarry.toml', 'quarry doctor --verify')}\n\nRun it as root: it then also checks that nova.conf names the gateway.\nReturns 0 without findings, 1 with warnings, 2 with errors.`,
     );
   cli.run(
     command,
@@ -102,6 +102,7 @@ function addCommands(cli: Cli): void {
       const { terminal } = session;
       const isThorough = quick !== true;
       const findings = [...(await runChecks(session, isThorough)).findings];
+      if (!session.isRemote) findings.push(...(await examineNova(session)));
       if (verify) findings.push(await examineChunks(session));
       const health = healthOf(findings);
       terminal.result(health, (result) => toText(result, verbose === true));
@@ -131,6 +132,11 @@ async function runChecks({ send, isRemote, config, clock, signal }: Session, isT
     keys: checks.keyReader,
   };
   return await checks.examine(host, { signal, isThorough });
+}
+
+async function examineNova({ config, clock, signal }: Session): Promise<readonly FindingView[]> {
+  const { checkNova } = await import('./checks/nova.ts');
+  return await checkNova({ config: config(), root: '/', clock }, { signal });
 }
 
 /** Hashes every chunk in the store. */

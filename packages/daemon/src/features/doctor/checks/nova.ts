@@ -1,0 +1,93 @@
+import process from 'node:process';
+import type { FindingView } from '@quarry/console';
+import { errorCode, messageOf, trustHostAuthorities, type Abortable } from '@quarry/runtime';
+import { parseNovaSettings, readNovaFiles } from '../../../common/nova-settings.ts';
+import { isTimeout, within } from '../../../common/waiting.ts';
+import { parseHostAndPort } from '../../../config/value-kind.ts';
+import { http } from '../../../control/sockets.ts';
+import { findingsOf } from '../host.ts';
+import type { ExaminedHost } from '../host.ts';
+
+const ANSWER_WITHIN_MS = 5000;
+const ANY_ADDRESS = new Set(['0.0.0.0', '::']);
+
+/**
+ * Checks that nova-compute sends its requests for images to the gateway. The command runs this check, not the daemon:
+ * root may read nova.conf, and the user of the daemon may not. Rejects only with the signal's reason.
+ */
+export async function checkNova(
+  { config, root, clock }: Pick<ExaminedHost, 'config' | 'root' | 'clock'>,
+  { signal }: Abortable,
+): Promise<readonly FindingView[]> {
+  const { ok, warning, error } = findingsOf('nova');
+  const gateway = parseHostAndPort(config.gateway.listen);
+  if (!gateway) return [];
+  const { texts, unreadable } = await readNovaFiles({ root });
+  if (unreadable.length > 0)
+    return [
+      warning(
+        `cannot check whether Nova uses Quarry: cannot read ${unreadable.join(', ')}`,
+        'Run this command as root.',
+      ),
+    ];
+  if (texts.length === 0)
+    return [ok('the settings of Nova were not checked: there is no /etc/nova/nova.conf. Nova may run in a container')];
+
+  const settings = parseNovaSettings(texts);
+  const valueOf = (name: string): string => (settings.get(`glance.${name}`) ?? '').replace(/^(["'])(.*)\1$/, '$2');
+  const endpoint = valueOf('endpoint_override');
+  const hasPlugIn = config.exports.socket !== '';
+  const withPlugIn = ok('Nova does not use the gateway. This host is set up for the plug-in (exports.socket)');
+  const gatewayUrl = `http://${ANY_ADDRESS.has(gateway.host) ? `127.0.0.1:${gateway.port}` : config.gateway.listen}`;
+  const advice = `Set "endpoint_override = ${gatewayUrl}" in the section [glance] of nova.conf, and restart nova-compute.`;
+  const bypassed = (says: string, what = advice): FindingView[] => [hasPlugIn ? withPlugIn : warning(says, what)];
+
+  if (valueOf('api_servers') !== '')
+    return bypassed(
+      '[glance] api_servers is set in nova.conf, so Nova ignores endpoint_override',
+      `Remove api_servers. ${advice}`,
+    );
+  if (endpoint === '') return bypassed('Nova does not use Quarry: [glance] endpoint_override is not set in nova.conf');
+  const setting = `[glance] endpoint_override of Nova is ${JSON.stringify(endpoint)}`;
+  const url = /^https?:\/\/[^\s#]+$/.test(endpoint) ? URL.parse(endpoint) : null;
+  if (!url) return [error(`${setting}, which is not a URL`, advice)];
+  // The gateway is not asked: a request to its socket would make systemd start a daemon that an operator has stopped.
+  if (isAddressOf(gateway, url))
+    return url.protocol === 'http:' && /^(\/v2[.\d]*)?\/*$/.test(url.pathname)
+      ? [ok(`Nova is set to use the gateway at ${endpoint}`)]
+      : [error(`${setting}, but the gateway is at ${gatewayUrl}`, advice)];
+  try {
+    return (await within(clock, ANSWER_WITHIN_MS, signal, (waiting) => isGateway(url, waiting)))
+      ? [ok(`Nova is set to use ${endpoint}, which leads to a gateway`)]
+      : bypassed(
+          `Nova does not use Quarry: ${setting}, and another server answers there`,
+          `${advice} If this is a proxy, check that it reaches the gateway.`,
+        );
+  } catch (cause) {
+    signal.throwIfAborted();
+    const why = isTimeout(cause) ? 'timeout' : (errorCode(cause) ?? messageOf(cause));
+    return [error(`${setting}, which does not answer: ${why}`, `${advice} If this is a proxy, start it.`)];
+  }
+}
+
+function isAddressOf({ host, port }: { readonly host: string; readonly port: number }, url: URL): boolean {
+  const named = url.hostname.replace(/^\[|\]$/g, '');
+  const isLocal = (name: string): boolean => name === 'localhost' || name === '127.0.0.1';
+  const isHost = named === host || (isLocal(named) && (isLocal(host) || ANY_ADDRESS.has(host)));
+  return isHost && Number(url.port || (url.protocol === 'http:' ? 80 : 443)) === port;
+}
+
+/** The gateway itself answers `OPTIONS` with `Max-Forwards: 0`, also behind haproxy. Its answer is empty plain text. */
+function isGateway(url: URL, { signal }: Abortable): Promise<boolean> {
+  if (url.protocol === 'https:') trustHostAuthorities();
+  const { request } = url.protocol === 'https:' ? process.getBuiltinModule('node:https') : http;
+  return new Promise((resolve, reject) => {
+    request(url, { method: 'OPTIONS', headers: { 'max-forwards': '0' }, agent: false, signal }, (response) => {
+      const { statusCode, headers } = response;
+      resolve(statusCode === 200 && headers['content-type'] === 'text/plain' && headers['content-length'] === '0');
+      response.destroy();
+    })
+      .on('error', reject)
+      .end();
+  });
+}

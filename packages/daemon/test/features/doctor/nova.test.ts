@@ -1,0 +1,81 @@
+import { mkdir, writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { checkNova } from '../../../src/features/doctor/checks/nova.ts';
+import { createWard } from './patients.ts';
+import type { Ward } from './patients.ts';
+
+const GATEWAY = { 'gateway.listen': '127.0.0.1:9292', 'gateway.glance': 'http://controller:9292' };
+const PLUG_IN = { ...GATEWAY, 'exports.socket': '/run/quarry/export.sock' };
+const ADVICE = 'endpoint_override = http://127.0.0.1:9292';
+
+let ward: Ward;
+beforeEach(async () => {
+  ward = await createWard();
+});
+afterEach(() => ward.close());
+
+async function write(file: string, text: string): Promise<void> {
+  const path = join(ward.directory, 'etc/nova', file);
+  await mkdir(dirname(path), { recursive: true });
+  await writeFile(path, text);
+}
+const check = (flags: Parameters<Ward['patient']>[0] = GATEWAY) =>
+  checkNova(ward.patient(flags, { root: ward.directory }), { signal: new AbortController().signal });
+
+test.for([
+  'endpoint_override = http://127.0.0.1:9292',
+  'endpoint_override = "http://localhost:9292/"',
+  'endpoint_override=http://127.0.0.1:9292/v2\napi_servers =',
+])('%j is correct', async (lines) => {
+  await write('nova.conf', `[glance]\n${lines}`);
+  expect(await check()).toMatchObject([{ level: 'ok' }]);
+  expect(await check({ ...GATEWAY, 'gateway.listen': '0.0.0.0:9292' })).toMatchObject([{ level: 'ok' }]);
+});
+
+test.for([
+  [`#${ADVICE}`, 'warning', 'is not set'],
+  [`[cinder]\n${ADVICE}`, 'warning', 'is not set'],
+  [`${ADVICE}\napi_servers = http://controller:9292`, 'warning', 'api_servers'],
+  [`${ADVICE} # Quarry`, 'error', 'not a URL'],
+  ['endpoint_override = 127.0.0.1:9292', 'error', 'not a URL'],
+  ['endpoint_override = https://127.0.0.1:9292', 'error', 'the gateway is at'],
+  [`${ADVICE}/image`, 'error', 'the gateway is at'],
+  ['endpoint_override = http://127.0.0.1:1', 'error', 'ECONNREFUSED'],
+] as const)('%j is found, with the line that repairs it', async ([lines, level, says]) => {
+  await write('nova.conf', `[glance]\n${lines}`);
+  expect(await check()).toMatchObject([
+    { level, says: expect.stringContaining(says), advice: expect.stringContaining(ADVICE) },
+  ]);
+});
+
+test('a later file of Nova wins', async () => {
+  await write('nova.conf', '[glance]\nendpoint_override = http://127.0.0.1:1');
+  await write('nova.conf.d/quarry.conf', `[glance]\n${ADVICE}`);
+  expect(await check()).toMatchObject([{ level: 'ok' }]);
+});
+
+test('another address is correct if it leads to a gateway, and not if Glance answers there', async () => {
+  const proxy = await ward.serve((_, response) =>
+    response.writeHead(200, { 'content-type': 'text/plain', 'content-length': 0 }).end(),
+  );
+  await write('nova.conf', `[glance]\nendpoint_override = ${proxy}`);
+  expect(await check()).toMatchObject([{ level: 'ok' }]);
+  const glance = await ward.serve((_, response) => response.writeHead(300).end('{"versions":[]}'));
+  await write('nova.conf', `[glance]\nendpoint_override = ${glance}`);
+  expect(await check()).toMatchObject([{ level: 'warning', says: expect.stringContaining('another server') }]);
+  expect(await check(PLUG_IN)).toMatchObject([{ level: 'ok' }]);
+});
+
+test('a host with the plug-in, without a gateway or without nova.conf needs no endpoint_override', async () => {
+  expect(await check()).toMatchObject([{ level: 'ok', says: expect.stringContaining('not checked') }]);
+  await write('nova.conf', '');
+  expect(await check(PLUG_IN)).toMatchObject([{ level: 'ok' }]);
+  expect(await check({})).toEqual([]);
+});
+
+test('a file that cannot be read is reported, and not taken for a missing setting', async () => {
+  await write('nova.conf/a-directory-is-unreadable-for-root-too', '');
+  await write('nova-compute.conf', '');
+  expect(await check()).toMatchObject([{ level: 'warning', advice: expect.stringContaining('as root') }]);
+});
