@@ -94,10 +94,11 @@ export function createEmbeddedGlance(
   const receive = async (request: IncomingMessage, response: ServerResponse, record: ImageJson): Promise<void> => {
     if (record['status'] !== 'queued') return answer(response, 409, `Image ${record.id} has data already.`);
     record['status'] = 'saving';
-    const [hash, part] = [createHash('sha512'), `${fileOf(record)}.part`];
+    const [hash, md5, part] = [createHash('sha512'), createHash('md5'), `${fileOf(record)}.part`];
     let size = 0;
     request.on('data', (bytes: Buffer) => {
       hash.update(bytes);
+      md5.update(bytes);
       size += bytes.length;
     });
     try {
@@ -109,6 +110,7 @@ export function createEmbeddedGlance(
       throw error;
     }
     activate(record, size, hash.digest('hex'));
+    record['checksum'] = md5.digest('hex');
     response.writeHead(204).end();
   };
   const respond = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
