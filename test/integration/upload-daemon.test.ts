@@ -9,6 +9,7 @@ import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { createCluster, type Cluster, type Member } from './support/cluster.ts';
 
 const MIB = 2 ** 20;
+const DATA = Buffer.concat([Buffer.from('QFI\xfb', 'latin1'), ...blocks(8 * MIB)]);
 
 describe('an upload through a daemon', () => {
   let glance: UploadGlance;
@@ -29,26 +30,33 @@ describe('an upload through a daemon', () => {
   const start = (...flags: string[]): Promise<Member> =>
     cluster.startNode('host', ['--gateway', `127.0.0.1:${port}`, '--glance', glance.url, ...flags]);
 
+  const nova = (requestId: string): Record<string, string> => ({
+    'User-Agent': 'python-glanceclient',
+    'X-OpenStack-Request-ID': requestId,
+  });
+  const show = async (id: string, requestId: string): Promise<unknown> =>
+    (await fetch(`http://127.0.0.1:${port}/v2/images/${id}`, { headers: nova(requestId) })).json();
   const put = (id: string, requestId: string): Promise<RawAnswer> =>
     uploadLikeNova({
       url: `http://127.0.0.1:${port}`,
       path: `/v2/images/${id}/file`,
-      headers: { 'X-OpenStack-Request-ID': requestId },
-      bytes: blocks(8 * MIB),
+      headers: nova(requestId),
+      bytes: [DATA],
     });
 
   test.for([['false'], ['true']] as const)('is in its chunks and with Glance; with a spool: %s', async ([spool]) => {
     const { directory } = await start('--spool', spool);
     const { id } = glance.add();
     expect((await put(id, 'req-1')).status).toBe(204);
-    expect(glance.data.get(id)?.equals(Buffer.concat([...blocks(8 * MIB)]))).toBe(true);
+    expect(glance.data.get(id)?.equals(DATA)).toBe(true);
     const { out } = await cluster.run('images', '--json', '--data', directory);
     expect(out).toContain(id);
   });
 
   test('that was cut off when the daemon was killed is not taken for a whole one by the next daemon', async () => {
     const host = await start();
-    const { id } = glance.add();
+    const { id } = glance.add({ instance_uuid: 'vm', disk_format: 'qcow2' });
+    await show(id, 'req-1');
     const reading = new Promise<void>((resolve) => {
       glance.puts = [
         async (scene) => {
@@ -58,16 +66,17 @@ describe('an upload through a daemon', () => {
         (scene) => scene.take(),
       ];
     });
-    const headers = { 'X-OpenStack-Request-ID': 'req-1' };
+    const headers = nova('req-1');
     const request = http.request(`http://127.0.0.1:${port}/v2/images/${id}/file`, { method: 'PUT', headers });
     const broken = once(request, 'error');
-    request.write(Buffer.alloc(4 * MIB));
+    request.write(DATA.subarray(0, 4 * MIB));
     await reading;
     await host.kill();
     await broken;
     await start();
     expect((await put(id, 'req-1')).status).toBe(502);
     expect(glance.data.size).toBe(0);
+    await show(id, 'req-2');
     expect((await put(id, 'req-2')).status).toBe(204);
   });
 });

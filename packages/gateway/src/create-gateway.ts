@@ -11,6 +11,7 @@ import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
 import { createHostLoad } from './tee.ts';
 import { createTakeUpload } from './upload/take-upload.ts';
+import { createUploadPermits } from './upload/upload-permits.ts';
 
 export interface GatewayOptions extends Partial<GatewayNumbers> {
   /** The real Glance. */
@@ -35,10 +36,17 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   const numbers = withDefaults(options);
   const upstream = createUpstream(deps, { ...numbers, ...options.glance });
   const parts = { ...deps, upstream, numbers, load: createHostLoad(deps), hiddenHashes: new Set<string>() };
+  const permits = createUploadPermits(clock);
   const handlers: Record<Route['kind'], Handler> = {
-    show: (exchange) => forwardMetadata(parts, exchange),
+    show(exchange) {
+      const accept = (): void => {
+        exchange.accept();
+        permits.grant(exchange);
+      };
+      return forwardMetadata(parts, { ...exchange, accept });
+    },
     'file-get': (exchange) => new FileRequest(parts, exchange).serve(),
-    'file-put': createTakeUpload(parts),
+    'file-put': createTakeUpload(parts, permits),
     delete: (exchange) => forwardDeletion(parts, exchange),
     other: (exchange) => forward(parts, exchange),
   };

@@ -6,7 +6,7 @@ import { clientGone } from './gateway-error.ts';
 import type { Upstream, UpstreamAnswer } from './glance/upstream.ts';
 import { endToEndHeaders } from './headers.ts';
 import type { GatewayNumbers } from './options.ts';
-import type { GlanceCaller, GatewayObserver, ImageService, PreparedDisks, UploadMarks } from './ports.ts';
+import type { GlanceCaller, GatewayObserver, ImageService, PreparedDisks } from './ports.ts';
 import type { Spool } from './spool.ts';
 import type { HostLoad } from './tee.ts';
 
@@ -59,11 +59,6 @@ export interface GatewayDeps {
   readonly spool?: Spool | undefined;
   /** Holds the data of a passing image until it is stored. Without it, an image that comes too fast is not stored. */
   readonly overflow?: Spool | undefined;
-  /**
-   * Remembers across crashes which uploads have begun. Without it, Nova can send the rest of a file as if it were the
-   * whole. See openUploadMarks.
-   */
-  readonly uploadMarks?: UploadMarks | undefined;
   /** Undefined, or returns undefined, if this host prepares no disks. */
   readonly preparedDisks?: (() => PreparedDisks | undefined) | undefined;
 }

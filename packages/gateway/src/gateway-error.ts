@@ -19,7 +19,7 @@ export type GatewayErrorCode =
   | 'GATEWAY_TEE_DROPPED'
   /** Glance refused an upload, or reports another image than the uploaded one. */
   | 'GATEWAY_NOT_TAKEN'
-  /** The client sent only the rest of a file whose upload was interrupted. */
+  /** A snapshot was rejected, because Nova may have sent only the rest of its file. Repeat the action. */
   | 'GATEWAY_UPLOAD_CUT'
   /** No space is left for uploads, or their directory cannot be used. */
   | 'GATEWAY_NO_SPOOL'

@@ -18,5 +18,4 @@ export { createUpstream } from './glance/upstream.ts';
 export type { Upstream, UpstreamAnswer, UpstreamOptions, UpstreamRequest } from './glance/upstream.ts';
 export { gatewayDefaults, type GatewayNumbers } from './options.ts';
 export { openSpool, type Spool, type SpoolFile, type SpoolOptions } from './spool.ts';
-export { openUploadMarks, type UploadMarksOptions } from './upload/repeated-uploads.ts';
 export type * from './ports.ts';

@@ -181,21 +181,3 @@ export interface GatewayObserver {
     readonly durationMs: number;
   }): void;
 }
-
-/**
- * Remembers on disk which uploads have begun. If the daemon is killed during an upload, the connection is reset, and
- * Nova sends only the rest of its file as if it were the whole. Nova's second try has the same request id as the first;
- * another upload of the same image has a different one.
- */
-export interface UploadMarks {
-  /**
-   * Marks the beginning of an upload. Resolves to undefined if it has begun before and its client never got an answer:
-   * the body is not the whole file then.
-   */
-  begin(image: string, requestId: string): Promise<UploadMark | undefined>;
-}
-
-export interface UploadMark {
-  /** The client has its answer: it will not send again. */
-  remove(): Promise<void>;
-}

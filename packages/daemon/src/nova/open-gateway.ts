@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import process from 'node:process';
-import { createGateway, openSpool, openUploadMarks } from '@quarry/gateway';
+import { createGateway, openSpool } from '@quarry/gateway';
 import type { ServedDownload, GatewayObserver, ImageService, PreparedDisks } from '@quarry/gateway';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
@@ -60,21 +60,18 @@ export async function openGateway(
   node.promise.catch(() => {}); // startDaemon reports why Quarry did not start
   const observe = (tell: (observer: GatewayObserver) => void): void =>
     void node.promise.then(({ observer }) => tell(observer)).catch(() => {});
-  /** Uploads also work without their directories. */
-  const unlessUnusable = async <T>(opening: Promise<T>): Promise<T | undefined> =>
-    opening.catch((error: unknown) => {
-      logger.error(
-        'cannot use a directory for uploads. Uploads still go to Glance, but an interrupted upload may be lost or incomplete',
-        { code: errorCode(error), error },
-      );
-      return undefined;
-    });
   const spoolOptions = {
     directory: join(dataDirectory, 'spool'),
     maxBytes: spoolMaxBytes,
     reserveBytes: SPOOL_RESERVE_BYTES,
   };
-  const overflow = await unlessUnusable(openSpool(base, spoolOptions));
+  const overflow = await openSpool(base, spoolOptions).catch((error: unknown) => {
+    logger.error('cannot use the directory for uploads. Uploads go directly to Glance, and fail if Glance fails', {
+      code: errorCode(error),
+      error,
+    });
+    return undefined;
+  });
   const gateway = createGateway(
     {
       ...base,
@@ -98,7 +95,6 @@ export async function openGateway(
       overflow,
       spool: spool ? overflow : undefined,
       preparedDisks: () => preparedDisks,
-      uploadMarks: await unlessUnusable(openUploadMarks(base, { directory: join(dataDirectory, 'uploads') })),
     },
     { glance: { url: glance, ...(caFile === '' ? {} : { caFile }) }, stallMs },
   );

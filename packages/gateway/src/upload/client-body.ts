@@ -18,6 +18,8 @@ export interface ClientBody {
    * @throws GatewayError GATEWAY_CLIENT_GONE, GATEWAY_STALLED after `idleMs` without data, or the reason of `stop`
    */
   read(): AsyncGenerator<Uint8Array, void, undefined>;
+  /** Returns blocks that were just read, so that the next `read` begins with them. */
+  unread(blocks: readonly Uint8Array[]): void;
   /** Ends a waiting `read`. The rest can be drained, or read by another reader. */
   stop(reason: unknown): void;
   /**
@@ -46,7 +48,7 @@ export function createClientBody(
   let turn = 0; // number of the current reader; earlier readers were stopped
   let stopReason: unknown;
   let wake: (() => void) | undefined;
-  const queue: Buffer[] = [];
+  const queue: Uint8Array[] = [];
   let queuedBytes = 0;
   let isListening = false;
   let isIdle = false;
@@ -121,6 +123,12 @@ export function createClientBody(
       }
       for (let bytes = await pull(mine); bytes !== undefined; bytes = await pull(mine)) yield bytes;
     },
+    unread(blocks) {
+      const bytes = blocks.reduce((sum, block) => sum + block.length, 0);
+      queue.unshift(...blocks);
+      queuedBytes += bytes;
+      readBytes -= bytes;
+    },
     stop(reason) {
       turn += 1;
       stopReason = reason;
@@ -143,4 +151,28 @@ export function createClientBody(
       watch.stop();
     },
   };
+}
+
+/** Returns the next `bytes` bytes, or fewer at the end, and leaves them for `read`. Rejects as `read` does. */
+export async function peekBody(
+  body: ClientBody,
+  bytes: number,
+  { signal }: { readonly signal: AbortSignal },
+): Promise<Uint8Array> {
+  signal.throwIfAborted();
+  const onAbort = (): void => body.stop(signal.reason);
+  signal.addEventListener('abort', onAbort);
+  const blocks: Uint8Array[] = [];
+  let peekedBytes = 0;
+  try {
+    for await (const block of body.read()) {
+      blocks.push(block);
+      peekedBytes += block.length;
+      if (peekedBytes >= bytes) break;
+    }
+    return Buffer.concat(blocks, Math.min(bytes, peekedBytes));
+  } finally {
+    signal.removeEventListener('abort', onAbort);
+    body.unread(blocks);
+  }
 }

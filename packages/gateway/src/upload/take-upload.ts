@@ -9,17 +9,17 @@ import { answerError, writeHeadOf } from '../exchange.ts';
 import type { Exchange, Handler, HandlerDeps } from '../exchange.ts';
 import { tryShowImage } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
-import { showImage } from '../glance/image-metadata.ts';
-import type { UploadMark } from '../ports.ts';
-import { createClientBody, type ClientBody } from './client-body.ts';
+import { showImage, type GlanceMetadata } from '../glance/image-metadata.ts';
+import { createClientBody, peekBody, type ClientBody } from './client-body.ts';
 import { streamUpload, type PutAnswer, type Upload } from './put-image.ts';
-import { uploadAnswer } from './repeated-uploads.ts';
 import { startSeeding, type Seeding, type SeedingEnd } from './seeding.ts';
 import { spoolUpload } from './spool-upload.ts';
+import { uploadAnswer } from './upload-answer.ts';
+import { findDoubt, HEAD_BYTES, needsPermit, type UploadPermit, type UploadPermits } from './upload-permits.ts';
 
 const NOT_SEEDED: SeedingEnd = { isSeeded: false, reason: undefined };
 
-export function createTakeUpload(deps: HandlerDeps): Handler {
+export function createTakeUpload(deps: HandlerDeps, permits: UploadPermits): Handler {
   const { images, clock, numbers, logger, observer, spool } = deps;
   // Glance reports the algorithm only with the data. It is the same for all images unless an operator changes
   // [DEFAULT]hashing_algorithm.
@@ -37,12 +37,12 @@ export function createTakeUpload(deps: HandlerDeps): Handler {
     };
     let seeding: Seeding | undefined;
     let failure: unknown;
-    let mark: UploadMark | undefined;
+    const permit = permits.take(exchange);
     const endings: (() => Promise<void>)[] = [];
     try {
-      if (client.hasBegun) mark = await markBeginning(deps, exchange);
       const shown = await tryShowImage(deps, exchange);
       if (shown?.record) exchange.accept();
+      if (needsPermit(exchange, shown?.record)) await requireFirstTry(exchange, client, permit, shown?.record);
       const upload: Upload = {
         exchange,
         client,
@@ -63,7 +63,7 @@ export function createTakeUpload(deps: HandlerDeps): Handler {
       seeding?.refuse(error);
       answerFailure(exchange, client, error);
     }
-    const { isSeeded, reason } = await leave(deps, exchange, client, { seeding, mark });
+    const { isSeeded, reason } = await leave(deps, exchange, client, seeding);
     for (const run of endings) await run();
     observer.uploaded({
       image: ref,
@@ -76,26 +76,17 @@ export function createTakeUpload(deps: HandlerDeps): Handler {
   };
 }
 
-/** @throws GatewayError GATEWAY_UPLOAD_CUT if the client sends only the rest of an interrupted upload */
-async function markBeginning(
-  { uploadMarks, logger }: HandlerDeps,
-  { route, request }: Exchange,
-): Promise<UploadMark | undefined> {
-  const requestId = request.headers['x-openstack-request-id'];
-  if (!uploadMarks || route.image === undefined || typeof requestId !== 'string') return undefined;
-  let mark: UploadMark | undefined;
-  try {
-    mark = await uploadMarks.begin(route.image, requestId);
-  } catch (error) {
-    logger.warn(
-      'cannot save the state of an upload. If this daemon stops during the upload, the image in Glance may be incomplete',
-      { image: route.image, code: errorCode(error) },
-    );
-    return undefined;
-  }
-  if (mark) return mark;
-  const message = `the upload of image ${route.image} was interrupted, and the client now sends only the rest of the file. Nothing was sent to Glance. Start the upload again`;
-  throw new GatewayError('GATEWAY_UPLOAD_CUT', message, { details: { image: route.image } });
+/** @throws GatewayError GATEWAY_UPLOAD_CUT if the body may be only the rest of a file; as ClientBody.read */
+async function requireFirstTry(
+  { route: { image }, signal }: Exchange,
+  client: ClientBody,
+  permit: UploadPermit | undefined,
+  record: GlanceMetadata | undefined,
+): Promise<void> {
+  const doubt = findDoubt(permit, record?.diskFormat, await peekBody(client, HEAD_BYTES, { signal }));
+  if (doubt === undefined) return;
+  const message = `Quarry did not send image ${image} to Glance, because this may be only the rest of the file: ${doubt}. Repeat the shelve or snapshot`;
+  throw new GatewayError('GATEWAY_UPLOAD_CUT', message, { details: { image } });
 }
 
 function notTaken(status: number): GatewayError {
@@ -140,10 +131,10 @@ function failureStatusOf(client: ClientBody, error: unknown): number {
 
 /** Waits until the client's body is drained, the answer is sent, and the ingest has ended. */
 async function leave(
-  { clock, numbers, logger }: HandlerDeps,
-  { request, response, signal, route }: Exchange,
+  { clock, numbers }: HandlerDeps,
+  { request, response, signal }: Exchange,
   client: ClientBody,
-  { seeding, mark }: { readonly seeding: Seeding | undefined; readonly mark: UploadMark | undefined },
+  seeding: Seeding | undefined,
 ): Promise<SeedingEnd> {
   // A reset would make the client send again, so it may finish. If the gateway closes, it gets `drainMs` for that.
   let cancel: (() => void) | undefined;
@@ -160,12 +151,6 @@ async function leave(
     await new Promise<void>((resolve) => {
       response.once('finish', resolve);
       response.once('close', resolve);
-    });
-  }
-  if (isHeard && response.writableFinished) {
-    // The mark stays if the client got no answer, because it may then send the rest of its file.
-    await mark?.remove().catch((error: unknown) => {
-      logger.warn('cannot delete the saved state of an upload', { image: route.image, code: errorCode(error) });
     });
   }
   const end = seeding ? await seeding.ended : NOT_SEEDED;

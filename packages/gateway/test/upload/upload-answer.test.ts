@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { uploadAnswer } from '../../src/upload/repeated-uploads.ts';
+import { uploadAnswer } from '../../src/upload/upload-answer.ts';
 
 const SENDING = { hasBegun: true, canRenewToken: false };
 const SENDING_WITH_SERVICE_TOKEN = { hasBegun: true, canRenewToken: true };

@@ -5,7 +5,6 @@ import {
   type GatewayObserver,
   type GatewayOptions,
   type Spool,
-  type UploadMarks,
 } from '../../../src/index.ts';
 import { createTakingImages, type TakingImages } from './taking-images.ts';
 import { startUploadGlance, type UploadGlance } from './upload-glance.ts';
@@ -29,16 +28,15 @@ export async function startUploadGateway(
   options: Partial<GatewayOptions> & {
     readonly clock?: Clock;
     readonly spool?: Spool;
-    readonly uploadMarks?: UploadMarks;
   } = {},
 ): Promise<UploadGateway> {
   const glance = await startUploadGlance();
   const images = createTakingImages();
   const ended = Promise.withResolvers<Uploaded>();
   const observer: GatewayObserver = { answered: () => {}, served: () => {}, uploaded: (entry) => ended.resolve(entry) };
-  const { clock = systemClock, spool, uploadMarks, ...numbers } = options;
+  const { clock = systemClock, spool, ...numbers } = options;
   const gateway = createGateway(
-    { images, observer, clock, random: systemRandom, logger: silentLogger, spool, uploadMarks },
+    { images, observer, clock, random: systemRandom, logger: silentLogger, spool },
     { continueMs: 100, ...numbers, glance: { url: glance.url } },
   );
   const { port } = await gateway.listen({ host: '127.0.0.1', port: 0 });

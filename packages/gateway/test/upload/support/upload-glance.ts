@@ -14,6 +14,7 @@ export interface UploadRecord {
   os_hash_value: string | null;
   base_image_ref?: string;
   instance_uuid?: string;
+  disk_format?: string;
 }
 
 export interface PutScene {
