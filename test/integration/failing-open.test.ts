@@ -270,9 +270,7 @@ describeWith(['glance-api', 'haproxy', 'python3-nova', 'systemd'], 'when Quarry 
       expect(slow.stats().connections).toBe(before + 1);
     });
 
-    // In one of twelve runs on a busy machine the connection was closed without an answer. It has not happened since
-    // the proxy opens a connection for each request, but the cause is not known.
-    test('an upload that finds Quarry dead goes to Glance whole', { retry: 1 }, async () => {
+    test('an upload that finds Quarry dead never goes to Glance, and waits for the next daemon', async () => {
       const created = await ask(front, '/v2/images', {
         method: 'POST',
         headers: { 'Content-Type': 'application/json' },
@@ -280,13 +278,16 @@ describeWith(['glance-api', 'haproxy', 'python3-nova', 'systemd'], 'when Quarry 
       });
       const { id } = JSON.parse(created.bytes.toString()) as { id: string };
       await quarry.kill();
+      await until('glance');
       const headers = { 'Content-Type': 'application/octet-stream' };
-      const answer = await ask(front, `/v2/images/${id}/file`, {
+      const answer = ask(front, `/v2/images/${id}/file`, {
         method: 'PUT',
         headers,
         body: data.subarray(0, 2 ** 20),
       });
-      expect(answer.status).toBe(204);
+      quarry = await startQuarry();
+      expect((await answer).status).toBe(204);
+      await expect.poll(() => logged.find((line) => line.includes('"PUT '))).toContain(' uploads/quarry ');
       expect((await glance.getImage(id)).size).toBe(2 ** 20);
     });
 
