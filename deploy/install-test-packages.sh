@@ -8,7 +8,7 @@
 #   python3-setuptools                 makes the plug-in for Nova known to it
 #   btrfs-progs                        mkfs.btrfs, for a file system with reflinks
 #   haproxy                            stands before Quarry and Glance, and leaves Quarry out when it is dead
-#   nginx-light                        a file server to measure ours against
+#   nginx-light                        a file server to measure ours against, and a proxy in front of the gateway
 #   qemu-utils                         qemu-img, which writes qcow2 as Nova writes it
 #   e2fsprogs                          mkfs.ext4, for images with a real file system in them
 #   chromium                           the browser that opens the console            (81 MB to load, 360 MB on disk)

@@ -12,6 +12,7 @@ const PACKAGES = {
   haproxy: 'haproxy',
   keystone: 'keystone-manage',
   lintian: 'lintian',
+  'nginx-light': 'nginx',
   openssl: 'openssl',
   prometheus: 'promtool',
   'python3-nova': '/usr/lib/python3/dist-packages/nova/image/glance.py',

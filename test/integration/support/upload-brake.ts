@@ -1,0 +1,63 @@
+import { once } from 'node:events';
+import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
+
+/** A TCP relay that holds the first upload at a chosen byte, so that a fault happens at an exact moment. */
+export interface UploadBrake {
+  readonly url: string;
+  /** Resolves when the upload is held. Until `release`, the client also receives no answer and no reset. */
+  readonly held: Promise<void>;
+  /** Continues the upload, or resets its connection. */
+  release(how?: 'reset'): void;
+  close(): void;
+}
+
+const LAST_CHUNK = '\r\n0\r\n\r\n';
+
+/** @param atBytes number of bytes of the request that pass. With Infinity, only the answer is held. */
+export async function startUploadBrake(port: number, atBytes: number): Promise<UploadBrake> {
+  const held = Promise.withResolvers<void>();
+  const released = Promise.withResolvers<'reset' | undefined>();
+  const sockets = new Set<Socket>();
+  let isHeld = false;
+  const afterHold = (run: () => void): void => (isHeld ? void released.promise.then(run) : run());
+
+  const relay = async (client: Socket, server: Socket): Promise<void> => {
+    let leftBytes: number | undefined;
+    let tail = '';
+    for await (const block of client as AsyncIterable<Buffer>) {
+      if (!isHeld && block.toString('latin1', 0, 4) === 'PUT ') leftBytes = atBytes;
+      const passing = block.subarray(0, leftBytes);
+      tail = (tail + block.subarray(-LAST_CHUNK.length).toString('latin1')).slice(-LAST_CHUNK.length);
+      const isMoment = leftBytes !== undefined && (leftBytes <= block.length || tail === LAST_CHUNK);
+      isHeld ||= isMoment;
+      await new Promise((resolve) => server.write(passing, resolve));
+      if (leftBytes !== undefined) leftBytes -= passing.length;
+      if (!isMoment) continue;
+      leftBytes = undefined;
+      held.resolve();
+      await released.promise.then((how) => {
+        if (how === 'reset') client.resetAndDestroy();
+        else server.write(block.subarray(passing.length));
+      });
+    }
+  };
+  const listener = createServer((client) => {
+    const server = connect(port, '127.0.0.1');
+    for (const socket of [client, server]) sockets.add(socket.on('error', () => {}));
+    server.on('data', (block: Buffer) => afterHold(() => client.write(block)));
+    server.on('close', () => afterHold(() => client.destroy()));
+    void relay(client, server)
+      .catch(() => {}) // the client was reset
+      .finally(() => server.destroy());
+  }).listen(0, '127.0.0.1');
+  await once(listener, 'listening');
+  return {
+    url: `http://127.0.0.1:${(listener.address() as AddressInfo).port}`,
+    held: held.promise,
+    release: (how) => released.resolve(how),
+    close() {
+      listener.close();
+      for (const socket of sockets) socket.destroy();
+    },
+  };
+}

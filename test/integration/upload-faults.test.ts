@@ -1,0 +1,195 @@
+// A snapshot of Nova is whole, or the shelve fails: in each set-up of docs/openstack.md, at each moment of a fault.
+import { spawn } from 'node:child_process';
+import { createHash, randomBytes, randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { mkdir, readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { systemClock } from '@quarry/runtime';
+import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
+import { findFreePort, listenerCount } from '../../packages/storm/src/toolkit/free-port.ts';
+import { startGlance, type Glance } from '../glance/start-glance.ts';
+import { NovaError, startNovaClient, type NovaClient } from '../openstack/nova-client.ts';
+import { describeWith } from '../setup/describe-with.ts';
+import { createCluster, flagWords, type Cluster, type Member } from './support/cluster.ts';
+import { startUploadBrake } from './support/upload-brake.ts';
+
+const HAPROXY_CONFIG = fileURLToPath(new URL('../../deploy/haproxy/haproxy.cfg', import.meta.url));
+const MIB = 2 ** 20;
+/** Larger than the buffers of a socket, so that an early fault leaves a rest of the file. */
+const DATA = Buffer.concat([Buffer.from('QFI\xfb', 'latin1'), randomBytes(8 * MIB)]);
+const SHA512 = createHash('sha512').update(DATA).digest('hex');
+/** Bytes of the request before the fault: none, half of the headers, little data, much data, and all. */
+const MOMENTS = [0, 100, 100_000, 3 * MIB, Infinity];
+const FORMATS = ['qcow2', 'raw'] as const;
+
+type Setup = 'direct' | 'spool' | 'haproxy' | 'nginx';
+type Outcome = 'whole' | 'failed' | 'damaged';
+/** May return `reset`, which breaks the connections of Nova. */
+type Fault = () => Promise<'reset' | undefined | void>;
+
+describeWith(['glance-api', 'haproxy', 'nginx-light', 'python3-nova'], 'a shelve', () => {
+  let cluster: Cluster;
+  let glance: Glance;
+  let nova: NovaClient;
+  let node: Member | undefined;
+  let killProxy: (() => Promise<unknown>) | undefined;
+  let gatewayPort: number;
+  let proxyPort: number;
+  const glancePort = (): number => Number(new URL(glance.url).port);
+
+  beforeAll(async () => {
+    cluster = await createCluster();
+    await writeFile(join(cluster.root, 'snapshot'), DATA);
+    glance = await startGlance({ dir: join(cluster.root, 'glance') });
+    nova = await startNovaClient(cluster.root);
+    [gatewayPort, proxyPort] = [await findFreePort(), await findFreePort()];
+  });
+  afterEach(async () => {
+    await killProxy?.();
+    await node?.kill();
+  });
+  afterAll(async () => {
+    await nova?.stop();
+    await glance?.stop();
+    await cluster?.stop();
+  });
+
+  async function startNode(setup: Setup): Promise<void> {
+    const flags = { gateway: `127.0.0.1:${gatewayPort}`, glance: glance.url, spool: `${setup === 'spool'}` };
+    node = await cluster.startNode('host', flagWords({ ...flags, 'gateway-drain': '1ms' }));
+  }
+
+  /** With its defaults, nginx saves the whole request, and then sends it with a length. */
+  async function nginxCommand(): Promise<string[]> {
+    const directory = join(cluster.root, 'nginx');
+    await mkdir(directory, { recursive: true });
+    const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`);
+    const config = `daemon off; master_process off; pid pid; events {}
+      http { access_log off; client_max_body_size 0; ${paths.join(' ')}
+        server { listen 127.0.0.1:${proxyPort}; location / { proxy_pass http://127.0.0.1:${gatewayPort}; } } }`;
+    await writeFile(join(directory, 'nginx.conf'), config);
+    return ['/usr/sbin/nginx', '-p', directory, '-e', 'error.log', '-c', 'nginx.conf'];
+  }
+
+  async function startProxy(setup: Setup): Promise<void> {
+    const command = setup === 'nginx' ? await nginxCommand() : ['/usr/sbin/haproxy', '-db', '-f', HAPROXY_CONFIG];
+    const env = {
+      QUARRY_FRONT: `127.0.0.1:${proxyPort}`,
+      QUARRY_GATEWAY: `127.0.0.1:${gatewayPort}`,
+      GLANCE: `127.0.0.1:${glancePort()}`,
+      QUARRY_LOG: 'stderr',
+    };
+    const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...command], { stdio: 'ignore', env });
+    const ended = once(child, 'close');
+    killProxy = () => {
+      child.kill('SIGKILL');
+      return ended;
+    };
+    await expect.poll(() => listenerCount(proxyPort)).toBe(1);
+  }
+
+  /** Returns the port that Nova uses. */
+  async function start(setup: Setup): Promise<number> {
+    await startNode(setup);
+    if (setup === 'direct' || setup === 'spool') return gatewayPort;
+    await startProxy(setup);
+    return proxyPort;
+  }
+
+  async function shelve(url: string, format: 'qcow2' | 'raw'): Promise<Outcome> {
+    const instance = randomUUID();
+    const created = join(cluster.root, instance);
+    const snapshot = { path: join(cluster.root, 'snapshot'), base: randomUUID(), name: 'vm-shelved', instance, format };
+    let hasFailed = false;
+    try {
+      await nova.at(url, { userId: 'u', projectId: 'p', token: 't' }).shelve({ ...snapshot, created });
+    } catch (error) {
+      if (!(error instanceof NovaError)) throw error;
+      hasFailed = true;
+    }
+    const image = await glance.getImage(await readFile(created, 'utf8'));
+    if (hasFailed && image.status !== 'active') return 'failed';
+    if (image.os_hash_value !== SHA512) return 'damaged';
+    return hasFailed ? 'failed' : 'whole';
+  }
+
+  /** Holds one shelve at each moment and in each format, causes the fault, and returns how the shelves end. */
+  async function shelveDuring(port: number, fault: Fault): Promise<Record<string, Outcome>> {
+    const shelves = [];
+    for (const format of FORMATS)
+      for (const atBytes of MOMENTS) {
+        const brake = await startUploadBrake(port, atBytes);
+        const outcome = shelve(brake.url, format).finally(() => brake.close());
+        shelves.push({ name: `${format} at ${atBytes}`, brake, outcome });
+        await Promise.race([brake.held, outcome]);
+      }
+    const how = await fault();
+    for (const { brake } of shelves) brake.release(how ?? undefined);
+    return Object.fromEntries(await Promise.all(shelves.map(async ({ name, outcome }) => [name, await outcome])));
+  }
+
+  async function expectNoDamage(port: number, fault: Fault): Promise<void> {
+    const outcomes = await shelveDuring(port, fault);
+    expect(Object.keys(outcomes).filter((name) => outcomes[name] === 'damaged')).toEqual([]);
+    expect(Object.values(outcomes)).toContain('failed');
+  }
+
+  test('without Quarry is damaged by a reset', async () => {
+    const outcomes = await shelveDuring(glancePort(), async () => 'reset');
+    expect(outcomes).toMatchObject({ 'qcow2 at 0': 'damaged', 'raw at 0': 'damaged' });
+  });
+
+  test('without a fault is whole, however long it pauses', async () => {
+    const outcomes = await shelveDuring(await start('direct'), async () => {});
+    expect(new Set(Object.values(outcomes))).toEqual(new Set(['whole']));
+  });
+
+  test.for([
+    ['direct', 'SIGKILL'],
+    ['direct', 'SIGTERM'],
+    ['spool', 'SIGKILL'],
+    ['haproxy', 'SIGKILL'],
+    ['haproxy', 'SIGTERM'],
+    ['nginx', 'SIGKILL'],
+  ] as const)('(%s) is whole or fails if the daemon restarts after %s', async ([setup, signal]) => {
+    const port = await start(setup);
+    await expectNoDamage(port, async () => {
+      await node?.kill(signal);
+      await startNode(setup);
+    });
+  });
+
+  test.for(['haproxy', 'nginx'] as const)('is whole or fails if %s restarts, and can be repeated', async (setup) => {
+    const port = await start(setup);
+    await expectNoDamage(port, async () => {
+      await killProxy?.();
+      await startProxy(setup);
+    });
+    expect(await shelve(`http://127.0.0.1:${port}`, 'qcow2')).toBe('whole');
+  });
+
+  test('is whole or fails if haproxy sends other requests to Glance when Nova tries again', async () => {
+    const port = await start('haproxy');
+    const isAnswered = (): Promise<boolean> => fetch(`http://127.0.0.1:${port}/versions`).then(({ ok }) => ok);
+    let restarted: Promise<void> | undefined;
+    await expectNoDamage(port, async () => {
+      await node?.kill();
+      await expect.poll(isAnswered).toBe(true);
+      restarted = systemClock.sleep(3000).then(() => startNode('haproxy')); // later than the first retry of Nova
+      return 'reset';
+    });
+    await restarted;
+  });
+
+  test('is whole or fails if its connection is reset', async () => {
+    await expectNoDamage(await start('direct'), async () => 'reset');
+  });
+
+  test('is whole or fails if Glance restarts', async () => {
+    await expectNoDamage(await start('direct'), async () => {
+      await glance.stop();
+      glance = await startGlance({ dir: join(cluster.root, 'glance'), port: glancePort() });
+    });
+  });
+});
