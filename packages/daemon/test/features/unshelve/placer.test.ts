@@ -5,7 +5,7 @@ import type { FileHandle } from 'node:fs/promises';
 import type { Server } from 'node:http';
 import { dirname, join } from 'node:path';
 import { createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
-import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { describeWith } from '../../../../../test/setup/describe-with.ts';
 import { closeServer, listenOn } from '../../../src/control/sockets.ts';
 import { createPlacerClient } from '../../../src/features/unshelve/placer-client.ts';
@@ -89,7 +89,8 @@ describe('whether a disk can be prepared', () => {
     await host.spawn();
     await rename(dirname(host.disk), elsewhere);
     await symlink(elsewhere, dirname(host.disk));
-    await expect(place().finally(() => rm(elsewhere, { recursive: true }))).rejects.toThrow('is elsewhere');
+    onTestFinished(() => rm(elsewhere, { recursive: true }));
+    await expect(place()).rejects.toThrow('is elsewhere');
   });
 
   test.for(['..', '../../etc', '', `${instance}/..`, `${instance}\n`, `${instance}\0`, '%2e%2e', '_base'])(
