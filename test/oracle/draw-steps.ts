@@ -1,0 +1,219 @@
+// Draws the sequence of a seed. It depends only on the seed and the model, never on what happens during a run.
+import { createDraws } from '../corpus/draws.ts';
+import type { Draws } from '../corpus/draws.ts';
+import { applyStep, emptyModel, itemOf, MIB } from './model.ts';
+import type { Claims, Content, Extent, Fault, HostIndex, Instance, Model, Project, Step } from './model.ts';
+
+/** A sequence ends with the first action that reaches this number of steps. Shelved instances are then unshelved. */
+const STEPS = 14;
+const MAX_INSTANCES = 3;
+const FLAVORS_MIB = [6, 8, 10];
+const CLUSTER_BYTES = 65_536;
+const NAMES = ['x-shelved', 'backup-shelved', 'web-shelved', '-shelved', 'backup', '../a b/ü-shelved'];
+const HOSTS: readonly HostIndex[] = [0, 1];
+
+/** Returns the same steps for a seed on every machine. */
+export function drawSteps(seed: number): readonly Step[] {
+  const sequence = new Sequence(createDraws(seed));
+  sequence.publish();
+  sequence.create();
+  while (sequence.steps.length < STEPS) sequence.act();
+  sequence.unshelveAll();
+  return sequence.steps;
+}
+
+class Sequence {
+  readonly steps: Step[] = [];
+  #model: Model = emptyModel;
+  readonly #draws: Draws;
+
+  constructor(draws: Draws) {
+    this.#draws = draws;
+  }
+
+  /** Adds the steps of one action, if the state allows that action. */
+  act(): void {
+    const instance = this.#pick(this.#instances(() => true));
+    const { state, owner, mayBeFlat, flavorMib } = itemOf(this.#model.instances, instance);
+    const anyTime = [
+      () => this.create(),
+      () => this.#pick([() => this.publish(), () => this.#edit(owner, instance)])(),
+      () => this.#delete(),
+      () => this.#add({ do: 'clean', host: this.#pick(HOSTS) }),
+    ];
+    const rebuild = (): void => this.#rebuild(instance, this.#pick(this.#usableImages(owner)));
+    const forge = (): void => this.#forge(owner, instance);
+    const unshelve = (): void => this.#unshelve(instance);
+    const shelve = (): void => this.#shelve(instance);
+    const resize = (): void => {
+      // Nova alone cannot resize a flattened disk: the destination finds its image nowhere.
+      const larger = this.#pick(FLAVORS_MIB.filter((size) => size >= flavorMib));
+      if (!mayBeFlat) this.#addRisky({ do: 'resize', instance, flavorMib: larger });
+    };
+    const migrate = (): void => this.#addRisky({ do: 'migrate', instance });
+    const write = (): void => this.#write(instance);
+    const snapshot = (): void => this.#snapshot(instance);
+    const byState = {
+      active: [write, snapshot, snapshot, shelve, shelve, shelve, shelve, rebuild, forge, resize, migrate],
+      shelved: [unshelve, unshelve, unshelve, unshelve, unshelve, () => this.#editSnapshot(instance)],
+      refused: [rebuild, rebuild, forge],
+    };
+    this.#pick([...anyTime, ...byState[state]])();
+  }
+
+  publish(): void {
+    const [host, format] = [this.#pick(HOSTS), this.#pick(['qcow2', 'qcow2', 'raw'] as const)];
+    const content = this.#content(this.#pick([3, 4, 6]));
+    this.#add({ do: 'upload', owner: 'operator', host, format, content, claims: { name: 'linux' } });
+  }
+
+  create(): void {
+    if (this.#model.instances.length >= MAX_INSTANCES) return;
+    const owner = this.#pick(['alice', 'alice', 'bob'] as const);
+    const image = this.#pick(this.#usableImages(owner));
+    this.#addRisky({ do: 'create', owner, image, flavorMib: this.#pick(FLAVORS_MIB), host: this.#pick(HOSTS) });
+  }
+
+  unshelveAll(): void {
+    for (const instance of this.#instances(({ state }) => state === 'shelved')) {
+      const host = this.#pick(HOSTS);
+      this.#add({ do: 'unshelve', instance, host, retryHost: host });
+    }
+  }
+
+  #write(instance: number): void {
+    const unit = this.#pick([512, CLUSTER_BYTES]);
+    const bytes = unit * (1 + this.#draws.below((4 * CLUSTER_BYTES) / unit));
+    // Half of the writes change data of the image.
+    const endBytes = this.#pick([2, itemOf(this.#model.instances, instance).flavorMib]) * MIB;
+    const offset = unit * this.#draws.below((endBytes - bytes) / unit + 1);
+    this.#add({ do: 'write', instance, extent: { offset, bytes, pattern: this.#pick([0, 1, this.#pattern()]) } });
+  }
+
+  #snapshot(instance: number): void {
+    if (this.#isOneIn(2)) this.#write(instance);
+    this.#addRisky({ do: 'snapshot', instance, name: this.#pick(NAMES) });
+    if (this.#isOneIn(2)) this.#rebuild(instance, this.#model.images.length - 1);
+  }
+
+  #shelve(instance: number): void {
+    if (!this.#isOneIn(4)) this.#write(instance);
+    this.#addRisky({ do: 'shelve', instance });
+    if (this.#isOneIn(4)) this.#editSnapshot(instance);
+    if (this.#isOneIn(2)) this.#unshelve(instance);
+  }
+
+  #unshelve(instance: number): void {
+    const [host, retryHost] = [this.#pick(HOSTS), this.#pick(HOSTS)];
+    const step = { do: 'unshelve', instance, host, retryHost } as const;
+    if (this.#isOneIn(3)) return this.#add(step);
+    // Few other faults leave a finished disk on the host.
+    const fault = this.#isOneIn(4) ? ({ victim: 'nova', event: 'end', n: 1 } as const) : this.#fault(step);
+    this.#add({ ...step, fault });
+    if (host === retryHost || this.#isOneIn(3)) return;
+    // The instance returns with newer data to the host on which its unshelve may have failed.
+    this.#write(instance);
+    this.#add({ do: 'shelve', instance });
+    if (this.#isOneIn(3)) this.#editSnapshot(instance);
+    const back = { ...step, retryHost: host };
+    if (this.#isOneIn(4)) this.#add({ ...back, fault: { victim: 'placer', event: 'call', n: 1 } });
+    else this.#addRisky(back);
+  }
+
+  #rebuild(instance: number, image: number): void {
+    this.#addRisky({ do: 'rebuild', instance, image });
+  }
+
+  /** A user uploads an image that looks like the snapshot of a shelve. It may be larger than every flavor. */
+  #forge(owner: Project, instance: number): void {
+    const content = this.#content(this.#pick([4, 6, 16]));
+    const claims = this.#claims(instance);
+    this.#add({ do: 'upload', owner, host: this.#pick(HOSTS), format: 'qcow2', content, claims });
+    if (!this.#isOneIn(4)) this.#rebuild(instance, this.#model.images.length - 1);
+  }
+
+  #edit(owner: Project, instance: number): void {
+    const own = this.#usableImages(owner).filter((image) => itemOf(this.#model.images, image).owner === owner);
+    if (own.length > 0) this.#add({ do: 'edit', image: this.#pick(own), claims: this.#claims(instance) });
+  }
+
+  #editSnapshot(instance: number): void {
+    const { snapshot } = itemOf(this.#model.instances, instance);
+    if (snapshot !== undefined) this.#add({ do: 'edit', image: snapshot, claims: this.#claims(instance) });
+  }
+
+  /** Keeps the snapshots of shelved instances. Publishes a new image if the last public one is deleted. */
+  #delete(): void {
+    const { images, instances } = this.#model;
+    const image = this.#draws.below(images.length);
+    const isNeeded = instances.some(({ state, snapshot }) => state === 'shelved' && snapshot === image);
+    if (isNeeded || itemOf(images, image).isDeleted) return;
+    this.#add({ do: 'delete', image, host: this.#pick(HOSTS) });
+    if (!this.#model.images.some(({ owner, isDeleted }) => owner === 'operator' && !isDeleted)) this.publish();
+  }
+
+  /** The claims may name a deleted image, and an image or instance of another project. */
+  #claims(instance: number): Claims {
+    const { images, instances } = this.#model;
+    return {
+      name: this.#pick(NAMES),
+      base: this.#pick([itemOf(instances, instance).image, this.#draws.below(images.length)]),
+      instance: this.#pick([instance, instance, this.#draws.below(instances.length)]),
+    };
+  }
+
+  /** More data than the gateway's `minImageBytes`, a hole, and data in the last sector. */
+  #content(sizeMib: number): Content {
+    const extents: Extent[] = [
+      { offset: 0, bytes: 2 * MIB, pattern: this.#pattern() },
+      { offset: sizeMib * MIB - 512, bytes: 512, pattern: this.#pattern() },
+    ];
+    return { sizeMib, extents };
+  }
+
+  #fault(step: Step): Fault {
+    const isUpload = step.do === 'snapshot' || step.do === 'shelve';
+    // An upload has about 6 calls before its data, and 150 in all. The other steps have up to 23.
+    const n = 1 + this.#draws.below(isUpload ? this.#pick([6, 160, 160]) : 23);
+    if (isUpload) return { victim: this.#pick(['daemon', 'daemon', 'nova']), event: 'call', n };
+    const victim = this.#pick(['daemon', 'placer', 'nova'] as const);
+    const moments = [
+      { event: 'call', n },
+      { event: 'file', n: 1 + this.#draws.below(16) },
+      { event: 'request', n: 1 + this.#draws.below(2) },
+      { event: 'end', n: 1 },
+    ] as const;
+    return { victim, ...this.#pick(step.do === 'unshelve' ? moments : moments.slice(0, 2)) };
+  }
+
+  #addRisky(step: Step): void {
+    this.#add(this.#isOneIn(6) ? { ...step, fault: this.#fault(step) } : step);
+  }
+
+  #add(step: Step): void {
+    this.steps.push(step);
+    this.#model = applyStep(this.#model, step);
+  }
+
+  #usableImages(project: Project): number[] {
+    return this.#model.images.flatMap(({ owner, isDeleted }, index) =>
+      !isDeleted && (owner === project || owner === 'operator') ? [index] : [],
+    );
+  }
+
+  #instances(matches: (instance: Instance) => boolean): number[] {
+    return this.#model.instances.flatMap((instance, index) => (matches(instance) ? [index] : []));
+  }
+
+  #pattern(): number {
+    return 2 + this.#draws.below(2 ** 30);
+  }
+
+  #isOneIn(count: number): boolean {
+    return this.#draws.below(count) === 0;
+  }
+
+  #pick<Item>(list: readonly Item[]): Item {
+    return itemOf(list, this.#draws.below(list.length));
+  }
+}

@@ -1,0 +1,181 @@
+"""The disk code of Nova's libvirt driver, without libvirtd and without guests.
+
+Reads one JSON command a line from standard input, and runs it in a forked process. Writes these lines for it:
+
+    {"pid": 123}          the process has started
+    {"error": "..."}      only if Nova raised an exception
+    {"status": 0}         the process and its children have ended; the status is that of waitpid(2)
+
+If a command has "pauseAtCall": n, the process writes {"paused": true} before its n-th call to the outside, and waits
+for SIGUSR1.
+"""
+import ctypes
+import functools
+import gc
+import json
+import logging
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import types
+
+import glanceclient.v2.client  # once, and not in each child
+import nova.conf
+import nova.privsep.qemu
+from nova import context as nova_context
+from nova import objects
+from oslo_concurrency import processutils
+from oslo_utils import units
+
+objects.register_all()
+from nova.image import format_inspector, glance
+from nova.virt.disk import api as disk_api
+from nova.virt.libvirt import driver, imagebackend, imagecache, utils as libvirt_utils
+
+CONF = nova.conf.CONF
+IMAGE_API = glance.API()
+PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
+prctl = ctypes.CDLL(None).prctl
+
+
+def instance_of(server):
+    return objects.Instance(
+        uuid=server['id'], project_id=server['projectId'], image_ref=server['image'], vm_state=server['vmState'],
+        task_state=server['taskState'], flavor=objects.Flavor(root_gb=server['flavorMib']), trusted_certs=None,
+        migration_context=None, config_drive='', kernel_id='', ramdisk_id='', os_type=None,
+        system_metadata={'image_base_image_ref': server['original'], 'image_disk_format': 'qcow2',
+                         'image_container_format': 'bare'})
+
+
+def spawn(libvirt, context, command):
+    """The root disk as `spawn` and `finish_migration` make it. The states of the instance select Nova's branches."""
+    instance = instance_of(command['server'])
+    os.makedirs(libvirt_utils.get_instance_path(instance), exist_ok=True)
+    mapping = {'disk': {'bus': 'virtio', 'dev': 'vda', 'type': 'disk'}}
+    libvirt._create_and_inject_local_root(
+        context, instance, mapping, False, '', {'image_id': instance.image_ref}, None, command.get('sourceHost'))
+    libvirt._ensure_console_log_for_instance(instance)
+
+
+def receive(libvirt, context, command):
+    """What `pre_live_migration` does on the destination, with the facts that the source sends about its disk."""
+    instance = instance_of(command['server'])
+    source = os.path.join(command['sourceHost'], instance.uuid, 'disk')
+    facts = {'type': 'qcow2', 'path': source, 'backing_file': libvirt_utils.get_disk_backing_file(source),
+             'virt_disk_size': disk_api.get_disk_size(source)}
+    directory = libvirt_utils.get_instance_path(instance)
+    os.mkdir(directory)
+    libvirt._create_images_and_backing(context, instance, directory, [facts], command['sourceHost'])
+    libvirt._ensure_console_log_for_instance(instance)
+
+
+def snapshot(libvirt, context, command):
+    """What `snapshot` does for a guest that is switched off."""
+    instance = instance_of(command['server'])
+    name = IMAGE_API.get(context, command['image'])['name']
+    metadata = libvirt._create_snapshot_metadata(instance.image_meta, instance, 'qcow2', name)
+    libvirt.image_backend.by_name(instance, 'disk').snapshot_extract(command['scratch'], 'qcow2')
+    with open(command['scratch'], 'rb') as file:
+        IMAGE_API.update(context, command['image'], metadata, file)
+
+
+def clean(libvirt, context, command):
+    """What `ImageCacheManager.update` does after it has read the instances of the host from the database."""
+    manager = libvirt.image_cache_manager
+    manager._scan_base_images(manager.cache_dir)
+    manager.used_images = {server['image']: None for server in command['servers']}
+    manager.instance_names = {server['id'] for server in command['servers']}
+    manager._age_and_verify_cached_images(context, [], manager.cache_dir)
+
+
+COMMANDS = {function.__name__: function for function in (spawn, receive, snapshot, clean)}
+
+
+def execute(*words, **_options):
+    """Replaces oslo's function, which copies this large process and starts another Python to set limits."""
+    done = subprocess.run([str(word) for word in words], stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    if done.returncode != 0:
+        raise processutils.ProcessExecutionError(done.stdout, done.stderr, done.returncode, ' '.join(done.args))
+    return done.stdout, done.stderr
+
+
+def copy_image(src, dest, host, receive):
+    """Replaces scp. A host is named by its `instances_path`."""
+    shutil.copyfile(os.path.join(host, os.path.relpath(src, CONF.instances_path)), dest + '.copy')
+    os.rename(dest + '.copy', dest)
+
+
+def report(**fields):
+    os.write(1, json.dumps(fields).encode() + b'\n')
+
+
+def pause_at_call(number):
+    calls = 0
+
+    def on_event(event, args):
+        nonlocal calls
+        is_file = event in ('open', 'os.rename') and str(args[0]).startswith(CONF.instances_path)
+        if is_file or event in ('http.client.send', 'subprocess.Popen'):
+            calls += 1
+            if calls == number:
+                report(paused=True)
+                signal.sigwait([signal.SIGUSR1])
+
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+    sys.addaudithook(on_event)
+
+
+def run(command):
+    CONF.set_override('instances_path', command['instancesPath'])
+    CONF.set_override('endpoint_override', command['endpoint'], 'glance')
+    identity = command['identity']
+    context = nova_context.RequestContext(
+        user_id=identity['userId'], project_id=identity['projectId'], auth_token=identity['token'], roles=['member'],
+        is_admin=False)  # without it, each process loads all policies of Nova
+    libvirt = object.__new__(driver.LibvirtDriver)  # its constructor connects to libvirtd
+    libvirt.image_cache_manager = imagecache.ImageCacheManager()
+    libvirt.image_backend = imagebackend.Backend(True)
+    if 'pauseAtCall' in command:
+        pause_at_call(command['pauseAtCall'])
+    COMMANDS[command['do']](libvirt, context, command)
+
+
+def serve(command):
+    os.setpgid(0, 0)
+    prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    report(pid=os.getpid())
+    try:
+        run(command)
+    except Exception as error:
+        report(error=f'{type(error).__name__}: {error}'[:1000])
+    os._exit(0)
+
+
+def main():
+    logging.disable(logging.CRITICAL)
+    CONF([], default_config_files=[], default_config_dirs=[])
+    CONF.set_override('remove_unused_original_minimum_age_seconds', 0, 'image_cache')
+    CONF.set_override('num_retries', 0, 'glance')  # Nova sleeps between tries, and a killed daemon stays down
+    nova.privsep.sys_admin_pctxt.set_client_mode(False)  # this process has the rights that it needs
+    driver.units = types.SimpleNamespace(**{**vars(units), 'Gi': units.Mi})  # flavors are in MiB
+    # The inspector gives the same result with pieces of any size, and is slow with its default of 512 bytes.
+    format_inspector.chunked_reader = functools.partial(format_inspector.chunked_reader, chunk_size=64 * units.Ki)
+    processutils.execute = execute
+    libvirt_utils.copy_image = copy_image
+    prctl(PR_SET_CHILD_SUBREAPER, 1)
+    gc.freeze()  # a collection in the child would copy all memory
+    for line in sys.stdin:
+        pid = os.fork()
+        if pid == 0:
+            serve(json.loads(line))
+        _, status = os.waitpid(pid, 0)
+        try:
+            while True:  # a killed Nova leaves its qemu-img running
+                os.waitpid(-1, 0)
+        except ChildProcessError:
+            report(status=status)
+
+
+main()

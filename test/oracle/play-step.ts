@@ -1,0 +1,231 @@
+// Does for each step what the users, the API of Nova and its compute manager do around the libvirt driver.
+import { randomUUID } from 'node:crypto';
+import { existsSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { copyDisk, encodeImage, pathInBase, writeAsGuest } from './disk-files.ts';
+import { applyStep, itemOf } from './model.ts';
+import type { Claims, Fault, HostIndex, Model, Step, StepOf } from './model.ts';
+import { runWithFault } from './run-with-fault.ts';
+import type { Outcome } from './run-with-fault.ts';
+import type { NovaCall } from './start-nova-compute.ts';
+import type { World } from './world.ts';
+
+/** Counts that show how much a run has tested. */
+export interface Tally {
+  steps: number;
+  faults: number;
+  /** Steps that failed because of a fault, and were repeated. */
+  repeated: number;
+  /** Unshelves that no fault was planned for, and the disks that Quarry prepared for them. */
+  unshelves: number;
+  prepared: number;
+}
+
+/** One try of a step. `next` is the model after the step. */
+interface Try {
+  readonly world: World;
+  readonly next: Model;
+  readonly fault: Fault | undefined;
+  readonly isRetry: boolean;
+  readonly tally: Tally;
+}
+
+const DONE: Outcome = { error: undefined, isHit: false };
+
+/** Plays a step and compares the result with the model. A step may fail once, and only if its fault has hit. */
+export async function playStep(world: World, step: Step, tally: Tally): Promise<void> {
+  const next = applyStep(world.model, step);
+  if (step.do === 'create') world.instanceIds.push(randomUUID());
+  tally.steps += 1;
+  for (const isRetry of [false, true]) {
+    const { error, isHit } = await tryStep(step, {
+      world,
+      next,
+      fault: isRetry ? undefined : step.fault,
+      isRetry,
+      tally,
+    });
+    if (error !== undefined && !isHit) throw new Error(`${isRetry ? 'the second try' : 'Nova'} failed: ${error}`);
+    if (error === undefined) world.model = next;
+    for (const instance of world.model.instances.keys()) world.save(instance, world.model);
+    await world.check();
+    if (isHit) {
+      tally.faults += 1;
+      for (const host of world.site.hosts) await host.start();
+      await world.check(); // a process cleans up when it starts
+    }
+    if (error === undefined) return;
+    tally.repeated += 1;
+  }
+}
+
+async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
+  const { world } = attempt;
+  const { cloud, hosts, scratch, api } = world.site;
+  switch (step.do) {
+    case 'upload': {
+      const url = hosts[step.host].endpoint();
+      const visibility = step.owner === 'operator' ? 'public' : 'private';
+      const record = {
+        ...propertiesOf(world, step.claims),
+        visibility,
+        disk_format: step.format,
+        container_format: 'bare',
+      };
+      const id = randomUUID();
+      world.imageIds.push(id);
+      await world.request(url, step.owner, 'POST', '', { id, ...record });
+      await world.request(url, step.owner, 'PUT', `/${id}/file`, await encodeImage(step.content, step.format, scratch));
+      return DONE;
+    }
+    case 'edit':
+    case 'delete': {
+      const [{ owner }, path] = [itemOf(world.model.images, step.image), `/${itemOf(world.imageIds, step.image)}`];
+      if (step.do === 'delete') await world.request(hosts[step.host].endpoint(), owner, 'DELETE', path);
+      else {
+        const properties = Object.entries(propertiesOf(world, step.claims));
+        const patch = properties.map(([name, value]) => ({ op: 'add', path: `/${name}`, value }));
+        await world.request(cloud.glance.url, owner, 'PATCH', path, patch);
+      }
+      return DONE;
+    }
+    case 'clean': {
+      const here = [...world.placements].filter(([, { host }]) => host === step.host);
+      const servers = here.map(([instance]) => world.save(instance, world.model));
+      const call = { do: 'clean', servers } as const;
+      return await runWithFault(world.site.nova, api, { call, host: hosts[step.host], identity: cloud.nova });
+    }
+    case 'write':
+      await writeAsGuest(join(world.directoryOf(step.instance, hostOf(world, step)), 'disk'), step.extent, scratch);
+      return DONE;
+    case 'create':
+    case 'rebuild':
+      return await spawn(step, attempt);
+    case 'snapshot':
+    case 'shelve':
+      return await snapshot(step, attempt);
+    case 'unshelve':
+      return await unshelve(step, attempt);
+    case 'resize':
+    case 'migrate':
+      return await move(step, attempt);
+  }
+}
+
+async function spawn(step: StepOf<'create' | 'rebuild'>, attempt: Try): Promise<Outcome> {
+  const { world, next } = attempt;
+  const instance = step.do === 'create' ? world.model.instances.length : step.instance;
+  const host = step.do === 'create' ? step.host : hostOf(world, step);
+  const directory = world.directoryOf(instance, host);
+  world.placements.delete(instance);
+  world.lastHosts.set(instance, host);
+  await rm(directory, { recursive: true, force: true });
+  const vmState =
+    step.do === 'create' ? 'building' : itemOf(world.model.instances, instance).state === 'active' ? 'active' : 'error';
+  const server = world.save(instance, next, {
+    vmState,
+    taskState: step.do === 'create' ? 'spawning' : 'rebuild_spawning',
+  });
+  const outcome = await runNova(attempt, instance, host, { do: 'spawn', server });
+  if (itemOf(next.instances, instance).state === 'active') {
+    if (outcome.error === undefined) world.placements.set(instance, { host, backing: server.image });
+    return outcome;
+  }
+  if (outcome.error === undefined || existsSync(join(directory, 'disk')))
+    throw new Error(`instance ${instance} has a disk from an image that is larger than its flavor`);
+  return outcome.error.startsWith('FlavorDiskSmallerThanImage') ? { ...outcome, error: undefined } : outcome;
+}
+
+async function snapshot(step: StepOf<'snapshot' | 'shelve'>, attempt: Try): Promise<Outcome> {
+  const { world } = attempt;
+  const { cloud, hosts, scratch } = world.site;
+  const { instance } = step;
+  const { owner, image: base, content } = itemOf(world.model.instances, instance);
+  const [id, host] = [randomUUID(), hostOf(world, step)];
+  const properties = propertiesOf(world, { name: step.do === 'shelve' ? 'web-shelved' : step.name, base, instance });
+  await world.request(cloud.glance.url, owner, 'POST', '', { id, visibility: 'private', ...properties });
+  const taskState = step.do === 'shelve' ? 'shelving_image_uploading' : 'image_uploading';
+  const server = world.save(instance, world.model, { taskState });
+  const outcome = await runNova(attempt, instance, host, { do: 'snapshot', server, image: id, scratch });
+  if (outcome.error !== undefined) {
+    const { status } = await cloud.as(world.identityOf(owner)).getImage(id);
+    if (status === 'active') await world.checkSnapshot(id, content);
+    await world.request(cloud.glance.url, owner, 'DELETE', `/${id}`);
+    return outcome;
+  }
+  world.imageIds.push(id);
+  await world.checkSnapshot(id, content);
+  if (!outcome.isHit) await hosts[host].published(id);
+  if (step.do === 'shelve') {
+    world.placements.delete(instance);
+    await rm(world.directoryOf(instance, host), { recursive: true });
+  }
+  return outcome;
+}
+
+/** After a failure Nova keeps the snapshot, and leaves the directory of the instance as it is. */
+async function unshelve(step: StepOf<'unshelve'>, attempt: Try): Promise<Outcome> {
+  const { world, isRetry, tally } = attempt;
+  const { instance } = step;
+  const index = isRetry ? step.retryHost : step.host;
+  const host = world.site.hosts[index];
+  const shelved = itemOf(world.model.instances, instance);
+  const image = itemOf(world.imageIds, shelved.snapshot);
+  const server = world.save(instance, world.model, { image, taskState: 'spawning' });
+  const isCached = existsSync(pathInBase(host.instancesPath, server.original));
+  const isFlat = itemOf(world.model.images, shelved.image).isDeleted && !isCached;
+  const [before, endpoint] = [await host.countPrepared(), host.endpoint()];
+  const outcome = await runNova(attempt, instance, index, { do: 'spawn', server });
+  if (outcome.error !== undefined) return outcome;
+  if (!step.fault) {
+    tally.unshelves += 1;
+    tally.prepared += (await host.countPrepared()) - before;
+  }
+  world.lastHosts.set(instance, index);
+  world.placements.set(instance, { host: index, backing: isFlat ? undefined : server.original });
+  // Nova only logs that it cannot reach the gateway. The user then deletes the snapshot.
+  const isDown = outcome.isHit && step.fault?.victim === 'daemon';
+  await world.request(isDown ? world.site.cloud.glance.url : endpoint, shelved.owner, 'DELETE', `/${image}`);
+  return outcome;
+}
+
+/** A resize copies the disk before the destination fetches its image. A live migration copies it afterwards. */
+async function move(step: StepOf<'resize' | 'migrate'>, attempt: Try): Promise<Outcome> {
+  const { world, next } = attempt;
+  const { instance } = step;
+  const from = hostOf(world, step);
+  const to = from === 0 ? 1 : 0;
+  const [source, target] = [world.directoryOf(instance, from), world.directoryOf(instance, to)];
+  const copy = (): Promise<void> => copyDisk(join(source, 'disk'), join(target, 'disk'));
+  const isResize = step.do === 'resize';
+  // Nova refuses a live migration into a directory that exists, until the operator removes it.
+  await (isResize ? copy() : rm(target, { recursive: true, force: true }));
+  const server = world.save(instance, next, { taskState: isResize ? 'resize_finish' : 'migrating' });
+  const sourceHost = world.site.hosts[from].instancesPath;
+  const outcome = await runNova(attempt, instance, to, { do: isResize ? 'spawn' : 'receive', server, sourceHost });
+  if (outcome.error !== undefined) return outcome;
+  if (!isResize) await copy();
+  await rm(source, { recursive: true });
+  world.lastHosts.set(instance, to);
+  world.placements.set(instance, { host: to, backing: world.placements.get(instance)?.backing });
+  return outcome;
+}
+
+function runNova({ world, next, fault }: Try, instance: number, host: HostIndex, call: NovaCall): Promise<Outcome> {
+  const { nova, api, hosts } = world.site;
+  const identity = world.identityOf(itemOf(next.instances, instance).owner);
+  return runWithFault(nova, api, { call, host: hosts[host], identity, fault });
+}
+
+function hostOf({ lastHosts }: World, { instance }: { readonly instance: number }): HostIndex {
+  const host = lastHosts.get(instance);
+  if (host === undefined) throw new Error(`instance ${instance} was never sent to a host`);
+  return host;
+}
+
+function propertiesOf({ imageIds, instanceIds }: World, { name, base, instance }: Claims): Record<string, string> {
+  if (base === undefined) return { name };
+  const ids = { base_image_ref: itemOf(imageIds, base), instance_uuid: itemOf(instanceIds, instance) };
+  return { name, image_type: 'snapshot', ...ids };
+}

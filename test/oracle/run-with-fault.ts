@@ -1,0 +1,70 @@
+import { watch } from 'node:fs';
+import { mkdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { Identity } from '../openstack/keystone-client.ts';
+import type { Fault } from './model.ts';
+import type { Host } from './start-hosts.ts';
+import type { NovaCall, NovaCompute } from './start-nova-compute.ts';
+import type { ServersApi } from './start-servers-api.ts';
+
+export interface Attempt {
+  readonly call: NovaCall;
+  readonly host: Host;
+  readonly identity: Identity;
+  readonly fault?: Fault | undefined;
+}
+
+export interface Outcome {
+  /** Why the call failed. Undefined if it succeeded. */
+  readonly error: string | undefined;
+  /** The event of the fault has happened, so its victim was killed. */
+  readonly isHit: boolean;
+}
+
+/**
+ * Runs a call of Nova, and kills the victim of the fault at its event. The caller restarts the victim.
+ * Nova and Quarry do not wait at `file` events, so only those faults can hit a little later in another run.
+ */
+export async function runWithFault(
+  nova: NovaCompute,
+  api: ServersApi,
+  { call, host, identity, fault }: Attempt,
+): Promise<Outcome> {
+  const settings = { instancesPath: host.instancesPath, endpoint: host.endpoint(), identity };
+  if (!fault) return { error: await nova.run(call, settings), isHit: false };
+
+  let killed: Promise<void> | undefined;
+  const kill = async (): Promise<void> => {
+    killed ??= fault.victim === 'nova' ? Promise.resolve(nova.kill()) : host.kill(fault.victim);
+    await killed;
+  };
+  let events = 0;
+  const count = async (): Promise<void> => {
+    events += 1;
+    if (events === fault.n) await kill();
+  };
+  const names = fault.event === 'file' && call.do === 'spawn' ? ['_base', call.server.id] : ['_base'];
+  const directories = fault.event === 'file' ? names.map((name) => join(host.instancesPath, name)) : [];
+  for (const directory of directories) await mkdir(directory, { recursive: true });
+  // The number of writes to a file depends on timing, so only the first change of each file counts.
+  const changed = new Set<string | null>();
+  const watchers = directories.map((directory) =>
+    watch(directory, (type, name) => {
+      if (type === 'change' && changed.has(name)) return;
+      if (type === 'change') changed.add(name);
+      void count();
+    }),
+  );
+  if (fault.event === 'request') api.onRequest = count;
+  const pauseAtCall = fault.event === 'call' ? fault.n : undefined;
+  let error = await nova.run(call, { ...settings, pauseAtCall, onPause: kill }).finally(() => {
+    api.onRequest = undefined;
+    for (const watcher of watchers) watcher.close();
+  });
+  if (fault.event === 'end') {
+    await kill();
+    if (fault.victim === 'nova') error ??= 'nova-compute was killed before it recorded the result';
+  }
+  await killed;
+  return { error, isHit: killed !== undefined };
+}

@@ -1,0 +1,87 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { createInterface } from 'node:readline';
+import { fileURLToPath } from 'node:url';
+import { serviceEnvironment } from '../glance/glance-config.ts';
+import type { Identity } from '../openstack/keystone-client.ts';
+import type { Server } from './start-servers-api.ts';
+
+/** A function of nova-compute.py and its arguments. `sourceHost` is the `instances_path` of the other host. */
+export type NovaCall =
+  | { readonly do: 'spawn' | 'receive'; readonly server: Server; readonly sourceHost?: string }
+  | { readonly do: 'snapshot'; readonly server: Server; readonly image: string; readonly scratch: string }
+  | { readonly do: 'clean'; readonly servers: readonly Server[] };
+
+export interface NovaSettings {
+  readonly instancesPath: string;
+  /** URL of Glance or of a gateway. */
+  readonly endpoint: string;
+  readonly identity: Identity;
+  /** Nova pauses before this call to the outside, until `onPause` has resolved. The first call has the number 1. */
+  readonly pauseAtCall?: number | undefined;
+  readonly onPause?: () => Promise<void>;
+}
+
+/** Runs one call at a time, each in a process of its own. */
+export interface NovaCompute {
+  /** Resolves with Nova's exception as text, or with undefined if the call succeeded. */
+  run(call: NovaCall, settings: NovaSettings): Promise<string | undefined>;
+  /** Kills the process of the current call, if there is one. */
+  kill(): void;
+  stop(): Promise<void>;
+}
+
+interface Report {
+  readonly pid?: number;
+  readonly paused?: true;
+  readonly error?: string;
+  readonly status?: number;
+}
+
+const script = fileURLToPath(new URL('nova-compute.py', import.meta.url));
+
+/** `dir` is the home directory of Nova. */
+export function startNovaCompute(dir: string): NovaCompute {
+  const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', '/usr/bin/python3', script], {
+    env: serviceEnvironment(dir),
+    cwd: dir,
+  });
+  const closed = once(child, 'close');
+  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+  let lastOutput = '';
+  child.stderr.on('data', (text: Buffer) => (lastOutput = (lastOutput + text.toString()).slice(-4000)));
+  child.stdin.on('error', () => {}); // the process has ended, which `run` reports
+  let pid: number | undefined;
+  const send = (signal: NodeJS.Signals): void => {
+    try {
+      if (pid !== undefined) process.kill(pid, signal);
+    } catch {
+      // The call has just ended.
+    }
+  };
+  return {
+    async run(call, { onPause, ...settings }) {
+      child.stdin.write(`${JSON.stringify({ ...call, ...settings })}\n`);
+      let error: string | undefined;
+      for (;;) {
+        const line = await lines.next();
+        if (line.done) throw new Error(`nova-compute.py has ended: ${lastOutput}`);
+        const report = JSON.parse(line.value) as Report;
+        pid = report.pid ?? pid;
+        error ??= report.error;
+        if (report.paused) {
+          await onPause?.();
+          send('SIGUSR1');
+        }
+        if (report.status === undefined) continue;
+        pid = undefined;
+        return report.status === 0 ? error : `nova-compute ended with status ${report.status}`;
+      }
+    },
+    kill: () => send('SIGKILL'),
+    async stop() {
+      child.kill('SIGKILL');
+      await closed;
+    },
+  };
+}

@@ -1,0 +1,126 @@
+// The real state of one run of a sequence, and its comparison with the model.
+import { existsSync } from 'node:fs';
+import { readdir, rm } from 'node:fs/promises';
+import { basename, join } from 'node:path';
+import type { Identity } from '../openstack/keystone-client.ts';
+import type { Cloud } from '../openstack/start-cloud.ts';
+import { checkBase, checkQcow2, pathInBase, readBackingFile } from './disk-files.ts';
+import { emptyModel, itemOf } from './model.ts';
+import type { Content, HostIndex, Image, Model } from './model.ts';
+import type { Host, Hosts } from './start-hosts.ts';
+import type { NovaCompute } from './start-nova-compute.ts';
+import type { Server, ServersApi } from './start-servers-api.ts';
+
+/** The services that outlive a sequence. */
+export interface Site {
+  readonly cloud: Cloud;
+  readonly nova: NovaCompute;
+  readonly api: ServersApi;
+  readonly hosts: Hosts;
+  /** Path for temporary files. */
+  readonly scratch: string;
+}
+
+/** Where the disk of an instance is. The model does not have this, because it depends on which tries fail. */
+export interface Placement {
+  readonly host: HostIndex;
+  /** Id of the image in `_base` that backs the disk. Undefined for a flattened disk. */
+  readonly backing: string | undefined;
+}
+
+export class World {
+  readonly site: Site;
+  model: Model = emptyModel;
+  /** Ids in Glance and Nova, by the numbers of the model. */
+  readonly imageIds: string[] = [];
+  readonly instanceIds: string[] = [];
+  /** Has only the instances that must have a disk now. */
+  readonly placements = new Map<number, Placement>();
+  /** The host to which each instance was sent last. */
+  readonly lastHosts = new Map<number, HostIndex>();
+
+  constructor(site: Site) {
+    this.site = site;
+  }
+
+  identityOf(owner: Image['owner']): Identity {
+    return this.site.cloud[owner === 'operator' ? 'nova' : owner];
+  }
+
+  directoryOf(instance: number, host: HostIndex): string {
+    return join(this.site.hosts[host].instancesPath, itemOf(this.instanceIds, instance));
+  }
+
+  /** Saves an instance in Nova's database. Without `change`, it has the state that the model gives it between steps. */
+  save(instance: number, { instances }: Model, change: Partial<Server> = {}): Server {
+    const { owner, image, flavorMib, state } = itemOf(instances, instance);
+    const [id, original] = [itemOf(this.instanceIds, instance), itemOf(this.imageIds, image)];
+    const vmState = ({ active: 'active', shelved: 'shelved_offloaded', refused: 'error' } as const)[state];
+    const { projectId } = this.identityOf(owner);
+    const server = { id, projectId, image: original, original, flavorMib, vmState, taskState: null, ...change };
+    this.site.api.servers.set(id, server);
+    return server;
+  }
+
+  /** Sends a request for `/v2/images` as the owner of an image. A `Buffer` is image data. */
+  async request(url: string, owner: Image['owner'], method: string, path: string, body?: object): Promise<string> {
+    const json = method === 'PATCH' ? 'application/openstack-images-v2.1-json-patch' : 'application/json';
+    const isData = body instanceof Buffer;
+    const response = await fetch(`${url}/v2/images${path}`, {
+      method,
+      headers: {
+        'x-auth-token': this.identityOf(owner).token,
+        'content-type': isData ? 'application/octet-stream' : json,
+      },
+      ...(body && { body: isData ? new Uint8Array(body) : JSON.stringify(body) }),
+    });
+    const text = await response.text();
+    if (!response.ok) throw new Error(`${method} /v2/images${path}: ${response.status} ${text}`);
+    return text;
+  }
+
+  /** Throws unless Glance has stored a qcow2 file with this content. */
+  async checkSnapshot(id: string, content: Content): Promise<void> {
+    await checkQcow2('the snapshot in Glance', join(this.site.cloud.glance.imagesDir, id), content, this.site.scratch);
+  }
+
+  /** Throws at the first difference between the model and the files of the hosts. */
+  async check(): Promise<void> {
+    const { hosts, scratch, cloud } = this.site;
+    const { images, instances } = this.model;
+    for (const [instance, { host, backing }] of this.placements) {
+      const [what, disk] = [`the disk of instance ${instance}`, join(this.directoryOf(instance, host), 'disk')];
+      const expected = backing === undefined ? '' : pathInBase(hosts[host].instancesPath, backing);
+      const actual = await readBackingFile(disk);
+      if (actual !== expected)
+        throw new Error(
+          `${what} is backed by ${this.#label(hosts[host], actual)}, not by ${this.#label(hosts[host], expected)}`,
+        );
+      await checkQcow2(what, disk, itemOf(instances, instance).content, scratch);
+    }
+    const byId = images.map(({ content }, n) => [itemOf(this.imageIds, n), { label: `image ${n}`, content }] as const);
+    for (const { instancesPath } of hosts) await checkBase(instancesPath, new Map(byId));
+    for (const [n, { isDeleted }] of images.entries())
+      if (!isDeleted && !existsSync(join(cloud.glance.imagesDir, itemOf(this.imageIds, n))))
+        throw new Error(`Glance has lost image ${n}`);
+  }
+
+  /** Removes all instances, images and cached files, so that the next sequence does not depend on this one. */
+  async clear(): Promise<void> {
+    const { hosts, api, cloud } = this.site;
+    api.servers.clear();
+    for (const host of hosts) await host.start();
+    for (const id of this.imageIds.filter((each) => existsSync(join(cloud.glance.imagesDir, each))))
+      await this.request(hosts[0].endpoint(), 'operator', 'DELETE', `/${id}`);
+    for (const { instancesPath } of hosts) {
+      const cached = (await readdir(join(instancesPath, '_base'))).map((name) => join('_base', name));
+      for (const name of [...this.instanceIds, ...cached])
+        await rm(join(instancesPath, name), { recursive: true, force: true, maxRetries: 3 });
+    }
+  }
+
+  #label({ instancesPath }: Host, path: string): string {
+    const image = this.imageIds.findIndex((id) => pathInBase(instancesPath, id) === path);
+    return image < 0 ? basename(path) || 'no file' : `image ${image}`;
+  }
+}
