@@ -92,7 +92,9 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
         outlook = await within(clock, PLAN_MS, signal, (waiting) => clearStaleDisks(deps, image, asker, waiting));
       } catch (error) {
         signal.throwIfAborted();
-        await refuseStaleDisk(image, deps.instancesPath);
+        await within(clock, PLAN_MS, signal, (waiting) =>
+          refuseStaleDisk(image, deps.instancesPath, (instance) => deps.nova.show(instance, asker.caller, waiting)),
+        );
         return image.instance === undefined ? undefined : skip(image, error);
       }
       if (!outlook.isSpawning || skipped.has(image.ref)) return undefined;

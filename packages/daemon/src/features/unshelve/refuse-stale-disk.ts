@@ -2,28 +2,43 @@ import { join } from 'node:path';
 import { isInstanceId } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
 import { DaemonError } from '../../common/daemon-error.ts';
-import { downloadOf } from './decide.ts';
-import { baseFilesOf, exists, instanceFilesOf } from './placer/instance-files.ts';
+import { downloadOf, isStale } from './decide.ts';
+import type { NovaInstance } from './nova-api.ts';
+import { baseFilesOf, exists, findDisks, instanceFilesOf } from './placer/instance-files.ts';
 
 /**
  * Stops an unshelve that would start the disk of an earlier, failed one, after which Nova would delete the newer
- * snapshot. This is for hosts on which the placer cannot move that disk. Without Nova's API the image's name and
- * properties are the only hints; a user who forges them only stops her own download.
+ * snapshot. This is for hosts on which no placer can move that disk.
+ *
+ * `askNova` shows an instance. If it is missing or fails, the image's name and properties are the only hints. A user
+ * who forges them only stops her own download.
  * @throws DaemonError DAEMON_STALE_DISK
  */
-export async function refuseStaleDisk(image: GlanceImage, instancesPath: string): Promise<undefined> {
-  const { snapshot, instance } = downloadOf(image);
-  if (instance === undefined || !isInstanceId(snapshot) || !image.name.endsWith('-shelved')) return;
-  const { directory, disk, consoleLog } = instanceFilesOf({ instancesPath }, instance);
-  const { base } = baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, snapshot);
-  // A daemon that may not read Nova's directories finds no disk.
-  const [hasDisk, wasStarted, isDownloaded] = await Promise.all(
-    [disk, consoleLog, base].map((path) => exists(path).catch(() => false)),
-  );
-  if (!hasDisk || wasStarted || isDownloaded) return;
+export async function refuseStaleDisk(
+  image: GlanceImage,
+  instancesPath: string,
+  askNova?: (instance: string) => Promise<NovaInstance | undefined>,
+): Promise<undefined> {
+  const { snapshot, instance: named } = downloadOf(image);
+  const isShelved = image.name.endsWith('-shelved');
+  if (!isInstanceId(snapshot) || !(askNova || isShelved)) return;
+  const findStale = async (): Promise<string | undefined> => {
+    if (await exists(baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, snapshot).base)) return undefined;
+    for (const { instance } of await findDisks({ instancesPath }, named)) {
+      const { directory, consoleLog } = instanceFilesOf({ instancesPath }, instance);
+      const verdict = await askNova?.(instance).then(
+        (shown) => shown?.image === snapshot && isStale(shown, image.ref),
+        () => undefined,
+      );
+      if (verdict ?? (isShelved && instance === named && !(await exists(consoleLog)))) return directory;
+    }
+    return undefined;
+  };
+  const directory = await findStale().catch(() => undefined); // the daemon may not be allowed to read Nova's files
+  if (directory === undefined) return;
   throw new DaemonError(
     'DAEMON_STALE_DISK',
-    `a failed unshelve has left ${disk}, and Nova would start it instead of snapshot ${snapshot}. If the instance is SHELVED_OFFLOADED, delete ${directory} and unshelve it again`,
-    { details: { image: snapshot, instance } },
+    `a failed unshelve has left a disk in ${directory}, which Nova would start instead of snapshot ${snapshot}. If the instance is SHELVED_OFFLOADED, delete the directory and try again`,
+    { details: { image: snapshot, directory } },
   );
 }

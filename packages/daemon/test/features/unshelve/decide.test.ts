@@ -89,4 +89,7 @@ test('without the placer, an unshelve is stopped only if Nova would start an old
   await check({ ...snapshot, name: 'backup' });
   await writeFile(join(dirname(host.disk), 'console.log'), '');
   await check();
+  const ask = (shown: NovaInstance) => refuseStaleDisk(snapshot, host.nova.instancesPath, async () => shown);
+  await expect(ask(unshelving)).rejects.toMatchObject({ code: 'DAEMON_STALE_DISK' });
+  await ask({ ...unshelving, vmState: 'active' });
 });

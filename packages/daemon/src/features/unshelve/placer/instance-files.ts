@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { errorCode, fileState } from '@quarry/runtime';
 import type { NovaConfig } from './nova-config.ts';
 import { PlacerError } from './placer.ts';
+import type { FoundDisk } from './placer.ts';
 
 const UUID = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 /** Files that the placer has not finished. Nova ignores them. */
@@ -72,8 +73,25 @@ export async function stateOf(path: string): Promise<string | undefined> {
 }
 
 /** The ids of the instances that have a directory on this host. */
-export async function listInstances({ instancesPath }: NovaConfig): Promise<readonly string[]> {
+export async function listInstances({ instancesPath }: Pick<NovaConfig, 'instancesPath'>): Promise<readonly string[]> {
   return ((await readdir(instancesPath).catch(ignoreMissing)) ?? []).filter((name) => UUID.test(name));
+}
+
+/** Maximum number of disks that are reported. Each costs a request to the Nova API. */
+const MAX_FOUND_DISKS = 16;
+
+/** Disks that a failed unshelve may have left: that of the instance `named`, and those that Nova has never started. */
+export async function findDisks(
+  nova: Pick<NovaConfig, 'instancesPath'>,
+  named: string | undefined,
+): Promise<readonly FoundDisk[]> {
+  const found: FoundDisk[] = [];
+  for (const instance of await listInstances(nova)) {
+    const { disk, consoleLog } = instanceFilesOf(nova, instance);
+    const state = instance === named || !(await exists(consoleLog)) ? await stateOf(disk) : undefined;
+    if (state !== undefined) found.splice(instance === named ? 0 : found.length, 0, { instance, state });
+  }
+  return found.slice(0, MAX_FOUND_DISKS);
 }
 
 /** Deletes the files that a killed placer has left. */

@@ -7,6 +7,7 @@ import {
   baseFilesOf,
   diskFormatOf,
   exists,
+  findDisks,
   ignoreMissing,
   instanceFilesOf,
   listInstances,
@@ -16,14 +17,12 @@ import {
 import { findProblems, isInside } from './nova-config.ts';
 import type { NovaConfig } from './nova-config.ts';
 import { refused } from './placer.ts';
-import type { Download, FoundDisk, Placer } from './placer.ts';
+import type { FoundDisk, Placer } from './placer.ts';
 import { createUnusedDisks } from './unused-disks.ts';
 import { writeSnapshot } from './write-snapshot.ts';
 
 /** Maximum number of snapshots that are written at the same time. Each has a thread. */
 const MAX_WRITERS = 8;
-/** Maximum number of disks that `look` reports. Each costs a request to the Nova API. */
-const MAX_FOUND_DISKS = 16;
 
 export interface PlacerProcess extends Placer {
   /** Deletes what a killed placer has left, and watches its unused disks again. Call it first. */
@@ -51,18 +50,6 @@ export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; read
     if (await exists(base)) return 'Nova has downloaded the snapshot before';
     if (await exists(part)) return OTHER_DOWNLOAD;
     return unused.wasRejected(snapshot) ? 'Nova has not used the disk of an earlier attempt' : undefined;
-  };
-
-  const findDisks = async ({ snapshot, instance: named }: Download): Promise<readonly FoundDisk[]> => {
-    const found: FoundDisk[] = [];
-    for (const instance of await listInstances(nova)) {
-      const { disk, consoleLog } = instanceFilesOf(nova, instance);
-      const state = instance === named || !(await exists(consoleLog)) ? await stateOf(disk) : undefined;
-      if (state === undefined || (await unused.snapshotOf(instance)) === snapshot) continue;
-      if (instance === named) found.unshift({ instance, state });
-      else found.push({ instance, state });
-    }
-    return found.slice(0, MAX_FOUND_DISKS);
   };
 
   const place: Placer['place'] = async (placement, bytes, { signal, onBuilt } = {}) => {
@@ -93,13 +80,14 @@ export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; read
   };
 
   return {
-    async look(download) {
-      const { snapshot, instance, original } = download;
+    async look({ snapshot, instance, original }) {
       const { base, part } = baseFilesOf(nova, snapshot);
       // Nova does not download an image that it has.
       if (await exists(base)) return { isSpawning: false, disks: [] };
       if (!busy.has(snapshot)) await removeClaim(part);
-      const disks = await findDisks(download);
+      const disks: FoundDisk[] = [];
+      for (const disk of await findDisks(nova, instance))
+        if ((await unused.snapshotOf(disk.instance)) !== snapshot) disks.push(disk);
       if (instance === undefined) return { isSpawning: false, disks };
       const files = instanceFilesOf(nova, instance);
       const originalPath = original === undefined ? undefined : baseFilesOf(nova, original).base;
