@@ -1,5 +1,4 @@
 import { isInstanceId, limits } from '@quarry/content';
-import type { ImageRef } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
 import type { NovaInstance } from './nova-api.ts';
 import { FROM_DAEMON, FROM_ORIGINAL, ZEROS } from './placer/placer.ts';
@@ -24,12 +23,13 @@ export function findObstacle(image: GlanceImage, instance: NovaInstance | undefi
 }
 
 /**
- * Whether a disk of this instance is left from an earlier unshelve, given that Nova has not downloaded `snapshot` yet.
- * An offloaded instance has no disk on any host until Nova has the snapshot from which it is unshelved.
+ * Whether a disk of this instance is left from an earlier unshelve, given that Nova has not downloaded the snapshot yet.
+ * An offloaded instance has no disk on any host until Nova has the snapshot from which it is unshelved. An instance that
+ * is not being unshelved counts only if the snapshot names it: Nova then caches the snapshot, and will not ask again.
  */
-export function isStale(instance: NovaInstance | undefined, snapshot: ImageRef): boolean {
+export function isStale(id: string, instance: NovaInstance | undefined, download: Download): boolean {
   if (instance?.vmState !== 'shelved_offloaded') return false;
-  return instance.taskState !== 'spawning' || instance.image === snapshot;
+  return instance.taskState === 'spawning' ? instance.image === download.snapshot : id === download.instance;
 }
 
 const GIB = 2 ** 30;

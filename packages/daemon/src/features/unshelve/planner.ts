@@ -30,7 +30,7 @@ const PATIENCE_MS = 1000;
 
 /**
  * Has the placer move away the disks that failed unshelves have left, and returns what Nova's files show afterwards.
- * Rejects if the instance that the image names may still have such a disk.
+ * Rejects if such a disk may still be in the way of this snapshot.
  */
 export async function clearStaleDisks(
   { placer, nova, logger }: PlannerDeps,
@@ -42,13 +42,15 @@ export async function clearStaleDisks(
   const outlook = await placer.look(download, waiting);
   const clearing = outlook.disks.map(async (disk) => {
     const { instance } = disk;
+    let isLeftOver = false;
     try {
-      if (!isStale(await nova.show(instance, caller, waiting), image.ref)) return false;
+      isLeftOver = isStale(instance, await nova.show(instance, caller, waiting), download);
+      if (!isLeftOver) return false;
       await placer.setAside(image.ref, disk, waiting);
       logger.warn('moved away a disk that a failed unshelve has left', { audit: true, instance });
       return true;
     } catch (error) {
-      if (instance === download.instance) throw error;
+      if (isLeftOver || instance === download.instance) throw error;
       return false;
     }
   });

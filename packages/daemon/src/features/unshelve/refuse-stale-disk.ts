@@ -27,7 +27,7 @@ export async function refuseStaleDisk(
     for (const { instance } of await findDisks({ instancesPath }, named)) {
       const { directory, consoleLog } = instanceFilesOf({ instancesPath }, instance);
       const verdict = await askNova?.(instance).then(
-        (shown) => shown?.image === snapshot && isStale(shown, image.ref),
+        (shown) => isStale(instance, shown, { snapshot, instance: named }),
         () => undefined,
       );
       if (verdict ?? (isShelved && instance === named && !(await exists(consoleLog)))) return directory;

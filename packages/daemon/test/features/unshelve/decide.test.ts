@@ -44,12 +44,13 @@ test.for([
   const shown = { ...unshelving, ...changes };
   for (const name of ['web-shelved', 'any name'])
     expect(findObstacle({ ...snapshot, name }, shown) === undefined).toBe(isPrepared);
-  expect(isStale(shown, snapshot.ref)).toBe(isLeftOver);
+  expect(isStale(instance, shown, { snapshot: snapshot.ref, instance })).toBe(isLeftOver);
+  expect(isStale(instance, shown, { snapshot: snapshot.ref })).toBe(isPrepared);
 });
 
 test('an instance that Nova does not show is left alone', () => {
   expect(findObstacle(snapshot, undefined)).toContain('not unshelving');
-  expect(isStale(undefined, snapshot.ref)).toBe(false);
+  expect(isStale(instance, undefined, { snapshot: snapshot.ref, instance })).toBe(false);
 });
 
 test('no disk is prepared from a signed snapshot, or from another format', () => {

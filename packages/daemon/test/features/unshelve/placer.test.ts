@@ -209,15 +209,14 @@ describeWith(['qemu-utils'], 'a disk', () => {
     expect(await placer.look(download)).toMatchObject({ obstacle: expect.stringContaining('earlier attempt') });
   });
 
-  test('goes when Nova has not used it for a quarter of an hour, also after a restart of the placer', async () => {
+  test('stays however long Nova needs for the original image, because Nova would start an empty one', async () => {
     await place();
     await rename(part, host.base(snapshot));
-    const clock = createVirtualClock();
-    await open({}, clock);
-    await clock.advance(14 * 60_000);
-    await expect.poll(() => clock.pending).toBe(1);
+    await expect.poll(() => existsSync(`${host.disk}.quarry-unused`)).toBe(false);
+    await rm(host.base(snapshot));
+    await open();
+    await worker.close();
     expect(existsSync(host.disk)).toBe(true);
-    await expect.poll(() => clock.advance(60_000).then(() => existsSync(host.disk))).toBe(false);
   });
 });
 

@@ -8,7 +8,6 @@ import {
   diskFormatOf,
   exists,
   findDisks,
-  ignoreMissing,
   instanceFilesOf,
   listInstances,
   removeUnfinished,
@@ -103,8 +102,7 @@ export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; read
       const { directory, disk } = instanceFilesOf(nova, instance);
       if ((await stateOf(disk)) !== state) throw refused('the disk has changed');
       if (await exists(baseFilesOf(nova, snapshot).base)) throw refused('Nova may be using the disk');
-      await unused.remove(instance);
-      await rename(disk, `${disk}.quarry-stale`).catch(ignoreMissing);
+      await rename(disk, `${disk}.quarry-stale`);
       await syncDirectory(directory);
     },
 

@@ -1,6 +1,9 @@
 /**
- * Disks that the placer has written and Nova has not used yet. If the unshelve fails, such a disk must go: Nova would
- * keep it for a later action, when it is out of date.
+ * Disks that the placer has written before Nova has accepted their snapshot. If Nova's download fails, such a disk must
+ * go: Nova would keep it for a later action, when it is out of date.
+ *
+ * Once the snapshot has its name in `_base`, the disk belongs to Nova and is never deleted. Nova may be downloading the
+ * original image then, and would replace a missing disk with an empty one on that image.
  *
  * A mark beside the disk survives the placer. It has the digest of the disk, and only a disk with this digest is ever
  * deleted. Such a disk contains no data.
@@ -9,7 +12,7 @@ import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import type { Clock, Logger } from '@quarry/runtime';
-import { baseFilesOf, exists, instanceFilesOf, stateOf } from './instance-files.ts';
+import { baseFilesOf, exists, ignoreMissing, instanceFilesOf, stateOf } from './instance-files.ts';
 import type { NovaConfig } from './nova-config.ts';
 
 interface Mark {
@@ -19,8 +22,8 @@ interface Mark {
 }
 
 const CHECK_MS = 200;
-/** Time after which Nova is taken to have given up. It needs less than a second unless its disk operations queue. */
-const MAX_AGE_MS = 15 * 60_000;
+/** Maximum time to watch a disk. A killed Nova never finishes or deletes its download. */
+const WATCH_MS = 15 * 60_000;
 /** Maximum number of snapshots whose failure is remembered. */
 const MAX_REJECTED = 1024;
 
@@ -41,32 +44,29 @@ export function createUnusedDisks(
     return mark && mark.state === (await stateOf(instanceFilesOf(nova, instance).disk)) ? mark : undefined;
   };
 
-  const hasFileOf = async (snapshot: string): Promise<boolean> => {
+  const stageOf = async (snapshot: string): Promise<'downloading' | 'accepted' | 'failed'> => {
     const { part, converted, base } = baseFilesOf(nova, snapshot);
     // In the order in which Nova renames them.
-    for (const path of [part, converted, base]) if (await exists(path)) return true;
-    return false;
-  };
-
-  const remove = async (instance: string): Promise<void> => {
-    const { disk } = instanceFilesOf(nova, instance);
-    const mark = await findMark(instance);
-    if (mark && mark.digest === (await digestOf(disk))) await rm(disk, { force: true });
-    await rm(markOf(instance), { force: true });
+    if ((await exists(part)) || (await exists(converted))) return 'downloading';
+    return (await exists(base)) ? 'accepted' : 'failed';
   };
 
   const follow = async (instance: string): Promise<void> => {
-    const endMs = clock.now() + MAX_AGE_MS;
-    for (let mark = await findMark(instance); mark; mark = await findMark(instance)) {
-      if (clock.now() > endMs || !(await hasFileOf(mark.snapshot))) {
+    const { disk } = instanceFilesOf(nova, instance);
+    const mark = await findMark(instance);
+    if (mark) {
+      const { snapshot, digest } = mark;
+      const endMs = clock.now() + WATCH_MS;
+      while ((await stageOf(snapshot)) === 'downloading' && clock.now() < endMs) await clock.sleep(CHECK_MS, closing);
+      const hasFailed = async (): Promise<boolean> => (await stageOf(snapshot)) === 'failed';
+      if ((await hasFailed()) && digest === (await digestOf(disk).catch(ignoreMissing)) && (await hasFailed())) {
+        await rm(disk, { force: true });
         if (rejected.size >= MAX_REJECTED) rejected.clear();
-        rejected.add(mark.snapshot);
-        logger.warn('Nova has not used a prepared disk, so it is deleted', { instance, image: mark.snapshot });
-        break;
+        rejected.add(snapshot);
+        logger.warn('deleted a prepared disk, because the download of Nova has failed', { instance, image: snapshot });
       }
-      await clock.sleep(CHECK_MS, closing);
     }
-    await remove(instance);
+    await rm(markOf(instance), { force: true });
   };
 
   return {
@@ -76,7 +76,7 @@ export function createUnusedDisks(
       const mark: Mark = { snapshot, state: await stateOf(unfinished), digest: await digestOf(unfinished) };
       await writeFile(markOf(instance), JSON.stringify(mark));
     },
-    /** Deletes the mark when Nova has used the disk, and both when Nova has given up. */
+    /** Deletes the mark when Nova has accepted the snapshot, and also the disk if its download has failed. */
     watch(instance: string): void {
       const watched = follow(instance)
         .catch((error: unknown) => {
@@ -89,8 +89,6 @@ export function createUnusedDisks(
     snapshotOf: async (instance: string): Promise<string | undefined> => (await findMark(instance))?.snapshot,
     /** Whether Nova has not used a disk of this snapshot. It may have refused the raw file, and would do so again. */
     wasRejected: (snapshot: string): boolean => rejected.has(snapshot),
-    /** Deletes the disk now if it is unused. */
-    remove,
     async close(): Promise<void> {
       closing.abort(new Error('the placer stops'));
       await Promise.all(watching);
