@@ -18,6 +18,7 @@ const bin = (name) => `node_modules/.bin/${name}`;
 const TASKS = {
   test: { command: ['tools/test.ts'], about: 'run the quick tests; `-- <filter>` runs some' },
   'test:all': { command: ['tools/test.ts', '--all'], about: 'run all tests' },
+  'test:cloud': { command: ['test/cloud/run.sh'], about: 'scenarios in a real OpenStack cloud; root, Debian 12' },
   check: { command: ['tools/check.ts'], about: 'types, lint, format, unused code, architecture' },
   demo: {
     command: ['tools/demo.ts'],
@@ -107,7 +108,7 @@ function handOver(command, args, options) {
 async function main([name, ...args]) {
   const task = Object.hasOwn(TASKS, name ?? '') ? TASKS[name] : undefined;
   if (task === undefined) {
-    const lines = Object.entries(TASKS).map(([known, { about }]) => `  ${known.padEnd(8)} ${about}`);
+    const lines = Object.entries(TASKS).map(([known, { about }]) => `  ${known.padEnd(10)} ${about}`);
     console.error(`Usage: node tools/run.mjs <task> [arguments]\n\n${lines.join('\n')}`);
     if (name !== undefined) console.error(`\nThere is no task "${name}".`);
     return 2;
@@ -117,7 +118,8 @@ async function main([name, ...args]) {
   // Under npm the working directory is the project's root; INIT_CWD is where the command was typed.
   const typedIn = process.env.npm_lifecycle_event === name ? process.env.INIT_CWD : undefined;
   const [script, ...leading] = task.command;
-  return await handOver(node, ['--conditions=source', join(root, script), ...leading, ...args], {
+  const [interpreter, ...flags] = script.endsWith('.sh') ? ['bash'] : [node, '--conditions=source'];
+  return await handOver(interpreter, [...flags, join(root, script), ...leading, ...args], {
     cwd: task.here ? (typedIn ?? process.cwd()) : root,
     // What the task starts as plain `node` is the pinned one too.
     env: {

@@ -1,0 +1,56 @@
+# Defines the settings, and loads all functions and scenarios.
+HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+CHECKOUT=$(cd "$HERE/../.." && pwd)
+CLOUD=$(realpath -m "${QUARRY_CLOUD_DIR:-/var/tmp/quarry-cloud}")
+NAME=${QUARRY_CLOUD_NAME:-qcloud}
+CGROUP_ROOT=$(findmnt -n -f -t cgroup2 -o TARGET || true)
+CGROUP=$CGROUP_ROOT/$NAME
+COMPUTES=(c1 c2)
+HOSTS=(controller "${COMPUTES[@]}")
+# Exit code of a scenario that could not create the situation that it tests.
+MISSED=75
+
+fail() { echo "FAILED: $*" >&2; exit 1; }
+missed() { echo "MISSED: $*" >&2; exit "$MISSED"; }
+
+# within SECONDS COMMAND...: repeats a command until it succeeds. Returns 1 if the time is over.
+within() {
+  local end=$((SECONDS + $1))
+  until "${@:2}"; do
+    [ $SECONDS -lt $end ] || return 1
+    sleep "${POLL_SECONDS:-0.5}"
+  done
+}
+
+# wait_until SECONDS COMMAND...: repeats a command until it succeeds. Fails the step if the time is over.
+wait_until() { within "$@" || fail "waited $1 s for: ${*:2}"; }
+
+# on_each "HOST..." FUNCTION [ARGUMENT...]: runs a function for all hosts at once. The host is its first argument.
+on_each() {
+  local host pid pids=()
+  for host in $1; do
+    "$2" "$host" "${@:3}" &
+    pids+=($!)
+  done
+  for pid in "${pids[@]}"; do wait "$pid"; done
+}
+
+SCENARIOS=()
+declare -A SCENARIO_COMMANDS=([timings]=timings)
+# scenario NAME [FUNCTION ARGUMENT...]: registers a scenario. The default function is the name with underscores.
+scenario() {
+  local command=${*:2}
+  SCENARIOS+=("$1")
+  SCENARIO_COMMANDS[$1]=${command:-${1//-/_}}
+}
+
+run_scenario() {
+  reset_cloud
+  ${SCENARIO_COMMANDS[$1]}
+}
+
+for file in "$HERE"/lib/{hosts,build,openstack,quarry}.sh \
+  "$HERE"/scenarios/{lifecycle,cases,disturbances,faults,cinder,timings}.sh; do
+  # shellcheck disable=SC1090
+  . "$file"
+done

@@ -1,0 +1,95 @@
+# Builds the files of the cloud, and sets up OpenStack on new hosts.
+
+# in_tree SCRIPT [ARGUMENT...]: runs a script from inside/ in the tree. Its mounts and processes end with it.
+in_tree() {
+  install "$HERE/inside/$1" "$CLOUD/tree/opt/$1"
+  unshare --mount --pid --fork --mount-proc="$CLOUD/tree/proc" \
+    chroot "$CLOUD/tree" /usr/bin/env PATH=/usr/sbin:/usr/bin TMPDIR=/tmp "/opt/$1" "${@:2}"
+}
+
+# Builds the Debian tree of which every host is a copy. Later runs use it again, until packages.sh changes.
+build_tree() {
+  local tree=$CLOUD/tree sources=/etc/apt/sources.list.d/debian.sources
+  if cmp -s "$HERE/inside/packages.sh" "$tree.done"; then return; fi
+  rm -rf --one-file-system "$tree" "$tree.done"
+  unshare --mount --pid --fork debootstrap --variant=minbase bookworm "$tree"
+  if [ -e $sources ]; then
+    cp $sources "$tree$sources"
+    : > "$tree/etc/apt/sources.list"
+  fi
+  cp /etc/hosts "$tree/etc/hosts"
+  in_tree packages.sh
+  cp "$HERE/inside/packages.sh" "$tree.done"
+}
+
+# build_guest NAME FILE_MIB: writes NAME.raw, NAME.qcow2 and NAME-compressed.qcow2 to the shared directory.
+build_guest() {
+  local work=$CLOUD/tree/opt/guest ending
+  rm -rf "$work"
+  install -D "$HERE/inside/guest-init" "$work/initrd/init"
+  in_tree guest-image.sh "$2"
+  for ending in .raw .qcow2 -compressed.qcow2; do mv "$work/guest$ending" "$CLOUD/shared/$1$ending"; done
+  rm -rf "$work"
+}
+
+build_package() {
+  rm -rf "$CLOUD/package"
+  node "$CHECKOUT/tools/run.mjs" deb "$CLOUD/package"
+  mv "$CLOUD"/package/*.deb "$CLOUD/shared/quarry.deb"
+}
+
+build_files() {
+  build_package &
+  local package=$!
+  build_tree
+  wait $package
+  cp -r "$HERE/inside" "$CLOUD/shared/"
+}
+
+has_inventories() { [ "$(sql 'select count(distinct resource_provider_id) from placement.inventories')" = 2 ]; }
+
+create_zone() {
+  local id
+  id=$(api POST "$NOVA/os-aggregates" "{aggregate: {name: \"$1\", availability_zone: \"$1\"}}" | jq -e .aggregate.id)
+  api POST "$NOVA/os-aggregates/$id/action" "{add_host: {host: \"$1\"}}" > /dev/null
+}
+
+# create_flavor NAME DISK_GIB [MORE_FIELDS]
+create_flavor() {
+  api POST "$NOVA/flavors" "{flavor: {id: \"$1\", name: \"$1\", vcpus: 1, ram: 192, disk: $2, ${3:-}}}" > /dev/null
+}
+
+# start_cloud plain|xfs
+start_cloud() {
+  local host WHO=admin
+  for host in "${HOSTS[@]}"; do
+    rm -rf --one-file-system "${CLOUD:?}/$host" "$CLOUD/$host.xfs"
+    [ ! -e "/run/netns/$NAME-$host" ] || ip netns delete "$NAME-$host"
+  done
+  [ ! -e "/run/netns/$NAME-switch" ] || ip netns delete "$NAME-switch"
+  rm -f "$CLOUD"/{token-*,guest-*,cloud.done}
+  if [ "$1" = xfs ]; then
+    for host in "${COMPUTES[@]}"; do
+      truncate -s 64G "$CLOUD/$host.xfs"
+      mkfs.xfs -q -m reflink=1 "$CLOUD/$host.xfs"
+    done
+  fi
+  build_guest tiny 1
+  create_network
+  on_each "${HOSTS[*]}" start_host
+
+  on controller /shared/inside/controller.sh
+  for host in "${COMPUTES[@]}"; do on "$host" /shared/inside/compute.sh; done
+  POLL_SECONDS=2 wait_until 400 has_inventories
+  on controller runuser -u nova -- nova-manage cell_v2 discover_hosts
+  on controller systemctl restart nova-scheduler
+  POLL_SECONDS=2 wait_until 200 api GET "$NOVA/flavors"
+  POLL_SECONDS=2 wait_until 200 api GET "$GLANCE/images"
+  for host in "${COMPUTES[@]}"; do create_zone "$host"; done
+  create_flavor small 2
+  create_flavor large 3
+  create_flavor big 20
+  create_flavor extras 2 'swap: 64, "OS-FLV-EXT-DATA:ephemeral": 1'
+  upload tiny tiny.qcow2 qcow2 public
+  touch "$CLOUD/cloud.done"
+}

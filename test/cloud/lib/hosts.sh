@@ -1,0 +1,136 @@
+# The hosts. Each has its own systemd, mounts, process ids, network and cgroup. They can reach only each other.
+
+# Prints why this machine cannot run the cloud, or nothing.
+missing_requirement() {
+  local probe=$CGROUP-probe-$$
+  if [ "$(id -u)" != 0 ]; then
+    echo "it needs root"
+  elif ! grep -qsx VERSION_CODENAME=bookworm /etc/os-release || [ "$(uname -m)" != x86_64 ]; then
+    echo "it needs Debian 12 on x86-64"
+  elif [ -z "$CGROUP_ROOT" ] || ! mkdir "$probe" 2> /dev/null; then
+    echo "it needs a writable cgroup2 file system"
+  else
+    if [ ! -e "$probe/cgroup.kill" ]; then
+      echo "it needs cgroup.kill (Linux 5.14)"
+    elif ! unshare --mount --pid --net --uts --ipc --cgroup --fork --mount-proc true 2> /dev/null; then
+      echo "it needs to create namespaces"
+    fi
+    rmdir "$probe"
+  fi
+}
+
+address_of() {
+  case $1 in
+    controller) echo 10.77.0.1 ;;
+    c1) echo 10.77.0.11 ;;
+    c2) echo 10.77.0.12 ;;
+  esac
+}
+
+init_of() { head -n 1 "$CGROUP/$1/init.scope/cgroup.procs" 2> /dev/null; }
+
+# on HOST COMMAND...: runs a command as root on a host.
+on() {
+  nsenter -t "$(init_of "$1")" -m -u -i -n -p -C env -i PATH=/usr/sbin:/usr/bin HOME=/root LANG=C.UTF-8 "${@:2}"
+}
+
+is_populated() { grep -qs 'populated 1' "$CGROUP/$1/cgroup.events"; }
+is_empty() { ! is_populated "$1"; }
+is_cloud_running() { [ -e "$CLOUD/cloud.done" ] && is_populated controller && is_populated c1 && is_populated c2; }
+has_booted() { [ -n "$(init_of "$1")" ] && [[ $(on "$1" systemctl is-system-running 2>&1) =~ ^(running|degraded) ]]; }
+
+copy_tree() {
+  local root=$CLOUD/$1 host
+  mkdir "$root"
+  cp -al "$CLOUD/tree/usr" "$root/" # Hard links are safe: dpkg replaces files, and never writes into them.
+  find "$CLOUD/tree" -mindepth 1 -maxdepth 1 ! -name usr -exec cp -a -t "$root" {} +
+  echo "$1" > "$root/etc/hostname"
+  tr -d - < /proc/sys/kernel/random/uuid > "$root/etc/machine-id"
+  echo "127.0.0.1 localhost" > "$root/etc/hosts"
+  for host in "${HOSTS[@]}"; do echo "$(address_of "$host") $host"; done >> "$root/etc/hosts"
+  : > "$root/etc/resolv.conf"
+}
+
+create_network() {
+  local host
+  ip netns add "$NAME-switch"
+  ip -n "$NAME-switch" link add switch up type bridge
+  for host in "${HOSTS[@]}"; do
+    ip netns add "$NAME-$host"
+    ip -n "$NAME-switch" link add "$host" type veth peer name eth0 netns "$NAME-$host"
+    ip -n "$NAME-switch" link set "$host" master switch up
+    ip -n "$NAME-$host" address add "$(address_of "$host")/24" dev eth0
+    ip -n "$NAME-$host" link set eth0 up
+    ip -n "$NAME-$host" link set lo up
+    ip -n "$NAME-$host" route add default dev eth0
+  done
+}
+
+start_host() {
+  copy_tree "$1"
+  mkdir -p "$CGROUP/$1"
+  (
+    echo $BASHPID > "$CGROUP/$1/cgroup.procs"
+    exec setsid nsenter --net="/run/netns/$NAME-$1" unshare --mount --pid --uts --ipc --cgroup \
+      setsid --fork "$HERE/lib/boot.sh" "$CLOUD/$1" "$CLOUD/shared"
+  ) > "$CLOUD/logs/boot-$1.log" 2>&1 < /dev/null
+  within 300 has_booted "$1" || fail "$1 did not boot: $(cat "$CLOUD/logs/boot-$1.log")"
+}
+
+# end_cgroup NAME: kills all processes in a cgroup of the cloud, and removes the cgroup.
+end_cgroup() {
+  [ -d "$CGROUP/$1" ] || return 0
+  echo 1 > "$CGROUP/$1/cgroup.kill"
+  within 120 is_empty "$1" && find "$CGROUP/${1#.}" -depth -type d -delete
+}
+
+# The hosts need no clean shutdown, because the next run creates new ones. Their files stay until then.
+stop_cloud() {
+  local name status=0
+  rm -f "$CLOUD/cloud.done"
+  end_cgroup . || { echo "Could not remove the cgroup $CGROUP." >&2; status=1; }
+  for name in "${HOSTS[@]}" switch; do
+    [ ! -e "/run/netns/$NAME-$name" ] || ip netns delete "$NAME-$name" || status=1
+  done
+  rm -f "$CLOUD"/*.xfs
+  return "$status"
+}
+
+# limit_device NAMESPACE DEVICE RATE. RabbitMQ and the APIs except Glance stay fast, so that Nova itself is not delayed.
+limit_device() {
+  local tc=(tc -n "$NAME-$1") port side
+  "${tc[@]}" qdisc add dev "$2" root handle 1: htb default 1
+  "${tc[@]}" class add dev "$2" parent 1: classid 1:1 htb rate "$3" quantum 1514
+  "${tc[@]}" qdisc add dev "$2" parent 1:1 tbf rate "$3" burst 16k latency 200ms
+  for port in 5000 5672 8774 8778 9696; do
+    for side in sport dport; do
+      "${tc[@]}" filter add dev "$2" parent 1: protocol ip u32 match ip $side $port 0xffff flowid 1:0
+    done
+  done
+}
+
+# slow_link HOST RATE: limits the transfer of images to and from a host.
+slow_link() {
+  limit_device switch "$1" "$2"
+  limit_device "$1" eth0 "$2"
+}
+
+fast_link() {
+  tc -n "$NAME-switch" qdisc del dev "$1" root 2> /dev/null || true
+  tc -n "$NAME-$1" qdisc del dev eth0 root 2> /dev/null || true
+}
+
+# link_bytes HOST tx|rx: prints the number of bytes that the host has sent or received.
+link_bytes() { on "$1" cat "/sys/class/net/eth0/statistics/$2_bytes"; }
+
+# recent_errors SECONDS: prints the last errors of Nova and the last log lines of Quarry in this period.
+recent_errors() {
+  local host since
+  since=$(date -u -d "-$1 seconds" '+%F %T')
+  for host in "${HOSTS[@]}"; do
+    [ -n "$(init_of "$host")" ] || continue
+    echo "--- $host"
+    grep -ahs ' ERROR ' "$CLOUD/$host"/var/log/nova/*.log | awk -v since="$since" '$0 >= since' | tail -n 5
+    on "$host" timeout 20 journalctl -q -u 'quarry-*' -o cat -n 8 --since "-$1s" 2>&1
+  done
+}

@@ -1,0 +1,156 @@
+# Uses the cloud through its APIs, as the user in WHO: alice (the default), bob or admin.
+# The functions call curl, because the openstack command needs seconds to start.
+NOVA=http://controller:8774/v2.1
+GLANCE=http://controller:9292/v2
+INSTANCES=/var/lib/nova/instances
+# Timeout in seconds for one action of Nova, and for one boot of a guest.
+ACTION_SECONDS=400
+
+token() {
+  local who=${WHO:-alice} project
+  local file=$CLOUD/token-$who
+  case $who in alice) project=alpha ;; bob) project=beta ;; *) project=$who ;; esac
+  if [ -z "$(find "$file" -mmin -60 -size +0 2> /dev/null)" ]; then
+    jq -n --arg user "$who" --arg project "$project" '{id: "default"} as $domain | {auth: {
+      identity: {methods: ["password"], password: {user: {name: $user, password: "secret", domain: $domain}}},
+      scope: {project: {name: $project, domain: $domain}}}}' |
+      on controller curl -sS --max-time 120 -o /dev/null -w '%header{x-subject-token}' --json @- \
+        http://controller:5000/v3/auth/tokens > "$file"
+  fi
+  cat "$file"
+}
+
+request() { on controller curl -sS --fail-with-body --max-time 300 -H "X-Auth-Token: $(token)" "$@"; }
+
+# api METHOD URL [BODY]: the body is a jq expression, so its keys need no quotes.
+api() { request -X "$1" -H 'X-OpenStack-Nova-API-Version: 2.93' ${3:+--json "$(jq -nc "$3")"} "$2"; }
+sql() { on controller mysql -Ne "$1"; }
+
+# Images
+
+image_id() { api GET "$GLANCE/images?name=$1" | jq -er '.images[0].id'; }
+is_active_image() { [ "$(api GET "$GLANCE/images/$1" | jq -r .status)" = active ]; }
+snapshots_of() { WHO=admin api GET "$GLANCE/images?instance_uuid=$1&sort=created_at:desc"; }
+shelved_image() { snapshots_of "$1" | jq -er '.images[0].id'; }
+cache_name() { printf %s "$1" | sha1sum | cut -c1-40; }
+base_of() { echo "$INSTANCES/_base/$(cache_name "$1")"; }
+
+# upload NAME FILE FORMAT VISIBILITY: prints the id of the new image. FILE is in the shared directory.
+upload() {
+  local id fields="name: \"$1\", disk_format: \"$3\", container_format: \"bare\", visibility: \"$4\""
+  id=$(api POST "$GLANCE/images" "{$fields}" | jq -er .id)
+  request -H 'Content-Type: application/octet-stream' -T "/shared/$2" "$GLANCE/images/$id/file" >&2
+  echo "$id"
+}
+
+# new_image [FILE]: uploads a public image under a new id, which no host has in _base. Prints the id.
+new_image() {
+  local file=${1:-tiny.qcow2}
+  WHO=admin upload "new-$RANDOM" "$file" "${file##*.}" public
+}
+
+# cache_image HOST IMAGE: lets Nova download the image into _base, as "openstack aggregate cache image" does.
+cache_image() {
+  local zone WHO=admin
+  zone=$(api GET "$NOVA/os-aggregates" | jq -e ".aggregates[] | select(.name == \"$1\") | .id")
+  api POST "$NOVA/os-aggregates/$zone/images" "{cache: [{id: \"$2\"}]}"
+  wait_until $ACTION_SECONDS on "$1" test -e "$(base_of "$2")"
+}
+
+# Instances
+
+act() { api POST "$NOVA/servers/$1/action" "$2"; }
+server_field() { WHO=admin api GET "$NOVA/servers/$1" | jq -r ".server | $2"; }
+state_of() { server_field "$1" '"\(.status) \(."OS-EXT-STS:task_state")"'; }
+host_of() { server_field "$1" '."OS-EXT-SRV-ATTR:host"'; }
+backing_of() { on "$(host_of "$1")" qemu-img info -U --output=json "$INSTANCES/$1/disk" | jq -r '."backing-filename"'; }
+has_status() { [ "$(state_of "$1")" = "$2 null" ]; }
+is_gone() { ! WHO=admin api GET "$NOVA/servers/$1" > /dev/null 2>&1; }
+
+# BUILD and SHELVED are states between two tasks.
+is_idle() { [[ $(state_of "$1") =~ ^([A-Z_]+)\ null$ && ! ${BASH_REMATCH[1]} =~ ^(BUILD|SHELVED)$ ]]; }
+wait_for_idle() { POLL_SECONDS=1 wait_until $ACTION_SECONDS is_idle "$1"; }
+
+# settle SERVER STATUS: waits until Nova has no task for the server. Fails if the server has another status.
+settle() {
+  wait_for_idle "$1"
+  has_status "$1" "$2" || fail "server $1 is $(state_of "$1"), not $2"
+}
+
+# begin_create IMAGE HOST [FLAVOR [MORE_FIELDS]]: prints the id. Only an instance on HOST "any" can migrate.
+begin_create() {
+  local fields="name: \"test\", imageRef: \"$1\", flavorRef: \"${3:-small}\", networks: \"none\""
+  [ "$2" = any ] || fields+=", availability_zone: \"$2\""
+  api POST "$NOVA/servers" "{server: {$fields, ${4:-}}}" | jq -er .server.id
+}
+
+# create IMAGE HOST [FLAVOR [MORE_FIELDS]]: creates an instance, checks its first boot, and prints its id.
+create() {
+  local id
+  id=$(begin_create "$@")
+  settle "$id" ACTIVE
+  check_guest "$id" >&2
+  echo "$id"
+}
+
+shelve() { act "$1" '{shelve: null}'; settle "$1" SHELVED_OFFLOADED; }
+begin_unshelve() { act "$1" "{unshelve: {availability_zone: \"$2\"}}"; }
+unshelve() { begin_unshelve "$1" "$2"; settle "$1" ACTIVE; }
+rebuild() { act "$1" "{rebuild: {imageRef: \"$2\"}}" > /dev/null; settle "$1" ACTIVE; }
+
+# snapshot SERVER NAME: prints the id of the new image.
+snapshot() {
+  local id
+  id=$(act "$1" "{createImage: {name: \"$2\"}}" | jq -er .image_id)
+  POLL_SECONDS=1 wait_until $ACTION_SECONDS is_active_image "$id"
+  wait_for_idle "$1"
+  echo "$id"
+}
+
+resize() {
+  act "$1" "{resize: {flavorRef: \"$2\"}}"
+  settle "$1" VERIFY_RESIZE
+  act "$1" '{confirmResize: null}'
+  wait_until $ACTION_SECONDS has_status "$1" ACTIVE
+}
+
+# Deletes all instances, and all images except "tiny".
+delete_everything() {
+  local id host WHO=admin
+  for id in $(api GET "$NOVA/servers?all_tenants=1" | jq -r '.servers[].id'); do
+    api DELETE "$NOVA/servers/$id"
+    wait_until $ACTION_SECONDS is_gone "$id"
+  done
+  for id in $(api GET "$GLANCE/images?limit=500" | jq -r '.images[] | select(.name != "tiny") | .id'); do
+    api DELETE "$GLANCE/images/$id" || true # Nova may have deleted a snapshot with its instance.
+    for host in "${COMPUTES[@]}"; do on "$host" rm -f "$(base_of "$id")"; done
+  done
+  rm -f "$CLOUD"/guest-*
+}
+
+# Guests. The file guest-SERVER holds the line of the last boot that was checked.
+
+guest_line() { on "$2" cat "$INSTANCES/$1/console.log" 2> /dev/null | grep -ao 'GUEST .* end' | tail -n 1; }
+last_line() { cat "$CLOUD/guest-$1" 2> /dev/null || true; }
+has_new_line() {
+  local line
+  line=$(guest_line "$1" "$2")
+  [ -n "$line" ] && [ "$line" != "$(last_line "$1")" ]
+}
+
+# expect_disk_of SOURCE SERVER: the next boot of SERVER must find the disk as SOURCE left it.
+expect_disk_of() { cp "$CLOUD/guest-$1" "$CLOUD/guest-$2"; }
+expect_new_disk() { rm "$CLOUD/guest-$1"; }
+
+# check_guest SERVER: waits for a new boot. Fails unless the files are intact, and are those that the last boot left.
+check_guest() {
+  local host line expected=' boot=1 '
+  host=$(host_of "$1")
+  if [[ $(last_line "$1") =~ left=([0-9a-f]+) ]]; then expected=" found=${BASH_REMATCH[1]} "; fi
+  within $ACTION_SECONDS has_new_line "$1" "$host" || fail "the guest $1 on $host does not boot"
+  line=$(guest_line "$1" "$host")
+  echo "$line" > "$CLOUD/guest-$1"
+  echo "$host: $line"
+  [[ $line == *' verdict=ok '* ]] || fail "the guest $1 has damaged files"
+  [[ $line == *"$expected"* ]] || fail "the guest $1 has a wrong disk: expected$expected"
+}

@@ -1,0 +1,118 @@
+# Installs Quarry as docs/install.md and docs/unshelve.md describe, and switches between its modes.
+GATEWAY=http://127.0.0.1:9292
+
+install_package() {
+  on "$1" apt-get install -y -qq --reinstall --allow-downgrades -o Dpkg::Options::=--force-confold /shared/quarry.deb
+}
+
+has_join_command() { on controller quarry join --show > "$CLOUD/join-command"; }
+
+join_cluster() {
+  local command
+  [ ! -e "$CLOUD/$1/etc/quarry/quarry.d/join.toml" ] || return 0
+  read -ra command < <(grep -o 'quarry join .*' "$CLOUD/join-command")
+  on "$1" "${command[@]}" --glance http://controller:9292
+}
+
+install_quarry() {
+  on_each "${HOSTS[*]}" install_package
+  on controller /shared/inside/seeder.sh
+  POLL_SECONDS=2 wait_until 120 has_join_command
+  on_each "${COMPUTES[*]}" join_cluster
+  use_mode prepared
+}
+
+nova_starts() { grep -ac 'Creating RPC server for service compute' "$CLOUD/$1/var/log/nova/nova-compute.log" || true; }
+has_nova_started() { [ "$(nova_starts "$1")" -gt "$2" ]; }
+
+# set_endpoint HOST URL: an empty URL lets Nova use Glance directly.
+set_endpoint() {
+  local setting=(/etc/nova/nova.conf glance endpoint_override) starts
+  [ "$(on "$1" crudini --get "${setting[@]}" 2> /dev/null || true)" != "$2" ] || return 0
+  if [ -n "$2" ]; then on "$1" crudini --set "${setting[@]}" "$2"; else on "$1" crudini --del "${setting[@]}"; fi
+  wait_until 200 has_nova_started "$1" 0
+  starts=$(nova_starts "$1")
+  on "$1" systemctl restart nova-compute
+  wait_until 200 has_nova_started "$1" "$starts"
+}
+
+has_prepared_disks() { grep -q '^\[unshelve\]' "$CLOUD/$1/etc/quarry/quarry.toml"; }
+
+enable_prepared_disks() {
+  on "$1" systemctl enable -q --now quarry-placer.socket
+  if has_prepared_disks "$1"; then return; fi
+  printf '[unshelve]\nnova = "%s"\n' "$NOVA" >> "$CLOUD/$1/etc/quarry/quarry.toml"
+  on "$1" systemctl restart quarry-node
+}
+
+disable_prepared_disks() {
+  has_prepared_disks "$1" || return 0
+  on "$1" sed -i '/^\[unshelve\]/,+1d' /etc/quarry/quarry.toml
+  on "$1" systemctl restart quarry-node
+  on "$1" systemctl disable -q --now quarry-placer.socket quarry-placer.service
+}
+
+is_connected() { on "$1" quarry status 2>&1 | grep -q 'connected to 2 of'; }
+wait_for_node() { POLL_SECONDS=1 wait_until 180 is_connected "$1"; }
+start_node() { on "$1" systemctl start quarry-gateway.socket quarry-node; }
+stop_node() { on "$1" systemctl stop quarry-gateway.socket quarry-node; }
+
+set_mode() {
+  if [ "$2" = prepared ]; then enable_prepared_disks "$1"; else disable_prepared_disks "$1"; fi
+  if [ "$2" = off ]; then set_endpoint "$1" ''; else set_endpoint "$1" $GATEWAY; fi
+}
+
+# use_mode off|gateway|prepared: Nova uses Glance, the gateway, or the gateway with prepared disks.
+use_mode() {
+  on_each "${COMPUTES[*]}" set_mode "$1"
+  on_each "${COMPUTES[*]}" wait_for_node
+}
+
+# move_gateway HOST FROM_PORT TO_PORT
+move_gateway() {
+  local file=$CLOUD/$1/etc/quarry/quarry.d/join.toml
+  grep -q "127.0.0.1:$2" "$file" || return 0
+  stop_node "$1"
+  sed -i "s/127.0.0.1:$2/127.0.0.1:$3/" "$file"
+}
+
+# Undoes all that an earlier scenario may have changed, also if that scenario failed.
+reset_cloud() {
+  local host
+  for host in "${HOSTS[@]}"; do
+    on "$host" systemctl stop 'scenario-*' 'cinder-*'
+    on "$host" systemctl reset-failed
+  done
+  for host in "${COMPUTES[@]}"; do
+    fast_link "$host"
+    move_gateway "$host" 9293 9292
+    start_node "$host"
+  done
+  use_mode prepared
+  delete_everything
+}
+
+# Prints the current time in the form that node_log accepts.
+log_position() { date +@%s.%6N; }
+node_log() { on "$1" journalctl -u quarry-node -o cat --since "$2"; }
+was_prepared() { node_log "$2" "$3" | grep 'prepared the disk' | grep -q "$1"; }
+
+# check_prepared SERVER HOST LOG_POSITION: fails unless Quarry has prepared the disk since that time.
+check_prepared() {
+  within 20 was_prepared "$@" ||
+    fail "Quarry did not prepare the disk of $1. $(node_log "$2" "$3" | grep 'Nova downloads the whole snapshot')"
+}
+
+# unshelve_prepared SERVER HOST: unshelves and checks the guest. Fails unless Quarry has prepared the disk.
+unshelve_prepared() {
+  local since
+  since=$(log_position)
+  unshelve "$1" "$2"
+  check_guest "$1"
+  check_prepared "$1" "$2" "$since"
+}
+
+move_prepared() { shelve "$1"; unshelve_prepared "$1" "$2"; }
+
+# move SERVER HOST: shelves, unshelves and checks the guest. Nova may download the whole snapshot.
+move() { shelve "$1"; unshelve "$1" "$2"; check_guest "$1"; }

@@ -1,0 +1,9 @@
+#!/usr/bin/env bash
+# step.sh FUNCTION [ARGUMENT...]: runs one step of run.sh. The first command that fails ends the step.
+# There is no pipefail, because "grep -q" and "head" close their input early.
+set -Eeu
+shopt -s inherit_errexit
+. "$(dirname "${BASH_SOURCE[0]}")/all.sh"
+trap 'echo "exit code $? at ${BASH_SOURCE[0]#"$HERE"/}:$LINENO" >&2' ERR
+echo $$ > "$CGROUP/step/cgroup.procs"
+"$@"
