@@ -73,6 +73,7 @@ step() {
 finish() {
   local status=$?
   trap '' INT TERM HUP PIPE
+  disown -a # Otherwise bash reports the killed step.
   end_cgroup step || status=1
   if $keeps; then
     echo "The cloud is still running. Stop it with: npm run test:cloud -- --stop"

@@ -34,7 +34,8 @@ build_guest() {
 
 build_package() {
   rm -rf "$CLOUD/package"
-  node "$CHECKOUT/tools/run.mjs" deb "$CLOUD/package"
+  mkdir "$CLOUD/package"
+  TMPDIR=$CLOUD/package node "$CHECKOUT/tools/run.mjs" deb "$CLOUD/package"
   mv "$CLOUD"/package/*.deb "$CLOUD/shared/quarry.deb"
 }
 

@@ -54,7 +54,7 @@ disable_prepared_disks() {
 
 is_connected() { on "$1" quarry status 2>&1 | grep -q 'connected to 2 of'; }
 wait_for_node() { POLL_SECONDS=1 wait_until 180 is_connected "$1"; }
-start_node() { on "$1" systemctl start quarry-gateway.socket quarry-node; }
+start_node() { on "$1" systemctl start quarry-node; }
 stop_node() { on "$1" systemctl stop quarry-gateway.socket quarry-node; }
 
 set_mode() {

@@ -4,6 +4,6 @@
 set -Eeu
 shopt -s inherit_errexit
 . "$(dirname "${BASH_SOURCE[0]}")/all.sh"
-trap 'echo "exit code $? at ${BASH_SOURCE[0]#"$HERE"/}:$LINENO" >&2' ERR
+trap 'echo "exit code $? in: ${FUNCNAME[*]:-} (${BASH_SOURCE[0]#"$HERE"/}:$LINENO)" >&2' ERR
 echo $$ > "$CGROUP/step/cgroup.procs"
 "$@"
