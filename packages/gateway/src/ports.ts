@@ -29,6 +29,8 @@ export interface GlanceImage extends PendingImage {
   readonly hash: ImageHash;
   /** `disk_format`: `qcow2`, `raw`, … */
   readonly diskFormat?: string | undefined;
+  /** `created_at` in Unix milliseconds. Only Glance sets it. */
+  readonly createdAtMs?: number | undefined;
   /** Whether the image has a signature (`img_signature`) that Nova may verify. */
   readonly isSigned?: boolean | undefined;
 }

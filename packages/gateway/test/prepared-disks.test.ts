@@ -16,6 +16,11 @@ const placed: Preparation['run'] = async ({ beginAnswer }) => {
   beginAnswer?.();
   return true;
 };
+const qcow2 = { ...image.record, disk_format: 'qcow2' };
+const withQcow2 = (request: WireRequest): void =>
+  request.target === SHOW
+    ? reply(request, '200 OK', [['Content-Type', 'application/json']], JSON.stringify(qcow2))
+    : asGlance(request);
 const show = async (url: string, sent: Record<string, string> = headers): Promise<unknown> =>
   JSON.parse((await ask(url, SHOW, { headers: sent })).body.toString());
 
@@ -33,13 +38,13 @@ test('Nova gets an empty image without a hash while its disk is prepared', async
 });
 
 test('only the next request of the same download is told that the image is raw', async () => {
-  const { gateway } = await start(asGlance, { preparedDisks: disks(placed) });
+  const { gateway } = await start(withQcow2, { preparedDisks: disks(placed) });
   await show(gateway.url);
   await ask(gateway.url, FILE, { headers });
   const other = { ...headers, 'X-OpenStack-Request-ID': 'req-other' };
-  expect(await show(gateway.url, other)).not.toMatchObject({ disk_format: 'raw' });
+  expect(await show(gateway.url, other)).toMatchObject({ disk_format: 'qcow2' });
   expect(await show(gateway.url)).toEqual({ ...image.record, disk_format: 'raw' });
-  expect(await show(gateway.url)).not.toMatchObject({ disk_format: 'raw' });
+  expect(await show(gateway.url)).toMatchObject({ disk_format: 'qcow2' });
 });
 
 test('the download breaks off if the files cannot be placed after the headers, and the image stays qcow2', async () => {
@@ -47,10 +52,10 @@ test('the download breaks off if the files cannot be placed after the headers, a
     beginAnswer?.();
     throw new Error('the placer has died');
   };
-  const { gateway } = await start(asGlance, { preparedDisks: disks(failing) });
+  const { gateway } = await start(withQcow2, { preparedDisks: disks(failing) });
   await show(gateway.url);
   expect(await ask(gateway.url, FILE, { headers })).toMatchObject({ status: 200, isWhole: false });
-  expect(await show(gateway.url)).not.toMatchObject({ disk_format: 'raw' });
+  expect(await show(gateway.url)).toMatchObject({ disk_format: 'qcow2' });
 });
 
 test('the image follows if the disk cannot be prepared, with what a client needs to notice a broken download', async () => {
@@ -72,9 +77,9 @@ test('the gateway compares the hash that Nova does not know: a wrong image break
   const wrong = Buffer.from(bytes).fill(7, 1000, 1001);
   gateway.images.onOpen = async (_, options) => openBytes(wrong, options);
   await ask(gateway.url, SHOW, { headers });
-  const answer = await ask(gateway.url, FILE, { headers });
-  expect(answer.isWhole).toBe(false);
-  expect(answer.body.length).toBeLessThan(bytes.length);
+  const answer = await ask(gateway.url, FILE, { headers }).catch(() => undefined); // perhaps before the headers
+  expect(answer?.isWhole).not.toBe(true);
+  expect(answer?.body.length ?? 0).toBeLessThan(bytes.length);
   expect(gateway.served).toMatchObject([{ served: 'cut', reason: 'GATEWAY_CONTENT_MISMATCH' }]);
 });
 

@@ -81,6 +81,7 @@ export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
     imageBytes: typeof size === 'number' && Number.isSafeInteger(size) && size >= 0 ? size : undefined,
     hash: parseGlanceHash(text('os_hash_algo'), text('os_hash_value')),
     diskFormat: text('disk_format'),
+    createdAtMs: Date.parse(text('created_at') ?? '') || undefined,
     isSigned: text('img_signature') !== undefined,
     checksum: /^[0-9a-f]{32}$/.exec(text('checksum')?.toLowerCase() ?? '')?.[0],
   };
@@ -96,10 +97,9 @@ export function isSameContent(one: GlanceImage, other: GlanceImage): boolean {
 }
 
 /** The image of a record. Undefined if it has no data yet, or no hash with a supported algorithm. */
-export function boundImage({ imageBytes, hash, ...image }: GlanceMetadata): GlanceImage | undefined {
-  if (imageBytes === undefined || hash === undefined) return undefined;
-  const { ref, name, tags, domain: whose, baseImage, instance, diskFormat, isSigned } = image;
-  return { ref, name, tags, domain: whose, baseImage, instance, diskFormat, isSigned, imageBytes, hash };
+export function boundImage(metadata: GlanceMetadata): GlanceImage | undefined {
+  const { status: _, checksum: __, imageBytes, hash, ...image } = metadata;
+  return imageBytes === undefined || hash === undefined ? undefined : { ...image, imageBytes, hash };
 }
 
 /** Everyone who may see an image may share its chunks. */

@@ -1,3 +1,4 @@
+import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isInstanceId } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
@@ -5,6 +6,7 @@ import { DaemonError } from '../../common/daemon-error.ts';
 import { downloadOf, isStale } from './decide.ts';
 import type { NovaInstance } from './nova-api.ts';
 import { baseFilesOf, exists, findDisks, instanceFilesOf } from './placer/instance-files.ts';
+import type { InstanceFiles } from './placer/instance-files.ts';
 
 /**
  * Stops an unshelve that would start the disk of an earlier, failed one, after which Nova would delete the newer
@@ -25,12 +27,12 @@ export async function refuseStaleDisk(
   const findStale = async (): Promise<string | undefined> => {
     if (await exists(baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, snapshot).base)) return undefined;
     for (const { instance } of await findDisks({ instancesPath }, named)) {
-      const { directory, consoleLog } = instanceFilesOf({ instancesPath }, instance);
+      const files = instanceFilesOf({ instancesPath }, instance);
       const verdict = await askNova?.(instance).then(
         (shown) => isStale(instance, shown, { snapshot, instance: named }),
         () => undefined,
       );
-      if (verdict ?? (isShelved && instance === named && !(await exists(consoleLog)))) return directory;
+      if (verdict ?? (isShelved && instance === named && (await isLeftBefore(files, image)))) return files.directory;
     }
     return undefined;
   };
@@ -41,4 +43,12 @@ export async function refuseStaleDisk(
     `a failed unshelve has left a disk in ${directory}, which Nova would start instead of snapshot ${snapshot}. If the instance is SHELVED_OFFLOADED, delete the directory and try again`,
     { details: { image: snapshot, directory } },
   );
+}
+
+/**
+ * Whether the disk was never started, and is older than the image. A newer disk belongs to a running unshelve whose
+ * original image is an earlier snapshot of the same instance.
+ */
+async function isLeftBefore({ disk, consoleLog }: InstanceFiles, { createdAtMs }: GlanceImage): Promise<boolean> {
+  return !(await exists(consoleLog)) && (await stat(disk)).mtimeMs < (createdAtMs ?? Infinity);
 }

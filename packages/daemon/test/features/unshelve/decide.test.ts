@@ -88,6 +88,7 @@ test('without the placer, an unshelve is stopped only if Nova would start an old
   await writeFile(host.disk, 'old');
   await expect(check()).rejects.toMatchObject({ code: 'DAEMON_STALE_DISK' });
   await check({ ...snapshot, name: 'backup' });
+  await check({ ...snapshot, createdAtMs: Date.UTC(2020) });
   await writeFile(join(dirname(host.disk), 'console.log'), '');
   await check();
   const ask = (shown: NovaInstance) => refuseStaleDisk(snapshot, host.nova.instancesPath, async () => shown);
