@@ -13,7 +13,7 @@ import {
  * clusters that it names, as in all files that `qemu-img convert` writes.
  *
  * The file may be hostile. Each of its clusters can have one use only, so the work is proportional to the size of the
- * file. The mapper takes 4 bytes of memory for each cluster of the file, at most 68 MiB.
+ * file. The mapper takes 4 bytes of memory for each cluster of the file, at most 4 MiB.
  */
 export interface ClusterMapper {
   /** Size of the guest's disk. Known after the first cluster. */
@@ -28,8 +28,8 @@ export interface ClusterMapper {
 
 /** Maximum size of a disk. Its L1 table fits into one cluster. */
 const MAX_VIRTUAL_BYTES = 2 ** 40;
-/** Maximum size of a file: the largest disk, and room for its tables. */
-export const MAX_FILE_BYTES: number = MAX_VIRTUAL_BYTES + 2 ** 36;
+/** Maximum size of a file. Callers keep a few numbers for each of its clusters, too. */
+export const MAX_FILE_BYTES: number = 64 * 2 ** 30;
 const SECTOR_BYTES = 512;
 
 /** Incompatible features that do not change where data is: lazy refcounts, and the kind of compression. */

@@ -1,7 +1,8 @@
 import { isInstanceId, limits } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
+import { MAX_FILE_BYTES } from '@quarry/qcow2';
 import type { NovaInstance } from './nova-api.ts';
-import { FROM_DAEMON, FROM_ORIGINAL, ZEROS } from './placer/placer.ts';
+import { FROM_DAEMON, FROM_ORIGINAL, TOO_LARGE, ZEROS } from './placer/placer.ts';
 import type { ChunkSources, Download } from './placer/placer.ts';
 
 /** The ids that an image names. Users can set these properties, so they only say where to look. */
@@ -12,23 +13,27 @@ export function downloadOf({ ref, instance, baseImage }: GlanceImage): Download 
 
 /** Why no disk can be prepared from this image for this instance, as a clause. Undefined: it can. */
 export function findObstacle(image: GlanceImage, instance: NovaInstance | undefined): string | undefined {
-  const { ref, diskFormat, isSigned } = image;
+  const { ref, diskFormat, isSigned, imageBytes } = image;
   // A rebuild, an evacuation and a new instance send the same requests to Glance.
   if (instance?.vmState !== 'shelved_offloaded' || instance.taskState !== 'spawning')
     return 'Nova is not unshelving the instance that it names';
   if (instance.image !== ref) return 'Nova starts the instance that it names from another image';
   if (diskFormat !== 'qcow2') return `its format is ${diskFormat ?? 'unknown'}, not qcow2`;
+  if (imageBytes > MAX_FILE_BYTES) return TOO_LARGE;
   if (isSigned) return 'it has a signature, which Nova may verify';
   return undefined;
 }
 
 /**
- * Whether a disk of this instance is left from an earlier unshelve, given that Nova has not downloaded the snapshot yet.
- * An offloaded instance has no disk on any host until Nova has the snapshot from which it is unshelved. An instance that
- * is not being unshelved counts only if the snapshot names it: Nova then caches the snapshot, and will not ask again.
+ * Whether a disk of this instance is left from an earlier unshelve, given that Nova has not downloaded the snapshot.
+ * Undefined if Nova's answer does not show it: an instance that is only `shelved` still has its disk on some host.
+ *
+ * An offloaded instance has no disk until Nova has the snapshot from which it is unshelved. If it is not being
+ * unshelved, it counts only if the snapshot names it: Nova caches the snapshot now, and will not ask again.
  */
-export function isStale(id: string, instance: NovaInstance | undefined, download: Download): boolean {
-  if (instance?.vmState !== 'shelved_offloaded') return false;
+export function isStale(id: string, instance: NovaInstance | undefined, download: Download): boolean | undefined {
+  if (!instance || instance.vmState === 'shelved') return undefined;
+  if (instance.vmState !== 'shelved_offloaded') return false;
   return instance.taskState === 'spawning' ? instance.image === download.snapshot : id === download.instance;
 }
 

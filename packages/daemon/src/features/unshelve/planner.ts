@@ -42,9 +42,10 @@ export async function clearStaleDisks(
   const outlook = await placer.look(download, waiting);
   const clearing = outlook.disks.map(async (disk) => {
     const { instance } = disk;
-    let isLeftOver = false;
+    let isLeftOver: boolean | undefined;
     try {
       isLeftOver = isStale(instance, await nova.show(instance, caller, waiting), download);
+      if (isLeftOver === undefined) throw new Error('the instance that it names has a disk on this host');
       if (!isLeftOver) return false;
       await placer.setAside(image.ref, disk, waiting);
       logger.warn('moved away a disk that a failed unshelve has left', { audit: true, instance });

@@ -24,7 +24,7 @@ export interface PreparerDeps extends PlannerDeps, SenderDeps {
 
 /** Timeout for each of the two steps before Nova gets the metadata: looking for stale disks, and planning. */
 const PLAN_MS = 10_000;
-/** Timeout for preparing a disk. Proxies in front of the gateway close connections that are silent for ten minutes. */
+/** Timeout for preparing a disk. Our haproxy.cfg closes connections that are silent for ten minutes. */
 const PREPARE_MS = 8 * 60_000;
 /** Maximum number of snapshots to remember. */
 const MAX_SKIPPED = 1024;

@@ -38,24 +38,25 @@ test.for([
   ['an evacuation', { vmState: 'error', taskState: 'rebuild_spawning' }, false, false],
   ['a new instance', { vmState: 'building' }, false, false],
   ['a resize', { vmState: 'active', taskState: 'resize_finish' }, false, false],
-  ['an instance that is shelved but not offloaded', { vmState: 'shelved', taskState: undefined }, false, false],
+  ['an instance that is shelved but not offloaded', { vmState: 'shelved', taskState: undefined }, false, undefined],
   ['an instance in a cell that is down', { vmState: undefined, taskState: undefined }, false, false],
 ] as const)('only the state in Nova decides about a disk: %s', ([, changes, isPrepared, isLeftOver]) => {
   const shown = { ...unshelving, ...changes };
   for (const name of ['web-shelved', 'any name'])
     expect(findObstacle({ ...snapshot, name }, shown) === undefined).toBe(isPrepared);
   expect(isStale(instance, shown, { snapshot: snapshot.ref, instance })).toBe(isLeftOver);
-  expect(isStale(instance, shown, { snapshot: snapshot.ref })).toBe(isPrepared);
+  expect(isStale(instance, shown, { snapshot: snapshot.ref }) === true).toBe(isPrepared);
 });
 
 test('an instance that Nova does not show is left alone', () => {
   expect(findObstacle(snapshot, undefined)).toContain('not unshelving');
-  expect(isStale(instance, undefined, { snapshot: snapshot.ref, instance })).toBe(false);
+  expect(isStale(instance, undefined, { snapshot: snapshot.ref, instance })).toBeUndefined();
 });
 
-test('no disk is prepared from a signed snapshot, or from another format', () => {
+test('no disk is prepared from a signed or huge snapshot, or from another format', () => {
   expect(findObstacle({ ...snapshot, isSigned: true }, unshelving)).toContain('signature');
   expect(findObstacle({ ...snapshot, diskFormat: 'raw' }, unshelving)).toContain('not qcow2');
+  expect(findObstacle({ ...snapshot, imageBytes: 2 ** 37 }, unshelving)).toContain('64 GiB');
 });
 
 test('the flavor limits the size of a snapshot, unless it has no size', () => {
@@ -87,6 +88,8 @@ test('without the placer, an unshelve is stopped only if Nova would start an old
   await check();
   await writeFile(host.disk, 'old');
   await expect(check()).rejects.toMatchObject({ code: 'DAEMON_STALE_DISK' });
+  const shelved = async (): Promise<NovaInstance> => ({ ...unshelving, vmState: 'shelved' });
+  await expect(refuseStaleDisk(snapshot, host.nova.instancesPath, shelved)).rejects.toThrow('has left a disk');
   await check({ ...snapshot, name: 'backup' });
   await check({ ...snapshot, createdAtMs: Date.UTC(2020) });
   await writeFile(join(dirname(host.disk), 'console.log'), '');

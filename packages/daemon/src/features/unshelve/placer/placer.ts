@@ -104,6 +104,8 @@ export type PlacerErrorCode =
 
 export class PlacerError extends CodedError<PlacerErrorCode> {}
 
+export const TOO_LARGE = 'it has more than 64 GiB of data';
+
 export function refused(reason: string): PlacerError {
   return new PlacerError('PLACER_REFUSED', reason);
 }

@@ -5,7 +5,7 @@ import { CLUSTER_BYTES, MAX_FILE_BYTES } from '@quarry/qcow2';
 import { createSemaphore, createThreadPool, createWriteBehind } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
 import { FILE_MODE } from './instance-files.ts';
-import { FROM_DAEMON, PlacerError, refused } from './placer.ts';
+import { FROM_DAEMON, PlacerError, refused, TOO_LARGE } from './placer.ts';
 import type { Placement } from './placer.ts';
 import type { SnapshotTask } from './snapshot-worker.ts';
 import type { SnapshotJob } from './snapshot-writer.ts';
@@ -34,7 +34,7 @@ export async function writeSnapshot(
   bytes: AsyncIterable<Uint8Array>,
   { signal }: Waiting,
 ): Promise<void> {
-  if (imageBytes > MAX_FILE_BYTES) throw refused('it is larger than 1 TiB');
+  if (imageBytes > MAX_FILE_BYTES) throw refused(TOO_LARGE);
   const { original: originalPath, backingFile } = paths;
   await using original = originalPath === undefined ? undefined : await open(originalPath, constants.O_NOFOLLOW);
   await using raw = await open(paths.raw, 'wx', FILE_MODE);
