@@ -67,7 +67,7 @@ export function placementOf(file: Buffer): Placement {
   return { snapshot, instance, imageBytes: file.length, hash, maxDiskBytes: 2 ** 30, waitsForNova: true };
 }
 
-/** What the daemon sends if the host has no chunk of the file. */
+/** The body of a request to the placer if the host has no chunk of the file. */
 export async function* bytesOf(file: Buffer): AsyncGenerator<Uint8Array> {
   yield new Uint8Array(new Uint32Array(Math.ceil(file.length / CLUSTER)).fill(FROM_DAEMON).buffer);
   for (let at = 0; at < file.length; at += 100_000) yield file.subarray(at, at + 100_000);

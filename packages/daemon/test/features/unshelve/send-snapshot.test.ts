@@ -69,7 +69,7 @@ describeWith(['qemu-utils'], 'a prepared disk', () => {
     return readFileSync(pathOf('snapshot.qcow2'));
   }
 
-  /** Prepares the disk on a host that has only the original image. A peer has `published` and says it is `file`. */
+  /** Prepares the disk on a host that has only the original image. A peer offers `published` as `file`. */
   async function prepare(file: Buffer, published = file): Promise<{ readonly fetchedBytes: number }> {
     const shelving = createTestNode();
     const found = { ...(await ingestBytes(shelving, published)), mustMatch: undefined };
