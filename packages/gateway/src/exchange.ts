@@ -67,8 +67,8 @@ export interface HandlerDeps extends GatewayDeps {
   readonly upstream: Upstream;
   readonly numbers: GatewayNumbers;
   readonly load: HostLoad;
-  /** The next step of each download that a prepared disk replaces, by `downloadKey`. See prepared-disks.ts. */
-  readonly preparations: Map<string, Preparation | 'placed'>;
+  /** Preparations for downloads whose client got the metadata without the hash, by `downloadKey`. */
+  readonly preparations: Map<string, Preparation>;
 }
 
 /** Connects the requests of a download: Nova sends the same request id with each. Other clients send none. */

@@ -97,8 +97,9 @@ export interface ImageService {
 /** Prepares the disks of unshelved instances, so that Nova need not download their snapshots. */
 export interface PreparedDisks {
   /**
-   * Called whenever a client gets the metadata of an image, which Nova does before each download. Resolves to undefined
-   * if the client is to get the ordinary download. Rejects if Nova must not get the image.
+   * Called whenever a client gets the metadata of an image, which Nova does before and after each download. Resolves to
+   * undefined for the ordinary download, and to `placed` if a preparation has just replaced Nova's file with the raw
+   * form of the image. Rejects if Nova must not get the image.
    */
   plan(
     image: GlanceImage,
@@ -108,7 +109,7 @@ export interface PreparedDisks {
       readonly mayRead: (ref: ImageRef, waiting: { readonly signal: AbortSignal }) => Promise<boolean>;
       readonly signal: AbortSignal;
     },
-  ): Promise<Preparation | undefined>;
+  ): Promise<Preparation | 'placed' | undefined>;
 }
 
 /** Work that can replace one download. It holds no resources until it runs. */
@@ -117,7 +118,7 @@ export interface Preparation {
   /**
    * Puts the raw form of the image in place of Nova's download, and the disk of the instance beside it. Laws:
    * - The caller runs it only after Glance has allowed the download.
-   * - True: both files are in place. Nova must get an empty body, and `disk_format` "raw" with its next request.
+   * - True: both files are in place. Nova must get an empty body.
    * - False: `beginAnswer` was not called, and the image may follow.
    * - If it rejects, the download must be cut.
    */

@@ -37,14 +37,10 @@ test('Nova gets an empty image without a hash while its disk is prepared', async
   expect(gateway.served).toMatchObject([{ served: 'prepared', sentBytes: 0, reason: undefined }]);
 });
 
-test('only the next request of the same download is told that the image is raw', async () => {
-  const { gateway } = await start(withQcow2, { preparedDisks: disks(placed) });
-  await show(gateway.url);
-  await ask(gateway.url, FILE, { headers });
-  const other = { ...headers, 'X-OpenStack-Request-ID': 'req-other' };
-  expect(await show(gateway.url, other)).toMatchObject({ disk_format: 'qcow2' });
-  expect(await show(gateway.url)).toEqual({ ...image.record, disk_format: 'raw' });
-  expect(await show(gateway.url)).toMatchObject({ disk_format: 'qcow2' });
+test('Nova gets the format raw once its file is replaced, also from a gateway that has just started', async () => {
+  const { gateway } = await start(withQcow2, { preparedDisks: { plan: async () => 'placed' } });
+  expect(await show(gateway.url)).toEqual({ ...qcow2, disk_format: 'raw' });
+  expect(await show(gateway.url, { 'X-Auth-Token': 'secret' })).toEqual(qcow2);
 });
 
 test('the download breaks off if the files cannot be placed after the headers, and the image stays qcow2', async () => {

@@ -121,7 +121,7 @@ export async function createExports(deps: ExportsDeps, { directory, groupId }: E
     const stopReports = repeat(clock, REPORT_EVERY_MS, report);
     try {
       const preparation = await deps.preparedDisks?.plan(image, { caller: { headers }, mayRead, signal });
-      return (await preparation?.run({ signal })) ?? false;
+      return typeof preparation === 'object' && (await preparation.run({ signal }));
     } finally {
       stopReports();
     }

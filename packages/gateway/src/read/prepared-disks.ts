@@ -15,8 +15,8 @@ import { boundImage, findAllowedImage, parseMetadata, type GlanceMetadata } from
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import type { GlanceImage, Preparation } from '../ports.ts';
 
-/** Maximum number of downloads whose next step is remembered. */
-const MAX_STEPS = 256;
+/** Maximum number of preparations that wait for their downloads. */
+const MAX_PREPARATIONS = 256;
 
 /** `GET /v2/images/{id}`: Glance's answer, changed only for a download that a prepared disk replaces. */
 export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Promise<void> {
@@ -40,16 +40,17 @@ async function findChanges(
   exchange: Exchange,
   metadata: GlanceMetadata | undefined,
 ): Promise<object | undefined> {
-  if (takeStep(deps, exchange) === 'placed') return metadata && { disk_format: 'raw' };
+  takePreparation(deps, exchange); // an earlier one is out of date
   const image = metadata?.status === 'active' ? boundImage(metadata) : undefined;
   if (!image) return undefined;
   const { request, caller, signal } = exchange;
   const mayRead = async (ref: ImageRef, waiting: Abortable): Promise<boolean> =>
     (await findAllowedImage(deps, { ref, rawHeaders: request.rawHeaders }, waiting)).image !== undefined;
   const preparation = await deps.preparedDisks?.plan(image, { caller, mayRead, signal });
+  if (preparation === 'placed') return { disk_format: 'raw' };
   // Without a checksum for `Content-Md5`, the client could not check the image if the preparation fails.
   if (!preparation || metadata?.checksum === undefined) return undefined;
-  rememberStep(deps, exchange, preparation);
+  remember(deps, exchange, preparation);
   return { checksum: undefined, os_hash_algo: undefined, os_hash_value: undefined };
 }
 
@@ -61,20 +62,18 @@ function metadataIn(body: Buffer, { route }: Exchange): GlanceMetadata | undefin
   }
 }
 
-/** Remembers what the next request of this download gets. */
-export function rememberStep({ preparations }: HandlerDeps, exchange: Exchange, step: Preparation | 'placed'): void {
-  const key = downloadKey(exchange);
-  if (key === undefined) return;
-  const [oldest = key] = preparations.set(key, step).keys();
-  if (preparations.size > MAX_STEPS) preparations.delete(oldest);
+function remember({ preparations }: HandlerDeps, exchange: Exchange, preparation: Preparation): void {
+  const key = downloadKey(exchange) ?? '';
+  const [oldest = key] = preparations.set(key, preparation).keys();
+  if (preparations.size > MAX_PREPARATIONS) preparations.delete(oldest);
 }
 
-/** Returns what the previous request of this download has remembered, and forgets it. */
-export function takeStep({ preparations }: HandlerDeps, exchange: Exchange): Preparation | 'placed' | undefined {
+/** Returns the preparation that was planned with the metadata of this download, and forgets it. */
+export function takePreparation({ preparations }: HandlerDeps, exchange: Exchange): Preparation | undefined {
   const key = downloadKey(exchange) ?? '';
-  const step = preparations.get(key);
+  const preparation = preparations.get(key);
   preparations.delete(key);
-  return step;
+  return preparation;
 }
 
 /** Passes an image on. If its hash is not the one in Glance, it throws instead of yielding the last block. */

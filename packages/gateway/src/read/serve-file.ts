@@ -10,7 +10,7 @@ import { checkBlock, findSource, nextBlock, sumBySource, type ByteSource } from 
 import { glanceSource } from './continue-from-glance.ts';
 import { decideByProbe, decideRead, isExpected, servedHead, type AllowedRead } from './decide-read.ts';
 import { downloadBytes, type Download } from './download-bytes.ts';
-import { checkedBytes, rememberStep, takeStep } from './prepared-disks.ts';
+import { checkedBytes, takePreparation } from './prepared-disks.ts';
 import { leavingSlowClient, seedDownload, type SeededDownload } from './seed-download.ts';
 
 /** A download that Glance has allowed. `requestId` is that of Glance's answer. */
@@ -96,8 +96,8 @@ export class FileRequest {
     const onTrouble = (reason: string): void => void (this.#audit.reason ??= reason);
     const download = { image, ...range, caller, path, rawHeaders, signal, sources: this.#sources, held, onTrouble };
     try {
-      const step = takeStep(this.#deps, this.#exchange);
-      if (typeof step === 'object' && range.isWhole) await this.#serveWithoutHash(allowed, download, step);
+      const preparation = takePreparation(this.#deps, this.#exchange);
+      if (preparation && range.isWhole) await this.#serveWithoutHash(allowed, download, preparation);
       else await this.#serveFromAnySource(allowed, download);
     } finally {
       held.close();
@@ -174,7 +174,6 @@ export class FileRequest {
     };
     if (isSameContent(preparation.image, allowed.image) && (await preparation.run({ beginAnswer, signal }))) {
       this.#audit.served = 'prepared';
-      rememberStep(this.#deps, this.#exchange, 'placed');
       return writeBody(this.#exchange, []);
     }
     this.#writeHead(allowed);

@@ -97,6 +97,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
         );
         return image.instance === undefined ? undefined : skip(image, error);
       }
+      if (outlook.isPlaced) return 'placed';
       if (!outlook.isSpawning || skipped.has(image.ref)) return undefined;
       try {
         const plan = await within(clock, PLAN_MS, signal, (waiting) => findPlan(deps, image, outlook, asker, waiting));

@@ -119,6 +119,14 @@ describeWith(['qemu-utils'], 'a disk', () => {
     for (const path of [part, host.disk]) expect((await stat(path)).mode & 0o777).toBe(usual);
   });
 
+  test('is reported as placed, also after a restart, but not once another download has replaced the file', async () => {
+    await place();
+    await open();
+    expect(await placer.look(download)).toMatchObject({ isPlaced: true });
+    await writeFile(part, file);
+    expect(await placer.look(download)).not.toMatchObject({ isPlaced: true });
+  });
+
   test('is not written over one that Nova has created in the meantime', async () => {
     const onBuilt = (): void => void writeFile(host.disk, 'of Nova').then(() => host.download());
     await expect(placer.place(placementOf(file), bytesOf(file), { onBuilt })).rejects.toThrow('EEXIST');

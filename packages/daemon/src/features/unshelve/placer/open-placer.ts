@@ -83,6 +83,8 @@ export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; read
       const { base, part } = baseFilesOf(nova, snapshot);
       // Nova does not download an image that it has.
       if (await exists(base)) return { isSpawning: false, disks: [] };
+      if (instance !== undefined && (await unused.isPlaced(instance, snapshot)))
+        return { isSpawning: false, isPlaced: true, disks: [] };
       if (!busy.has(snapshot)) await removeClaim(part);
       const disks: FoundDisk[] = [];
       for (const disk of await findDisks(nova, instance))

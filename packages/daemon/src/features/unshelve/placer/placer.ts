@@ -36,6 +36,8 @@ export interface Download {
 export interface Outlook {
   /** Whether Nova has created `disk.info` for the instance, and no `disk` yet. */
   readonly isSpawning: boolean;
+  /** Whether the raw snapshot is in place of Nova's download, and Nova has not accepted it yet. Default: false. */
+  readonly isPlaced?: boolean;
   /** Why no disk can be prepared, as a clause without a full stop. Undefined: it can. */
   readonly obstacle?: string | undefined;
   /** The original image in `_base`. Undefined if Nova has not downloaded it. */

@@ -17,7 +17,9 @@ import type { NovaConfig } from './nova-config.ts';
 
 interface Mark {
   readonly snapshot: string;
+  /** The states of the disk and of the raw snapshot, which renaming does not change. */
   readonly state: string | undefined;
+  readonly rawState: string | undefined;
   readonly digest: string;
 }
 
@@ -73,7 +75,8 @@ export function createUnusedDisks(
     /** Marks the disk of an instance while its complete file still has the unfinished name. */
     async mark(instance: string, snapshot: string): Promise<void> {
       const { unfinished } = instanceFilesOf(nova, instance);
-      const mark: Mark = { snapshot, state: await stateOf(unfinished), digest: await digestOf(unfinished) };
+      const [state, rawState] = await Promise.all([unfinished, baseFilesOf(nova, snapshot).unfinished].map(stateOf));
+      const mark: Mark = { snapshot, state, rawState, digest: await digestOf(unfinished) };
       await writeFile(markOf(instance), JSON.stringify(mark));
     },
     /** Deletes the mark when Nova has accepted the snapshot, and also the disk if its download has failed. */
@@ -87,6 +90,11 @@ export function createUnusedDisks(
     },
     /** The snapshot of the instance's disk. Undefined unless the disk is unused. */
     snapshotOf: async (instance: string): Promise<string | undefined> => (await findMark(instance))?.snapshot,
+    /** Whether the file of Nova's download is the raw snapshot that was placed with the instance's disk. */
+    async isPlaced(instance: string, snapshot: string): Promise<boolean> {
+      const rawState = (await findMark(instance))?.rawState;
+      return rawState !== undefined && rawState === (await stateOf(baseFilesOf(nova, snapshot).part));
+    },
     /** Whether Nova has not used a disk of this snapshot. It may have refused the raw file, and would do so again. */
     wasRejected: (snapshot: string): boolean => rejected.has(snapshot),
     async close(): Promise<void> {
