@@ -16,8 +16,10 @@ import { startUploadBrake } from './support/upload-brake.ts';
 
 const HAPROXY_CONFIG = fileURLToPath(new URL('../../deploy/haproxy/haproxy.cfg', import.meta.url));
 const MIB = 2 ** 20;
+/** Glance stores the virtual size from this header, and fails if a random one does not fit into its database. */
+const HEADER = Buffer.alloc(512).fill('QFI\xfb', 0, 4, 'latin1');
 /** Larger than the buffers of a socket, so that an early fault leaves a rest of the file. */
-const DATA = Buffer.concat([Buffer.from('QFI\xfb', 'latin1'), randomBytes(8 * MIB)]);
+const DATA = Buffer.concat([HEADER, randomBytes(8 * MIB)]);
 const SHA512 = createHash('sha512').update(DATA).digest('hex');
 /** Bytes of the request before the fault: none, half of the headers, little data, much data, and all. */
 const MOMENTS = [0, 100, 100_000, 3 * MIB, Infinity];
