@@ -61,6 +61,7 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
     const placer = createPlacerClient({ socketPath });
     node.addCheck('unshelve', (waiting) => checkPlacer({ placer, nova, instancesPath }, waiting));
     const baseDigests = createBaseDigests(node, { directory: join(node.config.node.dataDirectory, 'base-digests') });
+    node.onClose(() => baseDigests.close());
     node.prepareDisks(createPreparer({ ...node, baseDigests, placer, nova, instancesPath }));
   },
 };

@@ -97,6 +97,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
         );
         return image.instance === undefined ? undefined : skip(image, error);
       }
+      if (outlook.expectedPath !== undefined) deps.baseDigests.expect(outlook.expectedPath);
       if (outlook.isPlaced) return 'placed';
       if (!outlook.isSpawning || skipped.has(image.ref)) return undefined;
       try {

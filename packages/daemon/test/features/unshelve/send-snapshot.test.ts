@@ -55,7 +55,10 @@ describeWith(['qemu-utils'], 'a prepared disk', () => {
   beforeEach(async () => {
     host = await createNovaHost();
     placer = openPlacer(host.nova, { clock: systemClock, logger: silentLogger });
-    baseDigests = createBaseDigests({ compute, logger: silentLogger }, { directory: pathOf('digests') });
+    baseDigests = createBaseDigests(
+      { compute, clock: systemClock, logger: silentLogger },
+      { directory: pathOf('digests') },
+    );
     await host.spawn();
   });
   afterEach(async () => {
