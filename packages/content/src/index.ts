@@ -45,6 +45,7 @@ export type { ChosenEncoding, EncodingChoice, EncodingConditions, Encoding } fro
 export type { Ticket, TicketFields } from './ticket.ts';
 export { openParts, SEAL_NONCE_BYTES, sealParts } from './sealed-parts.ts';
 export type { ImageParts } from './sealed-parts.ts';
+export * from './segment.ts';
 export { sealFrame, sealPiece, verifyFrame, verifyPiece } from './verified-piece.ts';
 export { isZero } from './chunk-bytes.ts';
 export type { VerifiedPiece } from './verified-piece.ts';
@@ -53,5 +54,6 @@ export type * from './ports/opened-image.ts';
 export type * from './ports/origin.ts';
 export type * from './ports/pack-store.ts';
 export type * from './ports/swarm.ts';
+export type * from './ports/transfer.ts';
 
 export type { Waiting } from '@quarry/runtime';

@@ -1,0 +1,2 @@
+export * from './messages.ts';
+export type * from './network.ts';

@@ -1,0 +1,5 @@
+/** What the encoding of messages needs. It does not load libp2p, so threads and the simulator can import it. */
+export * as pb from './protobuf.ts';
+export type { FieldType, Message } from './protobuf.ts';
+export { isBadMessage, SwarmError } from './swarm-error.ts';
+export type { SwarmErrorCode } from './swarm-error.ts';

@@ -1,0 +1,32 @@
+import { CodedError } from '@quarry/runtime';
+
+export type SwarmErrorCode =
+  /** No reachable host has the chunks, and nothing arrived for `limits.giveUpMs`. */
+  | 'SWARM_NO_SOURCE'
+  /** A host sent a message that does not follow the protocol. */
+  | 'SWARM_BAD_MESSAGE'
+  /** A host declared or sent more data than allowed. */
+  | 'SWARM_TOO_LARGE'
+  /** There is no connection to the host, or it broke during the answer. */
+  | 'SWARM_UNREACHABLE'
+  /** The host is connected, but did not send or receive anything in time. */
+  | 'SWARM_STALLED'
+  /** The host has another cluster key. */
+  | 'SWARM_OTHER_CLUSTER'
+  /** The host refused the request, or does not know this kind of request. */
+  | 'SWARM_REFUSED'
+  /** The host is banned. */
+  | 'SWARM_BANNED'
+  /** The network was not started yet, or was closed. */
+  | 'SWARM_CLOSED'
+  /** The identity or the cluster key cannot be read, or is damaged. */
+  | 'SWARM_BAD_IDENTITY'
+  /** An address is wrong or in use. */
+  | 'SWARM_BAD_ADDRESS';
+
+export class SwarmError extends CodedError<SwarmErrorCode> {}
+
+/** Whether a peer broke the protocol, which is a reason to ban it. */
+export function isBadMessage(error: unknown): error is SwarmError {
+  return error instanceof SwarmError && error.code === 'SWARM_BAD_MESSAGE';
+}

@@ -1,0 +1,3 @@
+/** The tracker's decisions without I/O, for the simulator. */
+export type * from './segments/scheduler-port.ts';
+export * from './segments/segment-messages.ts';

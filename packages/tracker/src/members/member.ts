@@ -1,0 +1,48 @@
+import type { PeerId } from '@quarry/content';
+import { pb } from '@quarry/network/messages';
+import type { Message } from '@quarry/network/messages';
+
+export type Role = 'node' | 'seeder';
+
+/** A host of the cluster, as it describes itself. Only `peer` and `seenAt` are verified. */
+export interface Member {
+  readonly peer: PeerId;
+  /** A seeder that `trust.publishers` does not list has no more rights than a node. */
+  readonly role: Role;
+  /** Name of the host, for people. Empty: unknown. */
+  readonly host: string;
+  /** Rack or availability zone. Empty: unknown. */
+  readonly zone: string;
+  readonly version: string;
+  /** Multiaddrs of libp2p. Empty if the host accepts no connections. */
+  readonly addresses: readonly string[];
+  /** See `Transfer.addresses`. */
+  readonly dataAddresses: readonly string[];
+  /** Speed of the host's link, or its limit if that is lower. 0: unknown. */
+  readonly bytesPerSecond: number;
+  /** The IP address from which the host has connected to the tracker. Empty for the tracker itself. */
+  readonly seenAt: string;
+  /** By how many milliseconds the host's clock is ahead of the tracker's. */
+  readonly clockAheadMs: number;
+}
+
+export const MAX_ADDRESSES = 16;
+
+/** A signed number in zigzag form. */
+const signed = pb.mapped<number, number>(pb.uint(), {
+  encode: (value) => (value < 0 ? -2 * Math.round(value) - 1 : 2 * Math.round(value)),
+  decode: (value) => (value % 2 === 1 ? -(value + 1) / 2 : value / 2),
+});
+
+export const memberMessage: Message<Member> = pb.message<Member>('Member', {
+  peer: [1, pb.peerId],
+  role: [2, pb.oneOf(['node', 'seeder'])],
+  host: [3, pb.text(64)],
+  zone: [4, pb.text(64)],
+  version: [5, pb.text(64)],
+  addresses: [6, pb.repeated(pb.text(255), MAX_ADDRESSES)],
+  dataAddresses: [7, pb.repeated(pb.text(255), 4)],
+  bytesPerSecond: [8, pb.uint()],
+  seenAt: [9, pb.text(255)],
+  clockAheadMs: [10, { ...signed, proto: 'sint64' }],
+});

@@ -1,0 +1,56 @@
+import type { ChunkSet, FetchProgress, PackId, PeerId, SegmentResult, SourceKind, Swarm } from '@quarry/content';
+import type { Abortable } from '@quarry/runtime';
+
+/** The host's half of the segment service: it reports needs and holdings, and runs the streams that it is assigned. */
+export interface Fetcher extends Pick<Swarm, 'fetch'> {
+  /** Running fetches. */
+  fetches(): readonly FetchView[];
+  figures(): FetcherFigures;
+  /**
+   * Asks the tracker which segments of these packs each host has. The sets contain the chunks of whole segments.
+   * `partial` lists the packs of which the host has further chunks. Rejects like `Network.call`.
+   */
+  holdings(
+    packs: readonly { readonly pack: PackId; readonly chunkCount: number }[],
+    waiting: Abortable,
+  ): Promise<
+    ReadonlyMap<PeerId, { readonly whole: ReadonlyMap<PackId, ChunkSet>; readonly partial: readonly PackId[] }>
+  >;
+  /** On a seeder: asks the tracker what would be lost if this host stopped now. See `Scheduler.atRisk`. */
+  atRisk(
+    minHolders: number,
+    waiting: Abortable,
+  ): Promise<{ readonly segments: number; readonly needers: readonly PeerId[] }>;
+  /** Ends all fetches with SWARM_CLOSED. */
+  close(): Promise<void>;
+}
+
+export interface FetchView extends FetchProgress {
+  /** Grows from fetch to fetch. */
+  readonly id: number;
+  /** The label that the caller gave. Undefined for a part of another fetch. */
+  readonly label: string | undefined;
+  readonly beganAtMs: number;
+  readonly packs: number;
+}
+
+export interface FetcherFigures {
+  readonly fetches: number;
+  readonly streams: number;
+  /** Needed segments that have no stream, and those of them that no host has. */
+  readonly waitingSegments: number;
+  readonly unavailableSegments: number;
+  /** Plain bytes since the start. */
+  readonly receivedBySource: Readonly<Record<SourceKind, number>>;
+  readonly corruptStreams: number;
+}
+
+/** A stream of this host has ended. Times are milliseconds of `Clock.now`. */
+export interface StreamEvent extends SegmentResult {
+  readonly segment: number;
+  readonly source: SourceKind;
+  /** Undefined for the origin. */
+  readonly from: PeerId | undefined;
+  readonly beganAtMs: number;
+  readonly endedAtMs: number;
+}

@@ -1,0 +1,49 @@
+import type { PackId, PeerId } from '@quarry/content';
+import type { PackHolding, SegmentNotice, SegmentUpdate } from './segment-messages.ts';
+
+export interface ScheduledHost {
+  readonly peer: PeerId;
+  /** Empty: unknown. */
+  readonly zone: string;
+  /** See `Session.machine`. Complaints of one machine count once. */
+  readonly machine: string;
+  /** A trusted seeder. It sends over the link of the image store. */
+  readonly isSeeder: boolean;
+  /** What the host says about its link. 0: unknown, which is common. */
+  readonly bytesPerSecond: number;
+}
+
+/**
+ * Decides which host reads which segment from whom. It has no I/O and no clock. Any host may lie in any update. What a
+ * host can make it remember is bounded.
+ */
+export interface Scheduler {
+  join(host: ScheduledHost, nowMs: number): void;
+  leave(peer: PeerId, nowMs: number): void;
+  /** Never throws. */
+  update(peer: PeerId, update: SegmentUpdate, nowMs: number): void;
+  /**
+   * Call it soon after updates, and every `REPORT_MS`. While `isSettling` is set, it sends no host to the origin and
+   * calls no segment unavailable.
+   */
+  decide(nowMs: number, state: { readonly isSettling: boolean }): ReadonlyMap<PeerId, SegmentNotice>;
+  /** What each host says that it has of a pack. */
+  holdings(pack: PackId): Iterable<readonly [PeerId, PackHolding]>;
+  /**
+   * The segments that hosts need and this seeder has, but that fewer than `minHolders` other machines have whole. Only
+   * nodes count whose streams this tracker has seen to end well, and that it has not set aside.
+   */
+  atRisk(seeder: PeerId, minHolders: number): { readonly segments: number; readonly needers: readonly PeerId[] };
+  figures(): SchedulerFigures;
+}
+
+export interface SchedulerFigures {
+  readonly streams: number;
+  /** Needs that have no stream. */
+  readonly waitingSegments: number;
+  /** Streams from a seeder or the origin, and how many of them brought a segment that had left there before. */
+  readonly originStreams: number;
+  readonly repeatedOriginStreams: number;
+  /** Hosts that are no source for now, and why. */
+  readonly setAside: readonly { readonly peer: PeerId; readonly reason: string }[];
+}

@@ -1,0 +1,98 @@
+/**
+ * The tracker is a set of services that share one stream to each host. A service has two halves: one runs in the
+ * tracker and one in each host. The tracker's half keeps its state in memory, and the hosts send it again to each new
+ * tracker.
+ */
+import type { PeerId } from '@quarry/content';
+import type { Message } from '@quarry/network/messages';
+import type { Clock, Logger, Random } from '@quarry/runtime';
+import type { Member } from './members/member.ts';
+
+/** The number of each service in the messages. */
+export const channelNumbers = { members: 1, segments: 2, quota: 3, claims: 4, images: 5, settings: 6 } as const;
+
+/** An update goes from a host to the tracker, and a notice goes back. One of them may have at most 1 MiB. */
+export interface Channel<Update, Notice> {
+  readonly number: number;
+  readonly update: Message<Update>;
+  readonly notice: Message<Notice>;
+}
+
+/** A member as the tracker sees it. */
+export interface Session extends Member {
+  /** A seeder that the tracker's configuration trusts. The tracker's own host counts if it is a seeder. */
+  readonly isTrustedSeeder: boolean;
+  /**
+   * The same for all identities of one machine: its IP address, or the peer id on loopback. A host can make any number
+   * of identities, so share things fairly between machines. The tracker admits only a few sessions for each.
+   */
+  readonly machine: string;
+}
+
+export interface TrackerContext<Notice> {
+  readonly self: PeerId;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly sessions: ReadonlyMap<PeerId, Session>;
+  /** All notices of one turn of the event loop leave as one message. Does nothing if the host has left. */
+  send(peer: PeerId, notice: Notice): void;
+  /**
+   * The connected members divided by all members that this host knows, from 0 to 1. The shares of the trackers of a
+   * split cluster add up to at most 1.
+   */
+  share(): number;
+  /**
+   * Whether hosts of an earlier tracker may still be on their way to this one. Until then, missing information does not
+   * mean that nobody has a thing. Lasts a few seconds at most, and is false in a cluster of one host.
+   */
+  isSettling(): boolean;
+}
+
+/** The half of a service in the tracker. No method may throw, except `update` with SWARM_BAD_MESSAGE. */
+export interface TrackerService<Update> {
+  join?(session: Session): void;
+  update(session: Session, update: Update): void;
+  leave?(session: Session): void;
+  /** Called a few milliseconds after updates, and every 250 ms while there are sessions. */
+  tick?(nowMs: number): void;
+}
+
+/** The tracker of this host. Each host has one. It is idle unless hosts have chosen it. */
+export interface Tracker {
+  /** Adds a service. Only before the start. Returns what `create` returns. */
+  serve<Update, Notice, Service extends TrackerService<Update>>(
+    channel: Channel<Update, Notice>,
+    create: (context: TrackerContext<Notice>) => Service,
+  ): Service;
+}
+
+/** The half of a service in a host. No method may throw. A tracker may be hostile unless it is trusted. */
+export interface ChannelListener<Notice> {
+  /** A tracker, perhaps another one, knows nothing of this host. Send all state again. */
+  onConnect?(tracker: CurrentTracker): void;
+  onNotice(notice: Notice): void;
+  onDisconnect?(): void;
+}
+
+export interface CurrentTracker {
+  readonly peer: PeerId;
+  /** It is this host, or a seeder in `trust.publishers`. */
+  readonly isTrusted: boolean;
+}
+
+/** The connection of this host to the tracker that it has chosen. If it reaches no other one, it uses its own. */
+export interface TrackerClient {
+  readonly self: PeerId;
+  /**
+   * Only before the start. Returns the function that sends an update. Without a tracker it drops the update. All
+   * updates of one turn of the event loop leave as one message.
+   */
+  open<Update, Notice>(channel: Channel<Update, Notice>, listener: ChannelListener<Notice>): (update: Update) => void;
+  /** Undefined for a few seconds at the start, and after a tracker was lost. */
+  current(): CurrentTracker | undefined;
+  /** The other members. The list stays as it is while there is no tracker. */
+  members(): ReadonlyMap<PeerId, Member>;
+  /** Whether the peer is a seeder in `trust.publishers`. */
+  isTrustedSeeder(peer: PeerId): boolean;
+}
