@@ -1,1 +1,2 @@
-export {};
+export { createTransfer } from './create-transfer.ts';
+export type * from './transfer-service.ts';

@@ -1,0 +1,81 @@
+import type { Encoding, PackStore, PeerId, SendQuota, Transfer } from '@quarry/content';
+import type { Network } from '@quarry/network';
+import type { Clock, Logger } from '@quarry/runtime';
+
+/** The port `Transfer`, and what the daemon needs to operate it. */
+export interface TransferService extends Transfer {
+  /** The new limits also apply to running streams. */
+  setRates(rates: TransferRates): void;
+  figures(): TransferFigures;
+  /** Closes all connections and streams of a peer now. Call it when `admits` has become false for the peer. */
+  disconnect(peer: PeerId): void;
+  /** Running streams end as `aborted`. Call it before the store and the network are closed. */
+  close(): Promise<void>;
+}
+
+export interface TransferDeps {
+  readonly store: PackStore;
+  /** Carries the data if the data port of a source cannot be reached. */
+  readonly network: Pick<Network, 'dial' | 'openBytes' | 'handleBytes'>;
+  /** An `Identity`. The raw key begins with the 32 bytes of the Ed25519 seed. */
+  readonly identity: { readonly peerId: PeerId; readonly privateKey: { readonly raw: Uint8Array } };
+  /** A `ClusterKey`. */
+  readonly clusterKey: { readonly handshakeSecret: Uint8Array };
+  /** Whether the peer may read from this host. Called for each request. */
+  readonly admits: (peer: PeerId) => boolean;
+  readonly isOtherZone: (peer: PeerId) => boolean;
+  /** Only on a seeder. */
+  readonly quota?: SendQuota | undefined;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+export interface TransferOptions {
+  /** The setting `network.bulk`. With `off` this host has no data port, and reads from other hosts over libp2p. */
+  readonly mode: 'tls' | 'off';
+  /** TCP multiaddrs of the data port. Port 0 means any free port. Empty: this host only opens connections. */
+  readonly listen: readonly string[];
+  /** TCP multiaddrs to announce instead of `listen`, for a host behind NAT. */
+  readonly announce?: readonly string[] | undefined;
+  /** False: `addresses` is empty, so other hosts read from this one over libp2p. The default is true. */
+  readonly isAnnounced?: boolean | undefined;
+  /** The default is no limit. */
+  readonly rates?: TransferRates | undefined;
+}
+
+/** Limits for all streams together, in bytes on the wire. Infinity means no limit. */
+export interface TransferRates {
+  readonly uploadBytesPerSecond: number;
+  readonly downloadBytesPerSecond: number;
+}
+
+export interface Traffic {
+  readonly sentBytes: number;
+  readonly receivedBytes: number;
+}
+
+/** Totals since the start, including running streams. Sizes are those on the wire, without encryption. */
+export interface TransferFigures extends Traffic {
+  readonly sentByEncoding: Readonly<Record<Encoding, number>>;
+  readonly receivedByEncoding: Readonly<Record<Encoding, number>>;
+  readonly sentPlainBytes: number;
+  readonly receivedPlainBytes: number;
+  readonly crossZoneSentBytes: number;
+  readonly crossZoneReceivedBytes: number;
+  /** The 4,096 peers with the most recent traffic. */
+  readonly peers: ReadonlyMap<PeerId, Traffic>;
+  /** Traffic by the kind of connection: the data port, or libp2p. */
+  readonly bulk: Traffic;
+  readonly libp2p: Traffic;
+  /** Number of answers that were ended by a wrong digest. */
+  readonly badPieces: number;
+  /** Number of streams that this host sends, and receives, now. */
+  readonly servedStreams: number;
+  readonly receivedStreams: number;
+  /** Open data connections, in both directions. */
+  readonly connections: number;
+  /** Number of streams that used libp2p because the data port of their source could not be reached. */
+  readonly fallbacks: number;
+  /** Number of connections to the data port that did not authenticate, or exceeded a limit. */
+  readonly refusedConnections: number;
+}
