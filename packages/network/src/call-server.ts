@@ -1,0 +1,165 @@
+import type { Stream } from '@libp2p/interface';
+import type { PeerId } from '@quarry/content';
+import { createSemaphore, createStallWatch, createTokenBucket, errorCode } from '@quarry/runtime';
+import type { Clock, Logger, Semaphore, TokenBucket } from '@quarry/runtime';
+import { answerHeader, callHeader, MAX_HEADER_BYTES } from './call-messages.ts';
+import type { AnswerStatus } from './call-messages.ts';
+import { createFrameDecoder, ENDED, frames, readStream, writeStream } from './frames.ts';
+import type { Traffic } from './frames.ts';
+import type { NetworkOptions } from './network-options.ts';
+import type { CallHandler, Network } from './network.ts';
+import { createRequestMemory } from './request-memory.ts';
+import type { RequestMemory } from './request-memory.ts';
+import { SwarmError } from './swarm-error.ts';
+
+/** Answers calls. Limits their memory for all peers together, and their rate and number for each peer. */
+export interface CallServer {
+  readonly handle: Network['handle'];
+  /** Answers the call on this stream. */
+  serve(peer: PeerId, stream: Stream): void;
+  /** Runs a handler. Never rejects: the caller only learns that the handler failed, and not why. */
+  answer(name: string, request: Request): Promise<Answer>;
+  forget(peer: PeerId): void;
+}
+
+export interface Answer {
+  readonly status: AnswerStatus;
+  readonly bytes: Uint8Array;
+}
+
+type Request = Parameters<CallHandler>[0];
+
+interface ServerDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly traffic: Traffic;
+}
+
+const REFUSED: Answer = { status: 'refused', bytes: new Uint8Array(0) };
+const FAILED: Answer = { ...REFUSED, status: 'failed' };
+/** A request is cancelled if fewer bytes than this arrive within `idleTimeoutMs`, except at its end. */
+const MIN_PROGRESS_BYTES = 64 * 1024;
+/** Memory of a call besides its request. */
+const CALL_OVERHEAD_BYTES = 4096;
+
+export function createCallServer(deps: ServerDeps, options: NetworkOptions): CallServer {
+  const { clock, logger } = deps;
+  const handlers = new Map<string, { readonly maxRequestBytes: number; readonly handler: CallHandler }>();
+  const limits = new Map<PeerId, { readonly atOnce: Semaphore; readonly rate: TokenBucket }>();
+  const memory = createRequestMemory({ maxBytes: options.maxRequestMemoryBytes });
+  const accepts = (name: string, byteLength: number): boolean =>
+    byteLength <= (handlers.get(name)?.maxRequestBytes ?? -1);
+
+  const answer: CallServer['answer'] = async (name, request) => {
+    const known = handlers.get(name);
+    if (!known || !accepts(name, request.bytes.length)) return REFUSED;
+    try {
+      return { status: 'answered', bytes: await known.handler(request) };
+    } catch (error) {
+      if (errorCode(error) === 'SWARM_REFUSED') return REFUSED;
+      // A peer must not be able to fill the log with invalid requests.
+      const level = request.signal.aborted || errorCode(error) === 'SWARM_BAD_MESSAGE' ? 'debug' : 'warn';
+      logger[level]('could not answer a call of another host', { peer: request.peer, name, error });
+      return FAILED;
+    }
+  };
+  const inTurn: Serving['inTurn'] = async (peer, signal, work) => {
+    const { servedPerSecond: tokensPerSecond } = options;
+    const limit = limits.get(peer) ?? {
+      atOnce: createSemaphore(options.maxServedPerPeer),
+      rate: createTokenBucket({ tokensPerSecond, burst: 2 * tokensPerSecond, nowMs: clock.now() }),
+    };
+    limits.set(peer, limit);
+    const paced = async (): Promise<void> => {
+      const waitMs = limit.rate.take(clock.now(), 1);
+      if (waitMs > 0) await clock.sleep(waitMs);
+      if (!signal.aborted) await work();
+    };
+    await limit.atOnce.run(paced, { signal });
+  };
+  const serving: Serving = { ...deps, idleTimeoutMs: options.idleTimeoutMs, memory, accepts, answer, inTurn };
+  return {
+    handle(name, { maxRequestBytes }, handler) {
+      if (handlers.has(name)) throw new TypeError(`${name} already has a handler`);
+      const entry = { maxRequestBytes, handler };
+      handlers.set(name, entry);
+      return () => void (handlers.get(name) === entry && handlers.delete(name));
+    },
+    serve: (peer, stream) => serveCall(serving, peer, stream),
+    answer,
+    forget: (peer) => void limits.delete(peer),
+  };
+}
+
+interface Serving extends ServerDeps {
+  readonly idleTimeoutMs: number;
+  readonly memory: RequestMemory;
+  readonly accepts: (name: string, byteLength: number) => boolean;
+  readonly answer: CallServer['answer'];
+  readonly inTurn: (peer: PeerId, signal: AbortSignal, work: () => Promise<void>) => Promise<void>;
+}
+
+/** The caller ends the stream when it has the answer, or to cancel the call. */
+function serveCall(serving: Serving, peer: PeerId, stream: Stream): void {
+  const { clock, traffic, memory } = serving;
+  const ending = new AbortController();
+  const { signal } = ending;
+  let state: 'header' | 'request' | 'answering' | 'refusing' | 'answered' = 'header';
+  let name = '';
+  let release = (): void => {};
+  let newBytes = 0;
+
+  const end = (error: Error = ENDED): void => {
+    watch.stop();
+    // A running handler still has the request in memory.
+    if (state !== 'answering') release();
+    if (state !== 'answered') ending.abort(error);
+    stream.abort(error);
+  };
+  const watch = createStallWatch(clock, serving.idleTimeoutMs, end);
+  const send = ({ status, bytes }: Answer): Promise<void> => {
+    watch.touch();
+    return writeStream(stream, traffic, frames(answerHeader.encode({ status }), bytes), watch.touch);
+  };
+  const respond = async (bytes: Uint8Array): Promise<void> => {
+    state = 'answering';
+    watch.pause(); // The peer is not at fault if the handler is slow.
+    try {
+      await serving.inTurn(peer, signal, async () => await send(await serving.answer(name, { peer, bytes, signal })));
+      state = 'answered';
+    } finally {
+      release();
+    }
+  };
+  const decode = createFrameDecoder({
+    onLength(byteLength) {
+      if (state === 'header' && byteLength <= MAX_HEADER_BYTES) return;
+      if (state !== 'request') throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer sent an invalid call');
+      if (!serving.accepts(name, byteLength)) throw REFUSED;
+      release = memory.reserve(peer, byteLength + CALL_OVERHEAD_BYTES, end);
+      signal.throwIfAborted();
+    },
+    onFrame(frame) {
+      if (state === 'request') return void respond(frame).catch(end);
+      name = callHeader.decode(frame).name;
+      state = 'request';
+    },
+  });
+  const onChunk = (chunk: Uint8Array): void => {
+    if (state === 'refusing') return;
+    newBytes += chunk.length;
+    if (newBytes >= MIN_PROGRESS_BYTES) {
+      newBytes = 0;
+      watch.touch();
+    }
+    try {
+      decode(chunk);
+    } catch (error) {
+      if (error !== REFUSED) throw error;
+      state = 'refusing';
+      send(REFUSED).catch(end);
+    }
+  };
+  watch.expect();
+  readStream(stream, traffic, { onChunk, onEnd: end });
+}

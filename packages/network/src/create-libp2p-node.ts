@@ -1,0 +1,115 @@
+import type { ConnectionGater, Libp2p } from '@libp2p/interface';
+import { tcp } from '@libp2p/tcp';
+import { yamux } from '@libp2p/yamux';
+import { createLibp2p } from 'libp2p';
+import type { Clock, Logger } from '@quarry/runtime';
+import { StreamState, YamuxStream } from '@libp2p/yamux/stream';
+import { clusterNoise } from './cluster-noise.ts';
+import type { ClusterKey } from './cluster-key.ts';
+import type { Identity } from './identity.ts';
+import type { NetworkOptions } from './network-options.ts';
+import { within } from './deadlines.ts';
+
+interface NodeDeps {
+  readonly identity: Identity;
+  readonly clusterKey: ClusterKey;
+  readonly gater: ConnectionGater;
+  /** Called with the address of a host that tried to connect with another cluster key. */
+  readonly onStranger: (host: string) => void;
+}
+
+/**
+ * Creates a libp2p node without starting it. The only transport is TCP with Noise and the cluster key, and encryption
+ * cannot be skipped. The limits that libp2p sets for strangers on the internet are set for a cluster here.
+ */
+export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions): Promise<Libp2p> {
+  const { identity } = deps;
+  spareWindowUpdates();
+  return await createLibp2p({
+    start: false,
+    privateKey: identity.privateKey,
+    addresses: { listen: [...options.listen], announce: [...options.announce] },
+    // It sets TCP_NODELAY in both directions.
+    transports: [tcp()],
+    connectionEncrypters: [clusterNoise(deps)],
+    streamMuxers: [
+      yamux({
+        // The connection monitor detects dead connections instead.
+        enableKeepAlive: false,
+        maxInboundStreams: 512,
+        maxOutboundStreams: 512,
+        // A peer may open streams before this side has handed over the connection.
+        maxEarlyStreams: 64,
+        // Windows begin at yamux's fixed 256 KiB, and double while the reader keeps up. 4 MiB allow 1 GB/s at 4 ms.
+        streamOptions: { maxStreamWindowSize: 4 * 1024 * 1024 },
+      }),
+    ],
+    connectionGater: deps.gater,
+    connectionManager: {
+      // Connections per second and address. The default of five would cut off random nodes of a cluster on one machine,
+      // or behind one NAT.
+      inboundConnectionThreshold: 500,
+      // libp2p would refuse new connections, even if one host has opened all others. The limits of the connection gater
+      // are fair.
+      maxConnections: Infinity,
+      maxIncomingPendingConnections: Infinity,
+      maxParallelDials: 32,
+      maxDialQueueLength: 2_048,
+      dialTimeout: options.dialTimeoutMs,
+      // The first addresses of a peer may belong to bridges that exist on every host, so leave time for the others.
+      addressDialTimeout: Math.ceil(options.dialTimeoutMs / 3),
+      inboundUpgradeTimeout: 5_000,
+      // Let the system resolve names. /dnsaddr lists would be fetched from servers on the internet.
+      resolvers: {},
+    },
+    // Closes connections to hosts that vanished after two to three minutes. By default each side pings every 10 s over
+    // a new stream, which costs idle nodes CPU time, and drops peers that do not answer within 5 s, which busy hosts
+    // often cannot do. Requests to a vanished host go to other peers after seconds anyway, but each dropped connection
+    // costs another handshake and the data in flight.
+    connectionMonitor: { pingInterval: 60_000, pingTimeout: { minTimeout: 120_000, maxTimeout: 120_000 } },
+  });
+}
+
+const GRACE_MS = 1200;
+const AFTER_CUT_MS = 300;
+
+/** Stops a libp2p node. A peer can delay a graceful close, so connections are aborted after `GRACE_MS`. */
+export async function stopNode(node: Libp2p, clock: Clock, logger: Logger): Promise<void> {
+  const stopped = Promise.resolve(node.stop()).then(
+    () => true,
+    (error: unknown) => {
+      logger.warn('could not close all connections to other hosts', { error: String(error) });
+      return true;
+    },
+  );
+  if (await within(clock, GRACE_MS, stopped)) return;
+  for (const connection of node.getConnections()) connection.abort(new Error('closing'));
+  if (await within(clock, AFTER_CUT_MS, stopped)) return;
+  logger.warn('the connections to other hosts did not close in time. Stopping without waiting for them');
+}
+
+/** The private fields of a yamux stream that are needed here. */
+interface Windowed {
+  readonly state: StreamState;
+  readonly recvWindow: number;
+  readonly recvWindowCapacity: number;
+}
+
+const { prototype } = YamuxStream;
+const sendWindowUpdate = Reflect.get(prototype, 'sendWindowUpdate') as (this: YamuxStream) => void;
+
+/**
+ * Makes yamux streams send a window update only when half of the window is used. @libp2p/yamux 8 answers every data
+ * frame with an update, which was half of all data between idle nodes. Other implementations wait for half a window,
+ * too (hashicorp/yamux `sendWindowUpdate`; rust-yamux, pull request 109). Updates that open a stream or resume a paused
+ * one are sent as before. Affects all streams of the process.
+ */
+export function spareWindowUpdates(): void {
+  prototype.sendWindowUpdate = sendSparingly;
+}
+
+function sendSparingly(this: YamuxStream): void {
+  const { state, recvWindow, recvWindowCapacity } = this as unknown as Windowed;
+  if (state === StreamState.Established && recvWindowCapacity > recvWindow / 2) return;
+  sendWindowUpdate.call(this);
+}

@@ -1,0 +1,179 @@
+import type { Connection, Libp2p } from '@libp2p/interface';
+import type { Multiaddr } from '@multiformats/multiaddr';
+import type { PeerId } from '@quarry/content';
+import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
+import { parseAddress, peerIdOf, peerOfAddress, toLibp2pPeerId } from './addresses.ts';
+import { otherClusterMessage } from './cluster-noise.ts';
+import type { ConnectedPeers } from './connected-peers.ts';
+import { withDeadline } from './deadlines.ts';
+import { keepDialling } from './keep-dialling.ts';
+import type { NetworkOptions } from './network-options.ts';
+import type { Network } from './network.ts';
+import { SwarmError } from './swarm-error.ts';
+
+/** Opens connections to peers and to bootstrap addresses, and closes those that are not used. */
+export interface Dialler {
+  readonly dial: Network['dial'];
+  readonly dialAddress: (address: string, waiting?: Waiting) => Promise<PeerId>;
+  /** Connects to all bootstrap addresses, and keeps them connected until the network closes. */
+  start(): void;
+  /** Restarts the time after which an unused connection is closed. */
+  markUsed(connection: Connection): void;
+  /** The peer that answered last at each bootstrap address. */
+  readonly bootstrapPeers: ReadonlyMap<string, PeerId>;
+  readonly unreachable: ReadonlyMap<string, SwarmError>;
+}
+
+interface DiallerDeps {
+  readonly node: Libp2p;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly peers: ConnectedPeers;
+  readonly isBanned: (peer: PeerId) => boolean;
+  /** Aborts when the network closes. */
+  readonly closing: AbortSignal;
+}
+
+export function createDialler(deps: DiallerDeps, options: NetworkOptions): Dialler {
+  const { node, clock, peers, closing } = deps;
+  const unreachable = new Map<string, SwarmError>();
+  const bootstrapPeers = new Map<string, PeerId>();
+  const usedAtMs = new WeakMap<Connection, number>();
+  const markUsed = (connection: Connection): void => void usedAtMs.set(connection, clock.now());
+
+  /** `target` is the address or the peer id, for messages. */
+  const connect = async (target: string, addresses: Multiaddr[], { signal }: Waiting): Promise<PeerId> => {
+    closing.throwIfAborted();
+    const peer = addresses[0] && peerOfAddress(addresses[0]);
+    if (peer !== undefined && deps.isBanned(peer)) throw bannedError(peer);
+    const late = (): Error => new Error(`no answer within ${options.dialTimeoutMs} ms`);
+    try {
+      if (addresses.length === 0) throw new Error('it has no address');
+      const connection = await withDeadline(clock, { ms: options.dialTimeoutMs, late, signal }, (ending) =>
+        node.dial(addresses, { signal: ending }),
+      );
+      markUsed(connection);
+      return peerIdOf(connection.remotePeer);
+    } catch (error) {
+      if (peer !== undefined) forget(peer);
+      closing.throwIfAborted();
+      throw signal?.aborted ? error : dialError(error, target);
+    }
+  };
+  /** libp2p stores each peer for hours, and a host can create any number of peers. */
+  const forget = (peer: PeerId): void => void node.peerStore.delete(toLibp2pPeerId(peer)).catch(() => {});
+  peers.listen({ peerDisconnected: forget });
+
+  const dialAddress: Dialler['dialAddress'] = async (address, waiting = {}) =>
+    await connect(address, [parseAddress(address)], waiting);
+  /** Undefined: the address is this node's own. */
+  const dialBootstrap = async (address: string, signal: AbortSignal): Promise<PeerId | undefined> => {
+    if (peerOfAddress(parseAddress(address)) === peerIdOf(node.peerId)) return undefined;
+    try {
+      const peer = await dialAddress(address, { signal });
+      bootstrapPeers.set(address, peer);
+      return peer;
+    } catch (error) {
+      if (isDialToSelf(error)) return undefined;
+      throw error;
+    }
+  };
+  const closeIdle = (): void => {
+    if (closing.aborted) return;
+    const kept = new Set(bootstrapPeers.values());
+    for (const connection of node.getConnections()) {
+      if (connection.direction === 'inbound' || kept.has(peerIdOf(connection.remotePeer))) continue;
+      if (!usedAtMs.has(connection)) markUsed(connection);
+      const idleMs = clock.now() - (usedAtMs.get(connection) ?? 0);
+      if (connection.streams.length === 0 && idleMs >= options.idleConnectionMs) connection.abort(new Error('idle'));
+    }
+    cancelTimer = clock.after(options.idleConnectionMs / 4, closeIdle);
+  };
+  let cancelTimer = (): void => {};
+  closing.addEventListener('abort', () => cancelTimer());
+
+  return {
+    async dial(peer, addresses, waiting = {}) {
+      closing.throwIfAborted();
+      if (deps.isBanned(peer)) throw bannedError(peer);
+      if (peer === peerIdOf(node.peerId)) return;
+      const open = node.getConnections(toLibp2pPeerId(peer)).findLast(({ status }) => status === 'open');
+      if (open) return markUsed(open);
+      const known = options.bootstrap.filter(
+        (address) => (peerOfAddress(parseAddress(address)) ?? bootstrapPeers.get(address)) === peer,
+      );
+      const targets = [...addresses, ...known].map((address) => addressOfPeer(peer, address));
+      await connect(peer, targets, waiting);
+    },
+    dialAddress,
+    start() {
+      const keeping = { ...deps, dial: dialBootstrap, disconnected: peers.disconnected, unreachable };
+      for (const address of options.bootstrap) void keepDialling(keeping, address, { ...options, signal: closing });
+      closeIdle();
+    },
+    markUsed,
+    bootstrapPeers,
+    unreachable,
+  };
+}
+
+/** The address with the peer id at its end, so that libp2p refuses any other host that answers there. */
+function addressOfPeer(peer: PeerId, text: string): Multiaddr {
+  const address = parseAddress(text);
+  const named = peerOfAddress(address);
+  if (named === undefined) return address.encapsulate(`/p2p/${peer}`);
+  if (named !== peer) throw new SwarmError('SWARM_BAD_ADDRESS', `${text} is not an address of ${peer}`);
+  return address;
+}
+
+export function bannedError(peer: PeerId): SwarmError {
+  return new SwarmError('SWARM_BANNED', 'the peer is banned', { details: { peer } });
+}
+
+function isDialToSelf(error: unknown): boolean {
+  return (
+    error instanceof SwarmError &&
+    error.cause instanceof Error &&
+    error.cause.message.toLowerCase().endsWith('dial self')
+  );
+}
+
+/** Converts an error of libp2p's dialler to a SwarmError. `target` is part of the message. */
+export function dialError(error: unknown, target: string): SwarmError {
+  if (error instanceof SwarmError) return error;
+  const tried = error instanceof AggregateError ? error.errors : [error];
+  const has = (isIt: (one: Error) => boolean): boolean => tried.some((one) => one instanceof Error && isIt(one));
+  const details = { target };
+  if (has(({ message }) => message === otherClusterMessage)) {
+    return new SwarmError(
+      'SWARM_OTHER_CLUSTER',
+      `${target} answers, but has another cluster key. Compare the fingerprints ("quarry doctor --verbose" on both hosts)`,
+      { details, cause: error },
+    );
+  }
+  if (
+    has(
+      ({ name, message }) =>
+        name === 'UnexpectedPeerError' || message.includes('does not match expected remote identity'),
+    )
+  ) {
+    return new SwarmError(
+      'SWARM_BAD_ADDRESS',
+      `another host answers at ${target}. Correct the part after /p2p/, or omit it`,
+      {
+        details,
+        cause: error,
+      },
+    );
+  }
+  return new SwarmError('SWARM_UNREACHABLE', `cannot connect to ${target}: ${messageOf(tried)}`, {
+    details,
+    cause: error,
+    canRetry: true,
+  });
+}
+
+function messageOf(errors: readonly unknown[]): string {
+  return errors.map((error) => (error instanceof Error ? error.message : String(error))).join('; ');
+}

@@ -1,0 +1,75 @@
+import { generateKeyPairFromSeed, privateKeyFromProtobuf, privateKeyToProtobuf } from '@libp2p/crypto/keys';
+import type { Ed25519PrivateKey } from '@libp2p/interface';
+import { peerIdFromPrivateKey } from '@libp2p/peer-id';
+import type { PeerId, Signer } from '@quarry/content';
+import type { Random } from '@quarry/runtime';
+import { SwarmError } from './swarm-error.ts';
+import { peerIdOf } from './addresses.ts';
+import { createSecretFile, readSecretFile } from './secret-file.ts';
+
+/** The Ed25519 key of a node. Its public half determines `peerId`, and verifies the signatures. */
+export interface Identity extends Signer {
+  readonly peerId: PeerId;
+  readonly privateKey: Ed25519PrivateKey;
+}
+
+const SEED_BYTES = 32;
+const WHAT = 'the identity of this host';
+const RULES = {
+  what: WHAT,
+  forbiddenMode: 0o077,
+  remedy: 'run "chmod 600" on it, and replace it if another user may have read it',
+};
+
+/** Creates an identity in memory. `random` must be the system's, except in tests. */
+export async function createIdentity(random: Random): Promise<Identity> {
+  return identityOf(await generateKeyPairFromSeed('Ed25519', random.bytes(SEED_BYTES)));
+}
+
+/**
+ * Loads the identity from the file, or creates the file (mode 0600). If two processes start at once, both get the same
+ * identity. The file contains the private key in libp2p's protobuf encoding. Rejects with SWARM_BAD_IDENTITY.
+ */
+export async function loadIdentity(path: string, random: Random): Promise<Identity> {
+  const kept = await readSecretFile(path, RULES);
+  if (kept !== undefined) return decodeIdentity(path, kept);
+  const made = await createIdentity(random);
+  if (await createSecretFile(path, privateKeyToProtobuf(made.privateKey), WHAT)) return made;
+  const first = await readSecretFile(path, RULES);
+  if (first === undefined) throw badIdentity(path, 'it was deleted while Quarry read it', undefined);
+  return decodeIdentity(path, first);
+}
+
+async function decodeIdentity(path: string, bytes: Uint8Array): Promise<Identity> {
+  let privateKey: ReturnType<typeof privateKeyFromProtobuf>;
+  try {
+    privateKey = privateKeyFromProtobuf(bytes);
+  } catch (cause) {
+    throw badIdentity(path, `${bytes.byteLength} bytes that are not a private key`, cause);
+  }
+  if (privateKey.type !== 'Ed25519')
+    throw badIdentity(path, `a key of type ${privateKey.type}, not Ed25519`, undefined);
+  // The file contains both halves of the key. If one is damaged, other nodes would refuse the signatures.
+  const probe = new TextEncoder().encode('quarry identity check');
+  if (!(await privateKey.publicKey.verify(probe, await privateKey.sign(probe)))) {
+    throw badIdentity(path, 'a damaged key', undefined);
+  }
+  return identityOf(privateKey);
+}
+
+function identityOf(privateKey: Ed25519PrivateKey): Identity {
+  return {
+    peerId: peerIdOf(peerIdFromPrivateKey(privateKey)),
+    privateKey,
+    publicKey: privateKey.publicKey.raw,
+    sign: async (bytes) => await privateKey.sign(bytes),
+  };
+}
+
+function badIdentity(path: string, found: string, cause: unknown): SwarmError {
+  return new SwarmError(
+    'SWARM_BAD_IDENTITY',
+    `${path} must have ${WHAT}, but has ${found}. Restore it from a backup, or delete it to get a new identity`,
+    { details: { path, isDamaged: true }, cause },
+  );
+}

@@ -1,0 +1,72 @@
+import { createHash } from 'node:crypto';
+import { networkInterfaces } from 'node:os';
+import { multiaddr } from '@multiformats/multiaddr';
+import type { PeerId } from '@quarry/content';
+import { mostUseful, peerOfPublicKey, publicKeyOfPeer } from './addresses.ts';
+import { clusterKeyBytes, clusterKeyText, parseClusterKey } from './cluster-key.ts';
+import { SwarmError } from './swarm-error.ts';
+
+/** Everything that a new host needs to join a cluster. Secret, because it contains the cluster key. */
+export interface JoinToken {
+  /** The cluster key as text. */
+  readonly clusterKey: string;
+  /** The seeder that made the token. */
+  readonly seeder: PeerId;
+  /** Multiaddrs of the seeder that end in /p2p/<peer id>. */
+  readonly addresses: readonly string[];
+}
+
+const TOKEN_PREFIX = 'qjoin1_';
+const KEY_BYTES = 32;
+const CHECKSUM_BYTES = 4;
+/** A host may have many addresses, and people copy the token by hand. */
+const MAX_ADDRESSES = 4;
+
+/**
+ * The text form has about 110 characters: `qjoin1_` and, as base64url, the cluster key (after its length), the seeder's
+ * public key, its addresses (each after its length) and a checksum. Contains only the addresses that other hosts can
+ * most likely use.
+ */
+export function encodeJoinToken({ clusterKey, seeder, addresses }: JoinToken): string {
+  const useful = mostUseful(addresses, networkInterfaces()).slice(0, MAX_ADDRESSES);
+  const parts = [
+    sized(clusterKeyBytes(clusterKey)),
+    publicKeyOfPeer(seeder),
+    ...useful.map((address) => sized(multiaddr(address.replace(/\/p2p\/.*/, '')).bytes)),
+  ];
+  const body = Buffer.concat(parts);
+  return TOKEN_PREFIX + Buffer.concat([body, checksum(body)]).toString('base64url');
+}
+
+/** Throws SWARM_BAD_IDENTITY for text that is not a complete token. The message never contains the text. */
+export function parseJoinToken(text: string): JoinToken {
+  const word = text.trim();
+  const bytes = Buffer.from(word.slice(TOKEN_PREFIX.length), 'base64url');
+  const body = bytes.subarray(0, -CHECKSUM_BYTES);
+  if (!word.startsWith(TOKEN_PREFIX) || !checksum(body).equals(bytes.subarray(-CHECKSUM_BYTES))) {
+    const problem = word.startsWith(TOKEN_PREFIX)
+      ? 'is incomplete or has a typing error'
+      : `does not begin with ${TOKEN_PREFIX}`;
+    throw new SwarmError(
+      'SWARM_BAD_IDENTITY',
+      `the join token ${problem}: copy all of it from the seeder, where "quarry join --show" prints it`,
+    );
+  }
+  let at = 0;
+  const take = (length: number): Uint8Array => body.subarray(at, (at += length));
+  const takeSized = (): Uint8Array => take(take(1)[0] ?? 0);
+  const clusterKey = clusterKeyText(takeSized());
+  parseClusterKey(clusterKey, 'the cluster key in the join token');
+  const seeder = peerOfPublicKey(take(KEY_BYTES));
+  const addresses: string[] = [];
+  while (at < body.length) addresses.push(`${multiaddr(takeSized()).toString()}/p2p/${seeder}`);
+  return { clusterKey, seeder, addresses };
+}
+
+function sized(bytes: Uint8Array): Uint8Array {
+  return Uint8Array.of(bytes.length, ...bytes);
+}
+
+function checksum(body: Uint8Array): Buffer {
+  return createHash('sha256').update(body).digest().subarray(0, CHECKSUM_BYTES);
+}

@@ -1,0 +1,227 @@
+/**
+ * The Network port on libp2p. The connection gater refuses banned peers, and cluster-noise refuses hosts without the
+ * cluster key. A call goes from call-client over its own stream to the call-server of the other host.
+ */
+import { setMaxListeners } from 'node:events';
+import { networkInterfaces } from 'node:os';
+import type { Connection, Libp2p, Stream } from '@libp2p/interface';
+import type { PeerId } from '@quarry/content';
+import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
+import { hostOfAddress, mostUsefulFirst, parseAddress, peerIdOf, toLibp2pPeerId } from './addresses.ts';
+import { createCallClient } from './call-client.ts';
+import { CALL_PROTOCOL } from './call-messages.ts';
+import { createCallServer } from './call-server.ts';
+import type { ClusterKey } from './cluster-key.ts';
+import { createStrangers } from './cluster-noise.ts';
+import type { Stranger } from './cluster-noise.ts';
+import { createConnectedPeers } from './connected-peers.ts';
+import { createConnectionGater } from './connection-limits.ts';
+import { createLibp2pNode, stopNode } from './create-libp2p-node.ts';
+import { withDeadline } from './deadlines.ts';
+import { bannedError, createDialler } from './dialler.ts';
+import type { Traffic } from './frames.ts';
+import type { Identity } from './identity.ts';
+import { networkOptions } from './network-options.ts';
+import type { NetworkOptions } from './network-options.ts';
+import type { Network } from './network.ts';
+import { toDuplex, toMessageStream } from './streams.ts';
+import { SwarmError } from './swarm-error.ts';
+
+export interface NetworkDeps {
+  readonly identity: Identity;
+  readonly clusterKey: ClusterKey;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  /** Whether a peer that is not banned may connect. Called for each connection and stream. Default: yes. */
+  readonly admits?: ((peer: PeerId) => boolean) | undefined;
+}
+
+/** The Network port, with additional information about a real network. */
+export interface Libp2pNetwork extends Network {
+  /** Dials an address. Resolves to the peer that answered. */
+  dialAddress(address: string, options?: Waiting): Promise<PeerId>;
+  /** The peers that have answered at the bootstrap addresses. They may be disconnected now. */
+  bootstrapPeers(): readonly PeerId[];
+  /** All banned peers. The caller keeps them, and passes them as `banned` after a restart. */
+  banned(): readonly PeerId[];
+  traffic(): Traffic;
+  /**
+   * Bootstrap addresses that this node could not connect to at its last attempt, with the reason. SWARM_REFUSED: the
+   * peer closed the connection at once, for example because it has banned this node.
+   */
+  unreachable(): ReadonlyMap<string, SwarmError>;
+  /** Hosts that tried to connect with another cluster key, the latest first. */
+  strangers(): readonly Stranger[];
+  /** Current number of incoming and outgoing connections. */
+  connections(): { readonly inbound: number; readonly outbound: number };
+}
+
+/** Maximum number of incoming streams of one protocol on one connection. */
+const MAX_STREAMS = { calls: 256, messages: 8, bytes: 32 };
+
+/** Resolves when the node listens. Rejects with SWARM_BAD_ADDRESS if it cannot, and closes everything. */
+export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<NetworkOptions>): Promise<Libp2pNetwork> {
+  const options = networkOptions(chosen);
+  const { clock, identity, logger } = deps;
+  for (const address of [...options.listen, ...options.announce, ...options.bootstrap]) parseAddress(address);
+
+  const banned = new Set<PeerId>(options.banned);
+  const isBanned = (peer: PeerId): boolean => banned.has(peer) || deps.admits?.(peer) === false;
+  const peers = createConnectedPeers();
+  const closer = new AbortController();
+  const closing = closer.signal;
+  setMaxListeners(0, closing);
+  const strangers = createStrangers(clock);
+  const traffic: Traffic = { sentBytes: 0, receivedBytes: 0 };
+  const onStranger = (host: string): void => {
+    if (strangers.add(host)) logger.warn('refused a host that has another cluster key', { host });
+  };
+  const gater = createConnectionGater({ ...options, isBanned });
+  const node = await createLibp2pNode({ identity, clusterKey: deps.clusterKey, gater, onStranger }, options);
+  node.addEventListener('peer:connect', ({ detail }) => peers.add(peerIdOf(detail)));
+  node.addEventListener('peer:disconnect', ({ detail }) => peers.remove(peerIdOf(detail)));
+
+  const dialler = createDialler({ ...deps, node, peers, isBanned, closing }, options);
+  const { openStream, onStreams } = createStreams({ node, logger, isBanned, closing, markUsed: dialler.markUsed });
+  const server = createCallServer({ clock, logger, traffic }, options);
+  peers.listen({ peerDisconnected: server.forget });
+  onStreams(CALL_PROTOCOL, MAX_STREAMS.calls, server.serve);
+
+  const openInTime = (peer: PeerId, protocol: string, { signal }: Waiting): Promise<Stream> => {
+    const late = (): Error => new SwarmError('SWARM_UNREACHABLE', 'the peer does not answer', { canRetry: true });
+    return withDeadline(clock, { ms: options.idleTimeoutMs, late, signal }, (end) => openStream(peer, protocol, end));
+  };
+  const cut = (peer: PeerId, error: Error): void => {
+    for (const connection of connectionsTo(node, peer)) connection.abort(error);
+  };
+  let closed: Promise<void> | undefined;
+  const close = async (): Promise<void> => {
+    closer.abort(new SwarmError('SWARM_CLOSED', 'the network is closed'));
+    await stopNode(node, clock, logger);
+    for (const peer of peers.all) peers.remove(peer);
+  };
+
+  try {
+    await node.start();
+  } catch (cause) {
+    await close();
+    throw listenError(options.listen, cause);
+  }
+  dialler.start();
+
+  const self = identity.peerId;
+  return {
+    peerId: self,
+    addresses: () => (closing.aborted ? [] : mostUsefulFirst(node.getMultiaddrs().map(String), networkInterfaces())),
+    peers: () => [...peers.all],
+    listen: peers.listen,
+    hostOf(peer) {
+      const connection = newestConnection(node, peer);
+      return connection && hostOfAddress(connection.remoteAddr);
+    },
+    dial: dialler.dial,
+    dialAddress: dialler.dialAddress,
+    call: createCallClient({ self, clock, traffic, answer: server.answer, openStream, closing }, options),
+    handle: server.handle,
+    openMessages: async (peer, protocol, limits) =>
+      toMessageStream(await openInTime(peer, protocol, limits), { clock, traffic }, limits),
+    handleMessages: (protocol, limits, handler) =>
+      onStreams(protocol, MAX_STREAMS.messages, (peer, stream) =>
+        handler(peer, toMessageStream(stream, { clock, traffic }, limits)),
+      ),
+    openBytes: async (peer, protocol, waiting = {}) => toDuplex(await openInTime(peer, protocol, waiting), traffic),
+    handleBytes: (protocol, handler) =>
+      onStreams(protocol, MAX_STREAMS.bytes, (peer, stream) => handler(peer, toDuplex(stream, traffic))),
+    hangUp: (peer) => cut(peer, new Error('hung up')),
+    ban(peer, reason) {
+      if (banned.has(peer)) return;
+      banned.add(peer);
+      logger.warn('banned a host', { peer, reason });
+      cut(peer, bannedError(peer));
+    },
+    unban: (peer) => void banned.delete(peer),
+    banned: () => [...banned],
+    bootstrapPeers: () => [...new Set(dialler.bootstrapPeers.values())],
+    unreachable: () => dialler.unreachable,
+    strangers: strangers.list,
+    connections: () => countConnections(node),
+    traffic: () => ({ ...traffic }),
+    close: () => (closed ??= close()),
+  };
+}
+
+/** Opens and accepts the streams of libp2p. */
+function createStreams(deps: {
+  readonly node: Libp2p;
+  readonly logger: Logger;
+  readonly isBanned: (peer: PeerId) => boolean;
+  readonly markUsed: (connection: Connection) => void;
+  readonly closing: AbortSignal;
+}) {
+  const { node, closing } = deps;
+  const tracked = (stream: Stream, connection: Connection): Stream => {
+    stream.addEventListener('close', () => deps.markUsed(connection));
+    return stream;
+  };
+  return {
+    /** Rejects with a SwarmError or the signal's reason. */
+    async openStream(peer: PeerId, protocol: string, signal: AbortSignal): Promise<Stream> {
+      closing.throwIfAborted();
+      if (deps.isBanned(peer)) throw bannedError(peer);
+      const details = { peer, protocol };
+      const connection = newestConnection(node, peer);
+      if (!connection)
+        throw new SwarmError('SWARM_UNREACHABLE', 'the peer is not connected', { details, canRetry: true });
+      try {
+        const stream = await connection.newStream(protocol, { signal, maxOutboundStreams: MAX_STREAMS.calls });
+        return tracked(stream, connection);
+      } catch (cause) {
+        closing.throwIfAborted();
+        signal.throwIfAborted();
+        if (cause instanceof Error && cause.name === 'UnsupportedProtocolError')
+          throw new SwarmError('SWARM_REFUSED', `the peer does not speak ${protocol}`, { details, cause });
+        throw new SwarmError('SWARM_UNREACHABLE', 'the connection broke', { details, cause, canRetry: true });
+      }
+    },
+    onStreams(protocol: string, maxInboundStreams: number, handler: (peer: PeerId, stream: Stream) => void): void {
+      if (node.getProtocols().includes(protocol)) throw new TypeError(`${protocol} already has a handler`);
+      const onStream = (stream: Stream, connection: Connection): void => {
+        const peer = peerIdOf(connection.remotePeer);
+        if (deps.isBanned(peer)) connection.abort(bannedError(peer));
+        else handler(peer, tracked(stream, connection));
+      };
+      node
+        .handle(protocol, onStream, { maxInboundStreams })
+        .catch((error: unknown) => deps.logger.error('cannot register a protocol', { protocol, error }));
+    },
+  };
+}
+
+/** Empty for text that is no peer id, because other hosts can name any peer. */
+function connectionsTo(node: Libp2p, peer: PeerId): Connection[] {
+  try {
+    return node.getConnections(toLibp2pPeerId(peer));
+  } catch {
+    return [];
+  }
+}
+
+/** Older connections may be dead if the peer has restarted. */
+function newestConnection(node: Libp2p, peer: PeerId): Connection | undefined {
+  return connectionsTo(node, peer).findLast(({ status }) => status === 'open');
+}
+
+function countConnections(node: Libp2p): { readonly inbound: number; readonly outbound: number } {
+  const open = node.getConnections().filter(({ status }) => status === 'open');
+  const inbound = open.filter(({ direction }) => direction === 'inbound').length;
+  return { inbound, outbound: open.length - inbound };
+}
+
+function listenError(listen: readonly string[], cause: unknown): SwarmError {
+  return new SwarmError(
+    'SWARM_BAD_ADDRESS',
+    `cannot listen on ${listen.join(', ')}. Check that no other process uses the port, and that this host has the address`,
+    { details: { listen }, cause },
+  );
+}

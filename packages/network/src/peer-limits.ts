@@ -1,0 +1,27 @@
+import type { PeerId } from '@quarry/content';
+import { createTokenBucket } from '@quarry/runtime';
+import type { Clock, TokenBucket } from '@quarry/runtime';
+
+const MAX_PEERS = 16_384;
+
+/** Limits the requests of each peer. Refused requests do not count. */
+export function createRequestLimit(
+  clock: Clock,
+  options: { readonly burst: number; readonly perSecond: number },
+): (peer: PeerId) => boolean {
+  const buckets = new Map<PeerId, TokenBucket>();
+  return (peer) => {
+    const nowMs = clock.now();
+    const bucket =
+      buckets.get(peer) ?? createTokenBucket({ tokensPerSecond: options.perSecond, burst: options.burst, nowMs });
+    setRecent(buckets, peer, bucket, MAX_PEERS);
+    return bucket.tryTake(nowMs, 1);
+  };
+}
+
+/** Sets an entry of a map that is ordered by last use. Removes the oldest entry if there are more than `maxSize`. */
+export function setRecent<K, V>(map: Map<K, V>, key: K, value: V, maxSize: number): void {
+  map.delete(key);
+  map.set(key, value);
+  if (map.size > maxSize) map.delete(map.keys().next().value as K);
+}

@@ -1,0 +1,80 @@
+import { randomBytes } from 'node:crypto';
+import { link, mkdir, open, rm } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { errorCode } from '@quarry/runtime';
+import { SwarmError } from './swarm-error.ts';
+
+/** Larger than any key. Larger files are not read. */
+const MAX_SECRET_BYTES = 4096;
+
+export interface SecretFileRules {
+  /** Name of the secret in error messages, such as `the cluster key`. */
+  readonly what: string;
+  /** Permission bits that must not be set, and what the operator should do if they are. */
+  readonly forbiddenMode: number;
+  readonly remedy: string;
+}
+
+/** Reads a small secret. Undefined if there is no such file. Throws SWARM_BAD_IDENTITY for all other errors. */
+export async function readSecretFile(path: string, rules: SecretFileRules): Promise<Uint8Array | undefined> {
+  try {
+    await using file = await open(path, 'r');
+    const { mode, size } = await file.stat();
+    if ((mode & rules.forbiddenMode) !== 0) {
+      throw new SwarmError(
+        'SWARM_BAD_IDENTITY',
+        `other users may read or write ${rules.what} in ${path} (mode ${(mode & 0o777).toString(8)}): ${rules.remedy}`,
+        { details: { path, mode: mode & 0o777 } },
+      );
+    }
+    if (size > MAX_SECRET_BYTES) {
+      throw new SwarmError(
+        'SWARM_BAD_IDENTITY',
+        `${path} cannot be ${rules.what}, because it has ${size} bytes. Check the path`,
+        {
+          details: { path, size },
+        },
+      );
+    }
+    return new Uint8Array(await file.readFile());
+  } catch (cause) {
+    if (cause instanceof SwarmError) throw cause;
+    if (errorCode(cause) === 'ENOENT') return undefined;
+    throw new SwarmError(
+      'SWARM_BAD_IDENTITY',
+      `cannot read ${rules.what} from ${path} (${errorCode(cause) ?? String(cause)}). The user of Quarry must be able to read it`,
+      { details: { path }, cause },
+    );
+  }
+}
+
+/**
+ * Creates the file with mode 0600, completely or not at all, even if the machine crashes. Writes and syncs a temporary
+ * file, and then links it to its name, which fails if the file exists. Resolves to whether the file was created.
+ */
+export async function createSecretFile(path: string, bytes: Uint8Array, what: string): Promise<boolean> {
+  const beside = `${path}.${randomBytes(6).toString('hex')}.new`;
+  try {
+    await mkdir(dirname(path), { recursive: true, mode: 0o700 });
+    await writeSynced(beside, bytes);
+    await link(beside, path);
+    await using folder = await open(dirname(path), 'r');
+    await folder.sync();
+    return true;
+  } catch (cause) {
+    if (errorCode(cause) === 'EEXIST') return false;
+    throw new SwarmError(
+      'SWARM_BAD_IDENTITY',
+      `cannot write ${what} to ${path} (${errorCode(cause) ?? String(cause)}). The user of Quarry must be able to write to the directory`,
+      { details: { path }, cause },
+    );
+  } finally {
+    await rm(beside, { force: true });
+  }
+}
+
+async function writeSynced(path: string, bytes: Uint8Array): Promise<void> {
+  await using file = await open(path, 'wx', 0o600);
+  await file.writeFile(bytes);
+  await file.sync();
+}

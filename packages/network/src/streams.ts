@@ -1,0 +1,108 @@
+import { Duplex } from 'node:stream';
+import type { Stream } from '@libp2p/interface';
+import type { Clock } from '@quarry/runtime';
+import { createFrameDecoder, ENDED, frames, readStream, trySend, writeStream } from './frames.ts';
+import type { Traffic } from './frames.ts';
+import type { MessageLimits, MessageStream } from './network.ts';
+import { SwarmError } from './swarm-error.ts';
+
+interface StreamDeps {
+  readonly clock: Clock;
+  readonly traffic: Traffic;
+}
+
+/** Time that a peer has to read the last messages of a closed stream. */
+const CLOSE_TIMEOUT_MS = 5000;
+/** Memory of a waiting message besides its bytes. */
+const MESSAGE_OVERHEAD_BYTES = 128;
+
+export function toMessageStream(stream: Stream, { clock, traffic }: StreamDeps, limits: MessageLimits): MessageStream {
+  let listener: Parameters<MessageStream['listen']>[0] | undefined;
+  /** Messages that arrived before `listen`. */
+  const early: Uint8Array[] = [];
+  let earlyBytes = 0;
+  let isClosed = false;
+
+  /** Without an error the peer still receives the queued messages. */
+  const close = (error?: Error): void => {
+    if (isClosed) return;
+    isClosed = true;
+    if (error) stream.abort(error);
+    else closeInTime(stream, clock);
+    // Not during `send` or `close`, because their caller may be changing its own state.
+    const known = listener;
+    if (known) queueMicrotask(() => known.onClose());
+  };
+  const onChunk = createFrameDecoder({
+    onLength(byteLength) {
+      if (byteLength > limits.maxMessageBytes) throw tooLarge('a message of the peer is too long');
+    },
+    onFrame(message) {
+      if (isClosed) return;
+      if (listener) return listener.onMessage(message);
+      if (earlyBytes > limits.maxQueuedBytes) throw tooLarge('too many messages of the peer are waiting');
+      earlyBytes += message.length + MESSAGE_OVERHEAD_BYTES;
+      early.push(message);
+    },
+  });
+  readStream(stream, traffic, { onChunk, onEnd: (error) => close(error === ENDED ? undefined : error) });
+  return {
+    send(message) {
+      if (isClosed) return;
+      if (!trySend(stream, traffic, frames(message))) close(ENDED);
+      else if (stream.writeBufferLength > limits.maxQueuedBytes) close(tooLarge('the peer does not read'));
+    },
+    listen(events) {
+      while (early.length > 0) events.onMessage(early.shift() as Uint8Array);
+      listener = events;
+      if (isClosed) queueMicrotask(() => events.onClose());
+    },
+    close() {
+      early.length = 0;
+      close();
+    },
+  };
+}
+
+function tooLarge(message: string): SwarmError {
+  return new SwarmError('SWARM_TOO_LARGE', message);
+}
+
+function closeInTime(stream: Stream, clock: Clock): void {
+  if (stream.status !== 'open') return;
+  const abort = (): void => stream.abort(ENDED);
+  stream.addEventListener('close', clock.after(CLOSE_TIMEOUT_MS, abort));
+  stream.close().catch(abort);
+}
+
+/** Like a socket: each direction ends by itself, and a reset or a lost connection destroys it with an error. */
+export function toDuplex(stream: Stream, traffic: Traffic): Duplex {
+  const duplex = new Duplex({
+    read() {
+      if (stream.readStatus === 'paused' && stream.status !== 'aborted') stream.resume();
+    },
+    write(chunk: Uint8Array, _encoding, done) {
+      // The writer may use its buffer again after `done`, while libp2p still has the last part in its queue.
+      writeStream(stream, traffic, Buffer.from(chunk)).then(() => done(), done);
+    },
+    final(done) {
+      stream.close().then(() => done(), done);
+    },
+    destroy(error, done) {
+      stream.abort(error ?? ENDED);
+      done(error);
+    },
+  });
+  // An error before the owner has added its listener must not end the process.
+  duplex.on('error', () => {});
+  let isFinished = stream.status === 'open' && stream.remoteWriteStatus === 'closed';
+  stream.addEventListener('remoteCloseWrite', () => void (isFinished = true));
+  readStream(stream, traffic, {
+    onChunk(chunk) {
+      if (!duplex.push(chunk) && stream.readStatus === 'readable') stream.pause();
+    },
+    onEnd: (error) => void (isFinished ? duplex.push(null) : duplex.destroy(error)),
+  });
+  stream.addEventListener('close', () => void (isFinished && duplex.writableEnded ? 0 : duplex.destroy(ENDED)));
+  return duplex;
+}
