@@ -2,3 +2,6 @@
 export type * from './segments/scheduler-port.ts';
 export * from './segments/segment-messages.ts';
 export { createScheduler } from './scheduler/scheduler.ts';
+export type { OriginLimit, QuotaNotice, QuotaUpdate } from './quota/quota-messages.ts';
+export { createQuotaTable } from './quota/quota-table.ts';
+export type { QuotaState, QuotaTable } from './quota/quota-table.ts';

@@ -1,14 +1,20 @@
-import type { ImageReads, PeerId, SendQuota } from '@quarry/content';
-import type { Clock, Logger } from '@quarry/runtime';
+import type { ImageReads, OriginRead, PeerId, SendQuota } from '@quarry/content';
+import { SwarmError } from '@quarry/network/messages';
+import { abortable } from '@quarry/runtime';
+import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import type { Role } from '../members/member.ts';
 import type { TrackerClient } from '../service.ts';
+import { createLimitChoice } from './limit-choice.ts';
+import { createQuotaRequests } from './quota-requests.ts';
+import type { Demand, Read } from './quota-requests.ts';
+import { isLimit } from './quota-messages.ts';
 import type { OriginLimit } from './quota-messages.ts';
 
 /** This host's part of the limit on the link of the image store. */
 export interface QuotaClient extends Pick<ImageReads, 'openOriginRead'> {
   /** For `createTransfer`. It never limits a node. */
   readonly sendQuota: SendQuota;
-  /** The limit from this host's configuration, or from `setLimit`. */
+  /** The limit that this host's tracker grants: its own. A node prefers the last one of a trusted seeder. */
   ownLimit(): OriginLimit;
   setLimit(limit: OriginLimit): void;
   /** While the host is paused, its reads from the origin wait, and so does the sending of a seeder. */
@@ -33,9 +39,79 @@ export interface QuotaStatus {
 }
 
 export function createQuotaClient(
-  _client: TrackerClient,
-  _deps: { readonly clock: Clock; readonly logger: Logger },
-  _options: { readonly role: Role; readonly limit: OriginLimit },
+  client: TrackerClient,
+  deps: { readonly clock: Clock; readonly logger: Logger },
+  options: { readonly role: Role; readonly limit: OriginLimit },
 ): QuotaClient {
-  throw new Error('not implemented');
+  const demand: Demand = { isPaused: false, reads: new Set(), takers: new Set() };
+  const limits = createLimitChoice(client, options.role, options.limit);
+  const listeners = new Set<() => void>();
+  let [lastId, originBytes, isSendLimited, isClosed] = [0, 0, false, false];
+  const limitsSending = (): boolean =>
+    options.role === 'seeder' && (demand.isPaused || limits.current().bytesPerSecond < Infinity);
+  const onRefresh = (): void => {
+    if (isSendLimited === limitsSending()) return;
+    isSendLimited = !isSendLimited;
+    for (const listener of listeners) listener();
+  };
+  const requests = createQuotaRequests(client, { ...deps, onRefresh }, limits, demand);
+  isSendLimited = limitsSending();
+
+  /** Without `read` the bytes are for sending, and the first grant is enough. */
+  const take = async (read: Read | undefined, bytes: number, { signal }: Waiting = {}): Promise<number> => {
+    const taken = await abortable<number>(signal, (resolve) => {
+      const taker = { read, bytes, resolve };
+      if (isClosed) resolve(0);
+      else demand.takers.add(taker);
+      requests.refresh();
+      return () => void (demand.takers.delete(taker) && requests.refresh());
+    });
+    if (isClosed) throw new SwarmError('SWARM_CLOSED', 'this host has left the cluster');
+    return taken;
+  };
+
+  return {
+    async openOriginRead(waiting): Promise<OriginRead> {
+      const read: Read = { id: (lastId += 1), hasSlot: false };
+      const release = (): void => void (demand.reads.delete(read) && requests.refresh());
+      demand.reads.add(read);
+      await take(read, 0, waiting).catch((error: unknown) => {
+        release();
+        throw error;
+      });
+      return {
+        async take(bytes, waiting) {
+          await take(read, bytes, waiting);
+          originBytes += bytes;
+        },
+        release,
+      };
+    },
+    sendQuota: {
+      isLimited: limitsSending,
+      take: (maxBytes, waiting) => take(undefined, maxBytes, waiting),
+      onChange(listener) {
+        listeners.add(listener);
+        return () => void listeners.delete(listener);
+      },
+    },
+    ownLimit: limits.own,
+    setLimit(limit) {
+      limits.set(limit);
+      requests.refresh();
+    },
+    setPaused(isPaused) {
+      demand.isPaused = isPaused;
+      requests.refresh();
+    },
+    originBytes: () => originBytes,
+    status: () => (isLimit(limits.current()) ? requests.status() : undefined),
+    close() {
+      isClosed = true;
+      for (const taker of demand.takers) taker.resolve(0);
+      demand.takers.clear();
+      demand.reads.clear();
+      requests.refresh();
+    },
+  };
 }

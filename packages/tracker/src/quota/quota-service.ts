@@ -1,12 +1,37 @@
-import type { Tracker } from '../service.ts';
-import type { OriginLimit } from './quota-messages.ts';
+import { createAlarm } from '@quarry/runtime';
+import type { Tracker, TrackerService } from '../service.ts';
+import { isLimit, isSameLimit, quotaChannel } from './quota-messages.ts';
+import type { OriginLimit, QuotaUpdate } from './quota-messages.ts';
+import { createQuotaTable } from './quota-table.ts';
 
 export interface QuotaService {
   /** The hosts that read or wait, their reads, and the part of the limit (0 to 1) that this tracker may grant. */
   status(): { readonly hosts: number; readonly reads: number; readonly share: number };
 }
 
-/** `limit` returns the limit of this host: pass `QuotaClient.ownLimit`. */
-export function serveQuota(_tracker: Tracker, _options: { readonly limit: () => OriginLimit }): QuotaService {
-  return { status: () => ({ hosts: 0, reads: 0, share: 0 }) };
+/** `limit` returns the limit that this tracker grants: pass `QuotaClient.ownLimit`. */
+export function serveQuota(tracker: Tracker, options: { readonly limit: () => OriginLimit }): QuotaService {
+  return tracker.serve(quotaChannel, (context): TrackerService<QuotaUpdate> & QuotaService => {
+    const { clock, sessions } = context;
+    const table = createQuotaTable();
+    const alarm = createAlarm(clock, () => tick(clock.now()));
+    let limit: OriginLimit = { bytesPerSecond: Infinity, reads: Infinity };
+    const tick = (nowMs: number): void => {
+      if (!isSameLimit(limit, options.limit())) for (const peer of sessions.keys()) table.notify(peer);
+      limit = options.limit();
+      const state = { nowMs, limit, share: context.share(), isSettling: context.isSettling() };
+      const { notices, wakeAtMs } = table.decide({ ...state, isAlone: sessions.size === 1 });
+      for (const [peer, notice] of notices) context.send(peer, notice);
+      alarm.set(wakeAtMs);
+    };
+    return {
+      join({ peer }) {
+        if (isLimit(limit)) table.notify(peer);
+      },
+      update: (session, update) => table.update(session, update, clock.now()),
+      leave: ({ peer }) => table.leave(peer),
+      tick,
+      status: () => ({ ...table.counts(), share: context.share() }),
+    };
+  });
 }

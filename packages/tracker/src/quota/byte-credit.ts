@@ -1,0 +1,65 @@
+/** The bytes that a tracker has granted to this host, and the calculation of how many more to request. */
+export interface ByteCredit {
+  /** Call it before the other methods. Drops expired grants. The rate must be finite. */
+  advance(nowMs: number, bytesPerSecond: number): void;
+  /** Adds a grant. Returns how much of it is accepted: over time never more than the limit. */
+  add(bytes: number, isFromTracker: boolean): number;
+  /** Removes up to `maxBytes`, and returns how many. */
+  take(maxBytes: number): number;
+  /** The value for `QuotaUpdate.totalBytes`. Undefined: the last request is still good. */
+  request(waitingBytes: number, isActive: boolean): number | undefined;
+  /** A new tracker counts from zero. */
+  restart(): void;
+  recentBytesPerSecond(): number;
+}
+
+const EXPIRY_MS = 500;
+/** A host requests ahead what it has taken in about this time, so a slow reader wastes little of the limit. */
+const AHEAD_MS = 200;
+
+export function createByteCredit(): ByteCredit {
+  let grants: { bytes: number; readonly untilMs: number }[] = [];
+  let [atMs, receivedBytes, requestedBytes, recentBytes, acceptableBytes] = [0, 0, 0, 0, 0];
+  return {
+    advance(nowMs, bytesPerSecond) {
+      const maxBytes = Math.max(2, (AHEAD_MS * bytesPerSecond) / 1000);
+      acceptableBytes = Math.min(maxBytes, acceptableBytes + ((nowMs - atMs) * bytesPerSecond) / 1000);
+      recentBytes *= Math.exp((atMs - nowMs) / AHEAD_MS);
+      atMs = nowMs;
+      if ((grants[0]?.untilMs ?? Infinity) < nowMs) grants = grants.filter(({ untilMs }) => untilMs >= nowMs);
+    },
+    add(bytes, isFromTracker) {
+      const accepted = Math.min(bytes, Math.floor(acceptableBytes));
+      if (isFromTracker) receivedBytes += bytes;
+      acceptableBytes -= accepted;
+      const last = grants.at(-1);
+      if (last && last.untilMs > atMs + 0.9 * EXPIRY_MS) last.bytes += accepted;
+      else grants.push({ bytes: accepted, untilMs: atMs + EXPIRY_MS });
+      return accepted;
+    },
+    take(maxBytes) {
+      let taken = 0;
+      for (const grant of grants) {
+        const bytes = Math.min(grant.bytes, maxBytes - taken);
+        grant.bytes -= bytes;
+        taken += bytes;
+      }
+      recentBytes += taken;
+      return taken;
+    },
+    request(waitingBytes, isActive) {
+      const ownedBytes = grants.reduce((sum, { bytes }) => sum + bytes, 0);
+      const neededBytes = isActive ? waitingBytes + recentBytes - ownedBytes : 0;
+      const wantedBytes = Math.floor(Math.max(0, Math.min(neededBytes, acceptableBytes, 2 ** 30)));
+      const openBytes = Math.max(0, requestedBytes - receivedBytes);
+      const isLow = wantedBytes > 2 * openBytes + ownedBytes && (waitingBytes > 0 || wantedBytes >= recentBytes / 4);
+      if (!isLow && (isActive || openBytes === 0)) return undefined;
+      requestedBytes = receivedBytes + wantedBytes;
+      return requestedBytes;
+    },
+    restart() {
+      receivedBytes = requestedBytes = 0;
+    },
+    recentBytesPerSecond: () => Math.round((recentBytes * 1000) / AHEAD_MS),
+  };
+}

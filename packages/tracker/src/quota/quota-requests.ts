@@ -1,0 +1,124 @@
+/** Requests bytes and slots from the tracker, and passes them to the callers that wait. */
+import { createAlarm } from '@quarry/runtime';
+import type { Clock, Logger } from '@quarry/runtime';
+import type { TrackerClient } from '../service.ts';
+import { createByteCredit } from './byte-credit.ts';
+import type { LimitChoice } from './limit-choice.ts';
+import type { QuotaStatus } from './quota-client.ts';
+import { isLimit, MAX_READS, quotaChannel } from './quota-messages.ts';
+import { NO_SLOT_MS } from './read-slots.ts';
+
+export interface Read {
+  readonly id: number;
+  hasSlot: boolean;
+}
+
+/** What the callers want. Call `refresh` after each change. */
+export interface Demand {
+  isPaused: boolean;
+  readonly reads: Set<Read>;
+  /** A taker without a read is a sender. It gets the bytes that are there, and does not wait for all. */
+  readonly takers: Set<{ readonly read: Read | undefined; bytes: number; readonly resolve: (bytes: number) => void }>;
+}
+
+const POLL_MS = 50;
+/** A seeder that has sent nothing for this time requests nothing ahead. */
+const SENDING_MS = 250;
+/** If an untrusted tracker withholds the host's share for this time, the host uses its own share for `FALLBACK_MS`. */
+const STARVED_MS = 10_000;
+const FALLBACK_MS = 300_000;
+/** A tracker that grants this part of a fair share does not count as withholding. */
+const MIN_PART = 0.25;
+
+export function createQuotaRequests(
+  client: TrackerClient,
+  deps: { readonly clock: Clock; readonly logger: Logger; readonly onRefresh: () => void },
+  limits: LimitChoice,
+  demand: Demand,
+): { refresh(): void; status(): QuotaStatus } {
+  const { clock } = deps;
+  const credit = createByteCredit();
+  const alarm = createAlarm(clock, () => refresh());
+  let [atMs, sentAtMs, fallbackUntilMs] = [clock.now(), -Infinity, -Infinity];
+  /** `starvedMs` changes by `starving` in each millisecond. */
+  let [starvedMs, starving, takenBytes, totalBytes, reported] = [0, 0, 0, 0, ''];
+  const isFallback = (): boolean => atMs < fallbackUntilMs;
+  const ownSlots = (): number => Math.floor(limits.current().reads / limits.members());
+
+  const advance = (): void => {
+    starvedMs = client.current()?.isTrusted ? 0 : Math.max(0, starvedMs + starving * (clock.now() - atMs));
+    atMs = clock.now();
+    if (starvedMs >= STARVED_MS) {
+      [starvedMs, fallbackUntilMs] = [0, atMs + FALLBACK_MS];
+      deps.logger.warn('no tracker lets this host read from Glance. It uses its own share of the limit for 5 minutes');
+    }
+    const { bytesPerSecond } = limits.current();
+    if (bytesPerSecond < Infinity) credit.advance(atMs, bytesPerSecond / (isFallback() ? limits.members() : 1));
+  };
+  /** Returns the number of bytes for which callers still wait. */
+  const serveTakers = (isPaced: boolean): number => {
+    let waitingBytes = 0;
+    for (const taker of demand.isPaused ? [] : demand.takers) {
+      if (taker.read?.hasSlot === false && demand.reads.has(taker.read)) continue;
+      const bytes = isPaced ? credit.take(taker.bytes) : taker.bytes;
+      if (isPaced) takenBytes += bytes;
+      if (isPaced && !taker.read) sentAtMs = atMs;
+      taker.bytes -= bytes;
+      if (taker.bytes > 0 && (taker.read || bytes === 0)) waitingBytes += taker.bytes;
+      else if (demand.takers.delete(taker)) taker.resolve(bytes);
+    }
+    return waitingBytes;
+  };
+  const refresh = (): void => {
+    advance();
+    const limit = limits.current();
+    const isPaced = limit.bytesPerSecond < Infinity;
+    const all = [...demand.reads];
+    const needsSlots = limit.reads < Infinity && !isFallback();
+    if (!needsSlots) for (const [at, read] of all.entries()) read.hasSlot = at < Math.max(1, ownSlots());
+    if (isPaced && isFallback()) credit.add(Infinity, false);
+    const waitingBytes = serveTakers(isPaced);
+    const slots = all.filter((read) => read.hasSlot).length;
+    const isSending = atMs - sentAtMs < SENDING_MS;
+    const isActive = isPaced && !isFallback() && !demand.isPaused && (slots > 0 || isSending || waitingBytes > 0);
+    const reads = needsSlots ? all.filter((read) => read.hasSlot || !demand.isPaused).slice(0, MAX_READS) : [];
+    totalBytes = credit.request(waitingBytes, isActive) ?? totalBytes;
+    const state = `${totalBytes} ${reads.map((read) => read.id)}`;
+    if (state !== reported && (isLimit(limit) || reported !== ''))
+      send({ totalBytes, isSending, reads: reads.map((read) => ({ ...read })) });
+    if (isLimit(limit) || reported !== '') reported = state;
+    // With fewer slots than members, an honest tracker can have a long queue.
+    if (slots < Math.min(reads.length, Math.max(1, ownSlots())))
+      starving = ownSlots() > 0 ? 1 : STARVED_MS / NO_SLOT_MS;
+    else starving = isActive && waitingBytes > 0 ? 1 : -1;
+    const isBusy = isLimit(limit) && !demand.isPaused && (demand.takers.size > 0 || isSending);
+    alarm.set(isBusy ? (Math.floor(atMs / POLL_MS) + 1) * POLL_MS : undefined);
+    deps.onRefresh();
+  };
+  const send = client.open(quotaChannel, {
+    onConnect(tracker) {
+      if (tracker.isTrusted) fallbackUntilMs = -Infinity;
+      credit.restart();
+      [totalBytes, reported] = [0, ''];
+      refresh();
+    },
+    onNotice({ limit, bytes, slots }) {
+      limits.learn(limit);
+      advance();
+      starvedMs -= (1000 * credit.add(bytes, true) * limits.members()) / (MIN_PART * limits.current().bytesPerSecond);
+      const ids = new Set(slots.slice(0, limits.current().reads).map(({ id }) => id));
+      for (const read of demand.reads) read.hasSlot = ids.has(read.id);
+      refresh();
+    },
+  });
+  return {
+    refresh,
+    status() {
+      advance();
+      const reads = [...demand.reads].filter((read) => read.hasSlot).length;
+      const grantor = isFallback() ? undefined : client.current()?.peer;
+      const current = { bytesPerSecond: credit.recentBytesPerSecond(), reads };
+      return { limit: limits.current(), grantor, current, takenBytes };
+    },
+  };
+}

@@ -1,0 +1,117 @@
+/** Decides which host may take bytes, and which reads have a slot. It has no I/O and no timers. */
+import type { PeerId } from '@quarry/content';
+import type { Session } from '../service.ts';
+import type { OriginLimit, QuotaNotice, QuotaUpdate } from './quota-messages.ts';
+import { createReadSlots } from './read-slots.ts';
+
+export interface QuotaTable {
+  update(host: Pick<Session, 'peer' | 'machine' | 'isTrustedSeeder'>, update: QuotaUpdate, nowMs: number): void;
+  leave(peer: PeerId): void;
+  /** The next decision includes a notice for this host, so that it learns the limit. */
+  notify(peer: PeerId): void;
+  /** Call it after updates, every 250 ms, and at `wakeAtMs`. */
+  decide(state: QuotaState): { readonly notices: Map<PeerId, QuotaNotice>; readonly wakeAtMs: number | undefined };
+  /** The number of hosts that wait for bytes or have reads, and the number of slots in use. */
+  counts(): { readonly hosts: number; readonly reads: number };
+}
+
+export interface QuotaState {
+  readonly nowMs: number;
+  readonly limit: OriginLimit;
+  /** See `TrackerContext`. */
+  readonly share: number;
+  readonly isSettling: boolean;
+  /** Whether only one host is connected. */
+  readonly isAlone: boolean;
+}
+
+/** The bucket saves at most this much unused time. */
+const BURST_MS = 100;
+/** A grant is worth this much time of the limit. It is smaller if a round of all hosts would exceed `ROUND_MS`. */
+const GRANT_MS = 50;
+const ROUND_MS = 1000;
+const MAX_GRANT_BYTES = 16 * 2 ** 20;
+const MAX_WANTED_BYTES = 2 ** 30;
+
+interface Host {
+  readonly peer: PeerId;
+  /** The machine, or `SENDERS`. All hosts of one group have one turn together. */
+  group: string;
+  grantedBytes: number;
+  wantedBytes: number;
+  hasReads: boolean;
+}
+
+const SENDERS = '';
+
+/** Bytes are shared by start-time fair queueing (Goyal et al., SIGCOMM 1996), behind a token bucket. */
+export function createQuotaTable(): QuotaTable {
+  const hosts = new Map<PeerId, Host>();
+  const waiting = new Set<Host>();
+  /** The virtual time of the next turn of each group. It outlives the hosts, so a new identity gains nothing. */
+  const turns = new Map<string, number>();
+  const slots = createReadSlots();
+  /** The hosts that get a notice, with their new bytes. */
+  const due = new Map<PeerId, number>();
+  let virtualTime = 0;
+  let bucket: { bytes: number; atMs: number } | undefined;
+  const turnOf = (host: Host): number => Math.max(virtualTime, turns.get(host.group) ?? 0);
+
+  const grantBytes = (nowMs: number, bytesPerMs: number): number | undefined => {
+    const addedBytes = bytesPerMs === Infinity ? Infinity : (nowMs - (bucket?.atMs ?? nowMs)) * bytesPerMs;
+    bucket = { bytes: Math.min((bucket?.bytes ?? 0) + addedBytes, Math.max(2, BURST_MS * bytesPerMs)), atMs: nowMs };
+    const machines = new Set([...waiting].map((host) => host.group).filter((group) => group !== SENDERS)).size;
+    const grantMs = Math.min(GRANT_MS, ROUND_MS / Math.max(1, machines));
+    const maxBytes = bytesPerMs === Infinity ? Infinity : Math.min(MAX_GRANT_BYTES, Math.ceil(grantMs * bytesPerMs));
+    while (waiting.size > 0) {
+      const host = [...waiting].reduce((best, other) => (turnOf(other) < turnOf(best) ? other : best));
+      const bytes = Math.min(host.wantedBytes, maxBytes);
+      if (bytes > bucket.bytes) return nowMs + (bytes - bucket.bytes) / bytesPerMs;
+      bucket.bytes -= bytes;
+      virtualTime = turnOf(host);
+      // The senders weigh as much as all machines that read.
+      turns.set(host.group, virtualTime + (host.group === SENDERS ? bytes / Math.max(1, machines) : bytes));
+      host.grantedBytes += bytes;
+      host.wantedBytes -= bytes;
+      due.set(host.peer, (due.get(host.peer) ?? 0) + bytes);
+      waiting.delete(host);
+      if (host.wantedBytes > 0) waiting.add(host);
+    }
+    turns.clear();
+    return undefined;
+  };
+
+  return {
+    update({ peer, machine, isTrustedSeeder }, { totalBytes, isSending, reads }, nowMs) {
+      const isNew = !hosts.has(peer);
+      const host = hosts.get(peer) ?? { peer, group: machine, grantedBytes: 0, wantedBytes: 0, hasReads: false };
+      hosts.set(peer, host);
+      host.group = isSending && isTrustedSeeder ? SENDERS : machine;
+      host.wantedBytes = Math.min(MAX_WANTED_BYTES, totalBytes - host.grantedBytes);
+      host.hasReads = reads.length > 0;
+      if (host.wantedBytes > 0) waiting.add(host);
+      else waiting.delete(host);
+      if (slots.update({ peer, machine }, reads, nowMs) || isNew) due.set(peer, 0);
+    },
+    notify: (peer) => void due.set(peer, 0),
+    leave(peer) {
+      waiting.delete(hosts.get(peer) as Host);
+      hosts.delete(peer);
+      due.delete(peer);
+      slots.update({ peer, machine: '' }, [], 0);
+    },
+    decide(state) {
+      const { limit } = state;
+      for (const peer of slots.decide(state)) due.set(peer, 0);
+      const wakeAtMs = grantBytes(state.nowMs, (limit.bytesPerSecond * Math.max(1e-9, state.share)) / 1000);
+      if (turns.size > 2 * hosts.size + 16) for (const [group, at] of turns) if (at <= virtualTime) turns.delete(group);
+      const notices = new Map([...due].map(([peer, bytes]) => [peer, { limit, bytes, slots: slots.of(peer) }]));
+      due.clear();
+      return { notices, wakeAtMs };
+    },
+    counts: () => ({
+      hosts: [...hosts.values()].filter((host) => host.hasReads || host.wantedBytes > 0).length,
+      reads: slots.size(),
+    }),
+  };
+}

@@ -1,0 +1,93 @@
+/** Decides which reads from the origin may run. A read that loses its slot stays open, but takes no bytes. */
+import type { PeerId } from '@quarry/content';
+import type { QuotaUpdate } from './quota-messages.ts';
+import type { QuotaState } from './quota-table.ts';
+
+export interface ReadSlots {
+  /** Replaces the reads of a host. Returns whether one of them is new. */
+  update(host: Pick<Read, 'peer' | 'machine'>, reads: QuotaUpdate['reads'], nowMs: number): boolean;
+  /** Returns the hosts whose slots have changed. */
+  decide(state: QuotaState): Set<PeerId>;
+  of(peer: PeerId): { readonly id: number }[];
+  size(): number;
+}
+
+interface Read {
+  readonly peer: PeerId;
+  readonly machine: string;
+  /** The host says that an earlier tracker gave the read a slot. */
+  readonly hadSlot: boolean;
+  /** When the read got its slot, or began to wait. */
+  sinceMs: number;
+}
+
+/** A read that has waited this long takes a slot from a machine that has at least two more than its own. */
+const UNFAIR_MS = 5000;
+/** A read that has waited this long takes the only slot. */
+const ONLY_SLOT_MS = 600_000;
+/** If the share is less than one slot, one read at a time runs after this wait. This exceeds the limit on reads. */
+const ALONE_MS = 10_000;
+export const NO_SLOT_MS = 300_000;
+
+export function createReadSlots(): ReadSlots {
+  const byHost = new Map<PeerId, Map<number, Read>>();
+  const running = new Set<Read>();
+  const waiting = new Set<Read>();
+  /** The read that runs although the share is less than one slot. */
+  let exception: Read | undefined;
+
+  const decide = ({ nowMs, limit, share, isSettling, isAlone }: QuotaState): Set<PeerId> => {
+    const changed = new Set<PeerId>();
+    const counts = new Map<string, number>();
+    const countOf = (read: Read): number => counts.get(read.machine) ?? 0;
+    for (const read of running) counts.set(read.machine, countOf(read) + 1);
+    const move = (read: Read, to: Set<Read>): void => {
+      (to === running ? waiting : running).delete(read);
+      to.add(read);
+      counts.set(read.machine, countOf(read) + (to === running ? 1 : -1));
+      read.sinceMs = nowMs;
+      changed.add(read.peer);
+    };
+    if (isSettling && limit.reads < Infinity) {
+      for (const read of waiting) if (read.hadSlot && running.size < limit.reads) move(read, running);
+      return changed;
+    }
+    // Only one part of a split cluster can have the majority, so only one rounds up.
+    const slots = share > 0.5 ? Math.ceil(limit.reads * share - 1e-9) : Math.floor(limit.reads * share + 1e-9);
+    const newestOfRichest = (): Read => [...running].reduce((a, b) => (countOf(b) >= countOf(a) ? b : a));
+    while (running.size > (running.has(exception as Read) ? Math.max(1, slots) : slots))
+      move(newestOfRichest(), waiting);
+    while (waiting.size > 0) {
+      const next = [...waiting].reduce((a, b) => (countOf(b) < countOf(a) ? b : a));
+      const waitedMs = nowMs - next.sinceMs;
+      if (running.size >= slots && running.size > 0) {
+        const last = newestOfRichest();
+        const isUnfair = countOf(last) - countOf(next) >= 2 && waitedMs >= UNFAIR_MS;
+        const isOver = slots <= 1 && countOf(next) === 0 && Math.min(waitedMs, nowMs - last.sinceMs) >= ONLY_SLOT_MS;
+        if (!isUnfair && !isOver) break;
+        move(last, waiting);
+      } else if (slots === 0 && waitedMs < (isAlone ? ALONE_MS : NO_SLOT_MS)) break;
+      exception = slots === 0 ? next : undefined;
+      move(next, running);
+    }
+    return changed;
+  };
+
+  return {
+    update({ peer, machine }, reads, nowMs) {
+      const before = byHost.get(peer) ?? new Map<number, Read>();
+      const after = new Map<number, Read>();
+      for (const { id, hasSlot } of reads)
+        after.set(id, before.get(id) ?? { peer, machine, hadSlot: hasSlot, sinceMs: nowMs });
+      for (const [id, read] of before) if (!after.has(id) && !running.delete(read)) waiting.delete(read);
+      const added = [...after].filter(([id]) => !before.has(id));
+      for (const [, read] of added) waiting.add(read);
+      if (after.size > 0) byHost.set(peer, after);
+      else byHost.delete(peer);
+      return added.length > 0;
+    },
+    decide,
+    of: (peer) => [...(byHost.get(peer) ?? [])].filter(([, read]) => running.has(read)).map(([id]) => ({ id })),
+    size: () => running.size,
+  };
+}
