@@ -78,7 +78,7 @@ export function waitForTurn(
         if (peer !== reader?.peer) reader = { peer, beganMs: nowMs, heardMs: nowMs, arrivedMs: nowMs, sequence: 0 };
         const report = openReport(sealed, claim.image, peer);
         if (!report || report.sequence <= reader.sequence) return;
-        [reader.sequence, reader.heardMs, heardMs] = [report.sequence, nowMs, nowMs];
+        [reader.sequence, reader.heardMs, heardMs, connects] = [report.sequence, nowMs, nowMs, 0];
         for (const pack of peer === client.self ? [] : report.packs) {
           if (packs.has(pack.id) || packs.size >= MAX_PACKS) continue;
           packs.add(pack.id);
