@@ -1,0 +1,88 @@
+/** What a host and the tracker send each other about images. A topic is a locator, or the digest of a public name. */
+import type { ImageLocator, PeerId } from '@quarry/content';
+import { pb } from '@quarry/network/messages';
+import { channelNumbers } from '../service.ts';
+import type { Channel } from '../service.ts';
+
+/** The most items in each list of one update or notice. */
+export const MAX_IMAGE_ITEMS = 1024;
+/** The most hosts in each list of an answer, and the most tombstones. */
+export const MAX_ANSWERED = 128;
+
+export interface Announcement {
+  readonly topic: string;
+  /** `sealed`: a copy that the host cannot read. `trusted`: a record of a trusted publisher. `record`: another one. */
+  readonly has: 'nothing' | 'sealed' | 'record' | 'trusted';
+}
+
+/** Only a host with the key of the image can verify `signed`. The tracker does not read it. */
+export interface RelayedTombstone {
+  readonly locator: ImageLocator;
+  readonly signed: Uint8Array;
+}
+
+export interface Lookup {
+  readonly id: number;
+  readonly topic: string;
+  /** `few` hosts of each kind and a parent, `many` hosts, or only the `parent` for a pack, or only `tombstones`. */
+  readonly wants: 'few' | 'many' | 'parent' | 'tombstones';
+}
+
+export interface LookupAnswer extends Readonly<Record<'seeders' | 'trusted' | 'record' | 'sealed', readonly PeerId[]>> {
+  readonly id: number;
+  /** An earlier asker. It is fetching the same manifest and descriptors. */
+  readonly parent: PeerId | undefined;
+  readonly tombstones: readonly Uint8Array[];
+  /** A lookup of `many` would return further hosts. */
+  readonly hasMore: boolean;
+  /** The tracker is settling, or the host asks too often. It should ask again. */
+  readonly isIncomplete: boolean;
+}
+
+export interface ImageUpdate {
+  readonly tombstones: readonly RelayedTombstone[];
+  readonly announcements: readonly Announcement[];
+  readonly lookups: readonly Lookup[];
+}
+
+export interface ImageNotice {
+  readonly tombstones: readonly RelayedTombstone[];
+  readonly answer: LookupAnswer | undefined;
+}
+
+const signed = pb.bytes(256);
+const hosts = pb.repeated(pb.peerId, MAX_ANSWERED);
+const tombstone = pb.message<RelayedTombstone>('RelayedTombstone', { locator: [1, pb.id()], signed: [2, signed] });
+const announcement = pb.message<Announcement>('Announcement', {
+  topic: [1, pb.id()],
+  has: [2, pb.oneOf(['nothing', 'sealed', 'record', 'trusted'])],
+});
+const lookup = pb.message<Lookup>('Lookup', {
+  id: [1, pb.uint()],
+  topic: [2, pb.id()],
+  wants: [3, pb.oneOf(['few', 'many', 'parent', 'tombstones'])],
+});
+const answer = pb.message<LookupAnswer>('LookupAnswer', {
+  id: [1, pb.uint()],
+  seeders: [2, hosts],
+  trusted: [3, hosts],
+  record: [4, hosts],
+  sealed: [5, hosts],
+  parent: [6, pb.optional(pb.peerId)],
+  tombstones: [7, pb.repeated(signed, MAX_ANSWERED)],
+  hasMore: [8, pb.bool],
+  isIncomplete: [9, pb.bool],
+});
+
+export const imageChannel: Channel<ImageUpdate, ImageNotice> = {
+  number: channelNumbers.images,
+  update: pb.message<ImageUpdate>('ImageUpdate', {
+    tombstones: [1, pb.repeated(tombstone, MAX_IMAGE_ITEMS)],
+    announcements: [2, pb.repeated(announcement, MAX_IMAGE_ITEMS)],
+    lookups: [3, pb.repeated(lookup, MAX_IMAGE_ITEMS)],
+  }),
+  notice: pb.message<ImageNotice>('ImageNotice', {
+    tombstones: [1, pb.repeated(tombstone, MAX_IMAGE_ITEMS)],
+    answer: [2, pb.optional(answer)],
+  }),
+};
