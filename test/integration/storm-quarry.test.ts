@@ -49,7 +49,7 @@ describeWithNetwork('Quarry in a storm', () => {
   let root: string;
   let lifecycle: Lifecycle;
 
-  const prepare = async (storm: Storm): Promise<Played> => {
+  const prepare = async (storm: Storm, via?: 'file'): Promise<Played> => {
     const directory = await mkdtemp(join(root, 'q-'));
     const network = await createStormNetwork({ clock: systemClock, lifecycle }, { storm, signal });
     const images = await makeSourceImages(storm, { directory: join(directory, 'images'), seed: 1, signal });
@@ -66,7 +66,7 @@ describeWithNetwork('Quarry in a storm', () => {
     };
     await mkdir(stage.directory);
     const glance = await startStormGlance(stage);
-    const attempt = await createQuarry(bundle).prepare({ ...stage, glance });
+    const attempt = await createQuarry(bundle, via).prepare({ ...stage, glance });
     await network.shape({ signal });
     let files = 0;
     const unshelve = async (host: number, image = 0): Promise<number> => {
@@ -105,5 +105,13 @@ describeWithNetwork('Quarry in a storm', () => {
     expect(played.attempt.processes().some(({ host }) => host === 2)).toBe(false);
     await played.attempt.fault({ kind: 'restart', host: 2, atMs: 0, tornChunks: 0 }, { signal });
     expect(await played.unshelve(2)).toBe(0);
+  });
+
+  test('with "quarry fetch", each host gets the right file, and the memory of the command counts', async () => {
+    const played = await prepare(stormOf(''), 'file');
+    expect(await Promise.all([0, 1].map((host) => played.unshelve(host)))).toEqual([0, 0]);
+    const withCommand = played.attempt.processes().filter(({ clientRssMiB = 0 }) => clientRssMiB > 0);
+    expect(withCommand.map(({ host }) => host).toSorted()).toEqual([0, 1]);
+    expect((await played.attempt.account({ signal })).causes).toHaveLength(2);
   });
 });

@@ -39,6 +39,8 @@ export interface WatchedProcess {
   readonly pid: number;
   /** Index of the host; undefined next to Glance. */
   readonly host: number | undefined;
+  /** Peak memory of the largest command that has worked for this process, in MiB. It is added to that of the process. */
+  readonly clientRssMiB?: number | undefined;
 }
 
 export interface AttemptAccount {

@@ -36,8 +36,8 @@ interface StormOptions {
   readonly link: number | undefined;
   readonly scale: number;
   readonly against: readonly Contestant[];
-  /** When an unshelve ends: with the last byte of the image, or when the instance's disk is ready. */
-  readonly until: 'image' | 'disk';
+  /** When an unshelve ends: with the gateway's last byte, with the end of `quarry fetch`, or when the disk is ready. */
+  readonly until: 'image' | 'file' | 'disk';
   readonly json?: boolean | string;
   readonly report?: string;
   readonly logs?: string;
@@ -64,6 +64,7 @@ Examples:
   npm run storm -- --list
   npm run storm -- --scenario same-image --hosts 20 --against all
   npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2,direct
+  npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2 --until file
   npm run storm -- --scenario morning --scale 1/128 --against direct --json
   npm run storm -- --scenario my-storm.toml --link file --scale 1
   npm run storm -- --soak 2h --hosts 8
@@ -90,9 +91,9 @@ function stormCommand(): Command {
     .addOption(
       new Option(
         '--until <what>',
-        'measure the time until the image is complete, or until the instance’s disk is ready',
+        'measure until the gateway has sent the image, "quarry fetch" has written a file, or the instance’s disk is ready',
       )
-        .choices(['image', 'disk'])
+        .choices(['image', 'file', 'disk'])
         .default('image'),
     )
     .option('--json [file]', 'print the result as JSON, or write it to this file')
@@ -148,7 +149,7 @@ async function run(options: StormOptions, context: CommandContext): Promise<numb
     return await print(result, soakText(result), result.isGood);
   }
   const storm = expandScenario(loadScenario(scenario ?? ''), { seed, nodes: hosts, link, scale });
-  const chosen = [createQuarry(), ...options.against];
+  const chosen = [createQuarry(undefined, options.until === 'file' ? 'file' : 'gateway'), ...options.against];
   const contestants = options.until === 'disk' ? chosen.map(untilDisk) : chosen;
   if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
   const result = await onSite(storm, deps, (site) => runStorm(site, { contestants, logs: logs && resolve(logs) }));

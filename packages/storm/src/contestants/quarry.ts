@@ -1,3 +1,5 @@
+import { rm } from 'node:fs/promises';
+import { join } from 'node:path';
 import { evictPacks, explainFetch, listFetches, showStatus } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
@@ -5,54 +7,64 @@ import type { Attempt, AttemptAccount, Contestant, ProcessFault, Stage } from '.
 import { curl, curlArguments, deleteRequest, startCurl, unshelveRequests } from '../glance/nova-requests.ts';
 import type { NovaRequest, ReadyCurl } from '../glance/nova-requests.ts';
 import { MAX_PROMPT_HOSTS, placeOf } from '../network/storm-network.ts';
+import type { Place } from '../network/storm-network.ts';
 import { bringHoldings, shelveImage } from '../quarry/bring-holdings.ts';
+import { runFetch } from '../quarry/fetch-command.ts';
 import { gatewayUrl } from '../quarry/node-flags.ts';
 import { planHoldings } from '../quarry/plan-holdings.ts';
 import type { HoldingsPlan } from '../quarry/plan-holdings.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
 import type { StormCluster } from '../quarry/start-cluster.ts';
 import { pollUntilSolved, within } from '../toolkit/waiting.ts';
-import { join } from 'node:path';
 import { writeRuns } from '../source-images.ts';
 
 /** A daemon that is still stalled does not answer. */
 const ACCOUNT_MS = 30_000;
 
+/** How a host downloads an image: through the gateway as Nova does, or to a file with `quarry fetch`. */
+type Via = 'gateway' | 'file';
+
 /** Real daemons: a node with a gateway on every host, and seeders next to Glance. See `ClusterOptions.bundle`. */
-export function createQuarry(bundle?: string): Contestant {
+export function createQuarry(bundle?: string, via: Via = 'gateway'): Contestant {
+  const client = via === 'file' ? 'and "quarry fetch"' : 'with a gateway';
   return {
     name: 'quarry',
-    about:
-      'a node with a gateway on every host, run as deploy/systemd does, and seeders that read Glance’s store by path',
+    about: `a node ${client} on every host, run as deploy/systemd does, and seeders that read Glance’s store by path`,
     needs: ['curl'],
-    prepare: (stage) => prepare(stage, bundle),
+    prepare: (stage) => prepare(stage, bundle, via),
   };
 }
 
-async function prepare(stage: Stage, bundle: string | undefined): Promise<Attempt> {
+async function prepare(stage: Stage, bundle: string | undefined, via: Via): Promise<Attempt> {
   const { glance, clock } = stage;
-  const cluster = await prepareCluster(stage, bundle);
-  const clients = startClients(stage);
+  const cluster = await prepareCluster(stage, bundle, via);
+  const clients = via === 'gateway' ? startClients(stage) : undefined;
+  const fetchRssMiB = new Map<number | undefined, number>();
   let startMs = Infinity;
   return {
     async unshelve(unshelve, file, waiting) {
       const id = glance.requireId(unshelve.image);
       startMs = Math.min(startMs, clock.wallMs());
+      if (!clients) {
+        const { host } = unshelve;
+        const rssMiB = await runFetch(stage, cluster, { host, id, file }, waiting);
+        return void fetchRssMiB.set(host, Math.max(rssMiB, fetchRssMiB.get(host) ?? 0));
+      }
       const request = curlArguments(unshelveRequests(id), { url: gatewayUrl, token: glance.token, file });
       await clients.clientOf(unshelve)(request, waiting);
     },
     shelve: async (shelve, waiting) => void (await shelveImage(stage, shelve, waiting)),
     fault: (fault, waiting) => inflictFault({ stage, cluster }, fault, waiting),
-    processes: () => cluster.processes(),
+    processes: () => cluster.processes().map((each) => ({ ...each, clientRssMiB: fetchRssMiB.get(each.host) })),
     account: (waiting) =>
       within(ACCOUNT_MS, 'a daemon did not report its downloads', waiting, (late) =>
-        accountOf(stage, cluster, startMs, late),
+        accountOf(stage, cluster, startMs, late, via),
       ),
   };
 }
 
 /** Starts the daemons, warms them up, and gives hosts the data that they have at the start. */
-async function prepareCluster(stage: Stage, bundle: string | undefined): Promise<StormCluster> {
+async function prepareCluster(stage: Stage, bundle: string | undefined, via: Via): Promise<StormCluster> {
   const { storm, glance, clock, note } = stage;
   const startedMs = clock.now();
   const seconds = (): string => `${((clock.now() - startedMs) / 1000).toFixed(0)} s`;
@@ -62,12 +74,13 @@ async function prepareCluster(stage: Stage, bundle: string | undefined): Promise
   const warmUpImages = await makeWarmUpImages(stage);
   const cluster = await startCluster(stage, {
     bundle,
+    hasOrigin: via === 'file',
     seeders: isSeederLent ? 1 : storm.origin.seeders,
     seeded: [...seededImages(storm, plan).flatMap((image) => glance.id(image) ?? []), ...warmUpImages],
   });
   note(`the cluster is complete after ${seconds()}`);
   if (warmUpImages.length > 0) {
-    await warmUp(stage, cluster, warmUpImages);
+    await warmUp(stage, cluster, warmUpImages, via);
     note(`all hosts are warm after ${seconds()}`);
   }
   await bringHoldings(stage, cluster, plan);
@@ -153,6 +166,7 @@ export async function accountOf(
   { nodes }: Pick<StormCluster, 'nodes'>,
   startMs: number,
   waiting: Abortable,
+  via: Via = 'gateway',
 ): Promise<AttemptAccount> {
   const names = new Map([
     ...[network.origin, ...network.hosts].map(({ address, name }) => [address, name] as const),
@@ -171,7 +185,7 @@ export async function accountOf(
 
   const downloads = fetches
     .flat()
-    .filter(({ via }) => via === 'gateway')
+    .filter((fetch) => fetch.via === via)
     .toSorted((a, b) => b.durationMs - a.durationMs);
   const slowestOfHosts = downloads.filter(({ host }, i) => downloads.findIndex((each) => each.host === host) === i);
   const [slowest, ...others] = slowestOfHosts.slice(0, EXPLAINED_HOSTS);
@@ -231,13 +245,19 @@ async function makeWarmUpImages(stage: Stage): Promise<readonly string[]> {
  * large. Resolves when no host has chunks of these images.
  * @throws StormError STORM_PART_FAILED
  */
-export async function warmUp(stage: Stage, cluster: StormCluster, ids: readonly string[]): Promise<void> {
+async function warmUp(stage: Stage, cluster: StormCluster, ids: readonly string[], via: Via): Promise<void> {
   const { network, glance, clock, signal } = stage;
   const options = { url: gatewayUrl, token: glance.token, file: '/dev/null' };
   await network.shape({ signal });
   for (const id of ids) {
     const words = curlArguments(unshelveRequests(id), options);
-    await Promise.all(network.hosts.map((place) => curl(place, words, { signal })));
+    const download = async (place: Place, host: number): Promise<void> => {
+      if (via === 'gateway') return void (await curl(place, words, { signal }));
+      const file = join(stage.directory, `warm-up-of-${host}.img`);
+      await runFetch(stage, cluster, { host, id, file }, { signal });
+      await rm(file);
+    };
+    await Promise.all(network.hosts.map(download));
   }
   await network.unshape({ signal });
   const [first] = network.hosts;

@@ -15,6 +15,8 @@ export interface ClusterPlan {
   readonly storeDirectory: string;
   readonly keyFile: string;
   readonly tokenFile: string;
+  /** Nodes have Glance as their origin, with a token of their own. `quarry fetch` needs that. */
+  readonly hasOrigin?: boolean | undefined;
 }
 
 export interface DaemonPlan {
@@ -50,6 +52,9 @@ export function nodeWords(
     ['node'],
     commonWords(cluster, plan, PORT),
     ['--gateway', gatewayAddress, '--glance', glanceUrl],
+    cluster.hasOrigin
+      ? ['--origin', 'glance', '--origin-url', glanceUrl, '--origin-token-file', cluster.tokenFile]
+      : [],
     ['--link-rate', rateText(Math.min(upBytesPerSecond, downBytesPerSecond))],
     storm.hosts.length > MAX_PROMPT_HOSTS
       ? ['--gateway-stall', `${Math.round(STALL_SECONDS * (storm.hosts.length / MAX_PROMPT_HOSTS) ** 2)}s`]

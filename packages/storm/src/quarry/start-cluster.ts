@@ -27,6 +27,8 @@ export interface StormCluster {
   /** By host; undefined if it was killed. */
   readonly nodes: (ClusterDaemon | undefined)[];
   readonly seeders: ClusterDaemon[];
+  /** The program `quarry.mjs`. */
+  readonly bundle: string;
   processes(): readonly WatchedProcess[];
   /** Starts the daemon of a host, also again: it keeps its data. Resolves when it is ready. */
   startNode(host: number, options: Abortable): Promise<ClusterDaemon>;
@@ -38,6 +40,8 @@ export interface ClusterOptions {
   readonly seeders: number;
   /** Ids of the images that seeders read. */
   readonly seeded: readonly string[];
+  /** See `ClusterPlan`. */
+  readonly hasOrigin?: boolean;
 }
 
 /** Each start takes half a second of one core. */
@@ -63,6 +67,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     storeDirectory: glance.storeDirectory,
     keyFile: join(directory, 'cluster.key'),
     tokenFile: join(directory, 'token'),
+    hasOrigin: options.hasOrigin,
   };
   await writeFile(plan.tokenFile, glance.token, { mode: 0o600 });
   await runToEnd([process.execPath, bundle, 'key', plan.keyFile], { signal });
@@ -138,7 +143,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
   await seeding;
   isComplete = true;
   await awaitCluster(stage, [...seeders, ...nodes.filter((node) => node !== undefined)]);
-  return { nodes, seeders, startNode, processes: () => [...running.values()] };
+  return { nodes, seeders, bundle, startNode, processes: () => [...running.values()] };
 }
 
 async function hasSeeded(seeder: ClusterDaemon, options: Abortable): Promise<void> {

@@ -141,7 +141,7 @@ async function runContestant(
       originAmplification: bound.uniqueBytes > 0 ? originBytes / bound.uniqueBytes : 0,
       wrongBytes,
       cpuSecondsPerGb: gb > 0 ? cpuSeconds / gb : 0,
-      peakRssMiB: Math.max(0, ...usages.map(({ peakRssMiB }) => peakRssMiB)),
+      peakRssMiB: Math.max(0, ...usages.map(({ peakRssMiB }, at) => peakRssMiB + (onHosts[at]?.clientRssMiB ?? 0))),
       cpuIdlePercent: (100 * idleSeconds) / (busySeconds + idleSeconds),
       unshelves: played.unshelves.map((unshelve) => unshelveResult(storm, unshelve, account)),
       failures: played.unshelves.flatMap(({ host, failure }, index) =>

@@ -19,11 +19,13 @@ export async function usageOfTree(pid: number): Promise<Usage> {
 }
 
 async function usageOf(pid: number): Promise<Usage> {
-  const [[user = 0, system = 0], status] = await Promise.all([
-    cpuTicksOf(pid),
-    readFile(`/proc/${pid}/status`, 'utf8').catch(() => ''),
-  ]);
-  return { cpuSeconds: (user + system) / TICKS_PER_SECOND, peakRssMiB: fieldOf(status, 'VmHWM') / 1024 };
+  const [[user = 0, system = 0], peakRssMiB] = await Promise.all([cpuTicksOf(pid), peakRssMiBOf(pid)]);
+  return { cpuSeconds: (user + system) / TICKS_PER_SECOND, peakRssMiB };
+}
+
+/** The most memory that a process has used so far. 0 if it has ended. */
+export async function peakRssMiBOf(pid: number): Promise<number> {
+  return fieldOf(await readFile(`/proc/${pid}/status`, 'utf8').catch(() => ''), 'VmHWM') / 1024;
 }
 
 /** Fields of /proc/PID/stat (proc_pid_stat(5)) from field 3 on. Empty if there is no such process. */

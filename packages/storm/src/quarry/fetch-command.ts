@@ -1,0 +1,37 @@
+import type { Abortable } from '@quarry/runtime';
+import type { Stage } from '../contestant.ts';
+import { placeOf } from '../network/storm-network.ts';
+import { StormError } from '../storm-error.ts';
+import { peakRssMiBOf } from '../toolkit/process-usage.ts';
+import { runToEnd } from '../toolkit/processes.ts';
+import type { StormCluster } from './start-cluster.ts';
+
+const SAMPLE_MS = 100;
+
+/**
+ * Runs `quarry fetch` on a host, as an operator does. Resolves to the peak memory of that process in MiB, as far as it
+ * was sampled before the process ended.
+ * @throws StormError STORM_PART_FAILED
+ */
+export async function runFetch(
+  { network, clock }: Pick<Stage, 'network' | 'clock'>,
+  { nodes, bundle }: Pick<StormCluster, 'nodes' | 'bundle'>,
+  { host, id, file }: { readonly host: number; readonly id: string; readonly file: string },
+  { signal }: Abortable,
+): Promise<number> {
+  const node = nodes[host];
+  if (!node) throw new StormError('STORM_PART_FAILED', `the node of host ${host} does not run`);
+  let peakRssMiB = 0;
+  let cancel = (): void => {};
+  const sample = (pid: number): void => {
+    void peakRssMiBOf(pid).then((rssMiB) => (peakRssMiB = Math.max(peakRssMiB, rssMiB)));
+    cancel = clock.after(SAMPLE_MS, () => sample(pid));
+  };
+  const command = [process.execPath, bundle, 'fetch', id, file, '--overwrite', '--data', node.directory];
+  try {
+    await runToEnd(command, { signal, prefix: placeOf(network, host).prefix, onStart: sample });
+    return peakRssMiB;
+  } finally {
+    cancel();
+  }
+}
