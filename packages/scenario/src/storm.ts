@@ -55,15 +55,13 @@ export interface StormOrigin {
 export interface StormControl {
   /** Time of a message between two hosts, including its processing. */
   readonly hopMs: number;
-  /** Time to verify a received piece. */
+  /** Time to verify 1 MiB. */
   readonly verifyMs: number;
-  /** Maximum random additional time of a message. Messages may overtake each other. */
+  /** Maximum random additional time of a message. Messages between two hosts keep their order. */
   readonly jitterMs: number;
-  /** Fraction of gossip messages that are lost, from 0 to 1. Requests use TCP, and are not lost. */
-  readonly gossipLoss: number;
 }
 
-/** All chunks have 64 KiB. Their number determines the pieces. */
+/** All chunks have 64 KiB. Their number determines the segments. */
 export interface StormPack {
   readonly chunks: number;
 }
@@ -120,18 +118,27 @@ export type StormFault =
     }
   /**
    * `badChunks`: the host sends wrong data. `falseHaves`: it claims all chunks, and answers "absent". `silent`: it
-   * claims all chunks, and never answers.
+   * claims all chunks, and never answers. `slow`: it claims all chunks, and sends them very slowly.
    */
   | {
       readonly kind: 'lie';
       readonly host: number;
       readonly atMs: number;
-      readonly lie: 'badChunks' | 'falseHaves' | 'silent';
+      readonly lie: 'badChunks' | 'falseHaves' | 'silent' | 'slow';
     }
   /** These hosts cannot reach the others, the seeders and the store. */
   | { readonly kind: 'partition'; readonly hosts: readonly number[]; readonly atMs: number; readonly untilMs: number }
-  /** All seeders stop. `isOrderly`: each one waits until its rule for leaving allows it. */
-  | { readonly kind: 'seedersLeave'; readonly atMs: number; readonly isOrderly: boolean }
+  /**
+   * Seeders stop: the first `count` of them, or all. `isOrderly`: each one waits until its rule for leaving allows it.
+   * `isSilent`: their machines fail, so their connections are not reset. Only the simulator uses `count` and `isSilent`.
+   */
+  | {
+      readonly kind: 'seedersLeave';
+      readonly atMs: number;
+      readonly isOrderly: boolean;
+      readonly isSilent?: boolean;
+      readonly count?: number;
+    }
   /** Reads from Glance are refused, never answered, or stop half-way. */
   | {
       readonly kind: 'originFails';

@@ -29,7 +29,7 @@ export function stormOf(parts: Partial<Storm>): Storm {
       budgetBytesPerSecond: Infinity,
       budgetReads: Infinity,
     },
-    control: { hopMs: 0, verifyMs: 0, jitterMs: 0, gossipLoss: 0 },
+    control: { hopMs: 0, verifyMs: 0, jitterMs: 0 },
     packs: [],
     images: [],
     unshelves: [],

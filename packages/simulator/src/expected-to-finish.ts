@@ -1,5 +1,4 @@
 import type { Storm, StormRun, StormUnshelve } from '@quarry/scenario';
-import { leaveDefaults } from '@quarry/swarm/scheduler';
 
 /**
  * Returns the numbers of the unshelves that must finish, whatever the order of events.
@@ -25,6 +24,8 @@ export function expectedToFinish(storm: Storm): ReadonlySet<number> {
   return expected;
 }
 
+/** A seeder that leaves in order waits until this many other hosts have each needed segment. */
+export const LEAVE_HOLDERS = 3;
 /** Maximum duration of an outage. Outages that follow each other within GAP_MS count as one. */
 const SOON_MS = 20_000;
 const GAP_MS = 5_000;
@@ -102,7 +103,7 @@ function readFaults(storm: Storm): Facts {
 function mustFinish(storm: Storm, facts: Facts, unshelve: StormUnshelve): boolean {
   const { host, atMs } = unshelve;
   const self = facts.hosts[host];
-  if (self === undefined || atMs >= storm.limitMs || storm.control.gossipLoss >= 1) return false;
+  if (self === undefined || atMs >= storm.limitMs) return false;
   if (self.isLiar || self.killsMs.some((killMs) => killMs >= atMs)) return false;
   // The unshelve arrives while the host is dead.
   if (self.outages.some(({ fromMs, untilMs }) => self.killsMs.includes(fromMs) && atMs < untilMs)) return false;
@@ -148,7 +149,7 @@ function seedersStayFor(storm: Storm, facts: Facts, atMs: number): boolean {
     if (host.killsMs.some((killMs) => killMs >= sinceMs)) return true;
     return !areShort([...host.outages, ...cutsBetween(facts, index, undefined)], sinceMs);
   });
-  return lost.length < leaveDefaults.leaveHolders;
+  return lost.length < LEAVE_HOLDERS;
 }
 
 /** Times at which two hosts, or a host and the origin, cannot reach each other. */

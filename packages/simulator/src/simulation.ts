@@ -8,7 +8,7 @@ export type Simulate = (storm: Storm, options: SimulationOptions) => Promise<Sim
 
 export interface SimulationOptions {
   readonly trace?: TraceSink | undefined;
-  /** Called after every 20,000 events. */
+  /** Called after every 2,000 events. */
   readonly onProgress?: ((virtualMs: number, finished: number) => void) | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -19,7 +19,7 @@ export interface SimulationResult {
   /** In the order of the storm. */
   readonly unshelves: readonly SimulatedUnshelve[];
   readonly broken: readonly BrokenInvariant[];
-  /** Chunks that left the origin more than once, by reason. */
+  /** Chunks that left the image store again, by their way: `seeder`, `origin` or `direct`. */
   readonly regives: Readonly<Record<string, number>>;
   /** Number of simulated events. */
   readonly events: number;
@@ -43,7 +43,8 @@ export type InvariantName =
   | 'badChunkAccepted'
   | 'budgetExceeded'
   | 'tooManyReads'
-  | 'readTwice'
+  | 'linkExceeded'
+  | 'tooManyCopies'
   | 'unfinished'
   | 'failed'
   | 'hung';

@@ -35,7 +35,7 @@ test('hosts that have no time to answer get all of their image all the same', as
   const { report, broken } = await simulate(
     tinyStorm({
       hosts,
-      control: { hopMs: SLOW_HOP_MS, verifyMs: 1000, jitterMs: 0, gossipLoss: 0 },
+      control: { hopMs: SLOW_HOP_MS, verifyMs: 1000, jitterMs: 0 },
       unshelves: hosts.map((_, i) => ({ host: i, image: 0, atMs: 0 })),
     }),
     {},

@@ -5,3 +5,6 @@ export { createScheduler } from './scheduler/scheduler.ts';
 export type { OriginLimit, QuotaNotice, QuotaUpdate } from './quota/quota-messages.ts';
 export { createQuotaTable } from './quota/quota-table.ts';
 export type { QuotaState, QuotaTable } from './quota/quota-table.ts';
+export { quotaChannel } from './quota/quota-messages.ts';
+export { createByteCredit } from './quota/byte-credit.ts';
+export type { ByteCredit } from './quota/byte-credit.ts';

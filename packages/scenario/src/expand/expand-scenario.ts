@@ -9,7 +9,7 @@ import { byTime, countOf, impossible, linkRateOf, linkScales, msOf, plainRateOf,
 import type { Scales } from './scales.ts';
 
 /** The duration of messages between daemons, and of the check of a piece. */
-const MESSAGES: StormControl = { hopMs: 1.1, verifyMs: 1.1, jitterMs: 0, gossipLoss: 0 };
+const MESSAGES: StormControl = { hopMs: 1.1, verifyMs: 1.1, jitterMs: 0 };
 
 export interface ExpandOptions {
   /** An integer, of which 32 bits are used. The same seed gives the same storm. */

@@ -50,7 +50,6 @@ export function randomStorm(seed: number): Storm {
       hopMs: dice.between(0.1, 5),
       verifyMs: dice.between(0.1, 5),
       jitterMs: dice.chance(0.5) ? dice.between(0.1, 30) : 0,
-      gossipLoss: dice.chance(0.4) ? dice.between(0.01, 0.3) : 0,
     },
     packs,
     images,

@@ -1,251 +1,185 @@
-// Simulates flows as fluids. The rates of all flows are computed together (max-min-shares.ts), at most once per
-// quantum. Between these computations there are only local changes: a flow that ends frees its rate on its links, a new
-// flow takes what is free on all its links, and a slower link slows down its flows. So no link ever exceeds its rate,
-// and the end of each flow is exact for its rate.
-//
-// The ends of flows are not in the event queue, because most of them change with the next computation. Those before it
-// are in a heap of their own, and only the first one has an event.
+// Moves bytes over shared links, in short steps of time. Steps are needed because a relayed stream can only move what
+// its source has received. The steps are short while links are fast and busy, and grow while little moves.
 import type { EventQueue } from './event-queue.ts';
-import { FlowEnds, FlowTable, LinkTable, MAX_FLOW_LINKS } from './flow-table.ts';
-import { MaxMinShares } from './max-min-shares.ts';
 
-/**
- * Simulates flows over links. Rates are in bytes per second, from 0 to Infinity. Times are those of the queue, in ms.
- * Throws a TypeError for invalid arguments.
- */
-export class FlowNetwork {
-  readonly #queue: EventQueue;
-  readonly #quantumMs: number;
-  readonly #links = new LinkTable();
-  readonly #flows = new FlowTable();
-  readonly #shares = new MaxMinShares();
-  readonly #ends: FlowEnds;
-  #computedAtMs = Number.NEGATIVE_INFINITY;
-  #isComputationDue = false;
-  readonly #compute = (): void => this.#computeRates();
+/** One direction of a link. Messages use it first, and flows share the rest. */
+export class Link {
+  bytesPerSecond: number;
+  /** The bytes that the link has carried so far. */
+  flowBytes = 0;
+  messageBytes = 0;
+  /** Bytes of messages that the link has not carried yet, at `#settledAtMs`. */
+  #queuedBytes = 0;
+  #settledAtMs = 0;
+  #sendsUntilMs = 0;
+  // The next three fields are scratch space of one step.
+  step = -1;
+  freeBytes = 0;
+  users = 0;
 
-  /** `quantumMs`: minimum time between two computations of rates. 0: compute them after each change. */
-  constructor(queue: EventQueue, quantumMs: number) {
-    if (!(quantumMs >= 0 && quantumMs < Infinity)) throw new TypeError(`a quantum of ${quantumMs} ms`);
-    this.#queue = queue;
-    this.#quantumMs = quantumMs;
-    this.#ends = new FlowEnds(queue, this.#flows, (slot) => this.#endFlow(slot));
+  constructor(bytesPerSecond: number) {
+    this.bytesPerSecond = Math.max(1, bytesPerSecond);
   }
 
-  /** Number of active flows. */
-  get flows(): number {
-    return this.#flows.count;
+  /** Queues a message. Returns the time at which its last byte has passed. */
+  send(bytes: number, nowMs: number): number {
+    this.#queuedBytes += bytes;
+    this.messageBytes += bytes;
+    this.#sendsUntilMs = Math.max(nowMs, this.#sendsUntilMs) + (1000 * bytes) / this.bytesPerSecond;
+    return this.#sendsUntilMs;
   }
 
-  /** Returns the number of the new link. Infinity: never a bottleneck. */
-  addLink(bytesPerSecond: number): number {
-    return this.#links.add(rateOf(bytesPerSecond));
-  }
-
-  /** 0 stops the link. A lower rate applies at once, a higher one after the next computation of rates. */
-  setLinkRate(link: number, bytesPerSecond: number): void {
-    const links = this.#links;
-    this.#checkLink(link);
-    if (links.rates[link] === rateOf(bytesPerSecond)) return;
-    links.rates[link] = bytesPerSecond;
-    const allocated = links.allocated[link]!;
-    if (allocated > bytesPerSecond) this.#scaleFlows(link, bytesPerSecond / allocated);
-    this.#changed();
-  }
-
-  /**
-   * Starts a flow over 1 to 5 different links. Calls `done` once when all bytes have passed, but never during this
-   * call. `maxBytesPerSecond` limits this flow. Returns the number of the flow.
-   */
-  start(
-    links: readonly number[],
-    bytes: number,
-    done: () => void,
-    maxBytesPerSecond: number = Number.POSITIVE_INFINITY,
-  ): number {
-    this.#checkPath(links);
-    if (!(bytes >= 0 && bytes < Number.POSITIVE_INFINITY)) throw new TypeError(`a flow of ${bytes} bytes`);
-    const slot = this.#flows.add(links, bytes, rateOf(maxBytesPerSecond), this.#queue.nowMs, done);
-    for (const link of links) this.#links.flows[link]!++;
-    this.#changed();
-    this.#takeFree(slot);
-    return this.#flows.slots.idOf(slot);
-  }
-
-  /** Does nothing if the flow is unknown or has ended. */
-  setFlowCap(flow: number, maxBytesPerSecond: number): void {
-    const flows = this.#flows;
-    const cap = rateOf(maxBytesPerSecond);
-    const slot = flows.slots.slotOf(flow);
-    if (slot < 0) return;
-    const rate = flows.rates[slot]!;
-    const wasBound = flows.caps[slot]! <= rate;
-    flows.caps[slot] = cap;
-    if (cap < rate) this.#setRate(slot, cap);
-    else if (!wasBound) return;
-    this.#changed();
-    if (cap > rate) this.#takeFree(slot);
-  }
-
-  /** Ends a flow without calling `done`. Returns the number of transferred bytes. 0 if it is unknown or has ended. */
-  cancel(flow: number): number {
-    const slot = this.#flows.slots.slotOf(flow);
-    if (slot < 0) return 0;
-    const passed = this.passedBytes(flow);
-    this.#remove(slot);
-    this.#ends.forget();
-    return passed;
-  }
-
-  /** Number of bytes so far. 0 if the flow is unknown or has ended. */
-  passedBytes(flow: number): number {
-    const slot = this.#flows.slots.slotOf(flow);
-    if (slot < 0) return 0;
-    const bytes = this.#flows.bytes[slot]!;
-    return Math.min(bytes, Math.max(0, bytes - this.#flows.remainingBytes(slot, this.#queue.nowMs)));
-  }
-
-  /** Number of bytes that a link has carried, including cancelled flows. */
-  linkBytes(link: number): number {
-    this.#checkLink(link);
-    this.#links.settle(link, this.#queue.nowMs);
-    return this.#links.carried[link]!;
-  }
-
-  /** The current total rate on a link. Changes at this instant may not be included yet. */
-  linkRateNow(link: number): number {
-    this.#checkLink(link);
-    return this.#links.allocated[link]!;
-  }
-
-  #changed(): void {
-    if (this.#isComputationDue || this.#flows.count === 0) return;
-    this.#isComputationDue = true;
-    this.#queue.at(Math.max(this.#queue.nowMs, this.#computedAtMs + this.#quantumMs), this.#compute);
-  }
-
-  #computeRates(): void {
-    const nowMs = this.#queue.nowMs;
-    const flows = this.#flows;
-    const links = this.#links;
-    this.#isComputationDue = false;
-    this.#computedAtMs = nowMs;
-    this.#shares.compute(links, flows);
-    const rates = this.#shares.rates;
-    for (let link = 0; link < links.count; link++) {
-      links.settle(link, nowMs);
-      links.allocated[link] = 0;
-    }
-    for (let i = 0; i < flows.count; i++) {
-      const slot = flows.active[i]!;
-      if (flows.rates[slot] !== rates[slot]) flows.setRate(slot, rates[slot]!, nowMs);
-      const rate = flows.rates[slot]!;
-      const from = slot * MAX_FLOW_LINKS;
-      const to = from + flows.linkCounts[slot]!;
-      for (let at = from; at < to; at++) links.allocated[flows.links[at]!]! += rate;
-    }
-    // Later ends are computed again before they are due.
-    this.#ends.gather(nowMs + this.#quantumMs);
-  }
-
-  #endFlow(slot: number): void {
-    this.#creditRest(slot);
-    this.#remove(slot);
-  }
-
-  /**
-   * Adds the bytes that are missing because of rounded times, so that the links carry exactly the bytes of their flows.
-   */
-  #creditRest(slot: number): void {
-    const rest = this.#flows.remainingBytes(slot, this.#queue.nowMs);
-    const from = slot * MAX_FLOW_LINKS;
-    const to = from + this.#flows.linkCounts[slot]!;
-    for (let at = from; at < to; at++) this.#links.carried[this.#flows.links[at]!]! += rest;
-  }
-
-  #remove(slot: number): void {
-    const links = this.#links;
-    const flows = this.#flows;
-    const from = slot * MAX_FLOW_LINKS;
-    const to = from + flows.linkCounts[slot]!;
-    for (let at = from; at < to; at++) {
-      const link = flows.links[at]!;
-      links.settle(link, this.#queue.nowMs);
-      links.flows[link]!--;
-      // Exactly 0 without flows, because the difference of rounded sums may not be.
-      const rest = links.flows[link] === 0 ? 0 : links.allocated[link]! - flows.rates[slot]!;
-      links.allocated[link] = Math.max(0, rest);
-    }
-    flows.remove(slot);
-    this.#changed();
-  }
-
-  /**
-   * Gives the flow what is free on its links until the next computation. Does nothing if that happens at this instant.
-   */
-  #takeFree(slot: number): void {
-    if (this.#computedAtMs + this.#quantumMs <= this.#queue.nowMs) return;
-    const flows = this.#flows;
-    const from = slot * MAX_FLOW_LINKS;
-    const to = from + flows.linkCounts[slot]!;
-    let free = Number.POSITIVE_INFINITY;
-    for (let at = from; at < to; at++) free = Math.min(free, this.#links.free(flows.links[at]!));
-    const rate = Math.min(flows.caps[slot]!, flows.rates[slot]! + free);
-    if (rate > flows.rates[slot]! || this.#ends.isDue(slot)) this.#setRate(slot, rate);
-  }
-
-  /** Changes a rate between two computations. */
-  #setRate(slot: number, rate: number): void {
-    const links = this.#links;
-    const flows = this.#flows;
-    const nowMs = this.#queue.nowMs;
-    const before = flows.rates[slot]!;
-    flows.setRate(slot, rate, nowMs);
-    const from = slot * MAX_FLOW_LINKS;
-    const to = from + flows.linkCounts[slot]!;
-    for (let at = from; at < to; at++) {
-      const link = flows.links[at]!;
-      links.settle(link, nowMs);
-      links.allocated[link] = Math.max(0, links.allocated[link]! + (flows.rates[slot]! - before));
-    }
-    this.#ends.move(slot);
-  }
-
-  /** Loops over all flows, because links rarely change. */
-  #scaleFlows(link: number, factor: number): void {
-    const flows = this.#flows;
-    let allocated = 0;
-    for (let i = 0; i < flows.count; i++) {
-      const slot = flows.active[i]!;
-      const from = slot * MAX_FLOW_LINKS;
-      const to = from + flows.linkCounts[slot]!;
-      for (let at = from; at < to; at++) {
-        if (flows.links[at] !== link) continue;
-        this.#setRate(slot, flows.rates[slot]! * factor);
-        allocated += flows.rates[slot]!;
-      }
-    }
-    // The sum avoids rounding errors. A stopped link must carry exactly 0.
-    this.#links.allocated[link] = allocated;
-  }
-
-  #checkLink(link: number): void {
-    if (!Number.isInteger(link) || link < 0 || link >= this.#links.count)
-      throw new TypeError(`there is no link ${link}`);
-  }
-
-  #checkPath(links: readonly number[]): void {
-    if (links.length < 1 || links.length > MAX_FLOW_LINKS) {
-      throw new TypeError(`a flow takes 1 to ${MAX_FLOW_LINKS} links, not ${links.length}`);
-    }
-    for (const [at, link] of links.entries()) {
-      this.#checkLink(link);
-      if (links.indexOf(link) !== at) throw new TypeError(`a flow passes link ${link} twice`);
-    }
+  /** Sets `freeBytes` to what messages leave of this period. */
+  open(fromMs: number, untilMs: number): void {
+    const perMs = this.bytesPerSecond / 1000;
+    const idleBytes = fromMs > this.#settledAtMs ? (fromMs - this.#settledAtMs) * perMs : 0;
+    const queuedBytes = Math.max(0, this.#queuedBytes - idleBytes);
+    const capacity = (untilMs - fromMs) * perMs;
+    this.freeBytes = Math.max(0, capacity - queuedBytes);
+    this.#queuedBytes = Math.max(0, queuedBytes - capacity);
+    this.#settledAtMs = untilMs;
   }
 }
 
-function rateOf(bytesPerSecond: number): number {
-  if (!(bytesPerSecond >= 0)) throw new TypeError(`a rate of ${bytesPerSecond} bytes per second`);
-  return bytesPerSecond;
+export interface Flow {
+  readonly links: readonly Link[];
+  /** The most bytes that the flow can move in a step of this length, whose middle is at `atMs`. */
+  offer(atMs: number, stepMs: number): number;
+  /** The flow has moved these bytes in the step. The call may remove the flow, but must not add one. */
+  move(bytes: number, atMs: number): void;
+}
+
+/** A flow in the network. */
+export interface FlowEntry {
+  readonly flow: Flow;
+  readonly links: readonly Link[];
+  isRemoved: boolean;
+  wanted: number;
+  share: number;
+  moved: number;
+}
+
+/** In one step, the fastest flow moves about this many bytes: half of a block that a host passes on. */
+const STEP_BYTES = 128 * 1024;
+const MIN_STEP_MS = 0.25;
+/** The longest steps while bytes move, and while all flows wait. */
+const MAX_STEP_MS = 8;
+const MAX_IDLE_STEP_MS = 64;
+/** Each round hands out what the flows of the last round could not use. */
+const ROUNDS = 6;
+
+export class FlowNetwork {
+  readonly #queue: EventQueue;
+  readonly #minStepMs: number;
+  #entries: FlowEntry[] = [];
+  #open: FlowEntry[] = [];
+  #stepMs: number;
+  #steps = 0;
+  #movedUntilMs = 0;
+  #timer: number | undefined;
+  readonly #run = (): void => this.#step();
+
+  /** `bytesPerSecond`: the speed of the fastest host. It determines the shortest step. */
+  constructor(queue: EventQueue, bytesPerSecond: number) {
+    this.#queue = queue;
+    this.#minStepMs = Math.min(MAX_STEP_MS, Math.max(MIN_STEP_MS, (1000 * STEP_BYTES) / bytesPerSecond));
+    this.#stepMs = this.#minStepMs;
+  }
+
+  /** To remove the flow, set `isRemoved` in the result. */
+  add(flow: Flow): FlowEntry {
+    this.wake();
+    const entry = { flow, links: flow.links, isRemoved: false, wanted: 0.5, share: 0.5, moved: 0.5 };
+    this.#entries.push(entry);
+    if (this.#timer === undefined) {
+      this.#movedUntilMs = this.#queue.nowMs;
+      this.#schedule(this.#minStepMs);
+    }
+    return entry;
+  }
+
+  /** Call this before a change that lets flows move or stops them. It ends a long step now. */
+  wake(): void {
+    if (this.#timer === undefined || this.#stepMs <= 2 * this.#minStepMs) return;
+    this.#queue.cancel(this.#timer);
+    this.#move();
+    this.#schedule(this.#minStepMs);
+  }
+
+  #schedule(stepMs: number): void {
+    this.#stepMs = stepMs;
+    this.#timer = this.#queue.at(this.#queue.nowMs + stepMs, this.#run);
+  }
+
+  #step(): void {
+    const mostBytes = this.#move();
+    this.#timer = undefined;
+    if (this.#entries.length === 0) return;
+    const fitting = mostBytes === 0 ? MAX_IDLE_STEP_MS : Math.min(MAX_STEP_MS, (this.#stepMs * STEP_BYTES) / mostBytes);
+    this.#schedule(Math.max(this.#minStepMs, Math.min(1.5 * this.#stepMs, fitting)));
+  }
+
+  /** Moves the bytes of the time since the last step. Returns the most bytes that one flow moved. */
+  #move(): number {
+    const [fromMs, untilMs] = [this.#movedUntilMs, this.#queue.nowMs];
+    if (untilMs <= fromMs) return 0;
+    const middleMs = (fromMs + untilMs) / 2;
+    const [entries, open] = [this.#entries, this.#open];
+    const step = this.#steps++;
+    let [kept, opened] = [0, 0];
+    for (const entry of entries) {
+      if (entry.isRemoved) continue;
+      entries[kept++] = entry;
+      entry.moved = 0;
+      entry.wanted = entry.flow.offer(middleMs, untilMs - fromMs);
+      if (entry.wanted <= 0) continue;
+      open[opened++] = entry;
+      for (const link of entry.links) {
+        if (link.step !== step) link.open(fromMs, untilMs);
+        link.step = step;
+      }
+    }
+    entries.length = kept;
+    for (let round = 0; round < ROUNDS && opened > 0; round += 1) opened = shareOnce(open, opened);
+    this.#movedUntilMs = untilMs;
+    let mostBytes = 0;
+    for (const entry of entries) {
+      if (entry.moved === 0 || entry.isRemoved) continue;
+      for (const link of entry.links) link.flowBytes += entry.moved;
+      mostBytes = Math.max(mostBytes, entry.moved);
+      entry.flow.move(entry.moved, middleMs);
+    }
+    return mostBytes;
+  }
+}
+
+/**
+ * Gives each of the first `count` flows an equal part of its tightest link, so no link exceeds its rate. Moves the
+ * flows that can use more to the front, and returns their number.
+ */
+function shareOnce(open: FlowEntry[], count: number): number {
+  for (let i = 0; i < count; i += 1) for (const link of open[i]!.links) link.users += 1;
+  for (let i = 0; i < count; i += 1) {
+    const entry = open[i]!;
+    let share = entry.wanted;
+    for (const link of entry.links) share = Math.min(share, link.freeBytes / link.users);
+    entry.share = Math.max(0, share);
+  }
+  for (let i = 0; i < count; i += 1) {
+    const entry = open[i]!;
+    entry.moved += entry.share;
+    entry.wanted -= entry.share;
+    for (const link of entry.links) {
+      link.freeBytes -= entry.share;
+      link.users = 0;
+    }
+  }
+  let left = 0;
+  for (let i = 0; i < count; i += 1) {
+    const entry = open[i]!;
+    let hasRoom = entry.wanted > 0;
+    for (const link of entry.links) hasRoom &&= link.freeBytes >= 1;
+    if (hasRoom) open[left++] = entry;
+  }
+  return left;
 }

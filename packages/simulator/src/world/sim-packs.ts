@@ -1,50 +1,73 @@
-import { chunksPerPieceFor, createPackDescriptor, limits, publicDomain } from '@quarry/content';
-import type { PackDescriptor, PackId } from '@quarry/content';
-import type { Random } from '@quarry/runtime';
+import { limits, segmentChunks, segmentCount } from '@quarry/content';
+import type { PackId } from '@quarry/content';
 import type { Storm, StormRun } from '@quarry/scenario';
-import type { PieceMasks } from '@quarry/swarm/scheduler';
+import type { SegmentId } from '@quarry/tracker/decisions';
 
-const DIGEST_BYTES = 32;
+/** All chunks of a storm have this size. */
+export const CHUNK_BYTES: number = limits.fixedChunkBytes;
 
-/** The packs of the storm, with real descriptors of chunks that do not exist. */
-export interface SimPacks {
-  readonly descriptors: readonly PackDescriptor[];
-  at(index: number): PackDescriptor;
-  indexOf(pack: PackId): number;
+export interface SimPack {
+  readonly id: PackId;
+  readonly index: number;
+  readonly segments: readonly Segment[];
+  /** Size of its descriptor: a digest and a length for each chunk. */
+  readonly descriptorBytes: number;
 }
 
-export function createSimPacks(storm: Storm, random: Random): SimPacks {
-  const descriptors = storm.packs.map(({ chunks }) =>
-    createPackDescriptor({
-      domain: publicDomain,
-      digests: random.bytes(chunks * DIGEST_BYTES),
-      lengths: Array.from({ length: chunks }, () => limits.fixedChunkBytes),
-    }),
-  );
-  const indexes = new Map(descriptors.map(({ id }, index) => [id, index]));
+/** Each segment of a storm has one such object, so it can be a key. */
+export interface Segment extends SegmentId {
+  readonly of: SimPack;
+  /** Its first chunk in the pack, and its number of chunks. */
+  readonly first: number;
+  readonly count: number;
+}
+
+/** Chunks of several segments, in the order of an image. Each array has a 1 for a chunk that belongs to the set. */
+export type SegmentChunks = ReadonlyMap<Segment, Uint8Array>;
+
+export interface SimPacks {
+  readonly all: readonly SimPack[];
+  /** Undefined if the storm has no such segment. */
+  find(id: SegmentId): Segment | undefined;
+  chunksOfRuns(runs: readonly StormRun[]): SegmentChunks;
+  chunksOfImage(image: number): SegmentChunks;
+}
+
+export function createSimPacks(storm: Storm): SimPacks {
+  const all = storm.packs.map(({ chunks }, index): SimPack => {
+    const id = index.toString(16).padStart(64, '0') as PackId;
+    const segments: Segment[] = [];
+    const of = { id, index, segments, descriptorBytes: 35 * chunks + 128 };
+    for (let segment = 0; segment < segmentCount(chunks); segment += 1)
+      segments.push({ pack: id, segment, of, ...segmentChunks(chunks, segment) });
+    return of;
+  });
+  const byId = new Map(all.map((pack) => [pack.id, pack]));
+  const images = new Map<number, SegmentChunks>();
+
+  const chunksOfRuns = (runs: readonly StormRun[]): SegmentChunks => {
+    const sets = new Map<Segment, Uint8Array>();
+    for (const { pack, firstChunk, chunkCount } of runs) {
+      for (const segment of all[pack]?.segments ?? []) {
+        const from = Math.max(0, firstChunk - segment.first);
+        const until = Math.min(segment.count, firstChunk + chunkCount - segment.first);
+        if (from < until) sets.set(segment, (sets.get(segment) ?? new Uint8Array(segment.count)).fill(1, from, until));
+      }
+    }
+    return sets;
+  };
   return {
-    descriptors,
-    at: (index) => descriptors[index] as PackDescriptor,
-    indexOf(pack) {
-      const index = indexes.get(pack);
-      if (index === undefined) throw new TypeError(`no pack ${pack} in this storm`);
-      return index;
+    all,
+    find: ({ pack, segment }) => byId.get(pack)?.segments[segment],
+    chunksOfRuns,
+    chunksOfImage(image) {
+      const chunks = images.get(image) ?? chunksOfRuns(storm.images[image]?.runs ?? []);
+      images.set(image, chunks);
+      return chunks;
     },
   };
 }
 
-/** Converts runs of chunks to masks for each pack. */
-export function masksOfRuns(storm: Storm, runs: readonly StormRun[]): Map<number, PieceMasks> {
-  const masks = new Map<number, PieceMasks>();
-  for (const { pack, firstChunk, chunkCount } of runs) {
-    const chunks = storm.packs[pack]?.chunks ?? 0;
-    const perPiece = chunksPerPieceFor(chunks);
-    const known = masks.get(pack) ?? new Uint16Array(Math.ceil(chunks / perPiece));
-    masks.set(pack, known);
-    for (let chunk = firstChunk; chunk < firstChunk + chunkCount; chunk += 1) {
-      const piece = Math.floor(chunk / perPiece);
-      known[piece] = (known[piece] ?? 0) | (1 << (chunk % perPiece));
-    }
-  }
-  return masks;
+export function packsOf(segments: Iterable<Segment>): SimPack[] {
+  return [...new Set(Array.from(segments, (segment) => segment.of))];
 }

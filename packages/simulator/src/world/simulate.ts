@@ -1,31 +1,28 @@
 import { boundOf } from '@quarry/scenario';
-import type { Bound } from '@quarry/scenario';
+import type { Bound, Storm } from '@quarry/scenario';
 import type { Simulate, SimulationOptions, SimulationResult } from '../simulation.ts';
-import { keepConnections, scheduleFaults } from './faults.ts';
-import { masksOfRuns } from './sim-packs.ts';
+import type { Link } from '../engine/flow-network.ts';
+import { scheduleFaults } from './faults.ts';
+import { SimDownload } from './sim-download.ts';
 import { createWorld } from './world.ts';
 import type { World } from './world.ts';
 
-export const simulate: Simulate = async (storm, options) => {
-  const world = createWorld(storm, options.trace);
-  const events = await runStorm(world, options);
-  return summarize(world, boundOf(storm), events);
-};
+export const simulate: Simulate = async (storm, options) => await runWorld(createWorld(storm, options.trace), options);
 
 /** Creates the result of a simulation. */
 function summarize(world: World, bound: Bound, events: number): SimulationResult {
-  const { storm, counts, net, topology } = world;
+  const { storm, counts, wire, topology } = world;
   const { finished, wastedBytes, ...notes } = counts;
-  const checked = world.invariants.finish(world.queue.nowMs);
+  const checked = world.invariants.finish();
   const done = world.unshelves.filter((one) => one.endedMs !== undefined && one.why === undefined && one.isHonest);
   const ends = done.map((one) => one.endedMs ?? 0);
   const durations = done.map((one) => (one.endedMs ?? 0) - one.atMs).sort((a, b) => a - b);
   const makespanMs = ends.reduce((latest, end) => Math.max(latest, end), 0);
   const at = (part: number): number =>
     durations[Math.min(durations.length - 1, Math.floor(part * durations.length))] ?? 0;
-  const originBytes = Math.round(net.linkBytes(topology.origin));
-  const crossZoneBytes =
-    storm.zones.length > 1 ? topology.zoneDown.reduce((sum, link) => sum + net.linkBytes(link), 0) : 0;
+  const bytesOf = (link: Link): number => link.flowBytes + link.messageBytes;
+  const originBytes = Math.round(bytesOf(topology.origin));
+  const crossZoneBytes = storm.zones.length > 1 ? topology.zoneDown.reduce((sum, link) => sum + bytesOf(link), 0) : 0;
   return {
     report: {
       scenario: storm.name,
@@ -50,69 +47,53 @@ function summarize(world: World, bound: Bound, events: number): SimulationResult
     broken: checked.broken,
     regives: checked.regives,
     events,
-    notes,
+    notes: { ...notes, messages: wire.messages, messageBytes: wire.messageBytes },
   };
 }
 
-/** Interval of checks for the progress of long requests. */
-const SWEEP_MS = 100;
+/** Interval of the checks of connections and links. */
+const CHECK_MS = 125;
 /** Number of events before returning to the event loop. */
-const EVENTS_PER_TURN = 20_000;
+const EVENTS_PER_TURN = 2000;
 
-/** Runs the storm to its end or its limit. Returns the number of events. */
-export async function runStorm(world: World, options: SimulationOptions = {}): Promise<number> {
+/** Runs the storm until all unshelves have ended, or until its limit. */
+export async function runWorld(world: World, options: SimulationOptions = {}): Promise<SimulationResult> {
   const { onProgress, signal } = options;
-  const { queue, counts, storm } = world;
-  for (const [unshelve, { host, atMs }] of storm.unshelves.entries()) {
-    queue.at(atMs, () => {
-      if (world.nodes[host]?.isAlive) world.nodes[host].unshelver.begin(unshelve);
-    });
-  }
-  for (const { host, image, atMs } of storm.shelves) {
-    queue.at(atMs, () => shelve(world, host, image));
-  }
-  keepConnections(world);
+  const { queue, counts, storm, hosts, packs } = world;
   scheduleFaults(world);
-  // The number of bytes is exact at each check. So periods between two checks are checked exactly.
-  let lookedAt = { atMs: 0, bytes: 0 };
-  const originBytes = (): void => {
-    const look = { atMs: queue.nowMs, bytes: world.net.linkBytes(world.topology.origin) };
-    world.invariants.originBytes(lookedAt.atMs, look.atMs, look.bytes - lookedAt.bytes);
-    lookedAt = look;
+  for (const [unshelve, { host, atMs }] of storm.unshelves.entries())
+    queue.at(atMs, () => {
+      if (hosts[host]?.isAlive) new SimDownload(hosts[host], unshelve).start();
+    });
+  for (const { host, image, atMs } of storm.shelves)
+    queue.at(atMs, () =>
+      hosts[host]?.after(0, () => {
+        hosts[host]?.store.add(packs.chunksOfImage(image), queue.nowMs);
+        hosts[host]?.fetcher.stored([...packs.chunksOfImage(image).keys()]);
+      }),
+    );
+  const lastEventMs = Math.max(0, ...storm.unshelves.map(({ atMs }) => atMs), ...restartTimes(storm));
+  let isOver = false;
+  const check = (): void => {
+    for (const host of hosts) if (host.isAlive) host.client.check();
+    world.net.wake();
+    world.invariants.measure();
+    isOver = queue.nowMs > lastEventMs && hosts.every((host) => !host.isAlive || host.downloads.size === 0);
+    queue.at(queue.nowMs + CHECK_MS, check);
   };
-  const sweep = (): void => {
-    for (const node of world.nodes) if (node.isAlive) node.receiver.sweep();
-    originBytes();
-    queue.at(queue.nowMs + SWEEP_MS, sweep);
-  };
-  queue.at(SWEEP_MS, sweep);
+  queue.at(CHECK_MS, check);
 
   let events = 0;
-  const isOver = (): boolean =>
-    storm.unshelves.every(({ host }, i) => world.unshelves[i]?.endedMs !== undefined || isLost(world, host));
-  while (queue.runNext(storm.limitMs)) {
+  while (!isOver && queue.runNext(storm.limitMs)) {
     events += 1;
-    if (events % EVENTS_PER_TURN === 0) {
-      onProgress?.(queue.nowMs, counts.finished);
-      await new Promise((resolve) => setImmediate(resolve));
-      signal?.throwIfAborted();
-    }
-    if (events % 256 === 0 && isOver()) break;
+    if (events % EVENTS_PER_TURN !== 0) continue;
+    onProgress?.(queue.nowMs, counts.finished);
+    await new Promise((resolve) => setImmediate(resolve));
+    signal?.throwIfAborted();
   }
-  return events;
+  return summarize(world, boundOf(storm), events);
 }
 
-function isLost(world: World, host: number): boolean {
-  return (
-    world.nodes[host]?.isAlive !== true && !world.storm.faults.some((f) => f.kind === 'restart' && f.host === host)
-  );
-}
-
-function shelve(world: World, host: number, image: number): void {
-  const node = world.nodes[host];
-  if (!node?.isAlive) return;
-  for (const [pack, masks] of masksOfRuns(world.storm, world.storm.images[image]?.runs ?? [])) {
-    for (const [piece, mask] of masks.entries())
-      if (!node.holds(pack, piece, mask)) node.becomePresent(pack, piece, mask);
-  }
+function restartTimes({ faults }: Storm): number[] {
+  return faults.flatMap((fault) => (fault.kind === 'restart' ? [fault.atMs] : []));
 }

@@ -1,26 +1,31 @@
 import type { PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
-import type { Storm } from '@quarry/scenario';
-import { neighbourDefaults, neighboursOf } from '@quarry/swarm/scheduler';
+import type { Storm, StormFault } from '@quarry/scenario';
+import type { OriginLimit, Scheduler } from '@quarry/tracker/decisions';
 import { EventQueue } from '../engine/event-queue.ts';
 import { FlowNetwork } from '../engine/flow-network.ts';
 import type { SimulatedUnshelve } from '../simulation.ts';
+import { tracePlaces } from '../trace.ts';
 import type { TraceSink } from '../trace.ts';
-import { connect, createGossip, wantsNewsMs } from './gossip.ts';
-import type { SimGossip } from './gossip.ts';
+import type { Askers } from './descriptors.ts';
 import { createInvariants } from './invariants.ts';
 import type { Invariants } from './invariants.ts';
-import { settleBudgets } from './sim-budget.ts';
-import { endpointOf, peerOf, SimNode } from './sim-node.ts';
-import { createSimPacks, masksOfRuns } from './sim-packs.ts';
-import type { SimPacks } from './sim-packs.ts';
-import { SimSeeder } from './sim-seeder.ts';
-import type { SimStore } from './sim-store.ts';
-import { createTopology, createTransfers, pacedTransfers, tracedTransfers } from './transfers.ts';
-import type { Topology, Transfers } from './transfers.ts';
-import { createWire } from './wire.ts';
-import type { Wire } from './wire.ts';
+import { SimHost } from './sim-host.ts';
+import { createSimPacks } from './sim-packs.ts';
+import type { Segment, SimPacks } from './sim-packs.ts';
+import { createTopology } from './topology.ts';
+import type { Topology } from './topology.ts';
+import { Wire } from './wire.ts';
+
+/** Tests break the world with these, to show that the rules notice it. */
+export interface Defects {
+  readonly skipsVerification?: boolean;
+  readonly ignoresLimit?: boolean;
+  readonly wrapScheduler?: (scheduler: Scheduler) => Scheduler;
+}
+
+type Counter = 'streams' | 'replaced' | 'connections' | 'takeovers' | 'directReads' | 'wastedBytes' | 'finished';
 
 /** The shared parts of a simulation. */
 export interface World {
@@ -31,109 +36,79 @@ export interface World {
   readonly packs: SimPacks;
   readonly topology: Topology;
   readonly wire: Wire;
-  readonly transfers: Transfers;
-  readonly gossip: SimGossip;
-  readonly store: SimStore;
-  readonly counts: Record<'wastedBytes' | 'busy' | 'absent' | 'bans' | 'seeks' | 'tells' | 'finished', number>;
+  readonly askers: Askers;
+  /** The time of day at the start of the storm. */
+  readonly timeOfDayMs: number;
+  /** The limit on the link of the image store. */
+  readonly limit: OriginLimit;
+  /** How new reads from Glance fail. Undefined: they work. */
+  readonly glance: { fails: Extract<StormFault, { readonly kind: 'originFails' }>['how'] | undefined };
+  readonly counts: Record<Counter, number>;
   readonly unshelves: SimulatedUnshelve[];
   readonly invariants: Invariants;
-  /** Whether hosts verify what they receive. False only in the test of the rule against bad chunks. */
-  readonly verifies: boolean;
+  readonly defects: Defects;
   readonly trace: TraceSink | undefined;
-  /** Ordered by endpoint. */
-  readonly nodes: readonly SimNode[];
-  readonly seeders: readonly SimSeeder[];
+  /** The nodes and then the seeders, by endpoint. */
+  readonly hosts: readonly SimHost[];
+  /** The order in which hosts choose their tracker: the seeders first. */
+  readonly candidates: readonly SimHost[];
+  hostOf(peer: PeerId): SimHost;
+  /** Begins the spans of a stream in the trace. Without a source, it comes from Glance. */
+  traceStream(reader: SimHost, source: SimHost | undefined, segment: Segment, bytes: number): readonly number[];
 }
 
-/** The rates of all flows are computed at most this many times while the fastest link carries one piece. */
-const QUANTA_PER_PIECE = 8;
-
-/** Creates the state just before the storm: the hosts are connected, and know what the others have. */
-export function createWorld(storm: Storm, trace?: World['trace'], verifies: boolean = true): World {
+/** Creates the state just before the storm: all hosts are connected to the tracker. */
+export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = {}): World {
   const queue = new EventQueue();
   const random = createSeededRandom(storm.seed);
-  const net = new FlowNetwork(queue, quantumOf(storm));
-  const topology = createTopology(storm, net);
-  const wire = createWire(queue, random, storm.control);
-  const packs = createSimPacks(storm, random);
-  const invariants = createInvariants(storm);
-  const now = (): number => queue.nowMs;
-  const transfers = pacedTransfers(createTransfers({ net, wire, topology, queue }));
-  const nodes: SimNode[] = [];
-  const seeders: SimSeeder[] = [];
+  const topology = createTopology(storm);
+  const packs = createSimPacks(storm);
+  const hosts: SimHost[] = [];
+  const candidates: SimHost[] = [];
+  const byPeer = new Map<PeerId, SimHost>();
   const liars = new Set(storm.faults.flatMap((fault) => (fault.kind === 'lie' ? [fault.host] : [])));
+  const { names } = tracePlaces(storm);
+  const { budgetBytesPerSecond: bytesPerSecond, budgetReads: reads } = storm.origin;
   const world: World = {
     storm,
     queue,
-    net,
+    net: new FlowNetwork(queue, Math.max(1, ...storm.hosts.map((host) => host.downBytesPerSecond))),
     random,
     packs,
     topology,
-    wire,
-    transfers: trace === undefined ? transfers : tracedTransfers(transfers, { trace, storm, now }),
-    gossip: createGossip(() => world),
-    store: { fails: undefined, wantedReads: 0, runningReads: 0 },
-    invariants,
-    verifies,
-    counts: { wastedBytes: 0, busy: 0, absent: 0, bans: 0, seeks: 0, tells: 0, finished: 0 },
-    unshelves: storm.unshelves.map(({ host, image, atMs }) => ({
-      host,
-      image,
-      atMs,
-      isHonest: !liars.has(host),
-      endedMs: undefined,
-    })),
+    wire: new Wire(queue, random, storm.control, topology),
+    limit: defects.ignoresLimit === true ? { bytesPerSecond: Infinity, reads: Infinity } : { bytesPerSecond, reads },
+    askers: new Map(),
+    timeOfDayMs: Math.floor(86_400_000 * random.next()),
+    glance: { fails: undefined },
+    counts: { streams: 0, replaced: 0, connections: 0, takeovers: 0, directReads: 0, wastedBytes: 0, finished: 0 },
+    unshelves: storm.unshelves.map((one) => ({ ...one, isHonest: !liars.has(one.host), endedMs: undefined })),
+    invariants: createInvariants(storm, topology, () => queue.nowMs),
+    defects,
     trace,
-    nodes,
-    seeders,
+    hosts,
+    candidates,
+    hostOf(peer) {
+      const host = byPeer.get(peer);
+      if (!host) throw new TypeError(`the tracker has named the unknown peer ${peer}`);
+      return host;
+    },
+    traceStream(reader, source, { of, segment }, bytes) {
+      if (!trace) return [];
+      const [name, from] = [`pack ${of.index} segment ${segment}`, source?.endpoint ?? topology.glance];
+      const spans = [trace.begin(queue.nowMs, reader.endpoint, 'receive', name, { from: names[from] ?? '', bytes })];
+      const facts = { to: names[reader.endpoint] ?? '', bytes };
+      return [...spans, trace.begin(queue.nowMs, from, source ? 'send' : 'originRead', name, facts)];
+    },
   };
-  for (const endpoint of storm.hosts.keys()) nodes.push(new SimNode(world, endpoint));
-  for (let i = 0; i < storm.origin.seeders; i += 1) seeders.push(new SimSeeder(world, storm.hosts.length + i));
-  for (const { host, run } of storm.holdings) hold(world, host, [run]);
-  for (const node of nodes) {
-    updateMembers(node);
-    node.handle({ kind: 'seeders', count: seeders.length });
-    for (const seeder of seeders) node.meet(seeder.endpoint, 'seeder');
-  }
-  for (const [a, b] of neighbourPairs(storm)) connect(nodes[a] as SimNode, nodes[b] as SimNode);
-  world.gossip.publishAll();
-  settleBudgets(world);
+  for (let endpoint = 0; endpoint < topology.glance; endpoint += 1) hosts.push(new SimHost(world, endpoint));
+  for (const host of hosts) byPeer.set(host.peer, host);
+  candidates.push(...hosts.slice(storm.hosts.length), ...hosts.slice(0, storm.hosts.length));
+  const everything = packs.chunksOfRuns(
+    storm.packs.map(({ chunks }, pack) => ({ pack, firstChunk: 0, chunkCount: chunks })),
+  );
+  for (const host of hosts) if (host.isSeeder) host.store.add(everything, -Infinity);
+  for (const { host, run } of storm.holdings) hosts[host]?.store.add(packs.chunksOfRuns([run]), -Infinity);
+  for (const host of candidates) host.client.connectAtOnce();
   return world;
-}
-
-/** Informs a node about all members, as if it had run for long. */
-function updateMembers(node: SimNode): void {
-  const { nodes } = node.world;
-  const members = nodes.filter((other) => other !== node).map((other) => other.peer);
-  node.handle({ kind: 'members', members, newsMs: wantsNewsMs(nodes.length), isSettled: true });
-}
-
-function quantumOf(storm: Storm): number {
-  const fastest = Math.max(...storm.hosts.map((host) => Math.min(host.upBytesPerSecond, 1e12)));
-  return storm.hosts.length <= 8 ? 0 : ((1024 * 1024) / fastest / QUANTA_PER_PIECE) * 1000;
-}
-
-function hold(world: World, host: number, runs: Parameters<typeof masksOfRuns>[1]): void {
-  for (const [pack, masks] of masksOfRuns(world.storm, runs)) {
-    const have = world.nodes[host]?.masksOf(pack);
-    if (have) for (const [piece, mask] of masks.entries()) have[piece] = (have[piece] ?? 0) | mask;
-  }
-}
-
-/** The connections between hosts by the daemon's rule, when all hosts know each other. */
-function neighbourPairs(storm: Storm): [number, number][] {
-  const members = storm.hosts.map(({ zone }, endpoint) => ({
-    peer: peerOf(endpoint),
-    role: 'node' as const,
-    zone: `zone ${zone}`,
-  }));
-  const pairs: [number, number][] = [];
-  for (const [endpoint, self] of members.entries()) {
-    const others = members.filter((other) => other !== self);
-    for (const peer of neighboursOf(self, others, neighbourDefaults)) {
-      const other = endpointOf(peer as PeerId);
-      if (other > endpoint) pairs.push([endpoint, other]);
-    }
-  }
-  return pairs;
 }

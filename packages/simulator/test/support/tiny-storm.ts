@@ -17,7 +17,7 @@ export function tinyStorm(changes: Partial<Storm> = {}): Storm {
       budgetBytesPerSecond: Infinity,
       budgetReads: Infinity,
     },
-    control: { hopMs: 1.1, verifyMs: 1.1, jitterMs: 0, gossipLoss: 0 },
+    control: { hopMs: 1.1, verifyMs: 1.1, jitterMs: 0 },
     packs: [{ chunks: 40 }],
     images: [{ name: 'vm', runs: [{ pack: 0, firstChunk: 0, chunkCount: 40 }] }],
     unshelves: [0, 1, 2].map((index) => ({ host: index, image: 0, atMs: 0 })),

@@ -55,7 +55,7 @@ export function planStorm({ facts, unshelves }: PlanInput, links: PlanLinks, opt
       budgetBytesPerSecond: rate(originBytesPerSecond ?? Infinity),
       budgetReads: originReads ?? Infinity,
     },
-    control: { hopMs: options.hopMs, verifyMs: options.verifyMs, jitterMs: 0, gossipLoss: 0 },
+    control: { hopMs: options.hopMs, verifyMs: options.verifyMs, jitterMs: 0 },
     packs,
     images,
     unshelves: unshelves.map(({ image, host: member, atMs }) => ({ host: placeOf.get(member) ?? 0, image, atMs })),

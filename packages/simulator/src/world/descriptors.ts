@@ -1,0 +1,65 @@
+// Before a host can fetch, it needs the manifest and the descriptors of the packs. The tracker names an earlier asker as
+// the parent of each host, so that they spread in a tree and do not load the link of the image store.
+import type { SimHost } from './sim-host.ts';
+import type { SimPack } from './sim-packs.ts';
+
+const CHILDREN = 4;
+/** A lookup at the tracker, a dial of libp2p, and the calls for the record and the manifest. */
+const LOOKUP_HOPS = 16;
+const LOOKUP_BYTES = 200;
+/** The handshake of libp2p, the record and the manifest. */
+const MANIFEST_BYTES = 4000;
+/** After this time a host asks a holder instead of its parent. The time doubles for each further attempt. */
+const TIMEOUT_MS = 2000;
+
+/** The hosts that have asked for the descriptor of each pack, and the requests that wait for each of them. */
+export type Askers = Map<SimPack, { readonly order: SimHost[]; readonly waiting: Map<SimHost, (() => void)[]> }>;
+
+/** Calls `onDone` later, when the host has all descriptors. It is not called if the process dies. */
+export function findDescriptors(host: SimHost, packs: readonly SimPack[], onDone: () => void): void {
+  const { wire } = host.world;
+  const missing = packs.filter((pack) => !host.store.descriptors.has(pack));
+  if (missing.length === 0) return host.after(0, onDone);
+  const tracker = host.client.session?.tracker.host;
+  if (tracker?.isAlive) {
+    wire.charge(host.endpoint, tracker.endpoint, LOOKUP_BYTES);
+    wire.charge(tracker.endpoint, host.endpoint, LOOKUP_BYTES);
+  }
+  let left = missing.length;
+  for (const [at, pack] of missing.entries()) {
+    const bytes = pack.descriptorBytes + (at === 0 ? MANIFEST_BYTES : 0);
+    const found = (): void => void ((left -= 1) === 0 && onDone());
+    host.after(LOOKUP_HOPS * wire.hopMs(host.endpoint), () => findDescriptor(host, pack, bytes, found));
+  }
+}
+
+function findDescriptor(host: SimHost, pack: SimPack, bytes: number, onDone: () => void): void {
+  const { wire, askers, candidates } = host.world;
+  const { order, waiting } = askers.get(pack) ?? { order: [], waiting: new Map<SimHost, (() => void)[]>() };
+  askers.set(pack, { order, waiting });
+  const { life } = host;
+  let isDone = false;
+  const arrive = (): void => {
+    if (isDone || host.life !== life) return;
+    isDone = true;
+    host.store.descriptors.add(pack);
+    for (const answer of waiting.get(host)?.splice(0) ?? []) answer();
+    onDone();
+  };
+  const isUsable = (other: SimHost): boolean => other.isAlive && !wire.isBlocked(other.endpoint, host.endpoint);
+  const ask = (parent: SimHost | undefined, timeoutMs: number): void => {
+    if (isDone) return;
+    const source = parent ?? candidates.find((other) => isUsable(other) && other.store.descriptors.has(pack));
+    // The first read of a new image is not simulated: an image always has a manifest.
+    if (!source || host.store.descriptors.has(pack)) return arrive();
+    const answer = (): void => void (source.isAlive && wire.send(source.endpoint, host.endpoint, bytes, arrive));
+    wire.send(host.endpoint, source.endpoint, LOOKUP_BYTES, () => {
+      if (source.store.descriptors.has(pack)) answer();
+      else waiting.set(source, [...(waiting.get(source) ?? []), answer]);
+    });
+    host.after(timeoutMs, () => ask(undefined, 2 * timeoutMs));
+  };
+  const parent = order[Math.floor((order.length - 1) / CHILDREN)];
+  order.push(host);
+  ask(parent?.isAlive && parent !== host ? parent : undefined, TIMEOUT_MS);
+}

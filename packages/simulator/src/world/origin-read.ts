@@ -1,0 +1,98 @@
+import type { Flow, FlowEntry, Link } from '../engine/flow-network.ts';
+import type { SimHost } from './sim-host.ts';
+import type { ReadSlot } from './sim-quota.ts';
+
+/** As in the client of Glance: a read fails if nothing arrives for this time. */
+const IDLE_TIMEOUT_MS = 30_000;
+
+export interface OriginRequest {
+  readonly reader: SimHost;
+  readonly bytes: number;
+  /** Whether the bytes go to the disk of the host. */
+  readonly isStored: boolean;
+  /** Never called during another call, or after `stop`. */
+  readonly onEnd: (isComplete: boolean) => void;
+}
+
+/** One read from Glance. It waits for a slot of the limit, then for Glance, and then flows within the limit on bytes. */
+export class OriginRead implements Flow {
+  readonly links: readonly Link[];
+  receivedBytes = 0;
+  readonly #request: OriginRequest;
+  readonly #slot: ReadSlot;
+  readonly #entry: FlowEntry;
+  /** Undefined until the host has sent the request. */
+  #startsAtMs: number | undefined;
+  #heardAtMs = 0;
+  /** Glance stops sending after this many bytes. */
+  #sentBytes: number;
+  #isCounted = false;
+  #isStopped = false;
+
+  constructor(request: OriginRequest) {
+    const { reader, bytes, isStored } = request;
+    const { topology, net } = reader.world;
+    const others = [isStored ? topology.disks[reader.endpoint] : undefined, reader.quota.link];
+    this.links = [...topology.path(topology.glance, reader.endpoint), ...others.filter((link) => link !== undefined)];
+    this.#request = request;
+    this.#sentBytes = bytes;
+    this.#slot = reader.quota.openRead();
+    this.#entry = net.add(this);
+  }
+
+  offer(atMs: number): number {
+    const { reader } = this.#request;
+    const { wire, topology } = reader.world;
+    const isBlocked = wire.isBlocked(topology.glance, reader.endpoint);
+    this.#count(this.#slot.hasSlot && !isBlocked);
+    if (!this.#slot.hasSlot || wire.isStalled(reader.endpoint)) {
+      this.#heardAtMs = atMs;
+      return 0;
+    }
+    this.#startsAtMs ??= this.#ask(atMs);
+    if (atMs < this.#startsAtMs || isBlocked) return atMs - this.#heardAtMs > IDLE_TIMEOUT_MS ? this.#end() : 0;
+    this.#heardAtMs = atMs;
+    return this.#sentBytes > this.receivedBytes ? this.#sentBytes - this.receivedBytes : this.#end();
+  }
+
+  move(bytes: number): void {
+    this.receivedBytes += bytes;
+    if (this.receivedBytes < this.#sentBytes - 0.01) return;
+    this.receivedBytes = this.#sentBytes;
+    this.#end();
+  }
+
+  /** Ends the read without `onEnd`. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#entry.isRemoved = true;
+    this.#count(false);
+    this.#request.reader.quota.release(this.#slot);
+  }
+
+  /** Returns the time at which Glance answers. */
+  #ask(atMs: number): number {
+    const { reader, bytes } = this.#request;
+    const { storm, glance, wire } = reader.world;
+    if (glance.fails === 'errors') this.#sentBytes = 0;
+    if (glance.fails === 'truncates') this.#sentBytes = bytes / 2;
+    this.#heardAtMs = atMs;
+    return glance.fails === 'hangs' ? Infinity : atMs + storm.origin.readDelayMs + 2 * wire.hopMs(reader.endpoint);
+  }
+
+  #count(isCounted: boolean): void {
+    if (isCounted !== this.#isCounted) this.#request.reader.world.invariants.readsChanged(isCounted ? 1 : -1);
+    this.#isCounted = isCounted;
+  }
+
+  #end(): 0 {
+    const { reader, bytes, onEnd } = this.#request;
+    this.#entry.isRemoved = true;
+    reader.after(0, () => {
+      if (this.#isStopped) return;
+      this.stop();
+      onEnd(this.receivedBytes === bytes);
+    });
+    return 0;
+  }
+}

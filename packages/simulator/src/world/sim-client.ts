@@ -1,0 +1,126 @@
+import type { SimHost } from './sim-host.ts';
+import type { Session } from './sim-tracker.ts';
+
+/** A host has lost its tracker after this time without a message. */
+const SILENCE_MS = 3000;
+/** A host needs up to this time to find the next tracker. It looks for a better one at the same interval. */
+const SEARCH_MS = 1000;
+/** Messages that follow each other more closely than this leave together. */
+const MIN_GAP_MS = 5;
+/** The handshakes of libp2p. */
+const DIAL_HOPS = 10;
+const DIAL_BYTES = 3000;
+
+/** The connection of one process to its tracker: the first seeder that it can reach, or else the first node. */
+export class SimClient {
+  session: Session | undefined;
+  readonly #host: SimHost;
+  #searchesAtMs = 0;
+  #flushedAtMs = -Infinity;
+  #outbox: { bytes: number; readonly parts: ((session: Session) => void)[] } | undefined;
+
+  constructor(host: SimHost) {
+    this.#host = host;
+  }
+
+  /** `handle` runs in the tracker. Without a tracker the update is dropped. */
+  send(bytes: number, handle: (session: Session) => void): void {
+    const { session } = this;
+    if (!session) return;
+    const outbox = this.#outbox ?? this.#openOutbox(session);
+    outbox.bytes += bytes;
+    outbox.parts.push(handle);
+  }
+
+  /** Connects without a delay, as if that had happened before the storm. */
+  connectAtOnce(): void {
+    const session = this.#sessionWith(this.#best());
+    session.tracker.join(session);
+    this.#use(session);
+  }
+
+  /** Stands for the heartbeats and the election. Call it several times per second. */
+  check(): void {
+    const host = this.#host;
+    const { queue, wire, random } = host.world;
+    const { session } = this;
+    if (wire.isStalled(host.endpoint)) return;
+    if (session && wire.isBlocked(host.endpoint, session.tracker.host.endpoint)) {
+      if (queue.nowMs - session.reachedAtMs >= SILENCE_MS) this.lose();
+      return;
+    }
+    if (session && session.tracker.sessions.get(host) !== session) return this.lose();
+    if (session) session.reachedAtMs = queue.nowMs;
+    if (queue.nowMs < this.#searchesAtMs) return;
+    this.#searchesAtMs = queue.nowMs + SEARCH_MS * (0.75 + 0.25 * random.next());
+    const best = this.#best();
+    if (best !== session?.tracker.host) this.#dial(best);
+  }
+
+  /** The connection has ended. */
+  lose(): void {
+    const { queue, random } = this.#host.world;
+    this.#close();
+    this.#searchesAtMs = queue.nowMs + SEARCH_MS * (0.5 + 0.5 * random.next());
+  }
+
+  #openOutbox(session: Session): { bytes: number; readonly parts: ((session: Session) => void)[] } {
+    const { world, endpoint } = this.#host;
+    const outbox = { bytes: 0, parts: [] as ((session: Session) => void)[] };
+    this.#outbox = outbox;
+    this.#host.after(Math.max(0, this.#flushedAtMs + MIN_GAP_MS - world.queue.nowMs), () => {
+      if (this.#outbox !== outbox) return;
+      [this.#outbox, this.#flushedAtMs] = [undefined, world.queue.nowMs];
+      const { tracker } = session;
+      world.wire.send(endpoint, tracker.host.endpoint, outbox.bytes, () => {
+        if (tracker.sessions.get(this.#host) === session) for (const handle of outbox.parts) handle(session);
+      });
+    });
+    return outbox;
+  }
+
+  #close(): void {
+    const { session } = this;
+    const { world, endpoint } = this.#host;
+    [this.session, this.#outbox] = [undefined, undefined];
+    if (session) world.wire.send(endpoint, session.tracker.host.endpoint, 0, () => session.tracker.leave(session));
+  }
+
+  #best(): SimHost {
+    const { candidates, wire } = this.#host.world;
+    return candidates.find((one) => one.isAlive && !wire.isBlocked(one.endpoint, this.#host.endpoint)) ?? this.#host;
+  }
+
+  #sessionWith(to: SimHost): Session {
+    return { host: this.#host, tracker: to.tracker(), reachedAtMs: this.#host.world.queue.nowMs };
+  }
+
+  #use(session: Session): void {
+    this.#close();
+    this.session = session;
+    this.#host.fetcher.onConnect();
+    this.#host.quota.onConnect();
+  }
+
+  /** The host keeps its old tracker until the new one has sent the members. */
+  #dial(to: SimHost): void {
+    const host = this.#host;
+    const { wire, queue } = host.world;
+    const dialMs = DIAL_HOPS * wire.hopMs(to.endpoint);
+    const searchesAtMs = queue.nowMs + 2 * dialMs + SILENCE_MS;
+    const isCurrent = (): boolean => host.client === this && host.isAlive && this.#searchesAtMs === searchesAtMs;
+    this.#searchesAtMs = searchesAtMs;
+    host.after(dialMs, () => {
+      wire.charge(to.endpoint, host.endpoint, DIAL_BYTES);
+      wire.send(host.endpoint, to.endpoint, DIAL_BYTES, () => {
+        if (!isCurrent() || !to.isAlive) return;
+        const session = this.#sessionWith(to);
+        session.tracker.accept(session, () => {
+          if (!isCurrent()) return session.tracker.leave(session);
+          this.#searchesAtMs = queue.nowMs + SEARCH_MS;
+          this.#use(session);
+        });
+      });
+    });
+  }
+}

@@ -1,0 +1,177 @@
+import { initialState, nextState, stateDefaults } from '@quarry/download/states';
+import type { DownloadState } from '@quarry/download/states';
+import { findDescriptors } from './descriptors.ts';
+import { OriginRead } from './origin-read.ts';
+import type { Fetch } from './sim-fetcher.ts';
+import type { SimHost } from './sim-host.ts';
+import { CHUNK_BYTES, packsOf } from './sim-packs.ts';
+import type { Segment, SegmentChunks } from './sim-packs.ts';
+
+/** As in the daemon: a fetch fails after this time without progress. */
+const GIVE_UP_MS = 60_000;
+/** Pause after a direct read has failed. */
+const RETRY_MS = 1000;
+
+interface DirectRead {
+  readonly read: OriginRead;
+  /** The position at which it began, and the bytes that the states know about. */
+  readonly from: number;
+  seenBytes: number;
+  readonly span: number | undefined;
+}
+
+/** One unshelve. The real states decide whether it waits for the swarm or reads from Glance. */
+export class SimDownload {
+  readonly #host: SimHost;
+  readonly #unshelve: number;
+  readonly #wants: SegmentChunks;
+  readonly #span: number | undefined;
+  #state: DownloadState = initialState;
+  #fetch: Fetch | undefined;
+  #hasFetchFailed = false;
+  #direct: DirectRead | undefined;
+  /** The chunks of the image in their order. Only a direct download needs them. */
+  #chunks: (readonly [Segment, number])[] | undefined;
+  /** Number of chunks at the start of the image that a direct download has delivered. */
+  #position = 0;
+  /** Bytes of the fetch that the states know about, and bytes of closed direct reads that they do not know about. */
+  #seenBytes = 0;
+  #closedBytes = 0;
+  #tickedAtMs = 0;
+  #progressAtMs = 0;
+  #retryAtMs = 0;
+
+  constructor(host: SimHost, unshelve: number) {
+    const { storm, packs, trace, queue } = host.world;
+    const image = storm.unshelves[unshelve]?.image ?? 0;
+    this.#host = host;
+    this.#unshelve = unshelve;
+    this.#wants = packs.chunksOfImage(image);
+    this.#span = trace?.begin(queue.nowMs, host.endpoint, 'unshelve', storm.images[image]?.name ?? '', { unshelve });
+    host.downloads.add(this);
+  }
+
+  /** Begins the download, or begins it again after a restart of the host. */
+  start(): void {
+    const host = this.#host;
+    this.#state = initialState;
+    this.#hasFetchFailed = false;
+    this.#position = this.#seenBytes = 0;
+    this.#tickedAtMs = this.#progressAtMs = host.world.queue.nowMs;
+    findDescriptors(host, packsOf(this.#wants.keys()), () => {
+      if (host.downloads.has(this)) this.#fetch = host.fetcher.fetch(this.#wants, () => this.#end());
+    });
+    host.after(stateDefaults.tickMs, () => this.#tick());
+  }
+
+  /** The process has died. */
+  pause(): void {
+    this.#closeDirect();
+    this.#fetch = undefined;
+  }
+
+  #tick(): void {
+    const host = this.#host;
+    if (!host.downloads.has(this)) return;
+    const { queue, storm, limit, trace, timeOfDayMs } = host.world;
+    const { nowMs } = queue;
+    const swarmBytes = (this.#fetch?.receivedBytes ?? this.#seenBytes) - this.#seenBytes;
+    const hasSpread = (this.#fetch?.spreadAtMs ?? -Infinity) > this.#tickedAtMs;
+    const waitedMs = nowMs - this.#tickedAtMs;
+    const originBytes = this.#countDirect();
+    this.#seenBytes += swarmBytes;
+    this.#tickedAtMs = nowMs;
+    if (swarmBytes > 0 || hasSpread) this.#progressAtMs = nowMs;
+    if (this.#fetch && nowMs - this.#progressAtMs >= GIVE_UP_MS) {
+      host.fetcher.abort(this.#fetch);
+      [this.#fetch, this.#hasFetchFailed] = [undefined, true];
+      if (!storm.origin.isReadable) return this.#end(`no host sent the missing chunks within ${GIVE_UP_MS} ms`);
+    }
+    host.after(stateDefaults.tickMs, () => this.#tick());
+    if (!storm.origin.isReadable) return;
+    const source = this.#hasFetchFailed ? 'none' : this.#fetch ? 'swarm' : 'searching';
+    // The states use the remaining bytes only while another host reads a new image.
+    const seen = { waitedMs, swarmBytes, originBytes, hasSpread, remainingBytes: 0 };
+    const before = this.#state.name;
+    const limitBytesPerSecond = limit.bytesPerSecond;
+    this.#state = nextState(this.#state, { ...seen, source, limitBytesPerSecond }, timeOfDayMs + nowMs);
+    if (this.#state.name !== before) trace?.mark(nowMs, host.endpoint, 'decision', this.#state.name);
+    if (this.#state.name === 'direct') this.#readDirectly();
+    else this.#closeDirect();
+  }
+
+  /** Skips what the store has, and reads from the first missing chunk on. */
+  #readDirectly(): void {
+    const reader = this.#host;
+    const { queue, trace, counts } = reader.world;
+    const chunks = (this.#chunks ??= [...this.#wants].flatMap(([segment, set]) =>
+      [...set.keys()].flatMap((chunk) => (set[chunk] === 1 ? [[segment, chunk] as const] : [])),
+    ));
+    const isPresent = (at: number): boolean => reader.store.copyOf(chunks[at]![0]).has(chunks[at]![1]);
+    const before = this.#position;
+    while (this.#position < chunks.length && isPresent(this.#position)) this.#position += 1;
+    if (this.#position === chunks.length) return this.#end();
+    if (this.#position > before) this.#closeDirect();
+    if (this.#direct || queue.nowMs < this.#retryAtMs) return;
+    let until = this.#position;
+    while (until < chunks.length && !isPresent(until)) until += 1;
+    const bytes = (until - this.#position) * CHUNK_BYTES;
+    const onEnd = (isComplete: boolean): void => {
+      this.#closeDirect();
+      if (isComplete) this.#readDirectly();
+      else if (this.#hasFetchFailed) this.#end('neither other hosts nor Glance sent the missing chunks');
+      else this.#retryAtMs = queue.nowMs + RETRY_MS;
+    };
+    const span = trace?.begin(queue.nowMs, reader.endpoint, 'originRead', 'direct', { bytes });
+    const read = new OriginRead({ reader, bytes, isStored: false, onEnd });
+    this.#direct = { read, from: this.#position, seenBytes: 0, span };
+    counts.directReads += 1;
+  }
+
+  /** Delivers what the direct read has brought. Returns the bytes that the states do not know about. */
+  #countDirect(): number {
+    this.#deliver();
+    const bytes = this.#closedBytes + (this.#direct ? this.#direct.read.receivedBytes - this.#direct.seenBytes : 0);
+    this.#closedBytes = 0;
+    if (this.#direct) this.#direct.seenBytes = this.#direct.read.receivedBytes;
+    return bytes;
+  }
+
+  #deliver(): void {
+    if (!this.#direct) return;
+    const until = this.#direct.from + Math.floor(this.#direct.read.receivedBytes / CHUNK_BYTES);
+    for (; this.#position < until; this.#position += 1)
+      this.#host.world.invariants.leftOrigin(...this.#chunks![this.#position]!, 'direct');
+  }
+
+  #closeDirect(): void {
+    if (!this.#direct) return;
+    const { read, seenBytes, span } = this.#direct;
+    const { trace, queue } = this.#host.world;
+    this.#deliver();
+    read.stop();
+    this.#closedBytes += read.receivedBytes - seenBytes;
+    this.#direct = undefined;
+    if (span !== undefined) trace?.end(queue.nowMs, span);
+  }
+
+  #end(error?: string): void {
+    const host = this.#host;
+    const { unshelves, counts, invariants, trace, queue } = host.world;
+    if (!host.downloads.delete(this)) return;
+    this.#closeDirect();
+    if (this.#fetch) host.fetcher.abort(this.#fetch);
+    const why = error ?? this.#findMissing();
+    Object.assign(unshelves[this.#unshelve] ?? {}, { endedMs: queue.nowMs, why });
+    if (why === undefined) counts.finished += 1;
+    invariants.ended(this.#unshelve, why);
+    if (this.#span !== undefined) trace?.end(queue.nowMs, this.#span, why === undefined ? {} : { error: why });
+  }
+
+  /** A download that ends well has delivered all chunks directly, or has them in the store. */
+  #findMissing(): string | undefined {
+    if (this.#position === this.#chunks?.length) return undefined;
+    const [segment] = [...this.#wants].find(([one, set]) => this.#host.store.missingOf(one, set) > 0) ?? [];
+    return segment && `the host lacks chunks of pack ${segment.of.index} segment ${segment.segment}`;
+  }
+}

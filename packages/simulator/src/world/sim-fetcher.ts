@@ -1,0 +1,254 @@
+import { MAX_ITEMS, REPORT_MS, segmentChannel, WHOLE_SHARE } from '@quarry/tracker/decisions';
+import type { Assignment, PackNeed, SegmentNotice, SegmentUpdate, StreamEnd } from '@quarry/tracker/decisions';
+import { OriginRead } from './origin-read.ts';
+import type { SimHost } from './sim-host.ts';
+import { CHUNK_BYTES, packsOf } from './sim-packs.ts';
+import type { Segment, SegmentChunks, SimPack } from './sim-packs.ts';
+import { SimStream } from './sim-stream.ts';
+import type { StreamOutcome } from './sim-stream.ts';
+
+/** A call of `Swarm.fetch`. */
+export interface Fetch {
+  readonly wants: SegmentChunks;
+  /** The segments of which wanted chunks are not present yet. */
+  readonly open: Set<Segment>;
+  receivedBytes: number;
+  /** When the tracker last said that other hosts receive its packs. */
+  spreadAtMs: number;
+  readonly onDone: () => void;
+}
+
+interface Running {
+  readonly assignment: Assignment;
+  /** The chunks that the stream is to bring, including those that were present at its start. */
+  readonly target: Uint8Array;
+  readonly targetCount: number;
+  readonly missingAtEnd: number;
+  readonly stream: SimStream | OriginRead | undefined;
+  /** Only for the origin: the chunks in the order of the read, and how many of them the fetches know about. */
+  readonly chunks: readonly number[];
+  counted: number;
+  readonly spans: readonly number[];
+}
+
+/** The host's half of the segment service, as `segment-messages.ts` describes it. It ends with its process. */
+export class SimFetcher {
+  readonly #host: SimHost;
+  readonly #fetches = new Set<Fetch>();
+  readonly #running = new Map<Segment, Running>();
+  #isReportDue = false;
+
+  constructor(host: SimHost) {
+    this.#host = host;
+  }
+
+  /** `onDone` is never called during this call. */
+  fetch(wants: SegmentChunks, onDone: () => void): Fetch {
+    const host = this.#host;
+    const open = [...wants].flatMap(([segment, set]) => (host.store.missingOf(segment, set) > 0 ? [segment] : []));
+    const fetch = { wants, open: new Set(open), receivedBytes: 0, spreadAtMs: -Infinity, onDone };
+    this.#fetches.add(fetch);
+    if (open.length === 0) host.after(0, () => this.#settle([]));
+    else this.#send({ needs: this.#needsOf(packsOf(open)) });
+    return fetch;
+  }
+
+  abort(fetch: Fetch): void {
+    if (!this.#fetches.delete(fetch)) return;
+    for (const segment of this.#running.keys()) if (!this.#isNeeded(segment)) this.#end(segment, 'dropped');
+    this.#send({ needs: this.#needsOf(packsOf(fetch.wants.keys())) });
+  }
+
+  /** The host has got chunks in another way than by a stream. */
+  stored(segments: readonly Segment[]): void {
+    const packs = packsOf(segments);
+    this.#send({ holdings: packs.map((pack) => this.#host.store.holding(pack)) });
+    this.#settle(segments);
+    if (this.#fetches.size > 0) this.#send({ needs: this.#needsOf(packs) });
+  }
+
+  /** Whether a request for the chunk waits for it. A read from the origin is not passed on before it has ended. */
+  expects(segment: Segment, chunk: number): boolean {
+    const running = this.#running.get(segment);
+    return running?.assignment.source !== undefined && running.target[chunk] === 1;
+  }
+
+  /** Sends all state to a tracker that does not know this host. */
+  onConnect(): void {
+    const { store, world, claimsEverything } = this.#host;
+    const holdings = claimsEverything
+      ? world.packs.all.map(({ id, segments }) => ({ pack: id, whole: [...segments.keys()], partial: [] }))
+      : Array.from(store.descriptors, (pack) => store.holding(pack));
+    const held = holdings.filter(({ whole, partial }) => whole.length + partial.length > 0);
+    for (let at = 0; at < held.length; at += MAX_ITEMS) this.#send({ holdings: held.slice(at, at + MAX_ITEMS) });
+    const packs = packsOf([...this.#fetches].flatMap((fetch) => [...fetch.wants.keys()]));
+    if (packs.length > 0) this.#send({ needs: this.#needsOf(packs), progress: this.#progress() });
+  }
+
+  onNotice({ cancelled, assigned, isSpreading }: SegmentNotice): void {
+    const { packs, queue } = this.#host.world;
+    for (const id of cancelled) {
+      const segment = packs.find(id);
+      if (segment && this.#running.has(segment)) this.#end(segment, undefined);
+    }
+    for (const assignment of assigned) {
+      const segment = packs.find(assignment);
+      if (segment) this.#start(segment, assignment);
+    }
+    if (isSpreading) for (const fetch of this.#fetches) fetch.spreadAtMs = queue.nowMs;
+  }
+
+  /** The process has died. */
+  close(): void {
+    for (const segment of this.#running.keys()) this.#stop(segment, 'killed');
+    this.#fetches.clear();
+  }
+
+  #start(segment: Segment, assignment: Assignment): void {
+    const host = this.#host;
+    const { world } = host;
+    if (this.#running.has(segment)) world.counts.replaced += 1;
+    this.#stop(segment, 'replaced');
+    const source = assignment.source === undefined ? undefined : world.hostOf(assignment.source);
+    const isNeeded = this.#isNeeded(segment);
+    // The origin has only the chunks of the host's own images.
+    const target =
+      isNeeded && assignment.isWhole && source ? new Uint8Array(segment.count).fill(1) : this.#wanted(segment);
+    const copy = host.store.copyOf(segment);
+    const chunks: number[] = [];
+    let targetCount = 0;
+    for (let chunk = 0; chunk < target.length; chunk += 1) {
+      targetCount += target[chunk]!;
+      if (target[chunk] === 1 && !copy.has(chunk)) chunks.push(chunk);
+    }
+    const onEnd = (outcome: StreamOutcome): void => this.#end(segment, outcome);
+    let stream: Running['stream'];
+    if (chunks.length > 0 && source) {
+      const onChunk = (chunk: number): void => this.#count(segment, chunk);
+      stream = new SimStream({ reader: host, source, segment, chunks, onChunk, onEnd });
+    } else if (chunks.length > 0 && world.storm.origin.isReadable) {
+      const bytes = chunks.length * CHUNK_BYTES;
+      stream = new OriginRead({
+        reader: host,
+        bytes,
+        isStored: true,
+        onEnd: (isOk) => onEnd(isOk ? 'complete' : 'failed'),
+      });
+    }
+    const spans = stream ? world.traceStream(host, source, segment, chunks.length * CHUNK_BYTES) : [];
+    const missingAtEnd = copy.missing - chunks.length;
+    this.#running.set(segment, { assignment, target, targetCount, missingAtEnd, stream, chunks, counted: 0, spans });
+    if (!stream) return onEnd('failed');
+    world.counts.streams += 1;
+    this.#reportSoon();
+  }
+
+  /** Without an outcome, the tracker has cancelled the stream. */
+  #end(segment: Segment, outcome: StreamOutcome | 'dropped' | undefined): void {
+    const { store } = this.#host;
+    const wasNeeded = this.#isNeeded(segment);
+    const source = this.#running.get(segment)?.assignment.source;
+    this.#stop(segment, outcome ?? 'cancelled');
+    let result: StreamEnd['outcome'] | undefined = outcome === 'complete' ? 'failed' : outcome;
+    if (store.copyOf(segment).missing === 0) result = 'whole';
+    else if (!wasNeeded) result = 'dropped';
+    else if (store.missingOf(segment, this.#wanted(segment)) === 0) result = 'partial';
+    if (result) this.#send({ ended: [{ pack: segment.pack, segment: segment.segment, source, outcome: result }] });
+    this.#settle([segment]);
+  }
+
+  #stop(segment: Segment, outcome: string): void {
+    const running = this.#running.get(segment);
+    if (!running) return;
+    const { world, store } = this.#host;
+    this.#running.delete(segment);
+    running.stream?.stop();
+    for (const span of running.spans) world.trace?.end(world.queue.nowMs, span, { outcome });
+    if (!(running.stream instanceof OriginRead)) return;
+    this.#countRead(segment, running);
+    for (const chunk of running.chunks.slice(0, running.counted)) {
+      world.invariants.leftOrigin(segment, chunk, 'origin');
+      store.copyOf(segment).add(chunk, world.queue.nowMs);
+    }
+  }
+
+  /** Ends the fetches that lack nothing any more. */
+  #settle(segments: readonly Segment[]): void {
+    for (const fetch of this.#fetches) {
+      for (const segment of segments) {
+        const set = fetch.wants.get(segment);
+        if (set && this.#host.store.missingOf(segment, set) === 0) fetch.open.delete(segment);
+      }
+      if (fetch.open.size > 0) continue;
+      this.abort(fetch);
+      fetch.onDone();
+    }
+  }
+
+  #count(segment: Segment, chunk: number): void {
+    for (const fetch of this.#fetches) if (fetch.wants.get(segment)?.[chunk] === 1) fetch.receivedBytes += CHUNK_BYTES;
+  }
+
+  #countRead(segment: Segment, running: Running): void {
+    if (!(running.stream instanceof OriginRead)) return;
+    const arrived = Math.floor(running.stream.receivedBytes / CHUNK_BYTES);
+    for (; running.counted < arrived; running.counted += 1) this.#count(segment, running.chunks[running.counted]!);
+  }
+
+  #isNeeded(segment: Segment): boolean {
+    for (const fetch of this.#fetches) if (fetch.open.has(segment)) return true;
+    return false;
+  }
+
+  #wanted(segment: Segment): Uint8Array {
+    const sets = [...this.#fetches].flatMap((fetch) => (fetch.open.has(segment) && fetch.wants.get(segment)) || []);
+    if (sets.length === 1) return sets[0]!;
+    return Uint8Array.from({ length: segment.count }, (_, chunk) => Number(sets.some((set) => set[chunk] === 1)));
+  }
+
+  #needsOf(packs: readonly SimPack[]): PackNeed[] {
+    const { store, world, claimsEverything } = this.#host;
+    const open = claimsEverything ? [] : [...new Set([...this.#fetches].flatMap((fetch) => [...fetch.open]))];
+    return packs.map((pack) => {
+      const segments = open.filter((segment) => segment.of === pack);
+      const shares = segments.map((segment) => {
+        const left = store.copyOf(segment).missing - store.missingOf(segment, this.#wanted(segment));
+        return Math.max(1, Math.floor(WHOLE_SHARE * (1 - left / segment.count)));
+      });
+      return {
+        pack: pack.id,
+        segmentBytes: (pack.segments[0]?.count ?? 0) * CHUNK_BYTES,
+        segments: segments.map(({ segment }) => segment),
+        shares,
+        hasOrigin: world.storm.origin.isReadable,
+      };
+    });
+  }
+
+  #progress(): SegmentUpdate['progress'] {
+    return Array.from(this.#running, ([segment, running]) => {
+      this.#countRead(segment, running);
+      const left = this.#host.store.copyOf(segment).missing - running.missingAtEnd - running.counted;
+      const { pack, source, isWhole } = running.assignment;
+      const permille = Math.floor(1000 * Math.min(1, 1 - left / running.targetCount));
+      return { pack, segment: segment.segment, source, isWhole, permille };
+    });
+  }
+
+  #reportSoon(): void {
+    if (this.#isReportDue) return;
+    this.#isReportDue = true;
+    this.#host.after(REPORT_MS, () => {
+      this.#isReportDue = false;
+      if (this.#running.size === 0) return;
+      this.#send({ progress: this.#progress() });
+      this.#reportSoon();
+    });
+  }
+
+  #send(lists: Partial<SegmentUpdate>): void {
+    const update = { ended: [], holdings: [], needs: [], progress: [], ...lists };
+    const bytes = segmentChannel.update.encode(update).length;
+    this.#host.client.send(bytes, (session) => session.tracker.updateSegments(session, update));
+  }
+}

@@ -1,0 +1,104 @@
+import { createByteCredit, quotaChannel } from '@quarry/tracker/decisions';
+import type { ByteCredit, QuotaNotice } from '@quarry/tracker/decisions';
+import { Link } from '../engine/flow-network.ts';
+import type { SimHost } from './sim-host.ts';
+
+/** A stream takes this many bytes of the quota at a time. */
+const TAKE_BYTES = 256 * 1024;
+/** As in the daemon: a host checks its quota at this interval, and requests nothing ahead after it has paused. */
+const POLL_MS = 50;
+const ACTIVE_MS = 250;
+
+export interface ReadSlot {
+  /** A read without a slot takes no bytes. It can lose its slot. */
+  hasSlot: boolean;
+}
+
+/** The host's half of the quota service, with the daemon's calculation of requests. It ends with its process. */
+export class SimQuota {
+  /** The reads of the host and the streams that a seeder sends pass this link. Undefined: bytes have no limit. */
+  readonly link: Link | undefined;
+  readonly #host: SimHost;
+  readonly #limit: QuotaNotice['limit'];
+  readonly #credit: ByteCredit = createByteCredit();
+  readonly #reads = new Map<ReadSlot, number>();
+  #lastId = 0;
+  #takenBytes = 0;
+  #waitingBytes = 0;
+  #totalBytes = 0;
+  #usedAtMs = -Infinity;
+  #reported = '';
+  #isPolling = false;
+
+  constructor(host: SimHost) {
+    this.#host = host;
+    this.#limit = host.world.limit;
+    if (this.#limit.bytesPerSecond === Infinity) return;
+    const link = new Link(Infinity);
+    link.open = (fromMs, untilMs) => void (link.freeBytes = this.#take(link.flowBytes, untilMs - fromMs));
+    this.link = link;
+  }
+
+  openRead(): ReadSlot {
+    const read = { hasSlot: this.#limit.reads === Infinity };
+    if (read.hasSlot) return read;
+    this.#reads.set(read, (this.#lastId += 1));
+    this.#request();
+    return read;
+  }
+
+  release(read: ReadSlot): void {
+    if (this.#reads.delete(read)) this.#request();
+  }
+
+  onConnect(): void {
+    if (!this.link && this.#reads.size === 0) return;
+    this.#credit.restart();
+    [this.#totalBytes, this.#reported] = [0, ''];
+    this.#request();
+  }
+
+  onNotice({ bytes, slots }: QuotaNotice): void {
+    this.#host.world.net.wake();
+    this.#advance();
+    if (this.link) this.#credit.add(bytes, true);
+    for (const [read, id] of this.#reads) read.hasSlot = slots.some((slot) => slot.id === id);
+  }
+
+  #advance(): void {
+    if (this.link) this.#credit.advance(this.#host.world.queue.nowMs, this.#limit.bytesPerSecond);
+  }
+
+  /** Returns the bytes that flows may move in this step. `spentBytes`: all that they have moved before. */
+  #take(spentBytes: number, stepMs: number): number {
+    this.#advance();
+    const stepBytes = (2 * this.#credit.recentBytesPerSecond() * Math.min(stepMs, 8)) / 1000;
+    const wantedBytes = Math.floor(Math.max(0, TAKE_BYTES + stepBytes - (this.#takenBytes - spentBytes)));
+    const bytes = this.#credit.take(wantedBytes);
+    this.#takenBytes += bytes;
+    this.#waitingBytes = wantedBytes - bytes;
+    this.#usedAtMs = this.#host.world.queue.nowMs;
+    this.#request();
+    return Math.max(0, this.#takenBytes - spentBytes);
+  }
+
+  #request(): void {
+    const { client, world, isSeeder } = this.#host;
+    const isActive = world.queue.nowMs - this.#usedAtMs < ACTIVE_MS;
+    this.#advance();
+    if (this.link) this.#totalBytes = this.#credit.request(this.#waitingBytes, isActive) ?? this.#totalBytes;
+    if (isActive && !this.#isPolling) {
+      this.#isPolling = true;
+      this.#host.after(POLL_MS, () => {
+        this.#isPolling = false;
+        this.#request();
+      });
+    }
+    const state = `${this.#totalBytes} ${this.#lastId} ${this.#reads.size}`;
+    if (state === this.#reported) return;
+    this.#reported = state;
+    const reads = Array.from(this.#reads, ([{ hasSlot }, id]) => ({ id, hasSlot }));
+    const update = { totalBytes: this.#totalBytes, isSending: isSeeder, reads };
+    client.send(quotaChannel.update.encode(update).length, (session) => session.tracker.updateQuota(session, update));
+  }
+}

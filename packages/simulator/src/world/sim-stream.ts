@@ -1,0 +1,159 @@
+import type { SegmentResult } from '@quarry/content';
+import type { Flow, FlowEntry, Link } from '../engine/flow-network.ts';
+import type { SimHost } from './sim-host.ts';
+import { CHUNK_BYTES } from './sim-packs.ts';
+import type { Segment } from './sim-packs.ts';
+import type { Copy } from './sim-store.ts';
+
+/** A host verifies and passes on 256 KiB at a time. */
+const BLOCK_CHUNKS = 4;
+/** A new connection needs two round trips for TCP and TLS, this processor time, and these bytes in each direction. */
+const HANDSHAKE_MS = 3;
+const HANDSHAKE_BYTES = 1500;
+const REQUEST_BYTES = 100;
+/** A source waits for this time for its own assignment, before it answers that it does not have a chunk. */
+const ABSENT_AFTER_MS = 500;
+/** A liar of the kind `slow` sends each stream with this part of its link. */
+const SLOW_LIAR_PART = 0.02;
+
+export type StreamOutcome = Exclude<SegmentResult['outcome'], 'aborted'>;
+
+export interface StreamRequest {
+  readonly reader: SimHost;
+  readonly source: SimHost;
+  readonly segment: Segment;
+  /** Ascending numbers of chunks in the segment. */
+  readonly chunks: readonly number[];
+  /** Called for each chunk that the reader has verified and did not have. */
+  readonly onChunk: (chunk: number) => void;
+  /** Never called during another call, or after `stop`. */
+  readonly onEnd: (outcome: StreamOutcome) => void;
+}
+
+/**
+ * A model of `Transfer.receive`. The reader gets a chunk one hop after its source has verified the chunk's block. The
+ * stream has no timeout. It waits while a stall or a partition blocks it.
+ */
+export class SimStream implements Flow {
+  readonly links: readonly Link[];
+  readonly #request: StreamRequest;
+  readonly #from: Copy;
+  readonly #to: Copy;
+  readonly #entry: FlowEntry;
+  readonly #sourceLife: number;
+  readonly #startsAtMs: number;
+  #chunks: readonly number[];
+  /** Numbers of the first chunks that the source has sent or can send, and that the reader has verified. */
+  #offered = 0;
+  #verified = 0;
+  #bytes = 0;
+  #lacksSinceMs = Infinity;
+  #hasSkipped = false;
+  #isStopped = false;
+
+  constructor(request: StreamRequest) {
+    const { reader, source, segment, chunks } = request;
+    const { wire, topology, queue, net, counts } = reader.world;
+    const others = [topology.disks[reader.endpoint], source.isSeeder ? source.quota.link : undefined];
+    this.links = [...topology.path(source.endpoint, reader.endpoint), ...others.filter((link) => link !== undefined)];
+    this.#request = request;
+    this.#chunks = chunks;
+    this.#from = source.store.copyOf(segment);
+    this.#to = reader.store.copyOf(segment);
+    this.#sourceLife = source.isAlive ? source.life : -1;
+    const isNew = !reader.takeConnection(source);
+    const roundTripMs = wire.hopMs(source.endpoint) + wire.hopMs(reader.endpoint);
+    const setUpMs = isNew ? 2 * roundTripMs + HANDSHAKE_MS * wire.slowness(reader.endpoint) : 0;
+    if (isNew) counts.connections += 1;
+    const sentMs = wire.charge(reader.endpoint, source.endpoint, REQUEST_BYTES + (isNew ? HANDSHAKE_BYTES : 0));
+    if (source.isAlive) wire.charge(source.endpoint, reader.endpoint, isNew ? HANDSHAKE_BYTES : 0);
+    this.#startsAtMs = Math.max(queue.nowMs, sentMs) + setUpMs + roundTripMs;
+    this.#entry = net.add(this);
+  }
+
+  offer(atMs: number, stepMs: number): number {
+    const { reader, source } = this.#request;
+    const { wire, storm } = reader.world;
+    if (atMs < this.#startsAtMs || wire.isBlocked(source.endpoint, reader.endpoint)) return 0;
+    if (source.life !== this.#sourceLife) return this.#end('failed');
+    if (source.lie === 'silent') return 0;
+    if (source.lie === 'falseHaves') return this.#end('absent');
+    const chunks = this.#chunks;
+    const readyAtMs = this.#from.readyAtMs;
+    const sentMs = source.lie === 'slow' ? Infinity : atMs - wire.hopMs(reader.endpoint);
+    let offered = this.#offered;
+    while (offered < chunks.length && readyAtMs[chunks[offered]!]! <= sentMs) offered += 1;
+    this.#offered = offered;
+    const bytes = offered * CHUNK_BYTES - this.#bytes;
+    if (bytes <= 0) return this.#wait(atMs);
+    this.#lacksSinceMs = Infinity;
+    if (source.lie !== 'slow') return bytes;
+    return Math.min(bytes, ((storm.hosts[source.endpoint]?.upBytesPerSecond ?? 0) * SLOW_LIAR_PART * stepMs) / 1000);
+  }
+
+  move(bytes: number, atMs: number): void {
+    this.#bytes += bytes;
+    // A sum of fractions may miss the end of a chunk by a rounding error.
+    const arrived = Math.floor((this.#bytes + 0.01) / CHUNK_BYTES);
+    if (arrived === this.#offered) this.#bytes = arrived * CHUNK_BYTES;
+    // A reader does not wait for the rest of a block if its source has paused.
+    this.#verify(arrived === this.#offered ? arrived : arrived - (arrived % BLOCK_CHUNKS), atMs);
+  }
+
+  /** Ends the stream without `onEnd`. The verified chunks stay. */
+  stop(): void {
+    this.#close();
+    this.#isStopped = true;
+  }
+
+  #verify(count: number, atMs: number): void {
+    if (count <= this.#verified) return;
+    const { reader, source, segment, onChunk } = this.#request;
+    const { world } = reader;
+    const readyMs = atMs + (world.storm.control.verifyMs * world.wire.slowness(reader.endpoint)) / BLOCK_CHUNKS;
+    for (; this.#verified < count; this.#verified += 1) {
+      const chunk = this.#chunks[this.#verified]!;
+      if (source.lie === 'badChunks' || this.#from.bad?.has(chunk)) {
+        if (world.defects.skipsVerification !== true) return void this.#end('corrupt');
+        (this.#to.bad ??= new Set()).add(chunk);
+        world.invariants.badChunkAccepted(reader.endpoint, segment, chunk);
+      }
+      if (source.isSeeder) world.invariants.leftOrigin(segment, chunk, 'seeder');
+      if (this.#to.add(chunk, readyMs)) onChunk(chunk);
+      else world.counts.wastedBytes += CHUNK_BYTES;
+    }
+    if (count === this.#chunks.length) this.#end(this.#hasSkipped ? 'absent' : 'complete');
+  }
+
+  /** The source does not have the next chunk yet. If it does not expect it either, it skips all that it lacks. */
+  #wait(atMs: number): 0 {
+    const { source, segment } = this.#request;
+    const next = this.#chunks[this.#offered];
+    if (next === undefined) return this.#end(this.#hasSkipped ? 'absent' : 'complete');
+    if (this.#from.has(next) || source.fetcher.expects(segment, next)) this.#lacksSinceMs = Infinity;
+    else this.#lacksSinceMs = Math.min(this.#lacksSinceMs, atMs);
+    if (atMs - this.#lacksSinceMs < ABSENT_AFTER_MS) return 0;
+    this.#hasSkipped = true;
+    this.#chunks = this.#chunks.filter(
+      (chunk, at) => at < this.#offered || this.#from.has(chunk) || source.fetcher.expects(segment, chunk),
+    );
+    return 0;
+  }
+
+  #end(outcome: StreamOutcome): 0 {
+    const { reader, source, onEnd } = this.#request;
+    const { queue } = reader.world;
+    this.#close();
+    if (outcome === 'complete' || outcome === 'absent') reader.keepConnection(source);
+    queue.at(queue.nowMs, () => {
+      if (!this.#isStopped) onEnd(outcome);
+    });
+    return 0;
+  }
+
+  #close(): void {
+    if (this.#entry.isRemoved) return;
+    this.#entry.isRemoved = true;
+    this.#request.reader.world.counts.wastedBytes += this.#bytes - this.#verified * CHUNK_BYTES;
+  }
+}
