@@ -12,3 +12,8 @@ export { serveClaims } from './claims/claims-service.ts';
 export { imageChannel, MAX_IMAGE_ITEMS } from './images/image-messages.ts';
 export type * from './images/image-messages.ts';
 export { serveImages } from './images/image-service.ts';
+export { decodeSetting, encodeSetting, subjectOf } from './settings/cluster-setting.ts';
+export type { ClusterSetting, SettingChange } from './settings/cluster-setting.ts';
+export { createSettingsClient } from './settings/settings-client.ts';
+export type { IssueReport, SettingsClient, SettingsClientDeps } from './settings/settings-client.ts';
+export { serveSettings } from './settings/settings-service.ts';

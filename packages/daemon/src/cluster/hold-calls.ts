@@ -1,0 +1,166 @@
+/** Calls with which one host asks another one to keep an image. */
+import {
+  decodeImageRecord,
+  decodeManifest,
+  encodeImageRecord,
+  encodeManifest,
+  publicDomain,
+  verifyImageRecord,
+} from '@quarry/content';
+import type { ImageRecord, Manifest, ManifestId, PeerId } from '@quarry/content';
+import type { CallOptions, Network } from '@quarry/network';
+import { createRequestLimit, setRecent, SwarmError } from '@quarry/network/messages';
+import type { Clock, Logger, Waiting } from '@quarry/runtime';
+import {
+  holdDecision,
+  holdMessage,
+  holdProgress,
+  holdQuery,
+  MAX_HOLD_BYTES,
+  MAX_REASON_BYTES,
+  steerRequest,
+} from './peer-call-messages.ts';
+
+/** The record is signed and fits the manifest. Whether its publisher is trusted has not been checked. */
+export interface HoldRequest {
+  readonly record: ImageRecord;
+  readonly manifest: Manifest;
+  readonly from: PeerId;
+}
+
+export type HoldAnswer = { readonly kind: 'accepted' } | { readonly kind: 'refused'; readonly reason: string };
+
+/** Progress of a host that keeps an image for another one. */
+export interface HoldState {
+  readonly kind: 'fetching' | 'complete' | 'failed';
+  readonly wantedBytes: number;
+  readonly presentBytes: number;
+}
+
+/** Limits the speed at which a host fetches an image, or releases the image. May come before the request to hold it. */
+export type SteerMessage =
+  | { readonly kind: 'pace'; readonly manifest: ManifestId; readonly bytesPerSecond: number }
+  | { readonly kind: 'release'; readonly manifest: ManifestId };
+
+export interface HoldHandlers {
+  /** Decides about the request. Starts the fetch if it accepts, and does not wait for its end. */
+  readonly onHold: (request: HoldRequest) => HoldAnswer | Promise<HoldAnswer>;
+  /** Progress with an accepted image. Undefined: this host does not keep it any more. */
+  readonly holdState: (manifest: ManifestId) => HoldState | undefined | Promise<HoldState | undefined>;
+  /** Returns whether the message changes anything now or soon. */
+  readonly onSteer: (message: SteerMessage, from: PeerId) => boolean;
+}
+
+export interface HoldCalls {
+  /** Resolves when the peer has accepted or refused. Also rejects with SWARM_TOO_LARGE for a manifest over 8 MiB. */
+  askToHold(peer: PeerId, image: Omit<HoldRequest, 'from'>, waiting?: Waiting): Promise<HoldAnswer>;
+  /** Undefined: the peer does not keep the image for this host, or was restarted. */
+  holdStatus(peer: PeerId, manifest: ManifestId, waiting?: Waiting): Promise<HoldState | undefined>;
+  /** Resolves to false if there was nothing to change. The peer still fetches a released image for other hosts. */
+  steerHold(peer: PeerId, message: SteerMessage, waiting?: Waiting): Promise<boolean>;
+}
+
+/** Maximum number of (image, caller) pairs to remember. The oldest request is forgotten first. */
+const MAX_CALLERS = 16_384;
+/** Limit on new requests of one peer. */
+const REQUEST_LIMIT = { burst: 64, perSecond: 8 };
+/** Maximum size of all messages except the request to hold an image. */
+const MAX_SMALL_BYTES = 1024;
+
+export function serveHoldCalls(
+  deps: {
+    readonly network: Pick<Network, 'handle'>;
+    readonly clock: Clock;
+    readonly logger: Logger;
+    readonly isWithdrawn: (record: ImageRecord) => boolean;
+  },
+  handlers: HoldHandlers,
+): void {
+  const { network, logger } = deps;
+  const admits = createRequestLimit(deps.clock, REQUEST_LIMIT);
+  /** Only a host that has asked for an image learns whether this host has it. */
+  const callers = new Map<string, true>();
+  const decide = async (from: PeerId, bytes: Uint8Array): Promise<HoldAnswer> => {
+    if (!admits(from)) return { kind: 'refused', reason: 'too many requests. Try again later' };
+    const { record, manifest } = decodeImage(bytes);
+    if (!fits(record, manifest)) return { kind: 'refused', reason: 'the record is not that of this manifest' };
+    if (deps.isWithdrawn(record)) return { kind: 'refused', reason: 'the image was withdrawn' };
+    const answer = await handlers.onHold({ record, manifest, from });
+    logger.info('another host asks to store an image here', { image: record.ref, peer: from, answer: answer.kind });
+    if (answer.kind === 'accepted') setRecent(callers, `${manifest.id} ${from}`, true, MAX_CALLERS);
+    return answer;
+  };
+  network.handle('hold', { maxRequestBytes: MAX_HOLD_BYTES }, async ({ peer, bytes }) => {
+    const answer = await decide(peer, bytes);
+    const reason = answer.kind === 'refused' ? oneLine(answer.reason) : '';
+    return holdDecision.encode({ isAccepted: answer.kind === 'accepted', reason });
+  });
+  network.handle('hold-status', { maxRequestBytes: MAX_SMALL_BYTES }, async ({ peer, bytes }) => {
+    const { manifest } = holdQuery.decode(bytes);
+    const state = callers.has(`${manifest} ${peer}`) ? await handlers.holdState(manifest) : undefined;
+    return holdProgress.encode(state ?? { kind: 'absent', wantedBytes: 0, presentBytes: 0 });
+  });
+  network.handle('steer-hold', { maxRequestBytes: MAX_SMALL_BYTES }, async ({ peer, bytes }) => {
+    const { manifest, isRelease, bytesPerSecond } = steerRequest.decode(bytes);
+    const key = `${manifest} ${peer}`;
+    const isAllowed = isRelease ? callers.delete(key) : callers.has(key) || admits(peer);
+    const steer: SteerMessage = isRelease ? { kind: 'release', manifest } : { kind: 'pace', manifest, bytesPerSecond };
+    return holdDecision.encode({ isAccepted: isAllowed && handlers.onSteer(steer, peer), reason: '' });
+  });
+}
+
+export function createHoldCalls(
+  call: (peer: PeerId, name: string, request: Uint8Array, options: CallOptions) => Promise<Uint8Array>,
+): HoldCalls {
+  const small = (waiting: Waiting | undefined): CallOptions => ({ signal: waiting?.signal, maxBytes: MAX_SMALL_BYTES });
+  return {
+    async askToHold(peer, { record, manifest }, waiting) {
+      const request = holdMessage.encode({ record: encodeImageRecord(record), manifest: encodeManifest(manifest) });
+      if (request.length > MAX_HOLD_BYTES) {
+        throw new SwarmError('SWARM_TOO_LARGE', 'the manifest is too large to send to another host', {
+          details: { bytes: request.length, maxBytes: MAX_HOLD_BYTES },
+        });
+      }
+      const { isAccepted, reason } = holdDecision.decode(await call(peer, 'hold', request, small(waiting)));
+      return isAccepted ? { kind: 'accepted' } : { kind: 'refused', reason };
+    },
+    async holdStatus(peer, manifest, waiting) {
+      const answer = await call(peer, 'hold-status', holdQuery.encode({ manifest }), small(waiting));
+      const { kind, ...bytes } = holdProgress.decode(answer);
+      return kind === 'absent' ? undefined : { kind, ...bytes };
+    },
+    async steerHold(peer, message, waiting) {
+      const request = steerRequest.encode({
+        manifest: message.manifest,
+        isRelease: message.kind === 'release',
+        bytesPerSecond: message.kind === 'pace' ? message.bytesPerSecond : Infinity,
+      });
+      return holdDecision.decode(await call(peer, 'steer-hold', request, small(waiting))).isAccepted;
+    },
+  };
+}
+
+/** Checks the signature of the record, and that the record names this manifest. */
+function decodeImage(bytes: Uint8Array): Omit<HoldRequest, 'from'> {
+  const parts = holdMessage.decode(bytes);
+  try {
+    const record = decodeImageRecord(parts.record);
+    verifyImageRecord(record);
+    return { record, manifest: decodeManifest(parts.manifest, record.manifest) };
+  } catch (cause) {
+    throw new SwarmError('SWARM_BAD_MESSAGE', 'a request to store an image is not valid', { cause });
+  }
+}
+
+function fits(record: ImageRecord, manifest: Manifest): boolean {
+  const isSameHash = !record.hash || !manifest.hash || record.hash.value === manifest.hash.value;
+  const isSameImage = record.domain === manifest.domain && record.imageBytes === manifest.imageBytes;
+  // Without a hash only this caller could find the record of a private image again.
+  return isSameHash && isSameImage && (record.domain === publicDomain || record.hash !== undefined);
+}
+
+/** Replaces control characters by spaces, and cuts the text between two characters. */
+function oneLine(reason: string): string {
+  const line = reason.replace(/\p{Cc}/gu, ' ');
+  return line.slice(0, new TextEncoder().encodeInto(line, new Uint8Array(MAX_REASON_BYTES)).read);
+}

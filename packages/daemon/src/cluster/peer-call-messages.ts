@@ -1,0 +1,78 @@
+/** The requests and answers of the calls between daemons. */
+import { limits } from '@quarry/content';
+import type { ManifestId } from '@quarry/content';
+import { pb } from '@quarry/network/messages';
+import type { Message } from '@quarry/network/messages';
+
+/** A record and a manifest. Enough for an image of 100 GB in any layout. */
+export const MAX_HOLD_BYTES: number = 8 * 1024 * 1024;
+export const MAX_REASON_BYTES = 255;
+export const MAX_VIEW_NAME_BYTES = 32;
+export const MAX_QUERY_BYTES = 4096;
+export const MAX_VIEW_BYTES: number = 1024 * 1024;
+
+/** The call `hold`. Both parts have the encoding of `@quarry/content`. */
+interface HoldMessage {
+  readonly record: Uint8Array;
+  readonly manifest: Uint8Array;
+}
+
+export const holdMessage: Message<HoldMessage> = pb.message<HoldMessage>('HoldRequest', {
+  record: [1, pb.bytes(limits.maxImageRecordBytes)],
+  manifest: [2, pb.bytes(MAX_HOLD_BYTES)],
+});
+
+/** The answer to `hold` and `steer-hold`. */
+interface HoldDecision {
+  readonly isAccepted: boolean;
+  readonly reason: string;
+}
+
+export const holdDecision: Message<HoldDecision> = pb.message<HoldDecision>('HoldDecision', {
+  isAccepted: [1, pb.bool],
+  reason: [2, pb.text(MAX_REASON_BYTES)],
+});
+
+/** The call `hold-status`. */
+interface HoldQuery {
+  readonly manifest: ManifestId;
+}
+
+export const holdQuery: Message<HoldQuery> = pb.message<HoldQuery>('HoldQuery', { manifest: [1, pb.id()] });
+
+interface HoldProgress {
+  /** `absent`: the host does not keep this image for the caller. */
+  readonly kind: 'absent' | 'fetching' | 'complete' | 'failed';
+  readonly wantedBytes: number;
+  readonly presentBytes: number;
+}
+
+export const holdProgress: Message<HoldProgress> = pb.message<HoldProgress>('HoldProgress', {
+  kind: [1, pb.oneOf(['absent', 'fetching', 'complete', 'failed'])],
+  wantedBytes: [2, pb.uint()],
+  presentBytes: [3, pb.uint()],
+});
+
+/** The call `steer-hold`. */
+interface SteerRequest {
+  readonly manifest: ManifestId;
+  readonly isRelease: boolean;
+  readonly bytesPerSecond: number;
+}
+
+export const steerRequest: Message<SteerRequest> = pb.message<SteerRequest>('SteerRequest', {
+  manifest: [1, pb.id()],
+  isRelease: [2, pb.bool],
+  bytesPerSecond: [3, pb.limit],
+});
+
+/** The call `view`. The query and the answer are JSON. */
+interface ViewRequest {
+  readonly view: string;
+  readonly query: Uint8Array;
+}
+
+export const viewRequest: Message<ViewRequest> = pb.message<ViewRequest>('ViewRequest', {
+  view: [1, pb.text(MAX_VIEW_NAME_BYTES)],
+  query: [2, pb.bytes(MAX_QUERY_BYTES)],
+});

@@ -1,0 +1,105 @@
+/** The calls between daemons. Each one connects to the member if necessary, and rejects like `Network.call`. */
+import type { ImageRecord, PeerId } from '@quarry/content';
+import type { CallHandler, Network } from '@quarry/network';
+import { createRequestLimit, SwarmError } from '@quarry/network/messages';
+import type { Abortable, Clock, Logger, Waiting } from '@quarry/runtime';
+import type { TrackerClient } from '@quarry/tracker';
+import { createHoldCalls, serveHoldCalls } from './hold-calls.ts';
+import type { HoldCalls, HoldHandlers } from './hold-calls.ts';
+import { MAX_QUERY_BYTES, MAX_VIEW_BYTES, MAX_VIEW_NAME_BYTES, viewRequest } from './peer-call-messages.ts';
+
+export type { HoldAnswer, HoldRequest, HoldState, SteerMessage } from './hold-calls.ts';
+
+export interface PeerCalls extends HoldCalls {
+  /** Sets or replaces handlers. Until then this host refuses the calls. */
+  handle(handlers: Partial<PeerHandlers>): void;
+  /**
+   * Asks a member for information about itself: unverified JSON of at most 1 MiB. Rejects with SWARM_REFUSED if the
+   * member does not trust this host or has no such view, and with SWARM_BAD_MESSAGE for invalid JSON.
+   */
+  askView(peer: PeerId, view: string, query: unknown, waiting?: Waiting): Promise<unknown>;
+  /** Sends an operator's request to the daemon of a member. */
+  askMember(peer: PeerId, bytes: Uint8Array, waiting?: Waiting): Promise<Uint8Array>;
+}
+
+export interface PeerHandlers extends HoldHandlers {
+  /**
+   * Answers a request for information about this host with JSON. Undefined: there is no such view, or the peer may not
+   * see it. If it rejects, the peer does not learn the reason.
+   */
+  readonly onView: (view: string, query: unknown, from: { readonly peer: PeerId } & Abortable) => Promise<unknown>;
+  /** Checks and answers an operator's request. If it rejects, the peer receives SWARM_UNREACHABLE. */
+  readonly onMemberRequest: CallHandler;
+}
+
+export interface PeerCallsDeps {
+  readonly network: Pick<Network, 'dial' | 'call' | 'handle'>;
+  readonly client: Pick<TrackerClient, 'members'>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Whether the image was deleted in the whole cluster. */
+  readonly isWithdrawn: (record: ImageRecord) => boolean;
+}
+
+/** Maximum size of an operator's request, and of its answer. */
+const MAX_CONTROL_BYTES = 65_536;
+/** Limit on requests of the operator of one peer. It is more than a person can type. */
+const CONTROL_LIMIT = { burst: 32, perSecond: 4 };
+
+const noHandlers: PeerHandlers = {
+  onHold: () => ({ kind: 'refused', reason: 'this host stores no images for others' }),
+  holdState: () => undefined,
+  onSteer: () => false,
+  onView: async () => undefined,
+  onMemberRequest: () => Promise.reject(new SwarmError('SWARM_REFUSED', 'this host takes no commands')),
+};
+
+export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
+  const { network, client } = deps;
+  const handlers = { ...noHandlers };
+  const call: Network['call'] = async (peer, name, request, options) => {
+    await network.dial(peer, client.members().get(peer)?.addresses ?? [], options);
+    return await network.call(peer, name, request, options);
+  };
+
+  serveHoldCalls(deps, handlers);
+  network.handle('view', { maxRequestBytes: 2 * MAX_QUERY_BYTES }, async ({ peer, bytes, signal }) => {
+    const { view, query } = viewRequest.decode(bytes);
+    const value = await handlers.onView(view, decodeJson(query), { peer, signal });
+    if (value === undefined) throw new SwarmError('SWARM_REFUSED', `no view ${view} for ${peer}`);
+    return encodeJson(value, MAX_VIEW_BYTES, `the view ${view}`);
+  });
+  const admits = createRequestLimit(deps.clock, CONTROL_LIMIT);
+  network.handle('control', { maxRequestBytes: MAX_CONTROL_BYTES }, async (request) => {
+    if (!admits(request.peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
+    return await handlers.onMemberRequest(request);
+  });
+
+  return {
+    handle: (chosen) => void Object.assign(handlers, chosen),
+    ...createHoldCalls(call),
+    async askView(peer, view, query, { signal } = {}) {
+      if (view === '' || Buffer.byteLength(view) > MAX_VIEW_NAME_BYTES)
+        throw new TypeError(`the name of a view must have 1 to ${MAX_VIEW_NAME_BYTES} bytes`);
+      const request = viewRequest.encode({ view, query: encodeJson(query, MAX_QUERY_BYTES, 'the query') });
+      return decodeJson(await call(peer, 'view', request, { signal, maxBytes: MAX_VIEW_BYTES }));
+    },
+    askMember: (peer, bytes, { signal } = {}) => call(peer, 'control', bytes, { signal, maxBytes: MAX_CONTROL_BYTES }),
+  };
+}
+
+function encodeJson(value: unknown, maxBytes: number, what: string): Uint8Array {
+  const text: unknown = JSON.stringify(value);
+  if (typeof text !== 'string') throw new TypeError(`${what} is not JSON`);
+  const bytes = Buffer.from(text);
+  if (bytes.length > maxBytes) throw new RangeError(`${what} has ${bytes.length} bytes, more than ${maxBytes}`);
+  return bytes;
+}
+
+function decodeJson(bytes: Uint8Array): unknown {
+  try {
+    return JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes));
+  } catch (cause) {
+    throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer has sent invalid JSON', { cause });
+  }
+}

@@ -1,0 +1,105 @@
+import type { PeerId } from '@quarry/content';
+import { SwarmError } from '@quarry/network/messages';
+import { createSemaphore, unlessAborted } from '@quarry/runtime';
+import type { Clock, Logger, Waiting } from '@quarry/runtime';
+import type { TrackerClient } from '../service.ts';
+import { encodeSetting, isGenuine, isNewIn, signSetting, subjectOf } from './cluster-setting.ts';
+import type { ClusterSetting, SettingChange } from './cluster-setting.ts';
+import { settingsChannel, settingsOf } from './settings-messages.ts';
+import { isTrusted } from './settings-service.ts';
+import type { SettingsTrust } from './settings-service.ts';
+
+export interface SettingsClient {
+  /** Signs a change, follows it, and sends it to all members. Rejects if this host cannot follow it. */
+  issue(change: SettingChange, waiting?: Waiting): Promise<IssueReport>;
+}
+
+export interface SettingsClientDeps extends SettingsTrust {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Settings of earlier runs. The client sends them to each tracker, but does not follow them again. */
+  readonly saved: readonly ClusterSetting[];
+  /** Saves a setting and then follows it, one at a time. If it rejects, it is called again after the next connect. */
+  readonly onSetting: (setting: ClusterSetting) => Promise<void>;
+}
+
+export interface IssueReport {
+  readonly setting: ClusterSetting;
+  /** Members that have confirmed the setting, as the tracker reports. */
+  readonly taken: readonly PeerId[];
+  /** Members that do not trust this host, could not follow the setting, or did not answer in time. */
+  readonly notTaken: readonly PeerId[];
+}
+
+const CONFIRM_TIMEOUT_MS = 3000;
+
+export function createSettingsClient(client: TrackerClient, deps: SettingsClientDeps): SettingsClient {
+  const { clock, logger } = deps;
+  const followed = new Map<string, ClusterSetting>();
+  for (const setting of deps.saved) if (isNewIn(followed, setting)) followed.set(subjectOf(setting), setting);
+  /** The settings of the current tracker. Undefined after it has sent a forged one: it cannot cause more work. */
+  let received: Map<string, ClusterSetting> | undefined;
+  const confirmListeners = new Set<(peer: PeerId, setting: ClusterSetting) => void>();
+  const inTurn = createSemaphore(1);
+  const follow = (setting: ClusterSetting): Promise<boolean> =>
+    inTurn.run(async () => {
+      if (!isNewIn(followed, setting)) return false;
+      await deps.onSetting(setting);
+      followed.set(subjectOf(setting), setting);
+      return true;
+    });
+  const receive = (setting: ClusterSetting, needsConfirmation: boolean): void => {
+    if (!received || !isNewIn(received, setting) || !isNewIn(followed, setting) || !isTrusted(deps, setting)) return;
+    if (!isGenuine(setting)) {
+      received = undefined;
+      return logger.warn('the tracker has sent a forged cluster setting', { tracker: client.current()?.peer });
+    }
+    received.set(subjectOf(setting), setting);
+    follow(setting).then(
+      (isNew) => isNew && needsConfirmation && send({ kind: 'confirmed', settings: [encodeSetting(setting)] }),
+      (error: unknown) => logger.error('cannot apply a cluster setting', { subject: subjectOf(setting), error }),
+    );
+  };
+  const send = client.open(settingsChannel, {
+    onConnect() {
+      received = new Map();
+      // Waits for settings that are being saved, because their tracker may be gone.
+      void inTurn.run(async () => {
+        if (followed.size > 0) send({ kind: 'known', settings: [...followed.values()].map(encodeSetting) });
+      });
+    },
+    onNotice(notice) {
+      for (const setting of settingsOf(notice)) {
+        if (notice.kind !== 'confirmed') receive(setting, notice.kind === 'issued');
+        else if (notice.peer) for (const listener of confirmListeners) listener(notice.peer, setting);
+      }
+    },
+  });
+  return {
+    async issue(change, { signal } = {}) {
+      signal?.throwIfAborted();
+      const afterMs = followed.get(subjectOf({ change }))?.issuedAtMs ?? 0;
+      const setting = await signSetting(change, Math.max(Math.floor(clock.wallMs()), afterMs + 1), deps.signer);
+      // A banned peer is disconnected before it could answer.
+      const peers = [...client.members().keys()].filter((peer) => change.kind !== 'ban' || peer !== change.peer);
+      if (!(await follow(setting)))
+        throw new SwarmError('SWARM_REFUSED', 'the same setting was changed at the same time, or there are too many');
+      const missing = new Set(peers);
+      const done = Promise.withResolvers<void>();
+      const onConfirm = (peer: PeerId, { signature }: ClusterSetting): void => {
+        if (Buffer.compare(signature, setting.signature) === 0) missing.delete(peer);
+        if (missing.size === 0) done.resolve();
+      };
+      confirmListeners.add(onConfirm);
+      const cancelTimer = clock.after(CONFIRM_TIMEOUT_MS, done.resolve);
+      send({ kind: 'issued', settings: [encodeSetting(setting)] });
+      try {
+        if (missing.size > 0) await unlessAborted(done.promise, { signal });
+      } finally {
+        cancelTimer();
+        confirmListeners.delete(onConfirm);
+      }
+      return { setting, taken: peers.filter((peer) => !missing.has(peer)), notTaken: [...missing] };
+    },
+  };
+}

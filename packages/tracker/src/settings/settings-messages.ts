@@ -1,0 +1,40 @@
+import type { PeerId } from '@quarry/content';
+import { pb } from '@quarry/network/messages';
+import { channelNumbers } from '../service.ts';
+import type { Channel } from '../service.ts';
+import { decodeSetting, MAX_SETTINGS } from './cluster-setting.ts';
+import type { ClusterSetting } from './cluster-setting.ts';
+
+/** Both directions use this message. */
+export interface SettingsMessage {
+  /** Signed settings. `confirmed`: the one that the host follows now. */
+  readonly settings: readonly Uint8Array[];
+  /** `issued`: the issuer waits for confirmations. */
+  readonly kind: 'known' | 'issued' | 'confirmed';
+  /** In a confirmation that the tracker passes on: the host that has confirmed. */
+  readonly peer?: PeerId | undefined;
+}
+
+const message = pb.message<SettingsMessage>('SettingsMessage', {
+  settings: [1, pb.repeated(pb.bytes(512), MAX_SETTINGS)],
+  kind: [2, pb.oneOf(['known', 'issued', 'confirmed'])],
+  peer: [3, pb.optional(pb.peerId)],
+});
+
+export const settingsChannel: Channel<SettingsMessage, SettingsMessage> = {
+  number: channelNumbers.settings,
+  update: message,
+  notice: message,
+};
+
+/** The oldest first, because an unban after a lock admits a host. Skips settings of later versions. */
+export function settingsOf({ settings }: SettingsMessage): ClusterSetting[] {
+  const decoded = settings.flatMap((bytes) => {
+    try {
+      return [decodeSetting(bytes)];
+    } catch {
+      return [];
+    }
+  });
+  return decoded.toSorted((a, b) => a.issuedAtMs - b.issuedAtMs);
+}
