@@ -31,7 +31,8 @@ export function waitForTurn(
 ): Promise<ReadTurn> {
   const { clock } = deps;
   const packs = new Set<PackId>();
-  let reader: { peer: PeerId; beganMs: number; heardMs: number; arrivedMs: number; sequence: number } | undefined;
+  const sequences = new Map<PeerId, number>();
+  let reader: { peer: PeerId; beganMs: number; heardMs: number; arrivedMs: number } | undefined;
   let [heardMs, seenBytes, readers, lateReaders, connects] = [clock.now(), 0, 0, 0, 0];
 
   const isLate = ({ peer, beganMs, arrivedMs }: NonNullable<typeof reader>): boolean => {
@@ -74,11 +75,14 @@ export function waitForTurn(
       onNotice({ reader: peer, report: sealed, isAwaited }) {
         if (!peer) return takeTurn(isAwaited);
         const nowMs = clock.now();
-        if (peer !== reader?.peer) readers += 1;
-        if (peer !== reader?.peer) reader = { peer, beganMs: nowMs, heardMs: nowMs, arrivedMs: nowMs, sequence: 0 };
+        if (peer !== reader?.peer) {
+          reader = { peer, beganMs: nowMs, heardMs: nowMs, arrivedMs: nowMs };
+          readers += 1;
+        }
         const report = openReport(sealed, claim.image, peer);
-        if (!report || report.sequence <= reader.sequence) return;
-        [reader.sequence, reader.heardMs, heardMs, connects] = [report.sequence, nowMs, nowMs, 0];
+        if (!report || report.sequence <= (sequences.get(peer) ?? 0)) return;
+        sequences.set(peer, report.sequence);
+        [reader.heardMs, heardMs, connects] = [nowMs, nowMs, 0];
         for (const pack of peer === client.self ? [] : report.packs) {
           if (packs.has(pack.id) || packs.size >= MAX_PACKS) continue;
           packs.add(pack.id);

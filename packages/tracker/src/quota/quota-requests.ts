@@ -40,8 +40,9 @@ export function createQuotaRequests(
   const credit = createByteCredit();
   const alarm = createAlarm(clock, () => refresh());
   let [atMs, sentAtMs, fallbackUntilMs] = [clock.now(), -Infinity, -Infinity];
-  /** `starvedMs` changes by `starving` in each millisecond. */
-  let [starvedMs, starving, takenBytes, totalBytes, reported] = [0, 0, 0, 0, ''];
+  let [takenBytes, totalBytes, reported] = [0, 0, ''];
+  /** `starvedMs` changes by `starving` in each millisecond, and falls with each grant. */
+  let [starvedMs, starving, lacksSlot] = [0, 0, false];
   const isFallback = (): boolean => atMs < fallbackUntilMs;
   const ownSlots = (): number => Math.floor(limits.current().reads / limits.members());
 
@@ -84,12 +85,13 @@ export function createQuotaRequests(
     const reads = needsSlots ? all.filter((read) => read.hasSlot || !demand.isPaused).slice(0, MAX_READS) : [];
     totalBytes = credit.request(waitingBytes, isActive) ?? totalBytes;
     const state = `${totalBytes} ${reads.map((read) => read.id)}`;
-    if (state !== reported && (isLimit(limit) || reported !== ''))
+    if (state !== reported && (isLimit(limit) || reported !== '')) {
+      reported = state;
       send({ totalBytes, isSending, reads: reads.map((read) => ({ ...read })) });
-    if (isLimit(limit) || reported !== '') reported = state;
+    }
+    lacksSlot = slots < Math.min(reads.length, Math.max(1, ownSlots()));
     // With fewer slots than members, an honest tracker can have a long queue.
-    if (slots < Math.min(reads.length, Math.max(1, ownSlots())))
-      starving = ownSlots() > 0 ? 1 : STARVED_MS / NO_SLOT_MS;
+    if (lacksSlot) starving = ownSlots() > 0 ? 1 : STARVED_MS / NO_SLOT_MS;
     else starving = isActive && waitingBytes > 0 ? 1 : -1;
     const isBusy = isLimit(limit) && !demand.isPaused && (demand.takers.size > 0 || isSending);
     alarm.set(isBusy ? (Math.floor(atMs / POLL_MS) + 1) * POLL_MS : undefined);
@@ -105,7 +107,8 @@ export function createQuotaRequests(
     onNotice({ limit, bytes, slots }) {
       limits.learn(limit);
       advance();
-      starvedMs -= (1000 * credit.add(bytes, true) * limits.members()) / (MIN_PART * limits.current().bytesPerSecond);
+      const grantedMs = (1000 * credit.add(bytes, true) * limits.members()) / limits.current().bytesPerSecond;
+      if (!lacksSlot) starvedMs -= grantedMs / MIN_PART;
       const ids = new Set(slots.slice(0, limits.current().reads).map(({ id }) => id));
       for (const read of demand.reads) read.hasSlot = ids.has(read.id);
       refresh();

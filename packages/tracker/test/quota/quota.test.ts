@@ -1,0 +1,316 @@
+import { silentLogger } from '@quarry/runtime';
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { createQuotaClient } from '../../src/quota/quota-client.ts';
+import type { QuotaClient } from '../../src/quota/quota-client.ts';
+import { MAX_READS, quotaChannel } from '../../src/quota/quota-messages.ts';
+import type { OriginLimit, QuotaNotice } from '../../src/quota/quota-messages.ts';
+import { serveQuota } from '../../src/quota/quota-service.ts';
+import { createWiredHosts } from '../support/wired-hosts.ts';
+import type { WiredHost, WiredHosts } from '../support/wired-hosts.ts';
+
+type Host = WiredHost & { readonly quota: QuotaClient };
+const MB = 1_000_000;
+const none: OriginLimit = { bytesPerSecond: Infinity, reads: Infinity };
+const rate = (bytesPerSecond: number): OriginLimit => ({ ...none, bytesPerSecond });
+const { signal } = new AbortController();
+
+function addHost(world: WiredHosts, limit: OriginLimit, isTrustedSeeder = false): Host {
+  const host = world.add({ isTrustedSeeder });
+  const role = isTrustedSeeder ? 'seeder' : 'node';
+  const quota = createQuotaClient(host.client, { clock: world.clock, logger: silentLogger }, { role, limit });
+  serveQuota(host.tracker, { limit: quota.ownLimit });
+  return { ...host, quota };
+}
+
+/** A trusted seeder and nodes that have settled on its tracker. */
+async function startCluster(limit: OriginLimit, count: number, world = createWiredHosts()) {
+  const seeder = addHost(world, limit, true);
+  const nodes = Array.from({ length: count }, () => addHost(world, limit));
+  for (const host of [seeder, ...nodes]) host.use(seeder);
+  await world.clock.advance(3000);
+  return { world, clock: world.clock, seeder, nodes, node: nodes[0] as Host };
+}
+
+/** Reads without an end. `pause` runs between two blocks. */
+function read({ quota }: Host, blockBytes: number, pause?: () => Promise<void>) {
+  const state = { bytes: 0, isOpen: false };
+  void (async () => {
+    const opened = await quota.openOriginRead();
+    for (state.isOpen = true; ; state.bytes += blockBytes) {
+      await opened.take(blockBytes);
+      await pause?.();
+    }
+  })();
+  return state;
+}
+
+const sum = (reads: readonly { bytes: number }[]): number => reads.reduce((all, { bytes }) => all + bytes, 0);
+const slotsOf = (hosts: readonly Host[]): number =>
+  hosts.reduce((all, { quota }) => all + (quota.status()?.current.reads ?? 0), 0);
+
+describe('the limit on bytes', () => {
+  test('is reached, is never exceeded, and is shared equally, at any speed', async () => {
+    const cases = fc.tuple(fc.constantFrom(20_000, MB, 125 * MB, 3000 * MB), fc.integer({ min: 1, max: 6 }));
+    const property = fc.asyncProperty(cases, fc.integer({ min: 1, max: 10 }), async ([limit, count], latencyMs) => {
+      const { clock, nodes } = await startCluster(rate(limit), count, createWiredHosts(latencyMs));
+      const reads = nodes.map((node) => read(node, limit / 100));
+      for (let ms = 500; ms <= 5000; ms += 500) {
+        await clock.advance(500);
+        expect(sum(reads)).toBeLessThanOrEqual((limit * (ms + 100)) / 1000);
+      }
+      expect(sum(reads)).toBeGreaterThan(0.93 * 5 * limit);
+      for (const { bytes } of reads) expect(bytes).toBeGreaterThan((0.85 * 5 * limit) / count);
+    });
+    await fc.assert(property, { numRuns: 8 });
+  });
+
+  test('goes to a fast reader as far as slow readers do not use it', async () => {
+    const { clock, nodes, node } = await startCluster(rate(100 * MB), 11);
+    const slow = nodes.slice(1).map((host) => read(host, 100_000, () => clock.sleep(100)));
+    const fast = read(node, MB);
+    await clock.advance(5000);
+    expect(sum(slow)).toBeGreaterThan(0.8 * 50 * MB);
+    expect(fast.bytes).toBeGreaterThan(0.9 * 450 * MB);
+  });
+
+  test('cannot be saved for a burst', async () => {
+    const { clock, nodes } = await startCluster(rate(10 * MB), 8);
+    const stopped = nodes.map(() => Promise.withResolvers<void>());
+    // One after the other, each host reads at full speed for a second, and stops with what it has requested ahead.
+    const reads = [];
+    for (const [at, node] of nodes.entries()) {
+      const untilMs = clock.now() + 1000;
+      reads.push(read(node, 100_000, async () => (clock.now() > untilMs ? stopped[at]?.promise : undefined)));
+      await clock.advance(1000);
+    }
+    await clock.advance(2000);
+    const before = sum(reads);
+    for (const { resolve } of stopped) resolve();
+    await clock.advance(100);
+    expect(sum(reads) - before).toBeLessThan(4 * MB);
+  });
+
+  test('leaves half to a seeder that sends', async () => {
+    const { clock, seeder, nodes } = await startCluster(rate(10 * MB), 5);
+    const reads = nodes.map((node) => read(node, 100_000));
+    let sentBytes = 0;
+    void (async () => {
+      for (;;) sentBytes += await seeder.quota.sendQuota.take(256 * 1024, { signal });
+    })();
+    await clock.advance(10_000);
+    expect(sentBytes / (100 * MB)).toBeCloseTo(0.5, 1);
+    expect(sum(reads) / (100 * MB)).toBeCloseTo(0.5, 1);
+  });
+});
+
+test('both limits hold while hosts change trackers and split in any way', async () => {
+  const moves = fc.array(fc.array(fc.nat(2), { minLength: 6, maxLength: 6 }), { minLength: 1, maxLength: 3 });
+  const property = fc.asyncProperty(moves, fc.integer({ min: 1, max: 8 }), async (splits, slots) => {
+    const limit = { bytesPerSecond: MB, reads: slots };
+    const { clock, seeder, nodes } = await startCluster(limit, 5);
+    const hosts = [seeder, ...nodes];
+    const reads = hosts.flatMap((host) => [read(host, 20_000), read(host, 20_000)]);
+    for (const split of splits) {
+      const before = sum(reads);
+      for (const [at, host] of hosts.entries()) host.use(hosts[split[at] ?? 0]);
+      await clock.advance(3000);
+      expect(sum(reads) - before).toBeLessThan(3.6 * MB);
+      expect(slotsOf(hosts)).toBeLessThanOrEqual(slots);
+    }
+  });
+  await fc.assert(property, { numRuns: 15 });
+});
+
+describe('the limit on reads', () => {
+  test('lets each read run in turn, and never too many', async () => {
+    const { clock, nodes } = await startCluster({ ...none, reads: 2 }, 5);
+    let [running, most, done] = [0, 0, 0];
+    for (const { quota } of [...nodes, ...nodes])
+      void quota.openOriginRead().then(async (opened) => {
+        most = Math.max(most, (running += 1));
+        await clock.sleep(1000);
+        [running, done] = [running - 1, done + 1];
+        opened.release();
+      });
+    await clock.advance(5300);
+    expect({ most, done }).toEqual({ most: 2, done: 10 });
+  });
+
+  test('keeps running reads when another tracker takes over, although others report first', async () => {
+    const { clock, seeder, nodes, node } = await startCluster({ ...none, reads: 2 }, 4);
+    const running = nodes.slice(2).map((host) => read(host, 1, () => clock.sleep(100)));
+    await clock.advance(1000);
+    const waiting = nodes.slice(0, 2).map((host) => read(host, 1, () => clock.sleep(100)));
+    const before = sum(running);
+    for (const host of [seeder, ...nodes]) host.use(undefined);
+    for (const host of [...nodes, seeder]) {
+      host.use(node);
+      await clock.advance(200);
+    }
+    await clock.advance(4000);
+    expect(sum(running) - before).toBeGreaterThanOrEqual(98);
+    expect(waiting.map(({ isOpen }) => isOpen)).toEqual([false, false]);
+  });
+
+  test('lets a host that is cut off read after ten seconds, with its share of the bytes', async () => {
+    const { clock, node } = await startCluster({ bytesPerSecond: 10 * MB, reads: 2 }, 9);
+    node.use(node);
+    const alone = read(node, 50_000);
+    await clock.advance(9500);
+    expect(alone.isOpen).toBe(false);
+    await clock.advance(5500);
+    expect(alone.bytes / (5 * MB)).toBeCloseTo(1, 1);
+  });
+
+  test('forgets a read whose caller has stopped waiting', async () => {
+    const { clock, node } = await startCluster({ ...none, reads: 1 }, 1);
+    const stop = new AbortController();
+    const opening = node.quota.openOriginRead({ signal: stop.signal });
+    stop.abort(new Error('stopped'));
+    await expect(opening).rejects.toThrow('stopped');
+    const next = read(node, 1, () => clock.sleep(1000));
+    await clock.advance(100);
+    expect(next.isOpen).toBe(true);
+  });
+});
+
+describe('a hostile host', () => {
+  /** Four identities of one machine request everything, and say that they are seeders with running reads. */
+  function attack(world: WiredHosts, seeder: Host): void {
+    for (let identity = 0; identity < 4; identity += 1) {
+      const host = world.add({ machine: 'hostile' });
+      const reads = Array.from({ length: MAX_READS }, (_, id) => ({ id, hasSlot: true }));
+      const send = host.client.open(quotaChannel, { onNotice: () => {} });
+      host.use(seeder);
+      send({ totalBytes: Number.MAX_SAFE_INTEGER, isSending: true, reads });
+    }
+  }
+
+  test.each([2, 3, 16])('gets one share of the bytes, and cannot keep all of %i slots', async (slots) => {
+    const { world, clock, seeder, nodes } = await startCluster({ bytesPerSecond: 10 * MB, reads: slots }, 1);
+    attack(world, seeder);
+    await clock.advance(1000);
+    const reads = nodes.map((node) => read(node, 100_000));
+    await clock.advance(10_500);
+    expect(sum(reads)).toBeGreaterThan(0.9 * 25 * MB);
+  });
+
+  test('loses the only slot after ten minutes', async () => {
+    const { world, clock, seeder, node } = await startCluster({ ...none, reads: 1 }, 1);
+    attack(world, seeder);
+    await clock.advance(1000);
+    const waiting = read(node, 1, () => clock.sleep(1000));
+    await clock.advance(601_000);
+    expect(waiting.isOpen).toBe(true);
+  });
+});
+
+describe('an untrusted tracker', () => {
+  /** Four members. The tracker sends `notice` ten times a second. */
+  function underTracker(limit: OriginLimit, notice: QuotaNotice | undefined) {
+    const world = createWiredHosts();
+    const [node, hostile] = [addHost(world, limit), world.add(), world.add(), world.add()];
+    hostile.tracker.serve(quotaChannel, ({ send, clock }) => {
+      const repeat = (): void => {
+        if (notice) send(node.session.peer, notice);
+        clock.after(100, repeat);
+      };
+      repeat();
+      return { update() {} };
+    });
+    node.use(hostile);
+    return { clock: world.clock, node };
+  }
+  const slots = Array.from({ length: 20 }, (_, id) => ({ id }));
+
+  test('cannot raise the limit of a host', async () => {
+    const { clock, node } = underTracker({ bytesPerSecond: MB, reads: 2 }, { limit: none, bytes: 2 ** 32, slots });
+    const reads = [0, 1, 2, 3].map(() => read(node, 10_000));
+    await clock.advance(5000);
+    expect(sum(reads)).toBeGreaterThan(4 * MB);
+    expect(sum(reads)).toBeLessThanOrEqual(5.2 * MB);
+    expect(slotsOf([node])).toBeLessThanOrEqual(2);
+  });
+
+  test.each([
+    ['never answers', undefined],
+    ['grants no slot', { limit: none, bytes: MB, slots: [] }],
+    ['grants no byte', { limit: none, bytes: 0, slots }],
+    ['grants a trickle', { limit: none, bytes: 1000, slots }],
+  ])('that %s costs ten seconds, and then the host uses its own share', async (_, notice) => {
+    const { clock, node } = underTracker({ bytesPerSecond: 4 * MB, reads: 4 }, notice);
+    const reading = read(node, 10_000);
+    await clock.advance(11_000);
+    const before = reading.bytes;
+    await clock.advance(5000);
+    expect((reading.bytes - before) / (5 * MB)).toBeCloseTo(1, 1);
+  });
+
+  test('that is honest and busy is not abandoned', async () => {
+    const { clock, seeder, nodes, node } = await startCluster({ bytesPerSecond: MB, reads: 3 }, 8);
+    for (const host of [seeder, ...nodes]) host.use(node);
+    const reads = nodes.map((host) => read(host, 100_000));
+    await clock.advance(60_000);
+    expect(reads.filter(({ isOpen }) => isOpen)).toHaveLength(3);
+    expect(nodes.map(({ quota }) => quota.status()?.grantor)).not.toContain(undefined);
+  });
+});
+
+describe('settings', () => {
+  test('without a limit there is no message and no waiting, also without a tracker', async () => {
+    const { world, seeder, node } = await startCluster(none, 1);
+    await (await node.quota.openOriginRead()).take(5);
+    node.use(undefined);
+    await (await node.quota.openOriginRead()).take(7);
+    expect(world.messages).toEqual([]);
+    expect([node.quota.originBytes(), node.quota.status()]).toEqual([12, undefined]);
+    expect(seeder.quota.sendQuota.isLimited()).toBe(false);
+  });
+
+  test('the limit of a trusted tracker reaches running reads, outlives the tracker, and can be lifted', async () => {
+    const { clock, seeder, node } = await startCluster(none, 1);
+    const reading = read(node, 100_000, () => clock.sleep(10));
+    const changes: boolean[] = [];
+    seeder.quota.sendQuota.onChange(() => changes.push(seeder.quota.sendQuota.isLimited()));
+    const measure = async (): Promise<number> => {
+      await clock.advance(1000);
+      const before = reading.bytes;
+      await clock.advance(4000);
+      return (reading.bytes - before) / 4 / MB;
+    };
+    seeder.quota.setLimit(rate(MB));
+    expect(await measure()).toBeCloseTo(1, 1);
+    node.use(node);
+    expect(await measure()).toBeCloseTo(0.5, 1);
+    node.use(seeder);
+    seeder.quota.setLimit(none);
+    expect(await measure()).toBeCloseTo(10, 0);
+    expect(changes).toEqual([true, false]);
+  });
+
+  test.each([none, rate(MB)])('a pause stops reads and sending until it ends, with the limit %j', async (limit) => {
+    const { clock, seeder } = await startCluster(limit, 1);
+    const running = read(seeder, 1000, () => clock.sleep(10));
+    await clock.advance(1000);
+    seeder.quota.setPaused(true);
+    await clock.advance(20);
+    const [before, added] = [running.bytes, read(seeder, 1000, () => clock.sleep(10))];
+    let sentBytes = 0;
+    void seeder.quota.sendQuota.take(1000, { signal }).then((bytes) => (sentBytes = bytes));
+    await clock.advance(20_000);
+    expect([running.bytes, added.isOpen, sentBytes]).toEqual([before, false, 0]);
+    expect(seeder.quota.sendQuota.isLimited()).toBe(true);
+    seeder.quota.setPaused(false);
+    await clock.advance(200);
+    expect([running.bytes > before, added.isOpen, sentBytes > 0]).toEqual([true, true, true]);
+  });
+
+  test('closing rejects the calls that wait, and later ones', async () => {
+    const { quota } = addHost(createWiredHosts(), { ...none, reads: 1 });
+    const opening = quota.openOriginRead();
+    quota.close();
+    await expect(opening).rejects.toMatchObject({ code: 'SWARM_CLOSED' });
+    await expect(quota.openOriginRead()).rejects.toMatchObject({ code: 'SWARM_CLOSED' });
+  });
+});
