@@ -85,8 +85,7 @@ describe('honest hosts', () => {
         if (event !== 'takeover') alive.delete(reader);
         else {
           seeders.reverse();
-          for (const node of alive.values()) node.use(undefined);
-          seeder.use(undefined);
+          for (const host of [seeder, ...nodes]) host.use(undefined);
           await clock.advance(4000);
           // The reader comes last.
           for (const node of [...alive.values()].toReversed()) {
