@@ -17,3 +17,12 @@ export type { ClusterSetting, SettingChange } from './settings/cluster-setting.t
 export { createSettingsClient } from './settings/settings-client.ts';
 export type { IssueReport, SettingsClient, SettingsClientDeps } from './settings/settings-client.ts';
 export { serveSettings } from './settings/settings-service.ts';
+export { memberMessage } from './members/member.ts';
+export { machineOf } from './members/roster.ts';
+export { openTracker } from './open-tracker.ts';
+export type { OpenedTracker, TrackerDeps } from './open-tracker.ts';
+export { createFetcher } from './segments/fetcher.ts';
+export type { FetcherDeps } from './segments/fetcher.ts';
+export type { SchedulerFigures } from './segments/scheduler-port.ts';
+export { serveSegments } from './segments/segment-service.ts';
+export type { SegmentService } from './segments/segment-service.ts';

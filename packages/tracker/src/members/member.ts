@@ -30,7 +30,7 @@ export const MAX_ADDRESSES = 16;
 
 /** A signed number in zigzag form. */
 const signed = pb.mapped<number, number>(pb.uint(), {
-  encode: (value) => (value < 0 ? -2 * Math.round(value) - 1 : 2 * Math.round(value)),
+  encode: (value) => (value < 0 ? -2 * Math.floor(value) - 1 : 2 * Math.floor(value)),
   decode: (value) => (value % 2 === 1 ? -(value + 1) / 2 : value / 2),
 });
 

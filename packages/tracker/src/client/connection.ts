@@ -1,0 +1,116 @@
+import type { PeerId } from '@quarry/content';
+import type { MessageStream } from '@quarry/network';
+import type { Clock, Logger } from '@quarry/runtime';
+import type { Member } from '../members/member.ts';
+import { MAX_MEMBERS } from '../members/roster.ts';
+import { createOutbox } from '../outbox.ts';
+import { batchMessage, memberChannel } from '../stream-messages.ts';
+import type { MemberNotice, Part } from '../stream-messages.ts';
+
+/** A tracker is lost after three seconds without a message. */
+const SILENT_TICKS = 12;
+/** Updates that follow each other more closely than this leave together. */
+const MIN_GAP_MS = 5;
+
+/** A session with one tracker, from the side of the host. */
+export interface Connection {
+  readonly peer: PeerId;
+  /** Without this host. */
+  readonly members: ReadonlyMap<PeerId, Member>;
+  send(part: Part): void;
+  /** Sends heartbeats, and closes the connection if the tracker is silent. */
+  tick(): void;
+  /** `isLeaving`: this host stops. */
+  close(options?: { readonly isLeaving: boolean }): void;
+}
+
+export interface ConnectionEvents {
+  /** The tracker has accepted this host, and has sent all members. */
+  onReady(): void;
+  /** Called after `onReady`, when `members` has changed. */
+  onMember(notice: MemberNotice): void;
+  /** Called after `onReady`. An error closes the connection. */
+  onPart(part: Part): void;
+  onClose(): void;
+}
+
+export function openConnection(
+  deps: { readonly self: () => Member; readonly clock: Clock; readonly logger: Logger },
+  { peer, stream }: { readonly peer: PeerId; readonly stream: MessageStream },
+  events: ConnectionEvents,
+): Connection {
+  const { clock, logger } = deps;
+  const self = deps.self().peer;
+  const outbox = createOutbox(stream);
+  const members = new Map<PeerId, Member>();
+  let [isReady, isClosed, isFlushDue] = [false, false, false];
+  let [ticks, silentTicks, flushedAtMs] = [0, 0, -Infinity];
+  let described = '';
+
+  const flush = (): void => {
+    [isFlushDue, flushedAtMs] = [false, clock.now()];
+    outbox.flush();
+  };
+  const send = (part: Part): void => {
+    outbox.add(part);
+    if (isFlushDue) return;
+    isFlushDue = true;
+    const waitMs = flushedAtMs + MIN_GAP_MS - clock.now();
+    if (waitMs > 0) clock.after(waitMs, flush);
+    else queueMicrotask(flush);
+  };
+  const sendHello = (isLeaving: boolean): void => {
+    const member = deps.self();
+    const text = JSON.stringify(member);
+    if (text === described && !isLeaving) return;
+    described = text;
+    const body = memberChannel.update.encode({ member, wallMs: clock.wallMs(), isLeaving });
+    send({ channel: memberChannel.number, body });
+  };
+  const close: Connection['close'] = (options) => {
+    if (isClosed) return;
+    isClosed = true;
+    if (options?.isLeaving) sendHello(true);
+    flush();
+    stream.close();
+    events.onClose();
+  };
+  const handleMember = (notice: MemberNotice): void => {
+    const { joined, left } = notice;
+    if (joined?.peer === self || (joined && members.size >= MAX_MEMBERS)) return;
+    if (joined) members.set(joined.peer, joined);
+    if (left) members.delete(left);
+    if (isReady) return events.onMember(notice);
+    isReady = notice.isComplete;
+    if (isReady) events.onReady();
+  };
+
+  stream.listen({
+    onMessage(bytes) {
+      silentTicks = 0;
+      try {
+        for (const part of batchMessage.decode(bytes).parts) {
+          if (isClosed) return;
+          if (part.channel === memberChannel.number) handleMember(memberChannel.notice.decode(part.body));
+          else if (isReady) events.onPart(part);
+        }
+      } catch (error) {
+        logger.warn('cannot use a message of the tracker', { peer, error });
+        close();
+      }
+    },
+    onClose: () => close(),
+  });
+  sendHello(false);
+  return {
+    peer,
+    members,
+    send,
+    tick() {
+      if ((silentTicks += 1) > SILENT_TICKS) return close();
+      if ((ticks += 1) % 20 === 0) sendHello(false); // the addresses of a host can change
+      outbox.tick();
+    },
+    close,
+  };
+}

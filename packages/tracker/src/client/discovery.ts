@@ -1,0 +1,84 @@
+import type { PeerId } from '@quarry/content';
+import type { Network } from '@quarry/network';
+import type { Clock } from '@quarry/runtime';
+import type { Member } from '../members/member.ts';
+import { DESCRIBE_CALL, descriptionMessage } from '../stream-messages.ts';
+
+const FIRST_PAUSE_MS = 1000;
+const MAX_PAUSE_MS = 16_000;
+const MAX_RUNNING = 8;
+const MAX_ANSWER_BYTES = 16_384;
+
+/** What a connected host has said about itself and its tracker. */
+interface Neighbour {
+  found: readonly Member[];
+  /** A tracker that this neighbour trusts. */
+  vouched: PeerId | undefined;
+  askAtMs: number;
+  pauseMs: number;
+}
+
+/**
+ * Finds trackers. A connected host that is not in the member list uses another tracker, or none yet, so this host asks
+ * it. That finds the first seeder through `network.bootstrap`, and it joins the halves of a split cluster.
+ */
+export interface Discovery {
+  /** Asks the hosts that are due. */
+  ask(members: ReadonlyMap<PeerId, Member>): void;
+  found(): readonly Member[];
+  /** Whether a trusted host uses this tracker and trusts it. A host that joined with a token knows only one seeder. */
+  isVouchedFor(peer: PeerId): boolean;
+}
+
+export function createDiscovery(deps: {
+  readonly network: Pick<Network, 'peers' | 'call'>;
+  readonly trusted: readonly PeerId[];
+  readonly clock: Clock;
+  readonly signal: AbortSignal;
+  readonly onFound: () => void;
+}): Discovery {
+  const { network, trusted, clock, signal } = deps;
+  const neighbours = new Map<PeerId, Neighbour>();
+  let running = 0;
+
+  const describe = async (peer: PeerId, neighbour: Neighbour): Promise<void> => {
+    neighbour.askAtMs = Infinity;
+    running += 1;
+    try {
+      const answer = await network.call(peer, DESCRIBE_CALL, new Uint8Array(), { signal, maxBytes: MAX_ANSWER_BYTES });
+      const { member, tracker, isTrackerTrusted } = descriptionMessage.decode(answer);
+      neighbour.found = [...(tracker ? [tracker] : []), { ...member, peer }];
+      neighbour.vouched = isTrackerTrusted && trusted.includes(peer) ? tracker?.peer : undefined;
+      neighbour.pauseMs = Math.min(MAX_PAUSE_MS, 2 * neighbour.pauseMs);
+      deps.onFound();
+    } catch {
+      // The host is starting or has left. It is asked again while it is connected.
+    } finally {
+      running -= 1;
+      neighbour.askAtMs = clock.now() + neighbour.pauseMs;
+    }
+  };
+  return {
+    ask(members) {
+      const connected = new Set(network.peers());
+      for (const peer of neighbours.keys()) if (!connected.has(peer)) neighbours.delete(peer);
+      for (const peer of connected) {
+        if (members.has(peer) && !trusted.includes(peer)) continue;
+        const neighbour = neighbours.get(peer) ?? {
+          found: [],
+          vouched: undefined,
+          askAtMs: 0,
+          pauseMs: FIRST_PAUSE_MS / 4,
+        };
+        neighbours.set(peer, neighbour);
+        // A hostile tracker can list a trusted seeder that does not use it, and strangers can keep all calls waiting.
+        const mayAsk = trusted.includes(peer)
+          ? !members.has(peer) || neighbour.found.length === 0
+          : running < MAX_RUNNING;
+        if (mayAsk && clock.now() >= neighbour.askAtMs) void describe(peer, neighbour);
+      }
+    },
+    found: () => [...neighbours.values()].flatMap(({ found }) => found),
+    isVouchedFor: (peer) => trusted.some((other) => neighbours.get(other)?.vouched === peer),
+  };
+}

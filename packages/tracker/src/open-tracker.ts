@@ -1,0 +1,71 @@
+import type { PeerId } from '@quarry/content';
+import type { Network } from '@quarry/network';
+import type { Clock, Logger, Random } from '@quarry/runtime';
+import { Client } from './client/tracker-client.ts';
+import type { Member } from './members/member.ts';
+import { createRoster } from './members/roster.ts';
+import { Server } from './server/tracker-server.ts';
+import type { Tracker, TrackerClient } from './service.ts';
+import { DESCRIBE_CALL, descriptionMessage, streamLimits, TRACKER_PROTOCOL } from './stream-messages.ts';
+
+export interface TrackerDeps {
+  readonly network: Network;
+  /** This host as it is now. Called four times a second. */
+  readonly self: () => Omit<Member, 'seenAt' | 'clockAheadMs'>;
+  /** `trust.publishers`. */
+  readonly trusted: readonly PeerId[];
+  /** Whether the configuration names other hosts. A node then waits a few seconds for them when it starts. */
+  readonly expectsPeers: boolean;
+  /** What `saveMembers` got in the last run. */
+  readonly savedMembers: readonly Member[];
+  /** Called when the member list has changed, at most every two seconds. Must not throw. */
+  readonly saveMembers: (members: readonly Member[]) => void;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+}
+
+export interface OpenedTracker {
+  /** The tracker that runs on this host. */
+  readonly tracker: Tracker;
+  /** The connection to the tracker that this host uses, which may be its own. */
+  readonly client: TrackerClient;
+  /** Call it after all services were added to `tracker` and `client`. */
+  start(): void;
+  /** Says goodbye. The caller closes the network afterwards. */
+  close(): void;
+}
+
+/** Every host has both halves: it uses a tracker, and it can be one. */
+export function openTracker(deps: TrackerDeps): OpenedTracker {
+  const { network, trusted, expectsPeers, clock, random, logger } = deps;
+  const self = (): Member => ({ ...deps.self(), seenAt: '', clockAheadMs: 0 });
+  const roster = createRoster(clock, deps.savedMembers, deps.saveMembers);
+  const server = new Server({
+    self: network.peerId,
+    roster: roster.members,
+    isTrustedSeeder: ({ peer, role }) => role === 'seeder' && (peer === network.peerId || trusted.includes(peer)),
+    clock,
+    random,
+    logger,
+  });
+  const client = new Client({ network, server, roster, self, trusted, expectsPeers, clock, logger });
+  return {
+    tracker: server,
+    client,
+    start() {
+      network.handleMessages(TRACKER_PROTOCOL, streamLimits, (peer, stream) =>
+        server.accept(peer, network.hostOf(peer) ?? '', stream),
+      );
+      network.handle(DESCRIBE_CALL, { maxRequestBytes: 1024 }, async () =>
+        descriptionMessage.encode(client.describe()),
+      );
+      client.start();
+    },
+    close() {
+      client.close();
+      server.close();
+      roster.close();
+    },
+  };
+}

@@ -1,0 +1,49 @@
+import type { MessageStream } from '@quarry/network';
+import { batchMessage, HEARTBEAT_TICKS, MAX_PART_BYTES, MAX_PARTS } from './stream-messages.ts';
+import type { Part } from './stream-messages.ts';
+
+/** Collects parts, and sends them in as few batches as the limits allow. */
+export interface Outbox {
+  add(part: Part): void;
+  flush(): void;
+  /** Sends a heartbeat if nothing was sent for `HEARTBEAT_TICKS`. */
+  tick(): void;
+}
+
+export function createOutbox(stream: MessageStream): Outbox {
+  let parts: Part[] = [];
+  let bytes = 0;
+  let idleTicks = 0;
+  const send = (): void => {
+    const batch = batchMessage.encode({ parts });
+    [parts, bytes, idleTicks] = [[], 0, 0];
+    stream.send(batch);
+  };
+  return {
+    add(part) {
+      parts.push(part);
+      bytes += part.body.length;
+      if (bytes >= MAX_PART_BYTES || parts.length >= MAX_PARTS) send();
+    },
+    flush: () => void (parts.length > 0 && send()),
+    tick: () => void ((idleTicks += 1) >= HEARTBEAT_TICKS && send()),
+  };
+}
+
+/** Two connected streams in memory, for a host that uses its own tracker. */
+export function createStreamPair(): readonly [MessageStream, MessageStream] {
+  type Events = Parameters<MessageStream['listen']>[0];
+  const listeners = [Promise.withResolvers<Events>(), Promise.withResolvers<Events>()] as const;
+  let isClosed = false;
+  const close = (): void => {
+    if (isClosed) return;
+    isClosed = true;
+    for (const { promise } of listeners) void promise.then((events) => events.onClose());
+  };
+  const end = (own: 0 | 1, other: 0 | 1): MessageStream => ({
+    send: (message) => void (isClosed || listeners[other].promise.then((events) => events.onMessage(message))),
+    listen: (events) => listeners[own].resolve(events),
+    close,
+  });
+  return [end(0, 1), end(1, 0)];
+}

@@ -1,0 +1,58 @@
+import { pieceMask } from '@quarry/content';
+import type { ChunkSet, PackDescriptor, PackStore, PieceSource, PieceWant, SegmentStream } from '@quarry/content';
+import type { Abortable, Clock } from '@quarry/runtime';
+
+/** Chunks of one segment that an origin is to bring. */
+export interface OriginPart {
+  readonly origin: PieceSource;
+  readonly chunks: ChunkSet;
+  readonly onError: (error: unknown) => void;
+}
+
+/** Reads a segment that no host has from origins into the store. The origins apply the limit. */
+export function receiveFromOrigin(
+  deps: { readonly store: Pick<PackStore, 'writePiece'>; readonly clock: Clock; readonly onWritten: () => void },
+  { descriptor, parts }: { readonly descriptor: PackDescriptor; readonly parts: Iterable<OriginPart> },
+  { signal }: Abortable,
+): SegmentStream {
+  const { store, clock } = deps;
+  const beganAtMs = clock.now();
+  let [wireBytes, plainBytes, writeMs] = [0, 0, 0];
+  let firstByteMs: number | undefined;
+  const onBytes = (bytes: number): void => {
+    firstByteMs ??= clock.now() - beganAtMs;
+    wireBytes += bytes;
+  };
+  /** Resolves to false if the origin has failed. Rejects with errors of the store. */
+  const read = async ({ origin, chunks, onError }: OriginPart): Promise<boolean> => {
+    const wants: PieceWant[] = [];
+    for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
+      const mask = pieceMask(chunks, piece, descriptor.chunksPerPiece);
+      if (mask !== 0 && origin.covers(descriptor.id, piece, mask)) wants.push({ piece, mask });
+    }
+    let isWriting = false;
+    try {
+      for await (const piece of origin.readPieces(descriptor.id, wants, { signal, onBytes })) {
+        const atMs = clock.now();
+        isWriting = true;
+        await store.writePiece(piece);
+        isWriting = false;
+        writeMs += clock.now() - atMs;
+        plainBytes += piece.plainBytes;
+        deps.onWritten();
+      }
+      return true;
+    } catch (error) {
+      if (isWriting) throw error;
+      if (!signal.aborted) onError(error);
+      return false;
+    }
+  };
+  const run = async (): SegmentStream['done'] => {
+    let isGood = true;
+    for (const part of parts) isGood = !signal.aborted && (await read(part)) && isGood;
+    const outcome = signal.aborted ? 'aborted' : isGood ? 'complete' : 'failed';
+    return { outcome, plainBytes, wireBytes, firstByteMs, limitMs: 0, verifyMs: 0, writeMs };
+  };
+  return { receivedBytes: () => Math.max(wireBytes, plainBytes), done: run() };
+}

@@ -1,0 +1,65 @@
+import type { PeerId } from '@quarry/content';
+import type { CallHandler, Network } from '@quarry/network';
+import { SwarmError } from '@quarry/network/messages';
+import { createScheduler } from '../scheduler/scheduler.ts';
+import type { Session, Tracker, TrackerContext } from '../service.ts';
+import { TICK_MS } from '../stream-messages.ts';
+import {
+  AT_RISK_CALL,
+  atRiskAnswer,
+  atRiskQuery,
+  HOLDINGS_CALL,
+  holdingsAnswer,
+  holdingsQuery,
+} from './query-messages.ts';
+import type { SchedulerFigures } from './scheduler-port.ts';
+import { segmentChannel } from './segment-messages.ts';
+import type { PackHolding, SegmentNotice, SegmentUpdate } from './segment-messages.ts';
+
+const MAX_QUERY_BYTES = 4096;
+
+export interface SegmentService {
+  /** All zero unless hosts use the tracker of this host. */
+  figures(): SchedulerFigures;
+}
+
+/** The tracker's half of the segment service: it connects the scheduler to the sessions. */
+export function serveSegments(
+  tracker: Tracker,
+  { network }: { readonly network: Pick<Network, 'handle'> },
+): SegmentService {
+  const scheduler = createScheduler();
+  const holdings: CallHandler = async ({ bytes }) => {
+    const byHost = new Map<PeerId, PackHolding[]>();
+    for (const pack of new Set(holdingsQuery.decode(bytes).packs))
+      for (const [peer, holding] of scheduler.holdings(pack)) byHost.set(peer, [...(byHost.get(peer) ?? []), holding]);
+    return holdingsAnswer.encode({ hosts: [...byHost].map(([peer, held]) => ({ peer, holdings: held })) });
+  };
+  const atRisk: CallHandler = async ({ peer, bytes }) =>
+    atRiskAnswer.encode(scheduler.atRisk(peer, atRiskQuery.decode(bytes).minHolders));
+
+  return tracker.serve(segmentChannel, (context: TrackerContext<SegmentNotice>) => {
+    const { clock } = context;
+    const handle = (name: string, handler: CallHandler, mayAsk: (session: Session) => boolean): void =>
+      void network.handle(name, { maxRequestBytes: MAX_QUERY_BYTES }, async (request) => {
+        const session = context.sessions.get(request.peer);
+        if (!session || !mayAsk(session))
+          throw new SwarmError('SWARM_REFUSED', 'the tracker does not answer this host');
+        while (context.isSettling()) await clock.sleep(TICK_MS, request);
+        return await handler(request);
+      });
+    handle(HOLDINGS_CALL, holdings, () => true);
+    handle(AT_RISK_CALL, atRisk, ({ role }) => role === 'seeder');
+    return {
+      join: ({ peer, zone, machine, isTrustedSeeder, bytesPerSecond }: Session) =>
+        scheduler.join({ peer, zone, machine, isSeeder: isTrustedSeeder, bytesPerSecond }, clock.now()),
+      update: ({ peer }: Session, update: SegmentUpdate) => scheduler.update(peer, update, clock.now()),
+      leave: ({ peer }: Session) => scheduler.leave(peer, clock.now()),
+      tick(nowMs: number) {
+        const notices = scheduler.decide(nowMs, { isSettling: context.isSettling() });
+        for (const [peer, notice] of notices) context.send(peer, notice);
+      },
+      figures: () => scheduler.figures(),
+    };
+  });
+}

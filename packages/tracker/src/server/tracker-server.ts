@@ -1,0 +1,218 @@
+/** The tracker: it keeps a session with each host, tells all of them who is a member, and runs the services. */
+import type { PeerId } from '@quarry/content';
+import type { MessageStream } from '@quarry/network';
+import { isBadMessage } from '@quarry/network/messages';
+import type { Clock, Logger, Random } from '@quarry/runtime';
+import type { Member } from '../members/member.ts';
+import { machineOf, MAX_MEMBERS, MAX_MEMBERS_PER_MACHINE, shareOf } from '../members/roster.ts';
+import { createOutbox } from '../outbox.ts';
+import type { Outbox } from '../outbox.ts';
+import type { Channel, Session, Tracker, TrackerContext, TrackerService } from '../service.ts';
+import { batchMessage, memberChannel, TICK_MS } from '../stream-messages.ts';
+import type { Hello, MemberNotice, Part } from '../stream-messages.ts';
+import { createCredit } from './credit.ts';
+
+/** Updates that arrive within this time are decided together. */
+const DECIDE_AFTER_MS = 2;
+/** Hosts notice the end of a tracker within a second of each other, and then connect. */
+const SETTLE_MS = 3000;
+/** A session ends after ten seconds without a message. */
+const SILENT_TICKS = 40;
+/** A change of a member goes to all hosts, so it costs as much as this many bytes. */
+const HELLO_COST = 2 ** 18;
+
+export interface TrackerServerDeps {
+  readonly self: PeerId;
+  readonly roster: ReadonlyMap<PeerId, Member>;
+  readonly isTrustedSeeder: (member: Member) => boolean;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+}
+
+export interface TrackerServer extends Tracker {
+  readonly sessions: ReadonlyMap<PeerId, Session>;
+  /** Begins a session. It replaces an earlier one of the same peer. */
+  accept(peer: PeerId, seenAt: string, stream: MessageStream): void;
+  close(): void;
+}
+
+interface Link {
+  readonly peer: PeerId;
+  readonly seenAt: string;
+  readonly machine: string;
+  readonly stream: MessageStream;
+  readonly outbox: Outbox;
+  /** The notice that this host has joined. Undefined before its hello. */
+  joined: Part | undefined;
+  /** The number of `changes` that the host has. */
+  changesSent: number;
+  silentTicks: number;
+}
+
+interface Registered extends Omit<TrackerService<never>, 'update'> {
+  receive(session: Session, body: Uint8Array): void;
+}
+
+export class Server implements TrackerServer {
+  readonly sessions: Map<PeerId, Session> = new Map();
+  readonly #deps: TrackerServerDeps;
+  readonly #links = new Map<PeerId, Link>();
+  readonly #services = new Map<number, Registered>();
+  readonly #credit;
+  readonly #unflushed = new Set<Link>();
+  /** Changes of members since the last tick. They precede every other notice, which may name a new member. */
+  #changes: Part[] = [];
+  #share: number | undefined;
+  #settledAtMs = 0;
+  #cancelTick: (() => void) | undefined;
+  #cancelDecide: (() => void) | undefined;
+  #isClosed = false;
+
+  constructor(deps: TrackerServerDeps) {
+    this.#deps = deps;
+    this.#credit = createCredit(deps.clock);
+  }
+
+  serve<Update, Notice, Service extends TrackerService<Update>>(
+    channel: Channel<Update, Notice>,
+    create: (context: TrackerContext<Notice>) => Service,
+  ): Service {
+    const { self, roster, clock, random, logger } = this.#deps;
+    const share = (): number => (this.#share ??= shareOf(this.sessions.values(), roster, self));
+    const service = create({
+      ...{ self, clock, random, logger, share, sessions: this.sessions },
+      send: (peer, notice) => this.#send(peer, { channel: channel.number, body: channel.notice.encode(notice) }),
+      isSettling: () => clock.now() < this.#settledAtMs && share() < 1,
+    });
+    this.#services.set(channel.number, {
+      receive: (session, body) => service.update(session, channel.update.decode(body)),
+      join: (session) => service.join?.(session),
+      leave: (session) => service.leave?.(session),
+      tick: (nowMs) => service.tick?.(nowMs),
+    });
+    return service;
+  }
+
+  accept(peer: PeerId, seenAt: string, stream: MessageStream): void {
+    const earlier = this.#links.get(peer);
+    if (earlier) this.#end(earlier);
+    const machine = machineOf({ peer, seenAt });
+    const outbox = createOutbox(stream);
+    const link: Link = { peer, seenAt, machine, stream, outbox, joined: undefined, changesSent: 0, silentTicks: 0 };
+    stream.listen({ onMessage: (bytes) => this.#receive(link, bytes), onClose: () => this.#end(link) });
+    const siblings = [...this.#links.values()].filter((other) => other.machine === machine).length;
+    const isFull = this.#links.size >= MAX_MEMBERS && peer !== this.#deps.self;
+    if (this.#isClosed || isFull || siblings >= MAX_MEMBERS_PER_MACHINE) return stream.close();
+    this.#links.set(peer, link);
+    this.#cancelTick ??= this.#deps.clock.after(TICK_MS, () => this.#tick());
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const link of this.#links.values()) this.#end(link);
+    this.#cancelTick?.();
+    this.#cancelDecide?.();
+  }
+
+  #receive(link: Link, bytes: Uint8Array): void {
+    if (this.#links.get(link.peer) !== link) return;
+    link.silentTicks = 0;
+    try {
+      if (!this.#credit.take(link.machine, bytes.length)) return this.#end(link);
+      for (const { channel, body } of batchMessage.decode(bytes).parts) {
+        if (this.#links.get(link.peer) !== link) return;
+        const session = this.sessions.get(link.peer);
+        if (channel === memberChannel.number) this.#hello(link, memberChannel.update.decode(body));
+        else if (session) this.#services.get(channel)?.receive(session, body);
+        this.#decideSoon();
+      }
+    } catch (error) {
+      const level = isBadMessage(error) ? 'info' : 'error';
+      this.#deps.logger[level]('the tracker cannot use a message of a host', { peer: link.peer, error });
+      this.#end(link);
+    }
+  }
+
+  #hello(link: Link, { member: claimed, wallMs, isLeaving }: Hello): void {
+    const { self, clock, isTrustedSeeder } = this.#deps;
+    const { peer, seenAt, machine } = link;
+    if (isLeaving || !this.#credit.take(machine, HELLO_COST)) return this.#end(link, isLeaving);
+    const known = this.sessions.get(peer);
+    const clockAheadMs = Math.min(wallMs - clock.wallMs(), 2 ** 48);
+    const member: Member = { ...claimed, peer, seenAt, clockAheadMs, role: known?.role ?? claimed.role };
+    const session = Object.assign(known ?? {}, member, { machine, isTrustedSeeder: isTrustedSeeder(member) });
+    link.joined = memberPart({ joined: member });
+    this.#changes.push(link.joined);
+    if (known) return;
+    if (this.sessions.size === 0 || peer === self) this.#settledAtMs = clock.now() + SETTLE_MS;
+    this.sessions.set(peer, session);
+    this.#share = undefined;
+    link.changesSent = this.#changes.length;
+    for (const { joined } of this.#links.values()) if (joined) link.outbox.add(joined);
+    this.#send(peer, memberPart({ isComplete: true }));
+    for (const service of this.#services.values()) service.join?.(session);
+  }
+
+  #end(link: Link, hasStopped = false): void {
+    if (this.#links.get(link.peer) !== link) return;
+    this.#links.delete(link.peer);
+    link.stream.close();
+    const session = this.sessions.get(link.peer);
+    if (!session) return;
+    this.sessions.delete(link.peer);
+    this.#share = undefined;
+    this.#changes.push(memberPart({ left: link.peer, hasStopped }));
+    for (const service of this.#services.values()) service.leave?.(session);
+    this.#decideSoon();
+  }
+
+  #send(peer: PeerId, part: Part): void {
+    const link = this.#links.get(peer);
+    if (!link?.joined || this.#isClosed) return;
+    this.#addChanges(link);
+    link.outbox.add(part);
+    if (this.#unflushed.size === 0) queueMicrotask(() => this.#flush());
+    this.#unflushed.add(link);
+  }
+
+  #addChanges(link: Link): void {
+    for (const change of this.#changes.slice(link.changesSent)) link.outbox.add(change);
+    link.changesSent = this.#changes.length;
+  }
+
+  #flush(): void {
+    for (const link of this.#unflushed) link.outbox.flush();
+    this.#unflushed.clear();
+  }
+
+  #decideSoon(): void {
+    if (!this.#isClosed) this.#cancelDecide ??= this.#deps.clock.after(DECIDE_AFTER_MS, () => this.#decide());
+  }
+
+  #decide(): void {
+    this.#cancelDecide?.();
+    this.#cancelDecide = undefined;
+    for (const service of this.#services.values()) service.tick?.(this.#deps.clock.now());
+  }
+
+  #tick(): void {
+    this.#share = undefined; // the roster may have changed
+    for (const link of this.#links.values()) if ((link.silentTicks += 1) > SILENT_TICKS) this.#end(link);
+    this.#decide();
+    for (const link of this.#links.values()) {
+      if (!link.joined) continue;
+      this.#addChanges(link);
+      link.changesSent = 0;
+      link.outbox.flush();
+      link.outbox.tick();
+    }
+    this.#changes = [];
+    this.#cancelTick = this.#links.size > 0 ? this.#deps.clock.after(TICK_MS, () => this.#tick()) : undefined;
+  }
+}
+
+function memberPart(notice: Partial<MemberNotice>): Part {
+  const none = { joined: undefined, left: undefined, hasStopped: false, isComplete: false };
+  return { channel: memberChannel.number, body: memberChannel.notice.encode({ ...none, ...notice }) };
+}

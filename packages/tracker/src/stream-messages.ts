@@ -1,0 +1,75 @@
+/** The stream between a host and its tracker, and the messages about members. */
+import type { PeerId } from '@quarry/content';
+import type { MessageLimits } from '@quarry/network';
+import { pb } from '@quarry/network/messages';
+import type { Message } from '@quarry/network/messages';
+import { memberMessage } from './members/member.ts';
+import type { Member } from './members/member.ts';
+import { channelNumbers } from './service.ts';
+import type { Channel } from './service.ts';
+
+export const TRACKER_PROTOCOL = '/quarry/tracker/1';
+export const DESCRIBE_CALL = 'tracker.describe';
+export const MAX_PART_BYTES: number = 2 ** 20;
+export const MAX_PARTS = 4096;
+export const streamLimits: MessageLimits = { maxMessageBytes: 3 * MAX_PART_BYTES, maxQueuedBytes: 32 * MAX_PART_BYTES };
+
+/** Both sides count time in ticks, so a host that was blocked itself does not blame the other side. */
+export const TICK_MS = 250;
+/** Each side sends at least an empty batch after this many ticks. */
+export const HEARTBEAT_TICKS = 4;
+
+/** An update or a notice. A receiver ignores channels that it does not know. */
+export interface Part {
+  readonly channel: number;
+  readonly body: Uint8Array;
+}
+
+export interface Batch {
+  readonly parts: readonly Part[];
+}
+
+const part = pb.message<Part>('Part', { channel: [1, pb.uint()], body: [2, pb.bytes(MAX_PART_BYTES)] });
+export const batchMessage: Message<Batch> = pb.message<Batch>('Batch', { parts: [1, pb.repeated(part, MAX_PARTS)] });
+
+/** The first update of a host. It is sent again when the host has changed or stops. */
+export interface Hello {
+  readonly member: Member;
+  /** Unix milliseconds. */
+  readonly wallMs: number;
+  readonly isLeaving: boolean;
+}
+
+export interface MemberNotice {
+  readonly joined: Member | undefined;
+  readonly left: PeerId | undefined;
+  /** The member that left has stopped on purpose, so it reads nothing from an origin. */
+  readonly hasStopped: boolean;
+  /** The notices before this one named all members. */
+  readonly isComplete: boolean;
+}
+
+export const memberChannel: Channel<Hello, MemberNotice> = {
+  number: channelNumbers.members,
+  update: pb.message<Hello>('Hello', { member: [1, memberMessage], wallMs: [2, pb.uint()], isLeaving: [3, pb.bool] }),
+  notice: pb.message<MemberNotice>('MemberNotice', {
+    joined: [1, pb.optional(memberMessage)],
+    left: [2, pb.optional(pb.peerId)],
+    hasStopped: [3, pb.bool],
+    isComplete: [4, pb.bool],
+  }),
+};
+
+/** The answer to `DESCRIBE_CALL`. */
+export interface Description {
+  readonly member: Member;
+  readonly tracker: Member | undefined;
+  /** The host's configuration lists that tracker in `trust.publishers`. */
+  readonly isTrackerTrusted: boolean;
+}
+
+export const descriptionMessage: Message<Description> = pb.message<Description>('Description', {
+  member: [1, memberMessage],
+  tracker: [2, pb.optional(memberMessage)],
+  isTrackerTrusted: [3, pb.bool],
+});

@@ -1,0 +1,144 @@
+import type { PeerId } from '@quarry/content';
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { segmentChannel } from '../src/decisions.ts';
+import { createLocalCluster } from './support/local-cluster.ts';
+import type { HostOptions, LocalHost } from './support/local-cluster.ts';
+
+function createCluster() {
+  const cluster = createLocalCluster();
+  const shares = new Map<string, () => number>();
+  const start = (name: string, options?: HostOptions): LocalHost => {
+    const host = cluster.add(name, options);
+    host.tracker.serve(segmentChannel, (context) => (shares.set(name, () => context.share()), { update() {} }));
+    host.start();
+    return host;
+  };
+  return { ...cluster, start, shareOf: (name: string) => shares.get(name)?.() ?? 0 };
+}
+const trackersOf = (hosts: readonly LocalHost[]) => [...new Set(hosts.map(({ client }) => client.current()?.peer))];
+const ids = (...names: string[]) => names as PeerId[];
+
+describe('the choice of the tracker', () => {
+  test('all hosts use the first seeder, and know all other members', async () => {
+    const { clock, start } = createCluster();
+    const hosts = [start('s2', { role: 'seeder' }), start('s1', { role: 'seeder' }), start('a'), start('b')];
+    await clock.advance(5000);
+    expect(trackersOf(hosts)).toEqual(['s1']);
+    for (const { client } of hosts) expect(client.members().size).toBe(3);
+  });
+
+  test.each(['killed', 'silent'])('the next host takes over within 5 s from a seeder that is %s', async (how) => {
+    const { clock, networks, start } = createCluster();
+    const hosts = [
+      start('s1', { role: 'seeder' }),
+      start('s2', { role: 'seeder' }),
+      start('b'),
+      start('a'),
+      start('c'),
+    ];
+    await clock.advance(5000);
+    const silent = new Set<string>();
+    networks.isCut = (x, y) => silent.has(x) || silent.has(y);
+    for (const next of ['s2', 'a']) {
+      const lost = hosts.shift() as LocalHost;
+      if (how === 'killed') lost.kill();
+      else silent.add(lost.peer);
+      await clock.advance(5000);
+      expect(trackersOf(hosts)).toEqual([next]);
+    }
+  });
+
+  test('nodes return to a seeder that is back', async () => {
+    const { clock, start } = createCluster();
+    const seeder = start('s', { role: 'seeder' });
+    const nodes = [start('a'), start('b')];
+    await clock.advance(5000);
+    seeder.kill();
+    await clock.advance(60_000);
+    start('s', { role: 'seeder' });
+    await clock.advance(2000);
+    expect(trackersOf(nodes)).toEqual(['s']);
+  });
+
+  test('a node that knows only the second seeder follows it to the first', async () => {
+    const { clock, start } = createCluster();
+    const hosts = [
+      start('s1', { role: 'seeder' }),
+      start('s2', { role: 'seeder' }),
+      start('a', { trusted: ids('s2') }),
+    ];
+    await clock.advance(5000);
+    expect(trackersOf(hosts)).toEqual(['s1']);
+  });
+
+  test('two seeders that do not know each other get together through their nodes', async () => {
+    const { clock, start } = createCluster();
+    const alone = { role: 'seeder', trusted: [] } as const;
+    const hosts = [start('s1', alone), start('s2', alone), start('a', { trusted: ids('s1', 's2') })];
+    await clock.advance(5000);
+    expect(trackersOf(hosts)).toEqual(['s1']);
+  });
+
+  test('a host that calls itself a seeder takes nobody away from the trusted one', async () => {
+    const { clock, start } = createCluster();
+    const seeder = start('s', { role: 'seeder', trusted: [] });
+    start('1', { role: 'seeder', trusted: [], bootstrap: ids('s', 'a') });
+    await clock.advance(3000);
+    const node = start('a', { trusted: ids('s') });
+    await clock.advance(3000);
+    expect(trackersOf([seeder, node])).toEqual(['s']);
+  });
+
+  test('a host that joins while no seeder can be reached does not become the tracker of the others', async () => {
+    const { clock, start } = createCluster();
+    const seeder = start('s', { role: 'seeder' });
+    const nodes = [start('a', { trusted: ids('s') }), start('b', { trusted: ids('s') })];
+    await clock.advance(5000);
+    seeder.kill();
+    start('1', { role: 'seeder', trusted: [], bootstrap: ids('a', 'b') });
+    await clock.advance(20_000);
+    expect(trackersOf(nodes)).toEqual(['a']);
+  });
+
+  test('nodes without a seeder agree on one tracker, whichever host each of them knows', async () => {
+    const names = fc.shuffledSubarray([...'abcdefg'], { minLength: 2 });
+    await fc.assert(
+      fc.asyncProperty(names, fc.infiniteStream(fc.nat()), async (order, draws) => {
+        const { clock, start } = createCluster();
+        const hosts = order.map((name, at) =>
+          start(name, { bootstrap: at === 0 ? [] : ids(order[draws.next().value % at] as string) }),
+        );
+        await clock.advance(15_000);
+        expect(trackersOf(hosts)).toEqual([order.toSorted()[0]]);
+      }),
+      { numRuns: 20 },
+    );
+  });
+
+  test('the shares of the two halves of a split cluster add up to one, and the halves join again', async () => {
+    const { clock, networks, start, shareOf } = createCluster();
+    const hosts = [start('s', { role: 'seeder' }), ...[...'abcd'].map((name) => start(name))];
+    await clock.advance(5000);
+    const isFar = (name: string): boolean => 'cd'.includes(name);
+    networks.isCut = (x, y) => isFar(x) !== isFar(y);
+    await clock.advance(30_000);
+    expect(hosts.map(({ peer }) => shareOf(peer))).toEqual([0.6, 0, 0, 0.4, 0]);
+    networks.isCut = () => false;
+    await clock.advance(15_000);
+    expect(trackersOf(hosts)).toEqual(['s']);
+    expect(shareOf('s')).toBe(1);
+  });
+
+  test('identities of one machine are bounded, and lower the share only like one host', async () => {
+    const { clock, start, shareOf } = createCluster();
+    const seeder = start('s', { role: 'seeder' });
+    for (const name of 'abc') start(name);
+    const invented = [...'ABCDEFGHJKLMNPQRSTUVWXYZ'].map((name) => start(`x${name}`, { address: '10.0.0.9' }));
+    await clock.advance(2000);
+    expect(seeder.client.members().size).toBe(3 + 16);
+    for (const host of invented) host.kill();
+    await clock.advance(2000);
+    expect(shareOf('s')).toBe(0.8);
+  });
+});

@@ -1,0 +1,87 @@
+// Real trackers and clients in one process, on a virtual clock.
+import type { PeerId } from '@quarry/content';
+import type { Network } from '@quarry/network';
+import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import type { Random, VirtualClock } from '@quarry/runtime';
+import { openTracker } from '../../src/index.ts';
+import type { Member, OpenedTracker, Role } from '../../src/index.ts';
+import { createMemoryNetworks } from './memory-network.ts';
+import type { MemoryNetworks } from './memory-network.ts';
+
+export interface HostOptions {
+  readonly role?: Role;
+  readonly zone?: string;
+  /** The IP address that the tracker sees. Default: loopback, so each host is a machine of its own. */
+  readonly address?: string;
+  /** Default: all seeders that were added before this host starts. Also the default of `bootstrap`. */
+  readonly trusted?: readonly PeerId[];
+  readonly bootstrap?: readonly PeerId[];
+}
+
+export interface LocalHost extends OpenedTracker {
+  readonly peer: PeerId;
+  readonly network: Network;
+  /** Ends the host without a goodbye. Its connections are reset. `close` says goodbye. */
+  kill(): void;
+}
+
+export interface LocalCluster {
+  readonly clock: VirtualClock;
+  readonly random: Random;
+  readonly networks: MemoryNetworks;
+  /**
+   * Add services to the result, and call its `start`. A name must be valid base58: no 0, O, I or l. Among hosts of one
+   * role, the lowest name is the tracker. A host that is added again has the member list that it has saved.
+   */
+  add(name: string, options?: HostOptions): LocalHost;
+}
+
+export function createLocalCluster(clock: VirtualClock = createVirtualClock()): LocalCluster {
+  const random = createSeededRandom(1);
+  const networks = createMemoryNetworks(clock);
+  const seeders: PeerId[] = [];
+  const saved = new Map<PeerId, readonly Member[]>();
+  const add: LocalCluster['add'] = (name, options = {}) => {
+    const { role = 'node', zone = '', address, trusted = seeders, bootstrap = trusted } = options;
+    const peer = name as PeerId;
+    const network = networks.add(peer, address);
+    if (role === 'seeder' && !seeders.includes(peer)) seeders.push(peer);
+    const facts = { version: '0', dataAddresses: [], bytesPerSecond: 0 };
+    const opened = openTracker({
+      network,
+      self: () => ({ peer, role, host: name.slice(-16), zone, addresses: network.addresses(), ...facts }),
+      trusted,
+      expectsPeers: bootstrap.some((other) => other !== peer),
+      savedMembers: saved.get(peer) ?? [],
+      saveMembers: (members) => saved.set(peer, members),
+      clock,
+      random,
+      logger: silentLogger,
+    });
+    let cancelRedial = (): void => {};
+    const keepBootstrap = (): void => {
+      for (const other of bootstrap) network.dial(other, []).catch(() => {});
+      cancelRedial = clock.after(2000, keepBootstrap);
+    };
+    return {
+      ...opened,
+      peer,
+      network,
+      start() {
+        opened.start();
+        keepBootstrap();
+      },
+      close() {
+        cancelRedial();
+        opened.close();
+        void network.close();
+      },
+      kill() {
+        cancelRedial();
+        void network.close();
+        opened.close();
+      },
+    };
+  };
+  return { clock, random, networks, add };
+}
