@@ -13,7 +13,7 @@ import type { Storm, StormRun, StormUnshelve } from '@quarry/scenario';
  *   all its data.
  *
  * Chunks that other hosts fetch during the storm do not count. "Soon" is SOON_MS without interruption: a fetch without
- * progress fails after a minute, and peers that were parked are tried again later. The limit of the storm must be
+ * progress fails after a minute, and sources that were set aside are tried again later. The limit of the storm must be
  * generous. It is not checked, but faults after it are ignored.
  */
 export function expectedToFinish(storm: Storm): ReadonlySet<number> {
@@ -90,7 +90,7 @@ function readFaults(storm: Storm): Facts {
         originOutages.push({ fromMs: fault.atMs, untilMs: until(fault.untilMs) });
         break;
       case 'seedersLeave':
-        seedersLeave ??= { atMs: fault.atMs, isOrderly: fault.isOrderly };
+        if ((fault.count ?? Infinity) >= storm.origin.seeders) seedersLeave ??= fault;
         break;
       case 'slowLink':
       case 'slowCpu':
@@ -125,17 +125,16 @@ function mustFinish(storm: Storm, facts: Facts, unshelve: StormUnshelve): boolea
 }
 
 /**
- * Whether the budget allows enough reads for this host. If it allows fewer reads than there are members, each member
- * has at most one, and keeps it if it dies, leaves or is cut off. Other members cannot know that it does not read, and
- * the limit is strict (PROTOCOL.md, "The origin budget").
+ * Whether the limit leaves a read for this host. A tracker grants the part of the limit that belongs to the members that
+ * are connected to it, because the others may read too. Only a tracker with the majority rounds up.
  */
 function hasReadLeft(storm: Storm, facts: Facts, host: number): boolean {
   const { budgetReads, seeders } = storm.origin;
-  if (budgetReads >= storm.hosts.length + seeders) return true;
   const lost = facts.hosts.filter(
     ({ outages }, other) => other !== host && !areShort([...outages, ...cutsBetween(facts, host, other)], -Infinity),
   ).length;
-  return budgetReads > lost + (facts.seedersLeave === undefined ? 0 : seeders);
+  const share = 1 - (lost + (facts.seedersLeave === undefined ? 0 : seeders)) / (storm.hosts.length + seeders);
+  return share > 0.5 || budgetReads * share >= 1;
 }
 
 /** Whether the seeders stay long enough for an unshelve that arrives at `atMs`. */

@@ -1,4 +1,4 @@
-import { chunksPerPieceFor, limits } from '@quarry/content';
+import { chunksPerSegment, limits } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
 import type { CachedTable, ImagesTable, Scenario } from '../format/scenario.ts';
@@ -148,7 +148,7 @@ function* placements(
   );
   for (const run of runsOf(union)) {
     if (table.where === 'everywhere') yield { run, hosts: all };
-    else for (const piece of piecesOf(run, of.packs)) yield { run: piece, hosts: draw(all) };
+    else for (const segment of segmentsOf(run, of.packs)) yield { run: segment, hosts: draw(all) };
   }
 }
 
@@ -157,11 +157,11 @@ function runsOfPart(table: CachedTable, of: ExpandedImages, image: number): read
   return of.parts[image]?.[table.part] ?? [];
 }
 
-function* piecesOf(run: StormRun, packs: readonly StormPack[]): Generator<StormRun> {
-  const perPiece = chunksPerPieceFor(packs[run.pack]?.chunks ?? 0);
+function* segmentsOf(run: StormRun, packs: readonly StormPack[]): Generator<StormRun> {
+  const perSegment = chunksPerSegment(packs[run.pack]?.chunks ?? 0);
   const end = run.firstChunk + run.chunkCount;
   for (let first = run.firstChunk; first < end; ) {
-    const next = Math.min(end, (Math.floor(first / perPiece) + 1) * perPiece);
+    const next = Math.min(end, (Math.floor(first / perSegment) + 1) * perSegment);
     yield { pack: run.pack, firstChunk: first, chunkCount: next - first };
     first = next;
   }

@@ -137,7 +137,7 @@ const cached: Keys<s.CachedTable> = {
   },
   where: {
     kind: choice('everywhere', 'elsewhere', 'scattered'),
-    doc: '"everywhere": on each host. "elsewhere": each image on `copies` random hosts that do not unshelve it. "scattered": each piece on `copies` random hosts.',
+    doc: '"everywhere": on each host. "elsewhere": each image on `copies` random hosts that do not unshelve it. "scattered": each segment on `copies` random hosts.',
   },
   copies: { kind: integer(1, 1000), default: 1, doc: 'Number of copies.' },
 };

@@ -75,8 +75,8 @@ function randomZones(dice: Dice): StormZone[] {
 }
 
 function randomHosts(dice: Dice, zones: number): StormHost[] {
-  const usual = dice.of([12.5e6, 125e6, 125e6, 1250e6]);
-  return Array.from({ length: dice.whole(4, 14) }, (_, index) => {
+  const usual = dice.of([2.5e6, 12.5e6, 12.5e6, 125e6, 125e6, 1250e6]);
+  return Array.from({ length: dice.chance(0.1) ? dice.whole(15, 30) : dice.whole(4, 14) }, (_, index) => {
     const rate = dice.chance(0.15) ? usual / 4 : usual;
     return {
       name: `h${index}`,
@@ -102,13 +102,13 @@ function randomOrigin(dice: Dice, hosts: readonly StormHost[]): StormOrigin {
 }
 
 /**
- * One to three images that share some packs or parts of them, and have chunks of their own. Most have 8 to 100 pieces,
- * and a few have 300.
+ * One to three images that share some packs or parts of them, and have chunks of their own. Most have 2 to 30 MiB,
+ * and some have up to 500.
  */
 function randomImages(dice: Dice, packs: StormPack[]): StormImage[] {
   const shared = Array.from({ length: dice.whole(0, 2) }, () => {
-    // Sometimes a pack with larger pieces.
-    packs.push({ chunks: dice.chance(0.1) ? dice.whole(1025, 1200) : dice.whole(9, 192) });
+    // Sometimes a pack with larger segments.
+    packs.push({ chunks: dice.chance(0.25) ? dice.whole(512, limits.maxChunksPerPack) : dice.whole(9, 192) });
     return packs.length - 1;
   });
   return Array.from({ length: dice.whole(1, 3) }, (_, index) => {
@@ -188,6 +188,7 @@ const kinds = [
   'partition',
   'partition',
   'seedersLeave',
+  'seedersLeave',
   'originFails',
 ] as const;
 
@@ -231,7 +232,7 @@ export function randomFaults(dice: Dice, storm: Storm, estimateMs: number): Stor
         const liar = host();
         if (liars.size + 1 > hosts / 4 || liars.has(liar)) break;
         liars.add(liar);
-        faults.push({ kind, host: liar, atMs, lie: dice.of(['badChunks', 'falseHaves']) });
+        faults.push({ kind, host: liar, atMs, lie: dice.of(['badChunks', 'falseHaves', 'silent', 'slow']) });
         break;
       }
       case 'partition': {
@@ -242,7 +243,7 @@ export function randomFaults(dice: Dice, storm: Storm, estimateMs: number): Stor
       case 'seedersLeave':
         if (storm.origin.seeders === 0 || faults.some((fault) => fault.kind === kind)) break;
         if (!storm.origin.isReadable && dice.chance(0.7)) break;
-        faults.push({ kind, atMs, isOrderly: dice.chance(0.5) });
+        faults.push({ kind, atMs, ...randomLeaving(dice) });
         break;
       case 'originFails':
         if (storm.origin.isReadable)
@@ -251,6 +252,12 @@ export function randomFaults(dice: Dice, storm: Storm, estimateMs: number): Stor
     }
   }
   return faults.toSorted((a, b) => a.atMs - b.atMs);
+}
+
+/** Seeders leave in order, or one or all of them die. */
+function randomLeaving(dice: Dice): { isOrderly: boolean; isSilent?: boolean; count?: number } {
+  if (dice.chance(0.3)) return { isOrderly: true };
+  return { isOrderly: false, isSilent: dice.chance(0.5), ...(dice.chance(0.5) ? { count: 1 } : {}) };
 }
 
 /** Random choices for random storms. */

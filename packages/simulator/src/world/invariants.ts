@@ -43,7 +43,7 @@ type Fail = (name: InvariantName, message: string, atMs?: number) => void;
 const KEPT_PER_NAME = 20;
 /** A slot that moves to another read counts twice until both hosts have their notices. */
 const HANDOVER_MS = 250;
-/** Without faults, the chunks that leave the image store do so at most this many times on average. */
+/** Without faults, the segments that leave the image store do so at most this many times on average. */
 const MAX_CALM_COPIES = 2;
 
 export function createInvariants(storm: Storm, topology: Topology, now: () => number): Invariants {
@@ -54,7 +54,8 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
   const counts = new Map<InvariantName, number>();
   const broken: BrokenInvariant[] = [];
   const { budgetReads } = storm.origin;
-  let [reads, withinSinceMs, distinctChunks] = [0, 0, 0];
+  const leftSegments = new Set<Segment>();
+  let [reads, withinSinceMs] = [0, 0];
 
   const fail: Fail = (name, message, atMs = now()) => {
     const count = (counts.get(name) ?? 0) + 1;
@@ -74,10 +75,11 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
       withinSinceMs = now();
       fail('tooManyReads', `${reads} reads from Glance at once, but the limit is ${budgetReads}`);
     },
-    leftOrigin({ of, first }, chunk, way) {
+    leftOrigin(segment, chunk, way) {
+      const { of, first } = segment;
       const chunks = left[of.index] as Uint8Array;
       if (chunks[first + chunk] === 1) regives[way] = (regives[way] ?? 0) + 1;
-      else distinctChunks += 1;
+      else leftSegments.add(segment);
       chunks[first + chunk] = 1;
     },
     readsChanged(step) {
@@ -98,13 +100,16 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
     finish() {
       measure();
       checkLimit();
-      const copies = topology.origin.flowBytes / (distinctChunks * CHUNK_BYTES);
+      const chunks = [...leftSegments].reduce((sum, { count }) => sum + count, 0);
+      const copies = topology.origin.flowBytes / (Math.max(1, chunks) * CHUNK_BYTES);
       if (storm.faults.length === 0 && copies > MAX_CALM_COPIES)
         fail('tooManyCopies', `${copies.toFixed(2)} copies left the image store, although there was no fault`);
+      // In the smaller part of a split cluster, a read waits five minutes for each read before it.
+      const mayWaitForSlot = storm.origin.isReadable && budgetReads < storm.hosts.length + storm.origin.seeders;
       for (const [unshelve, { host, atMs }] of storm.unshelves.entries()) {
         if (endedWith.has(unshelve) || atMs >= storm.limitMs) continue;
         if (demanded.has(unshelve)) fail('unfinished', `${nameOf(unshelve)}, could have finished and did not`);
-        else if (isAwake(storm, host, atMs)) fail('hung', `${nameOf(unshelve)}, neither finished nor failed`);
+        else if (isAwake(storm, host, atMs) && !mayWaitForSlot) fail('hung', `${nameOf(unshelve)}, neither finished nor failed`);
       }
       for (const [name, count] of counts)
         if (count > KEPT_PER_NAME)
