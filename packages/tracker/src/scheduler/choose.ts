@@ -1,5 +1,5 @@
 /** Chooses what a host reads next, and from whom. */
-import { STREAMS, depthOf, holds, partialBit } from './model.ts';
+import { PARTIAL, STREAMS, depthOf, holds } from './model.ts';
 import type { Host, Need, Pool } from './model.ts';
 import type { Registry } from './registry.ts';
 
@@ -17,54 +17,56 @@ export interface Choice {
   readonly source: Host;
 }
 
-/** Each segment leaves a seeder once and enters each zone once. Otherwise the rarest one in the zone comes first. */
-export function choose(registry: Registry, host: Host, isSettling: boolean, nowMs: number): Choice | undefined {
-  const hasRoot = registry.seeders.size === 0 || registry.seeders.values().some((s) => s.sending.size < s.slots);
-  host.waitsForRoot = false;
-  const rare: { need: Need; pool: Pool; copies: number }[] = [];
-  let fresh: Choice | undefined;
+const isFree = (host: Host): boolean => host.sending.size < host.slots;
+const isGood = (host: Host): boolean => host.leafUntilMs === 0 && !host.isSetAside;
+const trusts = ({ host, tried }: Need, source: Host): boolean =>
+  !host.avoided.has(source.account) && tried?.includes(source) !== true;
+
+/** Each segment leaves a root once and enters each zone once. Otherwise the rarest one in the zone comes first. */
+export function choose(registry: Registry, host: Host, origin: Host | undefined): Choice | undefined {
+  const fromRoots = [...host.receiving].filter(({ source }) => source?.isRoot).length;
+  // One slot stays free for other segments, because a root can be paused.
+  const maySeed = fromRoots < STREAMS - 1;
+  const hasFreeSeeder = registry.roots.values().some((root) => root !== registry.origin && admits(root, host, false));
+  const rare: { need: Need; pool: Pool }[] = [];
+  let first: Choice | undefined;
   let seen = 0;
   for (const need of host.queue) {
     const pool = poolFor(need);
     if (pool === undefined) {
-      host.waitsForRoot = true;
-      const source =
-        fresh === undefined &&
-        need.retryAtMs <= nowMs &&
-        (hasRoot || need.segment.seeders.size === 0) &&
-        firstSource(registry, need, isSettling);
-      if (source) fresh = { need, source };
+      if (first !== undefined || !maySeed || (!hasFreeSeeder && hasSeeder(need))) continue;
+      const source = firstSource(need, origin);
+      if (source !== undefined) first = { need, source };
     } else if (seen++ < AHEAD) {
-      if (pool.open.size > 0 && (pool === need.near || !leavesToOthers(need, need.near)))
-        rare.push({ need, pool, copies: need.near.sources.size });
-    } else if (fresh !== undefined || !hasRoot) break;
+      if (pool.open.size > 0 && (pool === need.near || !leavesToOthers(need, need.near))) rare.push({ need, pool });
+    } else if (first !== undefined || !hasFreeSeeder) break;
   }
-  if (fresh !== undefined && !host.receiving.values().some(({ source }) => source?.isSeeder)) return fresh;
-  for (const { need, pool } of rare.sort((a, b) => a.copies - b.copies)) {
+  if (first !== undefined && fromRoots === 0) return first;
+  for (const { need, pool } of rare.sort((a, b) => a.need.near.sources.size - b.need.near.sources.size)) {
     const source = cheapest(pool, need);
     if (source !== undefined) return { need, source };
   }
-  return fresh;
+  return first;
 }
 
 /** The nodes from which the host may read the segment: those of its zone, or else all. Undefined: there are none. */
-export function poolFor(need: Need): Pool | undefined {
-  if (hasSource(need.near, need)) return need.near;
-  return hasSource(need.segment.all, need) ? need.segment.all : undefined;
+function poolFor(need: Need): Pool | undefined {
+  if (hasAny(need.near.sources, need)) return need.near;
+  return hasAny(need.segment.all.sources, need) ? need.segment.all : undefined;
 }
 
-function hasSource({ sources }: Pool, { host }: Need): boolean {
-  if (sources.size > host.avoided.size || sources.size === 0) return sources.size > 0;
-  return sources.values().some(({ peer }) => !host.avoided.has(peer));
+function hasAny(sources: Set<Host>, need: Need): boolean {
+  if (sources.size === 0 || (need.host.avoided.size === 0 && need.tried === undefined)) return sources.size > 0;
+  return sources.values().some((source) => trusts(need, source));
 }
+
+const hasSeeder = (need: Need): boolean => hasAny(need.segment.seeders, need);
 
 /** The free source with the least load that is nearest to the root of the segment's tree. */
 function cheapest(pool: Pool, need: Need): Host | undefined {
-  let best: Host | undefined;
-  let bestCost = Infinity;
-  let left = CANDIDATES;
+  let [best, bestCost, left] = [undefined as Host | undefined, Infinity, CANDIDATES];
   for (const source of pool.open) {
-    if (source.sending.size >= source.slots) {
+    if (!isFree(source)) {
       pool.open.delete(source);
       source.parkedIn.add(pool);
       continue;
@@ -76,101 +78,96 @@ function cheapest(pool: Pool, need: Need): Host | undefined {
   return best;
 }
 
-function costOf(source: Host, { host, segment }: Need): number {
-  if (host.avoided.has(source.peer)) return Infinity;
-  return source.sending.size + depthOf(source.peer, segment, host) + STREAMS * source.complaints.size;
+function costOf(source: Host, need: Need): number {
+  if (!trusts(need, source)) return Infinity;
+  return source.sending.size + STREAMS - source.slots + depthOf(source.peer, need) + STREAMS * source.complaints.size;
 }
 
 /** Another node for a stream that exists. Other streams may wait for this one, so a busy source will do. */
 export function otherSource(need: Need): Host | undefined {
   for (const pool of [need.near, need.segment.all]) {
-    let best: Host | undefined;
-    let bestCost = Infinity;
-    let left = 4 * CANDIDATES;
-    for (const sources of [pool.open, pool.sources])
-      for (const source of sources) {
-        if (source.peer === need.stream?.from || source.sending.size > source.slots + 1) continue;
-        const cost = costOf(source, need) + (source.sending.size < source.slots ? 0 : 4 * STREAMS);
-        if (cost < bestCost) [best, bestCost] = [source, cost];
-        if (cost < Infinity && --left <= 0) break;
-      }
+    const candidates = [pool.open, pool.sources].flatMap((sources) => [...sources.values().take(8 * CANDIDATES)]);
+    let [best, bestCost] = [undefined as Host | undefined, Infinity];
+    for (const source of candidates) {
+      const cost = costOf(source, need) + (isFree(source) ? 0 : 4 * STREAMS);
+      if (cost < bestCost && source !== need.stream?.source && source.sending.size <= source.slots + 1)
+        [best, bestCost] = [source, cost];
+    }
     if (best !== undefined) return best;
   }
   return undefined;
 }
 
 /** A slow or suspect host does not fetch a segment for others while one of them can do that. */
-function leavesToOthers(need: Need, pool: Pool, mustHaveOrigin = false): boolean {
-  const isGood = ({ host }: Need): boolean => host.leafUntilMs === 0 && host.setAside === undefined;
-  if (isGood(need)) return false;
-  const others = pool.waiting.values().take(4 * CANDIDATES);
-  return others.some((other) => isGood(other) && (other.hasOrigin || !mustHaveOrigin));
+function leavesToOthers({ host }: Need, { waiting }: Pool, mustHaveOrigin = false): boolean {
+  const canFetch = (other: Need): boolean => isGood(other.host) && (other.hasOrigin || !mustHaveOrigin);
+  return !isGood(host) && waiting.values().take(64).some(canFetch);
 }
 
-/** The source of a segment that no usable node has whole: a seeder, a holder of a part, or the origin. */
-export function firstSource(registry: Registry, need: Need, isSettling: boolean): Host | undefined {
+/** The source of a segment that no usable node has whole: a seeder, a holder of a part, or the origin if it is given. */
+export function firstSource(need: Need, origin: Host | undefined): Host | undefined {
   const { host, segment } = need;
-  if (hasSeeder(need)) return leavesToOthers(need, segment.all) ? undefined : freeSeeder(need);
   if (isComing(need)) return undefined;
-  const holder = untriedHolder(need);
-  if (holder !== undefined) return holder.sending.size < holder.slots ? holder : undefined;
-  if (!need.hasOrigin || isSettling || leavesToOthers(need, segment.all, true)) return undefined;
-  return admits(registry.origin, host) ? registry.origin : undefined;
+  if (hasSeeder(need)) return leavesToOthers(need, segment.all) ? undefined : freeSeeder(need);
+  const holder = lastHolder(need);
+  if (holder !== undefined) return isFree(holder) ? holder : undefined;
+  if (!need.hasOrigin || origin === undefined || !trusts(need, origin)) return undefined;
+  return admits(origin, host, false) && !leavesToOthers(need, segment.all, true) ? origin : undefined;
 }
 
-function hasSeeder({ segment, tried }: Need): boolean {
-  return tried === undefined ? segment.seeders.size > 0 : segment.seeders.values().some((s) => !tried.includes(s.peer));
+/** Whether another host, which this one can read from, takes the segment from a root. */
+function isComing(need: Need): boolean {
+  const reader = need.segment.fromRoot?.need.host;
+  return reader !== undefined && reader !== need.host && !reader.isSetAside && trusts(need, reader);
 }
 
-/** Whether another host reads the segment from the origin, or a seeder receives it. */
-function isComing({ segment, host }: Need): boolean {
-  const reader = segment.fromOrigin?.need.host;
-  return reader !== undefined && reader !== host && !host.avoided.has(reader.peer) && reader.setAside === undefined;
+export function freeSeeder(need: Need): Host | undefined {
+  const { seeders, all, streams } = need.segment;
+  const isShared = all.waiting.size + streams.size > 1;
+  const free = [...seeders].filter((seeder) => trusts(need, seeder) && admits(seeder, need.host, isShared));
+  return free.sort((a, b) => a.sending.size / a.slots - b.sending.size / b.slots)[0];
 }
 
-export function freeSeeder({ host, segment, tried }: Need): Host | undefined {
-  let best: Host | undefined;
-  const load = (seeder: Host): number => seeder.sending.size / seeder.slots + (host.avoided.has(seeder.peer) ? 1 : 0);
-  for (const seeder of segment.seeders)
-    if (admits(seeder, host) && !tried?.includes(seeder.peer) && (!best || load(seeder) < load(best))) best = seeder;
-  return best;
-}
-
-/** One machine never gets the last slot of a seeder or the origin, so it cannot keep all others from them. */
-function admits(root: Host, host: Host): boolean {
-  if (root.sending.size !== root.slots - 1) return root.sending.size < root.slots;
+/**
+ * A stream that other hosts relay sets their pace. So such streams get only the slots that the root can serve at full
+ * speed. One machine never gets the last slot, so it cannot keep all others from the root.
+ */
+function admits(root: Host, host: Host, isShared: boolean): boolean {
+  const slots = isShared ? STREAMS * Math.max(1, Math.floor(root.slots / (STREAMS + 1))) : root.slots;
+  if (root.sending.size !== slots - 1) return root.sending.size < slots;
   return root.sending.values().some(({ need }) => need.host.machine !== host.machine);
 }
 
-function untriedHolder(need: Need): Host | undefined {
-  const { host, segment, tried = [] } = need;
-  if (tried.length >= PARTIAL_TRIES) return undefined;
+/** A holder of a part. Without an origin also a holder that is set aside, because its accusers may have lied. */
+function lastHolder(need: Need): Host | undefined {
+  const { pack, index } = need.segment;
   let busy: Host | undefined;
-  for (const holder of segment.pack.holders) {
-    if (holder.setAside !== undefined || !holds(holder, segment, partialBit) || tried.includes(holder.peer)) continue;
-    if (host.avoided.has(holder.peer) || depthOf(holder.peer, segment, host) > 0) continue;
-    if (holder.sending.size < holder.slots) return holder;
+  for (const holder of (need.tried?.length ?? 0) < PARTIAL_TRIES ? pack.holders : []) {
+    const isPartial = holds(holder, pack.id, index, PARTIAL);
+    const has = holder.isSetAside ? !need.hasOrigin && (isPartial || holds(holder, pack.id, index)) : isPartial;
+    if (!has || !trusts(need, holder) || depthOf(holder.peer, need) > 0) continue;
+    if (isFree(holder)) return holder;
     busy = holder;
   }
-  return busy;
+  return need.hasOrigin && need.failures > 0 ? undefined : busy;
 }
 
 /** Whether the host has nothing to wait for. */
 export function isUnavailable(need: Need): boolean {
   if (need.hasOrigin || poolFor(need) !== undefined || hasSeeder(need) || isComing(need)) return false;
-  return (
-    untriedHolder(need) === undefined &&
-    !need.segment.all.waiting
-      .values()
-      .take(64)
-      .some((n) => n.hasOrigin)
-  );
+  const { all, streams } = need.segment;
+  const mayBring = (other: Need): boolean => isGood(other.host) && trusts(need, other.host);
+  if (streams.values().some((stream) => stream.isWhole && mayBring(stream.need)) || lastHolder(need)) return false;
+  return !all.waiting
+    .values()
+    .take(64)
+    .some((other) => other.hasOrigin && mayBring(other));
 }
 
 /** One whole copy is cheaper than many parts if the waiting hosts need more than the sources can send. */
 export function takesWhole({ need, source }: Choice): boolean {
   const { host, segment, share } = need;
-  if (!segment.all.sources.has(source) && !segment.seeders.has(source)) return false;
+  if (!segment.all.sources.has(source) && !holds(source, segment.pack.id, segment.index)) return false;
   if (share >= NEARLY_ALL || need.stream?.isWhole === true) return true;
-  return host.leafUntilMs === 0 && segment.demand > 1 + 2 * STREAMS * segment.all.sources.size;
+  return isGood(host) && !host.isRoot && segment.demand > 1 + 2 * STREAMS * segment.all.sources.size;
 }

@@ -1,84 +1,135 @@
 import { MAX_SEGMENTS_PER_PACK } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
 import type { Scheduler } from '../segments/scheduler-port.ts';
-import type { PackHolding } from '../segments/segment-messages.ts';
-import { Dispatcher } from './dispatcher.ts';
-import { createHost, partialBit, wholeBit } from './model.ts';
+import { REPORT_MS } from '../segments/segment-messages.ts';
+import type { Assignment, SegmentId } from '../segments/segment-messages.ts';
+import { isUnavailable } from './choose.ts';
+import { dispatch } from './dispatch.ts';
+import { Host, PARTIAL, SEEN, WHOLE, holds } from './model.ts';
+import type { Need } from './model.ts';
+import { Monitor } from './monitor.ts';
 import { Registry } from './registry.ts';
+import { Reputation } from './reputation.ts';
 import { applyUpdate } from './updates.ts';
 
+const SPREADING_MS = 1000;
 const allSegments = Array.from({ length: MAX_SEGMENTS_PER_PACK }, (_, segment) => segment);
+const idOf = ({ segment }: Need): SegmentId => ({ pack: segment.pack.id, segment: segment.index });
+type Notice = { cancelled: SegmentId[]; assigned: Assignment[]; unavailable: SegmentId[]; isSpreading: boolean };
 
 /** Tests pass a registry to examine it. */
 export function createScheduler(registry: Registry = new Registry()): Scheduler {
-  const dispatcher = new Dispatcher(registry);
-  const leave = (peer: PeerId): void => {
-    const host = registry.hosts.get(peer);
+  const { hosts } = registry;
+  const reputation = new Reputation(registry);
+  const monitor = new Monitor(registry, reputation);
+  const counts = { originStreams: 0, repeatedOriginStreams: 0 };
+  let [checkedAtMs, spreadAtMs, wasSettling] = [-Infinity, -Infinity, false];
+
+  function leave(peer: PeerId): void {
+    const host = hosts.get(peer);
     if (host !== undefined) registry.remove(host);
-  };
+  }
+
+  function decide(nowMs: number, { isSettling }: { readonly isSettling: boolean }): Map<PeerId, Notice> {
+    const notices = new Map<PeerId, Notice>();
+    const noticeOf = ({ peer }: Host): Notice => {
+      const notice = notices.get(peer) ?? { cancelled: [], assigned: [], unavailable: [], isSpreading: false };
+      notices.set(peer, notice);
+      return notice;
+    };
+    // The caller's timer may fire a little early.
+    const isDue = nowMs - checkedAtMs >= 0.9 * REPORT_MS;
+    if (isDue) reputation.expire(nowMs);
+    if (isDue) monitor.check(Math.min(nowMs - checkedAtMs, 60_000), nowMs);
+    if (isDue || isSettling !== wasSettling) for (const host of registry.blocked) registry.changed.add(host);
+    [checkedAtMs, wasSettling] = [isDue ? nowMs : checkedAtMs, isSettling];
+    dispatch(registry, isSettling, nowMs);
+    for (const need of registry.unannounced) {
+      const { host, stream, segment } = need;
+      if (stream !== undefined)
+        noticeOf(host).assigned.push({ ...idOf(need), source: stream.from, isWhole: stream.isWhole });
+      else if (host.needs.has(segment)) noticeOf(host).cancelled.push(idOf(need));
+      if (stream?.source?.isRoot !== true) continue;
+      counts.originStreams += 1;
+      if (segment.rootStreams++ > 0) counts.repeatedOriginStreams += 1;
+    }
+    registry.unannounced.clear();
+    for (const host of isDue && !isSettling ? hosts.values() : [])
+      for (const need of host.queue) {
+        if (isUnavailable(need) === need.isUnavailable) continue;
+        need.isUnavailable = !need.isUnavailable;
+        if (need.isUnavailable) noticeOf(host).unavailable.push(idOf(need));
+        if (host.backlog.size > 0) registry.changed.add(host);
+      }
+    if (nowMs - spreadAtMs < SPREADING_MS) return notices;
+    spreadAtMs = nowMs;
+    for (const host of hosts.values())
+      if (host.needs.values().some((need) => isSpreading(need, nowMs))) noticeOf(host).isSpreading = true;
+    return notices;
+  }
+
   return {
-    join(host, nowMs) {
-      leave(host.peer);
-      registry.add(createHost(host, nowMs));
+    join(joining, nowMs) {
+      leave(joining.peer);
+      const host = Object.assign(new Host(joining), { joinedAtMs: nowMs });
+      hosts.set(host.peer, host);
+      if (host.isRoot) registry.roots.add(host);
+      reputation.apply(host, nowMs);
     },
     leave,
     update(peer, update, nowMs) {
-      const host = registry.hosts.get(peer);
-      if (host !== undefined) applyUpdate(registry, dispatcher.monitor, host, update, nowMs);
+      const host = hosts.get(peer);
+      if (host !== undefined) applyUpdate({ registry, reputation, monitor }, host, update, nowMs);
     },
-    decide: (nowMs, { isSettling }) => dispatcher.decide(nowMs, isSettling),
-    holdings: (pack) => holdingsOf(registry, pack),
-    atRisk: (seeder, minHolders) => atRisk(registry, seeder, minHolders),
+    decide,
+    *holdings(pack) {
+      for (const host of hosts.values()) {
+        const having = (kind: number): number[] => allSegments.filter((segment) => holds(host, pack, segment, kind));
+        if (host.holdings.has(pack)) yield [host.peer, { pack, whole: having(WHOLE), partial: having(PARTIAL) }];
+      }
+    },
+    atRisk: (seeder, minHolders) => atRisk([...hosts.values()], hosts.get(seeder), minHolders),
     figures() {
-      const hosts = [...registry.hosts.values()];
-      const inBacklog = hosts.flatMap((host) => [...host.backlog.values()].map(({ segments }) => segments.length));
-      return {
-        streams: registry.streams.size,
-        waitingSegments: [...hosts.map((host) => host.queue.length), ...inBacklog].reduce((a, b) => a + b, 0),
-        originStreams: dispatcher.rootStreams,
-        repeatedOriginStreams: dispatcher.repeatedRootStreams,
-        setAside: hosts.flatMap(({ peer, setAside }) => (setAside ? [{ peer, reason: setAside.reason }] : [])),
-      };
+      let [streams, waitingSegments] = [0, 0];
+      for (const { receiving, queue, backlog } of hosts.values()) {
+        streams += receiving.size;
+        waitingSegments += backlog.values().reduce((sum, { segments }) => sum + segments.length, queue.length);
+      }
+      const setAside = [...hosts.values()]
+        .filter((host) => host.isSetAside)
+        .map(({ peer, machine }) => ({ peer, reason: reputation.offenders.get(machine)?.reason ?? '' }));
+      return { streams, waitingSegments, ...counts, setAside };
     },
   };
 }
 
-function* holdingsOf(registry: Registry, pack: PackId): Iterable<readonly [PeerId, PackHolding]> {
-  for (const { peer, holdings } of registry.hosts.values()) {
-    const mask = holdings.get(pack);
-    if (mask === undefined) continue;
-    const having = (bit: typeof wholeBit): number[] => allSegments.filter((segment) => (mask & bit(segment)) !== 0n);
-    yield [peer, { pack, whole: having(wholeBit), partial: having(partialBit) }];
-  }
+/** A host waits with good reason while other hosts receive the pack, or while a seeder is the next to send. */
+function isSpreading({ segment, host }: Need, nowMs: number): boolean {
+  const { pack, seeders, all, fromRoot } = segment;
+  if (nowMs - pack.advancedAtMs < 2 * SPREADING_MS) return true;
+  const hasSeeder = seeders.values().some(({ account }) => !host.avoided.has(account));
+  return hasSeeder && (all.sources.size === 0 || fromRoot !== undefined);
 }
 
-function atRisk(registry: Registry, peer: PeerId, minHolders: number): ReturnType<Scheduler['atRisk']> {
-  const seeder = registry.hosts.get(peer);
-  const risks = new Set<string>();
-  const needers = new Set<PeerId>();
-  const verdicts = new Map<string, boolean>();
-  const isAtRisk = (pack: PackId, index: number): boolean => {
-    if (((seeder?.holdings.get(pack) ?? 0n) & wholeBit(index)) === 0n) return false;
-    const segment = registry.packs.get(pack)?.segments.get(index);
-    const nodes = [...(segment?.witnessed ?? [])].filter((host) => host.setAside === undefined);
-    const seeders = [...registry.seeders].filter(
-      ({ holdings }) => ((holdings.get(pack) ?? 0n) & wholeBit(index)) !== 0n,
-    );
-    return (
-      new Set([...nodes, ...seeders].filter((host) => host !== seeder).map((host) => host.machine)).size < minHolders
-    );
-  };
-  const examine = (needer: PeerId, pack: PackId, index: number): void => {
-    const key = `${pack}/${index}`;
-    if (!verdicts.has(key)) verdicts.set(key, isAtRisk(pack, index));
-    if (verdicts.get(key) !== true) return;
-    risks.add(key);
-    needers.add(needer);
-  };
-  for (const host of registry.hosts.values()) {
-    for (const { pack, index } of host.needs.keys()) examine(host.peer, pack.id, index);
-    for (const { pack, segments } of host.backlog.values())
-      if (seeder?.holdings.has(pack) === true) for (const index of segments) examine(host.peer, pack, index);
+function atRisk(hosts: Host[], seeder: Host | undefined, minHolders: number): ReturnType<Scheduler['atRisk']> {
+  const risks = new Map<PackId, { readonly rare: Set<number>; readonly needed: Set<number> }>();
+  function isAtRisk(pack: PackId, segment: number): boolean {
+    if (seeder === undefined || !holds(seeder, pack, segment)) return false;
+    if (!risks.has(pack)) {
+      const holders = hosts.filter((host) => host !== seeder && !host.isSetAside && host.holdings.has(pack));
+      const having = (index: number): Host[] => holders.filter((h) => holds(h, pack, index, h.isRoot ? WHOLE : SEEN));
+      const rare = allSegments.filter((index) => new Set(having(index).map((h) => h.machine)).size < minHolders);
+      risks.set(pack, { rare: new Set(rare), needed: new Set() });
+    }
+    const risk = risks.get(pack);
+    if (risk?.rare.has(segment) === true) risk.needed.add(segment);
+    return risk?.needed.has(segment) === true;
   }
-  return { segments: risks.size, needers: [...needers] };
+  const needers = hosts.filter(({ needs, backlog }) => {
+    const active = [...needs.keys()].map(({ pack, index }) => isAtRisk(pack.id, index));
+    const later = [...backlog.values()].flatMap(({ pack, segments }) => segments.map((each) => isAtRisk(pack, each)));
+    return active.includes(true) || later.includes(true);
+  });
+  const segments = risks.values().reduce((sum, { needed }) => sum + needed.size, 0);
+  return { segments, needers: needers.map(({ peer }) => peer) };
 }

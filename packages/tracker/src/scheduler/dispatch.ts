@@ -1,0 +1,60 @@
+import { choose, firstSource, otherSource, takesWhole } from './choose.ts';
+import type { Choice } from './choose.ts';
+import { STREAMS, depthOf } from './model.ts';
+import type { Host, Need, Pool } from './model.ts';
+import type { Registry } from './registry.ts';
+
+/** Fills the free slots of hosts. It looks only at hosts for which something has changed. */
+export function dispatch(registry: Registry, isSettling: boolean, nowMs: number): void {
+  const { blocked, changed, opened, freedRoots, broken } = registry;
+  const origin = isSettling ? undefined : registry.origin;
+
+  function assign(choice: Choice): void {
+    const from = choice.source === origin ? undefined : choice.source.peer;
+    registry.start(choice.need, from, takesWhole(choice), nowMs);
+  }
+
+  /** Gives a broken stream a new source, so that its readers go on. If there is none, they need new sources too. */
+  function repair(need: Need): void {
+    const isUsable = (node: Host): boolean =>
+      !need.host.avoided.has(node.account) && depthOf(node.peer, need) < Infinity;
+    const source =
+      otherSource(need) ?? (need.segment.all.sources.values().some(isUsable) ? undefined : firstSource(need, origin));
+    if (source === undefined) registry.cancel(need);
+    else assign({ need, source });
+  }
+
+  /** Assigns one segment. The host then waits for its next turn. */
+  function serve(host: Host): void {
+    registry.refill(host);
+    const hasRoom = host.queue.length > 0 && host.receiving.size < STREAMS - (host.leafUntilMs === 0 ? 0 : 1);
+    const choice = hasRoom ? choose(registry, host, origin) : undefined;
+    blocked[hasRoom && choice === undefined ? 'add' : 'delete'](host);
+    if (choice === undefined) return;
+    assign(choice);
+    changed.add(host);
+  }
+
+  /** Offers a pool to the blocked hosts of its zone. The pool of all zones is for zones that have no source. */
+  function offer(pool: Pool): void {
+    const { segment, open } = pool;
+    for (const near of pool === segment.all ? segment.zones.values() : [pool]) {
+      if (near !== pool && near.sources.size > 0) continue;
+      for (const each of near.waiting.size <= blocked.size ? near.waiting : blocked) {
+        if (open.size === 0 || (near !== pool && near.sources.size > 0)) break;
+        const need = 'segment' in each ? each : each.needs.get(segment);
+        if (need?.near === near && need.stream === undefined && blocked.has(need.host)) serve(need.host);
+      }
+    }
+  }
+
+  for (const { need } of broken) repair(need);
+  // The host that has waited longest gets a free slot of a root.
+  for (const root of freedRoots)
+    for (const host of blocked.values().take(64)) if (root.sending.size < root.slots) serve(host);
+  freedRoots.clear();
+  while (changed.size + opened.size > 0) {
+    for (const pool of opened) if (opened.delete(pool)) offer(pool);
+    for (const host of changed) if (changed.delete(host)) serve(host);
+  }
+}
