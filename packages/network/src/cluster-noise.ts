@@ -52,7 +52,7 @@ export function clusterNoise({
       async secureOutbound(connection, options) {
         joinWrites(connection);
         try {
-          return await plain.secureOutbound(connection, options);
+          return spareErrors(await plain.secureOutbound(connection, options));
         } catch (error) {
           if (!isRefusal(error)) throw error;
           if (connection.status === 'open') connection.send(OTHER_KEY_MESSAGE);
@@ -63,7 +63,7 @@ export function clusterNoise({
       async secureInbound(connection, options) {
         joinWrites(connection);
         try {
-          return await plain.secureInbound(connection, options);
+          return spareErrors(await plain.secureInbound(connection, options));
         } catch (error) {
           if (isRefusal(error)) onStranger(remoteHost(connection));
           throw error;
@@ -115,6 +115,19 @@ export function joinWrites(connection: object): void {
       return write(...args);
     },
   });
+}
+
+/**
+ * libp2p-noise 17 throws and catches a RangeError at the end of each read, when no length of a next message follows.
+ * That is a quarter of the CPU time of a small message. The length 0 also makes its decoder wait for more bytes. This
+ * changes a private field, and does nothing if a later version has none.
+ */
+export function spareErrors<T extends { readonly connection: object }>(secured: T): T {
+  type Decode = (buffer: { readonly byteLength: number }) => number;
+  const { decoder } = secured.connection as { readonly decoder?: { lengthDecoder?: Decode } };
+  const decode = decoder?.lengthDecoder;
+  if (decoder && decode) decoder.lengthDecoder = (buffer) => (buffer.byteLength < 2 ? 0 : decode(buffer));
+  return secured;
 }
 
 /** A host that tried to connect with another cluster key. */

@@ -63,7 +63,7 @@ export interface HoldCalls {
 /** Maximum number of (image, caller) pairs to remember. The oldest request is forgotten first. */
 const MAX_CALLERS = 16_384;
 /** Limit on new requests of one peer. */
-const REQUEST_LIMIT = { burst: 64, perSecond: 8 };
+const REQUEST_LIMIT = { burst: 256, perSecond: 32 };
 /** Maximum size of all messages except the request to hold an image. */
 const MAX_SMALL_BYTES = 1024;
 
