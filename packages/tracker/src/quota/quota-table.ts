@@ -30,6 +30,8 @@ const BURST_MS = 100;
 /** A grant is worth this much time of the limit. It is smaller if a round of all hosts would exceed `ROUND_MS`. */
 const GRANT_MS = 50;
 const ROUND_MS = 1000;
+/** Small grants are made in batches, which saves processor time. */
+const MIN_WAIT_MS = 20;
 const MAX_GRANT_BYTES = 16 * 2 ** 20;
 const MAX_WANTED_BYTES = 2 ** 30;
 
@@ -64,9 +66,11 @@ export function createQuotaTable(): QuotaTable {
     const grantMs = Math.min(GRANT_MS, ROUND_MS / Math.max(1, machines));
     const maxBytes = bytesPerMs === Infinity ? Infinity : Math.min(MAX_GRANT_BYTES, Math.ceil(grantMs * bytesPerMs));
     while (waiting.size > 0) {
-      const host = [...waiting].reduce((best, other) => (turnOf(other) < turnOf(best) ? other : best));
+      const host =
+        waiting.values().find((other) => turnOf(other) === virtualTime) ??
+        waiting.values().reduce((best, other) => (turnOf(other) < turnOf(best) ? other : best));
       const bytes = Math.min(host.wantedBytes, maxBytes);
-      if (bytes > bucket.bytes) return nowMs + (bytes - bucket.bytes) / bytesPerMs;
+      if (bytes > bucket.bytes) return nowMs + Math.max(MIN_WAIT_MS, (bytes - bucket.bytes) / bytesPerMs);
       bucket.bytes -= bytes;
       virtualTime = turnOf(host);
       // The senders weigh as much as all machines that read.

@@ -57,6 +57,7 @@ export function createReadSlots(): ReadSlots {
     const newestOfRichest = (): Read => [...running].reduce((a, b) => (countOf(b) >= countOf(a) ? b : a));
     while (running.size > (running.has(exception as Read) ? Math.max(1, slots) : slots))
       move(newestOfRichest(), waiting);
+    if (running.size + waiting.size <= slots) for (const read of waiting) move(read, running);
     while (waiting.size > 0) {
       const next = [...waiting].reduce((a, b) => (countOf(b) < countOf(a) ? b : a));
       const waitedMs = nowMs - next.sinceMs;

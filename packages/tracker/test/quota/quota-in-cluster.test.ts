@@ -1,0 +1,94 @@
+// Quota and claims with the real tracker, its election and its timeouts.
+import type { ImageKey, ImageRef, ReadTurn } from '@quarry/content';
+import { silentLogger } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { createClaimsClient, createQuotaClient, serveClaims, serveQuota } from '../../src/index.ts';
+import type { OriginLimit } from '../../src/index.ts';
+import { createLocalCluster } from '../support/local-cluster.ts';
+
+const MB = 1_000_000;
+
+async function startCluster(limit: OriginLimit, names = ['S1', 'S2', 'Na', 'Nb', 'Nc', 'Nd']) {
+  const cluster = createLocalCluster();
+  const { clock, random } = cluster;
+  const hosts = names.map((name) => {
+    const role = name.startsWith('S') ? 'seeder' : 'node';
+    const host = cluster.add(name, { role });
+    const quota = createQuotaClient(host.client, { clock, logger: silentLogger }, { role, limit });
+    const deps = { clock, random, store: { access: () => undefined }, limit: () => undefined, isDeleted: () => false };
+    serveQuota(host.tracker, { limit: quota.ownLimit });
+    serveClaims(host.tracker);
+    return { host, quota, claims: createClaimsClient(host.client, deps) };
+  });
+  for (const { host } of hosts) host.start();
+  await clock.advance(8000);
+  const nodes = hosts.filter(({ host }) => host.peer.startsWith('N'));
+  const startReading = (blockBytes: number): void => {
+    for (const { quota } of nodes)
+      void quota.openOriginRead().then(async (read) => {
+        for (;;) await read.take(blockBytes);
+      });
+  };
+  /** The bytes that all nodes read in each of the next seconds. */
+  const measure = async (seconds: number): Promise<number[]> => {
+    const total = (): number => nodes.reduce((sum, { quota }) => sum + quota.originBytes(), 0);
+    const bytes = [];
+    for (let second = 0; second < seconds; second += 1) {
+      const before = total();
+      await clock.advance(1000);
+      bytes.push(total() - before);
+    }
+    return bytes;
+  };
+  return { ...cluster, hosts, nodes, startReading, measure };
+}
+
+test.each(['Na', 'Na Nb Nc'])('%s reach a limit of 10 Gbit/s with few messages', async (names) => {
+  const cluster = await startCluster({ bytesPerSecond: 1250 * MB, reads: 8 }, ['S1', ...names.split(' ')]);
+  let messages = 0;
+  cluster.networks.onSend = (from) => void (messages += Number(from === 'Na'));
+  cluster.startReading(MB);
+  const [, second = 0] = await cluster.measure(2);
+  expect(second / (1250 * MB)).toBeCloseTo(1, 1);
+  expect(messages).toBeLessThan(2 * 60);
+});
+
+test('the limit holds in each second while both seeders die, and reading goes on', async () => {
+  const { hosts, startReading, measure } = await startCluster({ bytesPerSecond: 6 * MB, reads: 8 });
+  startReading(50_000);
+  for (const [dead, { host }] of hosts.slice(0, 2).entries()) {
+    await measure(1);
+    host.kill();
+    const bytes = await measure(8);
+    expect(Math.max(...bytes)).toBeLessThan(1.1 * 6 * MB);
+    expect(bytes.at(-1)).toBeGreaterThan(0.9 * (5 - dead) * MB);
+  }
+});
+
+test('the limit holds in each second while the cluster splits without a sign, and heals', async () => {
+  const { networks, startReading, measure } = await startCluster({ bytesPerSecond: 6 * MB, reads: 8 });
+  startReading(50_000);
+  await measure(1);
+  const half = ['S2', 'Nc', 'Nd'];
+  networks.isCut = (a, b) => half.includes(a) !== half.includes(b);
+  const split = await measure(25);
+  networks.isCut = () => false;
+  const bytes = [...split, ...(await measure(20))];
+  expect(bytes.filter((each) => each > 1.1 * 6 * MB)).toEqual([]);
+  expect(Math.min(split.at(-1) ?? 0, bytes.at(-1) ?? 0)).toBeGreaterThan(0.9 * 6 * MB);
+});
+
+test('an image keeps its only reader while both seeders die', async () => {
+  const { clock, hosts, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: Infinity });
+  const hash = { algorithm: 'sha256', value: 'ab'.repeat(32) } as const;
+  const image: ImageKey = { ref: 'image' as ImageRef, imageBytes: 2 ** 30, hash };
+  const turns: ReadTurn[] = [];
+  const options = { signal: new AbortController().signal, onPack() {}, arrivedBytes: clock.now };
+  for (const { claims } of nodes.toReversed()) void claims.awaitTurn(image, options).then((turn) => turns.push(turn));
+  for (const { host } of hosts.slice(0, 2)) {
+    await clock.advance(2000);
+    host.kill();
+    await clock.advance(15_000);
+  }
+  expect(turns.map((turn) => turn.isAwaited())).toEqual([true]);
+});
