@@ -18,6 +18,8 @@ const DECIDE_AFTER_MS = 2;
 const SETTLE_MS = 3000;
 /** A session ends after ten seconds without a message. */
 const SILENT_TICKS = 40;
+/** A host that is silent for three seconds may already use another tracker, so it does not count for the share. */
+const SHARING_TICKS = 12;
 /** A change of a member goes to all hosts, so it costs as much as this many bytes. */
 const HELLO_COST = 2 ** 18;
 
@@ -79,7 +81,8 @@ export class Server implements TrackerServer {
     create: (context: TrackerContext<Notice>) => Service,
   ): Service {
     const { self, roster, clock, random, logger } = this.#deps;
-    const share = (): number => (this.#share ??= shareOf(this.sessions.values(), roster, self));
+    const isHeard = ({ peer }: Session): boolean => (this.#links.get(peer)?.silentTicks ?? 0) <= SHARING_TICKS;
+    const share = (): number => (this.#share ??= shareOf(this.sessions.values().filter(isHeard), roster, self));
     const service = create({
       ...{ self, clock, random, logger, share, sessions: this.sessions },
       send: (peer, notice) => this.#send(peer, { channel: channel.number, body: channel.notice.encode(notice) }),
