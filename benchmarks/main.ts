@@ -10,11 +10,13 @@ import { gateway } from './gateway.ts';
 import { ingest, rebuild } from './image.ts';
 import { memory } from './memory.ts';
 import { storms } from './storms.ts';
+import { tracker } from './tracker/tracker.ts';
 import { transfer } from './transfer.ts';
 import { unshelve } from './unshelve/unshelve.ts';
 
 const benches: Readonly<Record<string, Bench>> = {
   transfer,
+  tracker,
   ingest,
   rebuild,
   gateway,

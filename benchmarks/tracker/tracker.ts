@@ -1,0 +1,58 @@
+// Can one tracker on one core serve 1,000 hosts that each receive at 1 Gbit/s?
+import { fork } from 'node:child_process';
+import { once } from 'node:events';
+import { join } from 'node:path';
+import { generateClusterKey } from '@quarry/network';
+import { createSemaphore, systemClock, systemRandom } from '@quarry/runtime';
+import type { Bench } from '../bench.ts';
+import { LINK_BYTES_PER_SECOND, packsOf, SEGMENT_BYTES, startScriptedHost } from './scripted-host.ts';
+import type { Counts } from './scripted-host.ts';
+
+const HOSTS = 1000;
+const STARTS_AT_ONCE = 16;
+
+export const tracker: Bench = {
+  about: `a real tracker and ${HOSTS} scripted hosts over libp2p, at the message rate of 1 Gbit/s`,
+  sizeBytes: 2 ** 32,
+  parts: [],
+  async run({ sizeBytes, tell, signal }) {
+    const clusterKey = generateClusterKey(systemRandom);
+    const child = fork(join(import.meta.dirname, 'tracker-process.ts'), { signal });
+    const ask = async <T>(question: object): Promise<T> => {
+      child.send(question);
+      return ((await once(child, 'message', { signal })) as [T])[0];
+    };
+    const hosts: Awaited<ReturnType<typeof startScriptedHost>>[] = [];
+    try {
+      const address = await ask<string>({ clusterKey, sizeBytes });
+      tell(`connecting ${HOSTS} hosts`);
+      const counts: Counts = { messages: 0, segments: 0, lostSessions: 0 };
+      const slots = createSemaphore(STARTS_AT_ONCE);
+      const start = async (): Promise<number> => hosts.push(await startScriptedHost({ clusterKey, address, counts }));
+      await Promise.all(Array.from({ length: HOSTS }, () => slots.run(start, { signal })));
+      await systemClock.sleep(3000, { signal });
+      tell('all hosts download');
+      const [before, beganMs] = [await ask<{ cpuMs: number }>({}), systemClock.now()];
+      counts.messages = 0;
+      await Promise.all(hosts.map((host) => host.download(packsOf(sizeBytes))));
+      const [after, ms] = [await ask<{ cpuMs: number; rssBytes: number }>({}), systemClock.now() - beganMs];
+      const figures = {
+        seconds: ms / 1000,
+        timeOverBound: ms / 1000 / ((counts.segments * SEGMENT_BYTES) / HOSTS / LINK_BYTES_PER_SECOND),
+        messagesPerSecond: Math.round((counts.messages * 1000) / ms),
+        trackerCores: (after.cpuMs - before.cpuMs) / ms,
+        trackerRssMiB: Math.round(after.rssBytes / 2 ** 20),
+        lostSessions: counts.lostSessions,
+      };
+      const text = [
+        `${HOSTS} hosts took ${figures.seconds.toFixed(1)} s, ${figures.timeOverBound.toFixed(2)} times the bound.`,
+        `The tracker sent and received ${figures.messagesPerSecond} messages per second.`,
+        `It used ${figures.trackerCores.toFixed(2)} cores and ${figures.trackerRssMiB} MiB, and lost ${figures.lostSessions} sessions.`,
+      ].join('\n');
+      return { text, figures, isGood: figures.lostSessions === 0 && figures.trackerCores < 1 };
+    } finally {
+      child.on('error', () => {}).kill();
+      await Promise.all(hosts.map((host) => host.close()));
+    }
+  },
+};

@@ -1,0 +1,144 @@
+import { addChunk, createChunkSet } from '@quarry/content';
+import { CodedError } from '@quarry/runtime';
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { createFetchCluster, pack, wholePack } from './support/fetch-cluster.ts';
+import type { FetchHost } from './support/fetch-cluster.ts';
+
+const PIECES = pack.descriptor.pieceCount;
+
+async function startStorm(isSeeded = true) {
+  const cluster = createFetchCluster();
+  const seeder = await cluster.start('s', { role: 'seeder', isFull: isSeeded });
+  const nodes = await Promise.all([...'abcde'].map((name) => cluster.start(name)));
+  await cluster.clock.advance(4000);
+  /** Resolves to the reports or errors of the fetches that have ended after this time. */
+  const settle = async (fetches: readonly Promise<unknown>[], ms: number): Promise<unknown[]> => {
+    const results: unknown[] = fetches.map(() => 'running');
+    fetches.forEach(
+      (fetch, at) => void fetch.catch((error: unknown) => error).then((result) => (results[at] = result)),
+    );
+    await cluster.clock.advance(ms);
+    return results;
+  };
+  return { ...cluster, seeder, nodes, first: nodes[0] as FetchHost, settle };
+}
+const complete = expect.objectContaining({ fetchedBytes: pack.bytes.length, wantedBytes: pack.bytes.length });
+
+describe('a fetch', () => {
+  test('takes each segment from the seeder once, however many hosts need it', async () => {
+    const { seeder, nodes, settle } = await startStorm();
+    const reports = await settle(
+      nodes.map(({ fetcher }) => fetcher.fetch(wholePack)),
+      5000,
+    );
+    expect(reports).toEqual(nodes.map(() => complete));
+    expect(seeder.sentPieces).toBe(PIECES);
+    expect(nodes.reduce((sum, { fetcher }) => sum + fetcher.figures().receivedBySource.seeder, 0)).toBe(
+      pack.bytes.length,
+    );
+  });
+
+  test('reads a segment that no host has from the origin, once for the cluster', async () => {
+    const { nodes, settle, origin, originSource } = await startStorm(false);
+    const fetches = nodes.map(({ fetcher }) => fetcher.fetch(wholePack, { lastResort: originSource }));
+    expect(await settle(fetches, 10_000)).toEqual(nodes.map(() => complete));
+    expect(origin.pieces).toBe(PIECES);
+  });
+
+  test('goes on when the seeder dies at any moment, and the origin sends little twice', async () => {
+    await fc.assert(
+      fc.asyncProperty(fc.integer({ min: 0, max: 900 }), async (ms) => {
+        const { seeder, nodes, settle, origin, originSource, clock } = await startStorm();
+        clock.after(ms, () => seeder.kill());
+        const fetches = nodes.map(({ fetcher }) => fetcher.fetch(wholePack, { lastResort: originSource }));
+        expect(await settle(fetches, 20_000)).toEqual(nodes.map(() => complete));
+        expect(seeder.sentPieces + origin.pieces).toBeLessThanOrEqual(1.3 * PIECES);
+      }),
+      { numRuns: 8, seed: 1 },
+    );
+  });
+
+  test('keeps its streams when another tracker takes over', async () => {
+    const { seeder, first, start, settle, clock } = await startStorm(false);
+    const holder = await start('h', { isFull: true });
+    holder.sends = 1000;
+    await clock.advance(1000);
+    clock.after(500, () => seeder.kill());
+    expect(await settle([first.fetcher.fetch(wholePack)], 40_000)).toEqual([complete]);
+    expect(first.abortedStreams).toBe(0);
+  });
+
+  test('bans a source that sends wrong data, and takes the segment elsewhere', async () => {
+    const { first, start, settle, clock } = await startStorm();
+    (await start('x', { isFull: true })).sends = 'corrupt';
+    await clock.advance(1000);
+    expect(await settle([first.fetcher.fetch(wholePack)], 5000)).toEqual([complete]);
+    expect(new Set(first.banned)).toEqual(new Set(['x']));
+  });
+
+  test.each([1000, 5000, 1e9])('leaves a source that needs %d ms for a piece', async (pieceMs) => {
+    const { first, start, settle, clock } = await startStorm();
+    (await start('x', { isFull: true })).sends = pieceMs;
+    await clock.advance(1000);
+    expect(await settle([first.fetcher.fetch(wholePack)], 12_000)).toEqual([complete]);
+  });
+
+  test('ends for any chunks that fetches of one host want at any times, also if one of them is aborted', async () => {
+    const want = fc.record({
+      chunks: fc.uniqueArray(fc.nat(127), { minLength: 1, size: 'medium' }),
+      atMs: fc.nat(600),
+    });
+    await fc.assert(
+      fc.asyncProperty(fc.array(want, { minLength: 1, maxLength: 4 }), fc.nat(600), async (wants, abortMs) => {
+        const { first, settle, clock, isComplete } = await startStorm();
+        const abort = new AbortController();
+        clock.after(abortMs, () => abort.abort());
+        first.fetcher.fetch(wholePack, abort).catch(() => {});
+        const fetches = wants.map(async ({ chunks, atMs }) => {
+          const set = createChunkSet(128);
+          for (const chunk of chunks) addChunk(set, chunk);
+          await clock.sleep(atMs);
+          await first.fetcher.fetch([{ pack: pack.descriptor.id, chunks: set }]);
+          return isComplete(first, set);
+        });
+        expect(await settle(fetches, 8000)).toEqual(wants.map(() => true));
+        expect(first.fetcher.figures()).toMatchObject({ fetches: 0, streams: 0 });
+      }),
+      { numRuns: 15 },
+    );
+  });
+
+  test('fails after the time limit if no host has the chunks, and at once if the origin refuses them', async () => {
+    const { nodes, first, settle, origin, originSource } = await startStorm(false);
+    origin.error = new CodedError('ORIGIN_NOT_FOUND', 'deleted');
+    const fetches = [first.fetcher.fetch(wholePack, { lastResort: originSource }), nodes[1]?.fetcher.fetch(wholePack)];
+    const noSource = { code: 'SWARM_NO_SOURCE' };
+    expect(await settle(fetches as Promise<unknown>[], 5000)).toMatchObject([
+      { ...noSource, cause: origin.error },
+      'running',
+    ]);
+    expect(await settle(fetches as Promise<unknown>[], 60_000)).toMatchObject([noSource, noSource]);
+  });
+
+  test('fails with the error of a full disk', async () => {
+    const { first, settle } = await startStorm();
+    const full = new CodedError('STORE_DISK_FULL', 'the disk is full');
+    first.store.writePiece = () => Promise.reject(full);
+    expect(await settle([first.fetcher.fetch(wholePack)], 2000)).toEqual([full]);
+  });
+});
+
+test('the tracker knows which hosts have a pack, and forgets a pack that a host has evicted', async () => {
+  const { first, nodes, settle, clock } = await startStorm();
+  const holders = async (): Promise<unknown> => {
+    const asked = nodes[1]?.fetcher.holdings([{ pack: pack.descriptor.id, chunkCount: 128 }], new AbortController());
+    await clock.advance(100);
+    return [...((await asked)?.keys() ?? [])].sort();
+  };
+  await settle([first.fetcher.fetch(wholePack)], 5000);
+  expect(await holders()).toEqual(['a', 's']);
+  await first.store.evict(0);
+  await clock.advance(100);
+  expect(await holders()).toEqual(['s']);
+});

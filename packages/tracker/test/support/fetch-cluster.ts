@@ -1,0 +1,109 @@
+// Real trackers, schedulers, fetchers and stores in memory. Only the sockets of the transfer are a model.
+import { chunksOf, fullChunkSet, isEmpty, minus, pieceMask } from '@quarry/content';
+import type { PackStore, PeerId, PieceSource, SegmentResult, Transfer } from '@quarry/content';
+import { createMemoryPackStore } from '@quarry/content/memory';
+import { samplePack } from '@quarry/content/sample-pack';
+import { silentLogger } from '@quarry/runtime';
+import { createFetcher, serveSegments } from '../../src/index.ts';
+import type { Fetcher } from '../../src/index.ts';
+import { createLocalCluster } from './local-cluster.ts';
+import type { HostOptions, LocalHost } from './local-cluster.ts';
+
+/** 16 segments. */
+export const pack = samplePack({ seed: 1, chunkCount: 128, chunkBytes: () => 64 });
+export const wholePack = [{ pack: pack.descriptor.id, chunks: fullChunkSet(128) }];
+const PIECE_MS = 100;
+const ABSENT_MS = 2000;
+
+export interface FetchHost extends LocalHost {
+  readonly store: PackStore;
+  readonly fetcher: Fetcher;
+  /** How this host answers requests. A number: milliseconds for each piece. */
+  sends: number | 'corrupt';
+  sentPieces: number;
+  abortedStreams: number;
+  readonly banned: PeerId[];
+}
+
+export function createFetchCluster() {
+  const cluster = createLocalCluster();
+  const { clock } = cluster;
+  const hosts = new Map<PeerId, FetchHost>();
+  const origin = { pieces: 0, error: undefined as Error | undefined };
+
+  const transferOf = (self: () => FetchHost): Pick<Transfer, 'receive'> => ({
+    receive({ source, descriptor, chunks }, { signal }) {
+      let plainBytes = 0;
+      const has = (host: FetchHost | undefined, piece: number, mask: number): boolean =>
+        (pieceMask(host?.store.present(descriptor.id) ?? fullChunkSet(1), piece, 4) & mask) === mask;
+      const run = async (): Promise<SegmentResult['outcome']> => {
+        for (const piece of new Set([...chunksOf(chunks)].map((chunk) => chunk >> 2))) {
+          const mask = pieceMask(chunks, piece, 4);
+          for (let waitedMs = 0; !has(hosts.get(source.peer), piece, mask); waitedMs += 10) {
+            if (!hosts.has(source.peer)) return 'failed';
+            if (waitedMs > ABSENT_MS) return 'absent';
+            await clock.sleep(10, { signal });
+          }
+          const sender = hosts.get(source.peer) as FetchHost;
+          if (sender.sends === 'corrupt') return 'corrupt';
+          await clock.sleep(sender.sends, { signal });
+          await self().store.writePiece(pack.piece(piece, mask));
+          sender.sentPieces += 1;
+          plainBytes += pack.piece(piece, mask).plainBytes;
+        }
+        return 'complete';
+      };
+      const times = { firstByteMs: 0, limitMs: 0, verifyMs: 0, writeMs: 0 };
+      const done = run()
+        .catch((error: unknown) =>
+          signal.aborted ? ((self().abortedStreams += 1), 'aborted' as const) : Promise.reject(error),
+        )
+        .then((outcome) => ({ outcome, plainBytes, wireBytes: plainBytes, ...times }));
+      return { receivedBytes: () => plainBytes, done };
+    },
+  });
+  const originSource: PieceSource = {
+    kind: 'origin',
+    covers: () => true,
+    async *readPieces(_, wants, { signal } = {}) {
+      for (const { piece, mask } of wants) {
+        await clock.sleep(PIECE_MS, { signal });
+        if (origin.error) throw origin.error;
+        origin.pieces += 1;
+        yield pack.piece(piece, mask);
+      }
+    },
+  };
+
+  async function start(name: string, options: HostOptions & { readonly isFull?: boolean } = {}): Promise<FetchHost> {
+    const local = cluster.add(name, options);
+    const store = createMemoryPackStore();
+    await store.addPack(pack.descriptor);
+    if (options.isFull) for (const piece of pack.pieces()) await store.writePiece(piece);
+    serveSegments(local.tracker, local);
+    const banned: PeerId[] = [];
+    const deps = { store, clock, logger: silentLogger, ban: (peer: PeerId) => void banned.push(peer) };
+    const fetcher = createFetcher({ ...local, ...deps, transfer: transferOf(() => host) }, { giveUpMs: 60_000 });
+    const kill = (): void => {
+      hosts.delete(local.peer);
+      local.kill();
+      void fetcher.close();
+    };
+    const host: FetchHost = {
+      ...local,
+      kill,
+      store,
+      fetcher,
+      banned,
+      sends: PIECE_MS,
+      sentPieces: 0,
+      abortedStreams: 0,
+    };
+    hosts.set(host.peer, host);
+    host.start();
+    return host;
+  }
+  const isComplete = ({ store }: FetchHost, chunks = fullChunkSet(128)): boolean =>
+    isEmpty(minus(chunks, store.present(pack.descriptor.id) ?? chunks));
+  return { ...cluster, start, origin, originSource, isComplete };
+}
