@@ -5,7 +5,7 @@ import { ContentError, limits } from './limits.ts';
 import { domain as checkedDomain, idBytes, imageRef, manifestIdFrom } from './ids.ts';
 import { readImageHash, writeImageHash } from './image-key.ts';
 import { readImageBytes } from './manifest.ts';
-import { checkKeyBytes, isSignedBy, PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from './ticket.ts';
+import { checkKeyBytes, isSignedBy, PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from './signature.ts';
 
 /**
  * A publisher's signed statement: "the image `ref` has this size and hash, and this manifest describes it". The record

@@ -23,7 +23,9 @@ export {
   verifyImageRecord,
 } from './image-record.ts';
 export type { ImageRecordFields, ImageRecord, Signer } from './image-record.ts';
-export { isSignedBy, decodeTicket, encodeTicket, signTicket, verifyTicket } from './ticket.ts';
+export { isSignedBy } from './signature.ts';
+export * from './tombstone.ts';
+export { decodeTicket, encodeTicket, signTicket, verifyTicket } from './ticket.ts';
 export { createManifestBuilder } from './manifest-builder.ts';
 export type { ManifestBuilder } from './manifest-builder.ts';
 export { decodeManifest, encodeManifest } from './manifest.ts';

@@ -1,4 +1,4 @@
-import { createPublicKey, verify } from 'node:crypto';
+import { checkKeyBytes, isSignedBy, PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from './signature.ts';
 import { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
 import { ContentError, limits } from './limits.ts';
 import { idBytes, manifestIdFrom } from './ids.ts';
@@ -91,28 +91,4 @@ function statementOf(ticket: Omit<Ticket, 'signature'>): Uint8Array {
   writer.varint(ticket.expiresAtMs);
   writer.raw(ticket.signer);
   return writer.finish();
-}
-
-export const PUBLIC_KEY_BYTES = 32;
-export const SIGNATURE_BYTES = 64;
-/** The DER encoding of an Ed25519 SubjectPublicKeyInfo, up to the key itself (RFC 8410, section 4). */
-const SPKI_PREFIX = Buffer.from('302a300506032b6570032100', 'hex');
-
-/**
- * Whether the holder of this raw Ed25519 key (32 bytes) signed these bytes. Returns false if the key or the signature
- * has another length.
- */
-export function isSignedBy(publicKey: Uint8Array, bytes: Uint8Array, signature: Uint8Array): boolean {
-  if (publicKey.length !== PUBLIC_KEY_BYTES || signature.length !== SIGNATURE_BYTES) return false;
-  const key = createPublicKey({ key: Buffer.concat([SPKI_PREFIX, publicKey]), format: 'der', type: 'spki' });
-  return verify(null, bytes, key, signature);
-}
-
-/** @throws TypeError where a signer gave something else than Ed25519 */
-export function checkKeyBytes(publicKey: Uint8Array, signature: Uint8Array): void {
-  if (publicKey.length !== PUBLIC_KEY_BYTES || signature.length !== SIGNATURE_BYTES) {
-    throw new TypeError(
-      `an Ed25519 key has ${PUBLIC_KEY_BYTES} bytes and a signature ${SIGNATURE_BYTES}, not ${publicKey.length} and ${signature.length}`,
-    );
-  }
 }

@@ -1,7 +1,95 @@
-import type { Tracker } from '../service.ts';
-import { imageChannel } from './image-messages.ts';
+import type { ImageLocator, PeerId } from '@quarry/content';
+import { createTokenBucket, shuffled } from '@quarry/runtime';
+import type { TokenBucket } from '@quarry/runtime';
+import type { Session, Tracker, TrackerContext, TrackerService } from '../service.ts';
+import { createAskerTrees, createTombstoneTable } from './image-tables.ts';
+import { imageChannel, MAX_ANSWERED } from './image-messages.ts';
+import type { Announcement, ImageNotice, ImageUpdate, Lookup, LookupAnswer } from './image-messages.ts';
+
+/** Every session may announce `guaranteed` topics. More than that needs room within `total`, or a trusted seeder. */
+const TOPICS = { guaranteed: 1024, perSession: 65_536, total: 2 ** 20 } as const;
+/** Number of hosts of each kind in the answer to a lookup of `few`. */
+const FEW = 4;
 
 /** Adds the service that knows which host has, or has deleted, which image. */
 export function serveImages(tracker: Tracker): void {
-  tracker.serve(imageChannel, () => ({ update() {} }));
+  tracker.serve(imageChannel, createImageService);
+}
+
+function createImageService(context: TrackerContext<ImageNotice>): TrackerService<ImageUpdate> {
+  const { clock, sessions } = context;
+  const hosts = new Map<PeerId, { readonly topics: Set<string>; readonly budget: TokenBucket }>();
+  const holders = new Map<string, Map<PeerId, Announcement['has']>>();
+  const tombstones = createTombstoneTable();
+  const trees = createAskerTrees(sessions);
+  let total = 0;
+
+  const notify = (peer: PeerId, locator: string, all: readonly Uint8Array[]): void => {
+    const relayed = all.map((signed) => ({ locator: locator as ImageLocator, signed }));
+    if (all.length > 0) context.send(peer, { tombstones: relayed, answer: undefined });
+  };
+  const announce = ({ peer, isTrustedSeeder }: Session, topics: Set<string>, { topic, has }: Announcement): void => {
+    if (topics.delete(topic)) total -= 1;
+    if (holders.get(topic)?.delete(peer) && holders.get(topic)?.size === 0) holders.delete(topic);
+    if (has === 'nothing') return;
+    if (has !== 'sealed') notify(peer, topic, tombstones.find(topic));
+    const hasRoom = isTrustedSeeder || topics.size < TOPICS.guaranteed || total < TOPICS.total;
+    if (!hasRoom || topics.size >= TOPICS.perSession) return;
+    topics.add(topic);
+    total += 1;
+    holders.set(topic, (holders.get(topic) ?? new Map()).set(peer, has));
+  };
+  const answer = (asker: Session, { id, topic, wants }: Lookup, isAllowed: boolean): LookupAnswer => {
+    const all: Record<'seeders' | Announcement['has'], PeerId[]> = { seeders: [], trusted: [], record: [], sealed: [], nothing: [] };
+    for (const [peer, has] of (isAllowed && wants !== 'tombstones' && holders.get(topic)) || []) {
+      if (peer !== asker.peer) all[has !== 'sealed' && sessions.get(peer)?.isTrustedSeeder ? 'seeders' : has].push(peer);
+    }
+    const count = wants === 'many' ? MAX_ANSWERED : FEW;
+    const sample = (peers: PeerId[], most = count): PeerId[] => shuffled(peers, context.random).slice(0, most);
+    const isHeld = all.seeders.length + all.trusted.length + all.record.length > 0;
+    const joins = wants === 'parent' ? isAllowed : wants === 'few' && isHeld;
+    return {
+      id,
+      seeders: sample(all.seeders, MAX_ANSWERED),
+      trusted: sample(all.trusted),
+      record: sample(all.record),
+      sealed: sample(all.sealed),
+      parent: joins ? trees.join(topic, asker, clock.now()) : undefined,
+      tombstones: isAllowed ? tombstones.find(topic) : [],
+      hasMore: Math.max(all.trusted.length, all.record.length, all.sealed.length) > count,
+      isIncomplete: !isAllowed || context.isSettling(),
+    };
+  };
+
+  return {
+    join({ peer }) {
+      const budget = createTokenBucket({ tokensPerSecond: 256, burst: 4096, nowMs: clock.now() });
+      hosts.set(peer, { topics: new Set(), budget });
+    },
+    update(session, update) {
+      const host = hosts.get(session.peer);
+      if (!host) return;
+      const affords = (cost: number): boolean => session.isTrustedSeeder || host.budget.tryTake(clock.now(), cost);
+      for (const { locator, signed } of update.tombstones) {
+        if (!tombstones.add(session, { locator, signed }, clock.now())) continue;
+        if (!affords((holders.get(locator)?.size ?? 0) / 4)) continue;
+        const concerned = new Set([...(holders.get(locator)?.keys() ?? []), ...trees.askers(locator)]);
+        for (const peer of concerned) if (peer !== session.peer) notify(peer, locator, [signed]);
+      }
+      for (const announcement of update.announcements) announce(session, host.topics, announcement);
+      for (const lookup of update.lookups) {
+        const isAllowed = affords(lookup.wants === 'many' ? 32 : 1);
+        context.send(session.peer, { tombstones: [], answer: answer(session, lookup, isAllowed) });
+      }
+    },
+    leave(session) {
+      const topics = hosts.get(session.peer)?.topics ?? new Set();
+      for (const topic of topics) announce(session, topics, { topic, has: 'nothing' });
+      hosts.delete(session.peer);
+    },
+    tick(nowMs) {
+      tombstones.expire(nowMs);
+      trees.expire(nowMs);
+    },
+  };
 }

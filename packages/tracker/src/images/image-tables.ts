@@ -1,0 +1,100 @@
+import { TOMBSTONE_MS } from '@quarry/content';
+import type { PeerId } from '@quarry/content';
+import type { Session } from '../service.ts';
+import { MAX_ANSWERED } from './image-messages.ts';
+import type { RelayedTombstone } from './image-messages.ts';
+
+/** A sender that exceeds one of its limits loses its own oldest tombstone. `total` does not limit trusted seeders. */
+const TOMBSTONES = { perImage: 4, perMachine: 2048, perSeeder: 65_536, total: 2 ** 18 } as const;
+
+interface TombstoneTable {
+  /** Returns whether the tombstone is new. */
+  add(sender: Session, tombstone: RelayedTombstone, nowMs: number): boolean;
+  /** The tombstones from trusted seeders come first, then the oldest. */
+  find(locator: string): readonly Uint8Array[];
+  expire(nowMs: number): void;
+}
+
+/** The tracker cannot verify tombstones, so it keeps those of each sender apart. */
+export function createTombstoneTable(): TombstoneTable {
+  type Entry = { locator: string; sender: string; isTrusted: boolean; hex: string; untilMs: number };
+  const entries = new Set<Entry>();
+  const byLocator = new Map<string, Set<Entry>>();
+  const bySender = new Map<string, Set<Entry>>();
+  const drop = (entry: Entry | undefined): void => {
+    if (!entry || !entries.delete(entry)) return;
+    if (byLocator.get(entry.locator)?.delete(entry) && !byLocator.get(entry.locator)?.size) byLocator.delete(entry.locator);
+    if (bySender.get(entry.sender)?.delete(entry) && !bySender.get(entry.sender)?.size) bySender.delete(entry.sender);
+  };
+  return {
+    add({ peer, machine, isTrustedSeeder: isTrusted }, { locator, signed }, nowMs) {
+      const [sender, hex] = [isTrusted ? peer : machine, Buffer.from(signed).toString('hex')];
+      const known = [...(byLocator.get(locator) ?? [])];
+      const own = known.filter((entry) => entry.sender === sender);
+      if (own.some((entry) => entry.hex === hex)) return false;
+      if (own.length >= TOMBSTONES.perImage) drop(own[0]);
+      const sent = bySender.get(sender) ?? new Set();
+      if (sent.size >= (isTrusted ? TOMBSTONES.perSeeder : TOMBSTONES.perMachine)) drop(sent.values().next().value);
+      if (!isTrusted && entries.size >= TOMBSTONES.total) return true;
+      const entry = { locator, sender, isTrusted, hex, untilMs: nowMs + TOMBSTONE_MS };
+      entries.add(entry);
+      bySender.set(sender, sent.add(entry));
+      byLocator.set(locator, (byLocator.get(locator) ?? new Set<Entry>()).add(entry));
+      return !known.some((other) => other.hex === hex && (other.isTrusted || !isTrusted));
+    },
+    find(locator) {
+      const sorted = [...(byLocator.get(locator) ?? [])].sort((a, b) => Number(b.isTrusted) - Number(a.isTrusted));
+      return [...new Set(sorted.map(({ hex }) => hex))].slice(0, MAX_ANSWERED).map((hex) => Buffer.from(hex, 'hex'));
+    },
+    expire(nowMs) {
+      for (const entry of entries) {
+        if (entry.untilMs > nowMs) return;
+        drop(entry);
+      }
+    },
+  };
+}
+
+/** The first `roots` askers of a topic within `ms` get no parent. Each later one gets an earlier asker. */
+const TREES = { roots: 24, children: 8, ms: 10_000, max: 65_536 } as const;
+
+interface AskerTrees {
+  /** Returns the asker's parent. */
+  join(topic: string, asker: Session, nowMs: number): PeerId | undefined;
+  askers(topic: string): Iterable<PeerId>;
+  expire(nowMs: number): void;
+}
+
+export function createAskerTrees(sessions: ReadonlyMap<PeerId, Session>): AskerTrees {
+  /** `open` has the askers that can take more children, with the number of their children. */
+  type Tree = { untilMs: number; parents: Map<PeerId, PeerId | undefined>; open: Map<PeerId, number> };
+  const trees = new Map<string, Tree>();
+  const lastParents = new WeakMap<Session, PeerId>();
+  return {
+    join(topic, asker, nowMs) {
+      const tree: Tree = trees.get(topic) ?? { untilMs: nowMs + TREES.ms, parents: new Map(), open: new Map() };
+      const { parents, open } = tree;
+      if (trees.size < TREES.max) trees.set(topic, tree);
+      if (parents.has(asker.peer)) return parents.get(asker.peer);
+      // The asker is already connected to its last parent.
+      const last = lastParents.get(asker);
+      const choose = () => (last && open.has(last) && sessions.has(last) ? last : open.keys().find((p) => sessions.has(p)));
+      const parent = parents.size < TREES.roots ? undefined : choose();
+      if (parent) {
+        lastParents.set(asker, parent);
+        open.set(parent, (open.get(parent) ?? 0) + 1);
+        if (open.get(parent) === TREES.children) open.delete(parent);
+      }
+      parents.set(asker.peer, parent);
+      if (asker.role === 'node' && asker.addresses.length > 0) open.set(asker.peer, 0);
+      return parent;
+    },
+    askers: (topic) => trees.get(topic)?.parents.keys() ?? [],
+    expire(nowMs) {
+      for (const [topic, { untilMs }] of trees) {
+        if (untilMs > nowMs) return;
+        trees.delete(topic);
+      }
+    },
+  };
+}
