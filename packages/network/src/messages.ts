@@ -3,5 +3,5 @@ export * as pb from './protobuf.ts';
 export type { FieldType, Message } from './protobuf.ts';
 export { isBadMessage, SwarmError } from './swarm-error.ts';
 export type { SwarmErrorCode } from './swarm-error.ts';
-export { withDeadline } from './deadlines.ts';
+export { withDeadline, within } from './deadlines.ts';
 export { createRequestLimit, setRecent } from './peer-limits.ts';

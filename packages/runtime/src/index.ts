@@ -8,6 +8,8 @@ export { createBufferBank } from './buffer-bank.ts';
 export type { BufferBank, BufferBankOptions, BufferBankView } from './buffer-bank.ts';
 export { CodedError, errorCode, isCodedError, messageOf } from './coded-error.ts';
 export type { CodedErrorOptions } from './coded-error.ts';
+export { createExpiringMap } from './expiring-map.ts';
+export type { ExpiringMap } from './expiring-map.ts';
 export { createWriteBehind, fileState, findHoles, makeDirectory, syncDirectory } from './files.ts';
 export type { FileHole } from './files.ts';
 export { trustHostAuthorities } from './host-authorities.ts';

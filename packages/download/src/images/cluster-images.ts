@@ -1,5 +1,85 @@
-import type { ClusterImages, ClusterImagesDeps } from './images-port.ts';
+import { imageKeyOf, imageLocator, signTombstone } from '@quarry/content';
+import type { ImageRecord } from '@quarry/content';
+import { SwarmError } from '@quarry/network/messages';
+import { unlessAborted } from '@quarry/runtime';
+import { createAskPeer } from './ask-peers.ts';
+import type { ImagesContext } from './context.ts';
+import { createBlobFinder } from './find-blobs.ts';
+import { createRecordFinder, listRecords } from './find-records.ts';
+import type { ClusterImages, ClusterImagesDeps, ImageHandlers } from './images-port.ts';
+import { createLocalImages } from './local-images.ts';
+import { createRecent } from './recent.ts';
+import { shareSealed } from './sealed-copies.ts';
+import { serveBlobs } from './serve-blobs.ts';
+import { createTombstones } from './tombstones.ts';
+import { openTrackerChannel } from './tracker-channel.ts';
 
-export function createClusterImages(_deps: ClusterImagesDeps): ClusterImages {
-  throw new TypeError('not implemented yet');
+export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
+  const { network, tracker, clock } = deps;
+  const closing = new AbortController();
+  let handlers: ImageHandlers | undefined;
+  const isTrusted = ({ publisher }: ImageRecord): boolean => tracker.isTrustedSeeder(deps.peerOfPublicKey(publisher));
+  const recent = createRecent(clock, closing.signal);
+  const tombstones = createTombstones(deps, {
+    recordsOf: (locator) => local.byTopic.get(locator) ?? [],
+    onWithdrawn: (ref, key, publishers) => handlers?.onWithdrawn(ref, key, publishers),
+    onDoubted: (ref, key) => handlers?.onDoubted(ref, key),
+  });
+  const local = createLocalImages({
+    isTrusted,
+    announce: (announcements) => channel.send({ announcements }),
+    onRecords: tombstones.apply,
+  });
+  const channel = openTrackerChannel(deps, {
+    onConnect: () => channel.send({ tombstones: tombstones.all(), announcements: local.announcements() }),
+    onTombstone({ locator, signed }) {
+      const [[record] = [], search] = [local.byTopic.get(locator), recent.searches.get(locator)];
+      const key = record ? imageKeyOf(record) : search?.key;
+      if (key && !closing.signal.aborted) tombstones.receive(key, signed, [...(search?.found.keys() ?? [])]);
+    },
+  });
+  const context: ImagesContext = {
+    ...deps,
+    ...{ channel, tombstones, recent, isTrusted, askPeer: createAskPeer(deps, closing.signal) },
+    nearFirst(peers) {
+      const connected = new Set(peers.length > 1 ? network.peers() : []);
+      return peers.toSorted((a, b) => Number(connected.has(b)) - Number(connected.has(a)));
+    },
+    async limited(ms, waiting, work) {
+      const ending = new AbortController();
+      const signal = AbortSignal.any([ending.signal, closing.signal, ...(waiting.signal ? [waiting.signal] : [])]);
+      signal.throwIfAborted();
+      const cancel = clock.after(ms, () => ending.abort());
+      try {
+        return await unlessAborted(work(signal), { signal });
+      } catch (error) {
+        if (ending.signal.aborted) return undefined;
+        throw error;
+      } finally {
+        cancel();
+        ending.abort();
+      }
+    },
+  };
+
+  return {
+    ...createBlobFinder(context),
+    findRecords: createRecordFinder(context),
+    listRecords: (waiting = {}) => listRecords(context, waiting),
+    shareSealed: (parts, waiting = {}) => shareSealed(context, parts, waiting),
+    isWithdrawn: tombstones.covers,
+    figures: () => ({ announced: local.byTopic.size, tombstones: tombstones.all().length }),
+    async start(given) {
+      handlers = given;
+      for (const stop of serveBlobs(context, local, given)) closing.signal.addEventListener('abort', stop);
+      await local.follow(deps.catalog, closing.signal);
+    },
+    async withdraw(key) {
+      closing.signal.throwIfAborted();
+      const { signed } = await signTombstone(key, Math.floor(clock.wallMs()), deps.signer);
+      channel.send({ tombstones: [{ locator: imageLocator(key), signed }] });
+      tombstones.receive(key, signed);
+    },
+    close: () => closing.abort(new SwarmError('SWARM_CLOSED', 'this host has left the cluster')),
+  };
 }

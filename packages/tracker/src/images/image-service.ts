@@ -40,9 +40,16 @@ function createImageService(context: TrackerContext<ImageNotice>): TrackerServic
     holders.set(topic, (holders.get(topic) ?? new Map()).set(peer, has));
   };
   const answer = (asker: Session, { id, topic, wants }: Lookup, isAllowed: boolean): LookupAnswer => {
-    const all: Record<'seeders' | Announcement['has'], PeerId[]> = { seeders: [], trusted: [], record: [], sealed: [], nothing: [] };
+    const all: Record<'seeders' | Announcement['has'], PeerId[]> = {
+      seeders: [],
+      trusted: [],
+      record: [],
+      sealed: [],
+      nothing: [],
+    };
     for (const [peer, has] of (isAllowed && wants !== 'tombstones' && holders.get(topic)) || []) {
-      if (peer !== asker.peer) all[has !== 'sealed' && sessions.get(peer)?.isTrustedSeeder ? 'seeders' : has].push(peer);
+      if (peer !== asker.peer)
+        all[has !== 'sealed' && sessions.get(peer)?.isTrustedSeeder ? 'seeders' : has].push(peer);
     }
     const count = wants === 'many' ? MAX_ANSWERED : FEW;
     const sample = (peers: PeerId[], most = count): PeerId[] => shuffled(peers, context.random).slice(0, most);

@@ -23,7 +23,8 @@ export function createTombstoneTable(): TombstoneTable {
   const bySender = new Map<string, Set<Entry>>();
   const drop = (entry: Entry | undefined): void => {
     if (!entry || !entries.delete(entry)) return;
-    if (byLocator.get(entry.locator)?.delete(entry) && !byLocator.get(entry.locator)?.size) byLocator.delete(entry.locator);
+    if (byLocator.get(entry.locator)?.delete(entry) && !byLocator.get(entry.locator)?.size)
+      byLocator.delete(entry.locator);
     if (bySender.get(entry.sender)?.delete(entry) && !bySender.get(entry.sender)?.size) bySender.delete(entry.sender);
   };
   return {
@@ -78,7 +79,8 @@ export function createAskerTrees(sessions: ReadonlyMap<PeerId, Session>): AskerT
       if (parents.has(asker.peer)) return parents.get(asker.peer);
       // The asker is already connected to its last parent.
       const last = lastParents.get(asker);
-      const choose = () => (last && open.has(last) && sessions.has(last) ? last : open.keys().find((p) => sessions.has(p)));
+      const choose = () =>
+        last && open.has(last) && sessions.has(last) ? last : open.keys().find((p) => sessions.has(p));
       const parent = parents.size < TREES.roots ? undefined : choose();
       if (parent) {
         lastParents.set(asker, parent);

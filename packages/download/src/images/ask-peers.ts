@@ -1,0 +1,76 @@
+import type { PeerId } from '@quarry/content';
+import { within } from '@quarry/network/messages';
+import { messageOf, unlessAborted } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
+import { blobRequest } from './blob-messages.ts';
+import type { BlobRequest } from './blob-messages.ts';
+import type { ClusterImagesDeps } from './images-port.ts';
+
+/** Time after which further peers are asked. */
+export const HEAD_START_MS = 500;
+
+export type CallName = 'records' | 'list' | 'manifest' | 'descriptor' | 'sealed' | 'keep';
+
+/** Resolves to undefined if the peer gives nothing. If `open` throws, the peer is banned. */
+export type AskPeer = <T>(
+  peer: PeerId,
+  call: { readonly name: CallName; readonly request: BlobRequest | Uint8Array; readonly maxBytes: number } & Abortable,
+  open: (answer: Uint8Array) => T,
+) => Promise<T | undefined>;
+
+export function createAskPeer({ network, tracker, ban, logger }: ClusterImagesDeps, closing: AbortSignal): AskPeer {
+  return async (peer, { name, request, maxBytes, signal }, open) => {
+    const bytes = request instanceof Uint8Array ? request : blobRequest.encode(request);
+    // A slow dial continues, so that the next request finds a connection.
+    const dialled = network.dial(peer, tracker.members().get(peer)?.addresses ?? [], { signal: closing });
+    const answer = await unlessAborted(dialled, { signal })
+      .then(() => network.call(peer, `images/${name}`, bytes, { maxBytes, signal }))
+      .catch((error: unknown) => void (signal.aborted || logger.debug('a host did not answer', { peer, name, error })));
+    try {
+      return answer?.length ? open(answer) : undefined;
+    } catch (error) {
+      ban(peer, `it answered a request for ${name} with wrong data: ${messageOf(error)}`);
+      return undefined;
+    }
+  };
+}
+
+/** Both methods resolve as soon as the search is done, and reject with the signal's reason. */
+export interface Waves {
+  /** Asks the peers that were not asked yet, in order. `attempt` must not reject. */
+  ask(peers: readonly (PeerId | undefined)[], attempt: Attempt, headStartMs?: (peer: PeerId) => number): Promise<void>;
+  /** Waits for the attempts that are still running. */
+  linger(ms: number): Promise<void>;
+}
+
+type Attempt = (peer: PeerId, isHedge: boolean) => Promise<unknown>;
+
+/** Asks one peer at a time at first. The number doubles every half second, so n hostile peers cost log(n) time. */
+export function createWaves(clock: Clock, isDone: () => boolean, { signal }: Abortable): Waves {
+  const beganAtMs = clock.now();
+  const asked = new Set<PeerId>();
+  const running = new Map<PeerId, Promise<unknown>>();
+  const wait = async (peers: readonly PeerId[], ms: number): Promise<void> => {
+    for (let isInTime = ms > 0, endMs = clock.now() + ms; isInTime && !isDone(); ) {
+      if (!peers.some((peer) => running.has(peer))) break;
+      isInTime = (await within(clock, endMs - clock.now(), Promise.race(running.values()))) !== undefined;
+    }
+    signal.throwIfAborted();
+  };
+  return {
+    async ask(peers, attempt, headStartMs = () => HEAD_START_MS) {
+      const left = [...new Set(peers)].filter((peer): peer is PeerId => peer !== undefined && !asked.has(peer));
+      while (left.length > 0 && !isDone()) {
+        const wave = left.splice(0, 2 ** Math.floor((clock.now() - beganAtMs) / HEAD_START_MS));
+        const isHedge = running.size > 0;
+        for (const peer of wave) {
+          const ended = attempt(peer, isHedge).then(() => running.delete(peer));
+          running.set(peer, ended);
+          asked.add(peer);
+        }
+        await wait(wave, Math.max(...wave.map(headStartMs)));
+      }
+    },
+    linger: (ms) => wait([...running.keys()], ms),
+  };
+}

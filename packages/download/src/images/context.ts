@@ -1,0 +1,24 @@
+import type { ImageRecord, PeerId } from '@quarry/content';
+import type { Waiting } from '@quarry/runtime';
+import type { AskPeer } from './ask-peers.ts';
+import type { ClusterImagesDeps } from './images-port.ts';
+import type { Recent } from './recent.ts';
+import type { Tombstones } from './tombstones.ts';
+import type { TrackerChannel } from './tracker-channel.ts';
+
+/** What the searches and the server share. */
+export interface ImagesContext extends ClusterImagesDeps {
+  readonly channel: TrackerChannel;
+  readonly tombstones: Tombstones;
+  readonly recent: Recent;
+  readonly askPeer: AskPeer;
+  readonly isTrusted: (record: ImageRecord) => boolean;
+  /** Puts the connected peers first, because a dial is expensive. */
+  readonly nearFirst: (peers: readonly PeerId[]) => PeerId[];
+  /** Resolves to undefined after `ms`. The signal of `work` aborts at the end, which cancels remaining requests. */
+  readonly limited: <T>(
+    ms: number,
+    waiting: Waiting,
+    work: (signal: AbortSignal) => Promise<T>,
+  ) => Promise<T | undefined>;
+}

@@ -1,0 +1,151 @@
+import { decodeManifest, decodePackDescriptor, imageSecret, limits, makeImageProof } from '@quarry/content';
+import { makePackProof, openParts } from '@quarry/content';
+import type { ImageKey, ImageRecord, Manifest, PackDescriptor, PackId, PeerId, Swarm } from '@quarry/content';
+import { createSingleFlight, shuffled } from '@quarry/runtime';
+import { createWaves, HEAD_START_MS } from './ask-peers.ts';
+import type { BlobRequest } from './blob-messages.ts';
+import type { ImagesContext } from './context.ts';
+import { descriptorName } from './recent.ts';
+import type { Search } from './recent.ts';
+import { isPublic, manifestName } from './records.ts';
+
+const TIMEOUT_MS = 8000;
+/** The time that a host may take for a request that it delays: it fetches the blob itself, or the request is a hedge. */
+export const MAX_DELAY_MS = 5000;
+/** A reader can report a finished pack before the tracker knows that it has the pack. */
+const HOLDINGS_PAUSES_MS = [0, 100, 300, 600];
+
+interface Blob<T> {
+  readonly name: 'manifest' | 'descriptor';
+  /** The name in `recent`. */
+  readonly cached: string;
+  readonly maxBytes: number;
+  /** Additional time that a large blob gets. */
+  readonly extraMs: number;
+  request(peer: PeerId): BlobRequest;
+  /** Throws if the bytes are wrong. */
+  open(bytes: Uint8Array): T;
+  /** Further peers, for when those of the search give nothing. */
+  others(signal: AbortSignal): AsyncIterable<readonly (PeerId | undefined)[]> | Iterable<readonly PeerId[]>;
+}
+
+/** Asks the parent, then the trusted seeders, then the other hosts that have the image. */
+async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search | undefined, outer: AbortSignal) {
+  const { recent, tracker, nearFirst } = context;
+  if (search) recent.searches.set(search.topic, search);
+  const known = recent.get(blob.cached);
+  if (known) return blob.open(known);
+  let value: T | undefined;
+  await context.limited(TIMEOUT_MS + 10 * blob.extraMs, { signal: outer }, async (signal) => {
+    const waves = createWaves(context.clock, () => value !== undefined, { signal });
+    const silent = new Set<PeerId>();
+    const ask = async (peer: PeerId, isHedge: boolean): Promise<void> => {
+      const call = { ...blob, request: { ...blob.request(peer), isHedge }, signal };
+      const earlier = [...silent];
+      silent.add(peer);
+      await context.askPeer(peer, call, (bytes) => {
+        value = blob.open(bytes);
+        recent.put(blob.cached, bytes);
+        for (const other of earlier) if (silent.has(other)) search?.slow.add(other);
+        search?.slow.delete(peer);
+      });
+      silent.delete(peer);
+    };
+    const { parent, seeders = [], trusted = [], record = [], hasMore } = search?.hosts ?? {};
+    const holders = [...(search?.found.values() ?? []), ...nearFirst([...seeders, ...trusted, ...record])];
+    const isSeeder = (peer: PeerId): boolean => tracker.isTrustedSeeder(peer);
+    const headStartMs = (peer: PeerId): number => {
+      // In a storm the seeder is busy, but the hosts that it would be replaced with are no faster.
+      if (isSeeder(peer) && search && (parent || holders.every(isSeeder))) return MAX_DELAY_MS;
+      return search?.slow.has(peer) ? 0 : HEAD_START_MS + Math.min(blob.extraMs, MAX_DELAY_MS);
+    };
+    await waves.ask([parent, ...holders.filter(isSeeder), ...holders], ask, headStartMs);
+    if (search && hasMore && value === undefined) {
+      const many = await context.channel.lookUp({ topic: search.topic, wants: 'many' }, { signal });
+      await waves.ask(nearFirst([...many.trusted, ...many.record]), ask, headStartMs);
+    }
+    for await (const peers of value === undefined ? blob.others(signal) : []) {
+      await waves.ask(peers, ask, headStartMs);
+      if (value !== undefined) return;
+    }
+    await waves.linger(TIMEOUT_MS + 10 * blob.extraMs);
+  });
+  return value;
+}
+
+export function createBlobFinder(context: ImagesContext): Pick<Swarm, 'findManifest' | 'findDescriptor'> {
+  const { network, tracker, recent, clock, nearFirst } = context;
+  const manifests = createSingleFlight<Manifest | undefined>();
+  const descriptors = createSingleFlight<PackDescriptor | undefined>();
+  const seeders = (): PeerId[] => [...tracker.members().keys()].filter((peer) => tracker.isTrustedSeeder(peer));
+
+  /** `record`: undefined if only the id is known. Then the manifest must be public. */
+  const manifestBlob = (id: Manifest['id'], record?: ImageRecord, topic?: string): Blob<Manifest> => {
+    const key = record && !isPublic(record) ? (record as ImageKey) : undefined;
+    const name = record ? manifestName(record) : id;
+    // A chunk has at least 16 KiB, and needs less than 128 bytes of the manifest.
+    const maxBytes = Math.min(limits.maxManifestBytes, (record?.imageBytes ?? Infinity) / 128) + 65_536;
+    return {
+      name: 'manifest',
+      cached: name,
+      maxBytes,
+      // A fragmented image has a manifest of 0.01 % of its size, which is assumed to arrive at 10 MB/s.
+      extraMs: Math.min(limits.maxManifestBytes, (record?.imageBytes ?? 0) / 10_000) / 10_000,
+      request: (peer) => ({ topic, id: name, proof: key && makeImageProof(imageSecret(key), network.peerId, peer) }),
+      open(bytes) {
+        const manifest = key ? openParts(bytes, key).manifest : decodeManifest(bytes, id);
+        if (manifest.id === id && isPublic(manifest) === !key) return manifest;
+        throw new Error('it is another manifest');
+      },
+      others: () => (record ? [] : [seeders()]),
+    };
+  };
+  const findManifest = async (id: Manifest['id'], signal: AbortSignal): Promise<Manifest | undefined> => {
+    const named = recent.searches
+      .values()
+      .flatMap((search) => [...search.found.keys()].map((record) => ({ search, record })))
+      .filter(({ record }) => record.manifest === id);
+    if (named.length === 0) return findBlob(context, manifestBlob(id), undefined, signal);
+    const live = named.reverse().filter(({ record }) => !context.tombstones.covers(record));
+    live.sort((a, b) => Number(context.isTrusted(b.record)) - Number(context.isTrusted(a.record)));
+    for (const { search, record } of live.slice(0, 2)) {
+      const manifest = await findBlob(context, manifestBlob(id, record, search.topic), search, signal);
+      for (const pack of manifest?.packs ?? []) search.packs.set(pack, manifest?.secrets.get(pack));
+      if (manifest) return manifest;
+    }
+    return undefined;
+  };
+
+  async function* holdersOf(pack: PackId, isLoose: boolean, signal: AbortSignal) {
+    if (isLoose) yield [(await context.channel.lookUp({ topic: pack, wants: 'parent' }, { signal })).parent];
+    for (const pauseMs of HOLDINGS_PAUSES_MS) {
+      await clock.sleep(pauseMs, { signal });
+      const asked = context.fetcher.holdings([{ pack, chunkCount: limits.maxChunksPerPack }], { signal });
+      const peers = [...((await asked.catch(() => undefined))?.keys() ?? [])].filter((peer) => peer !== network.peerId);
+      yield nearFirst(shuffled(peers, context.random));
+      // A seeder can know a pack of which no host has a chunk.
+      yield seeders();
+      if (peers.length > 0) return;
+    }
+  }
+  const findDescriptor = (pack: PackId, secret: Uint8Array | undefined, signal: AbortSignal) => {
+    const search = recent.searches.values().findLast(({ packs }) => packs.has(pack));
+    if (!search) recent.packs.set(pack, { secret });
+    const blob: Blob<PackDescriptor> = {
+      name: 'descriptor',
+      cached: descriptorName(pack, secret),
+      maxBytes: limits.maxDescriptorBytes,
+      extraMs: 0,
+      request: (server) => ({ id: pack, proof: secret && makePackProof(secret, { asker: network.peerId, server }) }),
+      open: (bytes) => decodePackDescriptor(bytes, pack),
+      others: (ending) => holdersOf(pack, !search, ending),
+    };
+    return findBlob(context, blob, search, signal);
+  };
+
+  return {
+    findManifest: (id, waiting) => manifests.run(id, (signal) => findManifest(id, signal), waiting),
+    findDescriptor: (pack, { secret, signal } = {}) =>
+      descriptors.run(descriptorName(pack, secret), (shared) => findDescriptor(pack, secret, shared), { signal }),
+  };
+}

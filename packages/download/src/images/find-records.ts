@@ -1,0 +1,139 @@
+import { imageKeyOf, imageLocator, imageSecret, limits, makeImageProof } from '@quarry/content';
+import type { ImageKey, ImageRecord, PeerId, Swarm } from '@quarry/content';
+import { setRecent, within } from '@quarry/network/messages';
+import { createSingleFlight, shuffled } from '@quarry/runtime';
+import type { Waiting } from '@quarry/runtime';
+import type { LookupAnswer } from '@quarry/tracker';
+import { createWaves, HEAD_START_MS } from './ask-peers.ts';
+import { MAX_LISTED, MAX_RECORDS, recordsAnswer } from './blob-messages.ts';
+import type { ImagesContext } from './context.ts';
+import type { Search } from './recent.ts';
+import { isPublic, latestFirst, topicOfRef, topicsOf } from './records.ts';
+import { openSealedCopy } from './sealed-copies.ts';
+
+/** Timeouts in milliseconds: of a search with its wait for a tracker, of trusted seeders, and of the last other peer. */
+const TIMEOUTS = { search: 10_000, seeder: 5000, peer: 2000 } as const;
+const RECORD_BYTES = limits.maxImageRecordBytes + 4;
+
+export function createRecordFinder(context: ImagesContext): Swarm['findRecords'] {
+  const { recent, tombstones, isTrusted, limited } = context;
+  const flights = createSingleFlight<ImageRecord[]>();
+  const repeats = new Map<string, number>();
+  const run = async (topic: string, key: ImageKey | undefined, signal: AbortSignal): Promise<ImageRecord[]> => {
+    const known = recent.searches.get(topic) ?? { topic, key, found: new Map(), packs: new Map(), slow: new Set() };
+    const search = recent.searches.set(topic, known);
+    const found = new Map<ImageRecord, PeerId>();
+    // A caller that asks again may have rejected the untrusted records, so more peers are asked each time.
+    const wanted = repeats.get(topic) ?? 1;
+    search.running = limited(TIMEOUTS.search, { signal }, (ending) =>
+      collect(context, search, { found, wanted, signal: ending }),
+    ).then(() => found.size > 0 && (search.found = found));
+    await search.running;
+    const records = [...found.keys()].filter((record) => !tombstones.covers(record));
+    if (records.length > 0 && !records.some(isTrusted)) setRecent(repeats, topic, Math.min(4 * wanted, 256), 4096);
+    return records;
+  };
+  const find = (topic: string, key: ImageKey | undefined, waiting: Waiting): Promise<ImageRecord[]> =>
+    flights.run(topic, (signal) => run(topic, key, signal), waiting);
+
+  return async (ref, { imageBytes, hash, domain, signal } = {}) => {
+    const key = imageBytes === undefined ? undefined : imageKeyOf({ ref, imageBytes, hash });
+    const fits = (record: ImageRecord): boolean => domain === undefined || isPublic(record) === isPublic({ domain });
+    const records = key ? (await find(imageLocator(key), key, { signal })).filter(fits) : [];
+    // The reference also finds records without a hash. Without a tracker the first search has already waited.
+    const mayBePublic = domain === undefined ? records.every(isPublic) : isPublic({ domain });
+    if (mayBePublic && records.length === 0 && !(key && !recent.searches.get(imageLocator(key))?.hosts)) {
+      records.push(...(await find(topicOfRef(ref), undefined, { signal })));
+    }
+    return latestFirst(records);
+  };
+}
+
+/** Fills `found` until it has a trusted record, or records from `wanted` peers. */
+async function collect(
+  context: ImagesContext,
+  search: Search,
+  { found, wanted, signal }: { found: Map<ImageRecord, PeerId>; wanted: number; signal: AbortSignal },
+): Promise<void> {
+  const { channel, clock, tracker, tombstones, isTrusted, nearFirst } = context;
+  const { topic, key } = search;
+  const seedersOf = ({ seeders, trusted, record }: LookupAnswer): PeerId[] =>
+    [...seeders, ...trusted, ...record].filter((peer) => tracker.isTrustedSeeder(peer));
+  const suffices = (answer: LookupAnswer): boolean => seedersOf(answer).length > 0;
+  let hosts = (search.hosts = await channel.lookUp({ topic, wants: 'few' }, { signal, suffices }));
+  const { parent, tombstones: relayed } = hosts;
+  if (key) for (const signed of relayed) tombstones.receive(key, signed);
+
+  const accept = async (peer: PeerId, records: readonly ImageRecord[] = []): Promise<void> => {
+    const signedOf = async (own: ImageKey): Promise<readonly Uint8Array[]> => {
+      if (key || tracker.isTrustedSeeder(peer)) return key ? relayed : [];
+      return (await channel.lookUp({ topic: imageLocator(own), wants: 'tombstones' }, { signal })).tombstones;
+    };
+    for (const record of records) {
+      const own = imageKeyOf(record);
+      if (own) for (const signed of await signedOf(own).catch(() => [])) tombstones.receive(own, signed, [record]);
+      if (!signal.aborted && !tombstones.covers(record)) found.set(record, peer);
+    }
+  };
+  const ask = async (peer: PeerId): Promise<void> => {
+    const request = { topic, proof: key && makeImageProof(imageSecret(key), context.network.peerId, peer) };
+    const call = { name: 'records', request, maxBytes: MAX_RECORDS * RECORD_BYTES, signal } as const;
+    await accept(peer, await context.askPeer(peer, call, (bytes) => openRecords(bytes, (other) => other === topic)));
+  };
+  const hasTrusted = (): boolean => found.keys().some(isTrusted);
+  let isDone = hasTrusted;
+  const waves = createWaves(clock, () => isDone(), { signal });
+  const askAll = async (kind: 'trusted' | 'record' | 'sealed', attempt: typeof ask): Promise<void> => {
+    await waves.ask(nearFirst(hosts[kind]), attempt);
+    if (hosts.hasMore && !isDone())
+      hosts = { ...(await channel.lookUp({ topic, wants: 'many' }, { signal })), hasMore: false };
+    await waves.ask(nearFirst(hosts[kind]), attempt);
+  };
+
+  const fromSeeders = new Map(seedersOf(hosts).map((peer) => [peer, ask(peer)]));
+  await waves.ask(
+    [...fromSeeders.keys()],
+    async (peer) => await fromSeeders.get(peer),
+    () => 0,
+  );
+  await waves.linger(TIMEOUTS.seeder);
+  if (hasTrusted()) return void (await within(clock, HEAD_START_MS, Promise.all(fromSeeders.values())));
+  if (hosts.isIncomplete) hosts = await channel.lookUp({ topic, wants: 'few' }, { signal });
+  // A peer that announces a trusted record and sends another one does not end the search.
+  if (hosts.trusted.length > 0) await waves.ask([parent], ask).then(() => askAll('trusted', ask));
+  isDone = () => hasTrusted() || new Set(found.values()).size >= wanted;
+  await waves.ask([parent, ...hosts.seeders], ask);
+  await askAll('record', ask);
+  if (key) await askAll('sealed', async (peer) => accept(peer, await openSealedCopy(context, peer, key, { signal })));
+  await waves.linger(TIMEOUTS.peer);
+}
+
+function openRecords(bytes: Uint8Array, belongs: (topic: string) => boolean): readonly ImageRecord[] {
+  const { records } = recordsAnswer.decode(bytes);
+  if (records.every((record) => topicsOf(record).some(belongs))) return records;
+  throw new Error('it has a record that was not requested');
+}
+
+/** See `ClusterImages.listRecords`. */
+export async function listRecords(context: ImagesContext, waiting: Waiting): Promise<ImageRecord[]> {
+  const { tracker, limited } = context;
+  // The answer shows that the members have connected to the tracker.
+  const lookup = { topic: '0'.repeat(64), wants: 'tombstones' } as const;
+  await limited(TIMEOUTS.search, waiting, (signal) => context.channel.lookUp(lookup, { signal }));
+  const all: ImageRecord[] = [];
+  const list = async (peer: PeerId, signal: AbortSignal): Promise<void> => {
+    for (let topic: string | undefined, pages = 0; pages < 64; pages += 1) {
+      const call = { name: 'list', request: { topic }, maxBytes: 2 * MAX_LISTED * RECORD_BYTES, signal } as const;
+      const page = (await context.askPeer(peer, call, (bytes) => openRecords(bytes, () => true))) ?? [];
+      all.push(...page.filter((record) => isPublic(record) && !context.tombstones.covers(record)));
+      if (page.length < MAX_LISTED) return;
+      topic = topicOfRef((page.at(-1) as ImageRecord).ref);
+    }
+  };
+  const members = shuffled([...tracker.members().values()], context.random);
+  const seeders = members.filter(({ peer }) => tracker.isTrustedSeeder(peer));
+  const others = members.sort((a, b) => Number(b.role === 'seeder') - Number(a.role === 'seeder')).slice(0, 8);
+  const [asked, ms] = seeders.length > 0 ? [seeders, TIMEOUTS.search] : [others, TIMEOUTS.peer];
+  await limited(ms, waiting, (signal) => Promise.all(asked.map(({ peer }) => list(peer, signal))));
+  return latestFirst(all);
+}

@@ -1,0 +1,25 @@
+import { digestHex, imageKeyOf, imageLocator, imageSecret, publicDomain } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
+
+export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
+export const isPublic = ({ domain }: { readonly domain: string }): boolean => domain === publicDomain;
+export const topicOfRef = (ref: ImageRef): string => digestHex(Buffer.from(`quarry image reference v1\0${ref}`));
+
+/** A record is found by the locator of its key, and a public one also by its reference. */
+export function topicsOf(record: ImageRecord): string[] {
+  const key = imageKeyOf(record);
+  return [...(key ? [imageLocator(key)] : []), ...(isPublic(record) ? [topicOfRef(record.ref)] : [])];
+}
+
+/** The name of a manifest in requests. The id of a private manifest is never sent. */
+export function manifestName(record: ImageRecord): string {
+  if (isPublic(record)) return record.manifest;
+  return digestHex(Buffer.concat([imageSecret(record as ImageKey), Buffer.from(record.manifest)]));
+}
+
+/** Keeps the latest record of each publisher and reference. */
+export function latestFirst(records: readonly ImageRecord[]): ImageRecord[] {
+  const oldestFirst = records.toSorted((a, b) => a.publishedAtMs - b.publishedAtMs);
+  const latest = new Map(oldestFirst.map((record) => [`${hexOf(record.publisher)} ${record.ref}`, record]));
+  return [...latest.values()].sort((a, b) => b.publishedAtMs - a.publishedAtMs);
+}

@@ -1,0 +1,144 @@
+import { checkPackProof, encodeManifest, encodePackDescriptor, imageKeyOf, imageSecret } from '@quarry/content';
+import { isImageProof, SEAL_NONCE_BYTES, sealParts } from '@quarry/content';
+import type { ImageLocator, ImageRecord, PackId, PeerId } from '@quarry/content';
+import { createExpiringMap, createSingleFlight, createTokenBucket, unlessAborted } from '@quarry/runtime';
+import type { TokenBucket } from '@quarry/runtime';
+import type { CallName } from './ask-peers.ts';
+import { blobRequest, keepRequest, MAX_LISTED, MAX_RECORDS, MAX_SEALED_BYTES, recordsAnswer } from './blob-messages.ts';
+import type { BlobRequest } from './blob-messages.ts';
+import type { ImagesContext } from './context.ts';
+import { MAX_DELAY_MS } from './find-blobs.ts';
+import type { ImageHandlers } from './images-port.ts';
+import type { LocalImages } from './local-images.ts';
+import { descriptorName } from './recent.ts';
+import { isPublic, manifestName, topicOfRef } from './records.ts';
+
+type Request = BlobRequest & { readonly peer: PeerId; readonly signal: AbortSignal };
+
+const NOTHING = new Uint8Array();
+/** Hedges that are answered for one blob. Further ones wait, and usually their parents answer meanwhile. */
+const HEDGES = { burst: 12, tokensPerSecond: 2 } as const;
+
+/** Answers the calls of peers. Returns the functions that remove the handlers. */
+export function serveBlobs(context: ImagesContext, local: LocalImages, handlers: ImageHandlers): (() => void)[] {
+  const { network, store, recent, clock } = context;
+  const { sealed } = handlers;
+  const images = createImageServer(context, local, handlers);
+  const hedges = createExpiringMap<string, TokenBucket>(clock, { keepMs: 10_000, maxWeight: 8192 });
+
+  const descriptor = async ({ id, proof, peer, signal }: Request): Promise<Uint8Array | undefined> => {
+    const pack = id as PackId;
+    const stored = store.access(pack);
+    const packs = recent.searches.values().find((search) => search.packs.has(pack))?.packs;
+    const expected = packs ? { secret: packs.get(pack) } : recent.packs.get(pack);
+    const secret = stored ? (stored.kind === 'secret' ? stored.secret : undefined) : expected?.secret;
+    // The proof is also checked for an unknown pack, so that a refusal takes the same time.
+    const isProven = checkPackProof(proof, secret ?? new Uint8Array(32), { asker: peer, server: network.peerId });
+    if (!(stored ?? expected) || stored?.kind === 'closed' || (secret && !isProven)) return undefined;
+    if (!stored) return awaitBlob(context, descriptorName(pack, secret), signal);
+    const found = await store.findPack(pack, { signal });
+    return found && encodePackDescriptor(found);
+  };
+  const handle = (name: CallName, answer: (request: Request) => Promise<Uint8Array | undefined>): (() => void) =>
+    network.handle(`images/${name}`, { maxRequestBytes: 1024 }, async ({ peer, bytes, signal }) => {
+      const request = { ...blobRequest.decode(bytes), peer, signal };
+      const blob = await answer(request);
+      if (blob && request.isHedge && request.id) {
+        const bucket =
+          hedges.get(request.id) ?? hedges.set(request.id, createTokenBucket({ ...HEDGES, nowMs: clock.now() }));
+        await clock.sleep(Math.min(MAX_DELAY_MS, bucket.take(clock.now(), 1)), { signal });
+      }
+      return blob ?? NOTHING;
+    });
+
+  local.setKept(sealed?.list() ?? []);
+  return [
+    handle('records', async (request) => recordsAnswer.encode({ records: await images.records(request) })),
+    handle('list', async ({ topic }) => recordsAnswer.encode({ records: images.list(topic ?? '') })),
+    handle('manifest', images.manifest),
+    handle('descriptor', descriptor),
+    handle('sealed', async ({ topic, index }) => sealed?.find(topic as ImageLocator, index ?? 0)),
+    network.handle('images/keep', { maxRequestBytes: MAX_SEALED_BYTES + 1024 }, async ({ peer, bytes }) => {
+      const request = keepRequest.decode(bytes);
+      if (!sealed || !(await sealed.put(request.locator, peer, request.sealed))) return NOTHING;
+      local.setKept(sealed.list());
+      return Uint8Array.of(1);
+    }),
+    hedges.clear,
+  ];
+}
+
+/** Waits for a blob that this host is fetching, or is about to fetch. */
+async function awaitBlob({ recent, limited }: ImagesContext, name: string, signal: AbortSignal) {
+  return (
+    recent.get(name) ?? (await limited(MAX_DELAY_MS, { signal }, (ending) => recent.next(name, { signal: ending })))
+  );
+}
+
+function createImageServer(context: ImagesContext, { byTopic }: LocalImages, handlers: ImageHandlers) {
+  const { network, catalog, recent, tombstones, isTrusted, limited } = context;
+  /** A request for a manifest follows the one for its record, and many hosts ask at once. */
+  const verdicts = createExpiringMap<string, Promise<unknown>>(context.clock, { keepMs: 1000, maxWeight: 1024 });
+  const loads = createSingleFlight<Uint8Array | undefined>();
+  const mayServe = (record: ImageRecord): Promise<unknown> => {
+    const check = () =>
+      limited(MAX_DELAY_MS, {}, (signal) => handlers.mayServe(record, { signal })).catch((error: unknown) =>
+        context.logger.warn('refused a private image, because Glance could not be asked', { image: record.ref, error }),
+      );
+    return verdicts.get(manifestName(record)) ?? verdicts.set(manifestName(record), check());
+  };
+  /** Trusted records come first, because other hosts can publish any number of records with any date. */
+  const best = (all: readonly ImageRecord[]): ImageRecord[] => {
+    const live = all.filter((record) => !tombstones.covers(record));
+    return live.sort((a, b) => Number(isTrusted(b)) - Number(isTrusted(a))).slice(0, MAX_RECORDS);
+  };
+
+  /** The records that the peer may have. Without the key it gets the same answer as for an unknown image. */
+  const records = async ({ topic = '', proof = NOTHING, peer, signal }: Request): Promise<ImageRecord[]> => {
+    const [own, search] = [byTopic.get(topic), recent.searches.get(topic)];
+    const key = (own?.[0] && imageKeyOf(own[0])) ?? search?.key;
+    const isProven = isImageProof(proof, key ? imageSecret(key) : NOTHING, peer, network.peerId);
+    if (!own && search?.running && (isProven || !key))
+      await unlessAborted(
+        search.running.catch(() => {}),
+        { signal },
+      );
+    const known = best([...(own ?? search?.found.keys() ?? [])].filter((record) => isProven || isPublic(record)));
+    const allowed = await Promise.all(known.map((record) => isPublic(record) || mayServe(record)));
+    return known.filter((_, at) => allowed[at]);
+  };
+  const load = async (record: ImageRecord, signal: AbortSignal): Promise<Uint8Array | undefined> => {
+    const manifest = await catalog.findManifest(record.manifest, { signal });
+    // Any host can sign a record that names the private manifest of another image.
+    const isOfImage =
+      manifest?.imageBytes === record.imageBytes && (manifest.hash ?? record.hash)?.value === record.hash?.value;
+    if (manifest?.domain !== record.domain || !(isOfImage || isPublic(record))) return undefined;
+    const bytes = isPublic(record)
+      ? encodeManifest(manifest)
+      : sealParts({ record, manifest, descriptors: [] }, context.random.bytes(SEAL_NONCE_BYTES));
+    recent.put(manifestName(record), bytes);
+    return bytes;
+  };
+  return {
+    records,
+    async manifest(request: Request): Promise<Uint8Array | undefined> {
+      const { topic, id = '', signal } = request;
+      const byId = (): ImageRecord[] =>
+        best([...byTopic.values()].flat().filter((one) => isPublic(one) && one.manifest === id));
+      const record = (topic ? await records(request) : byId()).find((one) => manifestName(one) === id);
+      if (!record) return undefined;
+      const isOwn = !topic || byTopic.has(topic);
+      const mayLoad = !recent.get(id) && (isOwn || isPublic(record));
+      const loaded = mayLoad ? await loads.run(id, (shared) => load(record, shared), { signal }) : recent.get(id);
+      return loaded ?? (isOwn ? undefined : awaitBlob(context, id, signal));
+    },
+    list(after: string): ImageRecord[] {
+      const page: ImageRecord[] = [];
+      for (const topic of [...byTopic.keys()].filter((other) => other > after).sort()) {
+        if (page.length >= MAX_LISTED) break;
+        page.push(...best((byTopic.get(topic) ?? []).filter(({ ref }) => topicOfRef(ref) === topic)));
+      }
+      return page;
+    },
+  };
+}

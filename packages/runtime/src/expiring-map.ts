@@ -1,0 +1,36 @@
+import type { Clock } from './clock.ts';
+
+/** A map that forgets an entry some time after it was set, and forgets the oldest entries when it is full. */
+export interface ExpiringMap<K, V> {
+  get(key: K): V | undefined;
+  /** Returns the value. The default weight is 1. */
+  set(key: K, value: V, weight?: number): V;
+  /** Oldest first. */
+  values(): V[];
+  clear(): void;
+}
+
+export function createExpiringMap<K, V>(
+  clock: Pick<Clock, 'after'>,
+  { keepMs, maxWeight }: { readonly keepMs: number; readonly maxWeight: number },
+): ExpiringMap<K, V> {
+  const entries = new Map<K, { readonly value: V; readonly weight: number; readonly cancel: () => void }>();
+  let totalWeight = 0;
+  const remove = (key: K): void => {
+    totalWeight -= entries.get(key)?.weight ?? 0;
+    entries.get(key)?.cancel();
+    entries.delete(key);
+  };
+  return {
+    get: (key) => entries.get(key)?.value,
+    set(key, value, weight = 1) {
+      remove(key);
+      entries.set(key, { value, weight, cancel: clock.after(keepMs, () => remove(key)) });
+      totalWeight += weight;
+      while (totalWeight > maxWeight) remove(entries.keys().next().value as K);
+      return value;
+    },
+    values: () => Array.from(entries.values(), ({ value }) => value),
+    clear: () => [...entries.keys()].forEach(remove),
+  };
+}
