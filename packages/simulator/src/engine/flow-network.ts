@@ -54,6 +54,8 @@ export interface FlowEntry {
   readonly flow: Flow;
   readonly links: readonly Link[];
   isRemoved: boolean;
+  /** The flow has nothing to offer before this time. Most relayed flows wait in most steps, so this saves time. */
+  idleUntilMs: number;
   wanted: number;
   share: number;
   moved: number;
@@ -89,7 +91,7 @@ export class FlowNetwork {
   /** To remove the flow, set `isRemoved` in the result. */
   add(flow: Flow): FlowEntry {
     this.wake();
-    const entry = { flow, links: flow.links, isRemoved: false, wanted: 0.5, share: 0.5, moved: 0.5 };
+    const entry = { flow, links: flow.links, isRemoved: false, idleUntilMs: -0.5, wanted: 0.5, share: 0.5, moved: 0.5 };
     this.#entries.push(entry);
     if (this.#timer === undefined) {
       this.#movedUntilMs = this.#queue.nowMs;
@@ -125,15 +127,18 @@ export class FlowNetwork {
     if (untilMs <= fromMs) return 0;
     const middleMs = (fromMs + untilMs) / 2;
     const [entries, open] = [this.#entries, this.#open];
+    const offering: FlowEntry[] = [];
     const step = this.#steps++;
     let [kept, opened] = [0, 0];
     for (const entry of entries) {
       if (entry.isRemoved) continue;
       entries[kept++] = entry;
+      if (entry.idleUntilMs > middleMs) continue;
       entry.moved = 0;
       entry.wanted = entry.flow.offer(middleMs, untilMs - fromMs);
       if (entry.wanted <= 0) continue;
       open[opened++] = entry;
+      offering.push(entry);
       for (const link of entry.links) {
         if (link.step !== step) link.open(fromMs, untilMs);
         link.step = step;
@@ -143,7 +148,7 @@ export class FlowNetwork {
     for (let round = 0; round < ROUNDS && opened > 0; round += 1) opened = shareOnce(open, opened);
     this.#movedUntilMs = untilMs;
     let mostBytes = 0;
-    for (const entry of entries) {
+    for (const entry of offering) {
       if (entry.moved === 0 || entry.isRemoved) continue;
       for (const link of entry.links) link.flowBytes += entry.moved;
       mostBytes = Math.max(mostBytes, entry.moved);

@@ -3,14 +3,16 @@
 import type { SimHost } from './sim-host.ts';
 import type { SimPack } from './sim-packs.ts';
 
-const CHILDREN = 4;
+/** As in the tracker: the first askers use a holder, and each asker is the parent of some later ones. */
+const ROOTS = 24;
+const CHILDREN = 8;
 /** A lookup at the tracker, a dial of libp2p, and the calls for the record and the manifest. */
 const LOOKUP_HOPS = 16;
 const LOOKUP_BYTES = 200;
 /** The handshake of libp2p, the record and the manifest. */
 const MANIFEST_BYTES = 4000;
 /** After this time a host asks a holder instead of its parent. The time doubles for each further attempt. */
-const TIMEOUT_MS = 2000;
+const TIMEOUT_MS = 1000;
 
 /** The hosts that have asked for the descriptor of each pack, and the requests that wait for each of them. */
 export type Askers = Map<SimPack, { readonly order: SimHost[]; readonly waiting: Map<SimHost, (() => void)[]> }>;
@@ -59,7 +61,7 @@ function findDescriptor(host: SimHost, pack: SimPack, bytes: number, onDone: () 
     });
     host.after(timeoutMs, () => ask(undefined, 2 * timeoutMs));
   };
-  const parent = order[Math.floor((order.length - 1) / CHILDREN)];
+  const parent = order[Math.floor((order.length - ROOTS) / CHILDREN)];
   order.push(host);
   ask(parent?.isAlive && parent !== host ? parent : undefined, TIMEOUT_MS);
 }

@@ -109,7 +109,8 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
       for (const [unshelve, { host, atMs }] of storm.unshelves.entries()) {
         if (endedWith.has(unshelve) || atMs >= storm.limitMs) continue;
         if (demanded.has(unshelve)) fail('unfinished', `${nameOf(unshelve)}, could have finished and did not`);
-        else if (isAwake(storm, host, atMs) && !mayWaitForSlot) fail('hung', `${nameOf(unshelve)}, neither finished nor failed`);
+        else if (isAwake(storm, host, atMs) && !mayWaitForSlot)
+          fail('hung', `${nameOf(unshelve)}, neither finished nor failed`);
       }
       for (const [name, count] of counts)
         if (count > KEPT_PER_NAME)

@@ -81,7 +81,8 @@ export class SimDownload {
     const originBytes = this.#countDirect();
     this.#seenBytes += swarmBytes;
     this.#tickedAtMs = nowMs;
-    if (swarmBytes > 0 || hasSpread) this.#progressAtMs = nowMs;
+    if (swarmBytes > 0 || hasSpread || (this.#fetch && host.fetcher.readsOrigin(this.#fetch)))
+      this.#progressAtMs = nowMs;
     if (this.#fetch && nowMs - this.#progressAtMs >= GIVE_UP_MS) {
       host.fetcher.abort(this.#fetch);
       [this.#fetch, this.#hasFetchFailed] = [undefined, true];

@@ -7,6 +7,9 @@ import type { Segment, SegmentChunks, SimPack } from './sim-packs.ts';
 import { SimStream } from './sim-stream.ts';
 import type { StreamOutcome } from './sim-stream.ts';
 
+/** After a read from the origin has failed, the host tells the tracker for this time that it has no origin. */
+const ORIGIN_RETRY_MS = 2000;
+
 /** A call of `Swarm.fetch`. */
 export interface Fetch {
   readonly wants: SegmentChunks;
@@ -37,6 +40,7 @@ export class SimFetcher {
   readonly #fetches = new Set<Fetch>();
   readonly #running = new Map<Segment, Running>();
   #isReportDue = false;
+  #hasOriginFailed = false;
 
   constructor(host: SimHost) {
     this.#host = host;
@@ -64,7 +68,7 @@ export class SimFetcher {
     const packs = packsOf(segments);
     this.#send({ holdings: packs.map((pack) => this.#host.store.holding(pack)) });
     this.#settle(segments);
-    if (this.#fetches.size > 0) this.#send({ needs: this.#needsOf(packs) });
+    this.#send({ needs: this.#needsOf(packs) });
   }
 
   /** Whether a request for the chunk waits for it. A read from the origin is not passed on before it has ended. */
@@ -81,8 +85,7 @@ export class SimFetcher {
       : Array.from(store.descriptors, (pack) => store.holding(pack));
     const held = holdings.filter(({ whole, partial }) => whole.length + partial.length > 0);
     for (let at = 0; at < held.length; at += MAX_ITEMS) this.#send({ holdings: held.slice(at, at + MAX_ITEMS) });
-    const packs = packsOf([...this.#fetches].flatMap((fetch) => [...fetch.wants.keys()]));
-    if (packs.length > 0) this.#send({ needs: this.#needsOf(packs), progress: this.#progress() });
+    this.#sendAllNeeds();
   }
 
   onNotice({ cancelled, assigned, isSpreading }: SegmentNotice): void {
@@ -102,6 +105,26 @@ export class SimFetcher {
   close(): void {
     for (const segment of this.#running.keys()) this.#stop(segment, 'killed');
     this.#fetches.clear();
+  }
+
+  /** Whether a stream of the fetch reads from the origin. It may wait for the limit, so the fetch does not give up. */
+  readsOrigin(fetch: Fetch): boolean {
+    return [...this.#running].some(([segment, { stream }]) => stream instanceof OriginRead && fetch.open.has(segment));
+  }
+
+  #sendAllNeeds(): void {
+    const packs = packsOf([...this.#fetches].flatMap((fetch) => [...fetch.open]));
+    if (packs.length > 0) this.#send({ needs: this.#needsOf(packs), progress: this.#progress() });
+  }
+
+  #pauseOrigin(): void {
+    if (this.#hasOriginFailed) return;
+    this.#hasOriginFailed = true;
+    this.#sendAllNeeds();
+    this.#host.after(ORIGIN_RETRY_MS, () => {
+      this.#hasOriginFailed = false;
+      this.#sendAllNeeds();
+    });
   }
 
   #start(segment: Segment, assignment: Assignment): void {
@@ -149,12 +172,17 @@ export class SimFetcher {
     const wasNeeded = this.#isNeeded(segment);
     const source = this.#running.get(segment)?.assignment.source;
     this.#stop(segment, outcome ?? 'cancelled');
-    let result: StreamEnd['outcome'] | undefined = outcome === 'complete' ? 'failed' : outcome;
+    let result: StreamEnd['outcome'] | undefined = outcome === 'complete' ? 'partial' : outcome;
     if (store.copyOf(segment).missing === 0) result = 'whole';
     else if (!wasNeeded) result = 'dropped';
     else if (store.missingOf(segment, this.#wanted(segment)) === 0) result = 'partial';
     if (result) this.#send({ ended: [{ pack: segment.pack, segment: segment.segment, source, outcome: result }] });
+    if (result !== 'whole' && store.copyOf(segment).missing < segment.count && !this.#host.claimsEverything)
+      this.#send({ holdings: [store.holding(segment.of)] });
     this.#settle([segment]);
+    // A fetch that began during the stream needs more of the segment.
+    if (result === 'partial' && this.#isNeeded(segment)) this.#send({ needs: this.#needsOf([segment.of]) });
+    if (result === 'failed' && source === undefined) this.#pauseOrigin();
   }
 
   #stop(segment: Segment, outcome: string): void {
@@ -180,7 +208,7 @@ export class SimFetcher {
         if (set && this.#host.store.missingOf(segment, set) === 0) fetch.open.delete(segment);
       }
       if (fetch.open.size > 0) continue;
-      this.abort(fetch);
+      this.#fetches.delete(fetch);
       fetch.onDone();
     }
   }
@@ -220,7 +248,7 @@ export class SimFetcher {
         segmentBytes: (pack.segments[0]?.count ?? 0) * CHUNK_BYTES,
         segments: segments.map(({ segment }) => segment),
         shares,
-        hasOrigin: world.storm.origin.isReadable,
+        hasOrigin: world.storm.origin.isReadable && !this.#hasOriginFailed,
       };
     });
   }

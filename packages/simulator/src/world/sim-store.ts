@@ -1,4 +1,5 @@
 import type { PackHolding } from '@quarry/tracker/decisions';
+import type { FlowEntry } from '../engine/flow-network.ts';
 import type { Segment, SegmentChunks, SimPack } from './sim-packs.ts';
 
 /** The chunks that a host has of one segment. */
@@ -8,6 +9,8 @@ export class Copy {
   missing: number;
   /** Chunks with wrong bytes. Only a host that does not verify has any. */
   bad: Set<number> | undefined;
+  /** Streams that wait for the next chunk. */
+  readonly waiting: FlowEntry[] = [];
 
   constructor(chunks: number) {
     this.readyAtMs = new Float32Array(chunks).fill(Infinity);
@@ -23,6 +26,7 @@ export class Copy {
     if (this.has(chunk)) return false;
     this.readyAtMs[chunk] = atMs;
     this.missing -= 1;
+    for (let entry = this.waiting.pop(); entry; entry = this.waiting.pop()) entry.idleUntilMs = atMs;
     return true;
   }
 }

@@ -13,6 +13,8 @@ const HANDSHAKE_BYTES = 1500;
 const REQUEST_BYTES = 100;
 /** A source waits for this time for its own assignment, before it answers that it does not have a chunk. */
 const ABSENT_AFTER_MS = 500;
+/** A stream that waits for its source checks at this interval whether the source lives and still expects the chunk. */
+const RECHECK_MS = 20;
 /** A liar of the kind `slow` sends each stream with this part of its link. */
 const SLOW_LIAR_PART = 0.02;
 
@@ -41,7 +43,6 @@ export class SimStream implements Flow {
   readonly #to: Copy;
   readonly #entry: FlowEntry;
   readonly #sourceLife: number;
-  readonly #startsAtMs: number;
   #chunks: readonly number[];
   /** Numbers of the first chunks that the source has sent or can send, and that the reader has verified. */
   #offered = 0;
@@ -53,7 +54,7 @@ export class SimStream implements Flow {
 
   constructor(request: StreamRequest) {
     const { reader, source, segment, chunks } = request;
-    const { wire, topology, queue, net, counts } = reader.world;
+    const { wire, topology, net, counts } = reader.world;
     const others = [topology.disks[reader.endpoint], source.isSeeder ? source.quota.link : undefined];
     this.links = [...topology.path(source.endpoint, reader.endpoint), ...others.filter((link) => link !== undefined)];
     this.#request = request;
@@ -67,14 +68,14 @@ export class SimStream implements Flow {
     if (isNew) counts.connections += 1;
     const sentMs = wire.charge(reader.endpoint, source.endpoint, REQUEST_BYTES + (isNew ? HANDSHAKE_BYTES : 0));
     if (source.isAlive) wire.charge(source.endpoint, reader.endpoint, isNew ? HANDSHAKE_BYTES : 0);
-    this.#startsAtMs = Math.max(queue.nowMs, sentMs) + setUpMs + roundTripMs;
     this.#entry = net.add(this);
+    this.#entry.idleUntilMs = sentMs + setUpMs + roundTripMs;
   }
 
   offer(atMs: number, stepMs: number): number {
     const { reader, source } = this.#request;
     const { wire, storm } = reader.world;
-    if (atMs < this.#startsAtMs || wire.isBlocked(source.endpoint, reader.endpoint)) return 0;
+    if (wire.isBlocked(source.endpoint, reader.endpoint)) return 0;
     if (source.life !== this.#sourceLife) return this.#end('failed');
     if (source.lie === 'silent') return 0;
     if (source.lie === 'falseHaves') return this.#end('absent');
@@ -130,9 +131,14 @@ export class SimStream implements Flow {
     const { source, segment } = this.#request;
     const next = this.#chunks[this.#offered];
     if (next === undefined) return this.#end(this.#hasSkipped ? 'absent' : 'complete');
-    if (this.#from.has(next) || source.fetcher.expects(segment, next)) this.#lacksSinceMs = Infinity;
-    else this.#lacksSinceMs = Math.min(this.#lacksSinceMs, atMs);
+    if (this.#from.has(next)) return 0;
+    this.#entry.idleUntilMs = atMs + RECHECK_MS;
+    if (!this.#from.waiting.includes(this.#entry)) this.#from.waiting.push(this.#entry);
+    this.#lacksSinceMs = Math.min(this.#lacksSinceMs, atMs);
+    if (atMs - this.#lacksSinceMs < RECHECK_MS) return 0;
+    if (source.fetcher.expects(segment, next)) this.#lacksSinceMs = atMs;
     if (atMs - this.#lacksSinceMs < ABSENT_AFTER_MS) return 0;
+    this.#entry.idleUntilMs = atMs;
     this.#hasSkipped = true;
     this.#chunks = this.#chunks.filter(
       (chunk, at) => at < this.#offered || this.#from.has(chunk) || source.fetcher.expects(segment, chunk),
