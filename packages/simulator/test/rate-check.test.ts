@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { RateCheck } from '../src/world/invariants.ts';
+import { RateCheck } from '../src/world/rate-check.ts';
 
 describe('the fullest second', () => {
   test('of nothing has nothing', () => {

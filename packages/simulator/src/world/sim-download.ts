@@ -9,8 +9,9 @@ import type { Segment, SegmentChunks } from './sim-packs.ts';
 
 /** As in the daemon: a fetch fails after this time without progress. */
 const GIVE_UP_MS = 60_000;
-/** Pause after a direct read has failed. */
-const RETRY_MS = 1000;
+/** A direct read that has failed is repeated after the first time, until the origin has failed for the second. */
+const RETRY_MS = 500;
+const ORIGIN_FAILS_MS = 30_000;
 
 interface DirectRead {
   readonly read: OriginRead;
@@ -40,6 +41,8 @@ export class SimDownload {
   #tickedAtMs = 0;
   #progressAtMs = 0;
   #retryAtMs = 0;
+  #failsSinceMs = Infinity;
+  #swarmedAtMs = 0;
 
   constructor(host: SimHost, unshelve: number) {
     const { storm, packs, trace, queue } = host.world;
@@ -56,8 +59,9 @@ export class SimDownload {
     const host = this.#host;
     this.#state = initialState;
     this.#hasFetchFailed = false;
-    this.#position = this.#seenBytes = 0;
-    this.#tickedAtMs = this.#progressAtMs = host.world.queue.nowMs;
+    this.#position = this.#seenBytes = this.#retryAtMs = 0;
+    this.#failsSinceMs = Infinity;
+    this.#tickedAtMs = this.#progressAtMs = this.#swarmedAtMs = host.world.queue.nowMs;
     findDescriptors(host, packsOf(this.#wants.keys()), () => {
       if (host.downloads.has(this)) this.#fetch = host.fetcher.fetch(this.#wants, () => this.#end());
     });
@@ -81,6 +85,7 @@ export class SimDownload {
     const originBytes = this.#countDirect();
     this.#seenBytes += swarmBytes;
     this.#tickedAtMs = nowMs;
+    if (swarmBytes > 0) this.#swarmedAtMs = nowMs;
     if (swarmBytes > 0 || hasSpread || (this.#fetch && host.fetcher.readsOrigin(this.#fetch)))
       this.#progressAtMs = nowMs;
     if (this.#fetch && nowMs - this.#progressAtMs >= GIVE_UP_MS) {
@@ -97,7 +102,10 @@ export class SimDownload {
     const limitBytesPerSecond = limit.bytesPerSecond;
     this.#state = nextState(this.#state, { ...seen, source, limitBytesPerSecond }, timeOfDayMs + nowMs);
     if (this.#state.name !== before) trace?.mark(nowMs, host.endpoint, 'decision', this.#state.name);
-    if (this.#state.name === 'direct') this.#readDirectly();
+    const { stallMs, spreadMs } = stateDefaults;
+    const isSilent = nowMs - this.#swarmedAtMs >= (this.#state.sinceSpreadMs < stallMs ? spreadMs : stallMs);
+    if (isSilent && this.#retryAtMs === Infinity) this.#end('neither other hosts nor Glance sent the missing chunks');
+    else if (this.#state.name === 'direct') this.#readDirectly();
     else this.#closeDirect();
   }
 
@@ -119,9 +127,9 @@ export class SimDownload {
     const bytes = (until - this.#position) * CHUNK_BYTES;
     const onEnd = (isComplete: boolean): void => {
       this.#closeDirect();
-      if (isComplete) this.#readDirectly();
-      else if (this.#hasFetchFailed) this.#end('neither other hosts nor Glance sent the missing chunks');
-      else this.#retryAtMs = queue.nowMs + RETRY_MS;
+      if (isComplete) return this.#readDirectly();
+      this.#failsSinceMs = Math.min(read.receivedBytes > 0 ? Infinity : this.#failsSinceMs, queue.nowMs);
+      this.#retryAtMs = queue.nowMs - this.#failsSinceMs < ORIGIN_FAILS_MS ? queue.nowMs + RETRY_MS : Infinity;
     };
     const span = trace?.begin(queue.nowMs, reader.endpoint, 'originRead', 'direct', { bytes });
     const read = new OriginRead({ reader, bytes, isStored: false, onEnd });

@@ -5,14 +5,15 @@ import { CHUNK_BYTES } from './sim-packs.ts';
 import type { Segment } from './sim-packs.ts';
 import type { Copy } from './sim-store.ts';
 
-/** A host verifies and passes on 256 KiB at a time. */
+/** A host verifies and passes on 256 KiB at a time. On a slow link it does so at the latest after this time. */
 const BLOCK_CHUNKS = 4;
+const MAX_BLOCK_MS = 10;
 /** A new connection needs two round trips for TCP and TLS, this processor time, and these bytes in each direction. */
 const HANDSHAKE_MS = 3;
 const HANDSHAKE_BYTES = 1500;
 const REQUEST_BYTES = 100;
 /** A source waits for this time for its own assignment, before it answers that it does not have a chunk. */
-const ABSENT_AFTER_MS = 500;
+const ABSENT_AFTER_MS = 2000;
 /** A stream that waits for its source checks at this interval whether the source lives and still expects the chunk. */
 const RECHECK_MS = 20;
 /** A liar of the kind `slow` sends each stream with this part of its link. */
@@ -47,6 +48,7 @@ export class SimStream implements Flow {
   /** Numbers of the first chunks that the source has sent or can send, and that the reader has verified. */
   #offered = 0;
   #verified = 0;
+  #verifiedAtMs = 0;
   #bytes = 0;
   #lacksSinceMs = Infinity;
   #hasSkipped = false;
@@ -97,8 +99,8 @@ export class SimStream implements Flow {
     // A sum of fractions may miss the end of a chunk by a rounding error.
     const arrived = Math.floor((this.#bytes + 0.01) / CHUNK_BYTES);
     if (arrived === this.#offered) this.#bytes = arrived * CHUNK_BYTES;
-    // A reader does not wait for the rest of a block if its source has paused.
-    this.#verify(arrived === this.#offered ? arrived : arrived - (arrived % BLOCK_CHUNKS), atMs);
+    const isDue = arrived === this.#offered || atMs - this.#verifiedAtMs >= MAX_BLOCK_MS;
+    this.#verify(isDue ? arrived : arrived - (arrived % BLOCK_CHUNKS), atMs);
   }
 
   /** Ends the stream without `onEnd`. The verified chunks stay. */
@@ -111,6 +113,7 @@ export class SimStream implements Flow {
     if (count <= this.#verified) return;
     const { reader, source, segment, onChunk } = this.#request;
     const { world } = reader;
+    this.#verifiedAtMs = atMs;
     const readyMs = atMs + (world.storm.control.verifyMs * world.wire.slowness(reader.endpoint)) / BLOCK_CHUNKS;
     for (; this.#verified < count; this.#verified += 1) {
       const chunk = this.#chunks[this.#verified]!;
@@ -137,7 +140,7 @@ export class SimStream implements Flow {
     this.#lacksSinceMs = Math.min(this.#lacksSinceMs, atMs);
     if (atMs - this.#lacksSinceMs < RECHECK_MS) return 0;
     if (source.fetcher.expects(segment, next)) this.#lacksSinceMs = atMs;
-    if (atMs - this.#lacksSinceMs < ABSENT_AFTER_MS) return 0;
+    if (atMs - this.#lacksSinceMs < ABSENT_AFTER_MS && source.store.descriptors.has(segment.of)) return 0;
     this.#entry.idleUntilMs = atMs;
     this.#hasSkipped = true;
     this.#chunks = this.#chunks.filter(

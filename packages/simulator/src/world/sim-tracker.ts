@@ -9,6 +9,8 @@ const DECIDE_AFTER_MS = 2;
 const SETTLE_MS = 3000;
 /** The tracker ends a session that is silent for this time. */
 const SILENCE_MS = 10_000;
+/** A host that is silent for this time may use another tracker, so it does not count for the share of the limit. */
+const SHARING_MS = 3000;
 /** The size of one entry of the member list. */
 const MEMBER_BYTES = 180;
 
@@ -114,7 +116,8 @@ export class SimTracker {
     for (const [peer, notice] of this.scheduler.decide(nowMs, { isSettling }))
       this.#notify(peer, segmentChannel.notice.encode(notice).length, (host) => host.fetcher.onNotice(notice));
     if (Math.min(limit.bytesPerSecond, limit.reads) === Infinity) return;
-    const share = sessions.size / hosts.length;
+    const heard = sessions.values().reduce((sum, { reachedAtMs }) => sum + Number(nowMs - reachedAtMs <= SHARING_MS), 0);
+    const share = heard / hosts.length;
     const { notices, wakeAtMs } = this.#quota.decide({ nowMs, limit, share, isSettling, isAlone: sessions.size === 1 });
     for (const [peer, notice] of notices)
       this.#notify(peer, quotaChannel.notice.encode(notice).length, (host) => host.quota.onNotice(notice));
