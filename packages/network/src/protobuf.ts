@@ -17,6 +17,8 @@ const FIXED32 = 5;
 export interface FieldType<T> {
   /** As written in a `.proto` file. */
   readonly proto: string;
+  /** The type that this one repeats, makes optional, or is sent as. */
+  readonly inner?: FieldType<unknown>;
   /** Writes the tag and the value. A default value is left out unless `isAlways` is set. */
   write(to: Writer, field: number, value: T, isAlways?: boolean): void;
   /** `before`: the value from earlier occurrences of the field. Throws if the value is not valid. */
@@ -77,12 +79,13 @@ export function message<T extends object>(name: string, table: Fields<T>): Messa
   };
 }
 
-/** A whole number from 0 to `max`. A fraction is rounded. */
+/** A whole number from 0 to `max`. A fraction is rounded. NaN and negative numbers are sent as 0. */
 export function uint(max: number = Number.MAX_SAFE_INTEGER): FieldType<number> {
   return {
     proto: 'uint64',
     write(to, field, value, isAlways) {
-      if (value !== 0 || isAlways) to.uint32(field << 3).uint64Number(Math.round(value));
+      const whole = value > 0 ? Math.min(Number.MAX_SAFE_INTEGER, Math.round(value)) : 0;
+      if (whole !== 0 || isAlways) to.uint32(field << 3).uint64Number(whole);
     },
     read(from, wireType) {
       const value = wireType === VARINT ? from.uint64Number() : Number.NaN;
@@ -115,6 +118,7 @@ export function mapped<T, Wire>(
 ): FieldType<T> {
   return {
     proto: wire.proto,
+    inner: wire,
     write: (to, field, value, isAlways) => wire.write(to, field, encode(value), isAlways),
     read: (from, wireType) => decode(wire.read(from, wireType, undefined)),
     missing: () => decode(wire.missing()),
@@ -173,6 +177,7 @@ export function smallNumbers(max: number, maxCount: number): FieldType<readonly 
 export function optional<T>(type: FieldType<T>): FieldType<T | undefined> {
   return {
     proto: `optional ${type.proto}`,
+    inner: type,
     write: (to, field, value) => void (value !== undefined && type.write(to, field, value, true)),
     read: (from, wireType, before) => type.read(from, wireType, before),
     missing: () => undefined,
@@ -183,6 +188,7 @@ export function optional<T>(type: FieldType<T>): FieldType<T | undefined> {
 export function repeated<T>(type: FieldType<T>, maxCount: number): FieldType<readonly T[]> {
   return {
     proto: `repeated ${type.proto}`,
+    inner: type,
     write(to, field, values) {
       for (const value of values) type.write(to, field, value, true);
     },

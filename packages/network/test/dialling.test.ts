@@ -1,0 +1,106 @@
+import { once } from 'node:events';
+import { createServer } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
+import { createVirtualClock, systemRandom } from '@quarry/runtime';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { createIdentity } from '../src/index.ts';
+import type { Libp2pNetwork } from '../src/index.ts';
+import { connected, disconnected, roundTrip, startNode, startPair, until } from './nodes.ts';
+
+const LIMITS = { maxMessageBytes: 10, maxQueuedBytes: 10 };
+const bareAddress = (node: Libp2pNetwork): string => node.addresses()[0]?.replace(/\/p2p\/.*/, '') ?? '';
+
+describe('a dial', () => {
+  test('reaches a restarted peer at once, however often it has failed', async () => {
+    const identity = await createIdentity(systemRandom);
+    const [node, first] = [await startNode({}, { clock: createVirtualClock() }), await startNode({}, { identity })];
+    const listen = [bareAddress(first)];
+    await node.dial(identity.peerId, listen);
+    await first.close();
+    await disconnected(node, identity.peerId);
+    for (let i = 0; i < 10; i += 1)
+      await expect(node.dial(identity.peerId, listen)).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
+    await startNode({ listen }, { identity });
+    await node.dial(identity.peerId, listen);
+    expect([node.peers(), node.hostOf(identity.peerId)]).toEqual([[identity.peerId], '127.0.0.1']);
+  });
+
+  test.for(['was cancelled', 'has timed out'])('works right after one that %s', async (how) => {
+    const sockets: Socket[] = [];
+    const silent = createServer((socket) => sockets.push(socket.on('error', () => {}))).listen(0, '127.0.0.1');
+    onTestFinished(() => void [silent.close(), ...sockets.map((socket) => socket.destroy())]);
+    await once(silent, 'listening');
+    const clock = createVirtualClock();
+    const [node, other] = [await startNode({ dialTimeoutMs: 600_000 }, { clock }), await startNode()];
+    const cancel = new AbortController();
+    const address = `/ip4/127.0.0.1/tcp/${(silent.address() as AddressInfo).port}`;
+    const again = node.dial(other.peerId, [address], cancel).then(
+      () => Promise.reject(new Error('the first dial must fail')),
+      () => node.dial(other.peerId, other.addresses()),
+    );
+    await until(() => sockets.length === 1);
+    if (how === 'was cancelled') cancel.abort(new Error('enough'));
+    else await clock.advance(600_000);
+    await again;
+    expect(node.peers()).toEqual([other.peerId]);
+  });
+
+  test('uses the address that works, and those of the bootstrap list', async () => {
+    const other = await startNode();
+    const node = await startNode();
+    await node.dial(other.peerId, ['/ip4/127.0.0.1/tcp/1', bareAddress(other)]);
+    const booted = await startNode({ bootstrap: [bareAddress(other)] }, { clock: createVirtualClock() });
+    await until(() => booted.bootstrapPeers().length === 1);
+    booted.hangUp(other.peerId);
+    await booted.dial(other.peerId, []);
+    expect([booted.peers(), booted.bootstrapPeers()]).toEqual([[other.peerId], [other.peerId]]);
+    await expect(node.dial(booted.peerId, [])).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
+  });
+});
+
+test('a bootstrap peer that was away for long is connected within three seconds', async () => {
+  const identity = await createIdentity(systemRandom);
+  const first = await startNode({}, { identity });
+  const listen = [bareAddress(first)];
+  await first.close();
+  const clock = createVirtualClock();
+  const node = await startNode({ bootstrap: listen }, { clock });
+  for (let attempt = 0, last: unknown; attempt < 8; attempt += 1) {
+    if (attempt > 0) await clock.advance(3000);
+    await until(() => node.unreachable().get(listen[0] ?? '') !== last);
+    last = node.unreachable().get(listen[0] ?? '');
+  }
+  await startNode({ listen }, { identity });
+  await clock.advance(3000);
+  await connected(node, identity.peerId);
+  await until(() => node.unreachable().size === 0);
+});
+
+describe('a connection', () => {
+  test('is closed by its dialler a minute after its last stream', async () => {
+    const clock = createVirtualClock();
+    const [one, other] = await startPair({}, { clock });
+    await clock.advance(50_000);
+    await roundTrip(one, other);
+    await clock.advance(59_000);
+    expect(one.peers()).toEqual([other.peerId]);
+    await clock.advance(16_000);
+    expect(one.peers()).toEqual([]);
+  });
+
+  test('stays while it has a stream of either side, or leads to a bootstrap peer', async () => {
+    const clock = createVirtualClock();
+    const [seeder, tracker, reader] = [await startNode({}, { clock }), await startNode(), await startNode()];
+    const node = await startNode({ bootstrap: seeder.addresses() }, { clock });
+    await until(() => node.bootstrapPeers().length === 1);
+    for (const peer of [node, tracker]) peer.handleMessages('/test', LIMITS, () => {});
+    for (const peer of [tracker, reader]) await node.dial(peer.peerId, peer.addresses());
+    await connected(reader, node.peerId);
+    await node.openMessages(tracker.peerId, '/test', LIMITS);
+    await reader.openMessages(node.peerId, '/test', LIMITS);
+    const lost: string[] = [];
+    for (const host of [node, seeder]) host.listen({ peerDisconnected: (peer) => lost.push(peer) });
+    await clock.advance(600_000);
+    expect([lost, node.peers().length]).toEqual([[], 3]);
+  });
+});

@@ -1,0 +1,42 @@
+import fc from 'fast-check';
+import { systemRandom } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { generateClusterKey } from '../src/cluster-key.ts';
+import { encodeJoinToken, parseJoinToken } from '../src/join-token.ts';
+import { createIdentity } from '../src/identity.ts';
+
+const { peerId: seeder } = await createIdentity(systemRandom);
+const clusterKey = generateClusterKey(systemRandom);
+const addressOf = (host: string): string => `${host}/tcp/4747/p2p/${seeder}`;
+
+test('a join token holds the cluster key, the seeder and the addresses that other hosts can use', () => {
+  const addresses = ['/ip4/127.0.0.1', '/ip4/192.0.2.5', '/dns4/seeder.example.net', '/ip4/169.254.1.1'].map(addressOf);
+  const token = encodeJoinToken({ clusterKey, seeder, addresses });
+  expect(token).toMatch(/^qjoin1_[\w-]+$/);
+  expect(parseJoinToken(` ${token}\n`)).toEqual({ clusterKey, seeder, addresses: addresses.slice(1, 3) });
+});
+
+test('it holds loopback addresses if the seeder has no others', () => {
+  const addresses = [addressOf('/ip4/127.0.0.1')];
+  expect(parseJoinToken(encodeJoinToken({ clusterKey, seeder, addresses })).addresses).toEqual(addresses);
+});
+
+test('a token with a wrong or missing character is refused, and the message does not contain it', () => {
+  const token = encodeJoinToken({ clusterKey, seeder, addresses: [addressOf('/ip4/192.0.2.5')] });
+  const position = fc.integer({ min: 'qjoin1_'.length, max: token.length - 2 });
+  fc.assert(
+    fc.property(position, fc.boolean(), (at, isMissing) => {
+      const other = token[at] === 'A' ? 'B' : 'A';
+      const wrong = token.slice(0, at) + (isMissing ? '' : other) + token.slice(at + 1);
+      let message = '';
+      try {
+        parseJoinToken(wrong);
+      } catch (error) {
+        message = String(error);
+      }
+      expect(message).toContain('incomplete or has a typing error');
+      expect(message).not.toContain(wrong);
+    }),
+  );
+  expect(() => parseJoinToken('12D3KooW')).toThrow('does not begin with qjoin1_');
+});

@@ -1,0 +1,26 @@
+import { expect, test } from 'vitest';
+import { createLimitedConnections } from '../src/connection-limits.ts';
+
+test('an address that opens too many connections loses its own', () => {
+  const connections = createLimitedConnections<string>({ max: 4, drops: 'oldest' });
+  expect(connections.add('member', 'host')).toBeUndefined();
+  expect(['a', 'b', 'c', 'd', 'e'].map((name) => connections.add(name, 'stranger'))).toEqual([
+    undefined,
+    undefined,
+    undefined,
+    'a',
+    'b',
+  ]);
+  expect(connections.add('another member', 'other host')).toBe('c');
+  expect(connections.remove('member')).toBe(true);
+  expect(connections.remove('a')).toBe(false);
+  expect(connections.add('f', 'stranger')).toBeUndefined();
+});
+
+test('a connection that is in use is not replaced by one of an address with as many', () => {
+  const connections = createLimitedConnections<string>({ max: 3, drops: 'newest' });
+  for (const name of ['a', 'b']) connections.add(name, 'attacker');
+  connections.add('one', 'one host');
+  expect(connections.add('two', 'another host')).toBe('b');
+  expect(connections.add('three', 'third host')).toBe('three');
+});

@@ -1,0 +1,130 @@
+// Real nodes on loopback for tests: each ends with its test, whatever came of it.
+import { setTimeout } from 'node:timers/promises';
+import { noise } from '@chainsafe/libp2p-noise';
+import type { Libp2p, PrivateKey, Stream } from '@libp2p/interface';
+import { tcp } from '@libp2p/tcp';
+import { yamux } from '@libp2p/yamux';
+import { multiaddr } from '@multiformats/multiaddr';
+import { createLibp2p } from 'libp2p';
+import type { PeerId } from '@quarry/content';
+import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
+import { onTestFinished } from 'vitest';
+import { generateClusterKey, parseClusterKey } from '../src/cluster-key.ts';
+import type { ClusterKey } from '../src/cluster-key.ts';
+import { createIdentity } from '../src/identity.ts';
+import { createLibp2pNetwork } from '../src/libp2p-network.ts';
+import type { Libp2pNetwork, NetworkDeps } from '../src/libp2p-network.ts';
+import type { NetworkOptions } from '../src/network-options.ts';
+
+export function newClusterKey(): ClusterKey {
+  return parseClusterKey(generateClusterKey(systemRandom));
+}
+
+const commonKey = newClusterKey();
+
+export async function startNode(
+  options: Partial<NetworkOptions> = {},
+  deps: Partial<NetworkDeps> = {},
+): Promise<Libp2pNetwork> {
+  const node = await createLibp2pNetwork(
+    {
+      identity: deps.identity ?? (await createIdentity(systemRandom)),
+      clusterKey: commonKey,
+      clock: systemClock,
+      random: systemRandom,
+      logger: silentLogger,
+      ...deps,
+    },
+    { listen: ['/ip4/127.0.0.1/tcp/0'], ...options },
+  );
+  onTestFinished(() => node.close());
+  return node;
+}
+
+/** Two nodes. The first has dialled the second. */
+export async function startPair(
+  options: Partial<NetworkOptions> = {},
+  deps: Partial<NetworkDeps> = {},
+): Promise<readonly [Libp2pNetwork, Libp2pNetwork]> {
+  const [one, other] = [await startNode(options, deps), await startNode(options, deps)];
+  await one.dial(other.peerId, other.addresses());
+  await connected(other, one.peerId);
+  return [one, other];
+}
+
+export interface RawNode {
+  readonly libp2p: Libp2p;
+  open(node: Libp2pNetwork, protocol: string): Promise<Stream>;
+}
+
+/** A host that has the cluster key and follows no other rule. */
+export async function startRawNode(clusterKey: ClusterKey = commonKey, privateKey?: PrivateKey): Promise<RawNode> {
+  const libp2p = await createLibp2p({
+    ...(privateKey ? { privateKey } : {}),
+    addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
+    transports: [tcp()],
+    connectionEncrypters: [noise({ prologueBytes: clusterKey.handshakeSecret })],
+    streamMuxers: [yamux()],
+  });
+  onTestFinished(async () => await libp2p.stop());
+  return { libp2p, open: (node, protocol) => libp2p.dialProtocol(multiaddr(node.addresses()[0]), protocol) };
+}
+
+/** Resolves when the other side has reset the stream, or both sides have closed it. */
+export function ended(stream: Stream): Promise<void> {
+  return until(() => stream.status !== 'open');
+}
+
+/** Resolves when the peer has received what the node has sent, and the node has received the peer's reaction. */
+export async function roundTrip(node: Libp2pNetwork, peer: Libp2pNetwork): Promise<void> {
+  await node.call(peer.peerId, 'unknown', bytes(''), { maxBytes: 0 }).catch(() => {});
+}
+
+export function connected(node: Libp2pNetwork, peer: PeerId): Promise<void> {
+  return new Promise((resolve) => {
+    if (node.peers().includes(peer)) return resolve();
+    const forget = node.listen({
+      peerConnected(who) {
+        if (who !== peer) return;
+        forget();
+        resolve();
+      },
+    });
+  });
+}
+
+export function disconnected(node: Libp2pNetwork, peer: PeerId): Promise<void> {
+  return new Promise((resolve) => {
+    if (!node.peers().includes(peer)) return resolve();
+    const forget = node.listen({
+      peerDisconnected(who) {
+        if (who !== peer) return;
+        forget();
+        resolve();
+      },
+    });
+  });
+}
+
+/**
+ * Polls until the condition holds, with pauses in which the nodes can use the processor. The timeout of the test ends
+ * it.
+ */
+export async function until(condition: () => boolean): Promise<void> {
+  while (!condition()) await setTimeout(1);
+}
+
+/** Bytes of which no range equals another one nearby. Another `seed` gives other bytes. */
+export function pattern(byteLength: number, seed = 0): Uint8Array {
+  const content = new Uint8Array(byteLength);
+  for (let i = 0; i < byteLength; i += 1) content[i] = i * 31 + (i >> 8) + seed;
+  return content;
+}
+
+export function text(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString('utf8');
+}
+
+export function bytes(content: string): Uint8Array {
+  return new Uint8Array(Buffer.from(content, 'utf8'));
+}

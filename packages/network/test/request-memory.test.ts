@@ -1,0 +1,28 @@
+import type { PeerId } from '@quarry/content';
+import { expect, test } from 'vitest';
+import { createRequestMemory } from '../src/request-memory.ts';
+
+const [attacker, member] = ['attacker', 'member'] as [PeerId, PeerId];
+
+test('the peer with the most memory loses its oldest requests', () => {
+  const memory = createRequestMemory({ maxBytes: 100 });
+  const cancelled: string[] = [];
+  const reserve = (peer: PeerId, bytes: number, name: string): (() => void) =>
+    memory.reserve(peer, bytes, () => cancelled.push(name));
+  const endFirst = reserve(attacker, 40, 'first');
+  reserve(attacker, 40, 'second');
+  expect(cancelled).toEqual([]);
+  reserve(member, 30, 'honest');
+  expect(cancelled).toEqual(['first']);
+  endFirst(); // its memory is free already
+  reserve(attacker, 30, 'third');
+  expect(cancelled).toEqual(['first']);
+  reserve(member, 30, 'honest too');
+  expect(cancelled).toEqual(['first', 'second']);
+});
+
+test('a request that has ended takes no memory', () => {
+  const memory = createRequestMemory({ maxBytes: 100 });
+  const cancel = (): never => expect.unreachable('nothing is cancelled');
+  for (let i = 0; i < 10; i += 1) memory.reserve(member, 90, cancel)();
+});

@@ -1,0 +1,161 @@
+import { once } from 'node:events';
+import type { Duplex } from 'node:stream';
+import { buffer } from 'node:stream/consumers';
+import { describe, expect, test } from 'vitest';
+import type { MessageStream } from '../src/index.ts';
+import { bytes, pattern, roundTrip, startNode, startPair, startRawNode, text, until } from './nodes.ts';
+
+const PROTOCOL = '/quarry/test/1';
+const LIMITS = { maxMessageBytes: 1e6, maxQueuedBytes: 2e6 };
+
+function record(stream: MessageStream) {
+  const seen = { messages: [] as Uint8Array[], closes: 0 };
+  stream.listen({ onMessage: (message) => seen.messages.push(message), onClose: () => (seen.closes += 1) });
+  return seen;
+}
+
+describe('a stream of messages', () => {
+  async function open() {
+    const [one, other] = await startPair();
+    const accepted = Promise.withResolvers<MessageStream>();
+    other.handleMessages(PROTOCOL, LIMITS, (peer, stream) => peer === one.peerId && accepted.resolve(stream));
+    return { one, other, near: await one.openMessages(other.peerId, PROTOCOL, LIMITS), far: await accepted.promise };
+  }
+
+  test('carries messages of any size in order, in both directions', async () => {
+    const { near, far } = await open();
+    far.listen({ onMessage: (message) => far.send(message), onClose() {} });
+    const seen = record(near);
+    const sent = [0, 1, 1e6, 0, 300_000, ...Array.from({ length: 500 }, (_, i) => i)].map((size) =>
+      pattern(size, size),
+    );
+    for (const message of sent) near.send(message);
+    await until(() => seen.messages.length === sent.length);
+    expect(seen.messages.filter((message, i) => Buffer.compare(message, sent[i] as Uint8Array) !== 0)).toEqual([]);
+  });
+
+  test('delivers what was sent before its end, also to a late listener, and reports the end once', async () => {
+    const { one, other, near, far } = await open();
+    const nearSeen = record(near);
+    near.send(bytes('first'));
+    near.send(bytes('last'));
+    near.close();
+    near.close();
+    near.send(bytes('too late'));
+    await roundTrip(one, other);
+    const farSeen = record(far);
+    await roundTrip(one, other);
+    expect([farSeen.messages.map(text), farSeen.closes, nearSeen.closes]).toEqual([['first', 'last'], 1, 1]);
+  });
+
+  test('delivers a long last message', async () => {
+    const { near, far } = await open();
+    const seen = record(far);
+    near.send(pattern(1e6));
+    near.close();
+    await until(() => seen.closes === 1);
+    expect(seen.messages.map(({ length }) => length)).toEqual([1e6]);
+  });
+
+  test('that the handler answers and closes at once brings that answer, any number of times', async () => {
+    const [one, other] = await startPair();
+    other.handleMessages(PROTOCOL, LIMITS, (_peer, stream) => {
+      stream.send(bytes('go away'));
+      stream.close();
+    });
+    for (let i = 0; i < 20; i += 1) {
+      const seen = record(await one.openMessages(other.peerId, PROTOCOL, LIMITS));
+      await until(() => seen.closes === 1);
+      expect(seen.messages.map(text)).toEqual(['go away']);
+    }
+  });
+
+  test.for(['a message is too long', 'the connection ends', 'a network closes'])(
+    'ends on both sides when %s',
+    async (how) => {
+      const { one, other, near, far } = await open();
+      const seen = [record(near), record(far)];
+      if (how === 'a message is too long') near.send(new Uint8Array(1e6 + 1));
+      else if (how === 'the connection ends') one.hangUp(other.peerId);
+      else await other.close();
+      await until(() => seen.every(({ closes }) => closes === 1));
+      expect(seen[1]?.messages).toEqual([]);
+    },
+  );
+
+  test('is closed if the peer does not read', async () => {
+    const [node, raw] = [await startNode(), await startRawNode()];
+    await raw.libp2p.handle(PROTOCOL, (stream) => stream.pause());
+    const peer = await node.dialAddress(String(raw.libp2p.getMultiaddrs()[0]));
+    const stream = await node.openMessages(peer, PROTOCOL, LIMITS);
+    const seen = record(stream);
+    while (seen.closes === 0 && node.traffic().sentBytes < 10e6) {
+      stream.send(new Uint8Array(100_000));
+      await new Promise(setImmediate);
+    }
+    expect(node.traffic().sentBytes).toBeLessThan(3e6);
+  });
+
+  test('is closed if too many messages wait for a listener, even empty ones', async () => {
+    const [node, raw] = [await startNode(), await startRawNode()];
+    node.handleMessages(PROTOCOL, LIMITS, () => {});
+    const stream = await raw.open(node, PROTOCOL);
+    stream.send(new Uint8Array(100_000));
+    await until(() => stream.status === 'reset');
+  });
+
+  test('is refused by a peer without a handler', async () => {
+    const [one, other] = await startPair();
+    await expect(one.openMessages(other.peerId, PROTOCOL, LIMITS)).rejects.toMatchObject({ code: 'SWARM_REFUSED' });
+  });
+});
+
+describe('a stream of bytes', () => {
+  async function open() {
+    const [one, other] = await startPair();
+    const accepted = Promise.withResolvers<Duplex>();
+    other.handleBytes(PROTOCOL, (_peer, stream) => accepted.resolve(stream));
+    return { one, other, near: await one.openBytes(other.peerId, PROTOCOL), far: await accepted.promise };
+  }
+
+  test('carries all bytes in both directions, and each direction ends by itself', async () => {
+    const { near, far } = await open();
+    const closed = Promise.all([once(near, 'close'), once(far, 'close')]);
+    far.pipe(far);
+    const sent = pattern(3e6);
+    near.end(sent);
+    expect(Buffer.compare(await buffer(near), sent)).toBe(0);
+    await closed;
+  });
+
+  test('lets the writer wait for the reader, and use its buffer again', async () => {
+    const { one, other, near, far } = await open();
+    const block = new Uint8Array(100_000);
+    const writing = (async () => {
+      for (let i = 0; i < 100; i += 1) await new Promise((done) => near.write(block.fill(i), done));
+      near.end();
+    })();
+    for (let i = 0; i < 40; i += 1) await roundTrip(one, other);
+    expect(one.traffic().sentBytes).toBeLessThan(5e6);
+    const received = await buffer(far);
+    await writing;
+    const blocks = Array.from({ length: 100 }, (_, i) => Buffer.alloc(100_000, i));
+    expect(received.equals(Buffer.concat(blocks))).toBe(true);
+  });
+
+  test('keeps what the peer wrote before both sides ended, until it is read', async () => {
+    const { one, other, near, far } = await open();
+    near.end();
+    far.resume().end(pattern(200_000));
+    await once(far, 'close');
+    await roundTrip(one, other);
+    expect(await buffer(near)).toHaveLength(200_000);
+  });
+
+  test.for(['the peer destroys it', 'the connection ends'])('fails, and does not just end, when %s', async (how) => {
+    const { one, other, near, far } = await open();
+    if (how === 'the connection ends') other.hangUp(one.peerId);
+    else far.destroy();
+    await expect(buffer(near)).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
+  });
+});
