@@ -23,6 +23,8 @@ const ENTRIES: Readonly<Record<string, string>> = {
   // started by packages/image/src/threads/compute.ts, which looks for them beside itself
   'compute-worker': 'packages/image/src/threads/compute-worker.ts',
   'hash-worker': 'packages/image/src/threads/hash-worker.ts',
+  // started by packages/transfer/src/transfer-thread.ts
+  'transfer-worker': 'packages/transfer/src/transfer-worker.ts',
   // started by packages/daemon/src/features/unshelve/placer/write-snapshot.ts
   'snapshot-worker': 'packages/daemon/src/features/unshelve/placer/snapshot-worker.ts',
   // started by packages/swarm/src/bulk/create-bulk-network.ts

@@ -51,6 +51,7 @@ export * from './segment.ts';
 export { sealFrame, sealPiece, verifyFrame, verifyPiece } from './verified-piece.ts';
 export { isZero } from './chunk-bytes.ts';
 export type { VerifiedPiece } from './verified-piece.ts';
+export type * from './ports/chunk-file.ts';
 export type * from './ports/image-catalog.ts';
 export type * from './ports/opened-image.ts';
 export type * from './ports/origin.ts';

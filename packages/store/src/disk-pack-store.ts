@@ -3,6 +3,7 @@ import type { PackInventory, PackStore, PackDescriptor } from '@quarry/content';
 import { allocateBlock } from '@quarry/runtime';
 import { createCalls } from './calls.ts';
 import type { Calls } from './calls.ts';
+import { createChunkFiles } from './chunk-files.ts';
 import type { StoreSettings } from './disk-store.ts';
 import { closedError } from './errors.ts';
 import { createSpaceCalls } from './evict-packs.ts';
@@ -10,7 +11,7 @@ import { dropIfChanged, keepSource } from './files-to-packs.ts';
 import { createPackStages } from './pack-stage.ts';
 import { openPackStoreParts } from './pack-store-parts.ts';
 import type { PackStorePartsDeps, PackStoreParts } from './pack-store-parts.ts';
-import { unknownPackError } from './pack-table.ts';
+import { recallLoans, unknownPackError } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { startUpkeep } from './recover-packs.ts';
 import { packSource } from './source-files.ts';
@@ -39,7 +40,9 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
   };
   const close = async (): Promise<void> => {
     upkeep.stop();
-    await calls.stop();
+    const stopped = calls.stop();
+    await recallLoans([...known.all()]);
+    await stopped;
     await stages.abandon();
     await index.settled();
     try {
@@ -103,6 +106,7 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
       calls.run(signal, () => parts.images.handOver(image, complete)),
     stagePack: ({ signal } = {}) => calls.run(signal, () => stages.open()),
     ...createStoreReads(parts, calls),
+    chunkFiles: createChunkFiles(parts, calls),
     sync: () => calls.run(undefined, () => batcher.sync()),
     ...createSpaceCalls(parts, calls),
     verify: ({ signal, onProgress } = {}) =>

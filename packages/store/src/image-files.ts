@@ -12,6 +12,7 @@ import { ioError } from './errors.ts';
 import { dropIfChanged } from './files-to-packs.ts';
 import { writeFully } from './handle-pool.ts';
 import type { PackStoreParts } from './pack-store-parts.ts';
+import { recallLoans } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { isWhole } from './present-chunks.ts';
 import { FILLING, isFilling, packSource, placesOf } from './source-files.ts';
@@ -204,6 +205,7 @@ export function createHandOver(
     const isWholeStill = (): boolean => wholePacks(path, image).length === packs.length;
     for (const pack of packs) pack.users += 1;
     try {
+      await recallLoans(packs); // a late write would change the file of the new owner
       const state = await files.use(path, { create: false }, async (handle) => {
         await complete({ ...roomIn(handle), isReady: isReady(path) }).finally(() => files.markWritten(path));
         return fileState(await handle.stat({ bigint: true }));
@@ -224,6 +226,7 @@ export function createHandOver(
       }
       batcher.noteWritten(0);
       await batcher.sync();
+      await recallLoans(packs); // earlier readers do not check whether the file has changed
       files.forget(path);
       return await link(path, taken).then(
         () => taken,

@@ -29,6 +29,35 @@ export interface KnownPack {
   isAnchored: boolean;
   /** Number of failed syncs. Writes that began before the last one do not count. */
   failures: number;
+  /** Undefined while no other thread has the file of the pack. */
+  loans?: Set<Loan> | undefined;
+}
+
+/** Another thread reads or writes the file of a pack. */
+export interface Loan {
+  /** The pieces that it writes. Undefined: it only reads. */
+  readonly room: LentRoom | undefined;
+  /** Resolves when the thread has returned the file. */
+  recall(): Promise<void>;
+}
+
+interface LentRoom {
+  readonly firstPiece: number;
+  readonly pieceCount: number;
+  /** Forbids the thread to write a frame for the piece. If it has written one already, the piece becomes present. */
+  keepPlain(piece: number): Promise<void>;
+}
+
+/** The loan in which another thread writes this piece. */
+export function roomOf({ loans }: KnownPack, piece: number): LentRoom | undefined {
+  for (const { room } of loans ?? [])
+    if (room && piece >= room.firstPiece && piece < room.firstPiece + room.pieceCount) return room;
+  return undefined;
+}
+
+/** Resolves when other threads have returned the files that they have now. */
+export async function recallLoans(packs: readonly KnownPack[]): Promise<void> {
+  await Promise.all(packs.flatMap(({ loans = [] }) => [...loans].map((loan) => loan.recall())));
 }
 
 export interface PackTable {

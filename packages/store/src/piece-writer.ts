@@ -19,6 +19,7 @@ import { writeFully } from './handle-pool.ts';
 import type { PackMarks } from './pack-marks.ts';
 import { absentError } from './pack-reader.ts';
 import type { PackReader } from './pack-reader.ts';
+import { roomOf } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { absentMask, addFrame, addPresent, maskRuns } from './present-chunks.ts';
 import { placesOf } from './source-files.ts';
@@ -36,6 +37,14 @@ export interface PieceWriter {
    * present before.
    */
   recover(pack: KnownPack, descriptor: PackDescriptor, piece: number): Promise<number>;
+  /** Resolves when the calls that write these pieces now have ended. */
+  idle(pack: KnownPack, firstPiece: number, pieceCount: number): Promise<void>;
+  /**
+   * Returns undefined if the file can be written. Otherwise returns a promise: the caller waits for it and asks again.
+   * Writing must wait while the file is being replaced, and while the record names chunks that are absent now. After a
+   * crash these would count as present with wrong data.
+   */
+  unwritable(pack: KnownPack): Promise<void> | undefined;
 }
 
 export interface PieceWriterDeps {
@@ -52,11 +61,6 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
   const { packs, files, freeSpace, marks, reader } = deps;
   const slots = createKeyedLock<number>();
 
-  /**
-   * Returns undefined if the file can be written. Otherwise returns a promise: the caller waits for it and asks again.
-   * Writing must wait while the file is being replaced, and while the record names chunks that are absent now. After a
-   * crash these would count as present with wrong data.
-   */
   const unwritable = (pack: KnownPack): Promise<void> | undefined => {
     if (pack.fileReady) return pack.fileReady;
     return pack.presence.isRecordAhead && !pack.isGone && !pack.isHidden ? marks.settle(pack) : undefined;
@@ -64,13 +68,16 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
   const writeSlot = async (pack: KnownPack, verified: VerifiedPiece): Promise<number> => {
     const { descriptor, piece, mask } = verified;
     const { presence } = pack;
+    // Two threads may write the same plain bytes, but a frame must not be mixed with them.
+    const room = roomOf(pack, piece);
+    if (room) await room.keepPlain(piece);
     const absent = absentMask(presence, descriptor, piece, mask);
     await freeSpace.claim(frameFor(verified, absent)?.length ?? maskedBytes(descriptor, piece, absent));
     for (let waiting = unwritable(pack); waiting; waiting = unwritable(pack)) await waiting;
     const missing = absentMask(presence, descriptor, piece, mask);
     if (missing === 0) return 0;
     const { source } = presence;
-    const frame = source ? undefined : frameFor(verified, missing); // image files contain plain chunks
+    const frame = source || room ? undefined : frameFor(verified, missing); // image files contain plain chunks
     const { failures } = pack;
     const { first } = pieceChunks(descriptor, piece);
     const path = source?.path ?? packFile(packs, pack.id);
@@ -116,7 +123,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
   const recoverSlot = async (pack: KnownPack, descriptor: PackDescriptor, piece: number): Promise<number> => {
     const { presence } = pack;
     const whole = fullPieceMask(descriptor, piece);
-    if (pack.isGone || absentMask(presence, descriptor, piece, whole) !== whole) return 0;
+    if (pack.isGone || roomOf(pack, piece) || absentMask(presence, descriptor, piece, whole) !== whole) return 0;
     const room = new Uint8Array(maskedBytes(descriptor, piece, whole));
     const bytes = room.subarray(0, await reader.readRaw(pack, descriptor, pieceChunks(descriptor, piece), room));
     const { mask, frame } = findChunks(descriptor, piece, bytes);
@@ -134,6 +141,11 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
   return {
     recover: (pack, descriptor, piece) => inSlot(pack, piece, () => recoverSlot(pack, descriptor, piece)),
     write: (pack, piece) => inSlot(pack, piece.piece, () => writeSlot(pack, piece)),
+    async idle(pack, firstPiece, pieceCount) {
+      for (let piece = firstPiece; piece < firstPiece + pieceCount; piece += 1)
+        await inSlot(pack, piece, async () => {});
+    },
+    unwritable,
   };
 }
 

@@ -1,2 +1,15 @@
+/**
+ * Sends and receives segments. `create-transfer.ts` connects the parts.
+ *
+ * The protocol
+ *   segment-messages (the request), records (the answer), thread/pair-keys (the TLS handshake)
+ * The main thread
+ *   segment-client      borrows the place of a segment from the store, and chooses the route
+ *   segment-server      checks the access of a request, and lends the file. `arrivals` lets it wait for a stream
+ *   transfer-thread     starts the thread. `thread-protocol` has their messages, `port-stream` carries libp2p streams
+ * The transfer thread (`transfer-worker.ts`)
+ *   receiving           dialer, receiver, answer-reader, room-writer
+ *   sending             data-port, connection-table, sender, read-record
+ */
 export { createTransfer } from './create-transfer.ts';
 export type * from './transfer-service.ts';

@@ -16,7 +16,7 @@ export interface TransferService extends Transfer {
 export interface TransferDeps {
   readonly store: PackStore;
   /** Carries the data if the data port of a source cannot be reached. */
-  readonly network: Pick<Network, 'dial' | 'openBytes' | 'handleBytes'>;
+  readonly network: Pick<Network, 'dial' | 'hostOf' | 'openBytes' | 'handleBytes'>;
   /** An `Identity`. The raw key begins with the 32 bytes of the Ed25519 seed. */
   readonly identity: { readonly peerId: PeerId; readonly privateKey: { readonly raw: Uint8Array } };
   /** A `ClusterKey`. */

@@ -4,6 +4,7 @@ import type { Domain, PackId } from '../ids.ts';
 import type { PackAccess, PackDescriptor } from '../pack-descriptor.ts';
 import type { Encoding } from '../piece-encoding.ts';
 import type { VerifiedPiece } from '../verified-piece.ts';
+import type { ChunkFiles } from './chunk-file.ts';
 
 /** The place of a chunk: its pack and its number within the pack. */
 export interface ChunkLocation {
@@ -114,6 +115,8 @@ export interface PackStore {
     read: (lent: LentChunks) => Promise<T>,
     waiting?: Waiting,
   ): Promise<T | undefined>;
+  /** For the thread that sends and receives segments. Missing in stores without files. */
+  readonly chunkFiles?: ChunkFiles;
   /** Makes all earlier writes durable. The store also does this regularly. */
   sync(): Promise<void>;
   /**

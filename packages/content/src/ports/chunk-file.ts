@@ -1,0 +1,61 @@
+import type { Abortable, Waiting } from '@quarry/runtime';
+import type { ChunkSet } from '../chunk-set.ts';
+import type { PackId } from '../ids.ts';
+
+/** Consecutive whole pieces of a pack, given as its first chunk and its number of chunks. */
+export interface PieceRun {
+  readonly first: number;
+  readonly count: number;
+}
+
+/**
+ * An open file with chunks of a `PieceRun`. It can be sent to another thread. Chunks and pieces are counted from the
+ * start of the run.
+ */
+export interface ChunkFile {
+  readonly fd: number;
+  /** The place of each chunk in the file. A frame begins at the place of the first chunk of its piece. */
+  readonly positions: Float64Array;
+  /** For each chunk: 1 if its bytes are in the file. */
+  readonly isWritten: Uint8Array;
+  /** For each piece: the size of its frame. A piece with a value of 0 or less has plain chunks. */
+  readonly frameBytes: Int32Array;
+  /** Set if another program can change the file. A read counts only if the file has this `fileState` after it. */
+  readonly state?: string | undefined;
+}
+
+/**
+ * A file into which another thread writes verified chunks. It reports them in shared memory, with `Atomics`.
+ * - After it has written a chunk, it sets `isWritten`.
+ * - It may write a frame only after it has exchanged a 0 in `frameBytes` for `FRAME_PENDING`. After the write it sets
+ *   `frameChecks`, `frameBytes` and `isWritten`, in this order, and notifies the waiters of `frameBytes`.
+ */
+export interface ChunkRoom extends ChunkFile {
+  /** For each chunk: 1 if it may be written. */
+  readonly isWanted: Uint8Array;
+  /** For each frame: the first four bytes of its digest, little-endian. */
+  readonly frameChecks: Uint32Array;
+}
+
+/**
+ * Lets another thread read and write the files of a store. A file remains open, and its pack is not removed, until the
+ * result of the callback has settled. The signal of the callback aborts when the store needs the file back.
+ */
+export interface ChunkFiles {
+  /**
+   * Lends the present chunks of a run. Returns false without calling `read` if their file is missing or has changed.
+   * Rejects with STORE_PACK_UNKNOWN.
+   */
+  lend(pack: PackId, run: PieceRun, read: (file: ChunkFile, recall: Abortable) => Promise<void>): Promise<boolean>;
+  /**
+   * Lends the places of the absent chunks of a run that are in `chunks`. Does not call `write` if there are none.
+   * The written chunks become present as by `writePiece`, also if `write` rejects. `writePiece` does not wait for the
+   * end of `write`. An error of `write` becomes STORE_DISK_FULL or STORE_IO, depending on its `code`.
+   */
+  fill(
+    pack: PackId,
+    wanted: PieceRun & { readonly chunks: ChunkSet },
+    write: (room: ChunkRoom, recall: Abortable) => Promise<void>,
+    waiting?: Waiting,
+  ): Promise<void>;
+}

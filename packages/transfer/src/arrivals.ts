@@ -1,0 +1,46 @@
+import type { ChunkSet, PackId } from '@quarry/content';
+import { abortable } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
+
+/** A segment that this host receives now. */
+export interface Arrival {
+  /** A set of the whole pack. */
+  readonly chunks: ChunkSet;
+  /** `ChunkRoom.isWanted` while the thread has the room. Undefined while the stream connects or commits. */
+  isWanted: Uint8Array | undefined;
+}
+
+/** Lets requests of other hosts wait for the streams of this host. */
+export interface Arrivals {
+  /** By `segmentKey`. */
+  readonly streams: Map<string, Arrival>;
+  /** Reports that the streams or the present chunks of a pack have changed. */
+  notify(pack: PackId): void;
+  /** Resolves at the next `notify` for the pack, or after `timeoutMs`. */
+  changed(pack: PackId, timeoutMs: number, waiting: Abortable): Promise<void>;
+}
+
+export function createArrivals(clock: Clock): Arrivals {
+  const waiters = new Map<PackId, Set<() => void>>();
+  return {
+    streams: new Map(),
+    notify(pack) {
+      for (const wake of waiters.get(pack) ?? []) wake();
+    },
+    changed: (pack, timeoutMs, { signal }) =>
+      abortable(signal, (resolve) => {
+        const ofPack = waiters.get(pack) ?? new Set();
+        const remove = (): void => {
+          cancelTimer();
+          if (ofPack.delete(wake) && ofPack.size === 0) waiters.delete(pack);
+        };
+        const wake = (): void => {
+          remove();
+          resolve();
+        };
+        const cancelTimer = clock.after(timeoutMs, wake);
+        waiters.set(pack, ofPack.add(wake));
+        return remove;
+      }),
+  };
+}

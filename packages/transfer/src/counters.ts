@@ -1,0 +1,27 @@
+/** Numbers in shared memory, so that the other thread reads them without a message. Each has only one writer. */
+export type Counters = Float64Array;
+
+/** The counters of a stream. The first two count bytes on the wire. */
+export const WIRE_PLAIN = 0;
+export const WIRE_ZSTD = 1;
+export const PLAIN_BYTES = 2;
+export const LIMIT_MS = 3;
+export const VERIFY_MS = 4;
+export const WRITE_MS = 5;
+
+/** The counters of the thread. The main thread writes the last one. */
+export const CONNECTIONS = 0;
+export const REFUSED = 1;
+export const IS_QUOTA_LIMITED = 2;
+
+export function createCounters(): Counters {
+  return new Float64Array(new SharedArrayBuffer((WRITE_MS + 1) * Float64Array.BYTES_PER_ELEMENT));
+}
+
+export function countOf(counters: Counters, index: number): number {
+  return counters[index] ?? 0;
+}
+
+export function increase(counters: Counters, index: number, amount: number): void {
+  counters[index] = (counters[index] ?? 0) + amount;
+}

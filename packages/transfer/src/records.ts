@@ -1,0 +1,29 @@
+/**
+ * The bytes on a connection. The client sends a request after its length (2 bytes, big-endian). The answer is a series
+ * of records that covers the requested chunks in their order. Then the client may send the next request.
+ * A record begins with its kind (1 byte) and a number (3 bytes, big-endian).
+ */
+export const LENGTH_BYTES = 2;
+export const MAX_REQUEST_BYTES = 1024;
+export const HEAD_BYTES = 4;
+
+/** The number counts chunks. Their bytes follow, at most `MAX_BODY_BYTES`. */
+export const PLAIN = 1;
+/** The number counts bytes. A zstd frame with the next piece follows. All chunks of the piece must be requested. */
+export const FRAME = 2;
+/** The number counts chunks that the source does not send. */
+export const ABSENT = 3;
+
+/** The usual size of a record. It fits into the cache of a core, and no chunk is larger. */
+export const BLOCK_BYTES: number = 256 * 1024;
+/** The size of the largest piece. */
+export const MAX_BODY_BYTES: number = 16 * BLOCK_BYTES;
+
+export function withLength(request: Uint8Array): Uint8Array {
+  return Uint8Array.of(request.length >> 8, request.length & 0xff, ...request);
+}
+
+/** The head of a record, as a 32-bit number. */
+export function headOf(kind: number, count: number): number {
+  return (kind << 24) | count;
+}

@@ -1,0 +1,218 @@
+import type { MessagePort } from 'node:worker_threads';
+import { makePackProof, segmentChunks } from '@quarry/content';
+import type { ChunkFiles, ChunkRoom, PeerId, SegmentRequest, SegmentResult, Transfer } from '@quarry/content';
+import { messageOf } from '@quarry/runtime';
+import type { Clock, Logger } from '@quarry/runtime';
+import type { Arrival, Arrivals } from './arrivals.ts';
+import { countOf, LIMIT_MS, PLAIN_BYTES, VERIFY_MS, WIRE_PLAIN, WIRE_ZSTD, WRITE_MS } from './counters.ts';
+import type { Counters } from './counters.ts';
+import { endpointsOf } from './data-addresses.ts';
+import { portOf } from './port-stream.ts';
+import { remember } from './remember.ts';
+import { layoutOf, segmentKey } from './segment-layout.ts';
+import { chunkRequest, maskOf, SEGMENT_PROTOCOL } from './segment-messages.ts';
+import type { JobResult, ReceiveJob } from './thread-protocol.ts';
+import type { TrafficTable } from './traffic.ts';
+import type { TransferDeps, TransferFigures } from './transfer-service.ts';
+import type { TransferThread } from './transfer-thread.ts';
+
+/** The main thread's part of receiving: it borrows the file, chooses the route, and repeats a request if needed. */
+export interface SegmentClient extends Pick<Transfer, 'receive'> {
+  handleResult(id: number, result: JobResult): void;
+  handleThreadExit(): void;
+  /** Ends the streams from a peer as `failed`. */
+  disconnect(peer: PeerId): void;
+  figures(): Pick<TransferFigures, 'badPieces' | 'receivedStreams' | 'fallbacks'>;
+  /** Ends all streams as `aborted`, and resolves when their chunks are present. */
+  close(): Promise<void>;
+}
+
+export interface ClientDeps {
+  readonly self: PeerId;
+  readonly files: ChunkFiles;
+  readonly network: TransferDeps['network'];
+  readonly thread: Pick<TransferThread, 'begin' | 'send'>;
+  readonly arrivals: Arrivals;
+  readonly traffic: TrafficTable;
+  readonly usesDataPorts: boolean;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+interface Stream extends Arrival {
+  readonly request: SegmentRequest;
+  readonly key: string;
+  readonly stop: AbortController;
+  readonly signal: AbortSignal;
+  /** The counters of each attempt. */
+  readonly attempts: Counters[];
+  readonly startedMs: number;
+  firstByteMs: number | undefined;
+}
+
+interface ClientState {
+  readonly jobs: Map<number, (result: JobResult) => void>;
+  /** Peers that have sent a wrong chunk. */
+  readonly suspects: Map<PeerId, true>;
+  lastId: number;
+  badPieces: number;
+  fallbacks: number;
+}
+
+/** The reason with which `disconnect` stops a stream. */
+const DISCONNECTED = Symbol('disconnected');
+
+export function createSegmentClient(deps: ClientDeps): SegmentClient {
+  const { arrivals, clock } = deps;
+  const state: ClientState = { jobs: new Map(), suspects: new Map(), lastId: 0, badPieces: 0, fallbacks: 0 };
+  const running = new Map<Stream, Promise<unknown>>();
+  let isClosed = false;
+
+  return {
+    receive(request, waiting) {
+      const stop = new AbortController();
+      if (isClosed) stop.abort();
+      const key = segmentKey(request.descriptor.id, request.segment);
+      const signal = AbortSignal.any([waiting.signal, stop.signal]);
+      const unknown = { isWanted: undefined, firstByteMs: undefined };
+      const stream: Stream = {
+        ...unknown,
+        request,
+        chunks: request.chunks,
+        key,
+        stop,
+        signal,
+        attempts: [],
+        startedMs: clock.now(),
+      };
+      const sum = (index: number): number => stream.attempts.reduce((all, each) => all + countOf(each, index), 0);
+      arrivals.streams.set(key, stream);
+      const done = runStream(deps, state, stream)
+        .then((outcome) => ({
+          outcome: outcome === 'aborted' && signal.reason === DISCONNECTED ? 'failed' : outcome,
+          plainBytes: sum(PLAIN_BYTES),
+          wireBytes: sum(WIRE_PLAIN) + sum(WIRE_ZSTD),
+          firstByteMs: stream.firstByteMs,
+          limitMs: sum(LIMIT_MS),
+          verifyMs: sum(VERIFY_MS),
+          writeMs: sum(WRITE_MS),
+        }))
+        .finally(() => {
+          running.delete(stream);
+          if (arrivals.streams.get(key) === stream) arrivals.streams.delete(key);
+          arrivals.notify(request.descriptor.id);
+        });
+      running.set(
+        stream,
+        done.catch(() => {}),
+      );
+      return { receivedBytes: () => sum(PLAIN_BYTES), done };
+    },
+    handleResult: (id, result) => state.jobs.get(id)?.(result),
+    handleThreadExit() {
+      for (const finish of state.jobs.values()) finish({ outcome: 'failed' });
+    },
+    disconnect(peer) {
+      for (const { request, stop } of running.keys()) if (request.source.peer === peer) stop.abort(DISCONNECTED);
+    },
+    figures: () => ({ badPieces: state.badPieces, fallbacks: state.fallbacks, receivedStreams: running.size }),
+    async close() {
+      isClosed = true;
+      for (const { stop } of running.keys()) stop.abort();
+      await Promise.all(running.values());
+    },
+  };
+}
+
+async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): Promise<SegmentResult['outcome']> {
+  const { request, signal } = stream;
+  const { source, descriptor, segment, chunks } = request;
+  const endpoints = deps.usesDataPorts ? endpointsOf(source, deps.network.hostOf(source.peer)) : [];
+  const wanted = { ...segmentChunks(descriptor.chunkCount, segment), chunks };
+  let isLibp2p = endpoints.length === 0;
+  while (!signal.aborted) {
+    const isChecked = state.suspects.has(source.peer);
+    let outcome = 'complete' as JobResult['outcome'] | 'recalled';
+    const write = async (room: ChunkRoom, recall: { readonly signal: AbortSignal }): Promise<void> => {
+      const either = AbortSignal.any([signal, recall.signal]);
+      const route = isLibp2p ? await openLibp2p(deps, request, either) : endpoints;
+      outcome = route ? await runJob(deps, state, stream, { route, room, isChecked, signal: either }) : 'failed';
+      if (either.aborted && (outcome === 'aborted' || !route)) outcome = 'recalled';
+    };
+    await deps.files.fill(descriptor.id, wanted, write, { signal }).catch((error: unknown) => {
+      if (error !== signal.reason) throw error;
+      outcome = 'aborted';
+    });
+    if (outcome === 'unreachable') {
+      state.fallbacks += 1;
+      isLibp2p = true;
+    } else if (outcome === 'mismatch') {
+      state.badPieces += 1;
+      if (isChecked) return 'corrupt';
+      deps.logger.warn('a peer sent a damaged chunk. It must check its chunks from now on', { peer: source.peer });
+      remember(state.suspects, source.peer, true);
+    } else if (outcome === 'recalled') {
+      // The store recalls a room if it is complete, or closes, or if another stream replaces this one.
+      if (deps.arrivals.streams.get(stream.key) !== stream) break;
+    } else return outcome === 'broken' ? 'corrupt' : outcome;
+  }
+  return 'aborted';
+}
+
+async function openLibp2p(
+  { network, logger }: ClientDeps,
+  { source }: SegmentRequest,
+  signal: AbortSignal,
+): Promise<MessagePort | undefined> {
+  try {
+    await network.dial(source.peer, source.addresses, { signal });
+    return portOf(await network.openBytes(source.peer, SEGMENT_PROTOCOL, { signal }));
+  } catch (error) {
+    logger.debug('cannot reach a source over libp2p', { peer: source.peer, error: messageOf(error) });
+    return undefined;
+  }
+}
+
+/** Sends one request. Resolves when the thread no longer uses the room, and rejects if it could not write. */
+async function runJob(
+  deps: ClientDeps,
+  state: ClientState,
+  stream: Stream,
+  attempt: Pick<ReceiveJob, 'route' | 'room'> & { readonly isChecked: boolean; readonly signal: AbortSignal },
+): Promise<JobResult['outcome']> {
+  const { thread, arrivals } = deps;
+  const { route, room, isChecked, signal } = attempt;
+  const { source, descriptor, segment } = stream.request;
+  const { peer } = source;
+  const port = 'postMessage' in route ? route : undefined;
+  if (signal.aborted) {
+    port?.close();
+    return 'aborted';
+  }
+  const { id: pack, secret } = descriptor;
+  const proof = secret ? makePackProof(secret, { asker: deps.self, server: peer }) : new Uint8Array(0);
+  const request = new Uint8Array(chunkRequest.encode({ pack, segment, mask: maskOf(room.isWanted), proof, isChecked }));
+  const layout = layoutOf(descriptor, segmentChunks(descriptor.chunkCount, segment));
+  const counted = deps.traffic.begin({ peer, direction: 'receivedBytes', isLibp2p: port !== undefined });
+  const { counters } = counted;
+  const id = (state.lastId += 1);
+  const abort = (): void => thread.send({ kind: 'abort', id });
+  const delayMs = deps.clock.now() - stream.startedMs;
+  stream.attempts.push(counters);
+  const { outcome, firstByteMs, writeError } = await new Promise<JobResult>((resolve) => {
+    state.jobs.set(id, (result) => {
+      state.jobs.delete(id);
+      stream.isWanted = undefined;
+      resolve(result);
+    });
+    thread.begin({ kind: 'receive', job: { id, peer, route, request, key: stream.key, layout, room, counters } }, port);
+    signal.addEventListener('abort', abort, { once: true });
+    stream.isWanted = room.isWanted;
+    arrivals.notify(pack);
+  });
+  signal.removeEventListener('abort', abort);
+  counted.end();
+  if (firstByteMs !== undefined) stream.firstByteMs ??= delayMs + firstByteMs;
+  if (writeError) throw Object.assign(new Error(writeError.message), { code: writeError.code });
+  return outcome;
+}

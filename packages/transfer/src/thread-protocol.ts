@@ -1,0 +1,104 @@
+/** What the main thread and the transfer thread send to each other. */
+import type { MessagePort } from 'node:worker_threads';
+import type { ChunkFile, ChunkRoom, PeerId } from '@quarry/content';
+import type { Counters } from './counters.ts';
+import type { Endpoint } from './data-addresses.ts';
+import type { SegmentLayout } from './segment-layout.ts';
+import type { TransferRates } from './transfer-service.ts';
+
+export interface ThreadStart {
+  readonly keys: OwnKeys;
+  readonly listen: readonly Endpoint[];
+  readonly rates: TransferRates;
+  readonly counters: Counters;
+}
+
+export interface OwnKeys {
+  readonly peerId: PeerId;
+  /** The Ed25519 seed. */
+  readonly seed: Uint8Array;
+  readonly clusterSecret: Uint8Array;
+}
+
+/** One request to a source, and the file for its answer. */
+export interface ReceiveJob {
+  readonly id: number;
+  readonly peer: PeerId;
+  /** The data ports of the source, or a libp2p stream to it. */
+  readonly route: readonly Endpoint[] | MessagePort;
+  readonly request: Uint8Array;
+  /** From `segmentKey`. */
+  readonly key: string;
+  readonly layout: SegmentLayout;
+  readonly room: ChunkRoom;
+  readonly counters: Counters;
+}
+
+export interface JobResult {
+  /**
+   * - `mismatch`: a chunk has the wrong digest.
+   * - `broken`: the source broke the protocol.
+   * - `unreachable`: no data port of the source accepted a connection.
+   */
+  readonly outcome: 'complete' | 'absent' | 'failed' | 'aborted' | 'mismatch' | 'broken' | 'unreachable';
+  readonly firstByteMs?: number | undefined;
+  /** Set if the file could not be written. */
+  readonly writeError?: { readonly code: string | undefined; readonly message: string } | undefined;
+}
+
+/** Permits the thread to answer a request, until the main thread recalls it. */
+export interface Grant {
+  /** The requested chunks in ascending order, counted from the start of the segment. */
+  readonly chunks: readonly number[];
+  readonly counters: Counters;
+  /** Undefined: the pack is unknown, or the peer may not read it. All remaining chunks are absent. */
+  readonly segment: GrantedSegment | undefined;
+}
+
+export interface GrantedSegment {
+  readonly key: string;
+  readonly layout: SegmentLayout;
+  /** The present chunks. Undefined: there are none. */
+  readonly file: ChunkFile | undefined;
+  readonly isChecked: boolean;
+  /** Whether chunks that are neither present nor arriving are absent. Otherwise the thread asks again for them. */
+  readonly isFinal: boolean;
+}
+
+export type ToThread =
+  | { readonly kind: 'receive'; readonly job: ReceiveJob }
+  | { readonly kind: 'abort'; readonly id: number }
+  /** A peer has opened a libp2p stream. */
+  | { readonly kind: 'accept'; readonly peer: PeerId; readonly host: string; readonly port: MessagePort }
+  | { readonly kind: 'grant'; readonly id: number; readonly grant: Grant }
+  | { readonly kind: 'recall'; readonly id: number }
+  /** Closes the connection of a request. */
+  | { readonly kind: 'refuse'; readonly id: number }
+  | { readonly kind: 'quota'; readonly id: number; readonly bytes: number }
+  | { readonly kind: 'rates'; readonly rates: TransferRates }
+  | { readonly kind: 'disconnect'; readonly peer: PeerId };
+
+/** Asks for a grant, and returns the earlier one. */
+export interface GrantRequest {
+  readonly kind: 'request';
+  readonly id: number;
+  readonly peer: PeerId;
+  readonly isLibp2p: boolean;
+  readonly request: Uint8Array;
+  /** Number of requested chunks that were answered already. */
+  readonly answered: number;
+}
+
+export type SenderEvent =
+  | GrantRequest
+  /** The thread has returned a recalled grant. */
+  | { readonly kind: 'returned'; readonly id: number }
+  | { readonly kind: 'take'; readonly id: number; readonly maxBytes: number }
+  | { readonly kind: 'damaged'; readonly id: number; readonly chunks: readonly number[] }
+  /** The answer is complete, or its connection has closed. */
+  | { readonly kind: 'served'; readonly id: number };
+
+export type FromThread =
+  | SenderEvent
+  | { readonly kind: 'listening'; readonly ports: readonly number[] }
+  | { readonly kind: 'received'; readonly id: number; readonly result: JobResult };

@@ -1,0 +1,107 @@
+import type { Clock } from '@quarry/runtime';
+import { increase, WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
+import { ABSENT, FRAME, HEAD_BYTES, MAX_BODY_BYTES, PLAIN } from '../records.ts';
+import { bytesOf, continuesWith, pieceOf } from '../segment-layout.ts';
+import type { ReceiveJob } from '../thread-protocol.ts';
+import { returnBuffer, takeBuffer } from './buffers.ts';
+import type { RoomWriter } from './room-writer.ts';
+
+export type AnswerEnd = 'complete' | 'absent' | 'mismatch' | 'broken';
+
+/** Parses the records of an answer, and passes their chunks to the writer. Both calls throw errors of the file. */
+export interface AnswerReader {
+  /** Takes the next bytes of the connection. Returns a value when the answer has ended. */
+  read(bytes: Uint8Array, length: number): AnswerEnd | undefined;
+  /** Writes the verified chunks of an incomplete record. Call it once, at the end. */
+  close(): void;
+}
+
+/** On a link that needs longer than this for a record, verified chunks do not wait for the rest of it. */
+const MAX_DELAY_MS = 10;
+
+export function createAnswerReader(
+  { layout, room, counters }: Pick<ReceiveJob, 'layout' | 'room' | 'counters'>,
+  writer: RoomWriter,
+  clock: Clock,
+): AnswerReader {
+  const chunks = [...room.isWanted.keys()].filter((chunk) => room.isWanted[chunk]);
+  /** Indices into `chunks`: the first one that is not written, not verified, and not in the current record. */
+  let [written, verified, recordEnd] = [0, 0, 0];
+  /** The body of the current record, and how many of its bytes are written, verified, received and expected. */
+  let body: Buffer | undefined;
+  let [writtenBytes, verifiedBytes, filled, bodyBytes] = [0, 0, 0, 0];
+  let [head, headBytes, isFrame, hasAbsent, writtenAtMs] = [0, 0, false, false, clock.now()];
+
+  const flush = (): void => {
+    const [from, offset] = [written, writtenBytes];
+    [written, writtenBytes, writtenAtMs] = [verified, verifiedBytes, clock.now()];
+    if (body && from < verified) writer.write(chunks.slice(from, verified), body, offset);
+  };
+  const endRecord = (): AnswerEnd | undefined => {
+    if (body) returnBuffer(body);
+    body = undefined;
+    written = verified = recordEnd;
+    head = headBytes = writtenBytes = verifiedBytes = filled = bodyBytes = 0;
+    if (recordEnd < chunks.length) return undefined;
+    return hasAbsent ? 'absent' : 'complete';
+  };
+  const beginRecord = (kind: number, number: number): AnswerEnd | undefined => {
+    isFrame = kind === FRAME;
+    increase(counters, isFrame ? WIRE_ZSTD : WIRE_PLAIN, HEAD_BYTES);
+    const piece = pieceOf(layout, chunks[verified] ?? 0);
+    recordEnd = verified + (isFrame ? piece.count : number);
+    if (number === 0 || recordEnd > chunks.length) return 'broken';
+    if (kind === ABSENT) {
+      hasAbsent = true;
+      return endRecord();
+    }
+    if (kind === PLAIN) for (let i = verified; i < recordEnd; i += 1) bodyBytes += bytesOf(layout, chunks[i] ?? 0);
+    else if (isFrame && continuesWith(chunks, verified, piece)) bodyBytes = number;
+    else return 'broken';
+    if (bodyBytes > MAX_BODY_BYTES) return 'broken';
+    body = takeBuffer(bodyBytes);
+    return undefined;
+  };
+  const readBody = (bytes: Buffer): AnswerEnd | undefined => {
+    if (isFrame) {
+      if (filled < bodyBytes) return undefined;
+      return writer.writeFrame(chunks.slice(verified, recordEnd), bytes.subarray(0, filled)) ? endRecord() : 'mismatch';
+    }
+    const before = verified;
+    for (; verified < recordEnd; verified += 1) {
+      const chunk = chunks[verified] ?? 0;
+      if (filled < verifiedBytes + bytesOf(layout, chunk)) break;
+      if (!writer.verify(chunk, bytes, verifiedBytes)) return 'mismatch';
+      verifiedBytes += bytesOf(layout, chunk);
+    }
+    if (verified === before) return undefined;
+    if (verified === recordEnd || clock.now() - writtenAtMs > MAX_DELAY_MS) flush();
+    return verified === recordEnd ? endRecord() : undefined;
+  };
+
+  return {
+    read(bytes, length) {
+      for (let at = 0; at < length; ) {
+        let end: AnswerEnd | undefined;
+        if (body) {
+          const taken = Math.min(length - at, bodyBytes - filled);
+          body.set(taken === bytes.length ? bytes : bytes.subarray(at, at + taken), filled);
+          increase(counters, isFrame ? WIRE_ZSTD : WIRE_PLAIN, taken);
+          filled += taken;
+          at += taken;
+          end = readBody(body);
+        } else {
+          head = (head << 8) | (bytes[at] ?? 0);
+          at += 1;
+          if ((headBytes += 1) === HEAD_BYTES) end = beginRecord(head >>> 24, head & 0xffffff);
+        }
+        if (end) return at < length && end !== 'mismatch' ? 'broken' : end;
+      }
+      return undefined;
+    },
+    close() {
+      flush();
+      endRecord();
+    },
+  };
+}

@@ -1,0 +1,147 @@
+import type { PeerId } from '@quarry/content';
+import type { Clock } from '@quarry/runtime';
+import { CONNECTIONS, increase } from '../counters.ts';
+import type { Counters } from '../counters.ts';
+import type { Endpoint } from '../data-addresses.ts';
+import { remember } from '../remember.ts';
+import { connectTls } from './connection.ts';
+import type { Connection } from './connection.ts';
+import type { PairKeys } from './pair-keys.ts';
+
+/** Opens data connections, and keeps idle ones. */
+export interface Dialer {
+  takeIdle(peer: PeerId): Connection | undefined;
+  /** Resolves to undefined if no endpoint answers in time, or if none did recently. */
+  dial(peer: PeerId, endpoints: readonly Endpoint[]): Promise<Connection | undefined>;
+  /** Keeps a connection for the next request. */
+  release(peer: PeerId, connection: Connection): void;
+  /** Closes the idle connections to a peer. */
+  disconnect(peer: PeerId): void;
+}
+
+export interface DialerDeps {
+  readonly self: PeerId;
+  readonly keys: PairKeys;
+  readonly counters: Counters;
+  readonly clock: Clock;
+}
+
+/** Time that a stream waits for a connection. The attempt goes on, because a busy host or link may only be late. */
+const PATIENCE_MS = 2000;
+const CONNECT_TIMEOUT_MS = 20_000;
+/** Delay before the next endpoint is tried too (RFC 8305). */
+const STAGGER_MS = 250;
+/** After a failure, the data port of a peer is not tried for a pause that doubles from the first to the second value. */
+const FIRST_PAUSE_MS = 5000;
+const MAX_PAUSE_MS = 300_000;
+const IDLE_MS = 30_000;
+const MAX_IDLE_PER_PEER = 8;
+const MAX_IDLE = 256;
+/** A key of AES-GCM is only safe for 2^24.5 records (RFC 8446, 5.5). */
+const RETIRE_BYTES = 64 * 2 ** 30;
+
+/** The result of the last attempt with these endpoints of a peer. */
+interface History {
+  readonly endpoints: string;
+  /** The host that answered. */
+  readonly host?: string;
+  readonly pauseMs: number;
+  readonly pausedUntilMs: number;
+}
+
+export function createDialer(deps: DialerDeps): Dialer {
+  const { self, keys, counters, clock } = deps;
+  /** The oldest comes first. */
+  const idle = new Map<Connection, { readonly peer: PeerId; readonly cancelTimer: () => void }>();
+  const histories = new Map<PeerId, History>();
+
+  const idleOf = (peer: PeerId): Connection[] => [...idle.keys()].filter((each) => idle.get(each)?.peer === peer);
+  const take = (connection: Connection | undefined): Connection | undefined => {
+    if (!connection) return undefined;
+    idle.get(connection)?.cancelTimer();
+    idle.delete(connection);
+    return connection;
+  };
+  const close = (connection: Connection | undefined): void => void take(connection)?.stream.destroy();
+  const release: Dialer['release'] = (peer, connection) => {
+    if (connection.stream.destroyed || connection.receivedBytes > RETIRE_BYTES) return close(connection);
+    const others = idleOf(peer);
+    if (others.length >= MAX_IDLE_PER_PEER) close(others[0]);
+    if (idle.size >= MAX_IDLE) close(idle.keys().next().value);
+    connection.onBytes = connection.onClose = () => close(connection);
+    idle.set(connection, { peer, cancelTimer: clock.after(IDLE_MS, connection.onClose) });
+  };
+
+  const dial: Dialer['dial'] = (peer, endpoints) => {
+    const names = endpoints
+      .map(({ host, port }) => `${host}/${port}`)
+      .sort()
+      .join();
+    const last = histories.get(peer)?.endpoints === names ? histories.get(peer) : undefined;
+    const psk = last && clock.now() < last.pausedUntilMs ? undefined : keys.forServer(peer);
+    if (!psk) return Promise.resolve(undefined);
+    const ordered = endpoints.toSorted((a, b) => Number(b.host === last?.host) - Number(a.host === last?.host));
+    return new Promise((resolve) => {
+      let isLate = false;
+      const giveUp = (): void => {
+        const pauseMs = Math.min(MAX_PAUSE_MS, 2 * (last?.pauseMs ?? 0) || FIRST_PAUSE_MS);
+        remember(histories, peer, { endpoints: names, pauseMs, pausedUntilMs: clock.now() + pauseMs });
+        isLate = true;
+        resolve(undefined);
+      };
+      const cancelPatience = clock.after(PATIENCE_MS, giveUp);
+      connectToAny(clock, ordered, { identity: self, psk }, (winner) => {
+        cancelPatience();
+        if (!winner) return isLate ? undefined : giveUp();
+        const { connection, host } = winner;
+        remember(histories, peer, { endpoints: names, host, pauseMs: 0, pausedUntilMs: -Infinity });
+        increase(counters, CONNECTIONS, 1);
+        connection.stream.once('close', () => increase(counters, CONNECTIONS, -1));
+        if (isLate) release(peer, connection);
+        else resolve(connection);
+      });
+    });
+  };
+
+  return {
+    takeIdle: (peer) => take(idleOf(peer).at(-1)),
+    dial,
+    release,
+    disconnect: (peer) => idleOf(peer).forEach(close),
+  };
+}
+
+/** Calls `onEnd` once: with the first connection that is authenticated, or without one if all have failed. */
+function connectToAny(
+  clock: Clock,
+  endpoints: readonly Endpoint[],
+  key: Parameters<typeof connectTls>[1],
+  onEnd: (winner?: { readonly connection: Connection; readonly host: string }) => void,
+): void {
+  const untried = [...endpoints];
+  const attempts = new Set<Connection>();
+  let cancelStagger = (): void => {};
+  const end: typeof onEnd = (winner) => {
+    cancelStagger();
+    cancelTimeout();
+    for (const attempt of attempts) {
+      attempt.onClose = () => {};
+      if (attempt !== winner?.connection) attempt.stream.destroy();
+    }
+    onEnd(winner);
+  };
+  const tryNext = (): void => {
+    cancelStagger();
+    const endpoint = untried.shift();
+    if (!endpoint) return attempts.size === 0 ? end() : undefined;
+    const connection = connectTls(endpoint, key, () => end({ connection, host: endpoint.host }));
+    attempts.add(connection);
+    connection.onClose = () => {
+      attempts.delete(connection);
+      tryNext();
+    };
+    cancelStagger = clock.after(STAGGER_MS, tryNext);
+  };
+  const cancelTimeout = clock.after(CONNECT_TIMEOUT_MS, end);
+  tryNext();
+}

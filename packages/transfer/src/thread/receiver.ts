@@ -1,0 +1,131 @@
+import { errorCode, messageOf } from '@quarry/runtime';
+import type { Clock, RateLimit } from '@quarry/runtime';
+import { increase, LIMIT_MS } from '../counters.ts';
+import { withLength } from '../records.ts';
+import type { FromThread, JobResult, ReceiveJob } from '../thread-protocol.ts';
+import { createAnswerReader } from './answer-reader.ts';
+import type { AnswerEnd } from './answer-reader.ts';
+import { connectPort } from './connection.ts';
+import type { Connection } from './connection.ts';
+import type { Dialer } from './dialer.ts';
+import { createRoomWriter, wakeWaiters } from './room-writer.ts';
+import type { OpenRoom } from './room-writer.ts';
+
+/** Sends requests, and writes their answers into files. It reports one result for each job. */
+export interface Receiver {
+  /** The segments that arrive now, by `segmentKey`. */
+  readonly rooms: ReadonlyMap<string, OpenRoom>;
+  receive(job: ReceiveJob): void;
+  abort(id: number): void;
+}
+
+export interface ReceiverDeps {
+  readonly dialer: Dialer;
+  readonly download: RateLimit;
+  readonly clock: Clock;
+  readonly post: (message: FromThread) => void;
+}
+
+export function createReceiver(deps: ReceiverDeps): Receiver {
+  const rooms = new Map<string, OpenRoom>();
+  const aborts = new Map<number, () => void>();
+  return {
+    rooms,
+    receive(job) {
+      const open: OpenRoom = { room: job.room, waiters: new Set(), isOpen: true };
+      rooms.set(job.key, open);
+      const abort = runJob(deps, job, open, (result) => {
+        aborts.delete(job.id);
+        if (rooms.get(job.key) === open) rooms.delete(job.key);
+        deps.post({ kind: 'received', id: job.id, result });
+        wakeWaiters(open);
+      });
+      aborts.set(job.id, abort);
+    },
+    abort: (id) => aborts.get(id)?.(),
+  };
+}
+
+/** Returns a function that aborts the job. `onEnd` is called once, and not before this function has returned. */
+function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (result: JobResult) => void): () => void {
+  const { dialer, download, clock } = deps;
+  const { peer, route } = job;
+  const reader = createAnswerReader(job, createRoomWriter(job, open, clock), clock);
+  const startedMs = clock.now();
+  let connection: Connection | undefined;
+  let firstByteMs: number | undefined;
+  let writeError: JobResult['writeError'];
+  let answerEnd: AnswerEnd | 'failed' | undefined;
+  /** Bytes that were received, and that the limit has not admitted yet. */
+  let owedBytes = 0;
+
+  const writing = <T>(work: () => T): T | 'failed' => {
+    try {
+      return work();
+    } catch (error) {
+      writeError ??= { code: errorCode(error), message: messageOf(error) };
+      return 'failed';
+    }
+  };
+  const finish = (outcome: JobResult['outcome']): void => {
+    if (!open.isOpen) return;
+    writing(() => reader.close());
+    open.isOpen = false;
+    const isReusable = (outcome === 'complete' || outcome === 'absent') && !('postMessage' in route);
+    if (connection && isReusable) dialer.release(peer, connection);
+    else connection?.stream.destroy();
+    onEnd({ outcome, firstByteMs, writeError });
+  };
+  /** Stops reading until the limit has admitted all received bytes. The last bytes of an answer count too. */
+  const payLimit = async ({ stream }: Connection): Promise<void> => {
+    const pausedMs = clock.now();
+    while (owedBytes > 0 && open.isOpen) {
+      const bytes = download.slice(owedBytes);
+      const admitted = download.take(bytes);
+      if (admitted) {
+        stream.pause();
+        await admitted;
+      }
+      owedBytes -= bytes;
+    }
+    if (!open.isOpen) return;
+    increase(job.counters, LIMIT_MS, clock.now() - pausedMs);
+    stream.resume();
+    if (answerEnd || stream.closed) finish(answerEnd ?? 'failed');
+  };
+  const request = (used: Connection, onUnanswered: () => void): void => {
+    connection = used;
+    used.onBytes = (bytes, length) => {
+      if (answerEnd || !open.isOpen) return void used.stream.destroy();
+      firstByteMs ??= clock.now() - startedMs;
+      used.receivedBytes += length;
+      answerEnd = writing(() => reader.read(bytes, length));
+      if (owedBytes > 0) owedBytes += length;
+      else if (download.bytesPerSecond < Infinity) {
+        owedBytes = length;
+        void payLimit(used);
+      } else if (answerEnd) finish(answerEnd);
+    };
+    used.onClose = () => {
+      if (firstByteMs === undefined) onUnanswered();
+      else if (owedBytes === 0) finish('failed');
+    };
+    used.stream.write(withLength(job.request));
+  };
+  const fail = (): void => finish('failed');
+
+  if ('postMessage' in route) request(connectPort(route), fail);
+  else {
+    const dial = async (): Promise<void> => {
+      const dialled = open.isOpen ? await dialer.dial(peer, route) : undefined;
+      if (!dialled) finish('unreachable');
+      else if (open.isOpen) request(dialled, fail);
+      else dialer.release(peer, dialled);
+    };
+    // The source may have closed an idle connection just now.
+    const idle = dialer.takeIdle(peer);
+    if (idle) request(idle, () => void dial());
+    else void dial();
+  }
+  return () => finish('aborted');
+}

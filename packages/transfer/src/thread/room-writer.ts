@@ -1,0 +1,99 @@
+import { writeSync } from 'node:fs';
+import type { ChunkRoom } from '@quarry/content';
+import { digestOf, FRAME_PENDING, freeBytes } from '@quarry/content/chunk-bytes';
+import { decodePiece } from '@quarry/content/piece-encoding';
+import type { Clock } from '@quarry/runtime';
+import { increase, PLAIN_BYTES, VERIFY_MS, WRITE_MS } from '../counters.ts';
+import { BLOCK_BYTES } from '../records.ts';
+import { bytesOf, matchesDigest, pieceOf } from '../segment-layout.ts';
+import type { ReceiveJob } from '../thread-protocol.ts';
+
+/** A segment that arrives. The thread may read its file while it is open. */
+export interface OpenRoom {
+  readonly room: ChunkRoom;
+  /** Each is called once, when chunks were written or the room closes. */
+  readonly waiters: Set<() => void>;
+  isOpen: boolean;
+}
+
+export function wakeWaiters({ waiters }: OpenRoom): void {
+  for (const wake of waiters) wake();
+  waiters.clear();
+}
+
+/** Verifies chunks, and writes them into a room. The functions that write throw the errors of the file. */
+export interface RoomWriter {
+  verify(chunk: number, bytes: Uint8Array, offset: number): boolean;
+  /** Writes verified chunks, which follow each other in `bytes` from `offset` on. */
+  write(chunks: readonly number[], bytes: Uint8Array, offset: number): void;
+  /** Verifies and writes the piece that begins with `chunks`. Returns false if the frame is not that piece. */
+  writeFrame(chunks: readonly number[], frame: Uint8Array): boolean;
+}
+
+export function createRoomWriter({ layout, room, counters }: ReceiveJob, open: OpenRoom, clock: Clock): RoomWriter {
+  const writeAt = (bytes: Uint8Array, from: number, to: number, position: number): void => {
+    const startMs = clock.now();
+    // Larger writes make the kernel use large folios, which are slow in virtual machines.
+    for (let at = from; at < to; )
+      at += writeSync(room.fd, bytes, at, Math.min(BLOCK_BYTES, to - at), position + at - from);
+    increase(counters, WRITE_MS, clock.now() - startMs);
+  };
+  const report = (chunks: readonly number[]): void => {
+    for (const chunk of chunks) {
+      Atomics.store(room.isWritten, chunk, 1);
+      increase(counters, PLAIN_BYTES, bytesOf(layout, chunk));
+    }
+    wakeWaiters(open);
+  };
+  const verify: RoomWriter['verify'] = (chunk, bytes, offset) => {
+    const startMs = clock.now();
+    const isGood = matchesDigest(layout, chunk, bytes, offset);
+    increase(counters, VERIFY_MS, clock.now() - startMs);
+    return isGood;
+  };
+  const write: RoomWriter['write'] = (chunks, bytes, offset) => {
+    let [from, to, position] = [offset, offset, 0];
+    for (const chunk of chunks) {
+      const place = room.positions[chunk] ?? 0;
+      if (place !== position + to - from) {
+        if (to > from) writeAt(bytes, from, to, position);
+        [from, position] = [to, place];
+      }
+      to += bytesOf(layout, chunk);
+    }
+    writeAt(bytes, from, to, position);
+    report(chunks);
+  };
+  const writeFrame: RoomWriter['writeFrame'] = (chunks, frame) => {
+    const { piece, first, count } = pieceOf(layout, chunks[0] ?? 0);
+    const startMs = clock.now();
+    const plain = tryDecode(frame, bytesOf(layout, first, count));
+    increase(counters, VERIFY_MS, clock.now() - startMs);
+    if (!plain) return false;
+    try {
+      if (!chunks.every((chunk) => verify(chunk, plain, bytesOf(layout, first, chunk - first)))) return false;
+      if (Atomics.compareExchange(room.frameBytes, piece, 0, FRAME_PENDING) !== 0) {
+        write(chunks, plain, 0);
+        return true;
+      }
+      writeAt(frame, 0, frame.length, room.positions[first] ?? 0);
+      Atomics.store(room.frameChecks, piece, Buffer.from(digestOf(frame)).readUInt32LE());
+      Atomics.store(room.frameBytes, piece, frame.length);
+      report(chunks);
+      Atomics.notify(room.frameBytes, piece);
+      return true;
+    } finally {
+      freeBytes(plain);
+    }
+  };
+  return { verify, write, writeFrame };
+}
+
+/** Returns undefined unless the frame contains exactly `plainBytes`. */
+export function tryDecode(frame: Uint8Array, plainBytes: number): Uint8Array | undefined {
+  try {
+    return decodePiece(frame, plainBytes);
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,93 @@
+import type { Duplex } from 'node:stream';
+import type { PeerId } from '@quarry/content';
+import type { Clock } from '@quarry/runtime';
+import { increase, REFUSED } from '../counters.ts';
+import { LENGTH_BYTES, MAX_REQUEST_BYTES } from '../records.ts';
+import type { ToThread } from '../thread-protocol.ts';
+import { addWithin } from './connection-table.ts';
+import { sendAnswer } from './send-answer.ts';
+import type { Answer, AnswerDeps } from './send-answer.ts';
+
+/** Reads requests from authenticated connections, and answers them one after the other. */
+export interface Sender {
+  readonly serve: (client: Client, stream: Duplex) => void;
+  handle(message: Extract<ToThread, { kind: 'grant' | 'recall' | 'refuse' | 'quota' }>): void;
+  disconnect(peer: PeerId): void;
+}
+
+interface Client {
+  readonly peer: PeerId;
+  readonly host: string;
+  readonly isLibp2p: boolean;
+}
+
+/** Each connection uses one buffer while it sends. */
+const CLIENTS = { maxPerPeer: 32, maxPerHost: 128, maxTotal: 2048 };
+/** Longer than the time for which a client keeps an idle connection. */
+const IDLE_MS = 60_000;
+
+export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Sender {
+  const { clock, post } = deps;
+  const connections = new Set<Client & { isBusy: boolean; close(): void }>();
+  const answers = new Map<number, Answer>();
+  let lastId = 0;
+
+  const serve: Sender['serve'] = (client, stream) => {
+    const connection = { ...client, isBusy: false, close: () => void stream.destroy() };
+    let unread = Buffer.alloc(0);
+    let answer: Answer | undefined;
+    let cancelIdle = clock.after(IDLE_MS, connection.close);
+
+    const answerRequests = async (): Promise<void> => {
+      while (unread.length >= LENGTH_BYTES && !stream.destroyed) {
+        const end = LENGTH_BYTES + unread.readUInt16BE();
+        if (end > LENGTH_BYTES + MAX_REQUEST_BYTES) return connection.close();
+        if (unread.length < end) return;
+        const id = (lastId += 1);
+        const bytes = new Uint8Array(unread.subarray(LENGTH_BYTES, end));
+        const request = { kind: 'request', id, peer: client.peer, isLibp2p: client.isLibp2p, request: bytes } as const;
+        unread = unread.subarray(end);
+        answer = { request, stream, grant: undefined, isGrantRequested: false, quotaBytes: 0, wake: () => {} };
+        answers.set(id, answer);
+        connection.isBusy = true;
+        cancelIdle();
+        await sendAnswer(deps, answer);
+        answers.delete(id);
+        post({ kind: 'served', id });
+        connection.isBusy = false;
+        if (!stream.destroyed) cancelIdle = clock.after(IDLE_MS, connection.close);
+      }
+    };
+    stream.on('data', (bytes: Uint8Array) => {
+      if (unread.length + bytes.length > LENGTH_BYTES + MAX_REQUEST_BYTES) return connection.close();
+      unread = Buffer.concat([unread, bytes]);
+      if (!connection.isBusy) void answerRequests();
+    });
+    stream.on('error', () => {}).once('end', connection.close);
+    stream.once('close', () => {
+      cancelIdle();
+      connections.delete(connection);
+      answer?.wake();
+    });
+    if (addWithin(connections, connection, CLIENTS)) increase(deps.counters, REFUSED, 1);
+  };
+
+  return {
+    serve,
+    handle(message) {
+      const answer = answers.get(message.id);
+      if (!answer) return;
+      if (message.kind === 'grant') [answer.grant, answer.isGrantRequested] = [message.grant, false];
+      else if (message.kind === 'quota') answer.quotaBytes = message.bytes;
+      else if (message.kind === 'refuse') answer.stream.destroy();
+      else if (answer.grant) {
+        answer.grant = undefined;
+        post({ kind: 'returned', id: message.id });
+      }
+      answer.wake();
+    },
+    disconnect(peer) {
+      for (const connection of connections) if (connection.peer === peer) connection.close();
+    },
+  };
+}

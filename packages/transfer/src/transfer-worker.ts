@@ -1,0 +1,42 @@
+// The script of the transfer thread. It owns the sockets, and reads and writes files with blocking calls.
+import { parentPort, workerData } from 'node:worker_threads';
+import type { MessagePort } from 'node:worker_threads';
+import { createRateLimit, systemClock as clock } from '@quarry/runtime';
+import { portStream } from './port-stream.ts';
+import type { FromThread, ThreadStart, ToThread } from './thread-protocol.ts';
+import { listenForData } from './thread/data-port.ts';
+import { createDialer } from './thread/dialer.ts';
+import { createPairKeys } from './thread/pair-keys.ts';
+import { createReceiver } from './thread/receiver.ts';
+import { createSender } from './thread/sender.ts';
+
+const { keys: ownKeys, listen, rates, counters } = workerData as ThreadStart;
+const main = parentPort as MessagePort;
+const post = (message: FromThread): void => main.postMessage(message);
+
+const keys = createPairKeys(ownKeys);
+const upload = createRateLimit(clock, rates.uploadBytesPerSecond);
+const download = createRateLimit(clock, rates.downloadBytesPerSecond);
+const dialer = createDialer({ self: ownKeys.peerId, keys, counters, clock });
+const receiver = createReceiver({ dialer, download, clock, post });
+const sender = createSender({ rooms: receiver.rooms, upload, counters, clock, post });
+
+main.on('message', (message: ToThread) => {
+  switch (message.kind) {
+    case 'receive':
+      return receiver.receive(message.job);
+    case 'abort':
+      return receiver.abort(message.id);
+    case 'accept':
+      return sender.serve({ peer: message.peer, host: message.host, isLibp2p: true }, portStream(message.port));
+    case 'rates':
+      upload.setRate(message.rates.uploadBytesPerSecond);
+      return download.setRate(message.rates.downloadBytesPerSecond);
+    case 'disconnect':
+      dialer.disconnect(message.peer);
+      return sender.disconnect(message.peer);
+    default:
+      return sender.handle(message);
+  }
+});
+post({ kind: 'listening', ports: await listenForData({ keys, counters, serve: sender.serve }, listen) });

@@ -1,0 +1,122 @@
+// A client and a server that speak the protocol of the data port, and send whatever a test wants.
+import { hkdfSync } from 'node:crypto';
+import { once } from 'node:events';
+import type { AddressInfo, Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
+import { connect, createServer } from 'node:tls';
+import type { TlsOptions } from 'node:tls';
+import { ed25519, x25519 } from '@noble/curves/ed25519.js';
+import type { PackId, PeerId, SegmentSource } from '@quarry/content';
+import { publicKeyOfPeer } from '@quarry/network';
+import type { ClusterKey, Identity } from '@quarry/network';
+import { ABSENT, FRAME, headOf, PLAIN, withLength } from '../../src/records.ts';
+import { chunkRequest } from '../../src/segment-messages.ts';
+import type { ChunkRequest } from '../../src/segment-messages.ts';
+
+export interface Credentials {
+  readonly identity: Identity;
+  readonly clusterKey: ClusterKey;
+}
+
+const TLS = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256' } as const;
+
+/** A second implementation of the key of a pair. `other` is the one of the two that is not `own`. */
+function pairKey({ identity, clusterKey }: Credentials, other: PeerId, client: PeerId, server: PeerId): Buffer {
+  const own = ed25519.utils.toMontgomerySecret(identity.privateKey.raw.subarray(0, 32));
+  const secret = x25519.getSharedSecret(own, ed25519.utils.toMontgomery(publicKeyOfPeer(other)));
+  return Buffer.from(
+    hkdfSync('sha256', secret, clusterKey.handshakeSecret, `quarry data key v1 ${client} ${server}`, 32),
+  );
+}
+
+export function record(kind: number, number: number, ...body: readonly Uint8Array[]): Buffer {
+  const head = Buffer.alloc(4);
+  head.writeUInt32BE(headOf(kind, number) >>> 0);
+  return Buffer.concat([head, ...body]);
+}
+export const plainRecord = (...chunks: readonly Uint8Array[]): Buffer => record(PLAIN, chunks.length, ...chunks);
+export const frameRecord = (frame: Uint8Array): Buffer => record(FRAME, frame.length, frame);
+export const absentRecord = (count: number): Buffer => record(ABSENT, count);
+
+/** By default, a request for the first eight chunks of a public pack. */
+export function encodeRequest(request: Partial<ChunkRequest> & { readonly pack: PackId }): Uint8Array {
+  const defaults = { segment: 0, mask: Uint8Array.of(0xff), proof: new Uint8Array(0), isChecked: false };
+  return withLength(chunkRequest.encode({ ...defaults, ...request }));
+}
+
+export interface RawClient {
+  readonly socket: Duplex;
+  /** Resolves to exactly this number of bytes, or to fewer if the connection closes. */
+  read(bytes: number): Promise<Buffer>;
+  readonly closed: Promise<void>;
+}
+
+/** Rejects if the handshake fails. `claimed`: the id that the client pretends to have. */
+export async function connectRaw(
+  own: Credentials,
+  server: { readonly peer: PeerId; readonly port: number; readonly host?: string },
+  { claimed = own.identity.peerId }: { readonly claimed?: PeerId } = {},
+): Promise<RawClient> {
+  const psk = pairKey(own, server.peer, claimed, server.peer);
+  const { port, host = '127.0.0.1' } = server;
+  const socket = connect({ ...TLS, host, port, pskCallback: () => ({ identity: claimed, psk }) });
+  const client = rawClientOn(socket);
+  await once(socket, 'secureConnect');
+  return client;
+}
+
+/** Also works on a libp2p stream. It reads only when it is asked to. */
+export function rawClientOn(socket: Duplex): RawClient {
+  const closed = new Promise<void>((resolve) => socket.on('error', () => {}).once('close', resolve));
+  let wake = (): void => {};
+  socket.on('readable', () => wake()).on('close', () => wake());
+  const read = async (bytes: number): Promise<Buffer> => {
+    const parts: Buffer[] = [];
+    for (let left = bytes; left > 0; ) {
+      const part = socket.read(Math.min(left, socket.readableLength) || undefined) as Buffer | null;
+      if (part) parts.push(part);
+      else if (socket.destroyed) break;
+      else await new Promise<void>((resolve) => (wake = resolve));
+      left -= part?.length ?? 0;
+    }
+    return Buffer.concat(parts);
+  };
+  return { socket, read, closed };
+}
+
+export interface RawServer {
+  /** For `Transfer.receive`. */
+  readonly source: SegmentSource;
+  readonly requests: readonly ChunkRequest[];
+  close(): Promise<void>;
+}
+
+/** `claimed`: the id that the server pretends to have. `tls` replaces the handshake with the pre-shared key. */
+export async function serveRaw(
+  own: Credentials,
+  answer: (request: ChunkRequest, socket: Duplex) => unknown,
+  { claimed = own.identity.peerId, tls }: { readonly claimed?: PeerId; readonly tls?: TlsOptions } = {},
+): Promise<RawServer> {
+  const requests: ChunkRequest[] = [];
+  const sockets = new Set<Socket>();
+  const pskCallback = (_: unknown, client: string): Buffer => pairKey(own, client as PeerId, client as PeerId, claimed);
+  const server = createServer({ ...TLS, noDelay: true, ...(tls ?? { pskCallback }) }, (socket) => {
+    // A request is one small TLS record, so it arrives in one piece.
+    socket.on('error', () => {});
+    socket.on('data', (bytes: Buffer) => {
+      const request = chunkRequest.decode(bytes.subarray(2));
+      requests.push(request);
+      answer(request, socket);
+    });
+  });
+  server.on('connection', (socket: Socket) => sockets.add(socket));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  return {
+    source: { peer: claimed, addresses: [], dataAddresses: [`127.0.0.1:${(server.address() as AddressInfo).port}`] },
+    requests,
+    async close() {
+      for (const socket of sockets) socket.destroy();
+      await once(server.close(), 'close');
+    },
+  };
+}

@@ -1,0 +1,106 @@
+// A host with a real store, a real thread and real sockets.
+import { existsSync } from 'node:fs';
+import { mkdtemp, open, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { addChunk, chunkOffset, chunksOf, createChunkSet, fullChunkSet } from '@quarry/content';
+import type { PeerId, SegmentSource, SegmentStream, SendQuota } from '@quarry/content';
+import { samplePack } from '@quarry/content/sample-pack';
+import type { SamplePack, SamplePackOptions } from '@quarry/content/sample-pack';
+import { createIdentity, createLibp2pNetwork, generateClusterKey, parseClusterKey } from '@quarry/network';
+import type { ClusterKey } from '@quarry/network';
+import { createVirtualClock, silentLogger, systemClock, systemRandom } from '@quarry/runtime';
+import { createDiskStore } from '@quarry/store';
+import { createTransfer } from '@quarry/transfer';
+import type { TransferOptions } from '@quarry/transfer';
+import type { Credentials } from './raw-peer.ts';
+
+export const newClusterKey = (): ClusterKey => parseClusterKey(generateClusterKey(systemRandom));
+const CLUSTER_KEY = newClusterKey();
+
+export async function newCredentials(clusterKey: ClusterKey = CLUSTER_KEY): Promise<Credentials> {
+  return { identity: await createIdentity(systemRandom), clusterKey };
+}
+
+let lastSeed = 0;
+
+/** A pack that no host has yet. By default it has one segment of two pieces. */
+export function newPack(options: Partial<SamplePackOptions> = {}): SamplePack {
+  return samplePack({ seed: (lastSeed += 1), chunkCount: 8, chunkBytes: (chunk) => 3000 + chunk, ...options });
+}
+
+export type TestHost = Awaited<ReturnType<typeof startHost>>;
+
+/** The clock of the main thread is virtual, so a request waits for missing chunks until the test moves the clock. */
+export async function startHost(options: Partial<TransferOptions> & { readonly quota?: SendQuota } = {}) {
+  const directory = await mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'quarry-transfer-'));
+  const credentials = await newCredentials();
+  const real = { clock: systemClock, logger: silentLogger };
+  const disk = await createDiskStore(real, { directory, reserveBytes: 0, reservePart: 0 });
+  const listen = ['/ip4/127.0.0.1/tcp/0'];
+  const network = await createLibp2pNetwork({ ...credentials, ...real, random: systemRandom }, { listen });
+  const [store, clock] = [disk.packs, createVirtualClock()];
+  const [banned, otherZone] = [new Set<PeerId>(), new Set<PeerId>()];
+  const rules = { admits: (peer: PeerId) => !banned.has(peer), isOtherZone: (peer: PeerId) => otherZone.has(peer) };
+  const deps = { ...credentials, ...rules, store, network, quota: options.quota, clock, logger: silentLogger };
+  const transfer = await createTransfer(deps, { mode: 'tls', listen, ...options });
+  const peer = credentials.identity.peerId;
+  const source: SegmentSource = { peer, addresses: network.addresses(), dataAddresses: transfer.addresses() };
+  const port = Number(source.dataAddresses[0]?.split(':').at(-1));
+  const pathOf = ({ descriptor: { id } }: SamplePack): string => join(directory, 'packs', id.slice(0, 2), `${id}.pack`);
+
+  return {
+    ...{ peer, port, source, deps, store, network, transfer, clock, banned, otherZone, directory, pathOf },
+    /** Stores a whole pack, or these pieces of it. */
+    async put(pack: SamplePack, pieces = pack.pieces()): Promise<void> {
+      await store.addPack(pack.descriptor);
+      for (const piece of pieces) await store.writePiece(piece);
+    },
+    async receive(
+      from: { readonly source: SegmentSource },
+      { descriptor }: SamplePack,
+      wanted: { readonly segment?: number; readonly chunks?: readonly number[]; readonly signal?: AbortSignal } = {},
+    ): Promise<SegmentStream> {
+      const { segment = 0, signal = new AbortController().signal } = wanted;
+      const chunks = (wanted.chunks ? createChunkSet : fullChunkSet)(descriptor.chunkCount);
+      for (const chunk of wanted.chunks ?? []) addChunk(chunks, chunk);
+      await store.addPack(descriptor);
+      return transfer.receive({ source: from.source, descriptor, segment, chunks }, { signal });
+    },
+    /** The present chunks. Throws if one of them has wrong bytes. */
+    async chunksOf(pack: SamplePack): Promise<number[]> {
+      const chunks = [...chunksOf(store.present(pack.descriptor.id) ?? createChunkSet(1))];
+      for (const chunk of chunks)
+        if (Buffer.compare(await store.readChunks(pack.descriptor.id, chunk, 1), pack.chunk(chunk)) !== 0)
+          throw new Error(`chunk ${chunk} is wrong`);
+      return chunks;
+    },
+    /** Overwrites bytes near the start of a chunk in the file of its pack. */
+    async damage(pack: SamplePack, chunk: number): Promise<void> {
+      await using file = await open(pathOf(pack), 'r+');
+      await file.write(Buffer.from('rotten'), 0, 6, chunkOffset(pack.descriptor, chunk) + 100);
+    },
+    /** Moves the clock until the promise has settled. */
+    async afterWaiting<T>(promise: Promise<T>): Promise<T> {
+      const pending = Symbol('pending');
+      while ((await Promise.race([promise, sleep(5, pending)])) === pending) await clock.advance(1000);
+      return await promise;
+    },
+    async close(): Promise<void> {
+      await transfer.close();
+      await network.close();
+      await disk.close();
+      await rm(directory, { recursive: true, force: true });
+    },
+  };
+}
+
+export function range(first: number, end: number): number[] {
+  return Array.from({ length: end - first }, (_, i) => first + i);
+}
+
+/** Resolves when the condition is true. */
+export async function until(condition: () => unknown): Promise<void> {
+  while (!(await condition())) await sleep(2);
+}

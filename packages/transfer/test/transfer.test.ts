@@ -1,0 +1,555 @@
+// Real hosts with real stores, threads and sockets. They are shared, because a thread needs time to start.
+import { once } from 'node:events';
+import { readFile, rm, truncate, writeFile, open } from 'node:fs/promises';
+import { connect, createServer } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
+import { join } from 'node:path';
+import type { Duplex } from 'node:stream';
+import { stat } from 'node:fs/promises';
+import { execFileSync } from 'node:child_process';
+import { chunkOffset, domain, makePackProof } from '@quarry/content';
+import type { SendQuota } from '@quarry/content';
+import { unsalted } from '@quarry/content/sample-pack';
+import type { SamplePack } from '@quarry/content/sample-pack';
+import { createSeededRandom, fileState } from '@quarry/runtime';
+import { createTransfer } from '@quarry/transfer';
+import type { Worker } from 'node:worker_threads';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { FRAME, PLAIN, withLength } from '../src/records.ts';
+import {
+  absentRecord,
+  connectRaw,
+  encodeRequest,
+  frameRecord,
+  plainRecord,
+  record,
+  serveRaw,
+} from './support/raw-peer.ts';
+import type { RawClient, RawServer } from './support/raw-peer.ts';
+import { newClusterKey, newCredentials, newPack, range, startHost, until } from './support/test-host.ts';
+import type { TestHost } from './support/test-host.ts';
+
+const ALL = range(0, 8);
+const NO_LIMITS = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
+const PROJECT = domain('project:0123456789abcdef0123456789abcdef');
+
+/** The quota of host `a`. While it is limited, it admits only what the test has added. */
+const budget = { isLimited: false, bytes: 0, onChange: (): void => {} };
+const quota: SendQuota = {
+  isLimited: () => budget.isLimited,
+  async take(maxBytes, { signal }) {
+    await until(() => (signal.throwIfAborted(), budget.bytes > 0));
+    const bytes = Math.min(maxBytes, budget.bytes, 1777);
+    budget.bytes -= bytes;
+    return bytes;
+  },
+  onChange: (listener) => ((budget.onChange = listener), () => {}),
+};
+
+let a: TestHost, b: TestHost, c: TestHost;
+let threadOfB: Worker;
+beforeAll(async () => {
+  process.once('worker', (worker) => (threadOfB = worker));
+  b = await startHost();
+  [a, c] = await Promise.all([startHost({ quota, listen: ['/ip4/0.0.0.0/tcp/0'] }), startHost()]);
+});
+afterAll(() => Promise.all([a, b, c].map((host) => host.close())));
+
+const fetchFrom = async (...call: Parameters<TestHost['receive']>) => (await b.receive(...call)).done;
+const framed = (pack: SamplePack) => range(0, pack.descriptor.pieceCount).map((piece) => pack.framed(piece));
+const chunks = (pack: SamplePack, first: number, end: number) => plainRecord(...range(first, end).map(pack.chunk));
+const placesIn = ({ descriptor }: SamplePack, shift: (chunk: number) => number) =>
+  range(0, descriptor.chunkCount).map((chunk) => chunkOffset(descriptor, chunk) + shift(chunk));
+
+async function rawServer(...[answer, options]: [Parameters<typeof serveRaw>[1], Parameters<typeof serveRaw>[2]?]) {
+  const server = await serveRaw(await newCredentials(), answer, options);
+  onTestFinished(() => server.close());
+  return server;
+}
+/** A source that sends the first chunks of a pack. The test writes the rest to its socket. */
+async function stalledSource(first: Uint8Array): Promise<RawServer & { readonly socket: Promise<Duplex> }> {
+  const { promise, resolve } = Promise.withResolvers<Duplex>();
+  return { ...(await rawServer((_, socket) => socket.write(first, () => resolve(socket)))), socket: promise };
+}
+async function rawClient(host: TestHost, credentials = newCredentials()): Promise<RawClient> {
+  const client = await connectRaw(await credentials, host);
+  onTestFinished(() => void client.socket.destroy());
+  return client;
+}
+
+describe('segments', () => {
+  test('all segments of a pack arrive over one connection, and both hosts count them', async () => {
+    const pack = newPack({ chunkCount: 19, chunkBytes: (chunk) => [262_144, 16_384, 70_001][chunk % 3] ?? 0 });
+    await a.put(pack);
+    b.otherZone.add(a.peer);
+    const results = [];
+    for (const segment of [2, 0, 1]) results.push(await fetchFrom(a, pack, { segment }));
+    expect(results.map(({ outcome }) => outcome)).toEqual(['complete', 'complete', 'complete']);
+    expect(await b.chunksOf(pack)).toEqual(range(0, 19));
+    const wireBytes = results.reduce((sum, result) => sum + result.wireBytes, 0);
+    expect(wireBytes - pack.bytes.length).toBeLessThan(100);
+    const traffic = { sentBytes: 0, receivedBytes: wireBytes };
+    expect(b.transfer.figures()).toMatchObject({
+      ...{ ...traffic, bulk: traffic, peers: new Map([[a.peer, traffic]]), crossZoneReceivedBytes: wireBytes },
+      ...{ receivedPlainBytes: pack.bytes.length, connections: 1, fallbacks: 0, receivedStreams: 0 },
+    });
+    const sent = { sentBytes: wireBytes, sentPlainBytes: pack.bytes.length, crossZoneSentBytes: 0 };
+    expect(a.transfer.figures()).toMatchObject(sent);
+  });
+
+  test('any mask delivers exactly its missing chunks, from any mix of frames and plain pieces', async () => {
+    const random = createSeededRandom(1);
+    const some = (): number[] => ALL.filter(() => (random.bytes(1)[0] ?? 0) < 170);
+    for (let round = 0; round < 24; round += 1) {
+      const pack = newPack({ isCompressible: true, chunkBytes: () => (round % 8 === 3 ? 200_000 : 3000) });
+      await a.put(
+        pack,
+        [0, 1].map((piece) => ((round >> piece) & 1 ? pack.framed(piece) : pack.piece(piece))),
+      );
+      const [first, second] = [some(), round % 3 === 0 ? ALL : some()];
+      await fetchFrom(a, pack, { chunks: first });
+      const added = second.filter((chunk) => !first.includes(chunk));
+      const plainBytes = added.reduce((sum, chunk) => sum + pack.chunk(chunk).length, 0);
+      expect(await fetchFrom(a, pack, { chunks: second })).toMatchObject({ outcome: 'complete', plainBytes });
+      expect(await b.chunksOf(pack)).toEqual(ALL.filter((chunk) => first.includes(chunk) || added.includes(chunk)));
+    }
+  });
+
+  test('a source sends what it has, and marks the rest as absent', async () => {
+    const pack = newPack();
+    await a.put(pack, [pack.piece(0, 0b0110), pack.piece(1, 0b0001)]);
+    expect(await a.afterWaiting(fetchFrom(a, pack))).toMatchObject({ outcome: 'absent' });
+    expect(await b.chunksOf(pack)).toEqual([1, 2, 4]);
+  });
+
+  test('a frame is sent, stored and passed on as it is', async () => {
+    const pack = newPack({ isCompressible: true, chunkBytes: () => 200_000 });
+    await a.put(pack, framed(pack));
+    const child = await c.receive(b, pack);
+    const wireBytes = framed(pack).reduce((sum, { frame }) => sum + 4 + frame.length, 0);
+    for (const result of [await fetchFrom(a, pack), await child.done])
+      expect(result).toMatchObject({ outcome: 'complete', wireBytes, plainBytes: pack.bytes.length });
+    expect((await c.store.readStored(pack.descriptor.id, 1)).encoding).toBe('zstd');
+    expect(await c.chunksOf(pack)).toEqual(ALL);
+  });
+
+  test('frames become plain chunks at their places in an image file', async () => {
+    const pack = newPack({ isCompressible: true });
+    const image = Buffer.concat([pack.run(0, 3), Buffer.alloc(500), pack.run(3, 5)]);
+    const extent = { name: 'with-a-gap', imageBytes: image.length, dataBytes: pack.bytes.length };
+    const positions = placesIn(pack, (chunk) => (chunk < 3 ? 0 : 500));
+    await a.put(pack, framed(pack));
+    await b.store.beginImage?.(extent, [{ descriptor: pack.descriptor, positions }]);
+    await fetchFrom(a, pack);
+    await (await c.receive(b, pack)).done;
+    expect(await c.chunksOf(pack)).toEqual(ALL);
+    const path = await b.store.handOverImage?.(extent, async () => {});
+    expect((await readFile(path ?? '')).equals(image)).toBe(true);
+  });
+});
+
+describe('streams that are still running', () => {
+  test('chunks pass a chain of hosts before the segment has ended, also if the children ask first', async () => {
+    const pack = newPack();
+    const source = await stalledSource(chunks(pack, 0, 3));
+    const last = await a.receive(c, pack);
+    await until(() => c.transfer.figures().servedStreams === 1);
+    const streams = [last, await c.receive(b, pack), await b.receive(source, pack)];
+    await until(() => last.receivedBytes() === pack.run(0, 3).length);
+    // Neither the end of the grace time nor a recalled grant ends an answer whose chunks are arriving.
+    for (const host of [b, c]) await host.clock.advance(60_000);
+    (await source.socket).write(chunks(pack, 3, 8));
+    for (const { done } of streams) expect(await done).toMatchObject({ outcome: 'complete' });
+    expect(await a.chunksOf(pack)).toEqual(ALL);
+  });
+
+  test('on a slow link, a chunk is passed on before its record has ended', async () => {
+    const pack = newPack();
+    const answer = chunks(pack, 0, 8);
+    const source = await stalledSource(answer.subarray(0, 10));
+    const [parent, child] = [await b.receive(source, pack), await c.receive(b, pack)];
+    const socket = await source.socket;
+    let at = 10;
+    await until(() => (socket.write(answer.subarray(at, (at += 10))), child.receivedBytes() > 0));
+    expect(at).toBeLessThan(answer.length);
+    socket.write(answer.subarray(at));
+    expect([(await parent.done).outcome, (await child.done).outcome]).toEqual(['complete', 'complete']);
+  });
+
+  test('an aborted stream keeps its chunks, and a child goes on with the stream that replaces it', async () => {
+    const pack = newPack();
+    await a.put(pack);
+    const stop = new AbortController();
+    const slow = await b.receive(await stalledSource(chunks(pack, 0, 3)), pack, { signal: stop.signal });
+    const child = await c.receive(b, pack);
+    await until(() => child.receivedBytes() > 0);
+    stop.abort();
+    expect(await slow.done).toMatchObject({ outcome: 'aborted', plainBytes: pack.run(0, 3).length });
+    expect(await b.chunksOf(pack)).toEqual([0, 1, 2]);
+    await b.clock.advance(1900);
+    expect(await fetchFrom(a, pack)).toMatchObject({ outcome: 'complete', plainBytes: pack.run(3, 5).length });
+    expect(await child.done).toMatchObject({ outcome: 'complete' });
+  });
+
+  test('a broken connection keeps the whole chunks of its last record, and the child gets an answer', async () => {
+    const pack = newPack();
+    const source = await rawServer((_, socket) => socket.end(chunks(pack, 0, 8).subarray(0, 7000)));
+    const child = await c.receive(b, pack);
+    expect(await fetchFrom(source, pack)).toMatchObject({ outcome: 'failed' });
+    expect(await b.afterWaiting(child.done)).toMatchObject({ outcome: 'absent' });
+    expect(await c.chunksOf(pack)).toEqual([0, 1]);
+  });
+
+  test('a download from the origin can write the same pieces, whichever encoding comes first', async () => {
+    const pack = newPack({ isCompressible: true });
+    const source = await stalledSource(frameRecord(pack.framed(0).frame));
+    const stream = await b.receive(source, pack);
+    await until(() => stream.receivedBytes() > 0);
+    await b.store.writePiece(pack.piece(0, 0b0010));
+    await b.store.writePiece(pack.piece(1, 0b0010));
+    expect(await b.chunksOf(pack)).toEqual([0, 1, 2, 3, 5]);
+    (await source.socket).write(frameRecord(pack.framed(1).frame));
+    expect(await stream.done).toMatchObject({ outcome: 'complete' });
+    expect(await b.chunksOf(pack)).toEqual(ALL);
+  });
+
+  test('an image file is handed over although a stalled stream has a part of it', async () => {
+    const pack = newPack();
+    const extent = { name: 'overtaken', imageBytes: pack.bytes.length, dataBytes: pack.bytes.length };
+    await b.store.beginImage?.(extent, [{ descriptor: pack.descriptor, positions: placesIn(pack, () => 0) }]);
+    const stream = await b.receive(await stalledSource(chunks(pack, 0, 1)), pack);
+    await until(() => stream.receivedBytes() > 0);
+    await b.put(pack);
+    await b.store.handOverImage?.(extent, async () => {});
+    expect(await stream.done).toMatchObject({ outcome: 'complete' });
+  });
+
+  test('a pack that is discarded is not served any further', async () => {
+    const pack = newPack();
+    const source = await stalledSource(chunks(pack, 0, 3));
+    const [parent, child] = [await b.receive(source, pack), await c.receive(b, pack)];
+    await until(() => child.receivedBytes() > 0);
+    await b.store.discard([pack.descriptor.id]);
+    (await source.socket).write(chunks(pack, 3, 8));
+    await parent.done;
+    expect(await b.afterWaiting(child.done)).toMatchObject({ outcome: 'absent', plainBytes: pack.run(0, 3).length });
+    await until(() =>
+      stat(b.pathOf(pack)).then(
+        () => false,
+        () => true,
+      ),
+    );
+  });
+
+  test('a full disk rejects the stream, and no chunk becomes present', async () => {
+    const pack = newPack();
+    await a.put(pack);
+    await b.store.addPack(pack.descriptor);
+    execFileSync('ln', ['-s', '/dev/full', b.pathOf(pack)]);
+    await expect(fetchFrom(a, pack)).rejects.toMatchObject({ code: 'STORE_DISK_FULL' });
+    expect(await b.chunksOf(pack)).toEqual([]);
+    await b.store.discard([pack.descriptor.id]);
+  });
+});
+
+describe('damage', () => {
+  const inForeignFile = async (pack: SamplePack): Promise<string> => {
+    const path = join(a.directory, `foreign-${pack.descriptor.id}`);
+    await writeFile(path, Buffer.concat([Buffer.alloc(9), pack.bytes]));
+    const state = fileState(await stat(path, { bigint: true }));
+    await a.store.referPack?.(pack.descriptor, { path, state, positions: placesIn(pack, () => 9) });
+    return path;
+  };
+  test.each<[string, (pack: SamplePack) => Promise<unknown>, number[]]>([
+    ['a rotten chunk', (pack) => a.put(pack).then(() => a.damage(pack, 5)), [0, 1, 2, 3, 4, 6, 7]],
+    ['a rotten frame', (pack) => a.put(pack, framed(pack)).then(() => a.damage(pack, 0)), [4, 5, 6, 7]],
+    ['a file that was cut', (pack) => a.put(pack).then(() => truncate(a.pathOf(pack), 7000)), [0, 1]],
+    ['a foreign file that has changed', async (pack) => writeFile(await inForeignFile(pack), 'other data'), []],
+    ['a foreign file that was deleted', async (pack) => rm(await inForeignFile(pack)), []],
+    ['no damage in a foreign file', inForeignFile, ALL],
+  ])('an honest host with %s sends and keeps the good chunks', async (_, prepare, good) => {
+    const pack = newPack({ isCompressible: true });
+    await prepare(pack);
+    const { outcome } = await a.afterWaiting(fetchFrom(a, pack));
+    expect(outcome).toBe(good.length < 8 ? 'absent' : 'complete');
+    expect(await b.chunksOf(pack)).toEqual(good);
+    await expect.poll(() => a.chunksOf(pack)).toEqual(good);
+  });
+
+  test('data that another program writes into a foreign file during an answer is not sent', async () => {
+    const pack = newPack({ chunkBytes: () => 262_144 });
+    const path = await inForeignFile(pack);
+    limitQuota(1000);
+    const client = await rawClient(a);
+    client.socket.write(encodeRequest({ pack: pack.descriptor.id }));
+    await client.read(1000);
+    await using file = await open(path, 'r+');
+    await file.write('a secret of the new owner', 300_000);
+    await file.utimes(1, 1);
+    budget.bytes = Infinity;
+    await client.read(4 + 262_144 - 1000);
+    expect(await client.read(4)).toEqual(absentRecord(1));
+  });
+
+  test('a liar is asked to check its chunks, is then corrupt, and its chunks reach neither store nor child', async () => {
+    const pack = newPack();
+    const wrong = Buffer.alloc(pack.chunk(2).length);
+    const liar = await rawServer(({ isChecked }, socket) =>
+      socket.write(isChecked ? plainRecord(wrong) : plainRecord(pack.chunk(0), pack.chunk(1), wrong)),
+    );
+    const child = await c.receive(b, pack);
+    expect(await fetchFrom(liar, pack)).toMatchObject({ outcome: 'corrupt' });
+    expect(await fetchFrom(liar, pack)).toMatchObject({ outcome: 'corrupt' });
+    expect(liar.requests.map(({ isChecked, mask }) => [isChecked, ...mask])).toEqual([
+      [false, 0xff],
+      [true, 0xfc],
+      [true, 0xfc],
+    ]);
+    expect(await b.afterWaiting(child.done)).toMatchObject({ outcome: 'absent' });
+    expect([await b.chunksOf(pack), await c.chunksOf(pack)]).toEqual([
+      [0, 1],
+      [0, 1],
+    ]);
+  });
+
+  test.each<[string, (pack: SamplePack) => Buffer]>([
+    ['an unknown record', () => record(9, 1)],
+    ['an empty record', () => record(PLAIN, 0)],
+    ['more chunks than requested', () => record(PLAIN, 9)],
+    ['a huge frame', () => record(FRAME, 0xffffff)],
+    ['a frame in the middle of a piece', (pack) => Buffer.concat([absentRecord(1), frameRecord(pack.framed(0).frame)])],
+    ['the frame of another piece', (pack) => frameRecord(pack.framed(1).frame)],
+    ['a frame that is not zstd', () => frameRecord(Buffer.alloc(50, 1))],
+    ['bytes after the end', () => Buffer.concat([absentRecord(8), absentRecord(1)])],
+  ])('a source that sends %s is corrupt', async (_, answer) => {
+    const pack = newPack({ isCompressible: true, chunkBytes: () => 3000 });
+    const source = await rawServer((_request, socket) => socket.write(answer(pack)));
+    expect(await fetchFrom(source, pack)).toMatchObject({ outcome: 'corrupt', plainBytes: 0 });
+  });
+});
+
+describe('access', () => {
+  test('a private pack needs a proof for this connection, and is otherwise like an unknown pack', async () => {
+    const [pack, unknown] = [newPack({ domain: PROJECT }), newPack()];
+    const closed = unsalted(pack.descriptor);
+    await a.put(pack);
+    await a.store.addPack(closed);
+    await a.store.writePiece({ ...pack.piece(0), descriptor: closed });
+    expect(await fetchFrom(a, pack)).toMatchObject({ outcome: 'complete' });
+
+    const own = await newCredentials();
+    const { id, secret = new Uint8Array(0) } = pack.descriptor;
+    const requests = [
+      { pack: unknown.descriptor.id },
+      { pack: closed.id },
+      { pack: id },
+      { pack: id, segment: 50 },
+      { pack: id, proof: makePackProof(secret, { asker: b.peer, server: a.peer }) },
+      { pack: id, proof: makePackProof(secret, { asker: own.identity.peerId, server: c.peer }) },
+    ];
+    await until(() => a.transfer.figures().servedStreams === 0);
+    const answers = requests.map(async (request) => {
+      const client = await rawClient(a, Promise.resolve(own));
+      client.socket.write(encodeRequest(request));
+      return { bytes: await client.read(4), atMs: a.clock.now() };
+    });
+    await until(() => a.transfer.figures().servedStreams === requests.length);
+    await a.clock.advance(2000);
+    for (const answer of answers) expect(await answer).toEqual({ bytes: absentRecord(8), atMs: a.clock.now() });
+  });
+
+  test('a client needs the cluster key and the private key of its id', async () => {
+    const before = a.transfer.figures().refusedConnections;
+    await expect(connectRaw(await newCredentials(newClusterKey()), a)).rejects.toThrow();
+    await expect(connectRaw(await newCredentials(), a, { claimed: b.peer })).rejects.toThrow();
+    await until(() => a.transfer.figures().refusedConnections === before + 2);
+  });
+
+  test('a server gets no request without the cluster key and the private key of its id', async () => {
+    const subject = ['-subj', '/CN=127.0.0.1', '-addext', 'subjectAltName=IP:127.0.0.1'];
+    const pem = execFileSync('openssl', ['req', '-x509', '-newkey', 'ed25519', '-nodes', '-keyout', '-', ...subject], {
+      stdio: ['ignore', 'pipe', 'ignore'],
+    });
+    const pack = newPack();
+    const answer = (_: unknown, socket: Duplex) => socket.write(chunks(pack, 0, 8));
+    const otherCluster = await serveRaw(await newCredentials(newClusterKey()), answer);
+    onTestFinished(() => otherCluster.close());
+    const impostor = await rawServer(answer, { claimed: (await newCredentials()).identity.peerId });
+    for (const server of [otherCluster, impostor, await rawServer(answer, { tls: { key: pem, cert: pem } })]) {
+      expect(await fetchFrom(server, pack)).toMatchObject({ outcome: 'failed', firstByteMs: undefined });
+      expect(server.requests).toEqual([]);
+    }
+  });
+
+  test('a ban ends running streams in both directions, and refuses new requests', async () => {
+    const pack = newPack();
+    const source = await stalledSource(chunks(pack, 0, 3));
+    const [parent, child] = [await b.receive(source, pack), await c.receive(b, pack)];
+    await until(() => child.receivedBytes() > 0);
+    b.banned.add(c.peer);
+    onTestFinished(() => b.banned.clear());
+    b.transfer.disconnect(c.peer);
+    expect(await child.done).toMatchObject({ outcome: 'failed' });
+    expect(await (await c.receive(b, pack)).done).toMatchObject({ outcome: 'failed', wireBytes: 0 });
+    b.transfer.disconnect(source.source.peer);
+    expect(await parent.done).toMatchObject({ outcome: 'failed' });
+  });
+
+  test('garbage and silent strangers on the port do not keep a host from serving', async () => {
+    const pack = newPack();
+    await c.put(pack);
+    const { id } = pack.descriptor;
+    const random = createSeededRandom(2);
+    const closed: Socket[] = [];
+    const strangers = range(0, 80).map((i) => {
+      const socket = connect(c.port, '127.0.0.1').on('error', () => {});
+      if (i < 5) socket.write(random.bytes(2000));
+      return socket.resume().on('close', () => closed.push(socket));
+    });
+    onTestFinished(() => strangers.forEach((socket) => socket.destroy()));
+    await until(() => closed.length >= 80 - 64);
+    const own = newCredentials();
+    for (const bytes of [
+      random.bytes(5000),
+      Uint8Array.of(0xff, 0xff),
+      withLength(random.bytes(40)),
+      encodeRequest({ pack: id, mask: Uint8Array.of(0) }),
+      encodeRequest({ pack: id, mask: Uint8Array.of(1, 1) }),
+      encodeRequest({ pack: id, segment: 1 }),
+    ]) {
+      const client = await rawClient(c, own);
+      client.socket.write(bytes);
+      expect(await client.read(1)).toHaveLength(0);
+    }
+    expect(await fetchFrom(c, pack)).toMatchObject({ outcome: 'complete' });
+  });
+
+  test('a peer that opens too many connections loses its oldest one', async () => {
+    const own = newCredentials();
+    const first = await rawClient(c, own);
+    for (let i = 0; i < 32; i += 1) await rawClient(c, own);
+    expect(await first.read(1)).toHaveLength(0);
+  });
+
+  test('a peer that does not read cannot keep a pack from being evicted', async () => {
+    const pack = newPack();
+    await a.put(pack);
+    limitQuota(4);
+    const client = await rawClient(a);
+    client.socket.write(encodeRequest({ pack: pack.descriptor.id }));
+    await client.read(4);
+    const evict = async () => (await a.store.evict(0, { only: new Set([pack.descriptor.id]) })).evictedPacks;
+    expect(await evict()).toBe(0);
+    await a.clock.advance(10_000);
+    await until(evict);
+  });
+});
+
+function limitQuota(bytes: number): void {
+  const set = (isLimited: boolean): void => Object.assign(budget, { isLimited, bytes }).onChange();
+  set(true);
+  onTestFinished(() => set(false));
+}
+
+describe('limits', () => {
+  test('a seeder sends exactly the bytes that its quota admits', async () => {
+    const pack = newPack();
+    await a.put(pack);
+    const before = a.transfer.figures().sentBytes;
+    limitQuota(10_000);
+    const stream = await b.receive(a, pack);
+    await until(() => a.transfer.figures().sentBytes - before === 10_000);
+    budget.bytes = 1e6;
+    expect((await stream.done).wireBytes).toBe(10_000 + 1e6 - budget.bytes);
+  });
+
+  test.each(['uploadBytesPerSecond', 'downloadBytesPerSecond'])('%s limits all streams together', async (name) => {
+    const host = name.startsWith('up') ? a : b;
+    const packs = [newPack(), newPack()];
+    for (const pack of packs) await a.put(pack);
+    host.transfer.setRates({ ...NO_LIMITS, [name]: 150_000 });
+    onTestFinished(() => host.transfer.setRates(NO_LIMITS));
+    const startMs = performance.now();
+    const results = await Promise.all(packs.map((pack) => fetchFrom(a, pack)));
+    expect(performance.now() - startMs).toBeGreaterThan((0.9 * 48_000) / 150);
+    for (const { outcome, limitMs } of results) expect([outcome, limitMs > 0]).toEqual(['complete', host === b]);
+  });
+
+  test.each(['uploadBytesPerSecond', 'downloadBytesPerSecond'])('a new %s frees a running stream', async (name) => {
+    const host = name.startsWith('up') ? a : b;
+    const pack = newPack({ chunkBytes: () => 100_000 });
+    await a.put(pack);
+    host.transfer.setRates({ ...NO_LIMITS, [name]: 1 });
+    const stream = await b.receive(a, pack);
+    await until(() => a.transfer.figures().servedStreams > 0 || stream.receivedBytes() > 0 || host === b);
+    host.transfer.setRates(NO_LIMITS);
+    expect(await stream.done).toMatchObject({ outcome: 'complete' });
+  });
+});
+
+describe('routes', () => {
+  const withAddresses = (host: TestHost, ...dataAddresses: string[]) => ({ source: { ...host.source, dataAddresses } });
+
+  test('the right one of many addresses is found', async () => {
+    const pack = newPack();
+    await c.put(pack);
+    b.transfer.disconnect(c.peer);
+    const source = withAddresses(c, 'no address', '[::1]:1', `127.0.0.1:${a.port}`, `:${c.port}`);
+    const before = b.transfer.figures().fallbacks;
+    expect(await fetchFrom(source, pack)).toMatchObject({ outcome: 'complete' });
+    expect(b.transfer.figures().fallbacks).toBe(before);
+  });
+
+  test('a silent data port is tried once, and libp2p carries the data', async () => {
+    const sockets: Socket[] = [];
+    const silent = createServer((socket) => sockets.push(socket));
+    await once(silent.listen(0, '127.0.0.1'), 'listening');
+    onTestFinished(() => void (sockets.forEach((socket) => socket.destroy()), silent.close()));
+    const pack = newPack({ chunkCount: 16, chunkBytes: () => 200_000 });
+    await c.put(pack);
+    b.transfer.disconnect(c.peer);
+    const source = withAddresses(c, `:${(silent.address() as AddressInfo).port}`);
+    const before = b.transfer.figures().fallbacks;
+    for (const segment of [0, 1]) await fetchFrom(source, pack, { segment });
+    expect(await b.chunksOf(pack)).toEqual(range(0, 16));
+    expect([sockets.length, b.transfer.figures().fallbacks - before]).toEqual([1, 2]);
+    expect(b.transfer.figures().libp2p.receivedBytes).toBe(c.transfer.figures().libp2p.sentBytes);
+  });
+
+  test('a host without a data port reads and serves private packs over libp2p, until it is closed', async () => {
+    const off = await startHost({ mode: 'off' });
+    const [pack, endless] = [newPack({ domain: PROJECT }), newPack()];
+    await a.put(pack);
+    const child = await b.receive(off, pack);
+    await (await off.receive(a, pack)).done;
+    expect(await child.done).toMatchObject({ outcome: 'complete' });
+    expect([off.transfer.addresses(), off.transfer.figures()]).toMatchObject([[], { connections: 0, fallbacks: 0 }]);
+    const streams = [await off.receive(a, endless), await b.receive(off, endless)];
+    await until(() => off.transfer.figures().servedStreams > 0);
+    await off.close();
+    expect(await Promise.all(streams.map(async ({ done }) => (await done).outcome))).toEqual(['aborted', 'failed']);
+  });
+
+  test('an address that is wrong or in use is reported', async () => {
+    for (const address of ['/ip4/nonsense/tcp/1', `/ip4/127.0.0.1/tcp/${b.port}`])
+      await expect(createTransfer(b.deps, { mode: 'tls', listen: [address] })).rejects.toMatchObject({
+        code: 'SWARM_BAD_ADDRESS',
+      });
+  });
+
+  test('if the thread dies, its streams fail with their chunks present, and it returns at the same port', async () => {
+    const pack = newPack();
+    const stream = await b.receive(await stalledSource(chunks(pack, 0, 3)), pack);
+    await until(() => stream.receivedBytes() > 0);
+    await threadOfB.terminate();
+    expect(await stream.done).toMatchObject({ outcome: 'failed' });
+    await b.clock.advance(1000);
+    await until(() =>
+      connectRaw(a.deps, b).then(
+        ({ socket }) => socket.destroy(),
+        () => false,
+      ),
+    );
+    expect(await (await c.receive(b, pack, { chunks: [0, 1, 2] })).done).toMatchObject({ outcome: 'complete' });
+  });
+});
