@@ -20,7 +20,7 @@ export interface Network {
   listen(events: PeerEvents): () => void;
   /** The address or name of the host of a connected peer. Undefined: not connected, or unknown. */
   hostOf(peer: PeerId): string | undefined;
-  /** Resolves when the peer is connected, at once if it is. Tries the given addresses and those that it knows. */
+  /** Resolves when the peer is connected, at once if it is. Tries the given addresses and its bootstrap ones. */
   dial(peer: PeerId, addresses: readonly string[], waiting?: Waiting): Promise<void>;
   /**
    * Sends a request to the handler with this name, which may be on this host. Also rejects with SWARM_TOO_LARGE for an

@@ -33,7 +33,7 @@ export function toMessageStream(stream: Stream, { clock, traffic }: StreamDeps, 
     const known = listener;
     if (known) queueMicrotask(() => known.onClose());
   };
-  const onChunk = createFrameDecoder({
+  const decode = createFrameDecoder({
     onLength(byteLength) {
       if (byteLength > limits.maxMessageBytes) throw tooLarge('a message of the peer is too long');
     },
@@ -45,7 +45,10 @@ export function toMessageStream(stream: Stream, { clock, traffic }: StreamDeps, 
       early.push(message);
     },
   });
-  readStream(stream, traffic, { onChunk, onEnd: (error) => close(error === ENDED ? undefined : error) });
+  readStream(stream, traffic, {
+    onChunk: (chunk) => void (isClosed || decode(chunk)),
+    onEnd: (error) => close(error === ENDED ? undefined : error),
+  });
   return {
     send(message) {
       if (isClosed) return;
@@ -103,6 +106,8 @@ export function toDuplex(stream: Stream, traffic: Traffic): Duplex {
     },
     onEnd: (error) => void (isFinished ? duplex.push(null) : duplex.destroy(error)),
   });
-  stream.addEventListener('close', () => void (isFinished && duplex.writableEnded ? 0 : duplex.destroy(ENDED)));
+  stream.addEventListener('close', () => {
+    if (!isFinished || !duplex.writableEnded) duplex.destroy(ENDED);
+  });
   return duplex;
 }

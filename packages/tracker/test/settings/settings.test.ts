@@ -1,0 +1,254 @@
+import { createHash, createPrivateKey, createPublicKey, sign } from 'node:crypto';
+import type { PeerId, Signer } from '@quarry/content';
+import { silentLogger } from '@quarry/runtime';
+import { describe, expect, test } from 'vitest';
+import { createSettingsClient, decodeSetting, encodeSetting, serveSettings } from '../../src/index.ts';
+import type { ClusterSetting, SettingChange, SettingsClientDeps } from '../../src/index.ts';
+import { isGenuine, isNewIn, MAX_SETTINGS, signSetting, subjectOf } from '../../src/settings/cluster-setting.ts';
+import { settingsChannel } from '../../src/settings/settings-messages.ts';
+import { createLocalCluster } from '../support/local-cluster.ts';
+import type { LocalHost } from '../support/local-cluster.ts';
+
+const budget = (bytesPerSecond: number): SettingChange => ({
+  kind: 'budget',
+  budget: { bytesPerSecond, reads: Infinity },
+});
+const ban = (peer: string): SettingChange => ({ kind: 'ban', peer: peer as PeerId, reason: 'broken into ü' });
+
+function signerOf(name: string): Signer {
+  const der = Buffer.concat([Buffer.from('302e020100300506032b657004220420', 'hex'), Buffer.alloc(32, name)]);
+  const key = createPrivateKey({ key: der, format: 'der', type: 'pkcs8' });
+  return {
+    publicKey: new Uint8Array(createPublicKey(key).export({ type: 'spki', format: 'der' }).subarray(-32)),
+    sign: async (bytes) => new Uint8Array(sign(null, bytes, key)),
+  };
+}
+
+/** The seeders are S and T. All hosts trust both. */
+const seederKeys = ['S', 'T'].map((name) => signerOf(name).publicKey);
+const signed = (change: SettingChange, atMs: number): Promise<ClusterSetting> =>
+  signSetting(change, atMs, signerOf('S'));
+
+function createWorld() {
+  const cluster = createLocalCluster();
+  const { clock } = cluster;
+  /** Each check of an issuer is followed by at most one check of a signature. */
+  const checks = new Map<string, number>();
+  const create = (name: string) => {
+    const host = cluster.add(name, { role: name === 'S' || name === 'T' ? 'seeder' : 'node' });
+    const trustsIssuer = (key: Uint8Array): boolean => {
+      checks.set(name, (checks.get(name) ?? 0) + 1);
+      return seederKeys.some((trusted) => Buffer.compare(trusted, key) === 0);
+    };
+    return { host, trust: { signer: signerOf(name), trustsIssuer } };
+  };
+  return {
+    clock,
+    checks,
+    add(name: string, chosen: Partial<SettingsClientDeps> = {}) {
+      const { host, trust } = create(name);
+      const followed: SettingChange[] = [];
+      const onSetting = async ({ change }: ClusterSetting): Promise<void> => void followed.push(change);
+      serveSettings(host.tracker, trust);
+      const deps = { ...trust, clock, logger: silentLogger, saved: [], onSetting, ...chosen };
+      const settings = createSettingsClient(host.client, deps);
+      host.start();
+      const issue = async (change: SettingChange, withinMs = 3000) => {
+        const report = settings.issue(change);
+        report.catch(() => {});
+        await clock.advance(withinMs);
+        return await Promise.race([report, Promise.reject(new Error('no report in time'))]);
+      };
+      return { ...host, followed, issue };
+    },
+    /** A host that sends anything. As a tracker it sends what `onJoin` sends. */
+    addHostile(name: string, onJoin?: (send: (settings: readonly Uint8Array[]) => void) => void) {
+      const host: LocalHost = create(name).host;
+      host.tracker.serve(settingsChannel, ({ send }) => ({
+        join: ({ peer }) => onJoin?.((settings) => send(peer, { kind: 'issued', settings })),
+        update() {},
+      }));
+      const send = host.client.open(settingsChannel, { onNotice() {} });
+      host.start();
+      return send;
+    },
+  };
+}
+
+async function start() {
+  const world = createWorld();
+  const [seeder, a, b] = [world.add('S'), world.add('a'), world.add('b')];
+  await world.clock.advance(5000);
+  return { ...world, seeder, a, b };
+}
+
+describe('the signed form of a setting', () => {
+  const changes: readonly SettingChange[] = [
+    budget(3e6),
+    { kind: 'configuredBudget' },
+    ban('x'),
+    { kind: 'unban', peer: 'x' as PeerId },
+    { kind: 'lock' },
+    { kind: 'unlock' },
+  ];
+
+  test('is the one that hosts of earlier versions have saved', async () => {
+    const encoded = await Promise.all(changes.map(async (change) => encodeSetting(await signed(change, 1.75e12))));
+    expect(createHash('sha256').update(Buffer.concat(encoded)).digest('hex')).toBe(
+      '335bb51ca3e3720ed120752bd0f98967e4fb2ec95ec3a0e138b33eebb40f0980',
+    );
+    expect(encoded.map((bytes) => decodeSetting(bytes).change)).toEqual(changes);
+  });
+
+  test('is not genuine if any byte is changed', async () => {
+    const bytes = encodeSetting(await signed(ban('x'), 1.75e12));
+    const isAccepted = (candidate: Uint8Array): boolean => {
+      try {
+        return isGenuine(decodeSetting(candidate));
+      } catch {
+        return false;
+      }
+    };
+    expect(isAccepted(bytes)).toBe(true);
+    expect([...bytes.keys()].filter((at) => isAccepted(bytes.map((byte, i) => (i === at ? byte ^ 1 : byte))))).toEqual(
+      [],
+    );
+  });
+
+  test('cannot have a reason that other hosts would refuse', async () => {
+    for (const reason of ['two\nlines', 'x'.repeat(256)])
+      await expect(signed({ kind: 'ban', peer: 'x' as PeerId, reason }, 1)).rejects.toThrow(/one line|does not fit/);
+  });
+
+  test('decides between two of the same time, and a full table takes only known subjects', async () => {
+    const [one, other] = [await signed(budget(1), 5), await signed(budget(2), 5)];
+    const table = (setting: ClusterSetting) => new Map([[subjectOf(setting), setting]]);
+    expect(isNewIn(table(one), other)).not.toBe(isNewIn(table(other), one));
+    const full = table(one);
+    while (full.size < MAX_SETTINGS) full.set(String(full.size), one);
+    expect([isNewIn(full, await signed(budget(2), 6)), isNewIn(full, await signed(ban('x'), 6))]).toEqual([
+      true,
+      false,
+    ]);
+  });
+});
+
+describe('a setting', () => {
+  test('of a seeder is followed by all members at once, and the seeder learns by which', async () => {
+    const { add, clock, seeder, a, b } = await start();
+    const second = add('T');
+    await clock.advance(5000);
+    expect(await seeder.issue(budget(3e6), 500)).toMatchObject({ taken: ['a', 'b', 'T'], notTaken: [] });
+    const { taken, notTaken } = await second.issue(ban('a'), 500);
+    expect([taken.toSorted(), notTaken]).toEqual([['S', 'b'], []]);
+    for (const { followed } of [seeder, second, a, b]) expect(followed).toEqual([budget(3e6), ban('a')]);
+  });
+
+  test('of a node is followed by that node alone', async () => {
+    const { seeder, a, b } = await start();
+    const { taken, notTaken } = await a.issue(budget(1));
+    expect([taken, notTaken.toSorted()]).toEqual([[], ['S', 'b']]);
+    expect([a.followed, seeder.followed, b.followed]).toEqual([[budget(1)], [], []]);
+  });
+
+  test('reaches a host that comes later, in the order of its time, even through a tracker that has lost it', async () => {
+    const { add, clock, seeder, a } = await start();
+    for (const change of [ban('x'), { kind: 'lock' }, { kind: 'unban', peer: 'x' }] as SettingChange[])
+      await seeder.issue(change);
+    seeder.kill();
+    const [restarted, late] = [add('S'), add('c')];
+    await clock.advance(10_000);
+    for (const { followed } of [restarted, late]) expect(followed.map(({ kind }) => kind)).toEqual(['lock', 'unban']);
+    expect(a.followed).toHaveLength(3);
+  });
+
+  test('of an earlier run is passed on but not followed again, and a new one counts although that one is ahead', async () => {
+    const { add, clock } = createWorld();
+    const [seeder, node] = [add('S', { saved: [await signed(budget(8e6), 9e15)] }), add('a')];
+    await clock.advance(5000);
+    expect((await seeder.issue(budget(3e6))).setting.issuedAtMs).toBe(9e15 + 1);
+    expect([seeder.followed, node.followed]).toEqual([[budget(3e6)], [budget(8e6), budget(3e6)]]);
+  });
+
+  test('that a host cannot save is not confirmed, and is followed after its next connect', async () => {
+    const { add, clock, seeder } = await start();
+    const saved: SettingChange[] = [];
+    let isFull = true;
+    const full = add('c', {
+      async onSetting({ change }) {
+        if (isFull) throw new Error('the disk is full');
+        saved.push(change);
+      },
+    });
+    await clock.advance(5000);
+    expect((await seeder.issue(budget(3e6))).notTaken).toEqual(['c']);
+    isFull = false;
+    full.network.hangUp(seeder.peer);
+    await clock.advance(10_000);
+    expect(saved).toEqual([budget(3e6)]);
+  });
+
+  test('that its issuer cannot save is sent to no host', async () => {
+    const { add, clock, a } = await start();
+    const full = add('T', { onSetting: () => Promise.reject(new Error('the disk is full')) });
+    await clock.advance(5000);
+    await expect(full.issue(budget(1))).rejects.toThrow('the disk is full');
+    expect(a.followed).toEqual([]);
+  });
+});
+
+describe('a hostile', () => {
+  const forgeries = async (): Promise<Uint8Array[]> => {
+    const genuine = await signSetting(budget(3e6), 9e12, signerOf('T'));
+    return Array.from({ length: 100 }, (_, i) => encodeSetting({ ...genuine, change: budget(i + 1) }));
+  };
+
+  test('host cannot forge or roll back a setting, and the tracker verifies one forgery per session', async () => {
+    const { addHostile, checks, clock, seeder, a } = await start();
+    const send = addHostile('h');
+    await clock.advance(5000);
+    await seeder.issue(budget(3e6));
+    checks.clear();
+    send({ kind: 'issued', settings: [encodeSetting(await signed(budget(8e6), 1)), Uint8Array.of(2, 0)] });
+    const settings = await forgeries();
+    for (let i = 0; i < 5; i += 1) send({ kind: 'issued', settings });
+    await clock.advance(500);
+    expect([a.followed, seeder.followed, [...checks]]).toEqual([[budget(3e6)], [budget(3e6)], [['S', 1]]]);
+  });
+
+  test('host cannot confirm for another one', async () => {
+    const { add, addHostile, clock, seeder } = await start();
+    const send = addHostile('h');
+    add('c', {
+      async onSetting(setting) {
+        send({ kind: 'confirmed', settings: [encodeSetting(setting)], peer: 'c' as PeerId });
+        throw new Error('the disk is full');
+      },
+    });
+    await clock.advance(5000);
+    expect((await seeder.issue(budget(1))).notTaken).toEqual(['c']);
+  });
+
+  test('tracker cannot forge or roll back a setting, and a host verifies one forgery', async () => {
+    const { add, addHostile, checks, clock } = createWorld();
+    const [old, own, forged] = [
+      await signed(budget(8), 1),
+      await signSetting(ban('x'), 5, signerOf('h')),
+      await forgeries(),
+    ];
+    addHostile('S', (send) => [[old, own].map(encodeSetting), forged, forged].forEach((part) => send(part)));
+    const node = add('a', { saved: [await signed(budget(3), 2)] });
+    await clock.advance(5000);
+    expect([node.followed, checks.get('a')]).toEqual([[], 2]);
+  });
+
+  test('tracker cannot make a host try to save the same setting again and again', async () => {
+    const { add, addHostile, clock } = createWorld();
+    const settings = Array<Uint8Array>(100).fill(encodeSetting(await signed(budget(8), 1)));
+    addHostile('S', (send) => send(settings));
+    let attempts = 0;
+    add('a', { onSetting: () => Promise.reject(new Error(`attempt ${(attempts += 1)}`)) });
+    await clock.advance(5000);
+    expect(attempts).toBe(1);
+  });
+});

@@ -1,0 +1,151 @@
+// Every message between hosts: its decoder survives any input, and `quarry.proto` describes it.
+import { globSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { isBadMessage } from '@quarry/network/messages';
+import type { FieldType, Message } from '@quarry/network/messages';
+import { createSeededRandom } from '@quarry/runtime';
+import type { Random } from '@quarry/runtime';
+import protobuf from 'protobufjs';
+import { expect, test } from 'vitest';
+
+type AnyMessage = Message<unknown>;
+
+const root = join(import.meta.dirname, '..');
+const sourceOf = (file: string): string => readFileSync(join(root, file), 'utf8');
+const sources = globSync('packages/*/src/**/*.ts', { cwd: root }).toSorted();
+const usesProtobuf = (file: string): boolean => /\bpb\.message\b/.test(sourceOf(file));
+
+/** Each message with the file that has it, and the channels that carry it. */
+const messages = new Map<AnyMessage, { readonly file: string; readonly uses: string[] }>();
+for (const file of sources.filter((name) => name.endsWith('-messages.ts'))) {
+  if (!sourceOf(file).includes('protobuf.ts') && !sourceOf(file).includes('@quarry/network')) continue;
+  const exported: Record<string, unknown> = await import(join(root, file));
+  for (const [name, value] of Object.entries(exported)) {
+    if (typeof value !== 'object' || value === null) continue;
+    if ('proto' in value) collect(value as FieldType<unknown>, file);
+    else for (const [key, part] of Object.entries(value)) if (part?.fields) collectPart(name, value, key, part, file);
+  }
+}
+
+function collectPart(name: string, owner: object, key: string, message: AnyMessage, file: string): void {
+  collect(message, file);
+  const channel = 'number' in owner ? ` (channel ${String(owner.number)})` : '';
+  messages.get(message)?.uses.push(`// The ${key} of ${name}${channel}.`);
+}
+
+function collect(type: FieldType<unknown>, file: string): void {
+  const message = messageIn(type);
+  if (!message || messages.has(message)) return;
+  messages.set(message, { file, uses: [] });
+  for (const field of message.fields) collect(field.type, file);
+}
+
+function messageIn(type: FieldType<unknown>): AnyMessage | undefined {
+  return 'fields' in type ? (type as AnyMessage) : type.inner && messageIn(type.inner);
+}
+
+function protoFile(): string {
+  const lines = [
+    '// The messages between hosts. Generated from the tables in the named files, which also have the limits and the',
+    '// meaning of each field. To update it, run "npm test -- test/protocol -u".',
+    'syntax = "proto3";',
+    '',
+    'package quarry;',
+  ];
+  let lastFile = '';
+  for (const [{ proto, fields }, { file, uses }] of messages) {
+    if (file !== lastFile) lines.push('', `// ${file}`);
+    lastFile = file;
+    const body = fields.map(({ name, number, type }) => `  ${type.proto} ${name} = ${number};`);
+    lines.push('', ...uses, `message ${proto} {`, ...body, '}');
+  }
+  return `${lines.join('\n')}\n`;
+}
+
+test('quarry.proto has all messages, and protobufjs accepts it', async () => {
+  const text = protoFile();
+  // This fails if two messages have the same name, or two fields the same number.
+  protobuf.parse(text).root.resolveAll();
+  await expect(text).toMatchFileSnapshot('../packages/network/quarry.proto');
+});
+
+test('no message is defined where this test does not find it', () => {
+  const found = new Set([...messages.keys()].map(({ proto }) => proto));
+  const defined = sources
+    .filter(usesProtobuf)
+    .flatMap((file) => [...sourceOf(file).matchAll(/\bpb\.message(?:<.*?>)?\(\s*'(\w+)'/g)].map(([, name]) => name));
+  expect(defined.length).toBeGreaterThan(20);
+  expect(defined.filter((name) => !found.has(name ?? ''))).toEqual([]);
+});
+
+/** The bytes of a message with random values. The table has no generators, so each field tries what it accepts. */
+function sampleOf(message: AnyMessage, random: Random): Uint8Array {
+  const below = (limit: number): number => Math.floor(random.next() * limit);
+  const writer = protobuf.Writer.create();
+  for (const { number, type } of message.fields) {
+    const nested = messageIn(type);
+    const isNumber = /\b(.int64|bool)$/.test(type.proto);
+    const candidates = (): readonly (number | Uint8Array)[] => {
+      if (nested) return [sampleOf(nested, random)];
+      if (isNumber) return [below(2 ** below(54)), below(256), 1, 0];
+      const lengths = [below(70), 32, 64, 16, 1, 0];
+      return lengths.flatMap((length) => [random.bytes(length), Buffer.alloc(length, 'a'), new Uint8Array(length)]);
+    };
+    const count = type.proto.startsWith('repeated') ? below(3) : type.proto.startsWith('optional') ? below(2) : 1;
+    for (let i = 0; i < count; i += 1) {
+      const value = candidates().find((candidate) => accepts(type, candidate));
+      if (typeof value === 'number') writer.uint32(number << 3).uint64(value);
+      else if (value) writer.uint32((number << 3) | 2).bytes(value);
+    }
+  }
+  return writer.finish();
+}
+
+function accepts(type: FieldType<unknown>, value: number | Uint8Array): boolean {
+  const from = { bytes: () => value, uint64Number: () => value };
+  try {
+    type.read(from as never, typeof value === 'number' ? 0 : 2, undefined);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+function mutated(bytes: Uint8Array, random: Random): Uint8Array {
+  const at = Math.floor(random.next() * bytes.length);
+  const [before, after] = [bytes.subarray(0, at), bytes.subarray(at)];
+  const choices = [
+    [before],
+    [before, random.bytes(1), after.subarray(1)],
+    [before, Buffer.alloc(9, 0xff), after],
+    [before, after.subarray(1)],
+    [bytes, after],
+  ];
+  return Buffer.concat(choices[Math.floor(random.next() * choices.length)] ?? []);
+}
+
+test.for([...messages.keys()].map((message) => [message.proto, message] as const))(
+  'the decoder of %s accepts only what it can encode again, and refuses all else as a bad message',
+  ([, message]) => {
+    const random = createSeededRandom(1);
+    const isValid = (bytes: Uint8Array): boolean => {
+      let value: unknown;
+      try {
+        value = message.decode(bytes);
+      } catch (error) {
+        if (isBadMessage(error)) return false;
+        throw error;
+      }
+      const encoded = message.encode(value);
+      if (Buffer.compare(message.encode(message.decode(encoded)), encoded) !== 0)
+        throw new Error(`the value of ${Buffer.from(bytes).toString('hex')} changes when it is sent on`);
+      return true;
+    };
+    const samples = Array.from({ length: 20 }, () => sampleOf(message, random)).filter(isValid);
+    expect(samples).not.toEqual([]);
+    for (const sample of samples) {
+      for (let i = 0; i < 10; i += 1) isValid(mutated(sample, random));
+      isValid(random.bytes(sample.length));
+    }
+  },
+);
