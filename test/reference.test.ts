@@ -67,9 +67,12 @@ function block(text: string): string {
 
 /** Error codes are declared as `/** meaning *\/ | 'CODE'`. */
 function errorsPage(): string {
-  const rows = globSync('packages/{content,daemon,gateway,image,origin,seeder,store,swarm}/src/**/*.ts', {
-    cwd: root,
-  })
+  const rows = globSync(
+    'packages/{content,daemon,download,gateway,image,network,origin,seeder,store,tracker,transfer}/src/**/*.ts',
+    {
+      cwd: root,
+    },
+  )
     .filter((file) => !file.includes('/memory/'))
     .flatMap((file) => [
       ...readFileSync(join(root, file), 'utf8').matchAll(/\/\*\* ((?:(?!\*\/).)+) \*\/\s+\| '([A-Z_]+)'/g),

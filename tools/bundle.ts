@@ -27,8 +27,6 @@ const ENTRIES: Readonly<Record<string, string>> = {
   'transfer-worker': 'packages/transfer/src/transfer-worker.ts',
   // started by packages/daemon/src/features/unshelve/placer/write-snapshot.ts
   'snapshot-worker': 'packages/daemon/src/features/unshelve/placer/snapshot-worker.ts',
-  // started by packages/swarm/src/bulk/create-bulk-network.ts
-  'bulk-worker': 'packages/swarm/src/bulk/bulk-worker.ts',
 };
 
 const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level'];

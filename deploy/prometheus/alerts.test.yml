@@ -13,12 +13,12 @@ tests:
       - { series: 'quarry_origin_egress_bytes_total{job="quarry",instance="a"}', values: "0+5900000000x30" }
       - { series: 'quarry_origin_budget_bytes_per_second{job="quarry",instance="a"}', values: "100000000x30" }
       - { series: 'quarry_origin_budget_bytes_per_second{job="quarry",instance="b"}', values: "100000000x30" }
-      - { series: 'quarry_seeder_gives_total{job="quarry",instance="a"}', values: "0+6000x30" }
-      - { series: 'quarry_seeder_regives_total{job="quarry",instance="a",reason="sendFailed"}', values: "0+100x30" }
+      - { series: 'quarry_tracker_origin_streams_total{job="quarry",instance="a"}', values: "0+6000x30" }
+      - { series: 'quarry_tracker_repeated_origin_streams_total{job="quarry",instance="a"}', values: "0+100x30" }
       - { series: 'quarry_seeders{job="quarry",instance="a"}', values: "1x30" }
       - { series: 'quarry_seeders{job="quarry",instance="b"}', values: "1x30" }
-      - { series: 'quarry_peers{job="quarry",instance="a"}', values: "1x30" }
-      - { series: 'quarry_peers{job="quarry",instance="b"}', values: "1x30" }
+      - { series: 'quarry_is_tracker{job="quarry",instance="a"}', values: "1x30" }
+      - { series: 'quarry_is_tracker{job="quarry",instance="b"}', values: "0x30" }
       - { series: 'quarry_members{job="quarry",instance="a"}', values: "2x30" }
       - { series: 'quarry_members{job="quarry",instance="b"}', values: "2x30" }
       - { series: 'quarry_gateway_served_images_total{job="quarry",instance="b",served="quarry"}', values: "0+2x30" }
@@ -39,7 +39,7 @@ tests:
         }
       - { series: 'quarry_fetches_active{job="quarry",instance="b"}', values: "20x30" }
       - { series: 'quarry_received_plain_bytes_total{job="quarry",instance="b"}', values: "0+6000000000x30" }
-      - { series: 'quarry_unmet_pieces{job="quarry",instance="b"}', values: "5 0 8 0 7 0x25" }
+      - { series: 'quarry_unavailable_segments{job="quarry",instance="b"}', values: "5 0 8 0 7 0x25" }
       - { series: 'quarry_bad_pieces_total{job="quarry",instance="b"}', values: "0x30" }
       - { series: 'quarry_banned_peers{job="quarry",instance="b"}', values: "1x30" }
       - { series: 'quarry_store_stored_bytes{job="quarry",instance="b"}', values: "107374182400x30" }
@@ -52,10 +52,10 @@ tests:
       - { series: 'process_start_time_seconds{job="quarry",instance="b"}', values: "7x30" }
       - { series: 'quarry_time_seconds{job="quarry",instance="b"}', values: "0+60x30" }
       - {
-          series: 'quarry_requests_refused_total{job="quarry",instance="b",source="peer",reason="busy"}',
+          series: 'quarry_received_streams_total{job="quarry",instance="b",source="peer",outcome="aborted"}',
           values: "0+100x30",
         }
-      - { series: 'quarry_bulk_fallbacks_total{job="quarry",instance="b"}', values: "0+1x30" }
+      - { series: 'quarry_bulk_fallbacks_total{job="quarry",instance="b"}', values: "0x20 3x10" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
@@ -71,7 +71,7 @@ tests:
         }
       - { series: 'quarry_seeders{job="quarry",instance="a"}', values: "0x30" }
       - { series: 'quarry_info{job="quarry",instance="a",role="node",version="0.1.0"}', values: "1x30" }
-      - { series: 'quarry_peers{job="quarry",instance="a"}', values: "0x30" }
+      - { series: 'quarry_members{job="quarry",instance="a"}', values: "1x30" }
       - {
           series: 'process_max_fds{job="quarry",instance="a"}',
           values: "+Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf +Inf",
@@ -98,8 +98,8 @@ tests:
   - name: each byte is given twice
     interval: 1m
     input_series:
-      - { series: 'quarry_seeder_gives_total{job="quarry",instance="a"}', values: "0+1000x30" }
-      - { series: 'quarry_seeder_regives_total{job="quarry",instance="a",reason="unserved"}', values: "0+500x30" }
+      - { series: 'quarry_tracker_origin_streams_total{job="quarry",instance="a"}', values: "0+1000x30" }
+      - { series: 'quarry_tracker_repeated_origin_streams_total{job="quarry",instance="a"}', values: "0+500x30" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
@@ -146,8 +146,8 @@ tests:
     input_series:
       - { series: 'quarry_info{job="quarry",instance="a",role="node",version="0.1.0"}', values: "1x20" }
       - { series: 'quarry_info{job="quarry",instance="b",role="node",version="0.1.0"}', values: "1x20" }
-      - { series: 'quarry_peers{job="quarry",instance="a"}', values: "0x20" }
-      - { series: 'quarry_peers{job="quarry",instance="b"}', values: "5x20" }
+      - { series: 'quarry_members{job="quarry",instance="a"}', values: "1x20" }
+      - { series: 'quarry_members{job="quarry",instance="b"}', values: "5x20" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -157,13 +157,13 @@ tests:
   - name: a rack has lost the others
     interval: 1m
     input_series:
-      - { series: 'quarry_members{job="quarry",instance="a"}', values: "20x30" }
-      - { series: 'quarry_members{job="quarry",instance="b"}', values: "4x30" }
+      - { series: 'quarry_is_tracker{job="quarry",instance="a"}', values: "1x30" }
+      - { series: 'quarry_is_tracker{job="quarry",instance="b"}', values: "1x30" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples:
-          - { labels: '{alertname="QuarryMembersDiffer"}', value: 1 }
+          - { labels: '{alertname="QuarrySeveralTrackers"}', value: 1 }
 
   - name: half of the images come from Glance
     interval: 1m
@@ -213,12 +213,12 @@ tests:
   - name: nobody has what a node needs
     interval: 1m
     input_series:
-      - { series: 'quarry_unmet_pieces{job="quarry",instance="a"}', values: "12x20" }
+      - { series: 'quarry_unavailable_segments{job="quarry",instance="a"}', values: "12x20" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
-          - { labels: '{alertname="QuarryPiecesMissing"}', value: 1 }
+          - { labels: '{alertname="QuarrySegmentsMissing"}', value: 1 }
 
   - name: fetches take half an hour
     interval: 1m
@@ -300,10 +300,7 @@ tests:
   - name: a disk takes no byte
     interval: 1m
     input_series:
-      - {
-          series: 'quarry_requests_refused_total{job="quarry",instance="a",source="peer",reason="writeFailed"}',
-          values: "0+1x10",
-        }
+      - { series: 'quarry_store_write_failures_total{job="quarry",instance="a"}', values: "0+1x10" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 10m
@@ -356,7 +353,7 @@ tests:
     input_series:
       - { series: 'quarry_info{job="quarry",instance="a",role="node",version="0.1.0"}', values: "1x500" }
       - { series: 'quarry_info{job="quarry",instance="b",role="node",version="0.2.0"}', values: "1x500" }
-      - { series: 'quarry_peers{job="quarry",instance="a"}', values: "1x500" }
+      - { series: 'quarry_members{job="quarry",instance="a"}', values: "1x500" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 8h

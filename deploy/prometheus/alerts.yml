@@ -14,13 +14,13 @@ groups:
           description: "{{ $value | humanize1024 }}B/s crossed the link of the store for five minutes."
           runbook: |
             1. Run `quarry limits` on the seeder and on some nodes. limits.originBytesPerSecond must be the same on all hosts.
-            2. If quarry_origin_budget_lent_ratio is far below 1 where quarry_origin_leases_granted is above 0, the cluster is split, and both parts use the limit. See QuarryMembersDiffer.
+            2. If quarry_is_tracker is 1 on several hosts, the cluster is split. See QuarrySeveralTrackers.
             3. To stop it now, run `quarry limits --origin-rate 1MB/s` on the seeder, or on each node if there is no seeder.
 
       - alert: QuarryCopiesLeaveStore
         expr: |
-          sum by (job) (rate(quarry_seeder_gives_total[15m]))
-            / (sum by (job) (rate(quarry_seeder_gives_total[15m])) - sum by (job) (rate(quarry_seeder_regives_total[15m])))
+          sum by (job) (rate(quarry_tracker_origin_streams_total[15m]))
+            / (sum by (job) (rate(quarry_tracker_origin_streams_total[15m])) - sum by (job) (rate(quarry_tracker_repeated_origin_streams_total[15m])))
             > 1.3
         for: 10m
         labels: { severity: ticket }
@@ -28,12 +28,10 @@ groups:
           summary: Seeders of {{ $labels.job }} send the same data more than once
           description: "{{ $value | humanize }} copies leave the store. It should be about one."
           runbook: |
-            1. The label `reason` of quarry_seeder_regives_total names the cause.
-            2. sendFailed: connections break. Look for packet loss, and see QuarryNodeDown.
-            3. holderGone: nodes stop or restart during downloads.
-            4. unshown: nodes receive data but do not store it. Their disks are slow or full (quarry_disk_wait_seconds_total).
-            5. unserved: nodes cannot reach each other. Open TCP 4747 and 4748 between all hosts.
-            6. distrusted: a node sends wrong data. See QuarryWrongBytes.
+            1. `quarry status` on the tracker lists the hosts that it does not use as sources, and why.
+            2. If quarry_received_streams_total{outcome="failed"} grows, nodes cannot reach each other, or they restart. Open TCP 4747 and 4748 between all hosts, and see QuarryNodeDown.
+            3. If quarry_disk_wait_seconds_total grows, the disks of nodes are slow or full.
+            4. If a node sends wrong data, see QuarryWrongBytes.
 
       - alert: QuarrySeederDown
         expr: |
@@ -43,7 +41,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: No node of {{ $labels.job }} is connected to a seeder
-          description: Nodes read from Glance themselves, within the same limit.
+          description: A node is the tracker, and nodes read from Glance themselves, within the same limit.
           runbook: |
             1. Run `systemctl status quarry-seeder` on the host of the seeder, and read its log.
             2. Run `quarry doctor` there and on one node.
@@ -74,7 +72,7 @@ groups:
             2. If `quarry status` works on the host, only the port for metrics is closed.
 
       - alert: QuarryNodeWithoutPeers
-        expr: quarry_peers == 0 and on (job) (count by (job) (quarry_info) > 1)
+        expr: quarry_members == 1 and on (job) (count by (job) (quarry_info) > 1)
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -84,18 +82,16 @@ groups:
             1. Run `quarry doctor` on the host. It checks the ports, the cluster key and the addresses of other hosts.
             2. Open TCP 4747 and 4748 between all hosts, in both directions.
 
-      - alert: QuarryMembersDiffer
-        expr: |
-          max by (job) (quarry_members) - min by (job) (quarry_members)
-            > 0.1 * max by (job) (quarry_members)
+      - alert: QuarrySeveralTrackers
+        expr: sum by (job) (quarry_is_tracker) > 1
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: Nodes of {{ $labels.job }} disagree about the size of the cluster
-          description: The cluster may be split. After 5 minutes each part uses the full limit on reads from Glance.
+          summary: Hosts of {{ $labels.job }} use different trackers
+          description: "The cluster is split into {{ $value }} parts. Each part reads its own copy of an image from Glance."
           runbook: |
-            1. Compare `quarry status` on a node with few members and on a node with many. Is a rack or a network missing?
-            2. `network.bootstrap` of both needs two or three hosts that are not in the same rack.
+            1. `quarry status` names the tracker of a host. Which hosts cannot reach the seeders? Run `quarry doctor` there.
+            2. All hosts need the same seeders in trust.publishers, and their addresses in network.bootstrap.
 
       - alert: QuarryFallbackToGlance
         expr: |
@@ -110,7 +106,7 @@ groups:
           runbook: |
             1. The label `reason` of quarry_gateway_troubles_total{served="passed"} names the cause.
             2. no-hash: Glance has no os_hash_value for these images.
-            3. SWARM_... or IMAGE_...: no reachable host has the image. See QuarryNodeWithoutPeers and QuarryPiecesMissing.
+            3. SWARM_... or IMAGE_...: no reachable host has the image. See QuarryNodeWithoutPeers and QuarrySegmentsMissing.
             4. No reason: the images are new to the cluster. Use `quarry prefetch` for base images. Snapshots must be uploaded through a gateway.
 
       - alert: QuarryDownloadsCut
@@ -148,21 +144,21 @@ groups:
           summary: A download on {{ $labels.instance }} makes no progress
           description: "{{ $value }} downloads are running, and no data arrived for five minutes."
           runbook: |
-            1. If quarry_unmet_pieces is above 0, see QuarryPiecesMissing.
+            1. If quarry_unavailable_segments is above 0, see QuarrySegmentsMissing.
             2. If quarry_origin_wait_seconds_total grows, the limit on reads from Glance is used up. `quarry limits` shows it.
             3. If quarry_disk_wait_seconds_total grows, the disk of this host is too slow.
             4. The download fails by itself after limits.giveUpMs without progress.
 
-      - alert: QuarryPiecesMissing
-        expr: quarry_unmet_pieces > 0
+      - alert: QuarrySegmentsMissing
+        expr: quarry_unavailable_segments > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} needs data that no other host has"
-          description: "{{ $value }} pieces are missing. Neither other hosts nor Glance send them."
+          description: "{{ $value }} segments are missing. Neither other hosts nor Glance send them."
           runbook: |
             1. Did the only host with this snapshot stop? See QuarryNodeDown. With images.replicas, seeders keep copies.
-            2. Does Glance answer (quarry_requests_refused_total{source="origin"})? Does it still have the image?
+            2. Does Glance answer (quarry_received_streams_total{source="origin"})? Does it still have the image?
 
       - alert: QuarryFetchesSlow
         expr: |
@@ -177,7 +173,7 @@ groups:
             2. The dashboard shows whether the limit on reads from Glance is reached, and whether nodes wait for their disks.
 
       - alert: QuarryBulkPortClosed
-        expr: sum by (job, instance) (rate(quarry_bulk_fallbacks_total[15m])) > 0.1
+        expr: sum by (job, instance) (increase(quarry_bulk_fallbacks_total[15m])) > 10
         for: 15m
         labels: { severity: ticket }
         annotations:
@@ -236,11 +232,11 @@ groups:
             2. Then lower store.maxBytes, or enlarge the file system.
 
       - alert: QuarryStoreCannotWrite
-        expr: sum by (job, instance) (increase(quarry_requests_refused_total{reason="writeFailed"}[10m])) > 0
+        expr: sum by (job, instance) (increase(quarry_store_write_failures_total[10m])) > 0
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} cannot write received data"
-          description: "{{ $value | humanize }} pieces were lost within ten minutes."
+          description: "{{ $value | humanize }} streams were lost within ten minutes."
           runbook: |
             1. The log has the error of the system, such as ENOSPC, EIO or EROFS. Run `dmesg` and `quarry doctor`.
             2. If the file system was read-only for some time, restart the daemon.

@@ -62,12 +62,12 @@ async function open<T>(
   }
 }
 
-/** Resolves when the two are connected. */
+/** Resolves when the member knows the peer. */
 async function meets(member: Member, peer: string): Promise<void> {
   const late = AbortSignal.timeout(30_000);
   for (;;) {
-    const { swarm } = await member.client.call(showStatus, {}, { signal: late });
-    if ((swarm as { peers: readonly { peer: string }[] }).peers.some((each) => each.peer === peer)) return;
+    const { hosts } = await member.client.call(showStatus, {}, { signal: late });
+    if (hosts.some((each) => each.peer === peer)) return;
     await systemClock.sleep(50, { signal: late });
   }
 }

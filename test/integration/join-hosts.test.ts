@@ -3,7 +3,7 @@ import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtime';
-import { encodeJoinToken, parseJoinToken } from '@quarry/swarm';
+import { encodeJoinToken, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createStormNetwork } from '../../packages/storm/src/network/storm-network.ts';
 import type { Place, StormNetwork } from '../../packages/storm/src/network/storm-network.ts';

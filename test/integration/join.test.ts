@@ -4,7 +4,7 @@ import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { createSeededRandom, systemRandom } from '@quarry/runtime';
-import { createIdentity, encodeJoinToken, generateClusterKey, parseJoinToken } from '@quarry/swarm';
+import { createIdentity, encodeJoinToken, generateClusterKey, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/control/control-api.ts';
 import type { ControlClient } from '../../packages/daemon/src/control/control-client.ts';

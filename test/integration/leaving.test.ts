@@ -47,7 +47,7 @@ describe('a seeder that gets SIGTERM while nodes fetch', () => {
     } while (!status.leaving);
     expect(status.leaving.mayLeave).toBe(false);
     const { out } = await runQuarry(['status', '--socket', join(seeder.directory, 'control.sock')]);
-    expect(out.replaceAll(/\s+/g, ' ')).toMatch(/other hosts have its chunks: \d+ nodes? still need \d+ pieces?/);
+    expect(out.replaceAll(/\s+/g, ' ')).toMatch(/other hosts have its chunks: \d+ nodes? still need \d+ segments?/);
     await seeder.client.call(changeLimits, { uploadBytesPerSecond: null });
     for (const { destination } of await Promise.all(fetches))
       expect(await countWrongBytes(image.path, destination)).toBe(0);

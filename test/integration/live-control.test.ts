@@ -1,7 +1,7 @@
 // Changes to running daemons: on one host, on another one and on all, over the Unix socket and over HTTPS.
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createSeededRandom } from '@quarry/runtime';
+import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import type { AuditEntry } from '@quarry/console';
 import { createControlClient } from '../../packages/daemon/src/control/control-client.ts';
@@ -36,7 +36,7 @@ describe('an operator', () => {
     expect(Buffer.compare(await readFile(destination), await readFile(at('store', image)))).toBe(0);
   };
   const connected = (member: Member, peers: number): Promise<unknown> =>
-    vi.waitFor(async () => expect((await member.client.call(showStatus)).peers).toBe(peers), {
+    vi.waitFor(async () => expect((await member.client.call(showStatus)).hosts).toHaveLength(peers), {
       timeout: 60_000,
       interval: 50,
     });
@@ -119,13 +119,12 @@ describe('an operator', () => {
     const fetching = fetched(one, 'late').finally(() => {
       isOver = true;
     });
-    type Seeding = { readonly seeding?: { readonly waiting: number } };
-    const waiting = async (): Promise<number> =>
-      ((await seeder.client.call(showStatus)).swarm as Seeding).seeding?.waiting ?? 0;
+    const waiting = async (): Promise<number> => (await one.client.call(showStatus)).activity.downloads.length;
     await expect.poll(waiting, { interval: 50 }).toBeGreaterThan(0);
+    await systemClock.sleep(1000);
     const status = await seeder.client.call(showStatus);
     expect(status.control.isPaused).toBe(true);
-    expect(status.network.bulk.sentBytes - sent).toBeLessThan(200_000); // manifest, descriptor, no piece
+    expect(status.network.bulk.sentBytes - sent).toBe(0);
     expect(isOver).toBe(false);
     expect(await done(seeder, 'resume')).toMatchObject({ isPaused: false });
     await fetching;
@@ -151,7 +150,7 @@ describe('an operator', () => {
     two = await started('two');
     const warnings = async (): Promise<string> => (await seeder.client.call(showStatus)).warnings.join();
     await expect.poll(warnings).toContain(two.id);
-    expect((await seeder.client.call(showStatus)).peers).toBe(1);
+    expect((await seeder.client.call(showStatus)).hosts).toHaveLength(1);
     await done(seeder, 'ban', '--remove', two.id, '--cluster');
     for (const member of [seeder, one, two]) await connected(member, 2);
     expect(await warnings()).not.toContain(two.id);

@@ -30,7 +30,7 @@ describeWithGlance('a new image that three hosts want at once', () => {
     const joining = ['--bootstrap', first.address, ...patient];
     const others = ['second', 'third'].map((name) => startGatewayNode(cluster, name, glance.url, joining));
     nodes = [first, ...(await Promise.all(others))];
-    for (const { client } of nodes) await until(async () => (await client.call(showStatus)).peers === 2);
+    for (const { client } of nodes) await until(async () => (await client.call(showStatus)).members === 3);
   });
 
   afterAll(async () => {

@@ -90,8 +90,8 @@ test('what a plan says hosts will receive is what they receive', async () => {
 
 test('all commands accept the name of a host that `quarry status` shows', async () => {
   const [n1] = nodes as [Member];
-  const { swarm, host: seederName } = await seeder.client.call(showStatus);
-  const name = swarm.members.find(({ peer }) => peer === n1.id)?.host ?? '';
+  const { hosts, host: seederName } = await seeder.client.call(showStatus);
+  const name = hosts.find(({ peer }) => peer === n1.id)?.host ?? '';
   // All daemons of this test run on one host, so their names have a port.
   expect(name).toMatch(/:\d+$/);
   expect((await planOf('--images', 'base', '--hosts', name)).hosts).toMatchObject([{ peer: n1.id }]);

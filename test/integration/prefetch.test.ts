@@ -12,7 +12,7 @@ import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { until } from './support/until.ts';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 import {
   cancelPrefetch,
@@ -99,7 +99,7 @@ test('to twelve nodes, cancelled, resumed, and its coordinator killed: every chu
 
   const traffic = (await Promise.all(nodes.map((node) => node.call(showStatus)))).map(({ network }) => network);
   const received = traffic.reduce((sum, { bulk, libp2p }) => sum + bulk.receivedBytes + libp2p.receivedBytes, 0);
-  // On a busy machine a node asks a second peer for pieces that come slowly.
+  // On a busy machine the tracker replaces slow sources, and their last bytes arrive twice.
   expect(received / (NODES * IMAGE_BYTES)).toBeGreaterThanOrEqual(1);
   expect(received / (NODES * IMAGE_BYTES)).toBeLessThan(1.25);
 });
@@ -121,6 +121,6 @@ async function reaches(id: string, part: number): Promise<void> {
 }
 
 async function anyFetches(): Promise<boolean> {
-  const views = await Promise.all(nodes.map((node) => node.call(showStatus)));
-  return views.some(({ swarm }) => (swarm as { readonly fetches: readonly unknown[] }).fetches.length > 0);
+  const texts = await Promise.all(nodes.map((node) => node.call(showMetrics)));
+  return texts.some((text) => !text.includes('\nquarry_fetches_active 0\n'));
 }

@@ -48,7 +48,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
       start('other'),
     ]);
     for (const node of [careful, usual, other])
-      await until(async () => (await node.client.call(showStatus)).peers === 3);
+      await until(async () => (await node.client.call(showStatus)).members === 4);
   });
 
   afterAll(async () => {

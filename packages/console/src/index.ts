@@ -89,6 +89,8 @@ export interface AuditEntry {
 export interface ClusterView {
   /** Peer id of the daemon that answers. */
   readonly self: string;
+  /** Peer id of the host that is the tracker. Null: the daemon is looking for one. */
+  readonly tracker: string | null;
   /** Including this daemon. */
   readonly members: readonly MemberView[];
 }

@@ -1,6 +1,5 @@
 import { statfsSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
-import { formatBytes } from '@quarry/runtime';
 import { configKeys, settingOf } from './catalogue.ts';
 import { isObject } from './common/json.ts';
 import { isReadable, layersOf, readToml } from './config/config-files.ts';
@@ -52,7 +51,23 @@ function knownKey(key: string, path: string): ConfigKey {
   return known;
 }
 
+/** Settings of earlier versions, and what has replaced each. */
+const removedSettings: ReadonlyMap<string, string> = new Map([
+  ['network.mdns', 'Hosts find each other through the tracker: list the seeders in network.bootstrap'],
+  ['network.dials', 'A host connects only to its tracker and to the sources of its downloads'],
+  ['limits.memoryBytes', 'Transfers use a small, fixed amount of memory'],
+]);
+
 function unknownKey(key: string, path: string): ConfigError {
+  const reason = removedSettings.get(key);
+  if (reason !== undefined)
+    return new ConfigError(
+      'CONFIG_UNKNOWN_KEY',
+      `${path}: the setting "${key}" no longer exists. Remove it. ${reason}`,
+      {
+        details: { path, key },
+      },
+    );
   const word = key.slice(key.lastIndexOf('.') + 1).toLowerCase();
   const near = configKeys.find((candidate) => candidate.toLowerCase().endsWith(`.${word}`)) ?? findNear(key);
   const hint = near === undefined ? '"quarry config docs" lists all settings' : `Did you mean "${near}"?`;
@@ -82,8 +97,6 @@ function nested(values: ReadonlyMap<ConfigKey, unknown>): Config {
   }
   return config as unknown as Config;
 }
-
-const MIN_MEMORY_BYTES = 4 * 2 ** 20;
 
 /** Computes defaults that depend on other settings, and rejects settings that contradict each other. */
 function finish(config: Config): Config {
@@ -126,12 +139,6 @@ function finish(config: Config): Config {
     throw badValue(
       'origin.credentialsFile',
       'origin.tokenFile and origin.credentialsFile are both set. Remove one of them',
-    );
-  }
-  if (config.limits.memoryBytes < MIN_MEMORY_BYTES) {
-    throw badValue(
-      'limits.memoryBytes',
-      `limits.memoryBytes is ${formatBytes(config.limits.memoryBytes)}, but must be at least ${formatBytes(MIN_MEMORY_BYTES)}`,
     );
   }
   return {

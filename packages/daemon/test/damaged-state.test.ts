@@ -2,7 +2,7 @@ import { mkdir, mkdtemp, readdir, rm, stat, truncate, writeFile } from 'node:fs/
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { silentLogger, systemRandom } from '@quarry/runtime';
-import { createIdentity } from '@quarry/swarm';
+import { createIdentity } from '@quarry/network';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { writeClusterKey } from '../src/cluster/open-network.ts';
 import { startDaemon } from '../src/compose.ts';

@@ -156,9 +156,11 @@ describe('configuration', () => {
     expect(origin.url).toBe('http://controller:9292');
   });
 
-  test('refuses memory in which not even a piece has room', () => {
-    const error = errorOf(() => loadConfig({ flags: { 'limits.memoryBytes': '64KiB' } }));
-    expect(error).toMatchObject({ code: 'CONFIG_BAD_VALUE', message: expect.stringContaining('4.00 MiB') as string });
+  test.for(['network.mdns', 'network.dials', 'limits.memoryBytes'])('says that %s no longer exists', (key) => {
+    expect(errorOf(() => loadConfig({ set: [`${key}=1`] }))).toMatchObject({
+      code: 'CONFIG_UNKNOWN_KEY',
+      message: expect.stringContaining(`"${key}" no longer exists. Remove it`) as string,
+    });
   });
 
   test('shows every default in a form that it reads back', () => {

@@ -30,6 +30,8 @@ export interface OpenedTracker {
   readonly tracker: Tracker;
   /** The connection to the tracker that this host uses, which may be its own. */
   readonly client: TrackerClient;
+  /** `Member.clockAheadMs` of this host. */
+  clockAheadMs(): number;
   /** Call it after all services were added to `tracker` and `client`. */
   start(): void;
   /** Says goodbye. The caller closes the network afterwards. */
@@ -53,6 +55,7 @@ export function openTracker(deps: TrackerDeps): OpenedTracker {
   return {
     tracker: server,
     client,
+    clockAheadMs: () => client.clockAheadMs(),
     start() {
       network.handleMessages(TRACKER_PROTOCOL, streamLimits, (peer, stream) =>
         server.accept(peer, network.hostOf(peer) ?? '', stream),

@@ -52,7 +52,7 @@ disable_prepared_disks() {
   on "$1" systemctl disable -q --now quarry-placer.socket quarry-placer.service
 }
 
-is_connected() { on "$1" quarry status 2>&1 | grep -q 'connected to 2 of'; }
+is_connected() { on "$1" quarry status 2>&1 | tr '\n' ' ' | grep -q 'with 2 other hosts'; }
 wait_for_node() { POLL_SECONDS=1 wait_until 180 is_connected "$1"; }
 start_node() { on "$1" systemctl start quarry-node; }
 stop_node() { on "$1" systemctl stop quarry-gateway.socket quarry-node; }

@@ -4,13 +4,13 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
+import { generateClusterKey } from '@quarry/network';
 import { systemRandom } from '@quarry/runtime';
 import type { ControlClient } from '../../../packages/daemon/src/control/control-client.ts';
 import { nodeCommand } from '../../../packages/storm/src/toolkit/processes.ts';
 import type { RunningProcess } from '../../../packages/storm/src/toolkit/processes.ts';
 import { startDaemon } from '../../../packages/storm/src/toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../../../packages/storm/src/toolkit/start-daemon.ts';
-import { generateClusterKey } from '../../../packages/swarm/src/network/cluster-key.ts';
 
 /** Real daemons in processes of their own, on loopback. */
 export interface Cluster {

@@ -11,9 +11,9 @@ const EVERY_MS = 5000;
 const nameOf = ({ host, peer }: MemberView): string => hostName({ host, node: peer });
 const isOdd = ({ state }: MemberView): number => Number(state !== 'ok');
 
-const COLUMNS: readonly Column<MemberView>[] = [
+const columnsFor = (tracker: string | null): readonly Column<MemberView>[] => [
   { title: 'Host', show: nameOf, by: nameOf },
-  { title: 'Role', show: ({ role }) => role, by: ({ role }) => role },
+  { title: 'Role', show: ({ peer, role }) => (peer === tracker ? `${role}, tracker` : role), by: ({ role }) => role },
   { title: 'Zone', show: ({ zone }) => zone, by: ({ zone }) => zone },
   { title: 'State', show: ({ state }) => <span class={state === 'ok' ? '' : 'failed'}>{state}</span>, by: isOdd },
   {
@@ -43,7 +43,7 @@ export function HostsSection(): VNode {
   const [chosen, setChosen] = useState<string>();
   return (
     <Shown view={view} what="the hosts">
-      {({ members, self }) => {
+      {({ members, self, tracker }) => {
         const member = members.find(({ peer }) => peer === chosen);
         return (
           <>
@@ -51,7 +51,7 @@ export function HostsSection(): VNode {
             <Table
               label="Hosts"
               rows={members.toSorted((a, b) => isOdd(b) - isOdd(a))}
-              columns={COLUMNS}
+              columns={columnsFor(tracker)}
               keyOf={({ peer }) => peer}
               textOf={({ peer, host, zone, role, state }) => [peer, host, zone, role, state].join(' ')}
               chosen={chosen}

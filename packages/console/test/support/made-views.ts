@@ -67,7 +67,7 @@ export function madeCluster(count: number, zones: number): ClusterView {
           : null,
     };
   });
-  return { self: members[0]?.peer ?? '', members };
+  return { self: members[0]?.peer ?? '', tracker: members[0]?.peer ?? null, members };
 }
 
 export function madeEgress(seconds: number): EgressView {

@@ -1,9 +1,9 @@
 import type { MemberFigures, OwnState } from '@quarry/console';
 import type { PackStore } from '@quarry/content';
 import type { Abortable, Clock } from '@quarry/runtime';
-import type { QuarrySwarm, SwarmCounters } from '@quarry/swarm';
 import type { ControlView } from '../common/call-types.ts';
 import { version } from '../version.ts';
+import type { SwarmCounters, SwarmFigures } from '../common/swarm-figures.ts';
 import type { RateRing } from './transfer-rates.ts';
 
 /** The reports that members give to authorised peers. The names are part of the protocol and must not change. */
@@ -72,11 +72,11 @@ export function createMemberFigures({
   readonly storeMaxBytes: number;
   /** The state set by an operator. */
   readonly operator: () => Pick<ControlView, 'isPaused' | 'isDraining'>;
-  readonly swarm: Pick<QuarrySwarm, 'figures'>;
+  readonly swarm: { figures(): Pick<SwarmFigures, 'fetcher' | 'leaving'> };
   readonly rates: Pick<RateRing<keyof SwarmCounters>, 'rate'>;
 }): () => MemberFigures {
   return () => {
-    const { scheduler, leaving } = swarm.figures();
+    const { fetcher, leaving } = swarm.figures();
     const { isPaused, isDraining } = deps.operator();
     // a seeder that stops drains, too: it waits until other nodes have the chunks that only it has
     const state: OwnState = isPaused ? 'paused' : isDraining || leaving !== undefined ? 'draining' : 'ok';
@@ -89,7 +89,7 @@ export function createMemberFigures({
       sentBytesPerSecond: rates.rate('sentBytes'),
       receivedBytesPerSecond: rates.rate('receivedBytes'),
       originBytesPerSecond: rates.rate('originEgressBytes'),
-      fetches: scheduler.fetches,
+      fetches: fetcher.fetches,
       rssBytes: process.memoryUsage.rss(),
     };
   };

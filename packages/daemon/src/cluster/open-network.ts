@@ -1,9 +1,9 @@
-/** Opens the network: libp2p, and separate connections for bulk data. Part of the composition root. */
+/** Opens libp2p, and reads the keys that it needs. Part of the composition root. */
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { errorCode, silentLogger, systemRandom } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, Waiting } from '@quarry/runtime';
 import {
-  bulkProtocols,
-  createBulkNetwork,
   createIdentity,
   createLibp2pNetwork,
   encodeJoinToken,
@@ -13,13 +13,9 @@ import {
   parsePeerId,
   readClusterKey,
   saveClusterKey,
-} from '@quarry/swarm';
-import type { BulkNetwork, ChosenBulkOptions, ClusterKey, Identity, Libp2pNetwork } from '@quarry/swarm';
-import type { NetworkView } from '../common/call-types.ts';
+} from '@quarry/network';
+import type { ClusterKey, Identity, Libp2pNetwork } from '@quarry/network';
 import type { Config } from '../config/config.ts';
-import { version } from '../version.ts';
-import { readFile } from 'node:fs/promises';
-import { join } from 'node:path';
 
 export interface OpenNetworkDeps {
   readonly identity: Identity;
@@ -33,28 +29,19 @@ export interface OpenNetworkDeps {
   readonly isOffline: boolean;
 }
 
-interface OpenNetwork {
-  readonly network: Libp2pNetwork;
-  /** The libp2p network without bulk connections. */
-  readonly libp2p: Libp2pNetwork;
-  readonly figures: () => NetworkView;
-}
-
 /** Opens the network. The lifecycle closes it, also after an error. Rejects with a coded error if it cannot listen. */
 export async function openNetwork(
   config: Config,
   { identity, clusterKey, banned, isOffline, ...base }: OpenNetworkDeps,
   lifecycle: Lifecycle,
-): Promise<OpenNetwork> {
-  const libp2p = await createLibp2pNetwork(
+): Promise<Libp2pNetwork> {
+  const { listen, announce, bootstrap } = config.network;
+  const network = await createLibp2pNetwork(
     { ...base, identity, clusterKey },
-    { ...networkOptions(config, isOffline), version, banned: banned.map(({ peer }) => parsePeerId(peer)) },
+    { ...(!isOffline && { listen, announce, bootstrap }), banned: banned.map(({ peer }) => parsePeerId(peer)) },
   );
-  lifecycle.onClose('the network', () => libp2p.close());
-  const options = isOffline ? undefined : bulkOptions(config.network);
-  const bulk = options && (await createBulkNetwork(libp2p, base, options));
-  if (bulk) lifecycle.onClose('bulk connections', () => bulk.close());
-  return { network: bulk ?? libp2p, libp2p, figures: () => networkFigures(libp2p, bulk) };
+  lifecycle.onClose('the network', () => network.close());
+  return network;
 }
 
 /** Loads the cluster key. Without a network a random key will do. */
@@ -62,43 +49,8 @@ export async function openClusterKey({ network }: Config, isOffline: boolean): P
   return isOffline ? parseClusterKey(generateClusterKey(systemRandom)) : await loadClusterKey(network.clusterKeyFile);
 }
 
-function networkOptions(config: Config, isOffline: boolean): Parameters<typeof createLibp2pNetwork>[1] {
-  const { listen, announce, bootstrap, mdns, dials } = config.network;
-  return isOffline
-    ? { listen: [], bootstrap: [], mdns: false, dials: false }
-    : { listen, announce, bootstrap, mdns, dials };
-}
-
-/** Options for bulk connections. Undefined: pieces use libp2p, too. */
-function bulkOptions(network: Config['network']): ChosenBulkOptions | undefined {
-  const { bulk, bulkListen, bulkAnnounce, announce, dials } = network;
-  if (bulk === 'off') return undefined;
-  return {
-    mode: bulk,
-    protocols: bulkProtocols,
-    listen: bulkListen,
-    announce: bulkAnnounce,
-    // A relay or NAT may not forward the second port. Only the operator knows.
-    offers: announce.length === 0 || bulkAnnounce.length > 0,
-    connects: dials,
-  };
-}
-
-function networkFigures(libp2p: Libp2pNetwork, bulkNetwork: BulkNetwork | undefined): NetworkView {
-  const { sentBytes, receivedBytes } = libp2p.traffic();
-  const bulk = bulkNetwork?.bulk();
-  return {
-    bulkAddresses: bulkNetwork?.bulkAddresses() ?? [],
-    bulkConnections: bulk?.openConnections ?? 0,
-    bulkFallbacks: bulk?.fallbacks ?? 0,
-    bulkRefused: bulk?.refused ?? 0,
-    bulk: { sentBytes: bulk?.sentBytes ?? 0, receivedBytes: bulk?.receivedBytes ?? 0 },
-    libp2p: { sentBytes, receivedBytes },
-  };
-}
-
-export { parseJoinToken, readClusterKey } from '@quarry/swarm';
-export type { JoinToken } from '@quarry/swarm';
+export { parseJoinToken, readClusterKey } from '@quarry/network';
+export type { JoinToken } from '@quarry/network';
 
 /** The token with which other hosts join the cluster of this seeder. Rejects if the cluster key cannot be read. */
 export async function createJoinToken(
@@ -128,7 +80,7 @@ export async function tryToConnect(
       random: systemRandom,
       logger: silentLogger,
     },
-    { version, dialTimeoutMs: CONNECT_WITHIN_MS },
+    { dialTimeoutMs: CONNECT_WITHIN_MS },
   );
   try {
     return await Promise.any(

@@ -1,7 +1,7 @@
 /** Current rates of this node: of all its traffic, and of each download. */
 import type { TransferView } from '@quarry/console';
 import type { Clock } from '@quarry/runtime';
-import type { QuarrySwarm } from '@quarry/swarm';
+import type { Fetcher } from '@quarry/tracker';
 
 /** Counters that only grow. */
 type Counters<Name extends string> = Readonly<Record<Name, number>>;
@@ -66,7 +66,7 @@ export function createRateRing<Name extends string>(
 export interface TransferViewsDeps {
   readonly clock: Clock;
   readonly self: { readonly peer: string; readonly zone: string };
-  readonly fetches: QuarrySwarm['fetches'];
+  readonly fetches: Fetcher['fetches'];
 }
 
 /** Minimum time between two samples from which a rate is computed. */

@@ -157,17 +157,17 @@ async function drain(daemon: RunningDaemon, timeoutMs: number, logger: Logger, c
         if (now.mayLeave || now.waitedMs - loggedMs < LOG_LEAVING_MS) return;
         if (loggedMs === -Infinity)
           terminal.note(
-            `stopping: ${leavingLine(now.unsafePieces, now.needers.length)}; press Ctrl-C again to leave now`,
+            `stopping: ${leavingLine(now.unsafeSegments, now.needers.length)}; press Ctrl-C again to leave now`,
           );
         loggedMs = now.waitedMs;
-        logger.info('this seeder waits before it stops, until three nodes have each piece that is still needed', {
+        logger.info('this seeder waits before it stops, until three nodes have each segment that is still needed', {
           ...now,
         });
       },
     });
     if (!leaving.mayLeave)
       logger.warn(
-        'this seeder stops, but fewer than three nodes have some pieces that are still needed. If downloads fail, start it again',
+        'this seeder stops, but fewer than three nodes have some segments that are still needed. If downloads fail, start it again',
         { ...leaving },
       );
   } catch (error) {

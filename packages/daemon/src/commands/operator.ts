@@ -179,8 +179,13 @@ export function addBan(cli: Cli): void {
     const request = { peer, isClusterWide, node };
     const done = await (remove ? send(api.unban, request) : send(api.ban, { ...request, reason }));
     const state = remove ? (done.wasBanned === false ? 'was not banned' : 'is no longer banned') : 'is banned';
+    const others = done.others ?? [];
     await print(done, (_, known) =>
-      [`${known.host(done.peer)} ${state}.`, ...(done.cluster ? [clusterLine(done.cluster, known)] : [])].join(' '),
+      [
+        `${known.host(done.peer)} ${state}.`,
+        ...(others.length > 0 ? [`So are the other peer ids at its address: ${others.join(', ')}.`] : []),
+        ...(done.cluster ? [clusterLine(done.cluster, known)] : []),
+      ].join(' '),
     );
   });
 }
@@ -200,5 +205,5 @@ function clusterLine({ taken, notTaken }: ClusterReport, names: Names): string {
   const all = taken.length + notTaken.length;
   const refused = notTaken.map((peer) => names.host(peer)).join(', ');
   const hint = notTaken.length === 0 ? '' : ` Refused by ${refused}: add this host to their trust.publishers.`;
-  return `Applied by ${taken.length} of ${all} connected hosts. Others follow when they connect.${hint}`;
+  return `Applied by ${taken.length} of ${all} other hosts. Others follow when they connect.${hint}`;
 }

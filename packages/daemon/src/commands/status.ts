@@ -85,6 +85,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     '',
     ...section('Now', activityLines(status)),
     ...(status.role === 'seeder' ? section('Sent', [sentText(status)]) : section('Today', savedLines(status))),
+    ...section('Tracker', [trackerText(status)]),
     ...section('Problems', problemLines(problems, isVerbose)),
     ...section('Console', [
       status.console ?? 'off. To open it in a browser, set control.listen ("quarry console --help")',
@@ -114,11 +115,15 @@ function headline({ status, health }: StatusReport, problems: readonly Problem[]
   return health ? `${host} is healthy.` : `${host} works. Its health check has not finished yet.`;
 }
 
-function placeOf({ role, zone, uptimeMs, members, peers }: DaemonStatus): string {
-  const others = members - 1;
-  const cluster =
-    others === 0 ? 'no other host is in the cluster yet' : `connected to ${peers} of ${counted(others, 'other host')}`;
+function placeOf({ role, zone, uptimeMs, members }: DaemonStatus): string {
+  const cluster = members === 1 ? 'no other host is in the cluster yet' : `with ${counted(members - 1, 'other host')}`;
   return `${role === 'seeder' ? 'Seeder' : 'Node'} in zone ${zone}, running for ${formatDuration(uptimeMs)}, ${cluster}.`;
+}
+
+function trackerText({ tracker, nodeId }: DaemonStatus): string {
+  if (!tracker) return 'none yet: this host is looking for one';
+  const name = tracker.peer === nodeId ? 'this host' : tracker.host || tracker.peer;
+  return tracker.isFallback ? `${name}, until a seeder can be reached` : name;
 }
 
 function activityLines({ role, activity, origin }: DaemonStatus): string[] {
@@ -183,10 +188,9 @@ function originName(kind: string): string {
 
 function problemsOf({ status, health }: StatusReport): Problem[] {
   const { warnings, offenders, skipped, control, leaving } = status;
-  const hasBanned = offenders.some(({ isBanned }) => isBanned); // each is listed below, with its name
-  const findings = (health?.findings ?? []).filter(
-    ({ level, check }) => level !== 'ok' && !(check === 'banned' && hasBanned),
-  );
+  // Each offender is listed below, with its name.
+  const listed = offenders.map(({ isBanned }): string => (isBanned ? 'banned' : 'set-aside'));
+  const findings = (health?.findings ?? []).filter(({ level, check }) => level !== 'ok' && !listed.includes(check));
   const found: Problem[] = [
     ...findings.map(({ level, says, advice }) => ({ isError: level === 'error', text: says, advice })),
     // without a connection, the daemon and the health check both report the reason
@@ -204,7 +208,7 @@ function problemsOf({ status, health }: StatusReport): Problem[] {
   if (control.isDraining) add('this host takes no new images', 'To change that, run "quarry undrain".');
   if (leaving)
     add(
-      `this seeder stops as soon as other hosts have its chunks: ${leavingLine(leaving.unsafePieces, leaving.needers.length)}`,
+      `this seeder stops as soon as other hosts have its chunks: ${leavingLine(leaving.unsafeSegments, leaving.needers.length)}`,
       'It stops by itself.',
     );
   const [first] = skipped;
@@ -218,8 +222,8 @@ function problemsOf({ status, health }: StatusReport): Problem[] {
   return found.toSorted((a, b) => Number(b.isError) - Number(a.isError));
 }
 
-export function leavingLine(pieces: number, nodes: number): string {
-  return `${counted(nodes, 'node')} still need ${counted(pieces, 'piece')} that fewer than three nodes have`;
+export function leavingLine(segments: number, nodes: number): string {
+  return `${counted(nodes, 'node')} still need ${counted(segments, 'segment')} that fewer than three nodes have`;
 }
 
 function problemLines(problems: readonly Problem[], isVerbose: boolean): string[] {
@@ -236,7 +240,7 @@ function problemLines(problems: readonly Problem[], isVerbose: boolean): string[
 }
 
 function detailLines(status: DaemonStatus): string[] {
-  const { store, network, limits, crossZone, skipped, swarm } = status;
+  const { store, network, limits, crossZone, skipped, hosts } = status;
   const limit = (rate: number | null): string => (rate === null ? 'without a limit' : `at most ${formatRate(rate)}`);
   const slow = network.libp2p.receivedBytes + network.libp2p.sentBytes;
   return [
@@ -262,26 +266,24 @@ function detailLines(status: DaemonStatus): string[] {
       'Skipped',
       skipped.map(({ name, reason }) => `${name}: ${reason}`),
     ),
-    ...(swarm.members.length === 0 ? [] : ['', hostTable(swarm)]),
+    ...(hosts.length === 0 ? [] : ['', hostTable(hosts)]),
   ];
 }
 
 function originLimitLines(view: DaemonStatus['originBudget'] | null): string[] {
   if (!view) return ['Glance: no limit'];
-  const { budget, allowance } = view;
-  const reads = budget.reads === null || budget.reads === Infinity ? '' : `, ${counted(budget.reads, 'read')} at once`;
-  const own = allowance.bytesPerSecond;
-  const now =
-    own === 0 ? 'This host reads nothing from it now' : `This host may read ${formatRate(own ?? Infinity)} now`;
+  const { budget, current } = view;
+  const reads = budget.reads === null ? '' : `, ${counted(budget.reads, 'read')} at once`;
+  const own = current.bytesPerSecond;
+  const now = own === 0 ? 'This host reads nothing from it now' : `This host reads ${formatRate(own)} now`;
   return [`Glance: all hosts together at most ${formatRate(budget.bytesPerSecond ?? Infinity)}${reads}. ${now}`];
 }
 
-function hostTable({ members, peers }: DaemonStatus['swarm']): string {
-  const connected = new Set(peers.map(({ peer }) => peer));
+function hostTable(hosts: DaemonStatus['hosts']): string {
   return textTable(
-    ['host', 'role', 'zone', 'connected', 'peer id'],
-    members
-      .map(({ peer, host, role, zone }) => [host || '?', role, zone, connected.has(peer) ? 'yes' : 'no', peer])
+    ['host', 'role', 'zone', 'version', 'peer id'],
+    hosts
+      .map(({ peer, host, role, zone, version }) => [host || '?', role, zone, version, peer])
       .toSorted((a, b) => `${a[0]}`.localeCompare(`${b[0]}`)),
   );
 }

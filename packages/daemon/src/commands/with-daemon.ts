@@ -33,7 +33,7 @@ export async function withDaemon<T>(
   const client = createControlClient(config.control.socket);
   const { dataDirectory } = config.node;
   const needed = options.isLocal ? join(dataDirectory, 'store') : config.network.clusterKeyFile;
-  const network = options.isLocal ? { ...config.network, listen: [], bootstrap: [], mdns: false } : config.network;
+  const network = options.isLocal ? { ...config.network, listen: [], bootstrap: [] } : config.network;
   const quiet = { ...config, network, log: { ...config.log, level: 'error' } } as const;
   const start = async (noDaemon: unknown): Promise<RunningDaemon> => {
     await refuseAsRoot(dataDirectory);

@@ -1,8 +1,9 @@
 /** What control calls of the core send and return. */
 import type { LimitsView, TransferView } from '@quarry/console';
 import type { BytesBySource, ImageRef, SkippedItem, SourceKind } from '@quarry/content';
-import type { QuarrySwarm, Role, SwarmStatus } from '@quarry/swarm';
+import type { Member, QuotaStatus, Role } from '@quarry/tracker';
 import { finiteOrNull } from './json.ts';
+import type { LeaveStatus, SwarmRates } from './swarm-figures.ts';
 
 export interface PurgeRequest {
   /** An image id, `project:<id>`, or `all`. */
@@ -152,13 +153,15 @@ export interface DaemonStatus {
     readonly pinnedPacks: number;
   };
   readonly memory: { readonly rssBytes: number };
-  /** Number of connected nodes. */
-  readonly peers: number;
-  /** Number of known nodes, including this one. */
+  /** Number of hosts in the cluster, including this one. */
   readonly members: number;
-  /** Bytes of pieces on the link, from and to nodes of other zones, since the daemon started. */
+  /** The other hosts. `host` is the name that commands accept. */
+  readonly hosts: readonly Member[];
+  /** The host whose tracker this one uses, which may be this one. Null: it is looking for one. */
+  readonly tracker: TrackerView | null;
+  /** Bytes of image data on the link, from and to nodes of other zones, since the daemon started. */
   readonly crossZone: { readonly receivedBytes: number; readonly sentBytes: number };
-  /** Peers that harm this node, and what it does about them. `host` is their name, or null if it is unknown. */
+  /** Peers that this host has banned, or that its tracker has set aside. `host` is their name, or null if it is unknown. */
   readonly offenders: readonly {
     readonly peer: string;
     readonly host: string | null;
@@ -173,8 +176,15 @@ export interface DaemonStatus {
   /** Changes by operators that are not in the configuration. */
   readonly control: ControlView;
   /** Why this seeder has not stopped yet. Undefined: it was not told to stop. */
-  readonly leaving: LeavingView | undefined;
-  readonly swarm: SwarmStatus;
+  readonly leaving: LeaveStatus | undefined;
+}
+
+export interface TrackerView {
+  readonly peer: string;
+  /** Name of the host. Empty: unknown. */
+  readonly host: string;
+  /** Whether a node stands in, because this host cannot reach any of the seeders in `trust.publishers`. */
+  readonly isFallback: boolean;
 }
 
 /** Downloads that ended since `sinceMs` (Unix milliseconds), and the sources of their bytes. */
@@ -205,13 +215,13 @@ export interface ActivityView {
   readonly originBytesPerSecond: number;
 }
 
-/** Bytes on the link since the daemon started, without encryption and gossip. */
+/** Image data on the link since the daemon started, without encryption. */
 export interface NetworkView {
-  /** Addresses for pieces that this node announces, as multiaddrs. `/tcp/<port>` means any address of this node. */
+  /** The data port that this node announces: `host:port`, or `:port` for any address of this node. */
   readonly bulkAddresses: readonly string[];
   /** Number of open connections, in both directions. */
   readonly bulkConnections: number;
-  /** Requests for pieces that used libp2p because no bulk connection was available. */
+  /** Streams that used libp2p because the data port of their source could not be reached. */
   readonly bulkFallbacks: number;
   /** Incoming connections that failed to authenticate. */
   readonly bulkRefused: number;
@@ -219,27 +229,14 @@ export interface NetworkView {
   readonly libp2p: { readonly sentBytes: number; readonly receivedBytes: number };
 }
 
-interface LeavingView {
-  readonly mayLeave: boolean;
-  readonly waitedMs: number;
-  /** Pieces that nodes need and that fewer than three of them have. */
-  readonly unsafePieces: number;
-  /** Peer ids of the nodes that need them. */
-  readonly needers: readonly string[];
-  /** Peer ids of the nodes that have not reported yet what they need. */
-  readonly unheard: readonly string[];
-}
-
 export interface OriginBudgetView {
-  /** Peer id of the node that grants the budget. */
+  /** Peer id of the tracker that grants the budget. Undefined: this node uses its own share. */
   readonly grantor: string | undefined;
   readonly budget: { readonly bytesPerSecond: number | null; readonly reads: number | null };
-  /** Current share of this node. */
-  readonly allowance: { readonly bytesPerSecond: number | null; readonly reads: number | null };
+  /** The rate at which this node has recently taken bytes, and its running reads. */
+  readonly current: { readonly bytesPerSecond: number; readonly reads: number };
   /** Bytes that this node used since it started: read from the origin, or sent by a seeder. */
   readonly takenBytes: number;
-  /** Number of leases that this node granted, and the part of the budget (0 to 1) that it may grant. */
-  readonly granting: { readonly leases: number; readonly lentPart: number };
 }
 
 /** Changes by operators that are not in the configuration. */
@@ -272,7 +269,7 @@ export interface DrainView {
   readonly orphanPacks: number;
 }
 
-/** Answers of connected nodes to an order. Others receive it by gossip. */
+/** Answers of the members to a cluster setting. Hosts that are away receive it from the tracker when they return. */
 export interface ClusterReport {
   readonly taken: readonly string[];
   readonly notTaken: readonly string[];
@@ -297,8 +294,15 @@ export function consoleAddress(listen: string, host: string): string | null {
   return listen === '' ? null : `https://${listen.replace(/^(?:0\.0\.0\.0|\[::\]|\*)(?=:)/, host)}/`;
 }
 
+export function originBudgetOf(quota: QuotaStatus | undefined): OriginBudgetView | undefined {
+  if (!quota) return undefined;
+  const { grantor, limit, current, takenBytes } = quota;
+  const budget = { bytesPerSecond: finiteOrNull(limit.bytesPerSecond), reads: finiteOrNull(limit.reads) };
+  return { grantor, budget, current, takenBytes };
+}
+
 /** Null means no limit: JSON has no Infinity. */
-export function limitsOf(rates: ReturnType<QuarrySwarm['rates']>): LimitsView {
+export function limitsOf(rates: SwarmRates): LimitsView {
   return {
     uploadBytesPerSecond: finiteOrNull(rates.uploadBytesPerSecond),
     downloadBytesPerSecond: finiteOrNull(rates.downloadBytesPerSecond),

@@ -1,7 +1,7 @@
 import { accessSync, constants, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { messageOf } from '@quarry/runtime';
-import type { Role } from '@quarry/swarm';
+import type { Role } from '@quarry/tracker';
 import { parse } from 'smol-toml';
 import { ConfigError } from './config.ts';
 

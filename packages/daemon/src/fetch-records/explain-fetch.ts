@@ -89,7 +89,7 @@ function mainCause(record: FetchRecord): string {
   const isOther =
     most !== undefined &&
     most[1] > record.durationMs / 2 &&
-    !['peer', 'seeder', 'origin', 'connecting', 'assembling', 'idle', 'bad'].includes(most[0]);
+    !['peer', 'seeder', 'origin', 'connecting', 'assembling', 'nobody', 'bad'].includes(most[0]);
   if (liar && !isOther) return causeText(record, 'bad');
   const rate = (1000 * bytesOf(record)) / Math.max(1, record.durationMs);
   if (!most || record.durationMs < QUICK_MS || rate >= QUICK_BYTES_PER_SECOND) return 'nothing was slow';
@@ -97,7 +97,7 @@ function mainCause(record: FetchRecord): string {
 }
 
 function liarOf({ peers }: FetchRecord): PeerUse | undefined {
-  return peers.find(({ badPieces }) => badPieces > 0);
+  return peers.find(({ isCorrupt }) => isCorrupt);
 }
 
 /** The peer that caused most of the waiting, if there is one. */
@@ -110,7 +110,7 @@ function causeText(record: FetchRecord, cause: Cause): string {
   const seconds = (record.waits.assembling ?? 0) / 1000;
   switch (cause) {
     case 'connecting':
-      return record.isOk || record.last ? 'connecting and finding the image' : 'no data arrived';
+      return record.isOk || record.streams > 0 ? 'connecting and finding the image' : 'no data arrived';
     case 'seeder':
       return 'waiting for the seeder';
     case 'budget':
@@ -128,7 +128,7 @@ function causeText(record: FetchRecord, cause: Cause): string {
     case 'bad':
       return `wrong data from ${liarOf(record)?.peer ?? 'another host'}`;
     case 'nobody':
-      return 'no host had the data';
+      return 'waiting for a host that can send the data';
     case 'reader':
       return record.via === 'file' ? 'slow destination disk' : 'Nova read slowly (it checks and writes the image)';
     case 'cpu':
@@ -138,13 +138,11 @@ function causeText(record: FetchRecord, cause: Cause): string {
       return seconds > 1 && bytesOf(record) / seconds < SLOW_DISK_BYTES_PER_SECOND
         ? 'slow disk of this host while writing the image file'
         : 'writing the image file';
-    case 'idle':
-      return 'idle';
   }
 }
 
 function wordsFor(record: FetchRecord, { node }: FetchPlace): string[] {
-  const { durationMs, isOk, image, last, beside, waits } = record;
+  const { durationMs, isOk, image, streams, beside, waits } = record;
   const time = timeText(durationMs);
   const longest = Object.entries(waits)
     .sort((a, b) => b[1] - a[1])
@@ -164,17 +162,11 @@ function wordsFor(record: FetchRecord, { node }: FetchPlace): string[] {
       : []),
     ...(longest.length > 0 ? [`Time: ${longest.join('; ')}.`] : []),
     ...(liar
-      ? [
-          `${liar.peer} sent wrong data (${counted(liar.badPieces, 'piece')}). Other hosts sent it again. Check the disk and the memory of that host.`,
-        ]
+      ? [`${liar.peer} sent wrong data. Other hosts sent it again. Check the disk and the memory of that host.`]
       : []),
-    ...(last
-      ? [
-          `The last piece came from ${last.from ?? 'Glance'}: requested after ${timeText(last.askedMs)}, first byte after ${timeText(last.firstMs)}, complete after ${timeText(last.wholeMs)}, on disk after ${timeText(last.presentMs)}.`,
-        ]
-      : isOk
-        ? [origin > 0 ? 'The whole image was read from Glance.' : 'This host already had the whole image.']
-        : []),
+    ...(isOk && streams === 0 && peer + seeder === 0
+      ? [origin > 0 ? 'The whole image was read from Glance.' : 'This host already had the whole image.']
+      : []),
     ...(beside > 0
       ? [`${counted(beside, 'other download')} ended on this host in this time. The reasons include theirs.`]
       : []),

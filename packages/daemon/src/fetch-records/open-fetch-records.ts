@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import type { FetchExplanation, FetchSummary } from '@quarry/console';
 import { trustHostAuthorities } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
-import type { TransferObserver } from '@quarry/swarm';
+import type { StreamEvent } from '@quarry/tracker';
 import { DaemonError } from '../common/daemon-error.ts';
 import { bytesBySource, fits, listOf } from '../common/json.ts';
 import type { Shape } from '../common/json.ts';
@@ -18,7 +18,7 @@ import type { TraceExport } from './trace-export.ts';
 
 /** The ended fetches of this node, with the reason for their duration. */
 export interface FetchHistory extends FetchLog {
-  readonly observe: TransferObserver;
+  readonly observe: (stream: StreamEvent) => void;
   /** Latest first. */
   list(): readonly FetchSummary[];
   /** Finds a fetch by id, or the latest fetch of an image. */

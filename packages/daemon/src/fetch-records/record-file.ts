@@ -6,7 +6,7 @@ import type { DownloadTotals } from '../common/call-types.ts';
 import { bytesBySource, fits, listOf, parseJson } from '../common/json.ts';
 import type { Shape } from '../common/json.ts';
 import { replaceFile } from '../common/state-file.ts';
-import type { Cause, TimeByCause } from './attribute-time.ts';
+import type { Part, TimeByCause } from './attribute-time.ts';
 
 const MAX_RECORDS = 256;
 /** When the file has this number of lines, it is written again without the old ones. */
@@ -81,6 +81,7 @@ const recordShape: Shape = {
   waits: {},
   parts: listOf({}),
   peers: listOf({}),
+  streams: 'number',
 };
 
 /** What a node remembers of a fetch that ended: some 2 KB of JSON. Times of parts are milliseconds since it began. */
@@ -94,16 +95,11 @@ export interface FetchRecord
   /** The sum is the duration; causes without any are left out. */
   readonly waits: Readonly<Partial<TimeByCause>>;
   /** Periods of the download with their main cause. Neighbours with the same cause are merged. */
-  readonly parts: readonly {
-    readonly fromMs: number;
-    readonly toMs: number;
-    readonly cause: Cause;
-    readonly bytes: number;
-  }[];
+  readonly parts: readonly Part[];
   /** The peers that took most of the time. */
   readonly peers: readonly PeerUse[];
-  /** The piece that came last. */
-  readonly last: LastPiece | null;
+  /** Number of streams that ended during the download. */
+  readonly streams: number;
   /** Number of other downloads that ended during this one. Their waits cannot be separated from its own. */
   readonly beside: number;
 }
@@ -111,21 +107,10 @@ export interface FetchRecord
 export interface PeerUse {
   readonly peer: string;
   readonly bytes: number;
-  /** Sum of the durations of all requests to the peer. */
+  /** Sum of the durations of all streams from the peer. */
   readonly ms: number;
-  readonly badPieces: number;
-  readonly refusals: number;
-}
-
-export interface LastPiece {
-  readonly piece: number;
-  readonly source: string;
-  readonly from: string | null;
-  readonly bytes: number;
-  readonly askedMs: number;
-  readonly firstMs: number;
-  readonly wholeMs: number;
-  readonly presentMs: number;
+  /** Whether the peer has sent wrong data. */
+  readonly isCorrupt: boolean;
 }
 
 /**

@@ -1,9 +1,10 @@
 import type { ImageRecord, Manifest, PeerId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Logger, Waiting } from '@quarry/runtime';
-import type { QuarrySwarm, SwarmMember } from '@quarry/swarm';
+import type { Member } from '@quarry/tracker';
+import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 
-export type HolderCandidate = Pick<SwarmMember, 'peer' | 'zone' | 'role'>;
+export type HolderCandidate = Pick<Member, 'peer' | 'zone' | 'role'>;
 
 /** Peer ids of the seeders, in an order that differs from image to image, so that copies spread. Pure. */
 export function rankSeeders(candidates: readonly HolderCandidate[], image: string): readonly PeerId[] {

@@ -66,7 +66,6 @@ export async function fetchToFile(
   const isAlone = !(await meetPeer(deps, options.signal));
   const image = (await deps.findImage?.(request.image, options)) ?? request.image;
   const fetch = { image, via } as const;
-  fetchLog?.fetchBegan(fetch.image, fetch.via);
   let readerMs = 0;
   const onData = async (bytes: Uint8Array, offset: number): Promise<void> => {
     const sentAtMs = clock.now();

@@ -14,7 +14,7 @@ import { dataBytesOf, fetchImage } from '@quarry/image';
 import type { Trust } from '@quarry/image';
 import { createRateLimit, createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Random, RateLimit } from '@quarry/runtime';
-import type { HoldAnswer, HoldRequest, HoldState } from '@quarry/swarm';
+import type { HoldAnswer, HoldRequest, HoldState } from '../cluster/peer-calls.ts';
 import type { FetchEnd, FetchLog } from '../fetch-records/fetch-recorder.ts';
 import { limitFetchRate } from './limit-fetch-rate.ts';
 
@@ -212,7 +212,6 @@ async function fetchHeld(
   const beganMs = clock.now();
   const tell = (end: Pick<FetchEnd, 'isOk' | 'reason' | 'message' | 'bytesBySource'>): void =>
     fetchLog?.fetchEnded({ image: record.ref, via: 'prefetch', durationMs: clock.now() - beganMs, ...end });
-  fetchLog?.fetchBegan(record.ref, 'prefetch');
   try {
     await catalog.putManifest(manifest);
     const { report } = await fetchImage({ ...deps, swarm: limitFetchRate(deps, pace) }, record, {

@@ -3,7 +3,7 @@ import { imageKeyOf, imageRef } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore, Signer } from '@quarry/content';
 import { removeImage, removeUnnamedPacks } from '@quarry/image';
 import type { Abortable, Clock, Logger, Waiting } from '@quarry/runtime';
-import type { QuarrySwarm } from '@quarry/swarm';
+import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { askSeeder, rankSeeders } from './choose-holders.ts';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import type { ImageLocator } from '@quarry/content';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import type { SealedStore } from '@quarry/swarm';
+import type { SealedStore } from '@quarry/download';
 
 interface KeptFile {
   readonly locator: string;
@@ -87,6 +87,7 @@ export async function openSealedFiles(
       if (name === undefined) return undefined;
       return await readFile(join(directory, name)).catch(() => undefined);
     },
+    list: () => files.values(),
   };
 }
 

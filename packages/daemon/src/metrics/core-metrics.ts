@@ -28,7 +28,7 @@ export const coreMetrics = {
   process_start_time_seconds: gauge('Start time of the daemon, in Unix seconds.'),
   process_open_fds: gauge('Open file descriptors.'),
   process_max_fds: gauge('Maximum number of open file descriptors. +Inf without a limit.'),
-  quarry_heap_used_bytes: gauge('JavaScript heap in use. quarry_transfer_memory_bytes counts the memory of transfers.'),
+  quarry_heap_used_bytes: gauge('JavaScript heap in use. It does not include the transfer thread.'),
   quarry_event_loop_busy_seconds_total: counter(
     'Time in which the event loop was busy. Its rate is the load of the main thread, from 0 to 1.',
   ),
@@ -47,8 +47,16 @@ export const coreMetrics = {
   quarry_store_filesystem_bytes: gauge('Size of that file system.'),
   quarry_store_evicted_bytes_total: counter('Evicted bytes, as stored on the disk.'),
   quarry_members: gauge('Hosts in the cluster, including this one.'),
-  quarry_peers: gauge('Connected hosts.'),
   quarry_seeders: gauge('Seeders in the cluster, including this one.'),
+  quarry_is_tracker: gauge('1 if this host uses its own tracker, otherwise 0. A cluster that is not split has one.'),
+  quarry_tracker_streams: gauge('Running streams that the tracker of this host has assigned.'),
+  quarry_tracker_waiting_segments: gauge('Segments that hosts need, and for which this tracker has no free source.'),
+  quarry_tracker_set_aside_hosts: gauge('Hosts that this tracker does not use as sources for now.'),
+  quarry_tracker_origin_streams_total: counter('Streams from a seeder or the origin that this tracker has assigned.'),
+  quarry_tracker_repeated_origin_streams_total: counter(
+    'Those of these streams whose segment had left the image store before. All ÷ (all − repeated) is the number of copies that leave it.',
+  ),
+  quarry_tracker_origin_reads: gauge('Running reads from the origin that this tracker has allowed.'),
   quarry_banned_peers: gauge('Banned hosts.'),
   quarry_paused: gauge('1 if an operator paused reads from Glance, otherwise 0.'),
   quarry_draining: gauge('1 if an operator drains this host, otherwise 0. It then takes no new images.'),
@@ -69,35 +77,23 @@ export const coreMetrics = {
     'Bytes of images that were downloaded to files, by source: local, peer, seeder, origin. quarry_gateway_served_bytes_total counts those for Nova.',
     'source',
   ),
-  quarry_duplicate_bytes_total: counter(
-    'Bytes that were received in vain: the chunk already existed, or another source was faster.',
-  ),
   quarry_bad_chunks_total: counter('Received chunks with a wrong digest, in downloads to files.'),
   quarry_bad_pieces_total: counter('Received pieces with wrong digests. The sender is banned.'),
   quarry_fetches_active: gauge('Running image downloads.'),
-  quarry_unmet_pieces: gauge('Pieces that running downloads need and that no host has.'),
-  quarry_requests_refused_total: counter(
-    'Failed requests for pieces, by source and reason. Peers: busy and absent are normal, error is a stalled or broken connection, bad and damaged are wrong data. Seeders: wait, dry. Origin: error. This host: cancelled, writeFailed.',
+  quarry_unavailable_segments: gauge('Segments that running downloads need and that no host has.'),
+  quarry_streams: gauge('Running streams of segments, by direction: sending, receiving.', 'direction'),
+  quarry_received_streams_total: counter(
+    'Streams to this host that have ended, by source (peer, seeder, origin) and outcome: complete, absent (the source lacks chunks), failed (no connection), corrupt (wrong data), aborted (replaced, or no longer needed).',
     'source',
-    'reason',
+    'outcome',
   ),
-  quarry_hedged_pieces_total: counter('Pieces that were received from a second request because the first one stalled.'),
+  quarry_store_write_failures_total: counter('Streams from other hosts whose data this host could not write.'),
   quarry_origin_wait_seconds_total: counter(
-    'Time that pieces waited for the origin budget or for memory before they were read from the origin, summed over all pieces.',
+    'Time that streams from the origin waited for the origin budget, summed over all streams.',
   ),
-  quarry_disk_wait_seconds_total: counter(
-    'Time between the check of a received piece and its write to the disk, summed over all pieces.',
-  ),
-  quarry_serving_requests: gauge('Requests for pieces from other hosts, by state: serving, queued.', 'state'),
-  quarry_seeder_asks: gauge('Open requests of hosts at this seeder, by state: serving, waiting.', 'state'),
-  quarry_seeder_slots: gauge('Number of requests that this seeder serves at once.'),
-  quarry_seeder_gives_total: counter('Parts of pieces that this seeder sent.'),
-  quarry_seeder_regives_total: counter(
-    'Parts of pieces that this seeder sent again, by reason: sendFailed, holderGone, unshown, unserved, distrusted. Gives ÷ (gives − regives) is the number of times that the seeder sent each byte.',
-    'reason',
-  ),
-  quarry_seeder_leaving_unsafe_pieces: gauge(
-    'Pieces that other hosts must copy before this seeder stops. 0 if it is not stopping.',
+  quarry_disk_wait_seconds_total: counter('Time that streams spent on writing to the disk, summed over all streams.'),
+  quarry_seeder_leaving_unsafe_segments: gauge(
+    'Segments that other hosts must copy before this seeder stops. 0 if it is not stopping.',
   ),
   quarry_sent_bytes_total: counter(
     'Bytes of pieces that were sent to other hosts, by encoding: plain, zstd.',
@@ -109,25 +105,18 @@ export const coreMetrics = {
     'encoding',
   ),
   quarry_received_plain_bytes_total: counter('Uncompressed size of these pieces.'),
-  quarry_transfer_memory_bytes: gauge(
-    'Memory for transfers, by direction: sending, receiving (including reads from the origin). Each uses at most half of limits.memoryBytes.',
-    'direction',
-  ),
   quarry_rate_limit_bytes_per_second: gauge(
     'Limit of this host, by direction: sending, receiving. +Inf without a limit.',
     'direction',
   ),
   quarry_network_sent_bytes_total: counter(
-    'Sent bytes of requests and answers, by connection: bulk (the data port), libp2p (the control port). Without encryption and gossip.',
+    'Sent image data, by connection: bulk (the data port), libp2p (the control port). Without encryption.',
     'carrier',
   ),
-  quarry_network_received_bytes_total: counter(
-    'Received bytes of requests and answers, by connection: bulk, libp2p.',
-    'carrier',
-  ),
+  quarry_network_received_bytes_total: counter('Received image data, by connection: bulk, libp2p.', 'carrier'),
   quarry_bulk_connections: gauge('Open connections of the data port, in both directions.'),
   quarry_bulk_fallbacks_total: counter(
-    'Requests for pieces that used the slower control port because the data port was not reachable.',
+    'Streams that used the slower control port because the data port was not reachable.',
   ),
   quarry_bulk_refused_connections_total: counter('Connections to the data port that failed to authenticate.'),
   quarry_cross_zone_sent_bytes_total: counter('Bytes of pieces that were sent to hosts in other zones.'),
@@ -138,14 +127,9 @@ export const coreMetrics = {
   quarry_origin_budget_reads: gauge(
     'Maximum number of simultaneous reads from the origin in the whole cluster. +Inf without a limit.',
   ),
-  quarry_origin_lease_bytes_per_second: gauge(
-    'Current share of this host in that limit. 0 if it needs nothing, +Inf without a limit.',
+  quarry_origin_budget_lent_ratio: gauge(
+    'Part of the limit that the tracker of this host may grant, from 0 to 1. 0 if this host uses another tracker.',
   ),
-  quarry_origin_lease_reads: gauge('Number of simultaneous reads from the origin that this host may use now.'),
-  quarry_origin_leases_granted: gauge(
-    'Valid shares that this host has granted to others. 0 if another host grants them.',
-  ),
-  quarry_origin_budget_lent_ratio: gauge('Part of the limit that this host may grant, from 0 to 1.'),
   quarry_origin_budget_taken_bytes_total: counter(
     'Bytes that count against the limit: read from the origin, or sent by a seeder.',
   ),

@@ -1,10 +1,10 @@
 import { readdir, readFile, statfs } from 'node:fs/promises';
 import { digestBackend } from '@quarry/content';
-import type { SourceKind, StoreUsage } from '@quarry/content';
+import type { PeerId, StoreUsage } from '@quarry/content';
 import { systemClock } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
-import type { QuarrySwarm, RefusalReason, SwarmFigures, TransferEvent, TransferObserver } from '@quarry/swarm';
-import type { NetworkView } from '../common/call-types.ts';
+import type { StreamEvent } from '@quarry/tracker';
+import type { SwarmFigures, SwarmRates } from '../common/swarm-figures.ts';
 import { version } from '../version.ts';
 import type { MetricTable } from './core-metrics.ts';
 import { createMetrics } from './metrics.ts';
@@ -18,9 +18,8 @@ export function openMetrics(
     logger,
   }: { readonly directory: string; readonly metricSpecs: MetricTable; readonly logger: Logger },
   lifecycle: Lifecycle,
-): { readonly metrics: Metrics; readonly observe: TransferObserver } {
+): { readonly metrics: Metrics; readonly observe: (stream: StreamEvent) => void } {
   const metrics = createMetrics(metricSpecs, (error) => logger.warn('a metric could not be read', { error }));
-  const tally = createTransferTally();
   const loop = createLoopWatch({ clock: systemClock });
   lifecycle.onClose('the watch of the event loop', () => loop.close());
   metrics.onScrape(async () => {
@@ -33,13 +32,8 @@ export function openMetrics(
     metrics.set('quarry_store_free_bytes', bavail * bsize);
     metrics.set('quarry_store_filesystem_bytes', blocks * bsize);
   });
-  metrics.onScrape(() => {
-    for (const { source, reason, count } of tally.refusals())
-      metrics.set('quarry_requests_refused_total', count, { source, reason });
-    metrics.set('quarry_hedged_pieces_total', tally.hedgedPieces);
-    metrics.set('quarry_origin_wait_seconds_total', tally.originWaitMs / 1000);
-    metrics.set('quarry_disk_wait_seconds_total', tally.diskWaitMs / 1000);
-  });
+  const tally = createStreamTally();
+  metrics.onScrape(() => tally.set(metrics));
   return { metrics, observe: tally.observe };
 }
 
@@ -99,101 +93,94 @@ export function openFileLimit(text: string): number | undefined {
   return soft === 'unlimited' ? Infinity : Number(soft);
 }
 
-/** Counts refusals and waits in plain numbers, because a call of prom-client for each piece is too slow. */
-export function createTransferTally() {
-  const refused = new Map<SourceKind, Map<RefusalReason, number>>();
-  const tally = {
-    hedgedPieces: 0,
-    originWaitMs: 0,
-    diskWaitMs: 0,
-    observe: (event: TransferEvent): void => {
-      if (event.kind === 'refused') {
-        const reasons = refused.get(event.source) ?? new Map<RefusalReason, number>();
-        refused.set(event.source, reasons);
-        reasons.set(event.reason, (reasons.get(event.reason) ?? 0) + 1);
-      } else if (event.kind === 'received') {
-        if (event.isHedge) tally.hedgedPieces += 1;
-        if (event.source === 'origin') tally.originWaitMs += event.waitedMs;
-        tally.diskWaitMs += event.presentAtMs - event.verifiedAtMs;
-      }
+/** Counts streams in plain numbers, so that a host without Prometheus never loads prom-client for them. */
+export function createStreamTally() {
+  const counts = new Map<string, { readonly source: string; readonly outcome: string; count: number }>();
+  let [originWaitMs, diskWaitMs] = [0, 0];
+  return {
+    observe({ source, outcome, limitMs, writeMs }: StreamEvent): void {
+      const known = counts.get(`${source} ${outcome}`) ?? { source, outcome, count: 0 };
+      counts.set(`${source} ${outcome}`, known);
+      known.count += 1;
+      if (source === 'origin') originWaitMs += limitMs;
+      diskWaitMs += writeMs;
     },
-    refusals: () =>
-      [...refused].flatMap(([source, reasons]) => [...reasons].map(([reason, count]) => ({ source, reason, count }))),
+    set(metrics: Pick<Metrics, 'set'>): void {
+      for (const { count, ...labels } of counts.values()) metrics.set('quarry_received_streams_total', count, labels);
+      metrics.set('quarry_origin_wait_seconds_total', originWaitMs / 1000);
+      metrics.set('quarry_disk_wait_seconds_total', diskWaitMs / 1000);
+    },
   };
-  return tally;
 }
 
 /** Copies the counters of the swarm, the store and the network into the metrics. */
 export function setFigures(
   metrics: Metrics,
   now: {
+    readonly peer: PeerId;
     readonly role: string;
     readonly zone: string;
-    readonly seeders: number;
+    /** All hosts, including this one. */
+    readonly members: readonly { readonly role: string }[];
+    readonly bannedPeers: number;
     readonly usage: StoreUsage;
     readonly storeMaxBytes: number;
     readonly swarm: SwarmFigures;
-    readonly rates: ReturnType<QuarrySwarm['rates']>;
-    readonly network: NetworkView;
+    readonly rates: SwarmRates;
   },
 ): void {
-  const { role, zone, seeders, usage, storeMaxBytes, swarm, rates, network } = now;
+  const { role, zone, members, usage, storeMaxBytes, swarm, rates } = now;
   metrics.set('quarry_info', 1, { version, role, zone, digest: digestBackend.kind, node_version: process.version });
   metrics.set('quarry_store_present_bytes', usage.presentBytes);
   metrics.set('quarry_store_stored_bytes', usage.storedBytes);
   metrics.set('quarry_store_max_bytes', storeMaxBytes);
   metrics.set('quarry_store_packs', usage.packs);
   metrics.set('quarry_store_pinned_packs', usage.pinnedPacks);
-  metrics.set('quarry_members', swarm.members);
-  metrics.set('quarry_peers', swarm.peers);
-  metrics.set('quarry_seeders', seeders);
-  metrics.set('quarry_banned_peers', swarm.bannedPeers);
-  metrics.set('quarry_bad_pieces_total', swarm.badPieces);
-  metrics.set('quarry_duplicate_bytes_total', swarm.duplicateBytes);
-  metrics.set('quarry_fetches_active', swarm.scheduler.fetches);
-  metrics.set('quarry_unmet_pieces', swarm.scheduler.unmetPieces);
-  metrics.set('quarry_serving_requests', swarm.serving.now, { state: 'serving' });
-  metrics.set('quarry_serving_requests', swarm.serving.queued, { state: 'queued' });
-  for (const encoding of ['plain', 'zstd'] as const) {
-    metrics.set('quarry_sent_bytes_total', swarm.sentByEncoding[encoding], { encoding });
-    metrics.set('quarry_received_bytes_total', swarm.receivedByEncoding[encoding], { encoding });
-  }
-  metrics.set('quarry_sent_plain_bytes_total', swarm.sentPlainBytes);
-  const { peer, seeder } = swarm.receivedBySource;
-  metrics.set('quarry_received_plain_bytes_total', peer + seeder);
-  for (const direction of ['sending', 'receiving'] as const)
-    metrics.set('quarry_transfer_memory_bytes', swarm.memory[direction].takenBytes, { direction });
-  const rateOf = { sending: rates.uploadBytesPerSecond, receiving: rates.downloadBytesPerSecond };
-  for (const [direction, rate] of Object.entries(rateOf))
-    metrics.set('quarry_rate_limit_bytes_per_second', rate, { direction });
-  for (const carrier of ['bulk', 'libp2p'] as const) {
-    metrics.set('quarry_network_sent_bytes_total', network[carrier].sentBytes, { carrier });
-    metrics.set('quarry_network_received_bytes_total', network[carrier].receivedBytes, { carrier });
-  }
-  metrics.set('quarry_bulk_connections', network.bulkConnections);
-  metrics.set('quarry_bulk_fallbacks_total', network.bulkFallbacks);
-  metrics.set('quarry_bulk_refused_connections_total', network.bulkRefused);
-  const { originBudget } = swarm;
-  metrics.set('quarry_origin_budget_bytes_per_second', originBudget?.budget.bytesPerSecond ?? Infinity);
-  metrics.set('quarry_origin_budget_reads', originBudget?.budget.reads ?? Infinity);
-  metrics.set('quarry_origin_lease_bytes_per_second', originBudget?.allowance.bytesPerSecond ?? Infinity);
-  metrics.set('quarry_origin_lease_reads', originBudget?.allowance.reads ?? Infinity);
-  metrics.set('quarry_origin_leases_granted', originBudget?.granting.leases ?? 0);
-  metrics.set('quarry_origin_budget_lent_ratio', originBudget?.granting.lentPart ?? 0);
-  metrics.set('quarry_origin_budget_taken_bytes_total', originBudget?.takenBytes ?? 0);
+  metrics.set('quarry_store_write_failures_total', swarm.writeFailures);
+  metrics.set('quarry_members', members.length);
+  metrics.set('quarry_seeders', members.filter((member) => member.role === 'seeder').length);
+  metrics.set('quarry_banned_peers', now.bannedPeers);
+  metrics.set('quarry_fetches_active', swarm.fetcher.fetches);
+  metrics.set('quarry_unavailable_segments', swarm.fetcher.unavailableSegments);
+  metrics.set('quarry_rate_limit_bytes_per_second', rates.uploadBytesPerSecond, { direction: 'sending' });
+  metrics.set('quarry_rate_limit_bytes_per_second', rates.downloadBytesPerSecond, { direction: 'receiving' });
+  metrics.set('quarry_origin_budget_bytes_per_second', swarm.quota?.limit.bytesPerSecond ?? Infinity);
+  metrics.set('quarry_origin_budget_reads', swarm.quota?.limit.reads ?? Infinity);
+  metrics.set('quarry_origin_budget_taken_bytes_total', swarm.quota?.takenBytes ?? 0);
   metrics.set('quarry_origin_egress_bytes_total', swarm.originEgressBytes);
-  setSeeding(metrics, swarm);
-  metrics.set('quarry_cross_zone_sent_bytes_total', swarm.crossZoneSentBytes);
-  metrics.set('quarry_cross_zone_received_bytes_total', swarm.crossZoneReceivedBytes);
+  if (role === 'seeder') metrics.set('quarry_seeder_leaving_unsafe_segments', swarm.leaving?.unsafeSegments ?? 0);
+  setTransfer(metrics, swarm.transfer);
+  setTracker(metrics, swarm, swarm.tracker?.peer === now.peer);
 }
 
-function setSeeding(metrics: Metrics, { seeding, leaving }: SwarmFigures): void {
-  if (!seeding) return;
-  metrics.set('quarry_seeder_asks', seeding.serving, { state: 'serving' });
-  metrics.set('quarry_seeder_asks', seeding.waiting, { state: 'waiting' });
-  metrics.set('quarry_seeder_slots', seeding.slots);
-  metrics.set('quarry_seeder_gives_total', seeding.gives);
-  for (const [reason, count] of Object.entries(seeding.regives))
-    metrics.set('quarry_seeder_regives_total', count, { reason });
-  metrics.set('quarry_seeder_leaving_unsafe_pieces', leaving?.unsafePieces ?? 0);
+function setTransfer(metrics: Metrics, transfer: SwarmFigures['transfer']): void {
+  metrics.set('quarry_bad_pieces_total', transfer.badPieces);
+  metrics.set('quarry_streams', transfer.servedStreams, { direction: 'sending' });
+  metrics.set('quarry_streams', transfer.receivedStreams, { direction: 'receiving' });
+  for (const encoding of ['plain', 'zstd'] as const) {
+    metrics.set('quarry_sent_bytes_total', transfer.sentByEncoding[encoding], { encoding });
+    metrics.set('quarry_received_bytes_total', transfer.receivedByEncoding[encoding], { encoding });
+  }
+  metrics.set('quarry_sent_plain_bytes_total', transfer.sentPlainBytes);
+  metrics.set('quarry_received_plain_bytes_total', transfer.receivedPlainBytes);
+  for (const carrier of ['bulk', 'libp2p'] as const) {
+    metrics.set('quarry_network_sent_bytes_total', transfer[carrier].sentBytes, { carrier });
+    metrics.set('quarry_network_received_bytes_total', transfer[carrier].receivedBytes, { carrier });
+  }
+  metrics.set('quarry_bulk_connections', transfer.connections);
+  metrics.set('quarry_bulk_fallbacks_total', transfer.fallbacks);
+  metrics.set('quarry_bulk_refused_connections_total', transfer.refusedConnections);
+  metrics.set('quarry_cross_zone_sent_bytes_total', transfer.crossZoneSentBytes);
+  metrics.set('quarry_cross_zone_received_bytes_total', transfer.crossZoneReceivedBytes);
+}
+
+function setTracker(metrics: Metrics, { scheduler, granting }: SwarmFigures, isTracker: boolean): void {
+  metrics.set('quarry_is_tracker', Number(isTracker));
+  metrics.set('quarry_tracker_streams', scheduler.streams);
+  metrics.set('quarry_tracker_waiting_segments', scheduler.waitingSegments);
+  metrics.set('quarry_tracker_set_aside_hosts', scheduler.setAside.length);
+  metrics.set('quarry_tracker_origin_streams_total', scheduler.originStreams);
+  metrics.set('quarry_tracker_repeated_origin_streams_total', scheduler.repeatedOriginStreams);
+  metrics.set('quarry_tracker_origin_reads', granting.reads);
+  metrics.set('quarry_origin_budget_lent_ratio', isTracker ? granting.share : 0);
 }

@@ -2,7 +2,7 @@
 import { digestBackend, imageRef } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import type { Waiting } from '@quarry/runtime';
-import { consoleAddress, limitsOf } from '../common/call-types.ts';
+import { consoleAddress, limitsOf, originBudgetOf } from '../common/call-types.ts';
 import type { ActivityView, DaemonStatus } from '../common/call-types.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import * as api from '../control/control-api.ts';
@@ -31,7 +31,7 @@ export function coreRoutes(deps: CoreDeps): readonly ControlRoute[] {
 }
 
 function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
-  const { self, store, swarm, network, networkFigures, operator, metrics, clock } = deps;
+  const { self, store, swarm, network, operator, metrics, clock } = deps;
   const storeMaxBytes = deps.config.store.maxBytes;
   const startedMs = clock.now();
   metrics.onScrape(() => {
@@ -41,23 +41,24 @@ function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
     metrics.set('quarry_audit_failures_total', operator.audit.failures);
     setFigures(metrics, {
       ...self,
-      seeders: [self, ...swarm.members()].filter(({ role }) => role === 'seeder').length,
+      members: [self, ...swarm.members()],
+      bannedPeers: operator.banned.all.length,
       usage: store.usage(),
       storeMaxBytes,
       swarm: swarm.figures(),
       rates: swarm.rates(),
-      network: networkFigures(),
     });
   });
 
   return [
     routeOf(api.showStatus, (): DaemonStatus => {
       const figures = swarm.figures();
-      const swarmStatus = swarm.status();
+      const { transfer } = figures;
+      const hosts = swarm.members();
       const names = deps.hostNames();
       const offender = (peer: string, isBanned: boolean, problem: string): DaemonStatus['offenders'][number] => ({
         peer,
-        host: names.get(peer) || deps.hostOf(peer) || null,
+        host: names.get(peer) || null,
         isBanned,
         problem,
       });
@@ -71,31 +72,33 @@ function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
         activity: activityView(deps),
         today: downloadsToday(deps.history.list(), clock.wallMs()),
         console: consoleAddress(deps.config.control.listen, self.host),
-        warnings: figures.peers === 0 ? [...deps.warnings.all, deps.whyAlone() ?? []].flat() : deps.warnings.all,
+        warnings: hosts.length === 0 ? [...deps.warnings.all, deps.whyAlone() ?? []].flat() : deps.warnings.all,
         addresses: network.addresses(),
         digest: `${digestBackend.kind}, ${digestBackend.name}`,
         origin: deps.origin?.kind ?? 'none',
         skipped: deps.skipped.all(),
         store: { directory: deps.storeDirectory, maxBytes: storeMaxBytes, ...store.usage() },
         memory: { rssBytes: process.memoryUsage.rss() },
-        peers: figures.peers,
-        members: figures.members,
-        originBudget: figures.originBudget,
+        members: hosts.length + 1,
+        hosts: hosts.map((member) => ({ ...member, host: names.get(member.peer) ?? member.host })),
+        tracker: deps.trackerView(),
+        originBudget: originBudgetOf(figures.quota),
         offenders: [
           ...operator.banned.all.map(({ peer, reason }) => offender(peer, true, reason)),
-          ...figures.scheduler.parkedPeers.map((peer) =>
-            offender(peer, false, 'it did not send the chunks that it offered'),
-          ),
+          ...figures.scheduler.setAside.map(({ peer, reason }) => offender(peer, false, reason)),
         ],
-        crossZone: { receivedBytes: figures.crossZoneReceivedBytes, sentBytes: figures.crossZoneSentBytes },
-        network: networkFigures(),
+        crossZone: { receivedBytes: transfer.crossZoneReceivedBytes, sentBytes: transfer.crossZoneSentBytes },
+        network: {
+          bulkAddresses: swarm.dataAddresses(),
+          bulkConnections: transfer.connections,
+          bulkFallbacks: transfer.fallbacks,
+          bulkRefused: transfer.refusedConnections,
+          bulk: transfer.bulk,
+          libp2p: transfer.libp2p,
+        },
         limits: limitsOf(swarm.rates()),
         control: operator.view(),
         leaving: figures.leaving,
-        swarm: {
-          ...swarmStatus,
-          members: swarmStatus.members.map((member) => ({ ...member, host: names.get(member.peer) ?? member.host })),
-        },
       };
     }),
     {
@@ -253,11 +256,11 @@ async function manifestOf({ catalog }: Disk, image: string): Promise<Manifest> {
 /**
  * Answers `GET /healthz` for load balancers and monitoring: 200 if this node can do its work, else 503 with the reason.
  */
-export function createHealthCheck({ operator, expectsPeers, libp2p }: Core): HealthCheck {
+export function createHealthCheck({ operator, expectsPeers, swarm }: Core): HealthCheck {
   return () => {
     const problem = operator.view().isDraining
       ? 'this host is being drained'
-      : expectsPeers && libp2p.peers().length === 0
+      : expectsPeers && swarm.members().length === 0
         ? 'no other host of the cluster is connected'
         : undefined;
     return {

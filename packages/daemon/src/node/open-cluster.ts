@@ -1,10 +1,11 @@
-import { setFlagsFromString } from 'node:v8';
-import type { Clock, Lifecycle } from '@quarry/runtime';
-import { createSwarm, parsePeerId, peerOfPublicKey, publicKeyOfPeer } from '@quarry/swarm';
+import { parsePeerId, peerOfPublicKey, publicKeyOfPeer } from '@quarry/network';
+import type { Lifecycle } from '@quarry/runtime';
 import { findLinkSpeed, openNetwork } from '../cluster/open-network.ts';
 import { hostNames } from '../cluster/member-names.ts';
 import { createMemberFigures, createMemberViews } from '../cluster/member-views.ts';
+import { openSwarm } from '../cluster/open-swarm.ts';
 import { createRateRing, createTransferViews } from '../cluster/transfer-rates.ts';
+import type { TrackerView } from '../common/call-types.ts';
 import { openFetchHistory, openTraceExport } from '../fetch-records/open-fetch-records.ts';
 import type { MetricTable } from '../metrics/core-metrics.ts';
 import { openMetrics } from '../metrics/open-metrics.ts';
@@ -17,7 +18,7 @@ const RATE_SECONDS = 900;
 /** Twice the maximum number of hosts. */
 const MAX_NAMES = 20_000;
 
-/** The network, the swarm that transfers pieces over it, and everything that records these transfers. */
+/** The network, the swarm that works over it, and everything that records these transfers. */
 export type Cluster = Awaited<ReturnType<typeof openCluster>>;
 
 export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
@@ -28,42 +29,39 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const traces = isOffline ? undefined : await openTraceExport(config, { ...deps, metrics }, lifecycle);
   const options = { directory: config.node.dataDirectory, linkBytesPerSecond, traces };
   const history = await openFetchHistory(deps, options, lifecycle);
-  const joined = {
-    ...deps,
-    identity: signer,
-    banned: operator.banned.all,
-    admits: (peer: string) => operator.admits(peer),
-  };
-  const { network, libp2p, figures: networkFigures } = await openNetwork(config, joined, lifecycle);
-  const growHeap = createHeapRoom({ clock }, process);
-  const swarm = createSwarm(
-    {
-      ...deps,
-      network,
-      observe(event) {
-        history.observe(event);
-        observe(event);
-        growHeap();
-      },
-    },
-    {
-      role: self.role,
-      zone: self.zone,
-      host: self.host,
-      ...operator.limits,
-      linkBytesPerSecond: linkBytesPerSecond ?? 0,
-      budget: isOffline ? { joinMs: 0 } : {}, // without a network there are no other nodes to wait for
-    },
-  );
-  lifecycle.onClose('the swarm', () => swarm.close());
-  const rates = createRateRing(clock, () => swarm.counters(), { seconds: RATE_SECONDS });
-  lifecycle.onClose('traffic rates', () => rates.stop());
-  const transfers = createTransferViews({ clock, self, fetches: () => swarm.fetches() });
-
   const publishers = config.trust.publishers.map((peer) => publicKeyOfPeer(parsePeerId(peer)));
   const trustsPeer = (peer: string): boolean => config.trust.publishers.includes(peer);
   const trustsKey = (key: Uint8Array): boolean =>
     [signer.publicKey, ...publishers].some((known) => Buffer.compare(known, key) === 0);
+  const isBanned = (peer: string): boolean => operator.banned.has(peer);
+  const admits = (peer: string): boolean => !isBanned(peer) && operator.admits(peer);
+  const network = await openNetwork(
+    config,
+    { ...deps, identity: signer, banned: operator.banned.all, admits },
+    lifecycle,
+  );
+  const { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads } = operator.limits;
+  const swarm = await openSwarm(
+    {
+      ...deps,
+      network,
+      rates: { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads },
+      linkBytesPerSecond,
+      admits,
+      isBanned,
+      trustsKey,
+      savedSettings: operator.settings.all,
+      observe(stream) {
+        history.observe(stream);
+        observe(stream);
+      },
+    },
+    lifecycle,
+  );
+  const rates = createRateRing(clock, () => swarm.counters(), { seconds: RATE_SECONDS });
+  lifecycle.onClose('traffic rates', () => rates.stop());
+  const transfers = createTransferViews({ clock, self, fetches: () => swarm.fetches() });
+
   const names = new Map<string, string>();
   const namesNow = (): ReadonlyMap<string, string> => {
     if (names.size > MAX_NAMES) names.clear();
@@ -85,17 +83,15 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     onView: (view, query, from) => memberViews.answer(view, query, from),
     onBanned(peer, reason) {
       namesNow(); // a banned host is no member any more
-      return operator.banned.add(peer, reason, network.hostOf(peer));
+      const seenAt = swarm.tracker()?.isTrusted && swarm.members().find((one) => one.peer === peer)?.seenAt;
+      operator.banned.add(peer, reason, network.hostOf(peer) ?? (seenAt || undefined));
     },
-    trustsSeeder: trustsPeer,
   });
   return {
     /** Configured, or reported by the system. Undefined: unknown. */
     linkBytesPerSecond,
     swarm,
     network,
-    libp2p,
-    networkFigures,
     /** Traffic of the last 15 minutes, second by second. */
     rates,
     /** Running downloads of this node. */
@@ -110,51 +106,12 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     peerOfKey: peerOfPublicKey,
     /** Names of all hosts by peer id, also of hosts that left or are banned. */
     hostNames: namesNow,
-    /** The address at which a connected peer is reached. */
-    hostOf: (peer: string) => network.hostOf(parsePeerId(peer)),
-    /** Lets the heap grow for some seconds, as it does during a transfer. */
-    growHeap,
-  };
-}
-
-const SMALL_HEAP = '--optimize-for-size';
-
-/**
- * While pieces move, the heap may triple before V8 collects everything. V8 counts the buffer of a piece as growth each
- * time it comes from the bulk thread. With the usual limit, a fifth of the CPU time went into garbage collection.
- */
-const BUSY_FLAGS = ['--no-optimize-for-size', '--heap-growing-percent=200'];
-
-/** Time after the last piece. */
-const QUIET_MS = 10_000;
-
-/**
- * The returned function lets the heap grow. Call it for each piece that arrives or leaves.
- * V8 reads these flags whenever it decides how often to collect
- * (Heap::ShouldOptimizeForMemoryUsage, MemoryController::GrowingFactor).
- */
-export function createHeapRoom(
-  deps: { readonly clock: Clock },
-  { execArgv, setFlags = setFlagsFromString }: { execArgv: readonly string[]; setFlags?: (flags: string) => void },
-): () => void {
-  const { clock } = deps;
-  // A node that waits is a guest on the hypervisor, so its heap gets its usual size again.
-  const idleFlags = [...execArgv.filter((flag) => flag === SMALL_HEAP), '--heap-growing-percent=0'];
-  let isBusy = false;
-  let lastAtMs = 0;
-  const restAfter = (ms: number): void => {
-    clock.after(ms, () => {
-      const leftMs = lastAtMs + QUIET_MS - clock.now();
-      if (leftMs > 0) return restAfter(leftMs);
-      isBusy = false;
-      for (const flag of idleFlags) setFlags(flag);
-    });
-  };
-  return () => {
-    lastAtMs = clock.now();
-    if (isBusy) return;
-    isBusy = true;
-    restAfter(QUIET_MS);
-    for (const flag of BUSY_FLAGS) setFlags(flag);
+    /** Null while this host is looking for a tracker. */
+    trackerView(): TrackerView | null {
+      const peer = swarm.tracker()?.peer;
+      if (peer === undefined) return null;
+      const isSeeder = peer === self.peer ? self.role === 'seeder' : trustsPeer(peer);
+      return { peer, host: namesNow().get(peer) ?? '', isFallback: !isSeeder && config.trust.publishers.length > 0 };
+    },
   };
 }

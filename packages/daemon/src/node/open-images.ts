@@ -52,7 +52,7 @@ export async function openImages(
   deps: Base & Disk & Cluster & { readonly operator: OperatorState },
   lifecycle: Lifecycle,
 ) {
-  const { config, isOffline, self, swarm, libp2p, history, operator, logger } = deps;
+  const { config, isOffline, self, swarm, network, history, operator, logger } = deps;
   const { origin: opened, glance } = openOrigin(config.origin, lifecycle);
   /** Every origin of the daemon passes here. Without Glance, all its images get the domain of the configuration. */
   const guard = (source: Origin): Origin =>
@@ -87,7 +87,7 @@ export async function openImages(
   const labels = await openImageLabels(deps, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);
   swarm.handle({
-    mayIssue: self.role === 'seeder' && origin?.kind === 'glance' ? createGlanceCheck(origin) : async () => true,
+    mayServe: self.role === 'seeder' && origin?.kind === 'glance' ? createGlanceCheck(origin) : async () => true,
     onHold: (request) =>
       operator.view().isDraining ? { kind: 'refused', reason: 'this host takes no new images' } : held.hold(request),
     holdState: (manifest) => held.state(manifest),
@@ -135,18 +135,18 @@ export async function openImages(
       seedSources(what, origin, { lifecycle, signal, skipped, guard }),
     domain: domain(config.origin.domain),
     isInPlace: config.origin.inPlace,
-    expectsPeers: !isOffline && (config.network.mdns || config.network.bootstrap.length > 0),
+    expectsPeers: !isOffline && config.network.bootstrap.length > 0,
     whyAlone(): string | undefined {
-      const [problem] = [...libp2p.unreachable()].map((failed) => explainConnection(...failed));
+      const [problem] = [...network.unreachable()].map((failed) => explainConnection(...failed));
       return problem && `${problem.says}. ${problem.advice}`;
     },
     isRefused(): boolean {
-      const failed = [...libp2p.unreachable().values()];
+      const failed = [...network.unreachable().values()];
       const isAll = failed.length > 0 && failed.length >= config.network.bootstrap.length;
       return isAll && failed.every(({ code }) => code === 'SWARM_REFUSED');
     },
     reads: swarm,
-    peers: () => swarm.figures().peers,
+    peers: () => swarm.members().length,
     fetchLog: history,
   };
 }

@@ -7,6 +7,7 @@
  */
 import type { PreparedDisks } from '@quarry/gateway';
 import type { Lifecycle } from '@quarry/runtime';
+import { createHeapRoom } from '../node/heap-room.ts';
 import { callersGlance } from '../node/image-sources.ts';
 import type { Core } from '../node/node.ts';
 import { createGatewayImages } from './gateway-images.ts';
@@ -20,18 +21,18 @@ export async function serveNova(
 ): Promise<void> {
   // Nova reads Glance with its caller's tokens. The token of this node could show images that the caller may not read.
   const deps = { ...core, origin: undefined, glance: undefined };
-  const { config, swarm, images, labels, noteAsked, history } = deps;
+  const { config, swarm, images, labels, noteAsked } = deps;
   const glanceFor = callersGlance(config, lifecycle);
   if (gateway) {
     const service = createGatewayImages(
       {
         ...deps,
         glanceFor,
+        growHeap: createHeapRoom(deps, process),
         onTaken: (record, manifest, way) => images.spread(record, manifest, way),
         onAsked({ ref, name, tags }) {
           labels.note(ref, { name, tags });
           noteAsked(ref);
-          history.fetchBegan(ref, 'gateway');
         },
         isLonely: () => deps.expectsPeers && deps.peers() === 0,
         forget: (image) => swarm.withdraw(image), // on this node, too: the swarm calls `onWithdrawn`

@@ -1,7 +1,7 @@
 import { publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, Manifest, PackId, PeerId } from '@quarry/content';
 import type { Logger, Waiting } from '@quarry/runtime';
-import type { QuarrySwarm } from '@quarry/swarm';
+import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import type { AffectedImages, DrainView } from '../common/call-types.ts';
 import { askSeeder, rankSeeders } from '../images/choose-holders.ts';
 import { affectedImages } from '../images/purge-images.ts';
@@ -38,14 +38,15 @@ export function createNodeDrain(deps: DrainNodeDeps) {
     }
     return [...found.values()];
   };
-  const isUnderWay = async ({ manifest }: Found, { signal }: Waiting): Promise<boolean> => {
+  /** Undefined: no seeder takes the image now. */
+  const progressOf = async ({ manifest }: Found, { signal }: Waiting): Promise<'fetching' | 'complete' | undefined> => {
     const peer = takers.get(manifest.id);
-    if (peer === undefined) return false;
+    if (peer === undefined) return undefined;
     const state = await swarm.holdStatus(peer, manifest.id, { signal }).catch(() => undefined);
-    if (state?.kind === 'fetching' || state?.kind === 'complete') return true;
+    if (state?.kind === 'fetching' || state?.kind === 'complete') return state.kind;
     takers.delete(manifest.id);
     unable.add(`${manifest.id} ${peer}`);
-    return false;
+    return undefined;
   };
   const candidates = ({ record, manifest }: Found): PeerId[] =>
     rankSeeders(swarm.members(), record.ref).filter((peer) => !unable.has(`${manifest.id} ${peer}`));
@@ -70,16 +71,20 @@ export function createNodeDrain(deps: DrainNodeDeps) {
         options,
       ),
     async round({ isAnew = false, ...options }: Waiting & { readonly isAnew?: boolean }): Promise<DrainView> {
-      const sole = await swarm.findSole(options);
-      const packs = new Set(sole.map(({ pack }) => pack));
+      const unconfirmed = await swarm.findSole(options);
+      const packs = new Set(unconfirmed.map(({ pack }) => pack));
       // other hosts can find a private image only by its hash, so without one it cannot be handed over
       const images = (await imagesWith(packs, options)).filter(
         ({ record }) => record.domain === publicDomain || record.hash !== undefined,
       );
       if (isAnew) unable.clear();
       let [underWay, untaken, asked] = [0, 0, 0];
+      const incomplete = new Set<PackId>();
       for (const image of images) {
-        if (await isUnderWay(image, options)) underWay += 1;
+        const progress = await progressOf(image, options);
+        if (progress === 'complete') continue;
+        for (const pack of image.manifest.packs) incomplete.add(pack);
+        if (progress === 'fetching') underWay += 1;
         else if (asked === IMAGES_A_ROUND)
           underWay += 1; // its turn comes
         else if (candidates(image).length === 0) untaken += 1;
@@ -90,6 +95,8 @@ export function createNodeDrain(deps: DrainNodeDeps) {
         }
       }
       const known = new Set(images.flatMap(({ manifest }) => manifest.packs));
+      // The tracker knows only whole segments. Parts of segments are safe when seeders have confirmed all their images.
+      const sole = unconfirmed.filter(({ pack }) => incomplete.has(pack) || !known.has(pack));
       return {
         isSafe: sole.length === 0,
         solePacks: sole.length,

@@ -1,13 +1,15 @@
 /**
- * Bans, the lock and limits, which an operator changes on this host or with an order to the whole cluster. Each change
+ * Bans, the lock and limits, which an operator changes on this host or with a setting for the whole cluster. Each change
  * is saved first and then applied, so it survives a restart.
  */
 import type { LimitsView } from '@quarry/console';
 import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
+import { parsePeerId, peerOfPublicKey } from '@quarry/network';
+import type { Network } from '@quarry/network';
 import type { Clock, Logger } from '@quarry/runtime';
-import { decodeOrder, parsePeerId } from '@quarry/swarm';
-import type { Libp2pNetwork, QuarrySwarm } from '@quarry/swarm';
+import type { ClusterSetting } from '@quarry/tracker';
 import { findMember } from '../cluster/member-names.ts';
+import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { limitsOf } from '../common/call-types.ts';
 import type { LimitsChange } from '../common/call-types.ts';
 import type { StateFile } from '../common/state-file.ts';
@@ -20,8 +22,7 @@ import type { ImageLabels } from '../images/image-names.ts';
 import { createNodeDrain } from './drain-node.ts';
 import { liveRoutes } from './live-routes.ts';
 import { createMemberAnswerer, forwarding } from './member-routes.ts';
-import { standingOrder } from './operator-state.ts';
-import type { BannedPeers, OperatorState, OrderFile, SavedState, StandingOrder } from './operator-state.ts';
+import type { BannedPeers, OperatorState, SavedState, SettingFile } from './operator-state.ts';
 
 /**
  * Creates the routes for changes by operators, and serves them to trusted nodes too. Call it before the swarm starts.
@@ -31,9 +32,8 @@ export function openLiveControl(deps: {
   readonly self: { readonly peer: PeerId; readonly zone: string; readonly host: string };
   readonly hostNames: () => ReadonlyMap<string, string>;
   readonly swarm: QuarrySwarm;
-  readonly network: Libp2pNetwork;
+  readonly network: Pick<Network, 'addresses' | 'peers'>;
   readonly trustsPeer: (peer: string) => boolean;
-  readonly trustsKey: (key: Uint8Array) => boolean;
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   readonly labels: ImageLabels;
@@ -42,15 +42,13 @@ export function openLiveControl(deps: {
   readonly logger: Logger;
 }): readonly ControlRoute[] {
   const { operator, self, swarm, logger } = deps;
-  const { audit, state, orders } = operator;
-  const connected = (): readonly PeerId[] => deps.network.peers();
+  const { audit, state } = operator;
   const live = createLiveControl({
     ...operator,
     warnings: deps.warnings,
     self: self.peer,
     swarm,
-    connected,
-    hangUp: (peer) => deps.network.hangUp(peer),
+    connected: () => [...deps.network.peers(), ...swarm.figures().transfer.peers.keys()],
     logger,
   });
   const findPeer = (host: string): PeerId => {
@@ -69,17 +67,13 @@ export function openLiveControl(deps: {
     ...operator,
     live,
     swarm,
-    connected,
-    hostOf: (peer) => deps.network.hostOf(parsePeerId(peer)),
     drain: createNodeDrain(deps),
     findPeer,
     logger,
   });
   swarm.setPaused(state.value.isPaused);
   swarm.handle({
-    trustsOrders: deps.trustsKey,
-    earlierOrders: orders.all.map(({ signed }) => decodeOrder(Buffer.from(signed, 'base64'))),
-    onOrder: (order) => live.follow(standingOrder(order)),
+    onSetting: (setting) => live.follow(setting),
     onMemberRequest: createMemberAnswerer({
       routes: routes.map((route) => audited(route, audit)),
       trusts: deps.trustsPeer,
@@ -92,11 +86,11 @@ export function openLiveControl(deps: {
 
 export interface LiveControlDeps {
   readonly self: string;
-  readonly swarm: Pick<QuarrySwarm, 'rates' | 'setRates' | 'ban' | 'unban' | 'members'>;
+  readonly swarm: Pick<QuarrySwarm, 'rates' | 'setRates' | 'ban' | 'unban' | 'members' | 'disconnect'>;
+  /** The peers that may have a connection to this host, on either port. */
   readonly connected: () => readonly PeerId[];
-  readonly hangUp: (peer: PeerId) => void;
   readonly state: StateFile<SavedState>;
-  readonly orders: OrderFile;
+  readonly settings: SettingFile;
   readonly banned: BannedPeers;
   readonly audit: AuditLog;
   /** The configured limits. Null: none. */
@@ -108,7 +102,7 @@ export interface LiveControlDeps {
 export type LiveControl = ReturnType<typeof createLiveControl>;
 
 function createLiveControl(deps: LiveControlDeps) {
-  const { self, swarm, state, orders, banned, audit, logger } = deps;
+  const { self, swarm, state, settings, banned, audit, logger } = deps;
   const limits = (): LimitsView => limitsOf(swarm.rates());
   const setLimits = (change: LimitsChange): LimitsView => {
     const named = Object.entries(change).filter(([, value]) => value !== undefined);
@@ -132,7 +126,7 @@ function createLiveControl(deps: LiveControlDeps) {
   const admit = async (admitted: readonly string[] | undefined): Promise<void> => {
     await state.update((saved) => ({ ...saved, admitted }));
     deps.warnings.set('lock', undefined);
-    if (admitted) for (const peer of deps.connected()) if (!admitted.includes(peer)) deps.hangUp(peer);
+    if (admitted) for (const peer of deps.connected()) if (!admitted.includes(peer)) swarm.disconnect(peer);
   };
   const unban = async (peer: string): Promise<boolean> => {
     const { admitted } = state.value;
@@ -141,13 +135,13 @@ function createLiveControl(deps: LiveControlDeps) {
     swarm.unban(parsePeerId(peer));
     return wasBanned;
   };
-  const apply = async (order: StandingOrder): Promise<void> => {
-    await orders.keep(order);
-    const { word } = order;
-    switch (word.kind) {
+  const apply = async (setting: ClusterSetting): Promise<void> => {
+    await settings.keep(setting);
+    const { change } = setting;
+    switch (change.kind) {
       case 'budget':
       case 'configuredBudget': {
-        const { budget } = orders;
+        const { budget } = settings;
         const { originBytesPerSecond, originReads } = deps.configured();
         setLimits(
           budget
@@ -157,15 +151,15 @@ function createLiveControl(deps: LiveControlDeps) {
         return;
       }
       case 'ban':
-        // The banned node receives the order, too. All others disconnect it.
-        return word.peer === self
-          ? logger.error('an operator banned this host in the whole cluster', { reason: word.reason })
-          : await ban(word.peer, word.reason);
+        // The banned node may receive the setting, too. All others disconnect it.
+        return change.peer === self
+          ? logger.error('an operator banned this host in the whole cluster', { reason: change.reason })
+          : await ban(change.peer, change.reason);
       case 'unban':
-        await unban(word.peer);
+        await unban(change.peer);
         return;
       case 'lock':
-        return await admit([self, order.issuer, ...swarm.members().map(({ peer }) => peer)]);
+        return await admit([self, peerOfPublicKey(setting.issuer), ...swarm.members().map(({ peer }) => peer)]);
       case 'unlock':
         await admit(undefined);
     }
@@ -178,14 +172,15 @@ function createLiveControl(deps: LiveControlDeps) {
     ban,
     /** Resolves to false if the peer was not banned. */
     unban,
-    /** Called by the swarm with an order from a trusted node. */
-    async follow(order: StandingOrder): Promise<void> {
-      // an order of this node is already in the log, with the operator who gave it
-      if (order.issuer === self) return await apply(order);
-      const change = { action: 'order', who: { via: 'swarm', peer: order.issuer } as const, what: order.word };
+    /** Called by the swarm with a setting that a trusted host has signed. */
+    async follow(setting: ClusterSetting): Promise<void> {
+      const issuer = peerOfPublicKey(setting.issuer);
+      // A setting of this host is already in the log, with the operator who made it.
+      if (issuer === self) return await apply(setting);
+      const change = { action: 'order', who: { via: 'swarm', peer: issuer } as const, what: setting.change };
       await audit.record(change, async (note) => {
         const before = { limits: limits(), bans: banned.all.length };
-        await apply(order);
+        await apply(setting);
         note({ before, after: { limits: limits(), bans: banned.all.length } });
       });
     },

@@ -1,7 +1,9 @@
 import type { LimitsView } from '@quarry/console';
+import { parsePeerId } from '@quarry/network';
 import type { Waiting } from '@quarry/runtime';
-import { parsePeerId } from '@quarry/swarm';
-import type { OrderWord, QuarrySwarm } from '@quarry/swarm';
+import { machineOf } from '@quarry/tracker';
+import type { Member, SettingChange } from '@quarry/tracker';
+import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import type { BannedPeer, ClusterReport, ControlView, LimitsChange } from '../common/call-types.ts';
 import * as api from '../control/control-api.ts';
 import { limitOf, routeOf, textOf } from '../control/control-call.ts';
@@ -15,21 +17,19 @@ import type { PauseGate, SavedState } from './operator-state.ts';
 const MAX_REASON_BYTES = 255;
 const PEER_ID = /^[1-9A-HJ-NP-Za-km-z]{30,128}$/;
 
-interface LiveRoutesDeps extends Pick<LiveControlDeps, 'connected' | 'state' | 'orders' | 'banned' | 'logger'> {
+interface LiveRoutesDeps extends Pick<LiveControlDeps, 'state' | 'settings' | 'banned' | 'logger'> {
   readonly live: LiveControl;
-  readonly swarm: Pick<QuarrySwarm, 'setPaused' | 'issueOrder'>;
+  readonly swarm: Pick<QuarrySwarm, 'setPaused' | 'issueSetting' | 'members' | 'tracker'>;
   readonly gate: PauseGate;
   readonly drain: NodeDrain;
-  /** The address at which a connected peer is reached. */
-  readonly hostOf: (peer: string) => string | undefined;
   /** Returns the peer id of the host that an operator means. */
   readonly findPeer: (host: string) => string;
 }
 
 /** What operators change while the daemon runs. Trusted nodes may call these, too. */
 export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
-  const { live, swarm, state, orders, banned, gate, drain, logger } = deps;
-  const view = (): ControlView => viewOf(state.value, orders);
+  const { live, swarm, state, settings, banned, gate, drain, logger } = deps;
+  const view = (): ControlView => viewOf(state.value, settings);
   const setState = async (
     change: Partial<SavedState>,
     note: WorkOptions['note'],
@@ -48,10 +48,12 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     swarm.setPaused(isPaused);
     return after;
   };
-  const issueOrder = async (word: OrderWord, waiting: Waiting): Promise<ClusterReport> => {
-    const { taken, notTaken } = await swarm.issueOrder(word, waiting);
+  const issue = async (change: SettingChange, waiting: Waiting): Promise<ClusterReport> => {
+    const { taken, notTaken } = await swarm.issueSetting(change, waiting);
     return { taken, notTaken };
   };
+  // Only a trusted tracker's word counts on where a host has connected from.
+  const located = (): readonly Member[] => (swarm.tracker()?.isTrusted ? swarm.members() : []);
   const peerOf = (args: { readonly peer?: unknown }): string => {
     const host = textOf(args, 'peer');
     return PEER_ID.test(host) ? host : deps.findPeer(host);
@@ -66,7 +68,7 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
         return after;
       }
       note?.({ before });
-      const cluster = await issueOrder(budgetOrder(args, change, before), { signal });
+      const cluster = await issue(budgetChange(args, change, before), { signal });
       const after = { ...live.limits(), cluster };
       note?.({ after });
       return after;
@@ -85,26 +87,37 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     routeOf(api.undrain, ({ note }) => setState({ isDraining: false }, note, 'this host takes new images again')),
     routeOf(api.lock, async ({ args, signal, note }) => {
       note?.({ before: view() });
-      if (args.isLocked === false) return await issueOrder({ kind: 'unlock' }, { signal });
+      if (args.isLocked === false) return await issue({ kind: 'unlock' }, { signal });
       // A host that was broken into may have connected under more than one peer id.
-      for (const { peer, reason } of othersAtSameHost(banned.all, deps.connected(), deps.hostOf))
-        await issueOrder({ kind: 'ban', peer: parsePeerId(peer), reason }, { signal });
-      return await issueOrder({ kind: 'lock' }, { signal });
+      for (const { peer, reason } of othersAtSameHost(banned.all, located()))
+        await issue({ kind: 'ban', peer: parsePeerId(peer), reason }, { signal });
+      return await issue({ kind: 'lock' }, { signal });
     }),
     routeOf(api.listBans, () => banned.all),
     routeOf(api.ban, async ({ args, signal }) => {
       const [peer, reason] = [peerOf(args), reasonOf(args)];
       live.checkPeer(peer);
-      if (args.isClusterWide === true)
-        return { peer, cluster: await issueOrder({ kind: 'ban', peer: parsePeerId(peer), reason }, { signal }) };
-      await live.ban(peer, reason);
-      return { peer };
+      // A host can connect under any number of peer ids.
+      const members = located();
+      const host = members.find((member) => member.peer === peer)?.seenAt;
+      const others = othersAtSameHost([{ peer, host }], members);
+      const ban = async (one: {
+        readonly peer: string;
+        readonly reason: string;
+      }): Promise<ClusterReport | undefined> =>
+        args.isClusterWide === true
+          ? await issue({ kind: 'ban', peer: parsePeerId(one.peer), reason: one.reason }, { signal })
+          : void (await live.ban(one.peer, one.reason));
+      // The named identity comes last, so that its report does not wait for the others.
+      await Promise.all(others.map(ban));
+      const cluster = await ban({ peer, reason });
+      return { peer, others: others.map((other) => other.peer), ...(cluster && { cluster }) };
     }),
     routeOf(api.unban, async ({ args, signal, note }) => {
       const peer = peerOf(args);
       note?.({ before: banned.all.find((one) => one.peer === peer) ?? null });
       if (args.isClusterWide === true)
-        return { peer, cluster: await issueOrder({ kind: 'unban', peer: parsePeerId(peer) }, { signal }) };
+        return { peer, cluster: await issue({ kind: 'unban', peer: parsePeerId(peer) }, { signal }) };
       return { peer, wasBanned: await live.unban(peer) };
     }),
   ];
@@ -120,7 +133,11 @@ function limitsChange(args: { readonly [Name in keyof LimitsChange]?: unknown })
 }
 
 /** Sets the cluster's limits on reads from Glance. Omitted limits keep the value that this node has. */
-function budgetOrder({ isReset }: { readonly isReset?: unknown }, change: LimitsChange, now: LimitsView): OrderWord {
+function budgetChange(
+  { isReset }: { readonly isReset?: unknown },
+  change: LimitsChange,
+  now: LimitsView,
+): SettingChange {
   if (change.uploadBytesPerSecond !== undefined || change.downloadBytesPerSecond !== undefined)
     throw new ControlError(
       'CONTROL_BAD_REQUEST',
@@ -145,16 +162,19 @@ function reasonOf(args: { readonly reason?: unknown }): string {
   throw new ControlError('CONTROL_BAD_REQUEST', `"reason" must be one line of at most ${MAX_REASON_BYTES} bytes`);
 }
 
-/** Connected peers at the address of a banned one. On loopback each process is a host of its own. Pure. */
+/**
+ * The members that have connected from the address of a banned peer. On loopback each process is a host of its own. A
+ * trusted seeder is only banned by its name: the operator has listed it, and it may only share a NAT address. Pure.
+ */
 export function othersAtSameHost(
-  banned: readonly BannedPeer[],
-  connected: readonly string[],
-  hostOf: (peer: string) => string | undefined,
+  banned: readonly Pick<BannedPeer, 'peer' | 'host'>[],
+  members: readonly Pick<Member, 'peer' | 'role' | 'seenAt'>[],
 ): readonly { readonly peer: string; readonly reason: string }[] {
-  return connected.flatMap((peer) => {
-    const host = hostOf(peer);
-    if (host === undefined || host === '::1' || host.startsWith('127.')) return [];
-    const known = banned.find((one) => one.host === host && one.peer !== peer);
-    return known ? [{ peer, reason: `it has the same address as the banned host ${known.peer}` }] : [];
+  return members.flatMap((member) => {
+    const { peer, role } = member;
+    const known = banned.find((one) => one.host === machineOf(member) && one.peer !== peer);
+    return known && role === 'node'
+      ? [{ peer, reason: `it has the same address as the banned host ${known.peer}` }]
+      : [];
   });
 }

@@ -1,7 +1,7 @@
 import type { PeerId } from '@quarry/content';
 import { isCodedError, messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import type { QuarrySwarm } from '@quarry/swarm';
+import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { codesOf } from '../common/daemon-error.ts';
 import { isObject } from '../common/json.ts';
 import { isTimeout, within } from '../common/waiting.ts';

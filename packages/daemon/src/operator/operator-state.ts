@@ -1,8 +1,8 @@
 import { join } from 'node:path';
 import { unlessAborted } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
-import { decodeOrder, encodeOrder, peerOfPublicKey, subjectOf } from '@quarry/swarm';
-import type { Order, OrderWord } from '@quarry/swarm';
+import { decodeSetting, encodeSetting, subjectOf } from '@quarry/tracker';
+import type { ClusterSetting } from '@quarry/tracker';
 import { limitsOf } from '../common/call-types.ts';
 import type { BannedPeer, ControlView } from '../common/call-types.ts';
 import { finiteOrNull, fits, listOf, optional } from '../common/json.ts';
@@ -37,10 +37,10 @@ export async function openOperatorState(
     loss: 'this host is now neither paused nor drained, and accepts every host with the cluster key',
     warnings,
   });
-  const orders = await openOrderFile(dataDirectory, warnings);
+  const settings = await openSettingFile(dataDirectory, warnings);
   const gate = createPauseGate();
   gate.setShut(state.value.isPaused);
-  const { budget } = orders;
+  const { budget } = settings;
   let configured = config.limits;
   if (state.value.isPaused || state.value.isDraining || budget)
     logger.warn('earlier changes by an operator (pause, drain or limits) are still in effect', {
@@ -51,19 +51,19 @@ export async function openOperatorState(
     banned,
     audit,
     state,
-    orders,
+    settings,
     /** Shut while reads from the origin are paused. */
     gate,
     /** The configured limits, or the budget that an operator set for the whole cluster. */
     get limits(): Config['limits'] {
-      if (!orders.budget) return configured;
-      const { bytesPerSecond, reads } = orders.budget;
+      if (!settings.budget) return configured;
+      const { bytesPerSecond, reads } = settings.budget;
       return { ...configured, originBytesPerSecond: bytesPerSecond ?? Infinity, originReads: reads ?? Infinity };
     },
     configured: () => limitsOf(configured),
     /** Replaces the configured limits. The caller applies them. */
     configure: (limits: Config['limits']): void => void (configured = limits),
-    view: (): ControlView => viewOf(state.value, orders),
+    view: (): ControlView => viewOf(state.value, settings),
     /** Whether the peer may connect. All may, unless an operator has locked the cluster. */
     admits(peer: string): boolean {
       const { admitted } = state.value;
@@ -83,7 +83,7 @@ export interface SavedState {
   readonly admitted?: readonly string[] | undefined;
 }
 
-export function viewOf({ isPaused, isDraining, admitted }: SavedState, { budget }: OrderFile): ControlView {
+export function viewOf({ isPaused, isDraining, admitted }: SavedState, { budget }: SettingFile): ControlView {
   return { isPaused, isDraining, isLocked: admitted !== undefined, clusterBudget: budget ?? null };
 }
 
@@ -109,6 +109,7 @@ async function loadBannedPeers(
   const save = (): Promise<void> => (lastWrite = file.update(() => [...all]));
   return {
     all: all as readonly BannedPeer[],
+    has: (peer: string): boolean => all.some((banned) => banned.peer === peer),
     add(peer: string, reason: string, host?: string): void {
       if (all.some((banned) => banned.peer === peer)) return;
       all.push({ peer, reason, host, sinceMs: Math.floor(deps.clock.wallMs()) });
@@ -129,58 +130,39 @@ async function loadBannedPeers(
   };
 }
 
-/** A signed order, as the swarm carries it. */
-export interface StandingOrder {
-  readonly word: OrderWord;
-  /** Peer id. */
-  readonly issuer: string;
-  /** What the order changes. Of two orders about the same thing the later one counts. */
-  readonly subject: string;
-  /** The signed order as it is sent to peers, base64. */
-  readonly signed: string;
-}
+export type SettingFile = Awaited<ReturnType<typeof openSettingFile>>;
 
-export type OrderFile = Awaited<ReturnType<typeof openOrderFile>>;
-
-/** Saves orders, so that after a restart this node still passes them on and grants the same budget. */
-async function openOrderFile(directory: string, warnings: Warnings) {
+/** Saves the signed cluster settings, so that after a restart this host still follows them and passes them on. */
+async function openSettingFile(directory: string, warnings: Warnings) {
   const isValid = (value: unknown): value is readonly string[] =>
-    Array.isArray(value) && value.every((item) => typeof item === 'string' && readOrder(item) !== undefined);
-  const loss = 'this host uses its configuration until another host sends it the settings of the cluster again';
+    Array.isArray(value) && value.every((item) => typeof item === 'string' && readSetting(item) !== undefined);
+  const loss = 'this host uses its configuration until the tracker sends it the settings of the cluster again';
   const options = { absent: [], isValid, loss, warnings };
   const file = await openStateFile<readonly string[]>(join(directory, 'orders.json'), options);
-  const all = new Map(file.value.flatMap((signed) => readOrder(signed) ?? []).map((order) => [order.subject, order]));
+  const all = new Map(file.value.flatMap((signed) => readSetting(signed) ?? []).map((one) => [subjectOf(one), one]));
   return {
-    get all(): readonly StandingOrder[] {
+    get all(): readonly ClusterSetting[] {
       return [...all.values()];
     },
-    /** The ordered budget. Undefined: each host uses the one of its configuration. Null stands for no limit. */
+    /** The budget of the cluster. Undefined: each host uses the one of its configuration. Null stands for no limit. */
     get budget(): NonNullable<ControlView['clusterBudget']> | undefined {
-      const word = [...all.values()].find((order) => order.word.kind === 'budget')?.word;
-      if (word?.kind !== 'budget') return undefined;
-      return { bytesPerSecond: finiteOrNull(word.budget.bytesPerSecond), reads: finiteOrNull(word.budget.reads) };
+      const change = [...all.values()].find((setting) => setting.change.kind === 'budget')?.change;
+      if (change?.kind !== 'budget') return undefined;
+      return { bytesPerSecond: finiteOrNull(change.budget.bytesPerSecond), reads: finiteOrNull(change.budget.reads) };
     },
-    async keep(order: StandingOrder): Promise<void> {
-      const others = [...all.values()].filter(({ subject }) => subject !== order.subject);
-      await file.update(() => [...others, order].map(({ signed }) => signed));
-      all.set(order.subject, order);
+    /** Replaces the earlier setting on the same subject. */
+    async keep(setting: ClusterSetting): Promise<void> {
+      const next = new Map(all).set(subjectOf(setting), setting);
+      await file.update(() => [...next.values()].map((one) => Buffer.from(encodeSetting(one)).toString('base64')));
+      all.set(subjectOf(setting), setting);
     },
   };
 }
 
-export function standingOrder(order: Order): StandingOrder {
-  return {
-    word: order.word,
-    issuer: peerOfPublicKey(order.issuer),
-    subject: subjectOf(order),
-    signed: Buffer.from(encodeOrder(order)).toString('base64'),
-  };
-}
-
-/** Returns undefined for text that is not a signed order. */
-function readOrder(signed: string): StandingOrder | undefined {
+/** Returns undefined for text that is not a signed setting in base64. */
+function readSetting(signed: string): ClusterSetting | undefined {
   try {
-    return standingOrder(decodeOrder(Buffer.from(signed, 'base64')));
+    return decodeSetting(Buffer.from(signed, 'base64'));
   } catch {
     return undefined;
   }

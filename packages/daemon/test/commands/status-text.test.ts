@@ -2,6 +2,7 @@ import { expect, test } from 'vitest';
 import { statusLine, statusText } from '../../src/commands/status.ts';
 import type { StatusReport } from '../../src/commands/status.ts';
 import type { DaemonStatus } from '../../src/common/call-types.ts';
+import { memberOf } from '../support/member.ts';
 
 const GIB = 2 ** 30;
 const MIB = 2 ** 20;
@@ -36,7 +37,6 @@ const newNode: DaemonStatus = {
     pinnedPacks: 0,
   },
   memory: { rssBytes: 150 * MIB },
-  peers: 2,
   members: 3,
   crossZone: traffic,
   offenders: [],
@@ -52,10 +52,8 @@ const newNode: DaemonStatus = {
   limits: { uploadBytesPerSecond: null, downloadBytesPerSecond: null, originBytesPerSecond: null, originReads: null },
   control: { isPaused: false, isDraining: false, clusterBudget: null, isLocked: false },
   leaving: undefined,
-  swarm: {
-    members: [{ peer: otherId, host: 'storage-1', role: 'seeder', zone: 'store', addresses: [] }],
-    peers: [{ peer: otherId }],
-  } as unknown as DaemonStatus['swarm'],
+  hosts: [{ ...memberOf(otherId, 'store', 'seeder'), host: 'storage-1' }],
+  tracker: { peer: otherId, host: 'storage-1', isFallback: false },
 };
 const well: StatusReport['health'] = { level: 'ok', findings: [] };
 const textOf = (status: DaemonStatus, health: StatusReport['health'] = well, isVerbose = false): string =>
@@ -63,10 +61,11 @@ const textOf = (status: DaemonStatus, health: StatusReport['health'] = well, isV
 
 test('a healthy new node', () => {
   expect(textOf(newNode)).toBe(`\
-compute-07 is healthy. Node in zone rack-2, running for 90.0 s, connected to 2 of 2 other hosts.
+compute-07 is healthy. Node in zone rack-2, running for 90.0 s, with 2 other hosts.
 
 Now        no downloads
 Today      no images downloaded yet
+Tracker    storage-1
 Problems   none
 Console    https://compute-07:4749/
 
@@ -105,7 +104,7 @@ const busyNode: DaemonStatus = {
 
 test('a node with a download', () => {
   expect(textOf(busyNode)).toBe(`\
-compute-07 is healthy. Node in zone rack-2, running for 90.0 s, connected to 2 of 2 other hosts.
+compute-07 is healthy. Node in zone rack-2, running for 90.0 s, with 2 other hosts.
 
 Now        downloads 1 image at 128.0 MiB/s, sends 20.0 MiB/s to other hosts
            debian-12 [##########----------]  50 % of 2.50 GiB, 10.0 s left
@@ -113,6 +112,7 @@ Today      9 images downloaded, 83.0 GiB: 50.0 GiB from this disk, 30.0 GiB from
            2.00 GiB from the seeder, 1.00 GiB from Glance
            saved 80.0 GiB (96 %) of reads from the image store
            1 download failed: "quarry explain" lists them
+Tracker    storage-1
 Problems   none
 Console    https://compute-07:4749/
 
@@ -139,11 +139,12 @@ test('a seeder that reads an image', () => {
     console: null,
   };
   expect(textOf(seeder)).toBe(`\
-storage-1 is healthy. Seeder in zone store, running for 3.0 h, connected to 2 of 2 other hosts.
+storage-1 is healthy. Seeder in zone store, running for 3.0 h, with 2 other hosts.
 
 Now        reads 1 image from Glance, sends 900.0 MiB/s to other hosts
            ubuntu-24.04 [#####---------------]  25 % of 1.00 GiB
 Sent       84.0 GiB to other hosts since the start 3.0 h ago
+Tracker    storage-1
 Problems   none
 Console    off. To open it in a browser, set control.listen ("quarry console --help")
 
@@ -166,11 +167,11 @@ test('a node in trouble shows errors first, with what to do', () => {
     skipped: [{ name: 'notes.txt', reason: 'it is not a disk image' }],
   };
   expect(textOf(status, health)).toBe(`\
-compute-07 has 1 error and 4 warnings. Node in zone rack-2, running for 90.0 s, connected to 2 of 2
-other hosts.
+compute-07 has 1 error and 4 warnings. Node in zone rack-2, running for 90.0 s, with 2 other hosts.
 
 Now        no downloads
 Today      no images downloaded yet
+Tracker    storage-1
 Problems   ERROR: the disk is full
              Run "quarry gc --max SIZE".
            warning: no other host is in the zone "rack-2"
@@ -204,6 +205,14 @@ test('a problem that the daemon and the health check report is shown once', () =
   expect(text.split('sent wrong data')).toHaveLength(2);
   expect(text).toContain('warning: the index of the store was damaged');
   expect(textOf(alone, undefined)).toContain(`warning: ${says}`);
+});
+
+test.for([
+  [null, 'none yet'],
+  [{ peer: ownId, host: 'compute-07', isFallback: false }, 'this host\n'],
+  [{ peer: otherId, host: 'compute-09', isFallback: true }, 'compute-09, until a seeder can be reached'],
+] as const)('the tracker is named: %j', ([tracker, text]) => {
+  expect(textOf({ ...newNode, tracker })).toContain(`Tracker    ${text}`);
 });
 
 test('peer ids and addresses are only shown with --verbose', () => {

@@ -3,13 +3,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { PeerId } from '@quarry/content';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
-import type { TransferEvent } from '@quarry/swarm';
+import type { StreamEvent } from '@quarry/tracker';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { explainFetch } from '../../src/fetch-records/explain-fetch.ts';
 import { createFetchRecorder } from '../../src/fetch-records/fetch-recorder.ts';
 import { openFetchRecords } from '../../src/fetch-records/record-file.ts';
 import type { FetchRecord } from '../../src/fetch-records/record-file.ts';
 import { parseRemoteFetch, parseRemoteFetches } from '../../src/fetch-records/open-fetch-records.ts';
+import { streamEvent } from '../support/stream-event.ts';
 
 const MIB = 2 ** 20;
 let directory: string;
@@ -19,26 +20,11 @@ beforeEach(async () => {
 afterEach(() => rm(directory, { recursive: true, force: true }));
 
 const place = { node: '12D3KooWme', zone: 'z' };
-const received = (from: string, askedAtMs: number, wholeAtMs: number, more: object = {}): TransferEvent => ({
-  kind: 'received',
-  piece: 0,
-  source: 'peer',
-  from: from as PeerId,
-  wireBytes: MIB,
-  isHedge: false,
-  askedAtMs,
-  firstByteAtMs: askedAtMs,
-  wholeAtMs,
-  waitedMs: 0,
-  roomMs: 0,
-  limitMs: 0,
-  verifiedAtMs: wholeAtMs,
-  presentAtMs: wholeAtMs,
-  ...more,
-});
+const received = (from: string, beganAtMs: number, endedAtMs: number, more: Partial<StreamEvent> = {}): StreamEvent =>
+  streamEvent(beganAtMs, endedAtMs, { from: from as PeerId, ...more });
 
 async function recordOf(
-  events: readonly TransferEvent[],
+  events: readonly StreamEvent[],
   durationMs: number,
   failure?: { readonly reason: string; readonly message?: string },
 ): Promise<FetchRecord> {
@@ -46,7 +32,6 @@ async function recordOf(
   const made: FetchRecord[] = [];
   const recorder = createFetchRecorder({ clock, linkBytesPerSecond: undefined }, (record) => made.push(record));
   recorder.observe(received('earlier', 0, 0));
-  recorder.fetchBegan('image', 'file');
   await clock.advance(durationMs);
   for (const event of events) recorder.observe(event);
   recorder.fetchEnded({
@@ -72,17 +57,10 @@ test('of several peers the slow one is named', async () => {
 });
 
 test('a liar is named although it cost little', async () => {
-  const lie: TransferEvent = {
-    kind: 'refused',
-    reason: 'bad',
-    source: 'peer',
-    from: '12D3liar' as PeerId,
-    askedAtMs: 10,
-    atMs: 30,
-  };
+  const lie = received('12D3liar', 10, 30, { outcome: 'corrupt' });
   const told = explainFetch(await recordOf([lie, received('12D3good', 40, 4900)], 5000), place);
   expect(told.cause).toBe('wrong data from 12D3liar');
-  expect(told.words.join(' ')).toContain('12D3liar sent wrong data (1 piece)');
+  expect(told.words.join(' ')).toContain('12D3liar sent wrong data');
 });
 
 test('a failed download has the reason that the command reported, and no reason for its duration', async () => {
@@ -143,18 +121,12 @@ test('answers of other nodes are validated, and control characters are removed',
   expect(parseRemoteFetches([told, 5, { fetch: 'x' }])).toHaveLength(1);
 });
 
-test.for([0, 1])(
-  'wrong data from before a download is not its cause, with %i reports of its start',
-  async (reports) => {
-    const clock = createVirtualClock();
-    const made: FetchRecord[] = [];
-    const recorder = createFetchRecorder({ clock, linkBytesPerSecond: undefined }, (record) => made.push(record));
-    recorder.fetchBegan('image', 'gateway'); // its end is never reported
-    recorder.observe({ kind: 'refused', reason: 'bad', source: 'peer', from: 'liar' as PeerId, askedAtMs: 0, atMs: 0 });
-    await clock.advance(60_000);
-    if (reports > 0) recorder.fetchBegan('image', 'gateway');
-    await clock.advance(2000);
-    recorder.fetchEnded({ image: 'image', via: 'gateway', durationMs: 2000, isOk: true });
-    expect(made).toMatchObject([{ peers: [] }]);
-  },
-);
+test('wrong data from before a download is not its cause', async () => {
+  const clock = createVirtualClock();
+  const made: FetchRecord[] = [];
+  const recorder = createFetchRecorder({ clock, linkBytesPerSecond: undefined }, (record) => made.push(record));
+  recorder.observe(received('liar', 0, 10, { outcome: 'corrupt' }));
+  await clock.advance(62_000);
+  recorder.fetchEnded({ image: 'image', via: 'gateway', durationMs: 2000, isOk: true });
+  expect(made).toMatchObject([{ peers: [] }]);
+});

@@ -45,7 +45,7 @@ async function fetchMissing(facts: {
       peers: () => facts.peers,
       expectsPeers: facts.expectsPeers,
       whyAlone: () => undefined,
-      fetchLog: { fetchBegan() {}, fetchEnded: (end) => void ended.push(end) },
+      fetchLog: { fetchEnded: (end) => void ended.push(end) },
       isRefused: () => facts.isRefused === true,
       ...facts.known,
     },

@@ -3,12 +3,12 @@ import type { ImageRecord } from '@quarry/content';
 import { sampleRecord } from '@quarry/content/conformance';
 import { createMemoryImageCatalog } from '@quarry/content/memory';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
-import { parsePeerId } from '@quarry/swarm';
 import { expect, test } from 'vitest';
 import { createMemberViews } from '../../src/cluster/member-views.ts';
 import type { MemberViews } from '../../src/cluster/member-views.ts';
 import { createImageLabels, createImageNames, matchImages } from '../../src/images/image-names.ts';
 import type { ImageLabels, ImageNames } from '../../src/images/image-names.ts';
+import { memberOf } from '../support/member.ts';
 
 const DEBIAN = '0a770000-0000-4000-8000-000000000001';
 const OTHER_DEBIAN = '0a77ffff-0000-4000-8000-000000000002';
@@ -43,10 +43,7 @@ async function host(images: Readonly<Record<string, string>>, seeder?: Host): Pr
     logger: silentLogger,
     trustsPeer: (peer) => peer === SEEDER,
     swarm: {
-      members: () =>
-        seeder
-          ? [{ peer: parsePeerId(SEEDER), zone: '', host: '', role: 'seeder', addresses: [], isConnected: true }]
-          : [],
+      members: () => (seeder ? [memberOf(SEEDER, '', 'seeder')] : []),
       askView: async (_, view, query) => await seeder?.memberViews.answer(view, query, { peer: 'node', signal }),
       findRecords: async (ref) => (await listRecords()).filter((record) => record.ref === ref),
       listRecords,

@@ -1,10 +1,10 @@
 import { createVirtualClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import type { TransferEvent } from '@quarry/swarm';
 import { describe, expect, test } from 'vitest';
 import { createMetrics } from '../../src/metrics/metrics.ts';
-import { createLoopWatch, createTransferTally, openFileLimit } from '../../src/metrics/open-metrics.ts';
+import { createLoopWatch, createStreamTally, openFileLimit } from '../../src/metrics/open-metrics.ts';
 import { createBoundedLabel } from '../../src/nova/open-gateway.ts';
+import { streamEvent } from '../support/stream-event.ts';
 
 describe('the watch of the event loop', () => {
   test('reports the longest delay of the last 30 to 60 seconds', async () => {
@@ -27,42 +27,20 @@ describe('the watch of the event loop', () => {
   });
 });
 
-describe('the tally of transfers', () => {
-  const refused = (reason: 'busy' | 'error', source: 'peer' | 'origin'): TransferEvent => ({
-    kind: 'refused',
-    reason,
-    source,
-    from: undefined,
-    askedAtMs: 0,
-    atMs: 5,
-  });
-  const received = (source: 'peer' | 'origin', waitedMs: number, isHedge = false): TransferEvent => ({
-    kind: 'received',
-    piece: 0,
-    source,
-    from: undefined,
-    wireBytes: 1,
-    isHedge,
-    askedAtMs: 0,
-    firstByteAtMs: 1,
-    wholeAtMs: 2,
-    waitedMs,
-    roomMs: 0,
-    limitMs: 0,
-    verifiedAtMs: 3,
-    presentAtMs: 7,
-  });
-
-  test('counts refusals by source and reason, hedges, and what was waited for', () => {
-    const tally = createTransferTally();
-    const events = [refused('busy', 'peer'), refused('busy', 'peer'), refused('error', 'origin')];
-    for (const event of [...events, received('origin', 40), received('peer', 11, true)]) tally.observe(event);
-    expect(tally.refusals()).toEqual([
-      { source: 'peer', reason: 'busy', count: 2 },
-      { source: 'origin', reason: 'error', count: 1 },
-    ]);
-    expect(tally).toMatchObject({ hedgedPieces: 1, originWaitMs: 40, diskWaitMs: 8 });
-  });
+test('streams are counted by source and outcome, with the time that they waited', async () => {
+  const [tally, metrics] = [createStreamTally(), createMetrics()];
+  tally.observe(streamEvent(0, 900, { outcome: 'failed', limitMs: 11 }));
+  tally.observe(streamEvent(0, 900, { outcome: 'failed', writeMs: 250 }));
+  tally.observe(streamEvent(0, 900, { source: 'origin', limitMs: 500 }));
+  tally.set(metrics);
+  expect((await metrics.text()).split('\n')).toEqual(
+    expect.arrayContaining([
+      'quarry_received_streams_total{source="peer",outcome="failed"} 2',
+      'quarry_received_streams_total{source="origin",outcome="complete"} 1',
+      'quarry_origin_wait_seconds_total 0.5',
+      'quarry_disk_wait_seconds_total 0.25',
+    ]),
+  );
 });
 
 describe('a label with values from outside', () => {
@@ -84,13 +62,13 @@ describe('metrics that are updated at each scrape', () => {
     const errors: unknown[] = [];
     const metrics = createMetrics(undefined, (error) => errors.push(error));
     let peers = 1;
-    metrics.onScrape(() => metrics.set('quarry_peers', peers));
+    metrics.onScrape(() => metrics.set('quarry_members', peers));
     metrics.onScrape(async () => {
       throw new Error('no such disk');
     });
-    expect(await metrics.text()).toContain('quarry_peers 1\n');
+    expect(await metrics.text()).toContain('quarry_members 1\n');
     peers = 5;
-    expect(await metrics.text()).toContain('quarry_peers 5\n');
+    expect(await metrics.text()).toContain('quarry_members 5\n');
     expect(errors).toHaveLength(2);
   });
 

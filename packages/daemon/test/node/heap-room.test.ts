@@ -1,6 +1,6 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createHeapRoom } from '../../src/node/open-cluster.ts';
+import { createHeapRoom } from '../../src/node/heap-room.ts';
 
 function create(execArgv = ['--max-semi-space-size=1', '--optimize-for-size']) {
   const clock = createVirtualClock();

@@ -7,7 +7,7 @@ import { createGatewayObserver } from '../../src/nova/open-gateway.ts';
 
 function recorded(entry: Partial<ServedDownload>): readonly FetchEnd[] {
   const ends: FetchEnd[] = [];
-  const fetchLog = { fetchBegan() {}, fetchEnded: (end: FetchEnd) => void ends.push(end) };
+  const fetchLog = { fetchEnded: (end: FetchEnd) => void ends.push(end) };
   const observer = createGatewayObserver({ metrics: createMetrics(), logger: silentLogger, fetchLog });
   const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: 0 };
   observer.served({ image: 'image', durationMs: 1000, bytesBySource, ...entry } as ServedDownload);
@@ -25,7 +25,7 @@ test('the empty answer for a prepared disk is not recorded as a download of 0 by
 
 test('a download that failed before its first byte is recorded', () => {
   const ends: FetchEnd[] = [];
-  const fetchLog = { fetchBegan() {}, fetchEnded: (end: FetchEnd) => void ends.push(end) };
+  const fetchLog = { fetchEnded: (end: FetchEnd) => void ends.push(end) };
   const entry = { image: 'image', durationMs: 5, reason: 'GATEWAY_STALLED', message: 'Glance stopped answering' };
   createGatewayObserver({ metrics: createMetrics(), logger: silentLogger, fetchLog }).failedEarly?.(entry);
   expect(ends).toEqual([{ ...entry, via: 'gateway', isOk: false }]);

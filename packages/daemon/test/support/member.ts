@@ -1,7 +1,8 @@
 import type { PeerId } from '@quarry/content';
-import type { Role, SwarmMember } from '@quarry/swarm';
+import type { Member, Role } from '@quarry/tracker';
 
-/** A connected member whose peer id is a readable name. */
-export function memberOf(name: string, zone = 'a', role: Role = 'node'): SwarmMember {
-  return { peer: name as PeerId, zone, role, host: '', addresses: [], isConnected: true };
+/** A member whose peer id is a readable name. */
+export function memberOf(name: string, zone = 'a', role: Role = 'node'): Member {
+  const unknown = { host: '', addresses: [], dataAddresses: [], bytesPerSecond: 0, seenAt: '', clockAheadMs: 0 };
+  return { peer: name as PeerId, zone, role, version: '0.1.0', ...unknown };
 }

@@ -244,7 +244,6 @@ async function startCluster(stage: Stage, seederPorts: readonly number[]): Promi
     `--announce=${address(link.ports[1])}`,
     `--bulk-listen=${address(seederPorts[1])}`,
     `--bulk-announce=${address(link.ports[2])}`,
-    '--dials=false', // a connection that the seeder opened would not go over the link
   ]);
   await seeder.report('images');
   const seederAddress = `${address(link.ports[1])}/p2p/${seeder.nodeId}`;

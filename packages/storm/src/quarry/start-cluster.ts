@@ -153,41 +153,29 @@ async function hasSeeded(seeder: ClusterDaemon, options: Abortable): Promise<voi
 }
 
 const POLLS_AT_ONCE = 4;
-/** With this number of connections, gossip reaches all daemons. */
-const ENOUGH_PEERS = 8;
-/**
- * A node gets a share of the origin budget after this time (see limits.originBytesPerSecond), plus a second for the
- * lease.
- */
-const BUDGET_AFTER_MS = 16_500;
-/** After this time a node has announced what it has. */
+/** A new tracker waits this long for its hosts before it sends one to the origin. */
 const SETTLED_AFTER_MS = 3000;
 
-/** Whether a daemon knows all others and is connected to enough of them. */
-export function hasJoined(
-  { members, peers, uptimeMs, originBudget }: Pick<DaemonStatus, 'members' | 'peers' | 'uptimeMs' | 'originBudget'>,
-  daemons: number,
-): boolean {
-  if (members < daemons || peers < Math.min(daemons - 1, ENOUGH_PEERS)) return false;
-  return uptimeMs >= (originBudget ? BUDGET_AFTER_MS : SETTLED_AFTER_MS);
+/** Whether a daemon knows all others, and its tracker is ready. */
+export function hasJoined({ members, uptimeMs }: Pick<DaemonStatus, 'members' | 'uptimeMs'>, daemons: number): boolean {
+  return members >= daemons && uptimeMs >= SETTLED_AFTER_MS;
 }
 
 /** Resolves when all daemons have joined the cluster. @throws StormError STORM_PART_FAILED */
 async function awaitCluster(stage: Stage, daemons: readonly RunningDaemon[]): Promise<void> {
   const { signal, note } = stage;
-  const connections = new Map<RunningDaemon, number>();
+  const joined = new Set<RunningDaemon>();
   const slots = createSemaphore(POLLS_AT_ONCE);
   const poll = async (daemon: RunningDaemon): Promise<string | undefined> => {
     const status = await slots.run(() => daemon.client.call(showStatus, {}, { signal }));
-    if (hasJoined(status, daemons.length)) return void connections.set(daemon, status.peers);
-    return `${daemon.name} knows ${status.members} members and has ${status.peers} connections`;
+    if (hasJoined(status, daemons.length)) return void joined.add(daemon);
+    return `${daemon.name} knows ${status.members} members`;
   };
   // Hundreds of daemons that are polled every second have no time for each other.
   const times = { everyMs: Math.max(1000, 50 * daemons.length), limitMs: 180_000 + 3000 * daemons.length };
   await pollUntilSolved(stage, times, async () => {
-    const late = (await Promise.all(daemons.filter((daemon) => !connections.has(daemon)).map(poll))).filter(Boolean);
+    const late = (await Promise.all(daemons.filter((daemon) => !joined.has(daemon)).map(poll))).filter(Boolean);
     return late[0] && `${late.length} of ${daemons.length} daemons did not join the cluster in time; ${late[0]}`;
   });
-  const [least, most] = [Math.min(...connections.values()), Math.max(...connections.values())];
-  note(`all ${daemons.length} daemons know each other, with ${least} to ${most} connections each`);
+  note(`all ${daemons.length} daemons know each other`);
 }

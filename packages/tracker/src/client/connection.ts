@@ -17,6 +17,8 @@ export interface Connection {
   readonly peer: PeerId;
   /** Without this host. */
   readonly members: ReadonlyMap<PeerId, Member>;
+  /** By how many milliseconds the clock of this host is ahead of the tracker's. */
+  clockAheadMs(): number;
   send(part: Part): void;
   /** Sends heartbeats, and closes the connection if the tracker is silent. */
   tick(): void;
@@ -45,7 +47,7 @@ export function openConnection(
   const members = new Map<PeerId, Member>();
   let [isReady, isClosed, isFlushDue] = [false, false, false];
   let [ticks, silentTicks, flushedAtMs] = [0, 0, -Infinity];
-  let described = '';
+  let [described, clockAheadMs] = ['', 0];
 
   const flush = (): void => {
     [isFlushDue, flushedAtMs] = [false, clock.now()];
@@ -77,6 +79,7 @@ export function openConnection(
   };
   const handleMember = (notice: MemberNotice): void => {
     const { joined, left } = notice;
+    if (joined?.peer === self) clockAheadMs = joined.clockAheadMs;
     if (joined?.peer === self || (joined && members.size >= MAX_MEMBERS)) return;
     if (joined) members.set(joined.peer, joined);
     if (left) members.delete(left);
@@ -105,6 +108,7 @@ export function openConnection(
   return {
     peer,
     members,
+    clockAheadMs: () => clockAheadMs,
     send,
     tick() {
       if ((silentTicks += 1) > SILENT_TICKS) return close();

@@ -82,6 +82,10 @@ export class Client implements TrackerClient {
     return member?.role === 'seeder' && this.#deps.trusted.includes(peer);
   }
 
+  clockAheadMs(): number {
+    return this.#current?.connection.clockAheadMs() ?? 0;
+  }
+
   describe(): Description {
     const peer = this.#current?.candidate.peer;
     const tracker = peer && this.#members.get(peer);

@@ -24,7 +24,9 @@ async function open(node: Node): Promise<void> {
   const members = () => swarm.members();
   const startedAtMs = clock.wallMs();
   const asker = createMemberAsker(node);
-  const watch = createMemberWatch({ clock, members, asker });
+  // Each question needs a connection, and hosts answer only those that they trust.
+  const asked = self.role === 'seeder' || node.trustsPeer(self.peer) ? members : () => [];
+  const watch = createMemberWatch({ clock, members: asked, asker });
   node.onClose(() => watch.close());
   const cluster = createClusterView({
     clock,
@@ -32,10 +34,11 @@ async function open(node: Node): Promise<void> {
     addresses: () => node.network.addresses(),
     selfFigures: node.ownFigures,
     members,
+    tracker: () => node.trackerView()?.peer ?? null,
     figuresOf: (peer) => watch.figuresOf(peer),
     banned: () => operator.banned.all,
   });
-  const clusterFetches = createClusterFetches({ clock, asker, members, own: () => history.list() });
+  const clusterFetches = createClusterFetches({ clock, asker, members: asked, own: () => history.list() });
   const withHosts = <T extends { readonly node: string }>(views: readonly T[]): readonly WithHost<T>[] => {
     const hosts = node.hostNames();
     return views.map((view) => ({ ...view, host: hosts.get(view.node) ?? '' }));

@@ -2,7 +2,7 @@ import type { FetchSummary, MemberFigures, TransferView } from '@quarry/console'
 import type { PeerId } from '@quarry/content';
 import { createSingleFlight } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-import type { QuarrySwarm } from '@quarry/swarm';
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import { bytesBySource, fits, isAmount, oneOf, optional } from '../../common/json.ts';
 import type { Shape } from '../../common/json.ts';
 import { askEach } from '../../common/waiting.ts';
@@ -130,7 +130,6 @@ export function transfersFrom(
 export interface WatchedMember {
   readonly peer: PeerId;
   readonly zone: string;
-  readonly isConnected: boolean;
 }
 
 interface MemberAskerDeps {
@@ -138,7 +137,7 @@ interface MemberAskerDeps {
   readonly swarm: Pick<QuarrySwarm, 'askView'>;
 }
 
-/** Requests a view from many members, a few at a time. Members without a connection are skipped. */
+/** Requests a view from many members, a few at a time. */
 interface MemberAsker {
   /**
    * Calls `take` with each answer. Members that refuse or do not answer are left out, and are not asked for this view
@@ -161,7 +160,7 @@ export function createMemberAsker({ clock, swarm }: MemberAskerDeps): MemberAske
     async ask(members, { view, query = {} }, take, { signal }) {
       for (const [key, atMs] of refusedAtMs) if (clock.now() - atMs >= REFUSED_MS) refusedAtMs.delete(key);
       await askEach(
-        members.filter(({ peer, isConnected }) => isConnected && !refusedAtMs.has(`${view} ${peer}`)),
+        members.filter(({ peer }) => !refusedAtMs.has(`${view} ${peer}`)),
         { clock, signal },
         async (member, waiting) => take(member, await swarm.askView(member.peer, view, query, waiting)),
         ({ peer }) => refusedAtMs.set(`${view} ${peer}`, clock.now()),

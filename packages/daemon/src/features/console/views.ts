@@ -90,6 +90,8 @@ interface ClusterViewDeps {
   readonly selfFigures: () => MemberFigures;
   /** All other members. */
   readonly members: () => readonly PlacedMember[];
+  /** Peer id of the host that is the tracker. */
+  readonly tracker: () => string | null;
   /** The last figures that a member reported, if it was asked. */
   readonly figuresOf: (peer: string) => MemberFigures | null;
   readonly banned: () => readonly BannedPeer[];
@@ -124,6 +126,6 @@ export function createClusterView(deps: ClusterViewDeps): () => ClusterView {
       const member = seen.get(peer)?.member ?? { peer, host: '', zone: '', role: 'node' };
       members.push({ ...member, state: 'banned', reason, figures: null });
     }
-    return { self: self.peer, members };
+    return { self: self.peer, tracker: deps.tracker(), members };
   };
 }

@@ -1,8 +1,8 @@
 import type { FindingLevel, FindingView, HealthView, LimitsView } from '@quarry/console';
 import type { Abortable, Clock, Random } from '@quarry/runtime';
-import type { Role } from '@quarry/swarm';
+import type { Role } from '@quarry/tracker';
 import type { KeyReader } from '../../cluster/open-network.ts';
-import type { OriginBudgetView } from '../../common/call-types.ts';
+import type { OriginBudgetView, TrackerView } from '../../common/call-types.ts';
 import type { Config } from '../../config/config.ts';
 
 /** The host to examine, with everything that a check needs. Tests pass in hosts with problems. */
@@ -26,10 +26,9 @@ export interface DaemonFacts {
   /** Multiaddrs of the daemon. */
   readonly addresses: readonly string[];
   readonly members: readonly MemberFacts[];
-  readonly connectedPeers: number;
-  /** Versions that connected nodes reported, by peer id. */
-  readonly versions: ReadonlyMap<string, string>;
-  readonly connections: { readonly inbound: number; readonly outbound: number };
+  readonly tracker: TrackerView | null;
+  /** Hosts that the tracker of this daemon does not use as sources for now. */
+  readonly setAside: readonly { readonly host: string; readonly reason: string }[];
   /** Hosts that tried to connect with another cluster key, the latest first. */
   readonly strangers: readonly { readonly host: string; readonly attempts: number; readonly agoMs: number }[];
   /** Bootstrap addresses that the daemon could not connect to at its last attempt, with the error. */
@@ -51,6 +50,7 @@ export interface MemberFacts {
   readonly peer: string;
   readonly role: Role;
   readonly zone: string;
+  readonly version: string;
   readonly addresses: readonly string[];
   /** Difference between this clock and the clock of the node. Positive: this one is ahead. */
   readonly clockAheadMs: number;

@@ -4,7 +4,7 @@ import type { FindingView, HealthView } from '@quarry/console';
 import { counted, formatBytes, systemRandom } from '@quarry/runtime';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
-import { limitsOf } from '../../common/call-types.ts';
+import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
 import { codesOf } from '../../common/daemon-error.ts';
 import { verifyStore } from '../../control/control-api.ts';
 import { view, work } from '../../control/control-call.ts';
@@ -32,7 +32,7 @@ export const doctor: Feature = {
     const startedMs = clock.now();
     const examine = async (isThorough: boolean, signal?: AbortSignal): Promise<HealthView> => {
       const checks = await import('./examine.ts');
-      const daemon = { ...(await factsOf(node)), uptimeMs: clock.now() - startedMs, checks: node.checks };
+      const daemon = { ...factsOf(node), uptimeMs: clock.now() - startedMs, checks: node.checks };
       return await checks.examine(
         { config, role: self.role, clock, random, keys: checks.keyReader, root: '/', daemon },
         { signal, isThorough },
@@ -48,28 +48,23 @@ export const doctor: Feature = {
   },
 };
 
-async function factsOf({ config, store, swarm, network, libp2p, networkFigures }: Core) {
-  const { members, banned } = swarm.status();
-  const { bulkConnections, bulkFallbacks } = networkFigures();
-  const peers = libp2p.peers();
-  const versions = new Map<string, string>();
-  for (const [peer, found] of await Promise.all(peers.map(async (id) => [id, await libp2p.findVersion(id)] as const)))
-    if (found !== undefined) versions.set(peer, found);
+function factsOf({ config, store, swarm, network, operator, trackerView, hostNames }: Core) {
+  const { transfer, scheduler, quota } = swarm.figures();
   const { storedBytes, pinnedPacks } = store.usage();
+  const [ownAheadMs, names] = [swarm.clockAheadMs(), hostNames()];
   return {
     version,
     addresses: network.addresses(),
-    members,
-    connectedPeers: peers.length,
-    versions,
-    connections: libp2p.connections(),
-    strangers: libp2p.strangers(),
-    unreachable: libp2p.unreachable(),
-    banned,
-    bulkConnections,
-    bulkFallbacks,
+    members: swarm.members().map((member) => ({ ...member, clockAheadMs: ownAheadMs - member.clockAheadMs })),
+    tracker: trackerView(),
+    setAside: scheduler.setAside.map(({ peer, reason }) => ({ host: names.get(peer) || peer, reason })),
+    strangers: network.strangers(),
+    unreachable: network.unreachable(),
+    banned: operator.banned.all,
+    bulkConnections: transfer.connections,
+    bulkFallbacks: transfer.fallbacks,
     limits: limitsOf(swarm.rates()),
-    originBudget: swarm.figures().originBudget,
+    originBudget: originBudgetOf(quota),
     storedBytes,
     maxBytes: config.store.maxBytes,
     pinnedPacks,

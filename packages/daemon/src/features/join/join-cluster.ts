@@ -103,9 +103,8 @@ async function start(
   }
   const status = await waitForPeer(session);
   terminal.result(
-    { nodeId: status.nodeId, peers: status.peers },
-    () =>
-      `This host has joined and is connected to ${status.peers === 1 ? 'the seeder' : `${status.peers} other hosts`}.`,
+    { nodeId: status.nodeId, members: status.members },
+    () => `This host has joined the cluster, which has ${status.members} hosts now.`,
   );
 }
 
@@ -114,7 +113,7 @@ async function waitForPeer(session: Session): Promise<DaemonStatus> {
   const untilMs = clock.now() + CONNECTED_WITHIN_MS;
   for (;;) {
     const status = await findStatus(session);
-    if (status && status.peers > 0) return status;
+    if (status && status.members > 1) return status;
     if (clock.now() > untilMs)
       throw new CliError(
         'CLI_INCOMPLETE',

@@ -5,7 +5,7 @@
  * has nothing to compute.
  */
 import type { LimitsView } from '@quarry/console';
-import type { Role } from '@quarry/swarm';
+import type { Role } from '@quarry/tracker';
 import { work } from '../../control/control-call.ts';
 
 /** What the daemon knows of these images and of the cluster. */
@@ -37,10 +37,8 @@ export interface PlanMember {
   readonly addresses: readonly string[];
   /** Speed of the link as the node reports it. Null: it refused, for example because it does not trust this daemon. */
   readonly link: MemberLink | null;
-  /** Chunks that the node has. Null: it did not answer, and counts as having nothing. */
-  readonly holds: readonly PackRuns[] | null;
-  /** Error code if the node did not answer. */
-  readonly silence?: string;
+  /** Chunks that the node has. Of another node only those in whole segments are known. */
+  readonly holds: readonly PackRuns[];
 }
 
 /** Bytes per second. */

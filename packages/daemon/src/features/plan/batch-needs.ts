@@ -46,7 +46,7 @@ interface UnshelveNeed {
 /** Calculates what each host must receive, and from where. */
 export function batchNeeds({ facts, unshelves }: PlanInput): BatchNeeds {
   const { packs, members } = facts;
-  const holds = members.map(({ holds: runs }) => chunksOfRuns(runs ?? [], packs));
+  const holds = members.map(({ holds: runs }) => chunksOfRuns(runs, packs));
   const images = facts.images.map((image) => chunksOfRuns(image.kind === 'known' ? image.chunks : [], packs));
   const bytes = (sets: PackChunks): number => bytesOfChunks(sets, packs);
   const onNodes = new Map<number, ChunkSet>();
@@ -121,7 +121,7 @@ interface HostStanding {
 /** Pure. */
 export function bestHosts({ images, members, packs }: PlanFacts): readonly ImageHosts[] {
   const nodes = members.flatMap(({ peer, zone, role, holds }) =>
-    role === 'node' && holds ? [{ peer, zone, holds: chunksOfRuns(holds, packs) }] : [],
+    role === 'node' ? [{ peer, zone, holds: chunksOfRuns(holds, packs) }] : [],
   );
   return images.map((one) => {
     if (one.kind === 'unmade') return { image: one.image, wantedBytes: null, hosts: [] };

@@ -16,13 +16,14 @@ import type {
 } from '@quarry/content';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { fits, optional } from '../../common/json.ts';
 import { findDescriptors } from '../../images/list-images.ts';
 import type { MemberLink, PlanFacts, PlanImage, PlanMember } from './api.ts';
 import { listOfChunks, planPackOf } from './pack-runs.ts';
 
-export type PlanningMember = Omit<PlanMember, 'link' | 'holds' | 'silence'> & { readonly peer: PeerId };
+export type PlanningMember = Omit<PlanMember, 'link' | 'holds'> & { readonly peer: PeerId };
 
 export interface PlanningDeps {
   readonly self: PlanningMember;
@@ -31,11 +32,7 @@ export interface PlanningDeps {
   readonly swarm: Pick<Swarm, 'findRecords' | 'findManifest' | 'findDescriptor'>;
   /** All other nodes. */
   readonly members: () => readonly PlanningMember[];
-  readonly askHoldings: (
-    member: PlanningMember,
-    packs: readonly PackDescriptor[],
-    waiting: Waiting,
-  ) => Promise<ReadonlyMap<PackId, ChunkSet>>;
+  readonly holdings: QuarrySwarm['holdings'];
   /** Asks another node for the speed of its link. It may refuse. */
   readonly askLink: (peer: PeerId, waiting: Waiting) => Promise<unknown>;
   /** Returns the id of the image that an operator means. */
@@ -63,7 +60,17 @@ export async function collectFacts(
 ): Promise<PlanFacts> {
   const { images, descriptors } = await findChunks(deps, names, signal);
   const slots = createSemaphore(ASKED_AT_ONCE);
-  const ask = (member: PlanningMember) => slots.run(() => askMember(deps, member, descriptors, signal), { signal });
+  const asked = descriptors.map(({ id, chunkCount }) => ({ pack: id, chunkCount }));
+  const holdings = await deps.holdings(asked, { signal });
+  const ask = async ({ peer, zone, host, role, addresses }: PlanningMember): Promise<PlanMember> => {
+    const sets = new Map<number, ChunkSet>();
+    for (const [index, { id }] of descriptors.entries()) {
+      const chunks = peer === deps.self.peer ? deps.store.present(id) : holdings.get(peer)?.whole.get(id);
+      if (chunks) sets.set(index, chunks);
+    }
+    const link = await slots.run(() => findLink(deps, peer, signal), { signal });
+    return { peer, zone, host, role, addresses, link, holds: listOfChunks(sets) };
+  };
   return {
     atMs: Math.round(deps.clock.wallMs()),
     self: deps.self.peer,
@@ -75,33 +82,15 @@ export async function collectFacts(
   };
 }
 
-/** Finds the link speed of a node, and the chunks of these packs that it has. */
-async function askMember(
-  deps: PlanningDeps,
-  { peer, zone, host, role, addresses }: PlanningMember,
-  packs: readonly PackDescriptor[],
-  signal: AbortSignal | undefined,
-): Promise<PlanMember> {
-  const isSelf = peer === deps.self.peer;
-  const withoutLink = (error: unknown): null => {
+/** Null: the host refuses to report the speed of its link, or does not answer. */
+async function findLink(deps: PlanningDeps, peer: PeerId, signal: AbortSignal | undefined): Promise<MemberLink | null> {
+  if (peer === deps.self.peer) return await deps.ownLink();
+  try {
+    return memberLinkFrom(await deps.askLink(peer, { signal }));
+  } catch (error) {
     signal?.throwIfAborted();
     deps.logger.debug('a host did not report the speed of its link', { peer, error });
     return null;
-  };
-  const link = await (isSelf ? deps.ownLink() : deps.askLink(peer, { signal }).then(memberLinkFrom, withoutLink));
-  const member = { peer, zone, host, role, addresses, link };
-  try {
-    const held = isSelf ? undefined : await deps.askHoldings(member, packs, { signal });
-    const sets = new Map<number, ChunkSet>();
-    for (const [index, { id }] of packs.entries()) {
-      const chunks = held ? held.get(id) : deps.store.present(id);
-      if (chunks) sets.set(index, chunks);
-    }
-    return { ...member, holds: listOfChunks(sets) };
-  } catch (error) {
-    signal?.throwIfAborted();
-    deps.logger.debug('a host did not report which chunks it has', { peer, error });
-    return { ...member, holds: null, silence: errorCode(error) ?? 'no answer' };
   }
 }
 

@@ -20,7 +20,7 @@ export function planStorm({ facts, unshelves }: PlanInput, links: PlanLinks, opt
   const unshelving = new Set(unshelves.map(({ host }) => host));
   const members = [...facts.members.keys()].filter((i) => {
     const member = facts.members[i];
-    return unshelving.has(i) || (member?.role === 'node' && (member.holds?.length ?? 0) > 0);
+    return unshelving.has(i) || (member?.role === 'node' && member.holds.length > 0);
   });
   const placeOf = new Map(members.map((member, place) => [member, place]));
   const zones = [...new Set(members.map((member) => facts.members[member]?.zone ?? ''))];
@@ -38,7 +38,7 @@ export function planStorm({ facts, unshelves }: PlanInput, links: PlanLinks, opt
     downBytesPerSecond: rate(links.hosts[member]?.downBytesPerSecond ?? 0),
     diskWriteBytesPerSecond: Infinity,
   });
-  const seeders = facts.members.filter(({ role, holds }) => role === 'seeder' && holds !== null).length;
+  const seeders = facts.members.filter(({ role }) => role === 'seeder').length;
   const { originBytesPerSecond, originReads } = facts.limits;
   const uplink = zones.length > 1 ? rate(links.zoneBytesPerSecond) : Infinity;
   return {

@@ -27,7 +27,7 @@ export const plan: Feature = {
       store,
       swarm,
       members: () => swarm.members(),
-      askHoldings: (member, packs, waiting) => swarm.askHoldings(member, packs, waiting),
+      holdings: (packs, waiting) => swarm.holdings(packs, waiting),
       askLink: (peer, waiting) => swarm.askView(peer, 'link', {}, waiting),
       trusts: ({ publisher }) => trustsKey(publisher),
       ownLink,
@@ -48,7 +48,7 @@ export const plan: Feature = {
  * disk.
  */
 function wireRatioOf(swarm: Node['swarm'], store: PackStore): number {
-  const { sentByEncoding, sentPlainBytes } = swarm.figures();
+  const { sentByEncoding, sentPlainBytes } = swarm.figures().transfer;
   if (sentPlainBytes >= ENOUGH_BYTES) return Math.min(1, (sentByEncoding.plain + sentByEncoding.zstd) / sentPlainBytes);
   const { presentBytes, storedBytes } = store.usage();
   return presentBytes > 0 && storedBytes > 0 ? Math.min(1, storedBytes / presentBytes) : 1;

@@ -1,7 +1,6 @@
 import type { Clock } from '@quarry/runtime';
 import { bindingPart, boundOf } from '@quarry/scenario';
 import type { BoundParts } from '@quarry/scenario';
-import { hostNames } from '../../cluster/member-names.ts';
 import { finiteOrNull } from '../../common/json.ts';
 import { batchNeeds, bestHosts } from './batch-needs.ts';
 import type { HostNeed, ImageHosts } from './batch-needs.ts';
@@ -132,27 +131,14 @@ export async function makePlan(input: PlanInput, conditions: PlanConditions): Pr
 }
 
 function warningsOf({ facts, unshelves }: PlanInput): readonly string[] {
-  const hosts = new Set(unshelves.map(({ host }) => host));
-  const names = hostNames(facts.members);
   const wanted = new Set(unshelves.map(({ image }) => image));
-  const silent = facts.members.filter(({ holds }) => holds === null);
-  const named = silent.filter((member) => hosts.has(facts.members.indexOf(member)));
-  const seeders = facts.members.filter(({ role, holds }) => role === 'seeder' && holds !== null);
+  const seeders = facts.members.filter(({ role }) => role === 'seeder');
   return [
     ...facts.images.flatMap((image, i) =>
       image.kind === 'unmade' && wanted.has(i)
         ? [`${image.image} counts in full, as if no chunk were shared: ${image.why}.`]
         : [],
     ),
-    ...named.map(
-      ({ peer, silence }) =>
-        `${names.get(peer) || peer} did not report its chunks (${silence}). The forecast assumes that it has none.`,
-    ),
-    ...(silent.length > named.length
-      ? [
-          `${silent.length - named.length} more hosts did not report their chunks. The forecast assumes that they have none.`,
-        ]
-      : []),
     ...(seeders.length === 0
       ? ['No seeder is connected. Chunks that no host has are read from Glance by the hosts, if they have an origin.']
       : []),

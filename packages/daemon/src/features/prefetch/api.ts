@@ -1,7 +1,7 @@
 /** What other programs see of this feature: control calls, and what they send and return. */
 import { viewPaths } from '@quarry/console';
 import type { PeerId } from '@quarry/content';
-import type { HoldState } from '@quarry/swarm';
+import type { HoldState } from '../../cluster/peer-calls.ts';
 import type { Progress } from '../../common/call-types.ts';
 import { view, work } from '../../control/control-call.ts';
 import type { PrefetchTargets } from '../../images/choose-holders.ts';

@@ -5,7 +5,7 @@
 import type { ImageRecord, Manifest, ManifestId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
-import type { QuarrySwarm } from '@quarry/swarm';
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import { within } from '../../common/waiting.ts';
 import type { PlanTask } from './plan-file.ts';
 

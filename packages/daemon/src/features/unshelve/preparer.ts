@@ -65,7 +65,6 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
         beginAnswer();
       });
     try {
-      fetchLog.fetchBegan(image, 'unshelve');
       const bytesBySource = await within(clock, PREPARE_MS, AbortSignal.any([signal, stopping.signal]), (waiting) =>
         sendSnapshot(deps, plan, { ...waiting, onBuilt }),
       );

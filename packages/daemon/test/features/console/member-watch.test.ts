@@ -21,7 +21,6 @@ function start(count: number, answer: (peer: string, view: string) => Promise<un
   const members: WatchedMember[] = Array.from({ length: count }, (_, index) => ({
     peer: `p${index}` as PeerId,
     zone: 'z',
-    isConnected: index !== 1,
   }));
   let [now, most] = [0, 0];
   const asker = createMemberAsker({
@@ -49,16 +48,16 @@ function start(count: number, answer: (peer: string, view: string) => Promise<un
   return { clock, watch, fetches, asked, members, most: () => most };
 }
 
-test('shows the latest figures of connected members, and their downloads', async () => {
+test('shows the latest figures of the members, and their downloads', async () => {
   const { clock, watch, asked } = start(4, async (peer, view) =>
     view === 'figures' ? { ...figures, fetches: peer === 'p2' ? 1 : 0 } : [transfer],
   );
   expect(asked).toEqual([]);
   watch.look();
   await clock.advance(10);
-  expect(asked.toSorted()).toEqual(['figures p0', 'figures p2', 'figures p3', 'transfers p2']);
+  expect(asked.toSorted()).toEqual(['figures p0', 'figures p1', 'figures p2', 'figures p3', 'transfers p2']);
   expect(watch.figuresOf('p0')).toMatchObject({ fetches: 0 });
-  expect(watch.figuresOf('p1')).toBeNull();
+  expect(watch.figuresOf('p9')).toBeNull();
   expect(watch.transfers()).toMatchObject([{ node: 'p2', zone: 'z', fetch: `p2/${transfer?.fetch}` }]);
 });
 
@@ -83,12 +82,12 @@ test('a thousand members are asked some at a time; who is silent or refuses is l
   watch.look();
   await clock.advance(4000);
   expect(most()).toBeLessThanOrEqual(16);
-  expect(asked).toHaveLength(999);
+  expect(asked).toHaveLength(1000);
   await clock.advance(2000);
   watch.look();
   await clock.advance(10);
-  const again = asked.slice(999);
-  expect(again).toHaveLength(997);
+  const again = asked.slice(1000);
+  expect(again).toHaveLength(998);
   expect(again.some((one) => /p5$|p6$/.test(one) && !/\d\d/.test(one))).toBe(false);
 });
 
@@ -102,21 +101,21 @@ test.for([undefined, 'text', [], {}, { ...figures, rssBytes: '1' }, { ...figures
 test('lists ended downloads of all members, and asks them once for ten callers', async () => {
   const said = madeFetches(40);
   const { clock, fetches, asked } = start(4, async (peer) => {
-    if (peer === 'p3') throw new Error('no');
+    if (peer === 'p1' || peer === 'p3') throw new Error('no');
     return said;
   });
   const waiting = { signal: new AbortController().signal };
   const [all] = await Promise.all(Array.from({ length: 10 }, () => fetches(waiting)));
-  expect(asked.toSorted()).toEqual(['fetches p0', 'fetches p2', 'fetches p3']);
+  expect(asked.toSorted()).toEqual(['fetches p0', 'fetches p1', 'fetches p2', 'fetches p3']);
   expect([...new Set(all?.map(({ node }) => node))].toSorted()).toEqual(['me', 'p0', 'p2']);
   const slowest = said.toSorted((a, b) => b.durationMs - a.durationMs)[0]?.fetch;
   expect(all?.filter(({ fetch }) => fetch === slowest).map(({ node }) => node)).toEqual(['p0', 'p2']);
   await clock.advance(5000);
   await fetches(waiting);
-  expect(asked).toHaveLength(3);
+  expect(asked).toHaveLength(4);
   await clock.advance(5000);
   await fetches(waiting);
-  expect(asked).toHaveLength(5);
+  expect(asked).toHaveLength(6);
 });
 
 test('of many fetches those that failed, the slowest and the latest are told, the newest first', () => {

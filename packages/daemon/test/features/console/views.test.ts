@@ -41,6 +41,7 @@ describe('the cluster', () => {
       addresses: () => ['/ip4/127.0.0.1/tcp/1'],
       selfFigures: () => figures,
       members: () => members,
+      tracker: () => 'me',
       figuresOf: (peer) => said[peer] ?? null,
       banned: () => banned,
     });

@@ -5,7 +5,7 @@ import { createServer } from 'node:net';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
-import { SwarmError } from '@quarry/swarm';
+import { SwarmError } from '@quarry/network';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { makeCertificate } from '../../../src/control/certificate.ts';
 import { checkDisk } from '../../../src/features/doctor/checks/disk.ts';
@@ -31,6 +31,7 @@ describe('the doctor', () => {
     zone: 'default',
     addresses: [],
     clockAheadMs: 40,
+    version,
     ...more,
   });
 
@@ -57,9 +58,7 @@ describe('the doctor', () => {
     const glance = await ward.serve((_, response) => response.writeHead(300).end('{"versions":[]}'));
     const daemon = healthyDaemon({
       version,
-      connectedPeers: 1,
       members: [member({ role: 'seeder' })],
-      versions: new Map([[PEER, version]]),
     });
     const flags = {
       'gateway.listen': '127.0.0.1:0',
@@ -195,18 +194,15 @@ describe('the doctor', () => {
     expect(
       await findingsFor(ward.patient(bootstrap, { daemon: healthyDaemon({ uptimeMs: 3000 }) }), 'members'),
     ).toMatchObject([{ level: 'ok' }]);
-    const members = ['rack-1', 'rack-1', 'rack-2'].map((zone) => member({ zone, peer: `x${zone}` }));
+    const members = ['rack-1', 'rack-1', 'rack-2'].map((zone) => member({ zone, peer: `x${zone}`, version: '0.0.9' }));
     const daemon = healthyDaemon({
       version,
       members,
-      connectedPeers: 3,
-      versions: new Map([['a', '0.0.9']]),
       originBudget: {
         grantor: undefined,
         budget: { bytesPerSecond: 5e6, reads: null },
-        allowance: { bytesPerSecond: 1e6, reads: 1 },
+        current: { bytesPerSecond: 1e6, reads: 1 },
         takenBytes: 0,
-        granting: { leases: 0, lentPart: 0 },
       },
     });
     const flags = { 'limits.originBytesPerSecond': '100MB/s', 'trust.publishers': PEER };
@@ -216,6 +212,17 @@ describe('the doctor', () => {
     expect(findings.filter(({ check }) => check === 'budget').map(({ says }) => says)).toEqual([
       expect.stringContaining('no host assigns'),
       expect.stringContaining('4.77 MiB/s'),
+    ]);
+  });
+
+  test('names the tracker, and warns if it is a node in place of a seeder, or has set a host aside', async () => {
+    const tracker = { peer: PEER, host: 'compute-3', isFallback: false };
+    const found = (more: object, check: string) =>
+      findingsFor(ward.patient({}, { daemon: healthyDaemon({ members: [member({})], tracker, ...more }) }), check);
+    expect(await found({}, 'tracker')).toMatchObject([{ level: 'ok', says: 'compute-3 is the tracker' }]);
+    expect(await found({ tracker: { ...tracker, isFallback: true } }, 'tracker')).toMatchObject([{ level: 'warning' }]);
+    expect(await found({ setAside: [{ host: 'compute-9', reason: 'it is slow' }] }, 'set-aside')).toMatchObject([
+      { level: 'warning', says: 'compute-9 is not used for now: it is slow' },
     ]);
   });
 
@@ -241,9 +248,8 @@ describe('the doctor', () => {
       originBudget: {
         grantor: 'x',
         budget: { bytesPerSecond: 10e6, reads: null },
-        allowance: { bytesPerSecond: 1e6, reads: 1 },
+        current: { bytesPerSecond: 1e6, reads: 1 },
         takenBytes: 0,
-        granting: { leases: 0, lentPart: 0 },
       },
     });
     expect(await findingsFor(ward.patient({}, { daemon }), 'budget')).toMatchObject([
@@ -251,20 +257,18 @@ describe('the doctor', () => {
     ]);
   });
 
-  test('finds members that cannot be reached, and that none has reached this node', async () => {
+  test('finds members that cannot be reached, and a data port that is closed', async () => {
     const members = Array.from({ length: 6 }, (_, index) =>
       member({ peer: `p${index}`, addresses: ['/ip4/127.0.0.1/tcp/9/p2p/x'] }),
     );
     const daemon = healthyDaemon({
       members,
-      connections: { inbound: 0, outbound: 6 },
       bulkConnections: 0,
       bulkFallbacks: 4,
     });
     const says = (await findingsFor(ward.patient({}, { daemon }), 'reachability', true)).map((finding) => finding.says);
     expect(says).toEqual([
       expect.stringContaining('cannot connect to 6 of 6 other hosts'),
-      expect.stringContaining('no other host can connect to this one'),
       expect.stringContaining('slower port'),
     ]);
     const bootstrap = { 'network.bootstrap': `/ip4/127.0.0.1/tcp/9/p2p/${PEER}` };
@@ -275,7 +279,6 @@ describe('the doctor', () => {
     const flags = {
       'gateway.listen': '0.0.0.0:9292',
       'gateway.glance': 'http://glance.example.net:9292',
-      'network.bulk': 'plain',
       'limits.originBytesPerSecond': '5000',
       'store.maxBytes': '8000TB',
     };
@@ -283,7 +286,6 @@ describe('the doctor', () => {
     const exposed = await checkExposure(patient);
     expect(exposed.map(({ says }) => says)).toEqual([
       expect.stringContaining('0.0.0.0:9292'),
-      expect.stringContaining('plain'),
       expect.stringContaining('glance.example.net'),
     ]);
     expect(await checkBudget(patient)).toMatchObject([

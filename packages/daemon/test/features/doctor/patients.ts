@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
-import { generateClusterKey } from '@quarry/swarm';
+import { generateClusterKey } from '@quarry/network';
 import { keyReader } from '../../../src/cluster/open-network.ts';
 import type { ConfigKey } from '../../../src/config/config.ts';
 import { examine } from '../../../src/features/doctor/examine.ts';
@@ -70,9 +70,8 @@ export function healthyDaemon(more: Partial<DaemonFacts> = {}): DaemonFacts {
     uptimeMs: 3_600_000,
     addresses: [],
     members: [],
-    connectedPeers: 0,
-    versions: new Map(),
-    connections: { inbound: 3, outbound: 3 },
+    tracker: null,
+    setAside: [],
     strangers: [],
     unreachable: new Map(),
     banned: [],

@@ -2,7 +2,7 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { createVirtualClock, systemRandom } from '@quarry/runtime';
-import { createIdentity, encodeJoinToken, generateClusterKey } from '@quarry/swarm';
+import { createIdentity, encodeJoinToken, generateClusterKey } from '@quarry/network';
 import { expect, onTestFinished, test } from 'vitest';
 import { createTerminal } from '../../../src/cli/terminal.ts';
 import { createProgram } from '../../../src/commands/run-cli.ts';

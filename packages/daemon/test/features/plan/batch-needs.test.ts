@@ -94,15 +94,9 @@ test('lengths of chunks that differ count as they are, and so does a short last 
   });
 });
 
-test('the best hosts hold most of the image, and hosts that do not answer are left out', () => {
+test('the best hosts hold most of the image', () => {
   const facts = factsOf({
-    members: [
-      seeder([base]),
-      node('a1'),
-      node('b2', [base]),
-      node('b3', null),
-      node('c4', [{ pack: 1, runs: [0, 100] }]),
-    ],
+    members: [seeder([base]), node('a1'), node('b2', [base]), node('c4', [{ pack: 1, runs: [0, 100] }])],
     images: [one],
   });
   const [standing] = bestHosts(facts);

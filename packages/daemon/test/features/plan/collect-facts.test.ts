@@ -96,7 +96,7 @@ function planningOf({ published = [], ...deps }: Choice = {}) {
       },
     },
     members: () => [other],
-    askHoldings: async () => new Map(),
+    holdings: async () => new Map(),
     origin: undefined,
     trusts: () => false,
     findId: async (image) => image,
@@ -128,7 +128,7 @@ test('a local image needs no peer, and this daemon is listed as its holder', asy
   const facts = await planningOf({
     store,
     catalog,
-    askHoldings: async () => new Map([[image.descriptor.id, some]]),
+    holdings: async () => new Map([[other.peer, { whole: new Map([[image.descriptor.id, some]]), partial: [] }]]),
   }).facts(['here']);
   expect(facts.images).toEqual([
     { image: 'here', kind: 'known', imageBytes: 5 * CHUNK, domain: 'public', chunks: [{ pack: 0, runs: [0, 5] }] },
@@ -179,7 +179,7 @@ test('all images that nobody knows are named at once, with what the store says o
   await expect(planning.facts(['a', 'b'])).rejects.toThrow(/a \(.*ORIGIN_NOT_FOUND\), b \(/);
 });
 
-test('two images that share a pack name it once, and a member that is silent says why', async () => {
+test('two images that share a pack name it once, and a link speed that makes no sense is ignored', async () => {
   const maker = createSigner();
   const [one, two] = [await sample('one', 4, publicDomain, maker), await sample('two', 4, publicDomain, maker)];
   const both = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
@@ -201,9 +201,6 @@ test('two images that share a pack name it once, and a member that is silent say
   const facts = await planningOf({
     published: [one, two, { record, manifest, descriptor: one.descriptor }],
     trusts: ({ publisher }) => Buffer.compare(publisher, publicKey) === 0,
-    askHoldings: async () => {
-      throw new CodedError('SWARM_UNREACHABLE', 'gone');
-    },
     askLink: async () => ({ linkBytesPerSecond: -1 }),
   }).facts(['one', 'both']);
   expect(facts.packs.length).toBe(2);
@@ -214,5 +211,5 @@ test('two images that share a pack name it once, and a member that is silent say
       { pack: 1, runs: [0, 1] },
     ],
   ]);
-  expect(facts.members[1]).toEqual({ ...other, link: null, holds: null, silence: 'SWARM_UNREACHABLE' });
+  expect(facts.members[1]).toEqual({ ...other, link: null, holds: [] });
 });

@@ -162,7 +162,7 @@ describe('a plan', () => {
       self: 'a1',
       members: [
         { ...node('a1'), link: null },
-        { ...node('b2', null), link: null },
+        { ...node('b2'), link: null },
       ],
       images: [unmade],
     });
@@ -172,7 +172,6 @@ describe('a plan', () => {
     );
     expect(plan.warnings).toEqual([
       'odd counts in full, as if no chunk were shared: no connected host has its manifest.',
-      '10.0.0.2 did not report its chunks (SWARM_UNREACHABLE). The forecast assumes that it has none.',
       expect.stringContaining('No seeder is connected'),
     ]);
     const text = planText(plan, names);

@@ -1,7 +1,6 @@
 import { addRun, createChunkSet, createManifestBuilder, fixed64k, fullChunkSet, publicDomain } from '@quarry/content';
 import type { ChunkSet } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
-import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { countCopies } from '../../../src/features/prefetch/count-copies.ts';
 import { memberOf } from '../../support/member.ts';
@@ -19,24 +18,23 @@ const some = (first: number, count: number): ChunkSet => {
   return set;
 };
 
-/** `held`: what each compute host has. Errors are thrown. There is also a seeder that has everything. */
-function copies(held: readonly (ChunkSet | Error)[], isKnown = true): Promise<number | null> {
+/** `held`: what each compute host has. There is also a seeder that has everything. */
+function copies(held: readonly (ChunkSet | undefined)[], isKnown = true): Promise<number | null> {
   const nodes = held.map((_, i) => memberOf(`${i}`));
+  const seeder = memberOf('seeder', 'a', 'seeder');
+  const holdingOf = (set: ChunkSet | undefined) => ({ whole: new Map(set ? [[descriptor.id, set]] : []), partial: [] });
   const swarm = {
-    members: () => [memberOf('seeder', 'a', 'seeder'), ...nodes],
+    members: () => [seeder, ...nodes],
     findDescriptor: async () => undefined,
-    async askHoldings({ peer }: { readonly peer: string }) {
-      const answer = peer === 'seeder' ? fullChunkSet(4) : held[Number(peer)];
-      if (!answer || answer instanceof Error) throw answer;
-      return new Map([[descriptor.id, answer]]);
-    },
+    holdings: async () =>
+      new Map(nodes.map(({ peer }, i) => [peer, holdingOf(held[i])])).set(seeder.peer, holdingOf(fullChunkSet(4))),
   };
   const store = { findPack: async () => (isKnown ? descriptor : undefined) };
-  return countCopies({ store, swarm, clock: createVirtualClock(), logger: silentLogger }, manifest, {});
+  return countCopies({ store, swarm }, manifest, {});
 }
 
 test('the rarest chunk of an image counts, on compute hosts only', async () => {
-  expect(await copies([fullChunkSet(4), some(0, 3), some(0, 2), new Error('gone')])).toBe(2);
+  expect(await copies([fullChunkSet(4), some(0, 3), some(0, 2), undefined])).toBe(2);
   expect(await copies([some(0, 1), some(1, 1)])).toBe(0);
   expect(await copies([])).toBe(0);
 });

@@ -20,22 +20,17 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
         'Run "systemctl start quarry-node" (or quarry-seeder). For another data directory, use --config.',
       ),
     ];
-  const { members, connections, banned, uptimeMs } = daemon;
+  const { members, banned, uptimeMs } = daemon;
   const findings: FindingView[] = [...connectionFindings(daemon)];
-  const expects = config.network.bootstrap.length > 0 || config.network.mdns;
-  if (daemon.connectedPeers === 0 && uptimeMs > YOUNG_MS && expects && daemon.unreachable.size === 0)
+  const expects = config.network.bootstrap.length > 0;
+  if (members.length === 0 && uptimeMs > YOUNG_MS && expects && daemon.unreachable.size === 0)
     findings.push(
       error(
         'no other host is connected',
         'Until another host is connected, this host reads all images from Glance. Check the addresses in network.bootstrap and the firewall.',
       ),
     );
-  else if (members.length > 0)
-    findings.push(
-      ok(
-        `the cluster has ${counted(members.length, 'other host')}, and ${connections.inbound + connections.outbound} connections are open`,
-      ),
-    );
+  else if (members.length > 0) findings.push(ok(`the cluster has ${counted(members.length, 'other host')}`));
   else if (daemon.unreachable.size === 0)
     findings.push(
       ok(
@@ -45,6 +40,7 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
       ),
     );
   findings.push(
+    ...trackerFindings(daemon),
     ...zoneFindings(
       config.node.zone,
       members.map(({ zone }) => zone),
@@ -63,12 +59,30 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
   return findings;
 }
 
+function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts): readonly FindingView[] {
+  const { ok, warning } = findingsOf('tracker');
+  // Other findings explain why a host is alone.
+  if (!tracker || members.length === 0) return [];
+  const name = tracker.host || tracker.peer;
+  return [
+    tracker.isFallback && uptimeMs > YOUNG_MS
+      ? warning(
+          `the node ${name} is the tracker, because no seeder can be reached`,
+          'Downloads work, but new hosts cannot join and settings cannot change. Check that the seeder runs.',
+        )
+      : ok(`${name} is the tracker`),
+    ...setAside.map(({ host, reason }) =>
+      findingsOf('set-aside').warning(`${host} is not used for now: ${reason}`, `Run "quarry doctor" on ${host}.`),
+    ),
+  ];
+}
+
 /** Connections that failed in either direction, each with its reason. */
-function connectionFindings({ connectedPeers, unreachable, strangers }: DaemonFacts): readonly FindingView[] {
+function connectionFindings({ members, unreachable, strangers }: DaemonFacts): readonly FindingView[] {
   const { warning, error } = findingsOf('connections');
   const outgoing = [...unreachable].map(([address, cause]) => {
     const { says, advice } = explainConnection(address, cause);
-    return connectedPeers === 0 ? error(says, advice) : warning(says, advice);
+    return members.length === 0 ? error(says, advice) : warning(says, advice);
   });
   const incoming = strangers
     .filter(({ agoMs }) => agoMs < RECENT_MS)
@@ -115,7 +129,7 @@ export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly 
       ),
     );
   const counts = new Map<string, number>();
-  for (const version of daemon.versions.values()) counts.set(version, (counts.get(version) ?? 0) + 1);
+  for (const { version } of daemon.members) counts.set(version, (counts.get(version) ?? 0) + 1);
   const others = [...counts].filter(([version]) => version !== daemon.version);
   if (others.length > 0) {
     const list = others.map(([version, count]) => `${count} × ${version}`).join(', ');
@@ -126,17 +140,13 @@ export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly 
       ),
     );
   }
-  return findings.length > 0 ? findings : [ok(`all connected hosts run version ${daemon.version}`)];
+  return findings.length > 0 ? findings : [ok(`all hosts run version ${daemon.version}`)];
 }
 
 /** Number of nodes to try: enough to detect a firewall. */
 const MAX_MEMBERS = 8;
-/** A daemon that started less than this ago may have no incoming connections yet. */
-const SETTLED_MS = 5 * 60_000;
-/** In a cluster of at least this size, a node expects inbound connections. */
-const MANY_MEMBERS = 6;
 
-/** Checks connections in both directions. Often a firewall is open in one direction only. */
+/** Checks whether this host can connect to some of the others. */
 export async function checkReachability(host: ExaminedHost, { signal }: Abortable): Promise<readonly FindingView[]> {
   const { daemon, clock, random } = host;
   const { ok, warning } = findingsOf('reachability');
@@ -167,17 +177,10 @@ export async function checkReachability(host: ExaminedHost, { signal }: Abortabl
         ports,
       ),
     );
-  if (daemon.members.length >= MANY_MEMBERS && daemon.uptimeMs > SETTLED_MS && daemon.connections.inbound === 0)
-    findings.push(
-      warning(
-        `no other host can connect to this one. It opened all ${daemon.connections.outbound} connections itself`,
-        `${ports} Behind NAT, also set network.announce.`,
-      ),
-    );
   if (daemon.bulkFallbacks > 0 && daemon.bulkConnections === 0)
     findings.push(
       warning(
-        `data uses the slower port 4747, because port 4748 of other hosts is not reachable (${daemon.bulkFallbacks} requests)`,
+        `data uses the slower port 4747, because port 4748 of other hosts is not reachable (${daemon.bulkFallbacks} streams)`,
         ports,
       ),
     );
@@ -186,7 +189,7 @@ export async function checkReachability(host: ExaminedHost, { signal }: Abortabl
     ok(
       asked.length === 0
         ? 'there is no other host to connect to'
-        : `tried ${asked.length} of ${counted(daemon.members.length, 'other host')}, and all answer. Other hosts opened ${counted(daemon.connections.inbound, 'connection')}`,
+        : `tried ${asked.length} of ${counted(daemon.members.length, 'other host')}, and all answer`,
     ),
   ];
 }
@@ -198,8 +201,7 @@ async function bootstrapFindings(
 ): Promise<readonly FindingView[]> {
   const { ok, error, warning } = findingsOf('bootstrap');
   const { bootstrap, clusterKeyFile } = network;
-  if (bootstrap.length === 0)
-    return [ok('network.bootstrap is empty, so this host waits for others or finds them with mDNS')];
+  if (bootstrap.length === 0) return [ok('network.bootstrap is empty, so this host waits for others')];
   const problems = await Promise.all(
     bootstrap.map(async (address) => {
       try {

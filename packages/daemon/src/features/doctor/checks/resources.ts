@@ -15,27 +15,26 @@ import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 import type { GlanceProbe } from './glance.ts';
 
-/** Memory for the program, its libraries and the index of packs, besides pieces in flight. */
-const PROGRAM_BYTES = 128 * 2 ** 20;
+/** Memory of a busy daemon. */
+const BUSY_BYTES = 192 * 2 ** 20;
 /** Enough for two connections and a pack or two for each of a hundred nodes. */
 const MIN_FDS = 4096;
 const FEW_FDS = 16_384;
 
 /** Checks memory, cores, the native library and file descriptors of this process, which is the daemon if one runs. */
-export async function checkResources({ config, root, daemon }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkResources({ root, daemon }: ExaminedHost): Promise<readonly FindingView[]> {
   const findings: FindingView[] = [];
   const memory = findingsOf('memory');
-  const wanted = config.limits.memoryBytes + PROGRAM_BYTES;
   // respects the memory limit of the cgroup, if there is one
   const available = process.availableMemory() + (daemon ? process.memoryUsage.rss() : 0);
   findings.push(
-    available < wanted
+    available < BUSY_BYTES
       ? memory.warning(
-          `${formatBytes(available)} of memory are available, but a busy daemon needs up to ${formatBytes(wanted)}`,
-          'Lower limits.memoryBytes, raise MemoryMax= of the unit, or raise reserved_host_memory_mb of Nova.',
+          `${formatBytes(available)} of memory are available, but a busy daemon needs up to ${formatBytes(BUSY_BYTES)}`,
+          'Raise MemoryMax= of the unit, or raise reserved_host_memory_mb of Nova.',
         )
       : memory.ok(
-          `${formatBytes(available)} of memory are available. A busy daemon needs up to ${formatBytes(wanted)}`,
+          `${formatBytes(available)} of memory are available. A busy daemon needs up to ${formatBytes(BUSY_BYTES)}`,
         ),
   );
   const cpu = findingsOf('cpu');

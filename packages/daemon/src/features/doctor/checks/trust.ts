@@ -101,13 +101,6 @@ export async function checkExposure({ config }: ExaminedHost): Promise<readonly 
         'Set control.metricsListen to an address in the management network.',
       ),
     );
-  if (config.network.bulk === 'plain')
-    findings.push(
-      warning(
-        'network.bulk is "plain", so images are sent without encryption',
-        'Set network.bulk to "tls". It costs little speed.',
-      ),
-    );
   const internal = config.origin.url.startsWith('http://') || config.gateway.glance.startsWith('http://');
   const url = URL.parse(config.gateway.glance || config.origin.url);
   if (internal && url && !isLoopback(url.host))

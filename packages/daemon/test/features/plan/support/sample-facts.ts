@@ -5,13 +5,8 @@ export const KIB64 = 65_536;
 export const link: MemberLink = { linkBytesPerSecond: 125e6, uploadBytesPerSecond: null, downloadBytesPerSecond: null };
 
 /** A node called `peer`, in the zone that its name begins with. */
-export function node(
-  peer: string,
-  holds: readonly PackRuns[] | null = [],
-  zone: string = peer.slice(0, 1),
-): PlanMember {
-  const silence = holds === null ? { silence: 'SWARM_UNREACHABLE' } : {};
-  return { peer, zone, role: 'node', addresses: [`/ip4/10.0.0.${peer.slice(1)}/tcp/4747`], link, holds, ...silence };
+export function node(peer: string, holds: readonly PackRuns[] = [], zone: string = peer.slice(0, 1)): PlanMember {
+  return { peer, zone, role: 'node', addresses: [`/ip4/10.0.0.${peer.slice(1)}/tcp/4747`], link, holds };
 }
 
 export function seeder(holds: readonly PackRuns[] = []): PlanMember {

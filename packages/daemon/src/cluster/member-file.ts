@@ -1,0 +1,40 @@
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { Lifecycle, Logger } from '@quarry/runtime';
+import { memberMessage } from '@quarry/tracker';
+import type { Member, TrackerDeps } from '@quarry/tracker';
+import { parseJson } from '../common/json.ts';
+import { replaceFile } from '../common/state-file.ts';
+import type { Config } from '../config/config.ts';
+
+/**
+ * The members of the last run, among which a host looks for a tracker while no seeder answers. The tracker sends the
+ * list again, so a damaged file counts as empty, and a failed write is only logged.
+ */
+export async function openMemberFile(
+  { config, isOffline, logger }: { readonly config: Config; readonly isOffline: boolean; readonly logger: Logger },
+  lifecycle: Lifecycle,
+): Promise<Pick<TrackerDeps, 'savedMembers' | 'saveMembers'>> {
+  if (isOffline) return { savedMembers: [], saveMembers() {} };
+  const path = join(config.node.dataDirectory, 'members.json');
+  const saved = parseJson(await readFile(path, 'utf8').catch(() => ''));
+  let writing = Promise.resolve();
+  lifecycle.onClose('the list of members', () => writing);
+  return {
+    savedMembers: Array.isArray(saved) ? saved.flatMap(checked) : [],
+    saveMembers(members) {
+      writing = writing
+        .then(() => replaceFile(path, `${JSON.stringify(members)}\n`))
+        .catch((error: unknown) => logger.warn('cannot save the list of members', { path, error }));
+    },
+  };
+}
+
+/** Applies the checks that a member from the network gets. */
+function checked(value: unknown): Member[] {
+  try {
+    return [memberMessage.decode(memberMessage.encode(value as Member))];
+  } catch {
+    return [];
+  }
+}

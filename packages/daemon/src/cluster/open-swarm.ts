@@ -1,0 +1,235 @@
+/** Connects the parts that work with other hosts: the tracker, its client, the transfer and the calls. */
+import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
+import { createClusterImages } from '@quarry/download';
+import { parsePeerId, peerOfPublicKey, SwarmError } from '@quarry/network';
+import type { ClusterKey, Identity, Network } from '@quarry/network';
+import type { Clock, Lifecycle, Logger, Random, Waiting } from '@quarry/runtime';
+import {
+  createClaimsClient,
+  createFetcher,
+  createQuotaClient,
+  createSettingsClient,
+  openTracker,
+  serveClaims,
+  serveImages,
+  serveQuota,
+  serveSegments,
+  serveSettings,
+} from '@quarry/tracker';
+import type { ClusterSetting, Member, StreamEvent } from '@quarry/tracker';
+import { createTransfer } from '@quarry/transfer';
+import type { TransferOptions } from '@quarry/transfer';
+import type { Config } from '../config/config.ts';
+import { version } from '../version.ts';
+import { admittedTransfer } from './admitted-transfer.ts';
+import { findSole } from './find-sole.ts';
+import { openMemberFile } from './member-file.ts';
+import { createPeerCalls } from './peer-calls.ts';
+import type { PeerHandlers } from './peer-calls.ts';
+import type { QuarrySwarm, SwarmHandlers } from './quarry-swarm.ts';
+import { createSeederDrain } from './seeder-drain.ts';
+import type { SwarmRates } from '../common/swarm-figures.ts';
+
+export interface SwarmDeps {
+  readonly config: Config;
+  readonly isOffline: boolean;
+  readonly self: Pick<Member, 'peer' | 'role' | 'host' | 'zone'>;
+  readonly network: Network;
+  readonly signer: Identity;
+  readonly clusterKey: ClusterKey;
+  readonly store: PackStore;
+  readonly catalog: ImageCatalog;
+  /** The limits at the start. */
+  readonly rates: SwarmRates;
+  readonly linkBytesPerSecond: number | undefined;
+  /** False for a banned peer, and for a new one while the cluster is locked. */
+  readonly admits: (peer: PeerId) => boolean;
+  readonly isBanned: (peer: PeerId) => boolean;
+  readonly trustsKey: (publicKey: Uint8Array) => boolean;
+  readonly savedSettings: readonly ClusterSetting[];
+  readonly observe: (stream: StreamEvent) => void;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+}
+
+type OwnHandlers = Omit<SwarmHandlers, keyof PeerHandlers>;
+
+const noHandlers: OwnHandlers = {
+  mayServe: async () => true,
+  onWithdrawn() {},
+  onDoubted() {},
+  sealed: undefined,
+  onSetting: async () => {},
+  onBanned() {},
+};
+
+/** The lifecycle closes all parts, also after an error. Rejects with a coded error if the data port is in use. */
+export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<QuarrySwarm> {
+  const { self, network, store, clock } = deps;
+  const handlers = { ...noHandlers };
+  const parts = await openParts(deps, handlers, lifecycle);
+  const { client, quota, transfer, fetcher, images, calls } = parts;
+  const closing = new AbortController();
+  lifecycle.onClose('calls to the tracker', () => closing.abort(new SwarmError('SWARM_CLOSED', 'Quarry is stopping')));
+  const untilClosed = ({ signal }: Waiting) => ({
+    signal: signal ? AbortSignal.any([signal, closing.signal]) : closing.signal,
+  });
+  const drain = createSeederDrain({ clock, atRisk: (holders, waiting) => fetcher.atRisk(holders, waiting) });
+  const members = (): Member[] =>
+    [...client.members().values()]
+      .filter(({ peer }) => !deps.isBanned(peer))
+      .map((one) => (one.role === 'seeder' && !client.isTrustedSeeder(one.peer) ? { ...one, role: 'node' } : one));
+  const egressOf = (sentBytes: number): number => quota.originBytes() + (self.role === 'seeder' ? sentBytes : 0);
+
+  return {
+    ...calls,
+    handle(added) {
+      Object.assign(handlers, added);
+      calls.handle(added);
+    },
+    async start() {
+      await images.start(handlers);
+      parts.start();
+    },
+    findRecords: (ref, options) => images.findRecords(ref, options),
+    findManifest: (id, waiting) => images.findManifest(id, waiting),
+    findDescriptor: (id, options) => images.findDescriptor(id, options),
+    listRecords: (waiting) => images.listRecords(waiting),
+    withdraw: (key) => images.withdraw(key),
+    shareSealed: (image, waiting) => images.shareSealed(image, waiting),
+    fetch: (wants, options) => fetcher.fetch(wants, options),
+    fetches: () => fetcher.fetches(),
+    awaitTurn: (image, options) => parts.claims.awaitTurn(image, { ...options, ...untilClosed(options) }),
+    openOriginRead: (waiting) => quota.openOriginRead(waiting),
+    issueSetting: (change, waiting) => parts.settings.issue(change, waiting),
+    members,
+    tracker: () => client.current(),
+    clockAheadMs: parts.clockAheadMs,
+    dataAddresses: () => transfer.addresses(),
+    holdings: (packs, waiting) => fetcher.holdings(packs, untilClosed(waiting)),
+    findSole(waiting) {
+      const trusted = client.current()?.isTrusted ? members().filter(({ role }) => role === 'seeder') : [];
+      const seeders = trusted.map(({ peer }) => peer);
+      const holdings: typeof fetcher.holdings = (packs, asking) => fetcher.holdings(packs, asking);
+      return findSole({ store, holdings, seeders, withPublic: self.role === 'seeder' }, untilClosed(waiting));
+    },
+    drain: async (options) =>
+      self.role === 'seeder'
+        ? await drain.run({ ...options, ...untilClosed({}) })
+        : { mayLeave: true, waitedMs: 0, unsafeSegments: 0, needers: [] },
+    rates: parts.rates,
+    setRates: parts.setRates,
+    setPaused: (isPaused) => quota.setPaused(isPaused),
+    ban: parts.ban,
+    unban: (peer) => network.unban(peer),
+    disconnect(peer) {
+      network.hangUp(peer);
+      transfer.disconnect(peer);
+    },
+    figures() {
+      const traffic = transfer.figures();
+      return {
+        tracker: client.current(),
+        fetcher: fetcher.figures(),
+        transfer: traffic,
+        writeFailures: parts.sources.writeFailures(),
+        quota: quota.status(),
+        originEgressBytes: egressOf(traffic.sentBytes),
+        scheduler: parts.scheduler.figures(),
+        granting: parts.granting.status(),
+        leaving: drain.status(),
+      };
+    },
+    counters() {
+      const { sentBytes, receivedBytes } = transfer.figures();
+      return { sentBytes, receivedBytes, originEgressBytes: egressOf(sentBytes) };
+    },
+  };
+}
+
+/** Every host runs a tracker with all services, and the client of each service. */
+async function openParts(deps: SwarmDeps, handlers: OwnHandlers, lifecycle: Lifecycle) {
+  const { config, self, network, signer, store, catalog, admits, clock, random, logger } = deps;
+  const base = { clock, random, logger };
+  let rates = deps.rates;
+  const limitOf = () => ({ bytesPerSecond: rates.originBytesPerSecond, reads: rates.originReads });
+  const describe = () => {
+    const fastest = Math.min(deps.linkBytesPerSecond ?? Infinity, rates.uploadBytesPerSecond);
+    const addresses = { addresses: network.addresses().slice(0, 16), dataAddresses: transfer.addresses() };
+    return { ...self, ...addresses, version, bytesPerSecond: fastest < Infinity ? Math.ceil(fastest) : 0 };
+  };
+  const { tracker, client, clockAheadMs, start, close } = openTracker({
+    ...base,
+    ...(await openMemberFile(deps, lifecycle)),
+    network,
+    self: describe,
+    trusted: config.trust.publishers.map(parsePeerId),
+    expectsPeers: !deps.isOffline && config.network.bootstrap.length > 0,
+  });
+  lifecycle.onClose('the tracker', close);
+
+  const quota = createQuotaClient(client, base, { role: self.role, limit: limitOf() });
+  lifecycle.onClose('the limit on reads from the origin', () => quota.close());
+  const isOtherZone = (peer: PeerId): boolean => (client.members().get(peer)?.zone || self.zone) !== self.zone;
+  const keys = { identity: signer, clusterKey: deps.clusterKey };
+  const transfer = await createTransfer(
+    {
+      ...base,
+      ...keys,
+      store,
+      network,
+      admits,
+      isOtherZone,
+      quota: self.role === 'seeder' ? quota.sendQuota : undefined,
+    },
+    { ...transferOptions(config.network, deps.isOffline), rates },
+  );
+  lifecycle.onClose('the transfer', () => transfer.close());
+  const ban = (peer: PeerId, reason: string): void => {
+    handlers.onBanned(peer, reason);
+    network.ban(peer, reason);
+    transfer.disconnect(peer);
+  };
+  const sources = admittedTransfer(transfer, admits);
+  const fetcher = createFetcher(
+    { clock, logger, client, network, transfer: sources, store, ban, observe: deps.observe },
+    { giveUpMs: config.limits.giveUpMs },
+  );
+  lifecycle.onClose('running downloads', () => fetcher.close());
+  const imageDeps = { network, tracker: client, fetcher, store, catalog, signer, peerOfPublicKey, ban };
+  const images = createClusterImages({ ...base, ...imageDeps });
+  lifecycle.onClose('the images of the cluster', () => images.close());
+  const isWithdrawn: typeof images.isWithdrawn = (image) => images.isWithdrawn(image);
+  const limit = () => quota.status()?.limit;
+  const claims = createClaimsClient(client, { clock, random, store, limit, isDeleted: isWithdrawn });
+  const trust = { signer, trustsIssuer: deps.trustsKey };
+  const onSetting: OwnHandlers['onSetting'] = (setting) => handlers.onSetting(setting);
+  const settings = createSettingsClient(client, { ...trust, clock, logger, saved: deps.savedSettings, onSetting });
+  const calls = createPeerCalls({ network, client, clock, logger, isWithdrawn });
+
+  const scheduler = serveSegments(tracker, { network });
+  const granting = serveQuota(tracker, { limit: () => quota.ownLimit() });
+  serveClaims(tracker);
+  serveImages(tracker);
+  serveSettings(tracker, trust);
+  return {
+    ...{ client, quota, transfer, sources, fetcher, images, claims, settings, calls, scheduler, granting },
+    start,
+    ban,
+    clockAheadMs,
+    rates: (): SwarmRates => rates,
+    setRates(changed: Partial<SwarmRates>): void {
+      rates = { ...rates, ...changed };
+      transfer.setRates(rates);
+      quota.setLimit(limitOf());
+    },
+  };
+}
+
+function transferOptions(network: Config['network'], isOffline: boolean): TransferOptions {
+  if (isOffline || network.bulk === 'off') return { mode: 'off', listen: [] };
+  // A relay or NAT may not forward the second port. Only the operator knows.
+  const isAnnounced = network.announce.length === 0 || network.bulkAnnounce.length > 0;
+  return { mode: 'tls', listen: network.bulkListen, announce: network.bulkAnnounce, isAnnounced };
+}

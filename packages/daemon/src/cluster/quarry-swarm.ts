@@ -1,0 +1,59 @@
+import type { ImageReads, PeerId, Swarm } from '@quarry/content';
+import type { ClusterImages, ImageHandlers } from '@quarry/download';
+import type { Waiting } from '@quarry/runtime';
+import type { ClusterSetting, CurrentTracker, Fetcher, Member, SettingsClient } from '@quarry/tracker';
+import type { SolePack } from './find-sole.ts';
+import type { PeerCalls, PeerHandlers } from './peer-calls.ts';
+import type { DrainOptions } from './seeder-drain.ts';
+import type { LeaveStatus, SwarmCounters, SwarmFigures, SwarmRates } from '../common/swarm-figures.ts';
+
+/** The rest of the cluster, as the daemon uses it. Each user picks the methods that it needs. */
+export interface QuarrySwarm
+  extends Swarm,
+    ImageReads,
+    Omit<PeerCalls, 'handle'>,
+    Pick<ClusterImages, 'listRecords' | 'withdraw' | 'shareSealed'>,
+    Pick<Fetcher, 'fetches'> {
+  /** Registers what this host does when another one calls it or reports something. Only before `start`. */
+  handle(handlers: Partial<SwarmHandlers>): void;
+  /** Joins the cluster and serves requests. */
+  start(): Promise<void>;
+  /** The other hosts, without banned ones. A seeder that this host does not trust is listed as a node. */
+  members(): readonly Member[];
+  /** Undefined for a few seconds at the start, and after a tracker was lost. */
+  tracker(): CurrentTracker | undefined;
+  /** `Member.clockAheadMs` of this host. */
+  clockAheadMs(): number;
+  /** See `Transfer.addresses`. */
+  dataAddresses(): readonly string[];
+  /** See `Fetcher.holdings`. */
+  holdings(packs: Parameters<Fetcher['holdings']>[0], waiting: Waiting): ReturnType<Fetcher['holdings']>;
+  /** Finds chunks that no other trusted seeder is known to have. A node skips public images: Glance has them. */
+  findSole(waiting: Waiting): Promise<readonly SolePack[]>;
+  /**
+   * Prepares a seeder to stop. Resolves when three nodes have each segment that is still needed, or after the timeout.
+   * On a node it resolves at once, because its chunks are also in the origin.
+   */
+  drain(options: DrainOptions): Promise<LeaveStatus>;
+  readonly issueSetting: SettingsClient['issue'];
+  rates(): SwarmRates;
+  setRates(rates: Partial<SwarmRates>): void;
+  /** Pauses reads from the origin. A seeder also stops sending, and nodes wait for it. */
+  setPaused(isPaused: boolean): void;
+  /** Saves the ban, disconnects the peer, and refuses it on both ports until `unban`. */
+  ban(peer: PeerId, reason: string): void;
+  /** The caller removes the saved ban. */
+  unban(peer: PeerId): void;
+  /** Closes the connections to a peer on both ports. */
+  disconnect(peer: PeerId): void;
+  figures(): SwarmFigures;
+  /** The three figures that the console samples every second. */
+  counters(): SwarmCounters;
+}
+
+export interface SwarmHandlers extends PeerHandlers, ImageHandlers {
+  /** Saves a cluster setting and follows it. */
+  readonly onSetting: (setting: ClusterSetting) => Promise<void>;
+  /** Called before a peer is disconnected, so that the ban can survive a restart. */
+  readonly onBanned: (peer: PeerId, reason: string) => void;
+}
