@@ -72,13 +72,13 @@ export const daemonEnvironment: Readonly<Record<string, string>> = {
 };
 
 const root = join(import.meta.dirname, '../../../..');
-const swarm = 'packages/swarm/src';
 const liar = 'packages/storm/src/quarry/liar';
 
 /** Modules of the product, and what replaces them in a daemon that lies. */
 const lies: readonly string[] = [
-  `${swarm}/transfer/read-for-sending.ts=${liar}/read-for-sending.ts`,
-  `${swarm}/protocol/haves-message.ts=${liar}/haves-message.ts`,
+  `packages/transfer/src/thread/read-record.ts=${liar}/read-record.ts`,
+  `packages/transfer/src/thread/send-answer.ts=${liar}/send-answer.ts`,
+  `packages/tracker/src/segments/segment-sets.ts=${liar}/segment-sets.ts`,
 ];
 
 /**

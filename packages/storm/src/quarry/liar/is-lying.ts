@@ -1,11 +1,16 @@
 import process from 'node:process';
+import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worker_threads';
 
+const KEY = 'quarry has begun to lie';
 const lie = process.env.QUARRY_LIE;
-let hasBegun = false;
+
+// Only the main thread receives signals, so it shares a flag with the threads that it starts later.
+if (isMainThread) setEnvironmentData(KEY, new Int32Array(new SharedArrayBuffer(4)));
+const hasBegun = getEnvironmentData(KEY) as Int32Array;
 
 // Until the storm sends this signal, the node is honest.
-process.on('SIGUSR2', () => (hasBegun = true));
+if (isMainThread) process.on('SIGUSR2', () => Atomics.store(hasBegun, 0, 1));
 
-export function isLying(how: 'badChunks' | 'falseHaves'): boolean {
-  return hasBegun && lie === how;
+export function isLying(how: 'badChunks' | 'falseHaves' | 'silent'): boolean {
+  return lie === how && Atomics.load(hasBegun, 0) === 1;
 }

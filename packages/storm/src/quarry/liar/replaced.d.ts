@@ -1,13 +1,22 @@
 /** Types of the replaced modules. tools/bundle.ts resolves these names. */
-declare module 'replaced:packages/swarm/src/transfer/read-for-sending.ts' {
-  export const readForSending: (...given: readonly unknown[]) => Promise<{ readonly bytes: Uint8Array } | undefined>;
+declare module 'replaced:packages/transfer/src/thread/read-record.ts' {
+  interface OutgoingRecord {
+    readonly buffer: Uint8Array;
+    readonly wireBytes: number;
+    readonly plainBytes: number;
+  }
+  export const absentRecord: (chunkCount: number) => OutgoingRecord;
+  export const readRecord: (...given: readonly unknown[]) => OutgoingRecord;
 }
 
-declare module 'replaced:packages/swarm/src/protocol/haves-message.ts' {
-  interface PackHave {
-    readonly pack: string;
-    readonly set: { readonly whole: Uint8Array; readonly partial: readonly unknown[] };
+declare module 'replaced:packages/transfer/src/thread/send-answer.ts' {
+  interface Answer {
+    readonly stream: { readonly destroyed: boolean };
+    wake: () => void;
   }
-  export const encodeHavesMessage: (message: { readonly packs: readonly PackHave[] }) => Uint8Array;
-  export const writePackHaves: (writer: unknown, packs: readonly PackHave[]) => void;
+  export const sendAnswer: (deps: unknown, answer: Answer) => Promise<void>;
+}
+
+declare module 'replaced:packages/tracker/src/segments/segment-sets.ts' {
+  export const holdingOf: (pack: string, present: import('@quarry/content').ChunkSet | undefined) => unknown;
 }

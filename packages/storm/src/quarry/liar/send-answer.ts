@@ -1,0 +1,8 @@
+/** Replaces the module of this name in daemons that lie: silent ones accept requests, and never answer. */
+import { sendAnswer as sendHonestly } from 'replaced:packages/transfer/src/thread/send-answer.ts';
+import { isLying } from './is-lying.ts';
+
+export const sendAnswer: typeof sendHonestly = async (deps, answer) => {
+  if (!isLying('silent')) return await sendHonestly(deps, answer);
+  while (!answer.stream.destroyed) await new Promise<void>((resolve) => (answer.wake = resolve));
+};
