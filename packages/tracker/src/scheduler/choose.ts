@@ -1,7 +1,6 @@
 /** Chooses what a host reads next, and from whom. */
 import { PARTIAL, STREAMS, depthOf, holds } from './model.ts';
 import type { Host, Need, Pool } from './model.ts';
-import type { Registry } from './registry.ts';
 
 /** A host reads one of this many next segments from other nodes, so that an image arrives roughly in order. */
 const AHEAD = 16;
@@ -11,6 +10,11 @@ const CANDIDATES = 8;
 const NEARLY_ALL = 0.75;
 /** A host tries this many holders of a part of a segment before it reads from the origin. */
 const PARTIAL_TRIES = 3;
+
+/** Maximum number of streams from the origin for one group of hosts. They cannot be relayed before they end. */
+const ORIGIN_STREAMS = 6;
+/** A stream that a source already sends counts as much as this many relays above it. */
+const LOAD_COST = 3;
 
 export interface Choice {
   readonly need: Need;
@@ -23,27 +27,36 @@ const trusts = ({ host, tried }: Need, source: Host): boolean =>
   !host.avoided.has(source.account) && tried?.includes(source) !== true;
 
 /** Each segment leaves a root once and enters each zone once. Otherwise the rarest one in the zone comes first. */
-export function choose(registry: Registry, host: Host, origin: Host | undefined): Choice | undefined {
-  const fromRoots = [...host.receiving].filter(({ source }) => source?.isRoot).length;
+export function choose(host: Host, origin: Host | undefined): Choice | undefined {
+  const rare: Need[] = [];
+  let [shared, own] = [undefined as Choice | undefined, undefined as Choice | undefined];
+  let [fromRoots, flowing, seen] = [0, 0, 0];
+  for (const { source, need } of host.receiving) {
+    if (source?.isRoot === true) fromRoots += 1;
+    if (need.segment.fromRoot !== undefined && need.segment.isShared) flowing += 1;
+  }
   // One slot stays free for other segments, because a root can be paused.
-  const maySeed = fromRoots < STREAMS - 1;
-  const hasFreeSeeder = registry.roots.values().some((root) => root !== registry.origin && admits(root, host, false));
-  const rare: { need: Need; pool: Pool }[] = [];
-  let first: Choice | undefined;
-  let seen = 0;
+  let tries = fromRoots < STREAMS - 1 ? CANDIDATES : 0;
   for (const need of host.queue) {
     const pool = poolFor(need);
-    if (pool === undefined) {
-      if (first !== undefined || !maySeed || (!hasFreeSeeder && hasSeeder(need))) continue;
+    const { fromRoot, isShared } = need.segment;
+    if (fromRoot !== undefined) flowing += 1;
+    if (pool !== undefined) {
+      if (seen++ >= AHEAD || pool.open.size === 0) continue;
+      if (pool === need.near || !leavesToOthers(need, need.near)) rare.push(need);
+    } else if (tries > 0 && !need.isUnavailable && (isShared ? shared : own) === undefined && !isComing(need)) {
       const source = firstSource(need, origin);
-      if (source !== undefined) first = { need, source };
-    } else if (seen++ < AHEAD) {
-      if (pool.open.size > 0 && (pool === need.near || !leavesToOthers(need, need.near))) rare.push({ need, pool });
-    } else if (first !== undefined || !hasFreeSeeder) break;
+      if (source === undefined) tries -= 1;
+      else if (isShared) shared = { need, source };
+      else own = { need, source };
+    }
   }
+  // A stream from a root sets the pace of all hosts that relay it. More streams than they can take would slow each.
+  const maxFlowing = shared?.source === origin ? ORIGIN_STREAMS : STREAMS;
+  const first = shared !== undefined && (flowing < maxFlowing || !shared.source.isRoot) ? shared : own;
   if (first !== undefined && fromRoots === 0) return first;
-  for (const { need, pool } of rare.sort((a, b) => a.need.near.sources.size - b.need.near.sources.size)) {
-    const source = cheapest(pool, need);
+  for (const need of rare.sort((a, b) => a.near.sources.size - b.near.sources.size)) {
+    const source = cheapest(poolFor(need) ?? need.near, need);
     if (source !== undefined) return { need, source };
   }
   return first;
@@ -80,7 +93,11 @@ function cheapest(pool: Pool, need: Need): Host | undefined {
 
 function costOf(source: Host, need: Need): number {
   if (!trusts(need, source)) return Infinity;
-  return source.sending.size + STREAMS - source.slots + depthOf(source.peer, need) + STREAMS * source.complaints.size;
+  return (
+    LOAD_COST * (source.sending.size + STREAMS - source.slots) +
+    depthOf(source.peer, need) +
+    STREAMS * source.complaints.size
+  );
 }
 
 /** Another node for a stream that exists. Other streams may wait for this one, so a busy source will do. */
@@ -106,13 +123,13 @@ function leavesToOthers({ host }: Need, { waiting }: Pool, mustHaveOrigin = fals
 
 /** The source of a segment that no usable node has whole: a seeder, a holder of a part, or the origin if it is given. */
 export function firstSource(need: Need, origin: Host | undefined): Host | undefined {
-  const { host, segment } = need;
+  const { segment } = need;
   if (isComing(need)) return undefined;
   if (hasSeeder(need)) return leavesToOthers(need, segment.all) ? undefined : freeSeeder(need);
   const holder = lastHolder(need);
   if (holder !== undefined) return isFree(holder) ? holder : undefined;
   if (!need.hasOrigin || origin === undefined || !trusts(need, origin)) return undefined;
-  return admits(origin, host, false) && !leavesToOthers(need, segment.all, true) ? origin : undefined;
+  return admits(origin, need) && !leavesToOthers(need, segment.all, true) ? origin : undefined;
 }
 
 /** Whether another host, which this one can read from, takes the segment from a root. */
@@ -122,21 +139,15 @@ function isComing(need: Need): boolean {
 }
 
 export function freeSeeder(need: Need): Host | undefined {
-  const { seeders, all, streams } = need.segment;
-  const isShared = all.waiting.size + streams.size > 1;
-  const free = [...seeders].filter((seeder) => trusts(need, seeder) && admits(seeder, need.host, isShared));
-  return free.sort((a, b) => a.sending.size / a.slots - b.sending.size / b.slots)[0];
+  let best: Host | undefined;
+  for (const seeder of need.segment.seeders)
+    if (trusts(need, seeder) && admits(seeder, need) && !(best && best.sending.size <= seeder.sending.size))
+      best = seeder;
+  return best;
 }
 
-/**
- * A stream that other hosts relay sets their pace. So such streams get only the slots that the root can serve at full
- * speed. One machine never gets the last slot, so it cannot keep all others from the root.
- */
-function admits(root: Host, host: Host, isShared: boolean): boolean {
-  const slots = isShared ? STREAMS * Math.max(1, Math.floor(root.slots / (STREAMS + 1))) : root.slots;
-  if (root.sending.size !== slots - 1) return root.sending.size < slots;
-  return root.sending.values().some(({ need }) => need.host.machine !== host.machine);
-}
+/** Segments that several hosts need do not wait behind those that only one host needs. */
+const admits = (root: Host, { segment }: Need): boolean => root.sending.size < root.slots * (segment.isShared ? 2 : 1);
 
 /** A holder of a part. Without an origin also a holder that is set aside, because its accusers may have lied. */
 function lastHolder(need: Need): Host | undefined {

@@ -28,7 +28,7 @@ export function dispatch(registry: Registry, isSettling: boolean, nowMs: number)
   function serve(host: Host): void {
     registry.refill(host);
     const hasRoom = host.queue.length > 0 && host.receiving.size < STREAMS - (host.leafUntilMs === 0 ? 0 : 1);
-    const choice = hasRoom ? choose(registry, host, origin) : undefined;
+    const choice = hasRoom ? choose(host, origin) : undefined;
     blocked[hasRoom && choice === undefined ? 'add' : 'delete'](host);
     if (choice === undefined) return;
     assign(choice);

@@ -35,11 +35,9 @@ export class Host {
   /** A leaf receives slowly, so it passes a segment on only when it has all of it. 0: the host is no leaf. */
   leafUntilMs = 0;
   isSetAside = false;
-  /** Bytes since the last measurement, then bytes per second: now, at best, and sent (only for a root). */
+  /** Bytes since the last measurement, and smoothed bytes per second. */
   receivedBytes = 0;
   receiveRate = 0;
-  peakRate = 0;
-  sendRate = 0;
   /** For how long the host has had streams without a break. */
   busyMs = 0;
 
@@ -85,6 +83,10 @@ export class Segment {
 
   constructor(pack: Pack, index: number) {
     [this.pack, this.index] = [pack, index];
+  }
+
+  get isShared(): boolean {
+    return this.all.waiting.size + this.streams.size > 1;
   }
 
   poolOf({ zone }: Host): Pool {

@@ -5,7 +5,7 @@ import type { Host, Need, Stream } from './model.ts';
 import type { Registry } from './registry.ts';
 import { AVOID_MS } from './reputation.ts';
 import type { Reputation } from './reputation.ts';
-import { Speeds, median, rateOf } from './speeds.ts';
+import { Speeds, median, rateOf, setRootSlots } from './speeds.ts';
 
 /** A stream lags below this part of the usual speed of a stream. */
 const LAG_FACTOR = 0.4;
@@ -72,7 +72,8 @@ export class Monitor {
   /** Call it every `REPORT_MS`. */
   check(elapsedMs: number, nowMs: number): void {
     const hosts = [...this.#registry.hosts.values()];
-    this.#speeds.measure(this.#registry, elapsedMs);
+    this.#speeds.measure(hosts, elapsedMs);
+    setRootSlots(this.#registry);
     this.#moveMs = Math.max(MOVE_MS, (3 * BLOCK_BYTES * STREAMS * 1000) / this.#speeds.usual);
     const senders = hosts.filter((host) => host.sending.size > 0);
     const slow = senders.filter(({ sending }) => sending.values().some((s) => s.lag.ms > 0 || s.silentMs > REPORT_MS));
@@ -141,7 +142,7 @@ export class Monitor {
   /** The limit or a pause can slow a root. So its reader is replaced soon only if other readers are much faster. */
   #checkRootReader({ need, lag, stall, total, silentMs }: Stream, root: Host, nowMs: number): void {
     const { host, segment } = need;
-    const isAwaited = segment.all.waiting.size + segment.streams.size > 1;
+    const isAwaited = segment.isShared;
     const backoff = 2 ** Math.max(0, segment.rootStreams - 1);
     const minMs = (this.#moveMs + (root === this.#registry.origin || !isAwaited ? GIVE_UP_MS : REPLACE_MS)) * backoff;
     if (total.ms < STALL.ms && Math.max(lag.ms, silentMs) < minMs) return;

@@ -94,7 +94,8 @@ export class Registry {
     const holders = (): Set<Host> => new Set(this.hosts.values().filter((host) => host.holdings.has(id)));
     const pack = this.packs.get(id) ?? { id, segments: new Map(), holders: holders(), advancedAtMs: -Infinity };
     this.packs.set(id, pack);
-    if (pack.segments.has(index)) return pack.segments.get(index);
+    const known: Segment | undefined = pack.segments.get(index);
+    if (known !== undefined) return known;
     const segment = new Segment(pack, index);
     pack.segments.set(index, segment);
     for (const holder of pack.holders) this.refresh(holder, segment);

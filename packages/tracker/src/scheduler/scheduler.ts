@@ -73,7 +73,7 @@ export function createScheduler(registry: Registry = new Registry()): Scheduler 
       leave(joining.peer);
       const host = Object.assign(new Host(joining), { joinedAtMs: nowMs });
       hosts.set(host.peer, host);
-      if (host.isRoot) registry.roots.add(host);
+      if (host.isRoot) registry.roots.add(Object.assign(host, { slots: 128 }));
       reputation.apply(host, nowMs);
     },
     leave,

@@ -5,9 +5,10 @@ import type { Registry } from './registry.ts';
 /** Time constant of smoothed rates, and half-life of the usual rate when hosts become slower. */
 const SMOOTH_MS = 500;
 const MEMORY_MS = 5000;
-const MAX_SEEDER_SLOTS = 256;
-/** A stream from the origin starts slowly, and cannot be relayed while it runs. */
-const ORIGIN_SLOTS = { min: 8, max: 64 };
+/** Bounds for the streams of a root. It can send twice as many if several hosts need the segments. */
+const MIN_ROOT_SLOTS = 8;
+const MAX_SEEDER_SLOTS = 192;
+const MAX_ORIGIN_SLOTS = 32;
 
 /** Measures speeds, because hosts often do not know theirs. Medians keep a few liars from moving the results. */
 export class Speeds {
@@ -15,29 +16,34 @@ export class Speeds {
   current = 0;
   usual = 0;
 
-  /** Call it at regular intervals. It also gives each root enough slots to fill its link. */
-  measure({ hosts, roots, origin }: Registry, elapsedMs: number): void {
+  measure(hosts: readonly Host[], elapsedMs: number): void {
     const weight = 1 - Math.exp(-elapsedMs / SMOOTH_MS);
-    const active: Host[] = [];
-    for (const host of hosts.values()) {
+    for (const host of hosts) {
       host.receiveRate += weight * ((host.receivedBytes * 1000) / elapsedMs - host.receiveRate);
       host.receivedBytes = 0;
-      const rate = host.receiving.values().reduce((sum, { total }) => sum + rateOf(total), 0);
-      host.peakRate = Math.max(host.peakRate, rate);
       host.busyMs = host.needs.size > 0 ? host.busyMs + elapsedMs : 0;
-      if (host.receiving.size > 0 && host.peakRate > 0) active.push(host);
     }
-    this.current = median(active.map((host) => host.receiveRate));
+    this.current = median(hosts.flatMap((host) => (host.receiving.size > 0 && host.receiveRate) || []));
     this.usual = Math.max(this.current, this.usual * 0.5 ** (elapsedMs / MEMORY_MS));
-    for (const root of roots) {
-      const { min, max } = root === origin ? ORIGIN_SLOTS : { min: STREAMS, max: MAX_SEEDER_SLOTS };
-      const streams = [...root.sending].filter(({ total }) => total.bytes > 0);
-      // Slots grow while a stream gets more than a fifth of what its reader can take, and shrink below that.
-      const share = median(streams.map(({ total, need }) => rateOf(total) / need.host.peakRate));
-      const slots = streams.length === 0 ? root.slots : Math.round((STREAMS + 1) * share * root.sending.size);
-      root.slots = Math.max(min, Math.min(max, slots));
-    }
   }
+}
+
+/**
+ * Streams share a root's link equally, whatever its speed. Segments that only one host needs get so many slots that
+ * they are finished soon after the shared segments, of which `STREAMS` flow at a time.
+ */
+export function setRootSlots({ hosts, roots, origin }: Registry): void {
+  let ownBytes = 0;
+  const sharedBytes: number[] = [];
+  for (const { queue } of hosts.values()) {
+    let bytes = 0;
+    for (const { segment, share, bytes: size } of queue)
+      if (segment.isShared) bytes += size * share;
+      else if (segment.all.sources.size === 0) ownBytes += size * share;
+    if (queue.length > 0) sharedBytes.push(bytes);
+  }
+  const slots = Math.max(MIN_ROOT_SLOTS, Math.ceil((STREAMS * (ownBytes + 1)) / median(sharedBytes)));
+  for (const root of roots) root.slots = Math.min(slots, root === origin ? MAX_ORIGIN_SLOTS : MAX_SEEDER_SLOTS);
 }
 
 export function rateOf({ ms, bytes }: { readonly ms: number; readonly bytes: number }): number {
