@@ -18,9 +18,13 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
   const { network, tracker, clock } = deps;
   const closing = new AbortController();
   let handlers: ImageHandlers | undefined;
-  const isTrusted = ({ publisher }: ImageRecord): boolean => tracker.isTrustedSeeder(deps.peerOfPublicKey(publisher));
+  const { trustsKey = (key) => tracker.isTrustedSeeder(deps.peerOfPublicKey(key)) } = deps;
+  // Other hosts do not trust a record only because this host has signed it.
+  const isTrusted = ({ publisher }: ImageRecord): boolean =>
+    Buffer.compare(publisher, deps.signer.publicKey) !== 0 && trustsKey(publisher);
   const recent = createRecent(clock, closing.signal);
   const tombstones = createTombstones(deps, {
+    trustsKey,
     recordsOf: (locator) => local.byTopic.get(locator) ?? [],
     onWithdrawn: (ref, key, publishers) => handlers?.onWithdrawn(ref, key, publishers),
     onDoubted: (ref, key) => handlers?.onDoubted(ref, key),
@@ -41,6 +45,7 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
   const context: ImagesContext = {
     ...deps,
     ...{ channel, tombstones, recent, isTrusted, askPeer: createAskPeer(deps, closing.signal) },
+    seeders: () => [...tracker.members().keys()].filter((peer) => tracker.isTrustedSeeder(peer)),
     nearFirst(peers) {
       const connected = new Set(peers.length > 1 ? network.peers() : []);
       return peers.toSorted((a, b) => Number(connected.has(b)) - Number(connected.has(a)));

@@ -13,6 +13,8 @@ export interface ImagesContext extends ClusterImagesDeps {
   readonly recent: Recent;
   readonly askPeer: AskPeer;
   readonly isTrusted: (record: ImageRecord) => boolean;
+  /** The trusted seeders among the members. */
+  readonly seeders: () => PeerId[];
   /** Puts the connected peers first, because a dial is expensive. */
   readonly nearFirst: (peers: readonly PeerId[]) => PeerId[];
   /** Resolves to undefined after `ms`. The signal of `work` aborts at the end, which cancels remaining requests. */

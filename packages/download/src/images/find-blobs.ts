@@ -12,6 +12,7 @@ import { isPublic, manifestName } from './records.ts';
 const TIMEOUT_MS = 8000;
 /** The time that a host may take for a request that it delays: it fetches the blob itself, or the request is a hedge. */
 export const MAX_DELAY_MS = 5000;
+const PARENT_MS_PER_PACK = 100;
 /** A reader can report a finished pack before the tracker knows that it has the pack. */
 const HOLDINGS_PAUSES_MS = [0, 100, 300, 600];
 
@@ -31,13 +32,13 @@ interface Blob<T> {
 
 /** Asks the parent, then the trusted seeders, then the other hosts that have the image. */
 async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search | undefined, outer: AbortSignal) {
-  const { recent, tracker, nearFirst } = context;
+  const { recent, tracker, clock, nearFirst } = context;
   if (search) recent.searches.set(search.topic, search);
   const known = recent.get(blob.cached);
   if (known) return blob.open(known);
   let value: T | undefined;
   await context.limited(TIMEOUT_MS + 10 * blob.extraMs, { signal: outer }, async (signal) => {
-    const waves = createWaves(context.clock, () => value !== undefined, { signal });
+    const waves = createWaves(clock, () => value !== undefined, { signal });
     const silent = new Set<PeerId>();
     const ask = async (peer: PeerId, isHedge: boolean): Promise<void> => {
       const call = { ...blob, request: { ...blob.request(peer), isHedge }, signal };
@@ -51,7 +52,10 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
       });
       silent.delete(peer);
     };
-    const { parent, seeders = [], trusted = [], record = [], hasMore } = search?.hosts ?? {};
+    const { seeders = [], trusted = [], record = [], hasMore } = search?.hosts ?? {};
+    const untilMs = search ? (search.parentUntilMs ??= clock.now() + MAX_DELAY_MS + blob.extraMs) : 0;
+    const parent =
+      clock.now() < untilMs + PARENT_MS_PER_PACK * (search?.packs.size ?? 0) ? search?.hosts?.parent : undefined;
     const holders = [...(search?.found.values() ?? []), ...nearFirst([...seeders, ...trusted, ...record])];
     const isSeeder = (peer: PeerId): boolean => tracker.isTrustedSeeder(peer);
     const headStartMs = (peer: PeerId): number => {
@@ -74,10 +78,9 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
 }
 
 export function createBlobFinder(context: ImagesContext): Pick<Swarm, 'findManifest' | 'findDescriptor'> {
-  const { network, tracker, recent, clock, nearFirst } = context;
+  const { network, recent, clock, nearFirst, seeders } = context;
   const manifests = createSingleFlight<Manifest | undefined>();
   const descriptors = createSingleFlight<PackDescriptor | undefined>();
-  const seeders = (): PeerId[] => [...tracker.members().keys()].filter((peer) => tracker.isTrustedSeeder(peer));
 
   /** `record`: undefined if only the id is known. Then the manifest must be public. */
   const manifestBlob = (id: Manifest['id'], record?: ImageRecord, topic?: string): Blob<Manifest> => {

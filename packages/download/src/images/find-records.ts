@@ -19,31 +19,34 @@ export function createRecordFinder(context: ImagesContext): Swarm['findRecords']
   const { recent, tombstones, isTrusted, limited } = context;
   const flights = createSingleFlight<ImageRecord[]>();
   const repeats = new Map<string, number>();
-  const run = async (topic: string, key: ImageKey | undefined, signal: AbortSignal): Promise<ImageRecord[]> => {
-    const known = recent.searches.get(topic) ?? { topic, key, found: new Map(), packs: new Map(), slow: new Set() };
-    const search = recent.searches.set(topic, known);
-    const found = new Map<ImageRecord, PeerId>();
-    // A caller that asks again may have rejected the untrusted records, so more peers are asked each time.
-    const wanted = repeats.get(topic) ?? 1;
-    search.running = limited(TIMEOUTS.search, { signal }, (ending) =>
-      collect(context, search, { found, wanted, signal: ending }),
-    ).then(() => found.size > 0 && (search.found = found));
-    await search.running;
-    const records = [...found.keys()].filter((record) => !tombstones.covers(record));
-    if (records.length > 0 && !records.some(isTrusted)) setRecent(repeats, topic, Math.min(4 * wanted, 256), 4096);
-    return records;
+  const find = (topic: string, key: ImageKey | undefined, wanted: number, waiting: Waiting): Promise<ImageRecord[]> => {
+    const run = async (outer: AbortSignal): Promise<ImageRecord[]> => {
+      const known = recent.searches.get(topic) ?? { topic, key, found: new Map(), packs: new Map(), slow: new Set() };
+      const [search, found] = [recent.searches.set(topic, known), new Map<ImageRecord, PeerId>()];
+      const work = (signal: AbortSignal): Promise<void> => collect(context, search, { found, wanted, signal });
+      search.running = limited(TIMEOUTS.search, { signal: outer }, work).then(
+        () => found.size && (search.found = found),
+      );
+      await search.running;
+      return [...found.keys()].filter((record) => !tombstones.covers(record));
+    };
+    return flights.run(`${topic} ${wanted}`, run, waiting);
   };
-  const find = (topic: string, key: ImageKey | undefined, waiting: Waiting): Promise<ImageRecord[]> =>
-    flights.run(topic, (signal) => run(topic, key, signal), waiting);
 
   return async (ref, { imageBytes, hash, domain, signal } = {}) => {
     const key = imageBytes === undefined ? undefined : imageKeyOf({ ref, imageBytes, hash });
-    const fits = (record: ImageRecord): boolean => domain === undefined || isPublic(record) === isPublic({ domain });
-    const records = key ? (await find(imageLocator(key), key, { signal })).filter(fits) : [];
-    // The reference also finds records without a hash. Without a tracker the first search has already waited.
-    const mayBePublic = domain === undefined ? records.every(isPublic) : isPublic({ domain });
-    if (mayBePublic && records.length === 0 && !(key && !recent.searches.get(imageLocator(key))?.hosts)) {
-      records.push(...(await find(topicOfRef(ref), undefined, { signal })));
+    const isOfPublic = domain && isPublic({ domain });
+    if (!key && isOfPublic === false) return [];
+    const topic = key ? imageLocator(key) : topicOfRef(ref);
+    // A caller that asks again may have rejected the untrusted records, so more peers are asked each time.
+    const wanted = repeats.get(topic) ?? 1;
+    const found = await find(topic, key, wanted, { signal });
+    const records = found.filter((record) => isPublic(record) === (isOfPublic ?? isPublic(record)));
+    if (records.some(isTrusted)) return latestFirst(records);
+    if (found.length > 0) setRecent(repeats, topic, Math.min(3 * wanted, 256), 4096);
+    // Only the reference finds a record without a hash. If no tracker has answered, the caller has waited enough.
+    if (key && (isOfPublic ?? records.every(isPublic)) && recent.searches.get(topic)?.hosts) {
+      records.push(...(await find(topicOfRef(ref), undefined, records.length > 0 ? 0 : 1, { signal })));
     }
     return latestFirst(records);
   };
@@ -57,11 +60,15 @@ async function collect(
 ): Promise<void> {
   const { channel, clock, tracker, tombstones, isTrusted, nearFirst } = context;
   const { topic, key } = search;
-  const seedersOf = ({ seeders, trusted, record }: LookupAnswer): PeerId[] =>
-    [...seeders, ...trusted, ...record].filter((peer) => tracker.isTrustedSeeder(peer));
+  // The tracker may not trust the seeders of this host, and then it can leave them out of a long list.
+  const seedersOf = ({ seeders, trusted, record, hasMore }: LookupAnswer): PeerId[] => {
+    const listed = [...seeders, ...trusted, ...record].filter((peer) => tracker.isTrustedSeeder(peer));
+    return listed.length === 0 && hasMore ? context.seeders() : listed;
+  };
   const suffices = (answer: LookupAnswer): boolean => seedersOf(answer).length > 0;
   let hosts = (search.hosts = await channel.lookUp({ topic, wants: 'few' }, { signal, suffices }));
   const { parent, tombstones: relayed } = hosts;
+  search.parentUntilMs = undefined;
   if (key) for (const signed of relayed) tombstones.receive(key, signed);
 
   const accept = async (peer: PeerId, records: readonly ImageRecord[] = []): Promise<void> => {
@@ -131,9 +138,9 @@ export async function listRecords(context: ImagesContext, waiting: Waiting): Pro
     }
   };
   const members = shuffled([...tracker.members().values()], context.random);
-  const seeders = members.filter(({ peer }) => tracker.isTrustedSeeder(peer));
+  const seeders = context.seeders();
   const others = members.sort((a, b) => Number(b.role === 'seeder') - Number(a.role === 'seeder')).slice(0, 8);
-  const [asked, ms] = seeders.length > 0 ? [seeders, TIMEOUTS.search] : [others, TIMEOUTS.peer];
-  await limited(ms, waiting, (signal) => Promise.all(asked.map(({ peer }) => list(peer, signal))));
+  const [asked, ms] = seeders.length > 0 ? [seeders, TIMEOUTS.search] : [others.map(({ peer }) => peer), TIMEOUTS.peer];
+  await limited(ms, waiting, (signal) => Promise.all(asked.map((peer) => list(peer, signal))));
   return latestFirst(all);
 }

@@ -15,6 +15,8 @@ export interface Search {
   readonly key: ImageKey | undefined;
   hosts?: LookupAnswer;
   running?: Promise<unknown>;
+  /** The parent gets limited time for the whole image, because it could delay each blob a little. */
+  parentUntilMs?: number | undefined;
   /** The records that were found, and the peers that sent them. */
   found: ReadonlyMap<ImageRecord, PeerId>;
   /** The packs of the manifests that were found, with their secrets. */

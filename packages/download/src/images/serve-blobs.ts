@@ -2,6 +2,7 @@ import { checkPackProof, encodeManifest, encodePackDescriptor, imageKeyOf, image
 import { isImageProof, SEAL_NONCE_BYTES, sealParts } from '@quarry/content';
 import type { ImageLocator, ImageRecord, PackId, PeerId } from '@quarry/content';
 import { createExpiringMap, createSingleFlight, createTokenBucket, unlessAborted } from '@quarry/runtime';
+import { createRequestLimit } from '@quarry/network/messages';
 import type { TokenBucket } from '@quarry/runtime';
 import type { CallName } from './ask-peers.ts';
 import { blobRequest, keepRequest, MAX_LISTED, MAX_RECORDS, MAX_SEALED_BYTES, recordsAnswer } from './blob-messages.ts';
@@ -26,6 +27,9 @@ export function serveBlobs(context: ImagesContext, local: LocalImages, handlers:
   const images = createImageServer(context, local, handlers);
   const hedges = createExpiringMap<string, TokenBucket>(clock, { keepMs: 10_000, maxWeight: 8192 });
 
+  /** Limits the calls that are expensive and rare. */
+  const admits = createRequestLimit(clock, { burst: 256, perSecond: 8 });
+
   const descriptor = async ({ id, proof, peer, signal }: Request): Promise<Uint8Array | undefined> => {
     const pack = id as PackId;
     const stored = store.access(pack);
@@ -42,7 +46,8 @@ export function serveBlobs(context: ImagesContext, local: LocalImages, handlers:
   const handle = (name: CallName, answer: (request: Request) => Promise<Uint8Array | undefined>): (() => void) =>
     network.handle(`images/${name}`, { maxRequestBytes: 1024 }, async ({ peer, bytes, signal }) => {
       const request = { ...blobRequest.decode(bytes), peer, signal };
-      const blob = await answer(request);
+      const isExpensive = name === 'list' || name === 'sealed' || (name === 'manifest' && !request.topic);
+      const blob = isExpensive && !admits(peer) ? undefined : await answer(request);
       if (blob && request.isHedge && request.id) {
         const bucket =
           hedges.get(request.id) ?? hedges.set(request.id, createTokenBucket({ ...HEDGES, nowMs: clock.now() }));
@@ -57,10 +62,10 @@ export function serveBlobs(context: ImagesContext, local: LocalImages, handlers:
     handle('list', async ({ topic }) => recordsAnswer.encode({ records: images.list(topic ?? '') })),
     handle('manifest', images.manifest),
     handle('descriptor', descriptor),
-    handle('sealed', async ({ topic, index }) => sealed?.find(topic as ImageLocator, index ?? 0)),
+    handle('sealed', async ({ topic = '', index }) => sealed?.find(topic as ImageLocator, index ?? 0)),
     network.handle('images/keep', { maxRequestBytes: MAX_SEALED_BYTES + 1024 }, async ({ peer, bytes }) => {
       const request = keepRequest.decode(bytes);
-      if (!sealed || !(await sealed.put(request.locator, peer, request.sealed))) return NOTHING;
+      if (!sealed || !admits(peer) || !(await sealed.put(request.locator, peer, request.sealed))) return NOTHING;
       local.setKept(sealed.list());
       return Uint8Array.of(1);
     }),
@@ -87,10 +92,12 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages, han
       );
     return verdicts.get(manifestName(record)) ?? verdicts.set(manifestName(record), check());
   };
-  /** Trusted records come first, because other hosts can publish any number of records with any date. */
+  const rank = (record: ImageRecord): number =>
+    Number(isTrusted(record) || Buffer.compare(record.publisher, context.signer.publicKey) === 0);
+  /** Trusted and own records come first, because other hosts can publish any number of records with any date. */
   const best = (all: readonly ImageRecord[]): ImageRecord[] => {
     const live = all.filter((record) => !tombstones.covers(record));
-    return live.sort((a, b) => Number(isTrusted(b)) - Number(isTrusted(a))).slice(0, MAX_RECORDS);
+    return live.sort((a, b) => rank(b) - rank(a)).slice(0, MAX_RECORDS);
   };
 
   /** The records that the peer may have. Without the key it gets the same answer as for an unknown image. */

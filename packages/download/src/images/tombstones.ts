@@ -3,7 +3,7 @@ import type { ImageKey, ImageLocator, ImageRecord, Tombstone } from '@quarry/con
 import { setRecent } from '@quarry/network/messages';
 import type { RelayedTombstone } from '@quarry/tracker';
 import type { ClusterImagesDeps, ImageHandlers } from './images-port.ts';
-import { hexOf, isPublic } from './records.ts';
+import { hexOf, isPublic, topicsOf } from './records.ts';
 
 /** Maximum number of tombstones by this host, by trusted seeders, and by other publishers. */
 const MAX = { own: 65_536, trusted: 65_536, other: 1024 } as const;
@@ -19,8 +19,11 @@ export interface Tombstones {
 }
 
 export function createTombstones(
-  { clock, logger, network, tracker, peerOfPublicKey }: ClusterImagesDeps,
-  local: Pick<ImageHandlers, 'onWithdrawn' | 'onDoubted'> & { recordsOf(locator: string): readonly ImageRecord[] },
+  { clock, logger, network, peerOfPublicKey }: ClusterImagesDeps,
+  local: Pick<ImageHandlers, 'onWithdrawn' | 'onDoubted'> & {
+    recordsOf(locator: string): readonly ImageRecord[];
+    trustsKey(key: Uint8Array): boolean;
+  },
 ): Tombstones {
   type Table = Map<string, Tombstone & { readonly locator: ImageLocator }>;
   const tables: Record<keyof typeof MAX, Table> = { other: new Map(), trusted: new Map(), own: new Map() };
@@ -36,8 +39,12 @@ export function createTombstones(
     return known.some((tombstone) => tombstone && isValid(tombstone) && tombstone.deletedAtMs >= sinceMs);
   };
   const apply = (records: readonly ImageRecord[]): void => {
-    for (const record of records.filter(covers)) {
-      local.onWithdrawn(record.ref, imageKeyOf(record) as ImageKey, [record.publisher]);
+    for (const same of Map.groupBy(records.filter(covers), (record) => topicsOf(record)[0]).values()) {
+      const [key, publishers] = [
+        imageKeyOf(same[0] as ImageRecord) as ImageKey,
+        same.map(({ publisher }) => publisher),
+      ];
+      local.onWithdrawn(key.ref, key, publishers);
     }
   };
   return {
@@ -48,7 +55,7 @@ export function createTombstones(
       if (!tombstone || !isValid(tombstone)) return;
       const [locator, peer, author] = [imageLocator(key), peerOfPublicKey(tombstone.author), hexOf(tombstone.author)];
       const live = local.recordsOf(locator).filter((record) => !covers(record));
-      const kind = peer === network.peerId ? 'own' : tracker.isTrustedSeeder(peer) ? 'trusted' : 'other';
+      const kind = peer === network.peerId ? 'own' : local.trustsKey(tombstone.author) ? 'trusted' : 'other';
       const name = kind === 'other' ? locator + author : locator;
       if ((tables[kind].get(name)?.deletedAtMs ?? -1) >= tombstone.deletedAtMs) return;
       if (kind !== 'other' || [...live, ...found].some(({ publisher }) => hexOf(publisher) === author)) {

@@ -6,8 +6,8 @@ import { createAskerTrees, createTombstoneTable } from './image-tables.ts';
 import { imageChannel, MAX_ANSWERED } from './image-messages.ts';
 import type { Announcement, ImageNotice, ImageUpdate, Lookup, LookupAnswer } from './image-messages.ts';
 
-/** Every session may announce `guaranteed` topics. More than that needs room within `total`, or a trusted seeder. */
-const TOPICS = { guaranteed: 1024, perSession: 65_536, total: 2 ** 20 } as const;
+/** Every machine may announce `guaranteed` topics. More than that needs room within `total`, or a trusted seeder. */
+const TOPICS = { guaranteed: 1024, perMachine: 65_536, total: 2 ** 19 } as const;
 /** Number of hosts of each kind in the answer to a lookup of `few`. */
 const FEW = 4;
 
@@ -22,48 +22,49 @@ function createImageService(context: TrackerContext<ImageNotice>): TrackerServic
   const holders = new Map<string, Map<PeerId, Announcement['has']>>();
   const tombstones = createTombstoneTable();
   const trees = createAskerTrees(sessions);
+  const counts = new Map<string, number>();
   let total = 0;
 
   const notify = (peer: PeerId, locator: string, all: readonly Uint8Array[]): void => {
     const relayed = all.map((signed) => ({ locator: locator as ImageLocator, signed }));
     if (all.length > 0) context.send(peer, { tombstones: relayed, answer: undefined });
   };
-  const announce = ({ peer, isTrustedSeeder }: Session, topics: Set<string>, { topic, has }: Announcement): void => {
-    if (topics.delete(topic)) total -= 1;
+  const count = (machine: string, change: number): void => {
+    total += change;
+    if (counts.set(machine, (counts.get(machine) ?? 0) + change).get(machine) === 0) counts.delete(machine);
+  };
+  const announce = (session: Session, topics: Set<string>, { topic, has }: Announcement): void => {
+    const { peer, machine, isTrustedSeeder } = session;
+    if (topics.delete(topic)) count(machine, -1);
     if (holders.get(topic)?.delete(peer) && holders.get(topic)?.size === 0) holders.delete(topic);
     if (has === 'nothing') return;
     if (has !== 'sealed') notify(peer, topic, tombstones.find(topic));
-    const hasRoom = isTrustedSeeder || topics.size < TOPICS.guaranteed || total < TOPICS.total;
-    if (!hasRoom || topics.size >= TOPICS.perSession) return;
+    const most = isTrustedSeeder || total < TOPICS.total ? TOPICS.perMachine : TOPICS.guaranteed;
+    if ((isTrustedSeeder ? topics.size : (counts.get(machine) ?? 0)) >= most) return;
     topics.add(topic);
-    total += 1;
+    count(machine, 1);
     holders.set(topic, (holders.get(topic) ?? new Map()).set(peer, has));
   };
   const answer = (asker: Session, { id, topic, wants }: Lookup, isAllowed: boolean): LookupAnswer => {
-    const all: Record<'seeders' | Announcement['has'], PeerId[]> = {
-      seeders: [],
-      trusted: [],
-      record: [],
-      sealed: [],
-      nothing: [],
-    };
-    for (const [peer, has] of (isAllowed && wants !== 'tombstones' && holders.get(topic)) || []) {
-      if (peer !== asker.peer)
-        all[has !== 'sealed' && sessions.get(peer)?.isTrustedSeeder ? 'seeders' : has].push(peer);
-    }
-    const count = wants === 'many' ? MAX_ANSWERED : FEW;
-    const sample = (peers: PeerId[], most = count): PeerId[] => shuffled(peers, context.random).slice(0, most);
-    const isHeld = all.seeders.length + all.trusted.length + all.record.length > 0;
+    const known =
+      (isAllowed && (wants === 'few' || wants === 'many') && holders.get(topic)) || new Map<PeerId, never>();
+    const kindOf = (peer: PeerId) =>
+      known.get(peer) !== 'sealed' && sessions.get(peer)?.isTrustedSeeder ? 'seeders' : (known.get(peer) ?? 'nothing');
+    const others = known.keys().filter((peer) => peer !== asker.peer);
+    const { seeders = [], trusted = [], record = [], sealed = [] } = Object.groupBy(others, kindOf);
+    const size = wants === 'many' ? MAX_ANSWERED : FEW;
+    const sample = (peers: PeerId[], most = size): PeerId[] => shuffled(peers, context.random).slice(0, most);
+    const isHeld = seeders.length + trusted.length + record.length > 0;
     const joins = wants === 'parent' ? isAllowed : wants === 'few' && isHeld;
     return {
       id,
-      seeders: sample(all.seeders, MAX_ANSWERED),
-      trusted: sample(all.trusted),
-      record: sample(all.record),
-      sealed: sample(all.sealed),
+      seeders: sample(seeders, MAX_ANSWERED),
+      trusted: sample(trusted),
+      record: sample(record),
+      sealed: sample(sealed),
       parent: joins ? trees.join(topic, asker, clock.now()) : undefined,
       tombstones: isAllowed ? tombstones.find(topic) : [],
-      hasMore: Math.max(all.trusted.length, all.record.length, all.sealed.length) > count,
+      hasMore: Math.max(trusted.length, record.length, sealed.length) > size,
       isIncomplete: !isAllowed || context.isSettling(),
     };
   };

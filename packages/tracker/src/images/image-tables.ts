@@ -67,14 +67,24 @@ interface AskerTrees {
 }
 
 export function createAskerTrees(sessions: ReadonlyMap<PeerId, Session>): AskerTrees {
-  /** `open` has the askers that can take more children, with the number of their children. */
-  type Tree = { untilMs: number; parents: Map<PeerId, PeerId | undefined>; open: Map<PeerId, number> };
+  /** `open` has the askers that can take more children, with the number of their children. One for each machine. */
+  type Tree = {
+    untilMs: number;
+    parents: Map<PeerId, PeerId | undefined>;
+    open: Map<PeerId, number>;
+    machines: Set<string>;
+  };
   const trees = new Map<string, Tree>();
   const lastParents = new WeakMap<Session, PeerId>();
   return {
     join(topic, asker, nowMs) {
-      const tree: Tree = trees.get(topic) ?? { untilMs: nowMs + TREES.ms, parents: new Map(), open: new Map() };
-      const { parents, open } = tree;
+      const tree: Tree = trees.get(topic) ?? {
+        untilMs: nowMs + TREES.ms,
+        parents: new Map(),
+        open: new Map(),
+        machines: new Set(),
+      };
+      const { parents, open, machines } = tree;
       if (trees.size < TREES.max) trees.set(topic, tree);
       if (parents.has(asker.peer)) return parents.get(asker.peer);
       // The asker is already connected to its last parent.
@@ -88,7 +98,8 @@ export function createAskerTrees(sessions: ReadonlyMap<PeerId, Session>): AskerT
         if (open.get(parent) === TREES.children) open.delete(parent);
       }
       parents.set(asker.peer, parent);
-      if (asker.role === 'node' && asker.addresses.length > 0) open.set(asker.peer, 0);
+      if (asker.role === 'node' && asker.addresses.length > 0 && !machines.has(asker.machine)) open.set(asker.peer, 0);
+      machines.add(asker.machine);
       return parent;
     },
     askers: (topic) => trees.get(topic)?.parents.keys() ?? [],

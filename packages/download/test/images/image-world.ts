@@ -1,0 +1,215 @@
+// Hosts with real trackers and real image services in one process, on a virtual clock.
+import { createPrivateKey, createPublicKey, sign } from 'node:crypto';
+import { createManifestBuilder, createPackDescriptor, digestOf, domain, fixed64k, imageRef } from '@quarry/content';
+import { publicDomain, signImageRecord } from '@quarry/content';
+import type { ImageCatalog, ImageKey, ImageRecord, Manifest, PackDescriptor, PackStore, PeerId } from '@quarry/content';
+import type { Signer } from '@quarry/content';
+import { silentLogger } from '@quarry/runtime';
+import { imageChannel, serveImages } from '@quarry/tracker';
+import type { ImageNotice, ImageUpdate } from '@quarry/tracker';
+import { createMemoryImageCatalog, createMemoryPackStore } from '../../../content/test/memory/index.ts';
+import { createLocalCluster } from '../../../tracker/test/support/local-cluster.ts';
+import type { HostOptions, LocalHost } from '../../../tracker/test/support/local-cluster.ts';
+import { blobRequest } from '../../src/images/blob-messages.ts';
+import type { BlobRequest } from '../../src/images/blob-messages.ts';
+import { createClusterImages } from '../../src/images/cluster-images.ts';
+import type { ClusterImages, ImageHandlers, SealedStore } from '../../src/images/images-port.ts';
+
+export interface TestImage {
+  readonly key: ImageKey;
+  readonly manifest: Manifest;
+  readonly descriptors: readonly PackDescriptor[];
+}
+
+export interface Host extends LocalHost {
+  readonly signer: Signer;
+  readonly images: ClusterImages;
+  readonly catalog: ImageCatalog;
+  readonly store: PackStore;
+  readonly sealed: SealedStore;
+  readonly withdrawn: { readonly key: ImageKey; readonly publishers: readonly Uint8Array[] }[];
+  readonly doubted: ImageKey[];
+  readonly banned: PeerId[];
+}
+
+/** A member that sends and answers whatever the test wants. */
+export interface HostileHost extends LocalHost {
+  readonly signer: Signer;
+  readonly notices: ImageNotice[];
+  send(update: Partial<ImageUpdate>): void;
+  answer(name: string, answer: (request: BlobRequest) => Promise<Uint8Array> | Uint8Array): void;
+  ask(host: { readonly peer: PeerId }, name: string, request: BlobRequest): Promise<Uint8Array>;
+}
+
+type Disk = Partial<Pick<Host, 'catalog' | 'store' | 'sealed'>>;
+
+export const never = (): Promise<never> => new Promise(() => {});
+const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
+
+function signerOf(name: string): Signer {
+  const der = Buffer.concat([Buffer.from('302e020100300506032b657004220420', 'hex'), digestOf(Buffer.from(name))]);
+  const key = createPrivateKey({ key: der, format: 'der', type: 'pkcs8' });
+  return {
+    publicKey: new Uint8Array(createPublicKey(key).export({ type: 'spki', format: 'der' }).subarray(-32)),
+    sign: async (bytes) => new Uint8Array(sign(null, bytes, key)),
+  };
+}
+
+/** `content` changes the packs and the manifest, and `version` changes the hash. */
+export function imageOf(
+  name: string,
+  { isPrivate = false, packs = 2, chunks = 2, content = '', version = 0 } = {},
+): TestImage {
+  const owner = isPrivate ? domain('project:p1') : publicDomain;
+  const builder = createManifestBuilder({ domain: owner, cutter: fixed64k });
+  const descriptors = Array.from({ length: packs }, (_, at) => {
+    const digests = Array.from({ length: chunks }, (_, i) => digestOf(Buffer.from(`${name} ${content} ${at} ${i}`)));
+    const parts = { domain: owner, digests: Buffer.concat(digests), lengths: digests.map(() => 65_536) };
+    const pack = createPackDescriptor({ ...parts, salt: isPrivate ? new Uint8Array(32) : undefined });
+    for (let chunk = 0; chunk < chunks; chunk += 1) builder.addChunk(pack.id, chunk, 65_536);
+    if (pack.secret) builder.addSecret(pack.id, pack.secret);
+    return pack;
+  });
+  const hash = { algorithm: 'sha256', value: hex(digestOf(Buffer.from(`${name} ${version}`))) } as const;
+  const manifest = builder.build({ hash });
+  return { key: { ref: imageRef(name), imageBytes: manifest.imageBytes, hash }, manifest, descriptors };
+}
+
+export function recordOf({ key, manifest }: TestImage, signer: Signer, publishedAtMs = 0): Promise<ImageRecord> {
+  return signImageRecord({ ...key, domain: manifest.domain, manifest: manifest.id, publishedAtMs }, signer);
+}
+
+/** Stores the image on the host. By default the host is its publisher. */
+export async function give(host: Host, image: TestImage, given?: ImageRecord): Promise<ImageRecord> {
+  const record = given ?? (await recordOf(image, host.signer));
+  for (const descriptor of image.descriptors) await host.store.addPack(descriptor);
+  await host.catalog.putManifest(image.manifest);
+  await host.catalog.putRecord(record);
+  return record;
+}
+
+/** Finds the record, the manifest and all descriptors, as a download does. */
+export async function resolve({ images }: Host, { key, manifest: { domain: owner } }: TestImage) {
+  const [record] = await images.findRecords(key.ref, { ...key, domain: owner });
+  const manifest = record && (await images.findManifest(record.manifest));
+  const ids: (string | undefined)[] = [];
+  for (let at = 0; manifest && at < manifest.packs.length; at += 8) {
+    const asked = manifest.packs
+      .slice(at, at + 8)
+      .map((id) => images.findDescriptor(id, { secret: manifest.secrets.get(id) }));
+    ids.push(...(await Promise.all(asked)).map((descriptor) => descriptor?.id));
+  }
+  return { manifest: manifest?.id, packs: ids };
+}
+
+export const partsOf = ({ manifest }: TestImage) => ({ manifest: manifest.id, packs: manifest.packs });
+
+function createSealedStore(): SealedStore {
+  const copies = new Map<string, { locator: string; author: string; sealed: Uint8Array }>();
+  return {
+    put: async (locator, author, sealed) => Boolean(copies.set(locator + author, { locator, author, sealed })),
+    find: async (locator, index) =>
+      [...copies.values()].filter((one) => one.locator === locator).at(-1 - index)?.sealed,
+    list: () => copies.values(),
+  };
+}
+
+/** Hosts whose names begin with "seeder" are trusted seeders. */
+export function createImageWorld() {
+  const cluster = createLocalCluster();
+  const { clock, random } = cluster;
+  const names = new Map<string, PeerId>();
+  const hosts = new Map<PeerId, Host>();
+  const peerOfPublicKey = (key: Uint8Array): PeerId => names.get(hex(key)) ?? ('stranger' as PeerId);
+  const join = (name: string, options: HostOptions) => {
+    const local = cluster.add(name, { role: name.startsWith('seeder') ? 'seeder' : 'node', ...options });
+    const signer = signerOf(name);
+    names.set(hex(signer.publicKey), local.peer);
+    return { ...local, signer };
+  };
+  /** Runs the clock until the promise has settled. */
+  const timed = async <T>(work: Promise<T>): Promise<{ value: T; ms: number }> => {
+    const beganAtMs = clock.now();
+    let endedAtMs: number | undefined;
+    work.finally(() => (endedAtMs = clock.now())).catch(() => {});
+    while (endedAtMs === undefined && clock.now() < beganAtMs + 60_000) await clock.advance(50);
+    if (endedAtMs === undefined) throw new Error('the call has not ended within a minute');
+    return { value: await work, ms: endedAtMs - beganAtMs };
+  };
+  const run = async <T>(work: Promise<T>): Promise<T> => (await timed(work)).value;
+
+  const add = async (name: string, options: HostOptions & Disk & Partial<Pick<ImageHandlers, 'mayServe'>> = {}) => {
+    const local = join(name, options);
+    const {
+      catalog = createMemoryImageCatalog(),
+      store = createMemoryPackStore(),
+      sealed = createSealedStore(),
+    } = options;
+    const seen: Pick<Host, 'withdrawn' | 'doubted' | 'banned'> = { withdrawn: [], doubted: [], banned: [] };
+    const images = createClusterImages({
+      ...{ network: local.network, tracker: local.client, signer: local.signer, catalog, store, peerOfPublicKey },
+      ...{ clock, random, logger: silentLogger },
+      trustsKey: (key) => peerOfPublicKey(key).startsWith('seeder') || peerOfPublicKey(key) === name,
+      ban: (peer) => void seen.banned.push(peer),
+      fetcher: {
+        async holdings(packs) {
+          const holders = [...hosts.values()].filter((host) => packs.some(({ pack }) => host.store.access(pack)));
+          return new Map(
+            holders.map(({ peer }) => [peer, { whole: new Map(), partial: packs.map(({ pack }) => pack) }]),
+          );
+        },
+      },
+    });
+    serveImages(local.tracker);
+    await images.start({
+      sealed,
+      mayServe: options.mayServe ?? (async () => true),
+      onWithdrawn: (_, key, publishers) => void seen.withdrawn.push({ key, publishers }),
+      onDoubted: (_, key) => void seen.doubted.push(key),
+    });
+    const kill = (): void => {
+      images.close();
+      local.kill();
+      hosts.delete(local.peer);
+    };
+    const host: Host = { ...local, ...seen, images, catalog, store, sealed, kill };
+    hosts.set(host.peer, host);
+    local.start();
+    return host;
+  };
+  const addHostile = (name: string, options: HostOptions = {}, serve = serveImages): HostileHost => {
+    const local = join(name, options);
+    const notices: ImageNotice[] = [];
+    const send = local.client.open(imageChannel, { onNotice: (notice) => void notices.push(notice) });
+    serve(local.tracker);
+    local.start();
+    return {
+      ...local,
+      notices,
+      send: (update) => send({ tombstones: [], announcements: [], lookups: [], ...update }),
+      answer: (call, answer) =>
+        void local.network.handle(`images/${call}`, { maxRequestBytes: 1024 }, async ({ bytes }) =>
+          answer(blobRequest.decode(bytes)),
+        ),
+      async ask({ peer }, call, request) {
+        await local.network.dial(peer, []);
+        const options = { maxBytes: 2 ** 26 };
+        return new Uint8Array(await local.network.call(peer, `images/${call}`, blobRequest.encode(request), options));
+      },
+    };
+  };
+  /** A valid host name for each number. */
+  const nameOf = (prefix: string, at: number): string => prefix + String(at).replaceAll('0', 'z');
+  return {
+    ...cluster,
+    add,
+    addHostile,
+    timed,
+    run,
+    addNodes: (count: number) => Promise.all(Array.from({ length: count }, (_, at) => add(nameOf('node', at)))),
+    addHostiles: (count: number, options: HostOptions = {}) =>
+      Array.from({ length: count }, (_, at) => addHostile(nameOf('bad', at), options)),
+    /** Lets the hosts connect and announce their images. */
+    settle: (ms = 300) => clock.advance(ms),
+  };
+}

@@ -1,0 +1,261 @@
+import { encodeManifest, encodePackDescriptor, imageLocator, imageRef, signImageRecord } from '@quarry/content';
+import type { ImageRecord } from '@quarry/content';
+import { describe, expect, test } from 'vitest';
+import { createMemoryImageCatalog } from '../../../content/test/memory/index.ts';
+import { imageChannel } from '../../../tracker/src/index.ts';
+import { recordsAnswer } from '../../src/images/blob-messages.ts';
+import { topicOfRef } from '../../src/images/records.ts';
+import { createImageWorld, give, imageOf, never, partsOf, recordOf, resolve } from './image-world.ts';
+
+const image = imageOf('debian');
+const topic = imageLocator(image.key);
+const answerOf = (...records: ImageRecord[]): Uint8Array => recordsAnswer.encode({ records });
+
+async function setUp() {
+  const world = createImageWorld();
+  const [seeder, holder, asker] = [await world.add('seeder'), await world.add('has'), await world.add('asks')];
+  await world.settle();
+  return { world, seeder, holder, asker, find: () => asker.images.findRecords(image.key.ref, image.key) };
+}
+
+describe('a public image', () => {
+  test.each(['seeder', 'holder'] as const)('of a %s is found by its key and by its name', async (who) => {
+    const hosts = await setUp();
+    const { world, asker } = hosts;
+    const record = await give(hosts[who], image);
+    await world.settle();
+    const { value, ms } = await world.timed(resolve(asker, image));
+    expect(value).toEqual(partsOf(image));
+    expect(ms).toBeLessThan(20);
+    expect(await world.run(asker.images.findRecords(image.key.ref))).toEqual([record]);
+  });
+
+  test('without a hash is found by a caller that knows one', async () => {
+    const { world, seeder, find } = await setUp();
+    const record = await signImageRecord({ ...(await recordOf(image, seeder.signer)), hash: undefined }, seeder.signer);
+    await give(seeder, image, record);
+    await world.settle();
+    expect(await world.run(find())).toEqual([record]);
+  });
+
+  test('that no host has any more is reported at once, without a dial', async () => {
+    const { world, holder, find } = await setUp();
+    await give(holder, image);
+    await world.settle();
+    await holder.catalog.removeRecords(image.key.ref);
+    await world.settle();
+    const { dials } = world.networks;
+    const { value, ms } = await world.timed(find());
+    expect([value, ms < 20, world.networks.dials]).toEqual([[], true, dials]);
+  });
+
+  test('has a manifest that a seeder serves by its id alone', async () => {
+    const { world, seeder, asker } = await setUp();
+    await give(seeder, image);
+    expect((await world.run(asker.images.findManifest(image.manifest.id)))?.id).toBe(image.manifest.id);
+  });
+
+  test('is found by a host that has no tracker yet, and during a takeover', async () => {
+    const { world, seeder, holder, find } = await setUp();
+    const record = await give(holder, image);
+    const late = await world.add('new');
+    await world.settle(0);
+    seeder.kill();
+    expect(await world.run(find())).toEqual([record]);
+    late.kill();
+    await world.add('seeder');
+    await world.settle(5000);
+    const next = await world.add('next');
+    expect(next.client.current()).toBeUndefined();
+    expect(await world.run(resolve(next, image))).toEqual(partsOf(image));
+  });
+
+  test('is among 20,000 images that a seeder announces', async () => {
+    const world = createImageWorld();
+    await world.add('seederA');
+    const catalog = createMemoryImageCatalog();
+    const seeder = await world.add('seederB', { catalog });
+    const record = await recordOf(image, seeder.signer);
+    for (let at = 0; at < 20_000; at += 1) await catalog.putRecord({ ...record, ref: imageRef(`image-${at}`) });
+    await give(seeder, image, record);
+    const asker = await world.add('asks');
+    await world.settle();
+    expect(seeder.images.figures().announced).toBe(40_002);
+    expect(await world.run(asker.images.findRecords(image.key.ref))).toEqual([record]);
+  });
+});
+
+test('the list has the public records of the seeders, page by page, or those of nodes if there is none', async () => {
+  const { world, seeder, holder, asker } = await setUp();
+  const record = await give(holder, image);
+  await give(seeder, imageOf('secret', { isPrivate: true }));
+  for (let at = 0; at < 1100; at += 1) {
+    await seeder.catalog.putRecord(await signImageRecord({ ...record, ref: imageRef(`image-${at}`) }, seeder.signer));
+  }
+  const listed = await world.run(asker.images.listRecords());
+  expect(listed.filter(({ ref }) => ref.startsWith('image-'))).toHaveLength(1100);
+  expect(listed).toHaveLength(1100);
+  seeder.kill();
+  expect(await world.run(asker.images.listRecords())).toEqual([record]);
+});
+
+describe('a trusted record wins over a quicker one', () => {
+  test.each([10, 900, 4000])('if the seeder needs %i ms', async (ms) => {
+    const world = createImageWorld();
+    const secret = imageOf('snapshot', { isPrivate: true });
+    const seeder = await world.add('seeder', { mayServe: () => world.clock.sleep(ms).then(() => true) });
+    const [asker, forger] = [await world.add('asks'), await world.add('forger')];
+    const record = await give(seeder, secret);
+    await give(forger, imageOf('snapshot', { isPrivate: true, content: 'forged' }));
+    await world.settle();
+    expect(await world.run(asker.images.findRecords(secret.key.ref, secret.key))).toEqual([record]);
+  });
+
+  test('if the tracker does not trust the seeder, and many hosts announce the image', async () => {
+    const world = createImageWorld();
+    await world.add('seederA', { trusted: [] });
+    const [seeder, asker] = [await world.add('seederB'), await world.add('asks')];
+    const [record, forged] = [await give(seeder, image), imageOf('debian', { content: 'forged' })];
+    for (const node of await world.addNodes(30)) await give(node, forged);
+    await world.settle(4000);
+    expect(await world.run(asker.images.findRecords(image.key.ref, image.key))).toEqual([record]);
+  });
+
+  test.each([1, 5, 40])('if a node has it, and %i hosts claim one but send their own', async (count) => {
+    const { world, seeder, holder, find } = await setUp();
+    const hostiles = world.addHostiles(count);
+    await world.settle();
+    for (const hostile of hostiles) {
+      const forged = await recordOf(imageOf('debian', { content: 'forged' }), hostile.signer, 5);
+      hostile.answer('records', () => answerOf(forged));
+      hostile.send({ announcements: [{ topic, has: 'trusted' }] });
+    }
+    const record = await give(holder, image, await recordOf(image, seeder.signer));
+    await world.settle();
+    expect(await world.run(find())).toContainEqual(record);
+  });
+});
+
+describe('hostile hosts that announce an image', () => {
+  const delays = [0, 450, Infinity];
+  test.each(delays.flatMap((ms) => [1, 40].map((count) => [count, ms] as const)))(
+    'do not hide its holder: %i that send nothing after %d ms',
+    async (count, delayMs) => {
+      const { world, holder, asker } = await setUp();
+      const hostiles = world.addHostiles(count);
+      await world.settle();
+      for (const hostile of hostiles) {
+        hostile.answer('records', () => world.clock.sleep(delayMs).then(() => new Uint8Array()));
+        hostile.send({ announcements: [{ topic, has: 'record' }] });
+        void hostile.network.dial(asker.peer, []); // connected hosts are asked first
+      }
+      await give(holder, image);
+      await world.settle();
+      const { value, ms } = await world.timed(resolve(asker, image));
+      expect(value).toEqual(partsOf(image));
+      expect(ms).toBeLessThan(count === 1 ? 550 : 4000);
+    },
+  );
+
+  test('with a record of their own do not hide the honest one from a caller that asks again', async () => {
+    const { world, holder, asker, find } = await setUp();
+    const hostile = world.addHostile('bad');
+    await world.settle();
+    const forged = await recordOf(imageOf('debian', { content: 'forged' }), hostile.signer);
+    hostile.answer('records', () => answerOf(forged));
+    hostile.send({ announcements: [{ topic, has: 'record' }] });
+    void hostile.network.dial(asker.peer, []);
+    const record = await give(holder, image);
+    await world.settle();
+    expect(await world.run(find())).toEqual([forged]);
+    expect(await world.run(find())).toContainEqual(record);
+  });
+
+  const other = imageOf('other');
+  test.each([
+    ['records', (record: ImageRecord) => answerOf({ ...record, publishedAtMs: 7 })],
+    ['records', (_: ImageRecord, foreign: ImageRecord) => answerOf(foreign)],
+    ['records', () => Uint8Array.of(255, 255)],
+    ['manifest', () => encodeManifest(other.manifest)],
+    ['descriptor', () => encodePackDescriptor(other.descriptors[0] as never)],
+  ] as const)('are banned for wrong data in an answer for %s (%#)', async (call, lie) => {
+    const { world, holder, asker } = await setUp();
+    const hostile = world.addHostile('bad');
+    await world.settle();
+    const [record, foreign] = [await give(holder, image), await recordOf(other, hostile.signer)];
+    if (call !== 'records') hostile.answer('records', () => answerOf(record));
+    hostile.answer(call, () => lie(record, foreign));
+    hostile.send({ announcements: [{ topic, has: 'trusted' }] });
+    await world.settle();
+    expect(await world.run(resolve(asker, image))).toEqual(partsOf(image));
+    expect(new Set(asker.banned)).toEqual(new Set([hostile.peer]));
+  });
+
+  test('and stall after the record cost half a second for all of its 40 descriptors', async () => {
+    const { world, holder, asker } = await setUp();
+    const large = imageOf('large', { packs: 40 });
+    const hostile = world.addHostile('bad');
+    await world.settle();
+    const record = await give(holder, large);
+    hostile.answer('records', () => answerOf(record));
+    for (const call of ['manifest', 'descriptor']) hostile.answer(call, never);
+    hostile.send({ announcements: [{ topic: imageLocator(large.key), has: 'trusted' }] });
+    await world.settle();
+    const { value, ms } = await world.timed(resolve(asker, large));
+    expect([value, ms < 600]).toEqual([partsOf(large), true]);
+  });
+});
+
+test('one machine cannot fill the table of the tracker, with any number of identities', async () => {
+  const { world, holder, find } = await setUp();
+  const [first, second, observer] = [...world.addHostiles(2, { address: '10.0.0.6' }), world.addHostile('sees')];
+  await world.settle();
+  const topicOf = (at: number): string => at.toString(16).padStart(64, '0');
+  for (let at = 0; at < 65_536; at += 1024) {
+    first?.send({ announcements: Array.from({ length: 1024 }, (_, i) => ({ topic: topicOf(at + i), has: 'record' })) });
+  }
+  await world.settle();
+  second?.send({ announcements: [{ topic: topicOf(70_000), has: 'record' }] });
+  const record = await give(holder, image);
+  await world.settle();
+  observer?.send({ lookups: [65_535, 70_000].map((id) => ({ id, topic: topicOf(id), wants: 'many' })) });
+  expect(await world.run(find())).toEqual([record]);
+  expect(observer?.notices.map(({ answer }) => answer?.record)).toEqual([[first?.peer], []]);
+});
+
+test('a host that asks the tracker too often gets empty answers, and other hosts do not', async () => {
+  const { world, holder, find } = await setUp();
+  const hostile = world.addHostile('bad');
+  const record = await give(holder, image);
+  await world.settle();
+  hostile.send({
+    lookups: Array.from({ length: 500 }, (_, id) => ({ id, topic: topicOfRef(record.ref), wants: 'many' })),
+  });
+  expect(await world.run(find())).toEqual([record]);
+  expect(hostile.notices.filter(({ answer }) => answer?.record.length)).toHaveLength(128);
+});
+
+test('a tracker that never answers costs ten seconds', async () => {
+  const world = createImageWorld();
+  world.addHostile('seeder', {}, (tracker) => void tracker.serve(imageChannel, () => ({ update() {} })));
+  const asker = await world.add('asks');
+  expect(await world.timed(asker.images.findRecords(image.key.ref, image.key))).toEqual({ value: [], ms: 10_000 });
+});
+
+test('a search rejects with the reason of its signal, and with SWARM_CLOSED', async () => {
+  const { world, asker, find } = await setUp();
+  const stop = new AbortController();
+  const stopped = asker.images.findRecords(image.key.ref, { signal: stop.signal });
+  stop.abort(new Error('stopped'));
+  await expect(world.run(stopped)).rejects.toThrow('stopped');
+  const running = find();
+  asker.images.close();
+  for (const call of [
+    running,
+    find(),
+    asker.images.findManifest(image.manifest.id),
+    asker.images.withdraw(image.key),
+  ].map((one) => one.catch((error: unknown) => error))) {
+    expect(await call).toMatchObject({ code: 'SWARM_CLOSED' });
+  }
+});

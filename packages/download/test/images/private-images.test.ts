@@ -1,0 +1,195 @@
+import { imageLocator, imageSecret, makeImageProof, makePackProof, openParts, publicDomain } from '@quarry/content';
+import { sealParts, signImageRecord } from '@quarry/content';
+import type { PackDescriptor } from '@quarry/content';
+import { describe, expect, test } from 'vitest';
+import { keepRequest } from '../../src/images/blob-messages.ts';
+import { manifestName, topicOfRef } from '../../src/images/records.ts';
+import { createImageWorld, give, imageOf, never, partsOf, recordOf, resolve } from './image-world.ts';
+
+const image = imageOf('snapshot-of-the-victim', { isPrivate: true });
+const { key, manifest } = image;
+const topic = imageLocator(key);
+const pack = image.descriptors[0] as PackDescriptor & { readonly secret: Uint8Array };
+const NOTHING = new Uint8Array();
+
+async function setUp() {
+  const world = createImageWorld();
+  const [seeder, holder, asker] = [await world.add('seeder'), await world.add('has'), await world.add('asks')];
+  const curious = world.addHostile('bad');
+  const record = await give(holder, image);
+  await world.settle();
+  return { world, seeder, holder, asker, curious, record };
+}
+
+describe('a private image', () => {
+  test('is found with its key, and not without it or with another one', async () => {
+    const { world, asker, record } = await setUp();
+    const { hash } = imageOf(key.ref, { version: 1 }).key;
+    for (const query of [{}, { ...key, hash }, { ...key, imageBytes: 1 }, { ...key, domain: publicDomain }]) {
+      expect(await world.run(asker.images.findRecords(key.ref, query))).toEqual([]);
+    }
+    expect(await world.run(asker.images.findRecords(key.ref, key))).toEqual([record]);
+    expect(await world.run(resolve(asker, image))).toEqual(partsOf(image));
+  });
+
+  test('has a manifest that is found only within a minute after its record', async () => {
+    const { world, seeder, asker, record } = await setUp();
+    await give(seeder, image, record);
+    expect(await world.run(asker.images.findManifest(manifest.id))).toBeUndefined();
+    await world.run(asker.images.findRecords(key.ref, key));
+    await world.settle(61_000);
+    expect(await world.run(asker.images.findManifest(manifest.id))).toBeUndefined();
+  });
+
+  test.each([async () => false, () => Promise.reject(new Error('no Glance')), never])(
+    'is refused if Glance does not confirm it (%#)',
+    async (mayServe) => {
+      const world = createImageWorld();
+      const [seeder, hostile] = [await world.add('seeder', { mayServe }), world.addHostile('bad')];
+      const id = manifestName(await give(seeder, image));
+      const proof = makeImageProof(imageSecret(key), hostile.peer, seeder.peer);
+      for (const call of ['records', 'manifest']) {
+        expect(await world.run(hostile.ask(seeder, call, { topic, id, proof }))).toEqual(NOTHING);
+      }
+    },
+  );
+
+  test('is never named in what the tracker, a keeper or a false holder receives', async () => {
+    const { world, seeder, holder, asker, curious, record } = await setUp();
+    const heard: Uint8Array[] = [];
+    world.networks.onSend = (_, to, bytes) => void ([seeder.peer, curious.peer].includes(to) && heard.push(bytes));
+    for (const call of ['records', 'manifest', 'descriptor']) curious.answer(call, () => NOTHING);
+    curious.send({ announcements: [{ topic, has: 'trusted' }] });
+    await holder.catalog.removeRecords(key.ref);
+    await give(holder, image, record);
+    await world.run(holder.images.shareSealed({ ...image, record }));
+    expect(await world.run(resolve(asker, image))).toEqual(partsOf(image));
+    await holder.images.withdraw(key);
+    await world.settle();
+    const all = Buffer.concat(heard);
+    expect(all.includes(topic, 0, 'hex')).toBe(true);
+    const hidden = [key.hash.value, manifest.id, topicOfRef(key.ref)].map((text) => Buffer.from(text, 'hex'));
+    for (const secret of [...hidden, Buffer.from(key.ref), imageSecret(key), pack.secret]) {
+      expect(all.includes(Buffer.from(secret))).toBe(false);
+    }
+  });
+});
+
+describe('a host without the key', () => {
+  test.each(['holder', 'asker'] as const)(
+    'gets from the %s what it gets for an unknown image, as quickly',
+    async (who) => {
+      const hosts = await setUp();
+      const { world, curious, record } = hosts;
+      const server = hosts[who];
+      await world.run(resolve(hosts.asker, image));
+      await world.run(curious.network.dial(server.peer, []));
+      const ask = (call: string, request: object) => world.timed(curious.ask(server, call, request));
+      const unknown = await ask('records', { topic: '1'.repeat(64) });
+      expect(unknown.value).toEqual(NOTHING);
+      const proofs = (make: (asker: string, server: string) => Uint8Array) => [
+        undefined,
+        new Uint8Array(32),
+        make('has', server.peer),
+        make(curious.peer, 'seeder'),
+        make(server.peer, curious.peer),
+      ];
+      const imageProof = (asker: string, to: string) => makeImageProof(imageSecret(key), asker, to);
+      const packProof = (asker: string, to: string) => makePackProof(pack.secret, { asker, server: to });
+      for (const proof of proofs(imageProof)) {
+        for (const about of [topic, topicOfRef(key.ref), undefined]) {
+          for (const call of ['records', 'list']) expect(await ask(call, { topic: about, proof })).toEqual(unknown);
+          for (const id of [manifest.id, manifestName(record)]) {
+            expect(await ask('manifest', { topic: about, id, proof })).toEqual(unknown);
+          }
+        }
+      }
+      for (const proof of proofs(packProof)) expect(await ask('descriptor', { id: pack.id, proof })).toEqual(unknown);
+
+      const proof = imageProof(curious.peer, server.peer);
+      expect((await ask('manifest', { topic, id: manifest.id, proof })).value).toEqual(NOTHING);
+      const { value: sealed } = await ask('manifest', { topic, id: manifestName(record), proof });
+      expect(openParts(sealed, key).manifest.id).toBe(manifest.id);
+      const descriptor = await ask('descriptor', { id: pack.id, proof: packProof(curious.peer, server.peer) });
+      expect(descriptor.value).not.toEqual(NOTHING);
+    },
+  );
+
+  test.each([publicDomain, manifest.domain])('gets no manifest with a record of its own in %s', async (domain) => {
+    const { world, holder, curious } = await setUp();
+    const own = imageOf('own').key;
+    const fields = { ...own, domain, manifest: manifest.id, publishedAtMs: 1 };
+    const forged = await signImageRecord(fields, curious.signer);
+    await holder.catalog.putRecord(forged);
+    const proof = makeImageProof(imageSecret(own), curious.peer, holder.peer);
+    const request = { topic: imageLocator(own), id: manifestName(forged), proof };
+    expect(await world.run(curious.ask(holder, 'records', request))).not.toEqual(NOTHING);
+    expect(await world.run(curious.ask(holder, 'manifest', request))).toEqual(NOTHING);
+    expect(await world.run(curious.ask(holder, 'manifest', { id: manifest.id }))).toEqual(NOTHING);
+  });
+
+  test('gets no descriptor from a host to which it has named the pack with a secret of its own', async () => {
+    const { world, asker, curious } = await setUp();
+    await world.run(asker.images.findDescriptor(pack.id, pack));
+    for (const secret of [undefined, new Uint8Array(32).fill(1)]) {
+      expect(await world.run(asker.images.findDescriptor(pack.id, { secret }))).toBeUndefined();
+      const proof = secret && makePackProof(secret, { asker: curious.peer, server: asker.peer });
+      expect(await world.run(curious.ask(asker, 'descriptor', { id: pack.id, proof }))).toEqual(NOTHING);
+    }
+  });
+});
+
+describe('a sealed copy', () => {
+  test('goes to three hosts, seeders first, and outlives its publisher and a restart of its keeper', async () => {
+    const { world, seeder, holder, record } = await setUp();
+    const nodes = await world.addNodes(6);
+    await world.settle();
+    expect(await world.run(holder.images.shareSealed({ ...image, record }))).toBeGreaterThanOrEqual(2);
+    expect([...seeder.sealed.list()]).toHaveLength(1);
+    expect(nodes.filter(({ sealed }) => [...sealed.list()].length > 0).length).toBeLessThanOrEqual(2);
+    for (const host of [holder, seeder, ...nodes]) host.kill();
+    await world.add('seeder', { sealed: seeder.sealed });
+    expect(await world.run(resolve(await world.add('new'), image))).toEqual(partsOf(image));
+  });
+
+  test('is used after half a second if the publisher has stalled', async () => {
+    const { world, holder, asker, record } = await setUp();
+    await world.run(holder.images.shareSealed({ ...image, record }));
+    world.networks.isCut = (...both) => both.includes(holder.peer);
+    const { value, ms } = await world.timed(resolve(asker, image));
+    expect([value, ms < 600]).toEqual([partsOf(image), true]);
+  });
+
+  test('is found behind the rubbish of another author, whose keeper is not banned', async () => {
+    const { world, seeder, holder, asker, curious, record } = await setUp();
+    await seeder.sealed.put(topic, holder.peer, sealParts({ ...image, record }, new Uint8Array(12)));
+    const other = imageOf('other', { isPrivate: true });
+    const sealed = sealParts({ ...other, record: await recordOf(other, curious.signer) }, new Uint8Array(12));
+    const request = keepRequest.encode({ locator: topic, sealed });
+    await world.run(curious.network.call(seeder.peer, 'images/keep', request, { maxBytes: 16 }));
+    holder.kill();
+    await world.settle();
+    expect(await world.run(resolve(asker, image))).toEqual(partsOf(image));
+    expect(asker.banned).toEqual([]);
+  });
+
+  test('stays announced if another author has given the keeper 10,000 copies since', async () => {
+    const { world, seeder, holder, asker, curious, record } = await setUp();
+    await seeder.sealed.put(topic, holder.peer, sealParts({ ...image, record }, new Uint8Array(12)));
+    for (let at = 0; at < 10_000; at += 1) {
+      await seeder.sealed.put(String(at).padStart(64, '0') as never, curious.peer, NOTHING);
+    }
+    for (const host of [holder, seeder]) host.kill();
+    await world.add('seeder', { sealed: seeder.sealed });
+    await world.settle(5000);
+    expect(await world.run(resolve(asker, image))).toEqual(partsOf(image));
+  });
+
+  test('of a large image has no descriptors', async () => {
+    const { world, seeder, holder, record } = await setUp();
+    const large = imageOf('large', { isPrivate: true, packs: 1, chunks: 4096 }).descriptors;
+    const descriptors = Array.from({ length: 70 }, () => large).flat();
+    expect(await world.run(holder.images.shareSealed({ record, manifest, descriptors }))).toBeGreaterThan(0);
+    expect(openParts((await seeder.sealed.find(topic, 0)) ?? NOTHING, key).descriptors).toEqual([]);
+  });
+});

@@ -1,0 +1,96 @@
+import { imageLocator } from '@quarry/content';
+import type { PackDescriptor } from '@quarry/content';
+import { expect, test } from 'vitest';
+import { createImageWorld, give, imageOf, never, partsOf, resolve } from './image-world.ts';
+
+const CHUNKS = 64;
+
+async function setUp(hosts: number) {
+  const world = createImageWorld();
+  const seeder = await world.add('seeder');
+  const nodes = await world.addNodes(hosts);
+  await world.settle();
+  const sent = { descriptors: 0 };
+  world.networks.onSend = (from, _, bytes) => {
+    if (from === seeder.peer && Buffer.from(bytes.subarray(0, 3)).toString() === 'QPK') sent.descriptors += 1;
+  };
+  world.networks.dials = 0;
+  return { world, seeder, nodes, sent };
+}
+
+test.each([
+  [24, false],
+  [250, false],
+  [60, true],
+])(
+  'of %i hosts that start at once, 24 ask the seeder and each other one dials once (private: %s)',
+  async (hosts, isPrivate) => {
+    const { world, seeder, nodes, sent } = await setUp(hosts);
+    const image = imageOf('debian', { packs: 3, chunks: CHUNKS, isPrivate });
+    await give(seeder, image);
+    await world.settle(10);
+    const { value, ms } = await world.timed(Promise.all(nodes.map((node) => resolve(node, image))));
+    expect(value).toEqual(nodes.map(() => partsOf(image)));
+    expect([sent.descriptors, world.networks.dials]).toEqual([24 * 3, hosts - 24]);
+    expect(ms).toBeLessThan(20);
+  },
+);
+
+test('an image that only a node has reaches 60 hosts with one dial each, and 24 of them dial that node', async () => {
+  const { world, nodes } = await setUp(60);
+  const [holder, image] = [await world.add('has'), imageOf('snapshot', { isPrivate: true })];
+  await give(holder, image);
+  await world.settle();
+  world.networks.dials = 0;
+  expect(await world.run(Promise.all(nodes.map((node) => resolve(node, image))))).toEqual(
+    nodes.map(() => partsOf(image)),
+  );
+  expect([world.networks.dials, holder.network.peers().length]).toEqual([60, 24 + 1]);
+});
+
+test('a slow seeder does not make the children ask it too', async () => {
+  const { world, seeder, nodes, sent } = await setUp(120);
+  const image = imageOf('debian', { packs: 1, chunks: CHUNKS });
+  await give(seeder, image);
+  const { findPack } = seeder.store;
+  seeder.store.findPack = (pack) => world.clock.sleep(2000).then(() => findPack(pack));
+  await world.settle(10);
+  expect(await world.run(Promise.all(nodes.map((node) => resolve(node, image))))).toEqual(
+    nodes.map(() => partsOf(image)),
+  );
+  expect(sent.descriptors).toBeLessThanOrEqual(24 + 12);
+});
+
+test('a parent that stalls costs its children half a second', async () => {
+  const { world, seeder, nodes } = await setUp(40);
+  const image = imageOf('debian', { packs: 20 });
+  const hostile = world.addHostile('bad');
+  await give(seeder, image);
+  await world.settle();
+  let asked = 0;
+  for (const call of ['manifest', 'descriptor']) hostile.answer(call, () => ((asked += 1), never()));
+  hostile.send({ lookups: [{ id: 1, topic: imageLocator(image.key), wants: 'few' }] });
+  await world.settle(10);
+  const { value, ms } = await world.timed(Promise.all(nodes.map((node) => resolve(node, image))));
+  expect(value).toEqual(nodes.map(() => partsOf(image)));
+  expect([asked > 0, ms < 600]).toEqual([true, true]);
+});
+
+test.each([false, true])('packs of an unpublished image use one tree (private: %s)', async (isPrivate) => {
+  const { world, seeder, nodes, sent } = await setUp(60);
+  const { descriptors } = imageOf('new', { packs: 3, chunks: CHUNKS, isPrivate });
+  for (const descriptor of descriptors) {
+    const { id, secret } = descriptor;
+    await seeder.store.addPack(descriptor);
+    const found = await world.run(Promise.all(nodes.map(({ images }) => images.findDescriptor(id, { secret }))));
+    expect(found.map((one) => one?.id)).toEqual(nodes.map(() => id));
+  }
+  expect([sent.descriptors, world.networks.dials]).toEqual([24 * 3, 60 - 24]);
+});
+
+test('a pack is found although the tracker learns of it a moment later', async () => {
+  const { world, nodes } = await setUp(2);
+  const descriptor = imageOf('new').descriptors[0] as PackDescriptor;
+  world.clock.after(300, () => void nodes[0]?.store.addPack(descriptor));
+  expect((await world.run(Promise.resolve(nodes[1]?.images.findDescriptor(descriptor.id))))?.id).toBe(descriptor.id);
+});

@@ -1,0 +1,190 @@
+import { imageLocator, signTombstone, TOMBSTONE_MS } from '@quarry/content';
+import type { Signer } from '@quarry/content';
+import { imageChannel } from '@quarry/tracker';
+import { describe, expect, test } from 'vitest';
+import { recordsAnswer } from '../../src/images/blob-messages.ts';
+import { topicOfRef } from '../../src/images/records.ts';
+import { createImageWorld, give, imageOf, partsOf, recordOf, resolve } from './image-world.ts';
+import type { TestImage } from './image-world.ts';
+
+const NOT_FOUND = { manifest: undefined, packs: [] };
+
+async function setUp(image: TestImage) {
+  const world = createImageWorld();
+  const [seeder, publisher, holder] = [await world.add('seeder'), await world.add('made'), await world.add('has')];
+  const [asker, hostile] = [await world.add('asks'), world.addHostile('bad')];
+  const record = await give(publisher, image);
+  await give(holder, image, record);
+  await world.settle();
+  const report = { key: image.key, publishers: [record.publisher] };
+  const sign = async (signer: Signer, atMs = Math.floor(world.clock.wallMs())) => ({
+    locator: imageLocator(image.key),
+    signed: (await signTombstone(image.key, atMs, signer)).signed,
+  });
+  return { world, seeder, publisher, holder, asker, hostile, record, report, sign };
+}
+
+describe.each([true, false])('a withdrawn image (private: %s)', (isPrivate) => {
+  const image = imageOf('image', { isPrivate });
+  const { key } = image;
+
+  test.each(['seeder', 'publisher'] as const)('is deleted once on each host that has it, by the %s', async (who) => {
+    const hosts = await setUp(image);
+    const { world, publisher, holder, asker, hostile, record, report } = hosts;
+    for (let times = 0; times < 2; times += 1) {
+      await hosts[who].images.withdraw(key);
+      await world.settle();
+    }
+    expect([publisher.withdrawn, holder.withdrawn, asker.withdrawn]).toEqual([[report], [report], []]);
+    expect([hostile.notices, asker.images.figures().tombstones]).toEqual([[], 0]);
+    expect([holder.images.isWithdrawn(record), holder.images.isWithdrawn(key)]).toEqual([true, who === 'seeder']);
+    expect(await world.run(resolve(asker, image))).toEqual(NOT_FOUND);
+  });
+
+  test('is not served to a host that found its record before', async () => {
+    const { world, seeder, publisher, asker, hostile } = await setUp(image);
+    await world.run(asker.images.findRecords(key.ref, key));
+    await seeder.images.withdraw(key);
+    await world.settle();
+    expect(await world.run(asker.images.findManifest(image.manifest.id))).toBeUndefined();
+    const request = { topic: imageLocator(key), id: image.manifest.id };
+    for (const call of ['records', 'manifest'])
+      expect(await world.run(hostile.ask(publisher, call, request))).toHaveLength(0);
+  });
+
+  test.each(['seeder', 'publisher'] as const)(
+    'by the %s is not accepted from a host that still serves it',
+    async (who) => {
+      const hosts = await setUp(image);
+      const { world, asker, hostile, record } = hosts;
+      hostile.answer('records', () => recordsAnswer.encode({ records: [record] }));
+      hostile.send({
+        announcements: [imageLocator(key), topicOfRef(key.ref)].map((topic) => ({ topic, has: 'record' })),
+      });
+      await hosts[who].images.withdraw(key);
+      await world.settle();
+      expect(await world.run(asker.images.findRecords(key.ref, isPrivate ? key : {}))).toEqual([]);
+    },
+  );
+
+  test('is deleted on a host that was away, or gets it later, even if the tracker has restarted', async () => {
+    const { world, seeder, holder, asker, record, report } = await setUp(image);
+    holder.kill();
+    await seeder.images.withdraw(key);
+    await world.settle();
+    seeder.kill();
+    await world.add('seeder');
+    await world.settle(5000);
+    const back = await world.add('has', { catalog: holder.catalog });
+    await give(asker, image, record);
+    await world.settle();
+    expect([back.withdrawn, asker.withdrawn]).toEqual([[report], [report]]);
+  });
+
+  test('can be published again only if it is public', async () => {
+    const { world, seeder, asker } = await setUp(image);
+    await seeder.images.withdraw(key);
+    await world.settle();
+    await give(seeder, image, await recordOf(image, seeder.signer, Math.floor(world.clock.wallMs())));
+    await world.settle();
+    expect(await world.run(resolve(asker, image))).toEqual(isPrivate ? NOT_FOUND : partsOf(image));
+  });
+
+  test('does not affect another image with the same reference', async () => {
+    const { world, seeder, holder } = await setUp(image);
+    await seeder.images.withdraw(imageOf('image', { isPrivate, version: 1 }).key);
+    await world.settle();
+    expect([holder.withdrawn, holder.doubted]).toEqual([[], []]);
+  });
+
+  test('by an untrusted host loses only the records of that host', async () => {
+    const { world, publisher, holder, asker, hostile, sign } = await setUp(image);
+    await holder.catalog.putRecord(await recordOf(image, hostile.signer));
+    hostile.send({ tombstones: [await sign(hostile.signer)] });
+    await world.settle();
+    expect(holder.withdrawn).toEqual([{ key, publishers: [hostile.signer.publicKey] }]);
+    expect([publisher.withdrawn, publisher.doubted]).toEqual([[], [key]]);
+    expect(await world.run(resolve(asker, image))).toEqual(partsOf(image));
+  });
+});
+
+describe('a tombstone', () => {
+  const image = imageOf('image');
+  const locator = imageLocator(image.key);
+
+  test('reports all records of an image in one call', async () => {
+    const { world, seeder, holder } = await setUp(image);
+    await give(holder, image);
+    await seeder.images.withdraw(image.key);
+    await world.settle();
+    expect(holder.withdrawn.map(({ publishers }) => publishers.length)).toEqual([2]);
+  });
+
+  test.each(['host', 'tracker'])('that a %s relays counts only with the right signature', async (relay) => {
+    const { world, seeder, holder, hostile, sign, report } = await setUp(image);
+    let send = (tombstone: Awaited<ReturnType<typeof sign>>): void => hostile.send({ tombstones: [tombstone] });
+    if (relay === 'tracker') {
+      seeder.kill();
+      const tracker = world.addHostile('a', {}, (own) =>
+        own.serve(imageChannel, (context) => {
+          send = (tombstone) => context.send(holder.peer, { tombstones: [tombstone], answer: undefined });
+          return { update() {} };
+        }),
+      );
+      // The hosts must know the new member before they lose the seeder again.
+      const again = await world.add('seeder');
+      await world.settle(8000);
+      again.kill();
+      await world.settle(5000);
+      expect(holder.client.current()?.peer).toBe(tracker.peer);
+    }
+    const real = await sign(seeder.signer);
+    const ofOther = await signTombstone(imageOf('other').key, Math.floor(world.clock.wallMs()), seeder.signer);
+    const forged = [
+      (await sign({ ...hostile.signer, publicKey: seeder.signer.publicKey })).signed,
+      ofOther.signed,
+      real.signed.subarray(0, -1),
+      ...Array.from(real.signed, (_, at) => real.signed.map((byte, i) => (i === at ? byte ^ 1 : byte))),
+    ];
+    for (const signed of forged) send({ locator, signed });
+    await world.settle();
+    expect([holder.withdrawn, holder.doubted]).toEqual([[], []]);
+    send(real);
+    await world.settle();
+    expect(holder.withdrawn).toEqual([report]);
+  });
+
+  test('counts for a day, also if it is sent again', async () => {
+    const { world, seeder, holder, hostile, record, sign } = await setUp(image);
+    const dayAgoMs = Math.floor(world.clock.wallMs()) - TOMBSTONE_MS;
+    hostile.send({ tombstones: [await sign(seeder.signer, dayAgoMs)] });
+    await world.settle();
+    expect(holder.withdrawn).toEqual([]);
+    hostile.send({ tombstones: [await sign(seeder.signer, dayAgoMs + 2000)] });
+    await world.settle();
+    expect(holder.images.isWithdrawn(record)).toBe(true);
+    await world.settle(2000);
+    expect([holder.images.isWithdrawn(record), holder.images.figures().tombstones]).toEqual([false, 0]);
+  });
+
+  test('is not displaced by those of a hostile host, whose own are bounded', async () => {
+    const { world, publisher, asker, hostile, record, report } = await setUp(image);
+    const locatorOf = (at: number) => String(at).padStart(64, '0') as typeof locator;
+    const flood = (each: (at: number) => typeof locator): void => {
+      for (let from = 0; from < 3000; from += 1000) {
+        const numbers = Array.from({ length: 1000 }, (_, at) => from + at);
+        hostile.send({ tombstones: numbers.map((at) => ({ locator: each(at), signed: Buffer.from(String(at)) })) });
+      }
+    };
+    await publisher.images.withdraw(image.key);
+    await world.settle();
+    flood(locatorOf);
+    flood(() => locator);
+    const topics = [locatorOf(0), locatorOf(2999), locator];
+    hostile.send({ lookups: topics.map((topic, id) => ({ id, topic, wants: 'tombstones' })) });
+    await give(asker, image, record);
+    await world.settle();
+    expect(asker.withdrawn).toEqual([report]);
+    expect(hostile.notices.map(({ answer }) => answer?.tombstones.length)).toEqual([0, 1, 5]);
+  });
+});
