@@ -16,10 +16,10 @@ import { SwarmError } from './swarm-error.ts';
 export interface CallServer {
   readonly handle: Network['handle'];
   /** Answers the call on this stream. */
-  serve(peer: PeerId, stream: Stream): void;
+  readonly serve: (peer: PeerId, stream: Stream) => void;
   /** Runs a handler. Never rejects: the caller only learns that the handler failed, and not why. */
-  answer(name: string, request: Request): Promise<Answer>;
-  forget(peer: PeerId): void;
+  readonly answer: (name: string, request: Request) => Promise<Answer>;
+  readonly forget: (peer: PeerId) => void;
 }
 
 export interface Answer {

@@ -10,9 +10,9 @@ export interface ConnectedPeers {
   readonly all: ReadonlySet<PeerId>;
   add(peer: PeerId): void;
   remove(peer: PeerId): void;
-  listen(events: PeerEvents): () => void;
+  readonly listen: (events: PeerEvents) => () => void;
   /** Resolves when the peer is not connected; rejects with the signal's reason. */
-  disconnected(peer: PeerId, signal: AbortSignal): Promise<void>;
+  readonly disconnected: (peer: PeerId, signal: AbortSignal) => Promise<void>;
 }
 
 export function createConnectedPeers(): ConnectedPeers {

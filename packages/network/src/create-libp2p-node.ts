@@ -100,9 +100,9 @@ const sendWindowUpdate = Reflect.get(prototype, 'sendWindowUpdate') as (this: Ya
 
 /**
  * Makes yamux streams send a window update only when half of the window is used. @libp2p/yamux 8 answers every data
- * frame with an update, so a small message takes 72 instead of 40 µs of CPU. Other implementations wait for half a window,
- * too (hashicorp/yamux `sendWindowUpdate`; rust-yamux, pull request 109). Updates that open a stream or resume a paused
- * one are sent as before. Affects all streams of the process.
+ * frame with an update, so a small message takes 72 instead of 40 µs of CPU. Other implementations wait for half a
+ * window, too (hashicorp/yamux `sendWindowUpdate`; rust-yamux, pull request 109). Updates that open a stream or resume
+ * a paused one are sent as before. Affects all streams of the process.
  */
 export function spareWindowUpdates(): void {
   prototype.sendWindowUpdate = sendSparingly;

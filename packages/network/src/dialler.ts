@@ -18,7 +18,7 @@ export interface Dialler {
   /** Connects to all bootstrap addresses, and keeps them connected until the network closes. */
   start(): void;
   /** Restarts the time after which an unused connection is closed. */
-  markUsed(connection: Connection): void;
+  readonly markUsed: (connection: Connection) => void;
   /** The peer that answered last at each bootstrap address. */
   readonly bootstrapPeers: ReadonlyMap<string, PeerId>;
   readonly unreachable: ReadonlyMap<string, SwarmError>;

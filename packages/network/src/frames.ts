@@ -2,7 +2,7 @@
 import type { Stream } from '@libp2p/interface';
 import { SwarmError } from './swarm-error.ts';
 
-/** What all streams of a network have carried, without encryption and libp2p's own messages. */
+/** Bytes that all streams of a network have carried, without encryption and libp2p's own messages. */
 export interface Traffic {
   sentBytes: number;
   receivedBytes: number;

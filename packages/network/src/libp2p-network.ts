@@ -166,7 +166,7 @@ function createStreams(deps: {
   };
   return {
     /** Rejects with a SwarmError or the signal's reason. */
-    async openStream(peer: PeerId, protocol: string, signal: AbortSignal): Promise<Stream> {
+    openStream: async (peer: PeerId, protocol: string, signal: AbortSignal): Promise<Stream> => {
       closing.throwIfAborted();
       if (deps.isBanned(peer)) throw bannedError(peer);
       const details = { peer, protocol };
@@ -184,7 +184,7 @@ function createStreams(deps: {
         throw new SwarmError('SWARM_UNREACHABLE', 'the connection broke', { details, cause, canRetry: true });
       }
     },
-    onStreams(protocol: string, maxInboundStreams: number, handler: (peer: PeerId, stream: Stream) => void): void {
+    onStreams: (protocol: string, maxInboundStreams: number, handler: (peer: PeerId, stream: Stream) => void): void => {
       if (node.getProtocols().includes(protocol)) throw new TypeError(`${protocol} already has a handler`);
       const onStream = (stream: Stream, connection: Connection): void => {
         const peer = peerIdOf(connection.remotePeer);

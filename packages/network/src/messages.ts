@@ -1,4 +1,4 @@
-/** What the encoding of messages needs. It does not load libp2p, so threads and the simulator can import it. */
+/** Messages, errors and limits. This file does not load libp2p, so threads and the simulator can import it. */
 export * as pb from './protobuf.ts';
 export type { FieldType, Message } from './protobuf.ts';
 export { isBadMessage, SwarmError } from './swarm-error.ts';

@@ -27,7 +27,7 @@ export interface Network {
    * answer of more than `maxBytes`, and with SWARM_STALLED if no data moves for ten seconds.
    */
   call(peer: PeerId, name: string, request: Uint8Array, options: CallOptions): Promise<Uint8Array>;
-  /** One handler for each name. Longer requests are refused before they are read. Returns a function that removes it. */
+  /** One handler for each name. Longer requests are refused unread. Returns a function that removes the handler. */
   handle(name: string, options: { readonly maxRequestBytes: number }, handler: CallHandler): () => void;
   openMessages(peer: PeerId, protocol: string, options: MessageLimits & Waiting): Promise<MessageStream>;
   handleMessages(protocol: string, limits: MessageLimits, handler: (peer: PeerId, stream: MessageStream) => void): void;

@@ -1,4 +1,5 @@
 import { Duplex } from 'node:stream';
+import { callbackify } from 'node:util';
 import type { Stream } from '@libp2p/interface';
 import type { Clock } from '@quarry/runtime';
 import { createFrameDecoder, ENDED, frames, readStream, trySend, writeStream } from './frames.ts';
@@ -86,10 +87,10 @@ export function toDuplex(stream: Stream, traffic: Traffic): Duplex {
     },
     write(chunk: Uint8Array, _encoding, done) {
       // The writer may use its buffer again after `done`, while libp2p still has the last part in its queue.
-      writeStream(stream, traffic, Buffer.from(chunk)).then(() => done(), done);
+      callbackify(() => writeStream(stream, traffic, Buffer.from(chunk)))(done);
     },
     final(done) {
-      stream.close().then(() => done(), done);
+      callbackify(() => stream.close())(done);
     },
     destroy(error, done) {
       stream.abort(error ?? ENDED);

@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import type { Duplex } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
+import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import type { MessageStream } from '../src/index.ts';
 import { bytes, pattern, roundTrip, startNode, startPair, startRawNode, text, until } from './nodes.ts';
@@ -94,6 +95,20 @@ describe('a stream of messages', () => {
       await new Promise(setImmediate);
     }
     expect(node.traffic().sentBytes).toBeLessThan(3e6);
+  });
+
+  test('whose peer does not read does not delay the close of the network', async () => {
+    const clock = createVirtualClock();
+    const [node, raw] = [await startNode({}, { clock }), await startRawNode()];
+    await raw.libp2p.handle(PROTOCOL, (stream) => stream.pause());
+    const peer = await node.dialAddress(String(raw.libp2p.getMultiaddrs()[0]));
+    const stream = await node.openMessages(peer, PROTOCOL, LIMITS);
+    const seen = record(stream);
+    stream.send(new Uint8Array(1e6));
+    let isClosed = false;
+    void node.close().then(() => (isClosed = true));
+    await clock.advance(1500);
+    expect([isClosed, seen.closes, node.peers()]).toEqual([true, 1, []]);
   });
 
   test('is closed if too many messages wait for a listener, even empty ones', async () => {

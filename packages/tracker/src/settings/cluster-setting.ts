@@ -86,7 +86,7 @@ function readChange(reader: ByteReader, kind: SettingChange['kind']): SettingCha
   const limit = (): number => reader.varint() || Infinity;
   const line = (minBytes: number, maxBytes: number): string => {
     const text = reader.text();
-    const isPrintable = [...text].every((letter) => letter >= ' ' && letter !== '\x7f');
+    const isPrintable = Buffer.from(text).every((byte) => byte >= 0x20 && byte !== 0x7f);
     if (isPrintable && text.length >= minBytes && Buffer.byteLength(text) <= maxBytes) return text;
     throw reader.malformed(`has a text that is not one line of ${minBytes} to ${maxBytes} bytes`);
   };

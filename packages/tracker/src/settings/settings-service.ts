@@ -20,9 +20,9 @@ export function serveSettings(tracker: Tracker, trust: SettingsTrust): void {
   const table = new Map<string, ClusterSetting>();
   /** By subject. Each host can confirm once. */
   const reports = new Map<string, { readonly to: PeerId; readonly missing: Set<PeerId> }>();
-  tracker.serve(settingsChannel, ({ send, sessions }) => ({
+  tracker.serve(settingsChannel, (context) => ({
     join({ peer }) {
-      if (table.size > 0) send(peer, { kind: 'known', settings: [...table.values()].map(encodeSetting) });
+      if (table.size > 0) context.send(peer, { kind: 'known', settings: [...table.values()].map(encodeSetting) });
     },
     update({ peer }, update) {
       const { kind } = update;
@@ -31,14 +31,14 @@ export function serveSettings(tracker: Tracker, trust: SettingsTrust): void {
         const settings = [encodeSetting(setting)];
         if (kind === 'confirmed') {
           const report = table.get(subject)?.issuedAtMs === setting.issuedAtMs ? reports.get(subject) : undefined;
-          if (report?.missing.delete(peer)) send(report.to, { kind, settings, peer });
+          if (report?.missing.delete(peer)) context.send(report.to, { kind, settings, peer });
         } else if (isNewIn(table, setting) && isTrusted(trust, setting)) {
           // The error ends the session, so a host cannot make the tracker verify one forged signature after another.
           if (!isGenuine(setting)) throw new SwarmError('SWARM_BAD_MESSAGE', 'a cluster setting has a wrong signature');
           table.set(subject, setting);
-          const others = [...sessions.keys()].filter((other) => other !== peer);
+          const others = [...context.sessions.keys()].filter((other) => other !== peer);
           reports.set(subject, { to: peer, missing: new Set(kind === 'issued' ? others : []) });
-          for (const other of others) send(other, { kind, settings });
+          for (const other of others) context.send(other, { kind, settings });
         }
       }
     },

@@ -45,7 +45,7 @@ function createWorld() {
   return {
     clock,
     checks,
-    add(name: string, chosen: Partial<SettingsClientDeps> = {}) {
+    add: (name: string, chosen: Partial<SettingsClientDeps> = {}) => {
       const { host, trust } = create(name);
       const followed: SettingChange[] = [];
       const onSetting = async ({ change }: ClusterSetting): Promise<void> => void followed.push(change);
@@ -62,10 +62,10 @@ function createWorld() {
       return { ...host, followed, issue };
     },
     /** A host that sends anything. As a tracker it sends what `onJoin` sends. */
-    addHostile(name: string, onJoin?: (send: (settings: readonly Uint8Array[]) => void) => void) {
+    addHostile: (name: string, onJoin?: (send: (settings: readonly Uint8Array[]) => void) => void) => {
       const host: LocalHost = create(name).host;
-      host.tracker.serve(settingsChannel, ({ send }) => ({
-        join: ({ peer }) => onJoin?.((settings) => send(peer, { kind: 'issued', settings })),
+      host.tracker.serve(settingsChannel, (context) => ({
+        join: ({ peer }) => onJoin?.((settings) => context.send(peer, { kind: 'issued', settings })),
         update() {},
       }));
       const send = host.client.open(settingsChannel, { onNotice() {} });
