@@ -72,17 +72,10 @@ describe('who must finish', () => {
     expect([glance(5000), glance(Infinity)]).toEqual([[0, 1, 2], []]);
   });
 
-  test('not by reads that members who are lost may have taken along', () => {
+  test('not by a limit on reads of which the part of a small rest of the cluster is less than one', () => {
     const reads = (budgetReads: number, ...faults: StormFault[]): number[] =>
       noSeeder({ origin: { ...origin, seeders: 0, isReadable: true, budgetReads }, faults });
-    const killed: StormFault = { kind: 'kill', host: 0, atMs: 10 };
-    const back: StormFault = { kind: 'restart', host: 0, atMs: 900, tornChunks: 0 };
-    expect([reads(1), reads(1, killed), reads(1, killed, back), reads(2, killed)]).toEqual([
-      [0, 1, 2],
-      [],
-      [1, 2],
-      [1, 2],
-    ]);
+    expect(reads(1, { kind: 'kill', host: 0, atMs: 10 })).toEqual([1, 2]);
     const cut: StormFault = { kind: 'partition', hosts: [1, 2], atMs: 0, untilMs: Infinity };
     expect([reads(2, cut), reads(3, cut), reads(Infinity, cut)]).toEqual([[], [0], [0]]);
   });

@@ -99,16 +99,16 @@ describe('arrivals', () => {
 describe('what is cached', () => {
   const cached = (rest: string): string => `${image}${all}[[cached]]\nimages = "image"\n${rest}\n`;
 
-  test('scattered pieces have as many holders as copies, each piece its own', () => {
+  test('scattered segments have as many holders as copies, each segment its own', () => {
     const storm = stormFrom(cached('where = "scattered"\ncopies = 3'));
     const holders = Array.from({ length: 1600 }, (_, chunk) =>
       storm.holdings.filter(({ run }) => run.firstChunk <= chunk && chunk < run.firstChunk + run.chunkCount),
     );
     expect(holders.every((hosts) => hosts.length === 3)).toBe(true);
-    // 1,600 chunks make pieces of 8: all of a piece lie together, and pieces apart.
+    // 1,600 chunks make segments of 32: all of a segment lie together, and segments apart.
     const names = holders.map((hosts) => hosts.map(({ host }) => host).join());
-    expect(names.every((name, chunk) => name === names[chunk - (chunk % 8)])).toBe(true);
-    expect(new Set(names).size).toBeGreaterThan(150);
+    expect(names.every((name, chunk) => name === names[chunk - (chunk % 32)])).toBe(true);
+    expect(new Set(names).size).toBeGreaterThan(40);
   });
 
   test('elsewhere is on hosts that do not unshelve it', () => {

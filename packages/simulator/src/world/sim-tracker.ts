@@ -116,7 +116,9 @@ export class SimTracker {
     for (const [peer, notice] of this.scheduler.decide(nowMs, { isSettling }))
       this.#notify(peer, segmentChannel.notice.encode(notice).length, (host) => host.fetcher.onNotice(notice));
     if (Math.min(limit.bytesPerSecond, limit.reads) === Infinity) return;
-    const heard = sessions.values().reduce((sum, { reachedAtMs }) => sum + Number(nowMs - reachedAtMs <= SHARING_MS), 0);
+    const heard = sessions
+      .values()
+      .reduce((sum, { reachedAtMs }) => sum + Number(nowMs - reachedAtMs <= SHARING_MS), 0);
     const share = heard / hosts.length;
     const { notices, wakeAtMs } = this.#quota.decide({ nowMs, limit, share, isSettling, isAlone: sessions.size === 1 });
     for (const [peer, notice] of notices)

@@ -1,19 +1,11 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { chunksPerPieceFor } from '@quarry/content';
-import type { Storm, StormRun } from '@quarry/scenario';
+import type { StormRun } from '@quarry/scenario';
 import { randomStorm } from '../../src/chaos/random-storm.ts';
 import { expectedToFinish } from '../../src/expected-to-finish.ts';
 
 const seeds = fc.integer({ min: 0, max: 2 ** 31 - 1 });
 const many = Array.from({ length: 500 }, (_, seed) => randomStorm(seed));
-
-function piecesOf(storm: Storm, runs: readonly StormRun[]): number {
-  return runs.reduce(
-    (sum, run) => sum + Math.ceil(run.chunkCount / chunksPerPieceFor(storm.packs[run.pack]?.chunks ?? 0)),
-    0,
-  );
-}
 
 describe('a random storm', () => {
   test('is the same for the same seed, and another for another', () => {
@@ -34,7 +26,7 @@ describe('a random storm', () => {
           host.downBytesPerSecond,
           host.diskWriteBytesPerSecond,
         ]);
-        expect(hosts.length >= 4 && hosts.length <= 14).toBe(true);
+        expect(hosts.length >= 4 && hosts.length <= 30).toBe(true);
         expect(hosts.every((host) => zones[host.zone] !== undefined)).toBe(true);
         expect(
           [...rates, origin.bytesPerSecond, origin.budgetBytesPerSecond, origin.budgetReads].every((rate) => rate > 0),
@@ -62,7 +54,7 @@ describe('a random storm', () => {
 
   test('is small, and restarts nobody who is alive', () => {
     for (const storm of many) {
-      for (const image of storm.images) expect(piecesOf(storm, image.runs)).toBeLessThanOrEqual(400);
+      expect(storm.packs.reduce((sum, { chunks }) => sum + chunks, 0)).toBeLessThan(9000);
       for (const restart of storm.faults.filter(({ kind }) => kind === 'restart')) {
         expect(
           storm.faults.some(

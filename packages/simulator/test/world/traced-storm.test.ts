@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { randomStorm } from '../../src/chaos/random-storm.ts';
 import type { TraceSink } from '../../src/trace.ts';
 import { simulate } from '../../src/world/simulate.ts';
+import { evenStorm } from '../support/even-storm.ts';
 
 interface Noted {
   readonly kind: string;
@@ -24,20 +24,17 @@ function noteAll(): { readonly sink: TraceSink; readonly spans: Noted[]; readonl
   return { sink, spans, marks };
 }
 
-test('a trace shows how long faults last, and which chunks left the store again', async () => {
-  const storm = randomStorm(306);
+test('a trace shows faults, downloads with their states, and both ends of each stream', async () => {
   const { sink, spans, marks } = noteAll();
-  const { regives } = await simulate(storm, { trace: sink });
-  const timed = storm.faults.flatMap((fault) => ('untilMs' in fault ? [fault] : []));
-  expect(timed.length).toBeGreaterThan(0);
-  expect(spans.filter(({ kind }) => kind === 'fault')).toEqual(
-    timed.map(({ kind, atMs, untilMs }) => ({ kind: 'fault', name: kind, fromMs: atMs, untilMs })),
-  );
-  expect(marks.some(({ name }) => name === 'again')).toBe(Object.keys(regives).length > 0);
-});
-
-test('a trace shows who asked a second source', async () => {
-  const { sink, marks } = noteAll();
-  await simulate(randomStorm(306), { trace: sink });
-  expect(marks.filter(({ kind, name }) => kind === 'decision' && name === 'hedge').length).toBeGreaterThan(0);
+  const faults = [{ kind: 'stall', host: 0, atMs: 100, untilMs: 400 }] as const;
+  const { notes } = await simulate(evenStorm(3, { faults, origin: { isReadable: true } }), { trace: sink });
+  const spansOf = (...kinds: string[]): Noted[] => spans.filter(({ kind }) => kinds.includes(kind));
+  expect(spansOf('fault')).toEqual([{ kind: 'fault', name: 'stall', fromMs: 100, untilMs: 400 }]);
+  expect(spansOf('unshelve')).toHaveLength(3);
+  expect([spansOf('receive').length, spansOf('send', 'originRead').length]).toEqual([
+    notes['streams'],
+    notes['streams'],
+  ]);
+  expect(spans.filter(({ untilMs }) => untilMs === undefined)).toEqual([]);
+  expect(marks.map(({ name }) => name)).toEqual(['swarming', 'swarming', 'swarming']);
 });

@@ -1,0 +1,98 @@
+// Each rule is tested with a world that has a defect, and with the same world without it.
+import type { Storm } from '@quarry/scenario';
+import type { Scheduler, SegmentNotice } from '@quarry/tracker/decisions';
+import { describe, expect, test } from 'vitest';
+import type { SimulationResult } from '../src/simulation.ts';
+import { runWorld } from '../src/world/simulate.ts';
+import { createWorld } from '../src/world/world.ts';
+import type { Defects } from '../src/world/world.ts';
+import { evenStorm, RATE } from './support/even-storm.ts';
+
+const run = (storm: Storm, defects?: Defects): Promise<SimulationResult> =>
+  runWorld(createWorld(storm, undefined, defects));
+const names = ({ broken }: SimulationResult): string[] => [...new Set(broken.map(({ name }) => name))];
+
+/** A scheduler whose notices are changed on their way. */
+function changing(change: (notice: SegmentNotice) => SegmentNotice): Defects {
+  const wrapScheduler = (scheduler: Scheduler): Scheduler => ({
+    ...scheduler,
+    decide: (...now) => new Map([...scheduler.decide(...now)].map(([peer, notice]) => [peer, change(notice)])),
+  });
+  return { wrapScheduler };
+}
+
+describe('the rules notice', () => {
+  test('each bad chunk that a host accepts, and a flood of them stays readable', async () => {
+    const storm = evenStorm(3, {
+      origin: { seeders: 0 },
+      holdings: [{ host: 0, run: { pack: 0, firstChunk: 0, chunkCount: 1024 } }],
+      faults: [{ kind: 'lie', host: 0, atMs: 0, lie: 'badChunks' }],
+    });
+    const { report, broken } = await run(storm, { skipsVerification: true });
+    expect([report.badChunksAccepted, report.invariantsBroken, broken.length]).toEqual([2048, 2048, 21]);
+    const honest = await run(storm);
+    expect([honest.report.badChunksAccepted, honest.report.finished, honest.broken]).toEqual([0, 1, []]);
+  });
+
+  test.each([1, 0])('more bytes than the limit allows, with %i seeders', async (seeders) => {
+    const storm = evenStorm(4, { origin: { seeders, isReadable: true, budgetBytesPerSecond: 0.6 * RATE } });
+    expect(names(await run(storm, { ignoresLimit: true }))).toEqual(['budgetExceeded']);
+    expect(names(await run(storm))).toEqual([]);
+  });
+
+  test('more reads than the limit allows', async () => {
+    const storm = evenStorm(4, { origin: { seeders: 0, isReadable: true, budgetReads: 1 } });
+    expect(names(await run(storm, { ignoresLimit: true }))).toEqual(['tooManyReads']);
+    expect(names(await run(storm))).toEqual([]);
+  });
+
+  test('a link that carries more than it can', async () => {
+    const world = createWorld(evenStorm(1));
+    const [link] = world.topology.down;
+    if (link) link.open = () => void (link.freeBytes = Infinity);
+    world.topology.origin.open = () => void (world.topology.origin.freeBytes = 100_000 + RATE / 100);
+    expect(names(await runWorld(world))).toEqual(['linkExceeded']);
+  });
+
+  test('a tracker that sends all hosts to the origin', async () => {
+    const storm = evenStorm(4, { origin: { isReadable: true } });
+    const toOrigin = changing((notice) => ({
+      ...notice,
+      assigned: notice.assigned.map((one) => ({ ...one, source: undefined })),
+    }));
+    expect(names(await run(storm, toOrigin))).toEqual(['tooManyCopies']);
+  });
+
+  test('a download that fails although it could have finished', async () => {
+    const result = await run(
+      evenStorm(2),
+      changing((notice) => ({ ...notice, assigned: [], isSpreading: false })),
+    );
+    expect([names(result), result.report.finished, result.report.expectedToFinish]).toEqual([['failed'], 0, 2]);
+  });
+
+  test('a download that never ends, whether it could have finished or not', async () => {
+    const stringsAlong = (scheduler: Scheduler): Scheduler => {
+      const notices = new Map<Parameters<Scheduler['leave']>[0], SegmentNotice>();
+      return {
+        ...scheduler,
+        join: ({ peer }) => void notices.set(peer, { assigned: [], cancelled: [], unavailable: [], isSpreading: true }),
+        decide: () => notices,
+      };
+    };
+    const limitMs = 100_000;
+    expect(names(await run(evenStorm(2, { limitMs }), { wrapScheduler: stringsAlong }))).toEqual(['unfinished']);
+    const hopeless = evenStorm(2, { limitMs, origin: { seeders: 0 } });
+    expect(names(await run(hopeless, { wrapScheduler: stringsAlong }))).toEqual(['hung']);
+    expect(names(await run(hopeless))).toEqual([]);
+  });
+});
+
+test('a host that dies need not finish, and what it had finished before still counts', async () => {
+  const killed = async (atMs: number): Promise<unknown[]> => {
+    const { report, broken } = await run(evenStorm(3, { faults: [{ kind: 'kill', host: 0, atMs }] }));
+    return [report.finished, report.expectedToFinish, broken];
+  };
+  expect(await killed(1000)).toEqual([2, 2, []]);
+  expect(await killed(30_000)).toEqual([3, 3, []]);
+});

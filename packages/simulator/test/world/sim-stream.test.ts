@@ -1,0 +1,105 @@
+import { describe, expect, test } from 'vitest';
+import type { SimHost } from '../../src/world/sim-host.ts';
+import type { Segment } from '../../src/world/sim-packs.ts';
+import { SimStream } from '../../src/world/sim-stream.ts';
+import { createWorld } from '../../src/world/world.ts';
+import type { World } from '../../src/world/world.ts';
+import { evenStorm } from '../support/even-storm.ts';
+
+const RATE = 125e6;
+const SEGMENT_MS = (1000 * 2 ** 24) / RATE;
+const BLOCK_MS = (1000 * 2 ** 18) / RATE;
+const HOP_MS = 1.1;
+
+/** Nine hosts and a seeder, which is endpoint 9. No host has a download. */
+function idleWorld(): World {
+  const hosts = evenStorm(9).hosts.map((host) => ({ ...host, upBytesPerSecond: RATE, downBytesPerSecond: RATE }));
+  const world = createWorld(evenStorm(9, { hosts, packs: [{ chunks: 4096 }], origin: { bytesPerSecond: RATE } }));
+  for (const { store } of world.hosts) for (const pack of world.packs.all) store.descriptors.add(pack);
+  return world;
+}
+
+interface Seen {
+  readonly chunksAtMs: number[];
+  outcome?: string;
+  endedMs?: number;
+}
+
+function read(world: World, to: number, from: number, segment = 0): Seen {
+  const seen: Seen = { chunksAtMs: [] };
+  void new SimStream({
+    reader: world.hosts[to] as SimHost,
+    source: world.hosts[from] as SimHost,
+    segment: world.packs.all[0]?.segments[segment] as Segment,
+    chunks: Array.from({ length: 256 }, (_, chunk) => chunk),
+    onChunk: () => void seen.chunksAtMs.push(world.queue.nowMs),
+    onEnd: (outcome) => Object.assign(seen, { outcome, endedMs: world.queue.nowMs }),
+  });
+  return seen;
+}
+
+function runUntil(world: World, ms: number): void {
+  world.queue.at(ms, () => {});
+  while (world.queue.runNext(ms));
+}
+
+describe('a stream', () => {
+  test('in a chain is never ahead of its source, and lags by about a block and a hop', () => {
+    const world = idleWorld();
+    const chain = Array.from({ length: 9 }, (_, host) => read(world, host, host === 0 ? 9 : host - 1));
+    runUntil(world, 1000);
+    expect(chain.map(({ outcome }) => outcome)).toEqual(chain.map(() => 'complete'));
+    for (const [at, { chunksAtMs }] of chain.slice(1).entries())
+      expect(chunksAtMs.every((ms, chunk) => ms > (chain[at]?.chunksAtMs[chunk] ?? Infinity) + HOP_MS)).toBe(true);
+    const lagMs = ((chain[8]?.endedMs ?? 0) - (chain[0]?.endedMs ?? 0)) / 8;
+    expect(lagMs).toBeGreaterThan(0.9 * (BLOCK_MS + HOP_MS));
+    expect(lagMs).toBeLessThan(1.5 * (BLOCK_MS + HOP_MS));
+  });
+
+  test('pays for the connection only once', () => {
+    const world = idleWorld();
+    const first = read(world, 0, 9, 0);
+    runUntil(world, 1000);
+    const second = read(world, 0, 9, 1);
+    runUntil(world, 2000);
+    const secondMs = (second.endedMs ?? 0) - 1000;
+    expect(secondMs).toBeGreaterThan(SEGMENT_MS + HOP_MS);
+    expect((first.endedMs ?? 0) - secondMs).toBeGreaterThan(4 * HOP_MS);
+    expect(world.counts.connections).toBe(1);
+  });
+
+  test('fails when its source dies, and keeps its chunks', () => {
+    const world = idleWorld();
+    const seen = read(world, 0, 9);
+    runUntil(world, SEGMENT_MS / 2);
+    world.hosts[9]?.die();
+    runUntil(world, 1000);
+    const copy = world.hosts[0]?.store.copyOf(world.packs.all[0]?.segments[0] as Segment);
+    expect([seen.outcome, copy?.missing]).toEqual(['failed', 256 - seen.chunksAtMs.length]);
+    expect(seen.chunksAtMs.length).toBeGreaterThan(100);
+  });
+
+  test('gets the chunks that its source has, and hears after a grace time that the others are absent', () => {
+    const world = idleWorld();
+    world.hosts[1]?.store.add(world.packs.chunksOfRuns([{ pack: 0, firstChunk: 100, chunkCount: 50 }]), 0);
+    const seen = read(world, 0, 1);
+    runUntil(world, 5000);
+    expect([seen.outcome, seen.chunksAtMs.length]).toEqual(['absent', 50]);
+    expect(seen.endedMs).toBeGreaterThan(2000);
+  });
+
+  test.each([
+    ['badChunks', 'corrupt', 0],
+    ['falseHaves', 'absent', 0],
+    ['silent', undefined, 0],
+    ['slow', undefined, expect.toSatisfy((chunks: number) => chunks > 10 && chunks < 60)],
+  ] as const)('from a liar of the kind %s is %s after a second', (lie, outcome, chunks) => {
+    const world = idleWorld();
+    const liar = world.hosts[1] as SimHost;
+    liar.store.add(world.packs.chunksOfImage(0), 0);
+    liar.lie = lie;
+    const seen = read(world, 0, 1);
+    runUntil(world, 1000);
+    expect([seen.outcome, seen.chunksAtMs.length]).toEqual([outcome, chunks]);
+  });
+});
