@@ -1,4 +1,4 @@
-// Runs the state machines of the swarm in virtual time, with simulated links, disks and an origin.
+// Runs the decisions of the tracker and of downloads in virtual time, with simulated links, disks and an origin.
 export type * from './simulation.ts';
 export type { TraceFacts, TraceKind, TracePlaces, TraceSink } from './trace.ts';
 export { expectedToFinish } from './expected-to-finish.ts';

@@ -66,7 +66,7 @@ function simulateCommand(): Command {
   const count = wholeNumber(1, 1e9);
   return new Command('simulate')
     .description(
-      'Simulates many hosts that download images at once, with the real algorithms of the swarm. Compares the time with the lower bound.',
+      'Simulates many hosts that download images at once, with the real decisions of the tracker. Compares the time with the lower bound.',
     )
     .addOption(
       new Option('--scenario <name|file>', 'one of --list, or a TOML file (docs/simulator-and-storm.md)').conflicts([
@@ -89,7 +89,7 @@ function simulateCommand(): Command {
     )
     .option('--scale <part>', 'reduces the size of all images to this part, e.g. 1/32', imageScale)
     .option('--json [file]', 'prints the result as one JSON object, or writes it to the file')
-    .option('--trace <file>', 'writes all events, for ui.perfetto.dev or chrome://tracing. About 200 bytes per piece')
+    .option('--trace <file>', 'writes all events, for ui.perfetto.dev or chrome://tracing. About 400 bytes per stream')
     .option('--list', 'lists the scenarios of Quarry')
     .addOption(
       new Option('--chaos', 'runs small random scenarios with random faults, to find one that breaks a rule').conflicts(

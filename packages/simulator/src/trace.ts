@@ -19,7 +19,7 @@ export interface TraceSink {
   begin(atMs: number, place: number, kind: TraceKind, name: string, facts?: TraceFacts): number;
   /** Ends a span, and adds details. Does nothing if it has ended. */
   end(atMs: number, span: number, facts?: TraceFacts): void;
-  /** An event without a duration: a hedge, a ban, a repeated piece, a kill, or a new leader. */
+  /** An event without a duration: a kill, a new state of a download, or a new tracker. */
   mark(atMs: number, place: number, kind: TraceKind, name: string, facts?: TraceFacts): void;
 }
 

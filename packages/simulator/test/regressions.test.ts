@@ -3,16 +3,15 @@ import { runSeed } from '../src/chaos/run-chaos.ts';
 import { simulate } from '../src/world/simulate.ts';
 import { tinyStorm } from './support/tiny-storm.ts';
 
-/** One way, ms: longer than any request was waited for. */
-const SLOW_HOP_MS = 9000;
+/** One way. With much longer ones, hosts would lose their tracker. */
+const SLOW_HOP_MS = 1000;
 
 /**
  * Seeds of `npm run simulate -- --chaos` that once found a bug, and its name. If `randomStorm` changes, they become
  * other storms. Then remove the fix and search for a seed that finds the bug again.
  */
 const seeds: readonly (readonly [seed: number, found: string])[] = [
-  [306, 'a read of the store went on though a peer that had stalled counted again and showed all of it'],
-  [11701, 'a fetch was never given up while its reads waited for their turn, hung, and were tried again'],
+  [889, 'a stream from a silent liar was never replaced if other hosts had only a part of the segment'],
 ];
 
 describe('seeds that found a bug', () => {

@@ -1,10 +1,9 @@
 import { MAX_ITEMS, REPORT_MS, segmentChannel, WHOLE_SHARE } from '@quarry/tracker/decisions';
 import type { Assignment, PackNeed, SegmentNotice, SegmentUpdate, StreamEnd } from '@quarry/tracker/decisions';
-import { OriginRead } from './origin-read.ts';
+import { AssignedStream } from './assigned-stream.ts';
 import type { SimHost } from './sim-host.ts';
 import { CHUNK_BYTES, packsOf } from './sim-packs.ts';
 import type { Segment, SegmentChunks, SimPack } from './sim-packs.ts';
-import { SimStream } from './sim-stream.ts';
 import type { StreamOutcome } from './sim-stream.ts';
 
 /** After a read from the origin has failed, the host tells the tracker for this time that it has no origin. */
@@ -21,24 +20,11 @@ export interface Fetch {
   readonly onDone: () => void;
 }
 
-interface Running {
-  readonly assignment: Assignment;
-  /** The chunks that the stream is to bring, including those that were present at its start. */
-  readonly target: Uint8Array;
-  readonly targetCount: number;
-  readonly missingAtEnd: number;
-  readonly stream: SimStream | OriginRead | undefined;
-  /** Only for the origin: the chunks in the order of the read, and how many of them the fetches know about. */
-  readonly chunks: readonly number[];
-  counted: number;
-  readonly spans: readonly number[];
-}
-
 /** The host's half of the segment service, as `segment-messages.ts` describes it. It ends with its process. */
 export class SimFetcher {
   readonly #host: SimHost;
   readonly #fetches = new Set<Fetch>();
-  readonly #running = new Map<Segment, Running>();
+  readonly #running = new Map<Segment, AssignedStream>();
   #isReportDue = false;
   #hasOriginFailed = false;
 
@@ -71,10 +57,9 @@ export class SimFetcher {
     this.#send({ needs: this.#needsOf(packs) });
   }
 
-  /** Whether a request for the chunk waits for it. A read from the origin is not passed on before it has ended. */
+  /** Whether a request of another host for the chunk waits for it. */
   expects(segment: Segment, chunk: number): boolean {
-    const running = this.#running.get(segment);
-    return running?.assignment.source !== undefined && running.target[chunk] === 1;
+    return this.#running.get(segment)?.relays(chunk) === true;
   }
 
   /** Sends all state to a tracker that does not know this host. */
@@ -109,7 +94,7 @@ export class SimFetcher {
 
   /** Whether a stream of the fetch reads from the origin. It may wait for the limit, so the fetch does not give up. */
   readsOrigin(fetch: Fetch): boolean {
-    return [...this.#running].some(([segment, { stream }]) => stream instanceof OriginRead && fetch.open.has(segment));
+    return [...this.#running].some(([segment, { assignment }]) => !assignment.source && fetch.open.has(segment));
   }
 
   #sendAllNeeds(): void {
@@ -128,42 +113,18 @@ export class SimFetcher {
   }
 
   #start(segment: Segment, assignment: Assignment): void {
-    const host = this.#host;
-    const { world } = host;
-    if (this.#running.has(segment)) world.counts.replaced += 1;
+    const reader = this.#host;
+    if (this.#running.has(segment)) reader.world.counts.replaced += 1;
     this.#stop(segment, 'replaced');
-    const source = assignment.source === undefined ? undefined : world.hostOf(assignment.source);
-    const isNeeded = this.#isNeeded(segment);
     // The origin has only the chunks of the host's own images.
-    const target =
-      isNeeded && assignment.isWhole && source ? new Uint8Array(segment.count).fill(1) : this.#wanted(segment);
-    const copy = host.store.copyOf(segment);
-    const chunks: number[] = [];
-    let targetCount = 0;
-    for (let chunk = 0; chunk < target.length; chunk += 1) {
-      targetCount += target[chunk]!;
-      if (target[chunk] === 1 && !copy.has(chunk)) chunks.push(chunk);
-    }
+    const isWhole = assignment.isWhole && assignment.source !== undefined && this.#isNeeded(segment);
+    const target = isWhole ? new Uint8Array(segment.count).fill(1) : this.#wanted(segment);
+    const onChunk = (chunk: number): void => this.#count(segment, chunk);
     const onEnd = (outcome: StreamOutcome): void => this.#end(segment, outcome);
-    let stream: Running['stream'];
-    if (chunks.length > 0 && source) {
-      const onChunk = (chunk: number): void => this.#count(segment, chunk);
-      stream = new SimStream({ reader: host, source, segment, chunks, onChunk, onEnd });
-    } else if (chunks.length > 0 && world.storm.origin.isReadable) {
-      const bytes = chunks.length * CHUNK_BYTES;
-      stream = new OriginRead({
-        reader: host,
-        bytes,
-        isStored: true,
-        onEnd: (isOk) => onEnd(isOk ? 'complete' : 'failed'),
-      });
-    }
-    const spans = stream ? world.traceStream(host, source, segment, chunks.length * CHUNK_BYTES) : [];
-    const missingAtEnd = copy.missing - chunks.length;
-    this.#running.set(segment, { assignment, target, targetCount, missingAtEnd, stream, chunks, counted: 0, spans });
-    if (!stream) return onEnd('failed');
-    world.counts.streams += 1;
-    this.#reportSoon();
+    const stream = new AssignedStream({ reader, segment, assignment, target, onChunk, onEnd });
+    this.#running.set(segment, stream);
+    if (stream.isEmpty) onEnd('failed');
+    else this.#reportSoon();
   }
 
   /** Without an outcome, the tracker has cancelled the stream. */
@@ -186,18 +147,8 @@ export class SimFetcher {
   }
 
   #stop(segment: Segment, outcome: string): void {
-    const running = this.#running.get(segment);
-    if (!running) return;
-    const { world, store } = this.#host;
+    this.#running.get(segment)?.stop(outcome);
     this.#running.delete(segment);
-    running.stream?.stop();
-    for (const span of running.spans) world.trace?.end(world.queue.nowMs, span, { outcome });
-    if (!(running.stream instanceof OriginRead)) return;
-    this.#countRead(segment, running);
-    for (const chunk of running.chunks.slice(0, running.counted)) {
-      world.invariants.leftOrigin(segment, chunk, 'origin');
-      store.copyOf(segment).add(chunk, world.queue.nowMs);
-    }
   }
 
   /** Ends the fetches that lack nothing any more. */
@@ -215,12 +166,6 @@ export class SimFetcher {
 
   #count(segment: Segment, chunk: number): void {
     for (const fetch of this.#fetches) if (fetch.wants.get(segment)?.[chunk] === 1) fetch.receivedBytes += CHUNK_BYTES;
-  }
-
-  #countRead(segment: Segment, running: Running): void {
-    if (!(running.stream instanceof OriginRead)) return;
-    const arrived = Math.floor(running.stream.receivedBytes / CHUNK_BYTES);
-    for (; running.counted < arrived; running.counted += 1) this.#count(segment, running.chunks[running.counted]!);
   }
 
   #isNeeded(segment: Segment): boolean {
@@ -254,13 +199,7 @@ export class SimFetcher {
   }
 
   #progress(): SegmentUpdate['progress'] {
-    return Array.from(this.#running, ([segment, running]) => {
-      this.#countRead(segment, running);
-      const left = this.#host.store.copyOf(segment).missing - running.missingAtEnd - running.counted;
-      const { pack, source, isWhole } = running.assignment;
-      const permille = Math.floor(1000 * Math.min(1, 1 - left / running.targetCount));
-      return { pack, segment: segment.segment, source, isWhole, permille };
-    });
+    return Array.from(this.#running.values(), (stream) => stream.progress());
   }
 
   #reportSoon(): void {

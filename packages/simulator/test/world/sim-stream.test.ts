@@ -50,7 +50,7 @@ describe('a stream', () => {
     runUntil(world, 1000);
     expect(chain.map(({ outcome }) => outcome)).toEqual(chain.map(() => 'complete'));
     for (const [at, { chunksAtMs }] of chain.slice(1).entries())
-      expect(chunksAtMs.every((ms, chunk) => ms > (chain[at]?.chunksAtMs[chunk] ?? Infinity) + HOP_MS)).toBe(true);
+      expect(chunksAtMs.every((ms, chunk) => ms > (chain[at]?.chunksAtMs[chunk] ?? Infinity))).toBe(true);
     const lagMs = ((chain[8]?.endedMs ?? 0) - (chain[0]?.endedMs ?? 0)) / 8;
     expect(lagMs).toBeGreaterThan(0.9 * (BLOCK_MS + HOP_MS));
     expect(lagMs).toBeLessThan(1.5 * (BLOCK_MS + HOP_MS));

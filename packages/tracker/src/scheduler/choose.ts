@@ -150,7 +150,7 @@ export function freeSeeder(need: Need): Host | undefined {
 const admits = (root: Host, { segment }: Need): boolean => root.sending.size < root.slots * (segment.isShared ? 2 : 1);
 
 /** A holder of a part. Without an origin also a holder that is set aside, because its accusers may have lied. */
-function lastHolder(need: Need): Host | undefined {
+export function lastHolder(need: Need): Host | undefined {
   const { pack, index } = need.segment;
   let busy: Host | undefined;
   for (const holder of (need.tried?.length ?? 0) < PARTIAL_TRIES ? pack.holders : []) {

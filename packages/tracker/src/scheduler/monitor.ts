@@ -1,5 +1,5 @@
 import { REPORT_MS } from '../segments/segment-messages.ts';
-import { freeSeeder, otherSource, takesWhole } from './choose.ts';
+import { freeSeeder, lastHolder, otherSource, takesWhole } from './choose.ts';
 import { STREAMS } from './model.ts';
 import type { Host, Need, Stream } from './model.ts';
 import type { Registry } from './registry.ts';
@@ -122,7 +122,8 @@ export class Monitor {
     const isHopeless = stall.ms >= STALL.ms || (mayBlame && lag.ms >= this.#moveMs + GIVE_UP_MS);
     if (!isHopeless && (lag.ms < this.#moveMs || !mayBlame)) return this.#probe(stream, nowMs);
     const other = otherSource(need);
-    if (other === undefined && !(isHopeless && (segment.seeders.size > 0 || need.hasOrigin))) return;
+    if (other === undefined && !(isHopeless && (segment.seeders.size > 0 || need.hasOrigin || lastHolder(need))))
+      return;
     if (++need.failures >= 3) this.#registry.breakReaders(host, segment);
     if (other === undefined) this.#registry.break(stream);
     this.#move(need, other, nowMs);

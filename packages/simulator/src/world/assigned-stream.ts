@@ -1,0 +1,87 @@
+import type { Assignment, StreamProgress } from '@quarry/tracker/decisions';
+import { OriginRead } from './origin-read.ts';
+import { CHUNK_BYTES } from './sim-packs.ts';
+import { SimStream } from './sim-stream.ts';
+import type { StreamRequest } from './sim-stream.ts';
+
+interface AssignedRequest extends Pick<StreamRequest, 'reader' | 'segment' | 'onChunk' | 'onEnd'> {
+  readonly assignment: Assignment;
+  /** The chunks that the host is to have at the end, including those that it has already. */
+  readonly target: Uint8Array;
+}
+
+/** Runs one assignment of the tracker: a stream from another host, or a read from Glance. */
+export class AssignedStream {
+  readonly assignment: Assignment;
+  readonly #request: AssignedRequest;
+  /** The chunks of the target that were missing at the start. */
+  readonly #chunks: readonly number[];
+  readonly #stream: SimStream | OriginRead | undefined;
+  readonly #spans: readonly number[];
+  #received = 0;
+
+  constructor(request: AssignedRequest) {
+    const { reader, segment, assignment, target, onEnd } = request;
+    const { world } = reader;
+    const copy = reader.store.copyOf(segment);
+    const chunks = [...target.keys()].filter((chunk) => target[chunk] === 1 && !copy.has(chunk));
+    const source = assignment.source === undefined ? undefined : world.hostOf(assignment.source);
+    const bytes = chunks.length * CHUNK_BYTES;
+    this.assignment = assignment;
+    this.#request = request;
+    this.#chunks = chunks;
+    if (bytes > 0 && source) {
+      this.#stream = new SimStream({ reader, source, segment, chunks, onChunk: (chunk) => this.#count(chunk), onEnd });
+    } else if (bytes > 0 && world.storm.origin.isReadable) {
+      this.#stream = new OriginRead({
+        reader,
+        bytes,
+        isStored: true,
+        onEnd: (isOk) => onEnd(isOk ? 'complete' : 'failed'),
+      });
+    }
+    this.#spans = this.#stream ? world.traceStream(reader, source, segment, bytes) : [];
+    if (this.#stream) world.counts.streams += 1;
+  }
+
+  /** Whether there is nothing to bring, or no way to bring it. Then `onEnd` is never called. */
+  get isEmpty(): boolean {
+    return this.#stream === undefined;
+  }
+
+  /** Whether a request for the chunk waits for it. A read from Glance is not passed on before it has ended. */
+  relays(chunk: number): boolean {
+    return this.assignment.source !== undefined && this.#request.target[chunk] === 1;
+  }
+
+  progress(): StreamProgress {
+    this.#countRead();
+    const total = this.#request.target.reduce((sum, bit) => sum + bit, 0);
+    return { ...this.assignment, permille: Math.floor(1000 * (1 - (this.#chunks.length - this.#received) / total)) };
+  }
+
+  /** The chunks that have arrived stay. `outcome` is for the trace. */
+  stop(outcome: string): void {
+    const { reader, segment } = this.#request;
+    const { trace, queue, invariants } = reader.world;
+    this.#stream?.stop();
+    for (const span of this.#spans) trace?.end(queue.nowMs, span, { outcome });
+    if (!(this.#stream instanceof OriginRead)) return;
+    this.#countRead();
+    for (const chunk of this.#chunks.slice(0, this.#received)) {
+      invariants.leftOrigin(segment, chunk, 'origin');
+      reader.store.copyOf(segment).add(chunk, queue.nowMs);
+    }
+  }
+
+  #count(chunk: number): void {
+    this.#received += 1;
+    this.#request.onChunk(chunk);
+  }
+
+  #countRead(): void {
+    if (!(this.#stream instanceof OriginRead)) return;
+    const arrived = Math.floor(this.#stream.receivedBytes / CHUNK_BYTES);
+    while (this.#received < arrived) this.#count(this.#chunks[this.#received]!);
+  }
+}
