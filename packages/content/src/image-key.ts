@@ -21,7 +21,6 @@ export type ImageLocator = string & { readonly [brand]: 'ImageLocator' };
 const LOCATOR = Buffer.from('quarry image locator v1\0', 'latin1');
 const SECRET = Buffer.from('quarry image secret v1\0', 'latin1');
 const PROOF = Buffer.from('quarry image proof v1\0', 'latin1');
-const GONE = Buffer.from('quarry image gone v1\0', 'latin1');
 
 /**
  * The canonical bytes: reference, size, hash.
@@ -65,15 +64,6 @@ export function makeImageProof(secret: Uint8Array, asker: string, server: string
 /** Compares in constant time. */
 export function isImageProof(proof: Uint8Array, secret: Uint8Array, asker: string, server: string): boolean {
   return isSame(proof, makeImageProof(secret, asker, server));
-}
-
-/** Confirms the message "this image is gone" from an author that knows the image's key: 32 bytes. */
-export function makeGoneVoucher(secret: Uint8Array, author: string): Uint8Array {
-  return digestOf(Buffer.concat([GONE, secret, Buffer.from(author)]));
-}
-
-export function isGoneVoucher(voucher: Uint8Array, secret: Uint8Array, author: string): boolean {
-  return isSame(voucher, makeGoneVoucher(secret, author));
 }
 
 /** The key of the image in a record; undefined if the record has no hash. */

@@ -25,7 +25,6 @@ export {
 export type { ImageRecordFields, ImageRecord, Signer } from './image-record.ts';
 export { isSignedBy } from './signature.ts';
 export * from './tombstone.ts';
-export { decodeTicket, encodeTicket, signTicket, verifyTicket } from './ticket.ts';
 export { createManifestBuilder } from './manifest-builder.ts';
 export type { ManifestBuilder } from './manifest-builder.ts';
 export { decodeManifest, encodeManifest } from './manifest.ts';
@@ -44,7 +43,6 @@ export {
   encodePiece,
 } from './piece-encoding.ts';
 export type { ChosenEncoding, EncodingChoice, EncodingConditions, Encoding } from './piece-encoding.ts';
-export type { Ticket, TicketFields } from './ticket.ts';
 export { openParts, SEAL_NONCE_BYTES, sealParts } from './sealed-parts.ts';
 export type { ImageParts } from './sealed-parts.ts';
 export * from './segment.ts';

@@ -33,7 +33,6 @@ export const limits = {
   maxNameBytes: 255,
   maxDomainBytes: 96,
   maxImageRecordBytes: 2048,
-  maxTicketBytes: 320,
   /** Bytes at the start of an image from which its cutter is chosen. */
   cutterHeadBytes: (1024 * 1024) as number,
 } as const;

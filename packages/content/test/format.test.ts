@@ -8,7 +8,7 @@ import { digestHex, digestOf } from '../src/digest.ts';
 import { chunkNeeds } from '../src/extents.ts';
 import { domain, imageRef, packId, publicDomain } from '../src/ids.ts';
 import { decodeImageRecord, encodeImageRecord, signImageRecord, verifyImageRecord } from '../src/image-record.ts';
-import { encodeImageKey, imageLocator, imageSecret, makeGoneVoucher, makeImageProof } from '../src/image-key.ts';
+import { encodeImageKey, imageLocator, imageSecret, makeImageProof } from '../src/image-key.ts';
 import { limits } from '../src/limits.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';
 import { decodeManifest, encodeManifest } from '../src/manifest.ts';
@@ -16,7 +16,7 @@ import type { Manifest } from '../src/manifest.ts';
 import { createPackDescriptor, decodePackDescriptor, encodePackDescriptor } from '../src/pack-codec.ts';
 import type { PackDescriptor } from '../src/pack-descriptor.ts';
 import { checkPackProof, makePackProof, packLocator } from '../src/pack-secret.ts';
-import { decodeTicket, encodeTicket, signTicket, verifyTicket } from '../src/ticket.ts';
+import { openTombstone, signTombstone } from '../src/tombstone.ts';
 
 const page = readFileSync(join(import.meta.dirname, '..', 'FORMAT.md'), 'utf8');
 const examples = new Map(
@@ -168,14 +168,15 @@ describe('FORMAT.md', () => {
     expect(example('image-locator')).toBe(imageLocator(key));
     expect(example('image-secret')).toBe(wrapped(secret));
     expect(example('image-proof')).toBe(wrapped(makeImageProof(secret, '12D3KooWA', '12D3KooWB')));
-    expect(example('image-gone')).toBe(wrapped(makeGoneVoucher(secret, '12D3KooWA')));
   });
 
-  test('has the bytes of a ticket that verifies', async () => {
-    const fields = { manifest: fixedManifest().id, bearer: '12D3KooWA', expiresAtMs: 1_750_000_060_000 };
-    const ticket = await signTicket(fields, rfcSigner);
-    expect(example('ticket')).toBe(wrapped(encodeTicket(ticket)));
-    verifyTicket(decodeTicket(exampleBytes('ticket')));
+  test('has the bytes of a tombstone that verifies only for its image', async () => {
+    const hash = { algorithm: 'sha256', value: 'ff'.padStart(64, '0') } as const;
+    const key = { ref: imageRef('debian-13'), imageBytes: 262_150, hash };
+    const { signed, author, deletedAtMs } = await signTombstone(key, 1_750_000_060_000, rfcSigner);
+    expect(example('tombstone')).toBe(wrapped(signed));
+    expect(openTombstone(signed, key)).toMatchObject({ author: new Uint8Array(author), deletedAtMs });
+    expect(openTombstone(signed, { ...key, imageBytes: 1 })).toBeUndefined();
   });
 
   test('is right that digests, lengths and extents take 0.05 % of an image', () => {

@@ -7,10 +7,8 @@ import {
   imageLocator,
   imageLocatorFrom,
   imageSecret,
-  isGoneVoucher,
   isImageProof,
   locatorBytes,
-  makeGoneVoucher,
   makeImageProof,
 } from '../src/image-key.ts';
 import type { ImageKey } from '../src/image-key.ts';
@@ -86,13 +84,4 @@ describe('a proof', () => {
       expect(isImageProof(changed, secret, 'asker', 'server')).toBe(false);
     }
   });
-});
-
-test('a voucher is good for its author and image alone', () => {
-  const secret = imageSecret(key);
-  const voucher = makeGoneVoucher(secret, 'author');
-  expect(isGoneVoucher(voucher, secret, 'author')).toBe(true);
-  expect(isGoneVoucher(voucher, secret, 'other')).toBe(false);
-  expect(isGoneVoucher(voucher, imageSecret({ ...key, imageBytes: 1 }), 'author')).toBe(false);
-  expect(isGoneVoucher(makeImageProof(secret, 'author', 'author'), secret, 'author')).toBe(false);
 });

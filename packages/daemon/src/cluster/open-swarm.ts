@@ -198,7 +198,7 @@ async function openParts(deps: SwarmDeps, handlers: OwnHandlers, lifecycle: Life
   );
   lifecycle.onClose('running downloads', () => fetcher.close());
   const imageDeps = { network, tracker: client, fetcher, store, catalog, signer, peerOfPublicKey, ban };
-  const images = createClusterImages({ ...base, ...imageDeps });
+  const images = createClusterImages({ ...base, ...imageDeps, trustsKey: deps.trustsKey });
   lifecycle.onClose('the images of the cluster', () => images.close());
   const isWithdrawn: typeof images.isWithdrawn = (image) => images.isWithdrawn(image);
   const limit = () => quota.status()?.limit;

@@ -224,7 +224,7 @@ function renamed(origin: Origin, ref: ImageRef, name: string): Origin {
   };
 }
 
-/** Checks that Glance still has the same image. A seeder does this before it issues a ticket. */
+/** Checks that Glance still has the same image. A seeder does this before it serves a private image. */
 export function createGlanceCheck(origin: Origin): (record: ImageRecord, waiting: Waiting) => Promise<boolean> {
   return async ({ ref, hash, imageBytes }, { signal }) => {
     try {

@@ -15,16 +15,15 @@ import { createTombstones } from './tombstones.ts';
 import { openTrackerChannel } from './tracker-channel.ts';
 
 export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
-  const { network, tracker, clock } = deps;
+  const { network, tracker, clock, trustsKey } = deps;
   const closing = new AbortController();
   let handlers: ImageHandlers | undefined;
-  const { trustsKey = (key) => tracker.isTrustedSeeder(deps.peerOfPublicKey(key)) } = deps;
+
   // Other hosts do not trust a record only because this host has signed it.
   const isTrusted = ({ publisher }: ImageRecord): boolean =>
     Buffer.compare(publisher, deps.signer.publicKey) !== 0 && trustsKey(publisher);
   const recent = createRecent(clock, closing.signal);
   const tombstones = createTombstones(deps, {
-    trustsKey,
     recordsOf: (locator) => local.byTopic.get(locator) ?? [],
     onWithdrawn: (ref, key, publishers) => handlers?.onWithdrawn(ref, key, publishers),
     onDoubted: (ref, key) => handlers?.onDoubted(ref, key),

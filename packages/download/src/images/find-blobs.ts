@@ -7,7 +7,7 @@ import type { BlobRequest } from './blob-messages.ts';
 import type { ImagesContext } from './context.ts';
 import { descriptorName } from './recent.ts';
 import type { Search } from './recent.ts';
-import { isPublic, manifestName } from './records.ts';
+import { cachedName, isPublic, manifestName } from './records.ts';
 
 const TIMEOUT_MS = 8000;
 /** The time that a host may take for a request that it delays: it fetches the blob itself, or the request is a hedge. */
@@ -90,7 +90,7 @@ export function createBlobFinder(context: ImagesContext): Pick<Swarm, 'findManif
     const maxBytes = Math.min(limits.maxManifestBytes, (record?.imageBytes ?? Infinity) / 128) + 65_536;
     return {
       name: 'manifest',
-      cached: name,
+      cached: record ? cachedName(record) : id,
       maxBytes,
       // A fragmented image has a manifest of 0.01 % of its size, which is assumed to arrive at 10 MB/s.
       extraMs: Math.min(limits.maxManifestBytes, (record?.imageBytes ?? 0) / 10_000) / 10_000,

@@ -36,7 +36,7 @@ export function createRecordFinder(context: ImagesContext): Swarm['findRecords']
   return async (ref, { imageBytes, hash, domain, signal } = {}) => {
     const key = imageBytes === undefined ? undefined : imageKeyOf({ ref, imageBytes, hash });
     const isOfPublic = domain && isPublic({ domain });
-    if (!key && isOfPublic === false) return [];
+    if (isOfPublic === false && (!key || tombstones.covers(key))) return [];
     const topic = key ? imageLocator(key) : topicOfRef(ref);
     // A caller that asks again may have rejected the untrusted records, so more peers are asked each time.
     const wanted = repeats.get(topic) ?? 1;
@@ -76,7 +76,7 @@ async function collect(
       if (key || tracker.isTrustedSeeder(peer)) return key ? relayed : [];
       return (await channel.lookUp({ topic: imageLocator(own), wants: 'tombstones' }, { signal })).tombstones;
     };
-    for (const record of records) {
+    for (const record of records.slice(0, MAX_RECORDS)) {
       const own = imageKeyOf(record);
       if (own) for (const signed of await signedOf(own).catch(() => [])) tombstones.receive(own, signed, [record]);
       if (!signal.aborted && !tombstones.covers(record)) found.set(record, peer);

@@ -12,8 +12,8 @@ export interface ClusterImagesDeps {
   readonly store: Pick<PackStore, 'findPack' | 'access'>;
   readonly catalog: Pick<ImageCatalog, 'findManifest' | 'listRecords' | 'onChange'>;
   readonly signer: Signer;
-  /** Whether `trust.publishers` lists the key. By default only seeders among the members are trusted. */
-  readonly trustsKey?: (publicKey: Uint8Array) => boolean;
+  /** Whether `trust.publishers` lists the key. */
+  readonly trustsKey: (publicKey: Uint8Array) => boolean;
   readonly peerOfPublicKey: (publicKey: Uint8Array) => PeerId;
   /** Called for a peer that has sent wrong data. */
   readonly ban: (peer: PeerId, reason: string) => void;

@@ -17,6 +17,9 @@ export function manifestName(record: ImageRecord): string {
   return digestHex(Buffer.concat([imageSecret(record as ImageKey), Buffer.from(record.manifest)]));
 }
 
+/** The name of a manifest in `Recent`. A public record cannot name a sealed one. */
+export const cachedName = (record: ImageRecord): string => `${record.domain} ${manifestName(record)}`;
+
 /** Keeps the latest record of each publisher and reference. */
 export function latestFirst(records: readonly ImageRecord[]): ImageRecord[] {
   const oldestFirst = records.toSorted((a, b) => a.publishedAtMs - b.publishedAtMs);

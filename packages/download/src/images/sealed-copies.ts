@@ -6,7 +6,7 @@ import type { Abortable, Waiting } from '@quarry/runtime';
 import { keepRequest, MAX_SEALED_BYTES } from './blob-messages.ts';
 import type { ImagesContext } from './context.ts';
 import { descriptorName } from './recent.ts';
-import { isPublic, manifestName } from './records.ts';
+import { cachedName, isPublic } from './records.ts';
 
 const KEEPERS = 3;
 /** Number of copies by different authors that are requested from one keeper. */
@@ -55,7 +55,7 @@ export async function openSealedCopy(
     try {
       const { record, descriptors } = openParts(sealed, key);
       if (isPublic(record)) continue;
-      recent.put(manifestName(record), sealed);
+      recent.put(cachedName(record), sealed);
       for (const one of descriptors) recent.put(descriptorName(one.id, one.secret), encodePackDescriptor(one));
       records.push(record);
     } catch (error) {

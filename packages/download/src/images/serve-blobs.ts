@@ -12,7 +12,7 @@ import { MAX_DELAY_MS } from './find-blobs.ts';
 import type { ImageHandlers } from './images-port.ts';
 import type { LocalImages } from './local-images.ts';
 import { descriptorName } from './recent.ts';
-import { isPublic, manifestName, topicOfRef } from './records.ts';
+import { cachedName, isPublic, manifestName, topicOfRef } from './records.ts';
 
 type Request = BlobRequest & { readonly peer: PeerId; readonly signal: AbortSignal };
 
@@ -123,7 +123,7 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages, han
     const bytes = isPublic(record)
       ? encodeManifest(manifest)
       : sealParts({ record, manifest, descriptors: [] }, context.random.bytes(SEAL_NONCE_BYTES));
-    recent.put(manifestName(record), bytes);
+    recent.put(cachedName(record), bytes);
     return bytes;
   };
   return {
@@ -134,10 +134,10 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages, han
         best([...byTopic.values()].flat().filter((one) => isPublic(one) && one.manifest === id));
       const record = (topic ? await records(request) : byId()).find((one) => manifestName(one) === id);
       if (!record) return undefined;
-      const isOwn = !topic || byTopic.has(topic);
-      const mayLoad = !recent.get(id) && (isOwn || isPublic(record));
-      const loaded = mayLoad ? await loads.run(id, (shared) => load(record, shared), { signal }) : recent.get(id);
-      return loaded ?? (isOwn ? undefined : awaitBlob(context, id, signal));
+      const [name, isOwn] = [cachedName(record), !topic || byTopic.has(topic)];
+      const mayLoad = !recent.get(name) && (isOwn || isPublic(record));
+      const loaded = mayLoad ? await loads.run(name, (shared) => load(record, shared), { signal }) : recent.get(name);
+      return loaded ?? (isOwn ? undefined : awaitBlob(context, name, signal));
     },
     list(after: string): ImageRecord[] {
       const page: ImageRecord[] = [];

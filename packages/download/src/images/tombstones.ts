@@ -19,11 +19,8 @@ export interface Tombstones {
 }
 
 export function createTombstones(
-  { clock, logger, network, peerOfPublicKey }: ClusterImagesDeps,
-  local: Pick<ImageHandlers, 'onWithdrawn' | 'onDoubted'> & {
-    recordsOf(locator: string): readonly ImageRecord[];
-    trustsKey(key: Uint8Array): boolean;
-  },
+  { clock, logger, network, peerOfPublicKey, trustsKey }: ClusterImagesDeps,
+  local: Pick<ImageHandlers, 'onWithdrawn' | 'onDoubted'> & { recordsOf(locator: string): readonly ImageRecord[] },
 ): Tombstones {
   type Table = Map<string, Tombstone & { readonly locator: ImageLocator }>;
   const tables: Record<keyof typeof MAX, Table> = { other: new Map(), trusted: new Map(), own: new Map() };
@@ -55,7 +52,7 @@ export function createTombstones(
       if (!tombstone || !isValid(tombstone)) return;
       const [locator, peer, author] = [imageLocator(key), peerOfPublicKey(tombstone.author), hexOf(tombstone.author)];
       const live = local.recordsOf(locator).filter((record) => !covers(record));
-      const kind = peer === network.peerId ? 'own' : local.trustsKey(tombstone.author) ? 'trusted' : 'other';
+      const kind = peer === network.peerId ? 'own' : trustsKey(tombstone.author) ? 'trusted' : 'other';
       const name = kind === 'other' ? locator + author : locator;
       if ((tables[kind].get(name)?.deletedAtMs ?? -1) >= tombstone.deletedAtMs) return;
       if (kind !== 'other' || [...live, ...found].some(({ publisher }) => hexOf(publisher) === author)) {
