@@ -3,7 +3,7 @@ import type { StormControl } from '@quarry/scenario';
 import type { EventQueue } from '../engine/event-queue.ts';
 import type { Topology } from './topology.ts';
 
-/** What a message needs besides its protobuf: headers of Ethernet, IP, TCP, TLS and yamux, and its length. */
+/** The bytes of a message besides its protobuf: headers of Ethernet, IP, TCP, TLS and yamux, and its length. */
 const FRAMING_BYTES = 90;
 
 interface Envelope {

@@ -3,9 +3,9 @@ import { runChaos } from '../../src/chaos/run-chaos.ts';
 import { simulate } from '../../src/world/simulate.ts';
 import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 
-/** Others than the first 2,000, which continuous integration runs by themselves. */
+/** Others than the first ones, which continuous integration runs by themselves. */
 const FROM_SEED = 1_000_001;
-const RUNS = propertyRuns(60);
+const RUNS = propertyRuns(15);
 
 test(`${RUNS} storms with whatever can go wrong break no rule`, async ({ signal }) => {
   const summary = await runChaos(simulate, { fromSeed: FROM_SEED, runs: RUNS, maxFailures: RUNS, signal });

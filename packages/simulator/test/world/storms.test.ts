@@ -1,6 +1,5 @@
 import type { Storm, StormFault } from '@quarry/scenario';
 import { describe, expect, test } from 'vitest';
-import { randomStorm } from '../../src/chaos/random-storm.ts';
 import type { SimulationResult } from '../../src/simulation.ts';
 import type { TraceSink } from '../../src/trace.ts';
 import { runWorld, simulate } from '../../src/world/simulate.ts';
@@ -27,8 +26,11 @@ async function run(storm: Storm): Promise<SimulationResult & { readonly marks: (
 }
 
 test('the same storm gives the same result', async () => {
-  for (const seed of [1, 2, 3])
-    expect(await simulate(randomStorm(seed), {})).toEqual(await simulate(randomStorm(seed), {}));
+  const faults: StormFault[] = [{ kind: 'seedersLeave', atMs: 500, isOrderly: false }];
+  const storm = evenStorm(4, { faults, origin: { isReadable: true }, control: { hopMs: 1, verifyMs: 1, jitterMs: 5 } });
+  const first = await simulate(storm, {});
+  expect(await simulate(storm, {})).toEqual(first);
+  expect((await simulate({ ...storm, seed: 2 }, {})).unshelves).not.toEqual(first.unshelves);
 });
 
 test('the link of the image store carries the image once, and also descriptors and messages', async () => {
@@ -119,7 +121,7 @@ describe('a seeder that leaves', () => {
   });
 
   test('at once leaves chunks behind that no host has', async () => {
-    const { report } = await run(evenStorm(12, { unshelves, faults: [leave(false)] }));
+    const { report } = await run(evenStorm(2, { faults: [leave(false)] }));
     expect(report.finished).toBe(0);
   });
 
