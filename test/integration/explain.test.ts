@@ -42,7 +42,7 @@ beforeAll(async () => {
 afterAll(() => cluster.stop());
 
 test('a slow disk', async () => {
-  const node = await start('slow-disk', [], [await writeSlowDisk(at('slow-disk.mjs'), 4000)]);
+  const node = await start('slow-disk', [], [await writeSlowDisk(at('slow-disk.mjs'), MIB)]);
   await fetchTo(node, 'disk');
   const told = await explain(node, 'disk');
   expect(told.cause).toContain('slow disk of this host');

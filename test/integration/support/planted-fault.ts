@@ -1,17 +1,20 @@
 import { writeFile } from 'node:fs/promises';
 import { pathToFileURL } from 'node:url';
-import { daemonScript, mainScript } from './cluster.ts';
+import { daemonScript } from './cluster.ts';
 
-/** Writes a script that runs a daemon with a slow disk: each large write takes `ms`. */
-export async function writeSlowDisk(path: string, ms: number): Promise<string> {
+/** Writes a script that runs a daemon whose transfer thread runs `fault` first. */
+async function writeFaultyDaemon(path: string, fault: string): Promise<string> {
+  const faultPath = `${path}.fault.mjs`;
+  await writeFile(faultPath, fault);
   await writeFile(
     path,
-    `import fs from 'node:fs';
+    `import threads from 'node:worker_threads';
 import { syncBuiltinESMExports } from 'node:module';
-const { write } = fs;
-fs.write = (fd, bytes, ...given) => {
-  if (bytes.byteLength < 65536) write(fd, bytes, ...given);
-  else setTimeout(() => write(fd, bytes, ...given), ${ms});
+threads.Worker = class extends threads.Worker {
+  constructor(file, options) {
+    const execArgv = ['--conditions=source', '--import', ${JSON.stringify(pathToFileURL(faultPath).href)}];
+    super(file, String(file).includes('transfer-worker') ? { ...options, execArgv } : options);
+  }
 };
 syncBuiltinESMExports();
 await import(${JSON.stringify(pathToFileURL(daemonScript).href)});
@@ -20,30 +23,33 @@ await import(${JSON.stringify(pathToFileURL(daemonScript).href)});
   return path;
 }
 
-/** Writes a script that runs a daemon which sends wrong bytes. */
-export async function writeLiar(path: string): Promise<string> {
-  await writeFile(
+/** Writes a script that runs a daemon with a slow disk. */
+export function writeSlowDisk(path: string, bytesPerSecond: number): Promise<string> {
+  return writeFaultyDaemon(
     path,
-    `import { registerHooks } from 'node:module';
-registerHooks({
-  load(url, context, next) {
-    const loaded = next(url, context);
-    if (!url.endsWith('/swarm/src/transfer/read-for-sending.ts')) return loaded;
-    const source = String(loaded.source).replace('export async function readForSending', 'async function readHonestly');
-    if (!source.includes('readHonestly')) throw new Error('readForSending is not where it was');
-    return {
-      ...loaded,
-      source: source + \`
-export async function readForSending(...given) {
-  const piece = await readHonestly(...given);
-  if (piece) for (let at = 0; at < piece.bytes.length; at += 65536) piece.bytes[at] ^= 1;
-  return piece;
-}\`,
-    };
-  },
-});
-await import(${JSON.stringify(pathToFileURL(mainScript).href)});
+    `import fs from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
+const { writeSync } = fs;
+fs.writeSync = (...given) => {
+  const bytes = writeSync(...given);
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, (1000 * bytes) / ${bytesPerSecond});
+  return bytes;
+};
+syncBuiltinESMExports();
 `,
   );
-  return path;
+}
+
+/** Writes a script that runs a daemon which sends wrong bytes, also after it has checked them. */
+export function writeLiar(path: string): Promise<string> {
+  return writeFaultyDaemon(
+    path,
+    `import { TLSSocket } from 'node:tls';
+const { write } = TLSSocket.prototype;
+TLSSocket.prototype.write = function (bytes, ...given) {
+  if (bytes.length > 8192) bytes[4096] ^= 1;
+  return write.call(this, bytes, ...given);
+};
+`,
+  );
 }

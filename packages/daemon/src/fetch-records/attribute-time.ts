@@ -95,23 +95,28 @@ function attributeSlice(
     .sort((a, b) => a.from - b.from);
   const spent = nothing();
   const weights = nothing();
-  let [coveredMs, busyMs, streamMs, bytes] = [fromMs, 0, 0, 0];
+  let [coveredMs, busyMs, bytes] = [fromMs, 0, 0];
   for (const { stream, from, to } of running) {
     if (from > coveredMs) spent[gapCause(coveredMs)] += from - coveredMs;
     busyMs += Math.max(0, to - Math.max(from, coveredMs));
     coveredMs = Math.max(coveredMs, to);
-    streamMs += to - from;
     bytes += (stream.wireBytes * (to - from)) / (stream.endedAtMs - stream.beganAtMs);
     for (const [cause, share] of sharesOf(stream)) weights[cause] += share * (to - from);
   }
   spent[gapCause(coveredMs)] += toMs - coveredMs;
   const isLinkFull = link !== undefined && (1000 * bytes) / (toMs - fromMs) >= FULL_LINK * link;
-  for (const cause of causes) {
+  // One thread hashes and writes for all streams, so these times add up. The streams share the rest of the time.
+  const workMs = weights.cpu + weights.disk;
+  const waitMs = causes.reduce((sum, cause) => sum + (isWork(cause) ? 0 : weights[cause]), 0);
+  for (const cause of causes.filter((one) => weights[one] > 0)) {
     const isArriving = cause === 'peer' || cause === 'seeder' || cause === 'origin';
-    if (streamMs > 0) spent[isLinkFull && isArriving ? 'link' : cause] += (busyMs * weights[cause]) / streamMs;
+    const scale = isWork(cause) ? Math.min(1, busyMs / workMs) : Math.max(0, busyMs - workMs) / waitMs;
+    spent[isLinkFull && isArriving ? 'link' : cause] += scale * weights[cause];
   }
   return { spent, bytes };
 }
+
+const isWork = (cause: Cause): boolean => cause === 'cpu' || cause === 'disk';
 
 /** What one stream spent its time on. The shares add up to 1. */
 function sharesOf(stream: StreamEvent): readonly (readonly [Cause, number])[] {

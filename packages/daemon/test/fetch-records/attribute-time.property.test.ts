@@ -58,6 +58,7 @@ test('the order of the streams does not matter', () => {
 describe('a planted cause is the one that most time goes to', () => {
   const cases: readonly (readonly [string, Cause, readonly StreamEvent[], Partial<AttributionFacts>?])[] = [
     ['streams wait for the disk', 'disk', [always({ writeMs: 8000 }), always({ writeMs: 6000, source: 'seeder' })]],
+    ['streams take turns at the disk', 'disk', [1, 2, 3, 4].map(() => always({ writeMs: 2000 }))],
     ['the limit of this host delays streams', 'link', [always({ limitMs: 3000 })]],
     ['the link is full', 'link', [always({ source: 'seeder' })], { linkBytesPerSecond: 1e5 }],
     ['the seeder sends slowly', 'seeder', [always({ source: 'seeder', writeMs: 900 })], { linkBytesPerSecond: 1e9 }],
