@@ -30,8 +30,8 @@ const integrationWorkers = availableParallelism() + 1;
 
 /** One download, one crash and one attack with real daemons: the part of the integration tests that `npm test` runs. */
 const essentials = ['test/integration/essentials.test.ts'];
-/** Integration tests inside packages: those with real network namespaces. */
-const clusters = ['packages/storm/test/network/namespaces.test.ts'];
+/** Integration tests inside packages: those with real network namespaces, or with large clusters. */
+const clusters = ['packages/download/test/images/large.test.ts', 'packages/storm/test/network/namespaces.test.ts'];
 
 /** `npm test` runs the projects `unit` and `essentials`; `npm run test:all` runs all of them. */
 const projects = [

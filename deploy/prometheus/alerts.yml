@@ -250,7 +250,7 @@ groups:
           description: It differs from the clock of Prometheus by {{ $value | humanizeDuration }}.
           runbook: |
             1. Start chrony or systemd-timesyncd. `chronyc tracking` shows the difference.
-            2. A host whose clock is wrong by more than 30 s gets no private images from other hosts.
+            2. With a wrong clock, a host can keep a public image that was deleted soon after its publication.
             3. If all hosts have this alert, the clock of Prometheus is wrong.
 
       - alert: QuarryEventLoopLate

@@ -80,7 +80,11 @@ export function recordOf({ key, manifest }: TestImage, signer: Signer, published
 }
 
 /** Stores the image on the host. By default the host is its publisher. */
-export async function give(host: Host, image: TestImage, given?: ImageRecord): Promise<ImageRecord> {
+export async function give(
+  host: Pick<Host, 'store' | 'catalog' | 'signer'>,
+  image: TestImage,
+  given?: ImageRecord,
+): Promise<ImageRecord> {
   const record = given ?? (await recordOf(image, host.signer));
   for (const descriptor of image.descriptors) await host.store.addPack(descriptor);
   await host.catalog.putManifest(image.manifest);
@@ -89,7 +93,7 @@ export async function give(host: Host, image: TestImage, given?: ImageRecord): P
 }
 
 /** Finds the record, the manifest and all descriptors, as a download does. */
-export async function resolve({ images }: Host, { key, manifest: { domain: owner } }: TestImage) {
+export async function resolve({ images }: Pick<Host, 'images'>, { key, manifest: { domain: owner } }: TestImage) {
   const [record] = await images.findRecords(key.ref, { ...key, domain: owner });
   const manifest = record && (await images.findManifest(record.manifest));
   const ids: (string | undefined)[] = [];

@@ -1,8 +1,7 @@
 import { encodeManifest, encodePackDescriptor, imageLocator, imageRef, signImageRecord } from '@quarry/content';
 import type { ImageRecord } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
-import { createMemoryImageCatalog } from '../../../content/test/memory/index.ts';
-import { imageChannel } from '../../../tracker/src/index.ts';
+import { imageChannel } from '@quarry/tracker';
 import { recordsAnswer } from '../../src/images/blob-messages.ts';
 import { topicOfRef } from '../../src/images/records.ts';
 import { createImageWorld, give, imageOf, never, partsOf, recordOf, resolve } from './image-world.ts';
@@ -69,32 +68,18 @@ describe('a public image', () => {
     expect(next.client.current()).toBeUndefined();
     expect(await world.run(resolve(next, image))).toEqual(partsOf(image));
   });
-
-  test('is among 20,000 images that a seeder announces', async () => {
-    const world = createImageWorld();
-    await world.add('seederA');
-    const catalog = createMemoryImageCatalog();
-    const seeder = await world.add('seederB', { catalog });
-    const record = await recordOf(image, seeder.signer);
-    for (let at = 0; at < 20_000; at += 1) await catalog.putRecord({ ...record, ref: imageRef(`image-${at}`) });
-    await give(seeder, image, record);
-    const asker = await world.add('asks');
-    await world.settle();
-    expect(seeder.images.figures().announced).toBe(40_002);
-    expect(await world.run(asker.images.findRecords(image.key.ref))).toEqual([record]);
-  });
 });
 
-test('the list has the public records of the seeders, page by page, or those of nodes if there is none', async () => {
+test('the list has the public records of the seeders, or those of nodes if there is none', async () => {
   const { world, seeder, holder, asker } = await setUp();
   const record = await give(holder, image);
   await give(seeder, imageOf('secret', { isPrivate: true }));
-  for (let at = 0; at < 1100; at += 1) {
+  for (let at = 0; at < 3; at += 1) {
     await seeder.catalog.putRecord(await signImageRecord({ ...record, ref: imageRef(`image-${at}`) }, seeder.signer));
   }
   const listed = await world.run(asker.images.listRecords());
-  expect(listed.filter(({ ref }) => ref.startsWith('image-'))).toHaveLength(1100);
-  expect(listed).toHaveLength(1100);
+  expect(listed.filter(({ ref }) => ref.startsWith('image-'))).toHaveLength(3);
+  expect(listed).toHaveLength(3);
   seeder.kill();
   expect(await world.run(asker.images.listRecords())).toEqual([record]);
 });

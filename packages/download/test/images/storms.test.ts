@@ -20,8 +20,8 @@ async function setUp(hosts: number) {
 
 test.each([
   [24, false],
-  [250, false],
-  [60, true],
+  [40, false],
+  [40, true],
 ])(
   'of %i hosts that start at once, 24 ask the seeder and each other one dials once (private: %s)',
   async (hosts, isPrivate) => {
@@ -49,7 +49,7 @@ test('an image that only a node has reaches 60 hosts with one dial each, and 24 
 });
 
 test('a slow seeder does not make the children ask it too', async () => {
-  const { world, seeder, nodes, sent } = await setUp(120);
+  const { world, seeder, nodes, sent } = await setUp(60);
   const image = imageOf('debian', { packs: 1, chunks: CHUNKS });
   await give(seeder, image);
   const { findPack } = seeder.store;

@@ -106,10 +106,10 @@ export async function checkKernel({ root }: ExaminedHost): Promise<readonly Find
 
 /** Messages of other nodes can be delayed by this time, and Glance's `Date` only has whole seconds. */
 const WARN_MS = 5000;
-/** Tickets for private images are valid for 60 s, and accepted 30 s longer. */
+/** Hosts compare the time of a deletion with the time of a publication on another host. */
 const BREAK_MS = 25_000;
 const ADVICE =
-  'Check the time service ("timedatectl", "chronyc tracking"). With a difference of more than a minute, this host cannot download private images.';
+  'Check the time service ("timedatectl", "chronyc tracking"). With a wrong clock, hosts can keep a public image that was deleted soon after its publication.';
 
 /** Compares the clock of this host with those of Glance and of other nodes. */
 export function checkClock({ daemon }: ExaminedHost, glance: GlanceProbe): readonly FindingView[] {

@@ -1,0 +1,91 @@
+// Large clusters, catalogs and images. These tests take several seconds each.
+import { createManifestBuilder, domain, fixed64k, imageRef, signImageRecord } from '@quarry/content';
+import type { PackId } from '@quarry/content';
+import { createIdentity, peerOfPublicKey } from '@quarry/network';
+import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
+import { openTracker, serveImages } from '@quarry/tracker';
+import { expect, onTestFinished, test } from 'vitest';
+import { createMemoryImageCatalog, createMemoryPackStore } from '../../../content/test/memory/index.ts';
+import { startNode } from '../../../network/test/nodes.ts';
+import { createClusterImages } from '../../src/images/cluster-images.ts';
+import { createImageWorld, give, imageOf, partsOf, recordOf, resolve } from './image-world.ts';
+
+const image = imageOf('debian');
+
+test('a seeder announces 20,000 images', async () => {
+  const world = createImageWorld();
+  await world.add('seederA');
+  const catalog = createMemoryImageCatalog();
+  const seeder = await world.add('seederB', { catalog });
+  const record = await recordOf(image, seeder.signer);
+  for (let at = 0; at < 20_000; at += 1) await catalog.putRecord({ ...record, ref: imageRef(`image-${at}`) });
+  await give(seeder, image, record);
+  const asker = await world.add('asks');
+  await world.settle();
+  expect(seeder.images.figures().announced).toBe(40_002);
+  expect(await world.run(asker.images.findRecords(image.key.ref))).toEqual([record]);
+});
+
+test('a list has more records than one page', async () => {
+  const world = createImageWorld();
+  const [seeder, asker] = [await world.add('seeder'), await world.add('asks')];
+  const record = await recordOf(image, seeder.signer);
+  for (let at = 0; at < 2100; at += 1) {
+    await seeder.catalog.putRecord(await signImageRecord({ ...record, ref: imageRef(`image-${at}`) }, seeder.signer));
+  }
+  expect(await world.run(asker.images.listRecords())).toHaveLength(2100);
+});
+
+test('300 hosts that start at once get less than 2 % of an image as metadata from the seeder', async () => {
+  const world = createImageWorld();
+  const [seeder, nodes] = [await world.add('seeder'), await world.addNodes(300)];
+  const storm = imageOf('storm', { packs: 1, chunks: 4096 });
+  await give(seeder, storm);
+  await world.settle();
+  let sentBytes = 0;
+  world.networks.onSend = (from, _, bytes) => void (sentBytes += from === seeder.peer ? bytes.length : 0);
+  world.networks.dials = 0;
+  const { value, ms } = await world.timed(Promise.all(nodes.map((node) => resolve(node, storm))));
+  expect(value).toEqual(nodes.map(() => partsOf(storm)));
+  expect(sentBytes / storm.key.imageBytes).toBeLessThan(0.02);
+  expect([world.networks.dials, ms < 20]).toEqual([300 - 24, true]);
+});
+
+test('a private image with a manifest of megabytes is found and withdrawn over libp2p', async () => {
+  const base = { clock: systemClock, random: systemRandom, logger: silentLogger };
+  const first = await createIdentity(systemRandom);
+  const trusted = [peerOfPublicKey(first.publicKey)];
+  const start = async (role: 'node' | 'seeder') => {
+    const signer = role === 'seeder' ? first : await createIdentity(systemRandom);
+    const network = await startNode({}, { identity: signer });
+    const facts = { peer: network.peerId, role, host: '', zone: '', version: '', dataAddresses: [], bytesPerSecond: 0 };
+    const self = () => ({ ...facts, addresses: network.addresses() });
+    const members = { trusted, expectsPeers: role === 'node', savedMembers: [], saveMembers() {} };
+    const opened = openTracker({ ...base, ...members, network, self });
+    const [catalog, store, withdrawn] = [createMemoryImageCatalog(), createMemoryPackStore(), [] as string[]];
+    const images = createClusterImages({
+      ...{ ...base, network, tracker: opened.client, catalog, store, signer, peerOfPublicKey, ban: network.ban },
+      fetcher: { holdings: async () => new Map() },
+      trustsKey: (key) => trusted.includes(peerOfPublicKey(key)),
+    });
+    serveImages(opened.tracker);
+    const onWithdrawn = (ref: string): void => void withdrawn.push(ref);
+    await images.start({ mayServe: async () => true, onWithdrawn, onDoubted() {}, sealed: undefined });
+    opened.start();
+    onTestFinished(() => [images, opened].forEach((part) => part.close()));
+    return { network, images, catalog, store, signer, withdrawn };
+  };
+  const [seeder, holder, asker] = [await start('seeder'), await start('node'), await start('node')];
+  for (const { network } of [holder, asker]) await network.dial(seeder.network.peerId, seeder.network.addresses());
+
+  const small = imageOf('snapshot', { isPrivate: true, packs: 1, chunks: 4096 });
+  const [pack, { hash, ref }] = [small.manifest.packs[0] as PackId, small.key];
+  const builder = createManifestBuilder({ domain: domain('project:p1'), cutter: fixed64k, hash });
+  for (let at = 0; at < 1_000_000; at += 1) builder.addChunk(pack, (at * 1999) % 4096, 65_536);
+  builder.addSecret(pack, small.manifest.secrets.get(pack) as Uint8Array);
+  const large = { ...small, manifest: builder.build(), key: { ref, hash, imageBytes: builder.imageBytes } };
+  await give(holder, large);
+  await expect.poll(() => resolve(asker, large)).toEqual(partsOf(large));
+  await seeder.images.withdraw(large.key);
+  await expect.poll(() => holder.withdrawn).toEqual([ref]);
+});
