@@ -135,7 +135,7 @@ function advance(state: DownloadState, seen: Observations, numbers: StateNumbers
     Math.max(measured, Math.min(numbers.assumedBytesPerSecond, measured * 2 ** (waitedMs / numbers.doublingMs)));
   const aged = { ...state, sinceSpreadMs, originBytesPerSecond };
   if (seen.source === 'reader') return { ...aged, lagMs: 0, readerMs: state.readerMs + waitedMs };
-  const speed = sinceSpreadMs < SPREAD_LASTS_MS ? numbers.stallMs / numbers.spreadMs : 1;
+  const speed = sinceSpreadMs < SPREAD_LASTS_MS ? Math.min(1, numbers.stallMs / numbers.spreadMs) : 1;
   const lateMs = waitedMs - allowedMs(state, seen, seen.swarmBytes, numbers);
   const lagMs = Math.min(numbers.stallMs, Math.max(0, state.lagMs + speed * lateMs));
   return { ...aged, lagMs, lagging: lagMs === 0 ? EMPTY : add(state.lagging, seen) };

@@ -29,7 +29,7 @@ export function askGlance({ upstream }: GlanceDeps, exchange: Exchange, isData =
 
 /** Sends an answer of Glance to the client. If it rejects, the connection must be cut. */
 export async function relayAnswer(
-  { clock, numbers }: GlanceDeps,
+  { clock, numbers, images }: GlanceDeps & Pick<HandlerDeps, 'images'>,
   exchange: Exchange,
   answer: UpstreamAnswer,
   listener?: BodyListener,
@@ -37,7 +37,11 @@ export async function relayAnswer(
   if (answer.status < 300) exchange.accept();
   writeHeadOf(exchange.response, answer);
   // No other source can continue this body, so a store that is slow for a while gets more time than `stallMs`.
-  await writeBody(exchange, readBody(answer, clock, numbers.cutMs), listener);
+  const body = readBody(answer, clock, numbers.cutMs);
+  // Glance also accepts spellings of a path that have no route here, so the type of the answer counts too.
+  const isImage = exchange.route.kind === 'file-get' || answer.header('content-type') === 'application/octet-stream';
+  const isData = isImage && (answer.status === 200 || answer.status === 206) && exchange.request.method === 'GET';
+  await writeBody(exchange, isData ? images.limit(body, exchange) : body, listener);
 }
 
 /**

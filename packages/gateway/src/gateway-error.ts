@@ -11,8 +11,6 @@ export type GatewayErrorCode =
   | 'GATEWAY_BAD_ANSWER'
   /** The data does not have the hash or size that Glance reports. */
   | 'GATEWAY_CONTENT_MISMATCH'
-  /** Quarry delivered more or fewer bytes than requested. */
-  | 'GATEWAY_SOURCE_BROKEN'
   /** The client closed the connection. */
   | 'GATEWAY_CLIENT_GONE'
   /** The store could not keep up with an upload, so the image was not stored. */

@@ -1,6 +1,6 @@
 /**
- * gateway: Glance's image API for Nova on this host. Requests are passed on to Glance. Downloads are served from
- * chunks, uploads are stored as they pass, and images deleted in Glance are forgotten. Uses only ports.
+ * gateway: Glance's image API for Nova on this host. Requests are passed on to Glance. Downloads come from
+ * the node, uploads are stored as they pass, and images deleted in Glance are forgotten. Uses only ports.
  *   create-gateway      routes each request. `forward.ts` passes it on, `exchange.ts` has what handlers receive
  *   client-connections  the HTTP server, and its limit on connections
  *   read/               answers downloads. Start at `serve-file.ts`

@@ -1,12 +1,9 @@
 /** The default numbers of the gateway. Times are in milliseconds, sizes in bytes. */
 export const gatewayDefaults = {
-  /**
-   * How long Glance may send nothing of a body, or not accept a connection. A download then continues from another
-   * source, or with a new request.
-   */
+  /** How long Glance may send nothing of a small answer, or not accept a connection. */
   stallMs: 30_000,
   /**
-   * How long a download that has begun may receive nothing from any source before it is cut. Default: ten times
+   * How long Glance may send nothing of an answer that is passed on, before the connection is cut. Default: ten times
    * stallMs. It is long because a full link can starve a connection for longer than `stallMs` (TCP doubles its pause
    * each time that a repeated segment is lost, RFC 6298), and a download that is cut is a failed unshelve.
    */
@@ -17,32 +14,12 @@ export const gatewayDefaults = {
    * lost snapshot.
    */
   acceptMs: 900_000,
-  /** How long a download that has begun may wait for its turn to read from Glance (the budget), beside `cutMs`. */
-  turnMs: 900_000,
   /**
    * How long Glance may take to begin its answer to a request that can be repeated; as long as `cutMs` if it is not
    * set. Without Quarry, Nova waits for a Glance that is overloaded. Other requests wait as long as the client does:
    * storing an image takes its time.
    */
   answerMs: 300_000,
-  /**
-   * How long Quarry's own source may send nothing in a download that has begun before another one is tried. Default: a
-   * third of stallMs, so that the client does not notice.
-   */
-  switchMs: 10_000,
-  /**
-   * How long Quarry may make no progress towards the first bytes of an image before the download also queues for a read
-   * of Glance. Default: a third of stallMs.
-   */
-  openMs: 10_000,
-  /**
-   * Time between two tries to open an image while it waits for a read of Glance: another host may have published it.
-   */
-  retryMs: 1_000,
-  /**
-   * While Glance sends a download, how often Quarry checks whether it has the image now, which saves the store's link.
-   */
-  returnMs: 5_000,
   /** How long a download lasts before the gateway finds out when its token expires. Most have ended by then. */
   holdAfterMs: 2_000,
   /** Time before a token expires at which the data is requested from Glance. See HeldGlanceAnswer. */
@@ -121,5 +98,5 @@ export type GatewayNumbers = Readonly<typeof gatewayDefaults>;
 export function withDefaults(options: Partial<GatewayNumbers>): GatewayNumbers {
   // A smaller stallMs also shortens the other limits that keep a client waiting.
   const { stallMs = gatewayDefaults.stallMs, cutMs = 10 * stallMs } = options;
-  return { ...gatewayDefaults, cutMs, answerMs: cutMs, switchMs: stallMs / 3, openMs: stallMs / 3, ...options };
+  return { ...gatewayDefaults, cutMs, answerMs: cutMs, ...options };
 }

@@ -1,4 +1,4 @@
-import type { BytesBySource, Domain, ImageHash, ImageRef, OpenedImage, OriginRead } from '@quarry/content';
+import type { BytesBySource, Domain, ImageHash, ImageRef, OpenedImage, Origin, ReadTurn } from '@quarry/content';
 
 /**
  * Headers that identify the caller. They are sent to Glance only, and never written to a log or a file, or sent to a
@@ -41,43 +41,41 @@ export interface SeenImage {
   readonly hash: ImageHash;
 }
 
-/** Permission for one read from Glance, within the origin budget of the cluster. */
-export interface GlanceRead extends OriginRead {
-  /** Whether other hosts wait for the image that is being read. Default: none does. */
-  isAwaited?(): boolean;
-}
+/** Glance as the caller of a download may read it. */
+export type GlanceOrigin = Pick<Origin, 'kind' | 'open' | 'canRange'>;
 
 /**
  * The parts of a node that the gateway uses. Laws:
- * - A method is called only after Glance has just allowed this caller to read the image.
- * - `open` resolves when the first bytes are ready, so that earlier errors are rejections. It resolves to undefined if
- *   no node knows the manifest.
+ * - A method other than `limit` is called only after Glance has just allowed this caller to read the image.
+ * - `open` resolves when the first bytes are ready, so that earlier errors are rejections. It decides whether the
+ *   cluster or `origin` sends them, and applies the limit.
  * - `take` reads `bytes` to the end and publishes the image when `confirm` has resolved, which is called with the size
  *   and hash of all bytes. If `confirm` or `bytes` reject, or the signal aborts, nothing of the image remains. It must
  *   not delay the reader before it for longer than the disk needs.
  * - `forget` makes the whole cluster forget the image.
- * - `openOriginRead` resolves when this host may read from Glance. Of all hosts that want the same whole image, one
- *   reads it at a time, until `take` has ended.
+ * - `limit` passes on data that Glance sends past `open`, as fast as the limit on reads from Glance allows.
  */
 export interface ImageService {
   open(
     image: GlanceImage,
     options: {
-      readonly caller: GlanceCaller;
+      readonly origin: GlanceOrigin;
       /** First byte; 0 is the image's first. */
       readonly offset: number;
       readonly length: number;
       readonly signal: AbortSignal;
-      /** Called when any part of the image arrives on this host. Must not throw. */
-      readonly onProgress?: (() => void) | undefined;
+      /** Whether the gateway calls `take` if it gets a claim. */
+      readonly willIngest: boolean;
+      /** Called with the reason why a source failed or was left. Must not throw. */
+      readonly onTrouble: (reason: string) => void;
     },
-  ): Promise<OpenedImage | undefined>;
+  ): Promise<OpenedImage>;
   take(
     image: PendingImage,
     bytes: AsyncIterable<Uint8Array>,
     options: {
-      /** The image in Glance, for a download. Undefined for an upload. */
-      readonly stored?: GlanceImage | undefined;
+      /** The claim from `open`, which `take` ends. Undefined for an upload. */
+      readonly claim?: ReadTurn | undefined;
       /** Glance's hash algorithm if it is known, otherwise sha512. */
       readonly algorithm: ImageHash['algorithm'];
       readonly confirm: (seen: SeenImage) => Promise<void>;
@@ -87,11 +85,7 @@ export interface ImageService {
     },
   ): Promise<void>;
   forget(image: GlanceImage): Promise<void>;
-  openOriginRead(options: {
-    readonly signal: AbortSignal;
-    /** The image, if all of it is to be read and given to `take`. */
-    readonly image?: GlanceImage | undefined;
-  }): Promise<GlanceRead>;
+  limit(bytes: AsyncIterable<Uint8Array>, waiting: { readonly signal: AbortSignal }): AsyncIterable<Uint8Array>;
 }
 
 /** Prepares the disks of unshelved instances, so that Nova need not download their snapshots. */

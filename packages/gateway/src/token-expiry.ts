@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { limits, type ByteRange } from '@quarry/content';
 import type { Exchange, HandlerDeps } from './exchange.ts';
 import { askGlance } from './forward.ts';
 import type { GlanceDeps, Upstream, UpstreamAnswer } from './glance/upstream.ts';
@@ -10,17 +11,16 @@ import { findHeader, type RawHeaders } from './headers.ts';
  */
 export interface HeldGlanceAnswer {
   /**
-   * Hands over the answer, if there is one; the caller ends it. `skipBytes`: how much of its body lies before
-   * `offset`, a byte of the image.
+   * Hands over the answer, if there is one that contains `range` of the image; the caller ends it. `skipBytes`: how
+   * much of its body lies before that range.
    */
-  take(offset: number): Promise<{ readonly answer: UpstreamAnswer; readonly skipBytes: number } | undefined>;
+  take(range: ByteRange): Promise<{ readonly answer: UpstreamAnswer; readonly skipBytes: number } | undefined>;
   /** Ends the request, unless its answer was taken. */
   close(): void;
 }
 
-export interface HeldDownload {
-  /** First byte of the image that the client asked for. */
-  readonly offset: number;
+/** The part of the image that the client asked for. */
+export interface HeldDownload extends ByteRange {
   /** How many bytes the client has. */
   readonly sentBytes: () => number;
   /** Whether an answer is the download that Glance has allowed. */
@@ -35,12 +35,12 @@ export function holdAnswer(deps: HandlerDeps, exchange: Exchange, download: Held
   const taking = new AbortController();
   let readBytes = 0;
 
-  /** Keeps the connection open by reading and dropping bytes that the client already has. */
+  /** Keeps the connection open by reading and dropping bytes that the client has. A read may begin a chunk earlier. */
   const keepAlive = async ({ body }: UpstreamAnswer): Promise<void> => {
     const waiting = { signal: AbortSignal.any([signal, taking.signal]) };
     while (!body.destroyed) {
       await clock.sleep(numbers.holdReadMs, waiting);
-      if (readBytes + body.readableLength <= download.sentBytes())
+      if (readBytes + body.readableLength <= download.sentBytes() - limits.maxChunkBytes)
         readBytes += (body.read() as Buffer | null)?.length ?? 0;
     }
   };
@@ -60,11 +60,13 @@ export function holdAnswer(deps: HandlerDeps, exchange: Exchange, download: Held
   hold().catch(() => {}); // without a held answer, the download can still try its token later
 
   return {
-    async take(offset) {
+    async take({ offset, length }) {
       const answer = await asking?.catch(() => undefined);
       if (!answer || taking.signal.aborted || answer.body.destroyed) return undefined;
+      const skipBytes = offset - download.offset - readBytes;
+      if (skipBytes < 0 || offset + length > download.offset + download.length) return undefined;
       taking.abort(new Error('the answer is used'));
-      return { answer, skipBytes: offset - download.offset - readBytes };
+      return { answer, skipBytes };
     },
     close() {
       if (!taking.signal.aborted) closing.abort(new Error('the download has ended'));

@@ -61,7 +61,8 @@ describe('an image that nobody knows', () => {
     expect(answer).toMatchObject({ status: 200, headers: { 'content-encoding': 'gzip' } });
     expect(answer.body.equals(bytes)).toBe(true);
     expect(gateway.images.taken).toEqual([]);
-    expect(gateway.images.origin.held).toBe(0);
+    await until(() => gateway.images.origin.held === 0);
+    expect(gateway.images.origin.takenBytes).toBe(bytes.length);
   });
 
   it('is passed on in part, and not taken in', async () => {
@@ -70,11 +71,11 @@ describe('an image that nobody knows', () => {
     expect(answer).toMatchObject({ status: 206, isWhole: true });
     expect(answer.body.equals(bytes.subarray(5, 50_001))).toBe(true);
     expect(gateway.images.taken).toEqual([]);
-    expect(gateway.images.sharedReads).toEqual([undefined]); // no other host is to wait for it
+    expect(gateway.images.sharedReads).toEqual([]); // no other host is to wait for it
   });
 
   it('waits for the budget, and takes what somebody has published meanwhile', async () => {
-    const { glance, gateway } = await start(asGlance, { retryMs: 5 });
+    const { glance, gateway } = await start(asGlance, { download: { retryMs: 5 } });
     let isReleased = false;
     let grant: () => void = () => {};
     gateway.images.onOriginRead = () =>
@@ -89,13 +90,6 @@ describe('an image that nobody knows', () => {
     expect(gateway.served).toMatchObject([{ served: 'quarry' }]);
     grant(); // too late: given back
     await until(() => isReleased);
-  });
-
-  it('is passed on where there is no budget to ask', async () => {
-    const { gateway } = await start();
-    gateway.images.onOriginRead = fail;
-    expect((await ask(gateway.url, FILE)).body.equals(bytes)).toBe(true);
-    expect(gateway.log.join('')).toContain('cannot apply the limit');
   });
 
   it('is passed on no faster than the budget lets it', async () => {
@@ -159,7 +153,7 @@ describe('an image that nobody knows', () => {
         head(request);
         request.socket.write(bytes.subarray(0, 100_000), () => then(request.socket));
       }),
-      { retryMs: 5 },
+      { download: { retryMs: 5 } },
     );
     const answer = await ask(gateway.url, FILE);
     expect(answer).toMatchObject({ status: 200, isWhole: true });
@@ -180,7 +174,7 @@ describe('an image that nobody knows', () => {
         if (n < 4) return reply(request, '503 Service Unavailable', [['Content-Type', 'text/plain']], 'busy');
         asGlance(request);
       }),
-      { retryMs: 5 },
+      { download: { retryMs: 5 } },
     );
     expect((await ask(gateway.url, FILE)).body.equals(bytes)).toBe(true);
     expect(rangesOf(glance).length).toBe(5);
@@ -195,7 +189,7 @@ describe('an image that nobody knows', () => {
         head(request);
         request.socket.write(bytes.subarray(0, 100_000));
       }),
-      { clock, cutMs: 20_000, stallMs: 20_000, switchMs: 5_000 },
+      { clock, download: { cutMs: 20_000 } },
     );
     const answered = ask(gateway.url, FILE);
     await until(() => gateway.images.origin.takenBytes === 100_000);

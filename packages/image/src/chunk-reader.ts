@@ -14,17 +14,7 @@ import {
   minus,
   pieceChunks,
 } from '@quarry/content';
-import type {
-  ChunkSet,
-  LentPart,
-  Manifest,
-  PackDescriptor,
-  PackId,
-  PackStore,
-  PackWant,
-  PieceSource,
-  Swarm,
-} from '@quarry/content';
+import type { ChunkSet, LentPart, Manifest, PackDescriptor, PackId, PackStore, PackWant } from '@quarry/content';
 import { errorCode, messageOf, type Logger, type Waiting } from '@quarry/runtime';
 import { ImageError, storeFailure } from './image-error.ts';
 import type { ImageStep, StepPart } from './image-steps.ts';
@@ -40,9 +30,8 @@ interface Problem {
 
 export interface ChunkReaderDeps {
   readonly store: PackStore;
-  /** Where a chunk that turns out bad or absent is fetched again; without it, that is an error. */
-  readonly swarm?: Pick<Swarm, 'fetch'> | undefined;
-  readonly lastResort?: PieceSource | undefined;
+  /** Gets chunks that turn out bad or absent into the store again. Without it, such chunks are an error. */
+  readonly refetch?: ((wants: readonly PackWant[], waiting: Waiting) => Promise<unknown>) | undefined;
   readonly logger: Logger;
 }
 
@@ -62,7 +51,7 @@ export function createChunkReader(
   deps: ChunkReaderDeps,
   options: { readonly signal?: AbortSignal | undefined; readonly manifest?: Manifest } = {},
 ): ChunkReader {
-  const { store, swarm, logger } = deps;
+  const { store, refetch, logger } = deps;
   const { signal } = options;
   let healedChunks = 0;
 
@@ -93,9 +82,9 @@ export function createChunkReader(
         throw storeFailure('damaged chunks were deleted', error, signal);
       });
     }
-    if (!swarm) throw unhealed(descriptor, chunks, problem, undefined);
+    if (!refetch) throw unhealed(descriptor, chunks, problem, undefined);
     const wants: readonly PackWant[] = [{ pack: descriptor.id, chunks: wanted }];
-    await swarm.fetch(wants, { signal, lastResort: deps.lastResort }).catch((error: unknown) => {
+    await refetch(wants, { signal }).catch((error: unknown) => {
       if (signal?.aborted) throw error;
       throw unhealed(descriptor, chunks, problem, error);
     });

@@ -53,7 +53,7 @@ export async function rangeNeeds(
   return needs;
 }
 
-export function addStepNeeds(needs: Map<PackId, ChunkSet>, { parts }: ImageStep): void {
+function addStepNeeds(needs: Map<PackId, ChunkSet>, { parts }: ImageStep): void {
   for (const { descriptor, firstChunk, count } of parts) {
     const set = needs.get(descriptor.id) ?? createChunkSet(descriptor.chunkCount);
     addRun(set, firstChunk, count);

@@ -1,30 +1,19 @@
 /**
  * image: images to packs and back. Uses only ports.
  * - ingest/ cuts an image into chunks, stores them and publishes the image.
- * - fetch/ finds an image and gets its chunks onto this host.
  * - file/ writes a fetched image to a file.
- * - stream/ reads an image in order while it is fetched, for the gateway.
+ * - step-reader.ts reads a range in order while its chunks arrive.
  * - threads/ hashes, compresses and copies on other threads.
  */
 export type { ChunkReaderDeps } from './chunk-reader.ts';
-export { openSharedRead } from './fetch/await-turn.ts';
-export type { Trust } from './fetch/choose-record.ts';
-export { fetchImage } from './fetch/fetch-image.ts';
-export type {
-  FetchedImage,
-  FetchImageDeps,
-  FetchImageOptions,
-  FetchImageProgress,
-  FetchImageReport,
-} from './fetch/fetch-image.ts';
-export { originPieceSource } from './fetch/origin-piece-source.ts';
-export { planFetch, type FetchPlan, type LocalCopy, type PackCopies } from './fetch/plan-fetch.ts';
 export { checkRoom, findDestination } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
-export { handOverImage, rebuildImage, sendImage } from './file/rebuild-image.ts';
+export { beginImageFile, handOverImage, rebuildImage, sendImage } from './file/rebuild-image.ts';
 export type { RebuildDeps, RebuildOptions, RebuildProgress, RebuildReport } from './file/rebuild-image.ts';
-export { ImageError, type ImageErrorCode } from './image-error.ts';
-export { dataBytesOf } from './image-layout.ts';
+export { ImageError, storeFailure, type ImageErrorCode } from './image-error.ts';
+export { chunkPlaces, dataBytesOf, hasRun, isAllPresent, NOWHERE, packsIn, rangeNeeds } from './image-layout.ts';
+export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './image-steps.ts';
+export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-steps.ts';
 export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/cut-image.ts';
 export { ingestFromOrigin, openSparse } from './ingest/ingest-from-origin.ts';
 export type { OriginIngestOptions, SparseSource } from './ingest/ingest-from-origin.ts';
@@ -40,8 +29,6 @@ export type {
 } from './ingest/ingest-image.ts';
 export { imageDefaults } from './options.ts';
 export { packsUsedOnlyBy, removeImage, removeUnnamedPacks, type RemovedImage } from './remove-image.ts';
-export { openChunkedImage, type ChunkedImage } from './stream/chunked-image.ts';
-export { findManifest, openImage } from './stream/open-image.ts';
-export type { StreamedImage, OpenImageDeps, OpenImageOptions, OpenTarget } from './stream/open-image.ts';
-export type { StreamDeps } from './stream/stream-image.ts';
+export { createStepReader, type StepReader, type StepReaderDeps } from './step-reader.ts';
 export { createCompute, type Compute, type ComputeOptions } from './threads/compute.ts';
+export { createImageHasher } from './threads/image-hasher.ts';

@@ -49,34 +49,9 @@ export const imageDefaults = {
   concurrentCopies: 8,
   /** Steps that a stream reads ahead and keeps in memory. */
   stepsAhead: 4,
-  /** Time without data until a stream reads its next bytes from the origin. Also the timeout of that read. */
-  stallMs: 10_000,
-  /**
-   * How long a reader without data waits while other hosts receive parts of the image. Of forty hosts on a link that
-   * carries one piece per second, the last gets its first piece after forty seconds. If it read from the origin
-   * instead, it would fill the link with the whole image.
-   */
-  spreadMs: 60_000,
   /**
    * Descriptors (143 KB each at most) that a reader keeps in memory. An image that alternates between more packs than
    * this loads them again and again.
    */
   maxDescriptorsInMemory: 128,
-  /**
-   * How long peers are asked for a record, manifest or descriptor before the origin is used: a node that starts has no
-   * peers yet.
-   */
-  findPatienceMs: 5_000,
-  /** Maximum pause between two requests to peers. Each pause is random, and at least half as long. */
-  findPauseMs: 500,
-  /** Maximum number of descriptors that are requested or stored at once. */
-  concurrentFinds: 8,
-  /**
-   * Maximum gap between two wanted ranges that is read and dropped. A separate request costs Glance 18 ms, in which a
-   * link of 1 Gbit/s carries 2 MiB. An eighth of that is used, because the store's link is what a storm runs short of
-   * first.
-   */
-  maxGapBytes: (256 * KIB) as number,
-  /** The longest single read from an origin: longer ones save nothing, and hold a worker of Glance's for longer. */
-  maxReadBytes: (32 * MIB) as number,
 };

@@ -127,7 +127,7 @@ describe('chunks in the store that are not what they should be', () => {
       details: { pack, chunks: [6] },
       cause: { code: 'SWARM_NO_SOURCE' },
     });
-    const { swarm: _swarm, ...alone } = node;
+    const { refetch: _refetch, ...alone } = node;
     // Dropped by the first attempt, it is absent now.
     await expect(rebuildImage(alone, manifest, destination)).rejects.toMatchObject({
       code: 'IMAGE_CHUNKS_ABSENT',
@@ -159,7 +159,7 @@ describe('chunks in the store that are not what they should be', () => {
         return node.swarm.fetch(wants, options);
       },
     };
-    await rebuildImage({ ...node, swarm }, manifest, join(directory, 'image'));
+    await rebuildImage({ ...node, refetch: swarm.fetch }, manifest, join(directory, 'image'));
     expect(wanted[0]).toBe(manifest.extents.chunkCounts[0]);
   });
 

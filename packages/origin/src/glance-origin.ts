@@ -133,7 +133,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
               yield { record, image: canBeRead ? imageOf(record) : undefined };
             }
         }),
-      open(image, { offset, length, signal } = {}) {
+      open(image, { offset, length, signal, onSkip } = {}) {
         const range = rangeOf(image, { offset, length });
         const what = `the data of image ${image.ref} in Glance`;
         return scope.stream(signal, async function* read(call) {
@@ -146,6 +146,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
               ranges,
               canRange: canRange(image),
               maxDiscardBytes,
+              onSkip,
               refusesRangeBy: [httpStatus.badRequest],
               request: (headers, dataBytes) =>
                 get(`/${image.ref}/file`, what, { ...accept, ...headers }, call, dataBytes),

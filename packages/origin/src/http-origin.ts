@@ -63,7 +63,7 @@ export function createHttpOrigin({ clock }: { readonly clock: Clock }, options: 
         const message = `a plain HTTP server (${client.url}) cannot list its images. Name the images to read`;
         throw new OriginError('ORIGIN_NO_LISTING', message, { details: { url: client.url } });
       }),
-    open(image, { offset, length, signal } = {}) {
+    open(image, { offset, length, signal, onSkip } = {}) {
       const range = rangeOf(image, { offset, length });
       return scope.stream(signal, async function* read(call) {
         const path = pathOf(image.ref);
@@ -74,7 +74,7 @@ export function createHttpOrigin({ clock }: { readonly clock: Clock }, options: 
           if (versionOf(response, image.imageBytes) !== image.version) throw changedError(image);
         };
         const source = { image, what, ranges, maxDiscardBytes, refusesRangeBy: [], request, check };
-        yield* readBody({ ...source, canRange: canRange(image) }, range);
+        yield* readBody({ ...source, onSkip, canRange: canRange(image) }, range);
         if ((await describe(image.ref, call)).version !== image.version) throw changedError(image);
       });
     },

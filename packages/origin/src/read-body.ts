@@ -17,6 +17,8 @@ export interface BodySource {
   /** Whether to try a range. */
   readonly canRange: boolean;
   readonly maxDiscardBytes: number;
+  /** See `Origin.open`. */
+  readonly onSkip?: ((bytes: number) => Promise<void>) | undefined;
   /** Status codes with which this origin rejects a range, although it can send the whole image. */
   readonly refusesRangeBy: readonly number[];
   /** `dataBytes`: expected size of the answer. */
@@ -50,7 +52,8 @@ export async function* readBody(
       response = undefined;
     }
   }
-  if (offset > source.maxDiscardBytes && (!response || response.status === httpStatus.ok)) {
+  const maySkip = offset <= source.maxDiscardBytes || (!source.canRange && source.onSkip !== undefined);
+  if (!maySkip && (!response || response.status === httpStatus.ok)) {
     await response?.discard();
     const message = `${what}: the server does not support range requests, and ${offset} bytes come before the requested part`;
     throw new OriginError('ORIGIN_NO_RANGE', message, { details: { ref: image.ref, offset } });
@@ -58,7 +61,7 @@ export async function* readBody(
   response ??= await source.request({}, image.imageBytes);
   if (response.status !== httpStatus.ok) throw await failed(response, what, { ref: image.ref });
   await checked(response, () => checkWhole(source, response as HttpResponse));
-  yield* exactly(response, what, { offset, length, imageBytes: image.imageBytes });
+  yield* exactly(response, what, { offset, length, imageBytes: image.imageBytes }, source.onSkip);
 }
 
 /** Returns the error for a status that is no success. The connection can be used again. */
@@ -143,6 +146,7 @@ async function* exactly(
   response: HttpResponse,
   what: string,
   { offset, length, imageBytes }: { readonly offset: number; readonly length: number; readonly imageBytes: number },
+  onSkip?: BodySource['onSkip'],
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const end = offset + length;
   let at = 0;
@@ -154,6 +158,7 @@ async function* exactly(
       throw new OriginError('ORIGIN_CHANGED', message, { details: { expected: imageBytes } });
     }
     const wanted = buffer.subarray(Math.max(0, offset - start), Math.max(0, end - start));
+    if (wanted.length < buffer.length) await onSkip?.(buffer.length - wanted.length);
     if (wanted.length > 0) yield wanted;
     if (at >= end && end < imageBytes) return;
   }

@@ -56,7 +56,8 @@ export interface ListOptions extends Waiting {
  *   and belongs to the reader. The stream ends after exactly that many bytes, or rejects: with ORIGIN_CHANGED if the
  *   image has changed, and with ORIGIN_TRUNCATED or ORIGIN_STALLED if bytes are missing.
  * - If `canRange` returns false, `open` with an offset reads and discards the bytes before it. Above a limit of the
- *   implementation it rejects with ORIGIN_NO_RANGE. A range outside of the image is a TypeError.
+ *   implementation it rejects with ORIGIN_NO_RANGE, unless `canRange` was false before and the caller gives `onSkip`.
+ *   A range outside of the image is a TypeError.
  * - Errors: ORIGIN_NOT_FOUND (404), ORIGIN_GONE (410), ORIGIN_UNAUTHORIZED (401), ORIGIN_FORBIDDEN (403),
  *   ORIGIN_NO_DATA (204), ORIGIN_UNAVAILABLE (5xx, refused or reset connections; can be retried), ORIGIN_BAD_ANSWER
  *   (anything else), ORIGIN_BAD_URL, ORIGIN_CLOSED.
@@ -78,6 +79,8 @@ export interface Origin {
        * yielded whole and once.
        */
       readonly pool?: BufferPool | undefined;
+      /** Called with the size of each part that is read and discarded. The read continues when it has resolved. */
+      readonly onSkip?: ((bytes: number) => Promise<void>) | undefined;
     },
   ): AsyncIterable<Uint8Array>;
   /**

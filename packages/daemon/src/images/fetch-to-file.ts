@@ -2,8 +2,9 @@
 import { stat } from 'node:fs/promises';
 import { imageRef } from '@quarry/content';
 import type { Domain, EncodingChoice, ImageRef, Manifest, ManifestId, Swarm } from '@quarry/content';
-import { checkRoom, dataBytesOf, fetchImage, handOverImage, rebuildImage, sendImage } from '@quarry/image';
-import type { FetchImageDeps, RebuildProgress } from '@quarry/image';
+import { fetchImage, type FetchImageDeps } from '@quarry/download';
+import { checkRoom, dataBytesOf, handOverImage, rebuildImage, sendImage } from '@quarry/image';
+import type { RebuildDeps, RebuildProgress } from '@quarry/image';
 import { CodedError, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Clock, Waiting } from '@quarry/runtime';
 import type {
@@ -114,6 +115,7 @@ async function fetchAndRebuild(
   const isForFile = request.device !== undefined && request.device === (await stat(deps.storeDirectory)).dev;
   const startMs = clock.now();
   const onProgress = reportSometimes(clock, onAnyProgress);
+  const reading: RebuildDeps = { ...deps, refetch: (wants, waiting) => deps.swarm.fetch(wants, waiting) };
   const exceptManifests = new Set<ManifestId>();
   let foundId: ManifestId | undefined;
   /** Before anything is fetched where the manifest is known; after an ingest where it had to be made. */
@@ -170,10 +172,10 @@ async function fetchAndRebuild(
           onProgress({ step: 'rebuilding', image: ref, doneBytes: rebuiltBytes, totalBytes: imageBytes }),
       };
       if (destination !== undefined)
-        await rebuildImage(deps, manifest, destination, { ...rebuilding, mayOverwrite: request.overwrite === true });
+        await rebuildImage(reading, manifest, destination, { ...rebuilding, mayOverwrite: request.overwrite === true });
       else {
-        if (isForFile) file = await handOverImage(deps, manifest, rebuilding);
-        if (file === undefined) await sendImage(deps, manifest, { signal, expectedHash: mustMatch, onData });
+        if (isForFile) file = await handOverImage(reading, manifest, rebuilding);
+        if (file === undefined) await sendImage(reading, manifest, { signal, expectedHash: mustMatch, onData });
       }
     } catch (error) {
       const isOthersFault = fetched.mustMatch !== undefined && errorCode(error) === 'IMAGE_HASH_MISMATCH';

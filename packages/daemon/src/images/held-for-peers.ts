@@ -10,8 +10,8 @@ import type {
   Signer,
   Swarm,
 } from '@quarry/content';
-import { dataBytesOf, fetchImage } from '@quarry/image';
-import type { Trust } from '@quarry/image';
+import { fetchImage, type Trust } from '@quarry/download';
+import { dataBytesOf } from '@quarry/image';
 import { createRateLimit, createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Random, RateLimit } from '@quarry/runtime';
 import type { HoldAnswer, HoldRequest, HoldState } from '../cluster/peer-calls.ts';

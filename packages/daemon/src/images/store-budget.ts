@@ -5,6 +5,9 @@ import type { Clock, Logger } from '@quarry/runtime';
 import type { Warnings } from '../common/warnings.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 
+/** Zeros and known chunks take no space, so the size of an image does not show how much room it needs. */
+const MIN_ROOM_BYTES = 64 * 2 ** 20;
+
 interface StoreLimits {
   readonly maxBytes: number;
   /** Part of the file system, 0 to 1, that is left to other programs. */
@@ -84,6 +87,12 @@ export function createStoreBudget(
     async freeBytes(): Promise<number> {
       const { storedBytes } = store.usage();
       return allowedBytes(storedBytes, await deps.readRoom(), limits) - storedBytes;
+    },
+    /** Whether the disk has room for the start of an image, if the store evicts others. True if that is unknown. */
+    async hasRoom(imageBytes: number): Promise<boolean> {
+      const room = await deps.readRoom().catch(() => undefined);
+      const maxBytes = Math.min(imageBytes, MIN_ROOM_BYTES);
+      return !room || allowedBytes(store.usage().storedBytes, room, { ...limits, maxBytes }) >= maxBytes;
     },
     /**
      * Checks every few seconds from now on: downloads for Nova fill the store without asking, and so do other programs.

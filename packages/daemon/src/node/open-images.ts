@@ -21,6 +21,7 @@ import {
 } from '@quarry/content';
 import type { EncodingChoice, ImageRecord, ImageRef, Origin } from '@quarry/content';
 import { formatRate } from '@quarry/runtime';
+import { limitedOrigin } from '@quarry/download';
 import type { Lifecycle, Waiting } from '@quarry/runtime';
 import { explainConnection } from '../cluster/explain-connection.ts';
 import { createHeldForPeers } from '../images/held-for-peers.ts';
@@ -35,7 +36,6 @@ import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
 import { createWatchedGlance } from '../images/sweep-images.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
-import { pausableOrigin } from '../operator/operator-state.ts';
 import { createGlanceCheck, openOrigin, seedSources } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base, Disk } from './open-disk.ts';
@@ -57,7 +57,7 @@ export async function openImages(
   /** Every origin of the daemon passes here. Without Glance, all its images get the domain of the configuration. */
   const guard = (source: Origin): Origin =>
     !glance && config.origin.domain === publicDomain ? withoutOpenStackFiles(source) : source;
-  const origin = opened && pausableOrigin(guard(opened), operator.gate);
+  const origin = opened && limitedOrigin(guard(opened), swarm);
   const skipped = createSkippedItems((item, place) =>
     logger.warn('skipped a file or image that cannot be used', { ...item, place }),
   );
@@ -146,6 +146,7 @@ export async function openImages(
       return isAll && failed.every(({ code }) => code === 'SWARM_REFUSED');
     },
     reads: swarm,
+    hasRoom: (imageBytes: number) => storeBudget.hasRoom(imageBytes),
     peers: () => swarm.members().length,
     fetchLog: history,
   };

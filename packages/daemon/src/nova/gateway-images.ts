@@ -1,41 +1,22 @@
 /** The gateway's interface to a node: opens, ingests and forgets images, using fresh metadata from Glance. */
-import { imageLocator } from '@quarry/content';
 import type {
   EncodingChoice,
-  ImageCatalog,
-  ImageLocator,
   ImageReads,
   ImageRecord,
   Manifest,
   ManifestId,
-  Origin,
   OriginImage,
   PackLease,
-  PackStore,
-  ReadTurn,
-  Signer,
-  Swarm,
 } from '@quarry/content';
+import { createDownload, findManifest, limitedBytes, type DownloadDeps } from '@quarry/download';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
-import { ingestImage, openImage, openSharedRead } from '@quarry/image';
-import type { Compute, Trust } from '@quarry/image';
-import type { BufferPool, Clock, Logger, Random } from '@quarry/runtime';
-import { DaemonError } from '../common/daemon-error.ts';
+import { ingestImage, type IngestDeps } from '@quarry/image';
+import { errorCode, messageOf, type BufferPool, type Logger } from '@quarry/runtime';
 import { findLocalManifest } from '../images/list-images.ts';
 
-interface GatewayImagesDeps {
-  readonly store: PackStore;
-  readonly catalog: ImageCatalog;
-  readonly swarm: Swarm & ImageReads;
-  readonly compute: Compute;
-  readonly signer: Signer;
-  readonly trust: Trust;
-  /** Glance as a caller's headers see it. */
-  readonly glanceFor: (headers: Readonly<Record<string, string>>) => Origin;
+interface GatewayImagesDeps extends Omit<DownloadDeps, 'signer' | 'compute'>, IngestDeps {
+  readonly reads: ImageReads;
   readonly encoding: EncodingChoice;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
   /** Called when an image that passed through this host is published. */
   readonly onTaken: (record: ImageRecord, manifest: Manifest, way: 'upload' | 'download') => void;
   /** Called when an image is asked for. */
@@ -49,7 +30,7 @@ interface GatewayImagesDeps {
   readonly isLonely: () => boolean;
 }
 
-/** A stalled read gets a third of the gateway's stall time, so that there is time left to read from Glance. */
+/** The swarm gets a third of the gateway's stall time, so that there is time left to read from Glance. */
 const STALLS = 3;
 
 /**
@@ -60,43 +41,34 @@ const STALLS = 3;
 const PATIENCE_MS = 1000;
 const GROW_EVERY_MS = 5000;
 
-export function createGatewayImages(deps: GatewayImagesDeps, options: { readonly stallMs: number }): ImageService {
-  const { store, catalog, swarm } = deps;
+export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { readonly stallMs: number }): ImageService {
+  const { store, catalog } = deps;
   /**
    * Each false manifest makes a download of Nova fail at its end, and a compromised node can create any number. After
    * the first, Nova receives the image only if a trusted publisher signed it or its complete hash was checked.
    */
   const wrongManifests = new Set<ManifestId>();
-  /** Turns to read an image from Glance for the cluster. The ingest removes the turn and ends it. */
-  const turns = new Map<ImageLocator, ReadTurn>();
+  const reads = failingOpen(deps.reads, deps.logger);
+  const parts = { ...deps, reads, wrongManifests };
+  const numbers = { stallMs: stallMs / STALLS, originStallMs: stallMs, cutMs: 10 * stallMs, patienceMs: PATIENCE_MS };
+  const download = createDownload(parts, numbers);
 
   return {
-    async open(image, { caller, offset, length, signal, onProgress }) {
+    open(image, { offset, length, willIngest, ...options }) {
       deps.onAsked(image);
-      const { ref, imageBytes, hash, domain } = image;
-      const known = { ref, name: ref, imageBytes, hash, domain, format: undefined };
-      const { origin, described } = lazyOrigin(deps.glanceFor(credentialsIn(caller.headers)), known);
-      return await openImage(
-        { ...deps, wrongManifests },
-        { ref, imageBytes, hash, domain },
+      return download.open(
+        originImageOf(image),
+        { offset, length },
         {
-          signal,
-          offset,
-          length,
-          origin,
-          described,
-          stallMs: options.stallMs / STALLS,
-          patienceMs: PATIENCE_MS,
-          findPatienceMs: deps.isLonely() ? PATIENCE_MS : 0,
+          ...options,
+          ingestInto: willIngest ? image.domain : undefined,
+          find: (waiting) => findManifest(parts, image, { ...waiting, patienceMs: deps.isLonely() ? PATIENCE_MS : 0 }),
           isHashedFirst: deps.trust.publishers.length === 0 || wrongManifests.size > 0,
-          onProgress,
         },
       );
     },
-    async take(image, bytes, { stored, algorithm, confirm, signal, onDone }) {
-      const locator = stored && imageLocator(stored);
-      const turn = locator && turns.get(locator);
-      if (locator) turns.delete(locator);
+    limit: (bytes, { signal }) => limitedBytes(reads, { signal }, () => bytes),
+    async take(image, bytes, { claim, algorithm, confirm, signal, onDone }) {
       let lease: PackLease | undefined;
       let cancelGrowth = (): void => {};
       const growHeap = (): void => {
@@ -118,95 +90,47 @@ export function createGatewayImages(deps: GatewayImagesDeps, options: { readonly
             discardOnFailure: true,
             // Glance keeps the image. After a crash it is read from Glance again, so Nova need not wait for this disk.
             isDurable: false,
-            isAwaited: turn !== undefined,
-            onProgress: ({ newPacks }) => turn?.progress(newPacks),
+            isAwaited: claim !== undefined,
+            onProgress: ({ newPacks }) => claim?.progress(newPacks),
             async confirm({ hash, imageBytes }) {
               if (hash) await confirm({ hash, imageBytes });
             },
           },
         );
-        turn?.end({ isPublished: true });
-        deps.onTaken(record, manifest, stored ? 'download' : 'upload');
+        claim?.end({ isPublished: true });
+        deps.onTaken(record, manifest, claim ? 'download' : 'upload');
       } finally {
         cancelGrowth();
-        turn?.end({ isPublished: false });
+        claim?.end({ isPublished: false });
         lease?.release();
         await deps.stayWithinBudget();
       }
     },
     forget: (image) => deps.forget(image),
-    async openOriginRead({ image, signal }) {
-      if (!image) return swarm.openOriginRead({ signal });
-      const { turn, read } = await openSharedRead({ ...deps, reads: swarm }, image, { signal });
-      const locator = imageLocator(image);
-      turns.set(locator, turn);
-      return {
-        take: (bytes, waiting) => read.take(bytes, waiting),
-        isAwaited: () => turn.isAwaited(),
-        release() {
-          read.release();
-          if (turns.get(locator) !== turn) return; // the image is being taken in
-          turns.delete(locator);
-          turn.end({ isPublished: false });
-        },
-      };
-    },
   };
 }
 
-/**
- * The headers that name the caller and the request. Headers about this one transfer (range, connection) are left out.
- */
-function credentialsIn(headers: Readonly<Record<string, string>>): Readonly<Record<string, string>> {
-  return Object.fromEntries(Object.entries(headers).filter(([name]) => name.startsWith('x-')));
+/** Glance's metadata as the description of an origin. */
+function originImageOf({ ref, imageBytes, hash, domain }: GlanceImage): OriginImage {
+  return { ref, name: ref, imageBytes, hash, domain, format: undefined, version: hash.value };
+}
+
+/** The limit only protects Glance from load. If the limit itself fails, Nova must still get its image. */
+function failingOpen(reads: ImageReads, logger: Logger): ImageReads {
+  return {
+    awaitTurn: (image, options) => reads.awaitTurn(image, options),
+    openOriginRead: (waiting) =>
+      reads.openOriginRead(waiting).catch((error: unknown) => {
+        waiting?.signal?.throwIfAborted();
+        const message =
+          'cannot apply the limit on reads from Glance. Reading the image without it, because Nova cannot wait';
+        logger.error(message, { code: errorCode(error), message: messageOf(error) });
+        return { take: async () => {}, release() {} };
+      }),
+  };
 }
 
 /** A pool that passes returned buffers to `give`. An ingest never takes buffers from it. */
 function givingTo(give: (bytes: Uint8Array) => void): BufferPool {
   return { bufferBytes: 0, take: () => new Uint8Array(0), give };
-}
-
-/** What is known of an image before the origin was asked for more than its record. */
-type KnownImage = Omit<OriginImage, 'version'>;
-
-/**
- * Describes an image only when its first byte is needed, so a read from the store costs two requests to Glance instead
- * of three. The description must match the known metadata.
- */
-export function lazyOrigin(
-  origin: Origin,
-  known: KnownImage,
-): { readonly origin: Origin; readonly described: OriginImage } {
-  const placeholder: OriginImage = { ...known, version: 'not asked yet' };
-  let asked: Promise<OriginImage> | undefined;
-  const describe = async (): Promise<OriginImage> => {
-    const described = await origin.describe(known.ref);
-    const isSame = described.imageBytes === known.imageBytes && described.hash?.value === known.hash?.value;
-    if (isSame) return described;
-    throw new DaemonError('DAEMON_IMAGE_CHANGED', `image ${known.ref} was replaced during the download. Try again`, {
-      details: { image: known.ref },
-      canRetry: true,
-    });
-  };
-  /** For all reads of the image: the read that asked first may end while others still wait for the answer. */
-  const described = (): Promise<OriginImage> => {
-    asked ??= describe().catch((error: unknown) => {
-      asked = undefined;
-      throw error;
-    });
-    return asked;
-  };
-  return {
-    described: placeholder,
-    origin: {
-      kind: origin.kind,
-      describe: (ref, waiting) => origin.describe(ref, waiting),
-      list: (waiting) => origin.list(waiting),
-      async *open(_, options = {}) {
-        yield* origin.open(await described(), options);
-      },
-      canRange: () => origin.canRange(placeholder),
-      async close() {},
-    },
-  };
 }

@@ -15,7 +15,6 @@ import { formatImageHash } from '../images/image-names.ts';
 import type { Core } from '../node/node.ts';
 import { createExports } from './exports.ts';
 import type { CallerHeaders, Exports } from './exports.ts';
-import { lazyOrigin } from './gateway-images.ts';
 
 interface ExportServerDeps extends Omit<Core, 'origin' | 'glance'> {
   /** Glance as a caller's headers see it. */
@@ -54,7 +53,7 @@ export async function openExports(deps: ExportServerDeps, lifecycle: Lifecycle):
   ): Promise<void> => {
     const { ref, hash } = image;
     deps.noteAsked(ref);
-    const { origin } = lazyOrigin(deps.glanceFor(headers), { ...image, name: ref, format: undefined });
+    const origin = deps.glanceFor(headers);
     try {
       const request = { image: ref, destination, expectedHash: formatImageHash(hash) };
       await fetchToFile({ ...deps, origin, via: 'export' }, request, options);

@@ -57,13 +57,14 @@ export async function openGateway(
 
   const node = Promise.withResolvers<GatewayParts & { readonly observer: GatewayObserver }>();
   node.promise.catch(() => {}); // startDaemon reports why Quarry did not start
-  let hasBegun = false;
+  let [hasBegun, isLate] = [false, false];
   const whenStarted = async (waiting: Abortable): Promise<GatewayParts> => {
     if (hasBegun) return await node.promise;
-    const isLate = clock.sleep(START_MS, waiting).then(() => {
+    const timeout = clock.sleep(START_MS, waiting).then(() => {
+      isLate = !hasBegun;
       throw new Error(`Quarry did not start within ${START_MS / 1000} s`);
     });
-    return await Promise.race([node.promise, isLate]);
+    return await Promise.race([node.promise, timeout]);
   };
   const observe = (tell: (observer: GatewayObserver) => void): void =>
     void node.promise.then(({ observer }) => tell(observer)).catch(() => {});
@@ -83,10 +84,14 @@ export async function openGateway(
     {
       ...base,
       images: {
-        open: async (image, options) => (await node.promise).images.open(image, options),
+        open: async (image, options) => (await whenStarted(options)).images.open(image, options),
         take: async (image, bytes, options) => (await node.promise).images.take(image, bytes, options),
         forget: async (image) => (await node.promise).images.forget(image),
-        openOriginRead: async (waiting) => (await whenStarted(waiting)).images.openOriginRead(waiting),
+        async *limit(bytes, waiting) {
+          // A node that does not start knows no limit, and Nova cannot wait for it.
+          const parts = isLate ? undefined : await whenStarted(waiting).catch(() => undefined);
+          yield* parts?.images.limit(bytes, waiting) ?? bytes;
+        },
       },
       observer: {
         answered: (...answer) => observe((observer) => observer.answered(...answer)),
@@ -120,7 +125,7 @@ export async function openGateway(
     );
   return {
     begin(parts, lifecycle) {
-      hasBegun = true;
+      [hasBegun, isLate] = [true, false];
       lifecycle.onClose('the gateway', () => gateway.close({ graceMs: drainMs }));
       node.resolve({ ...parts, observer: createGatewayObserver({ ...parts, logger }) });
     },

@@ -22,12 +22,10 @@ export async function serveNova(
   // Nova reads Glance with its caller's tokens. The token of this node could show images that the caller may not read.
   const deps = { ...core, origin: undefined, glance: undefined };
   const { config, swarm, images, labels, noteAsked } = deps;
-  const glanceFor = callersGlance(config, lifecycle);
   if (gateway) {
     const service = createGatewayImages(
       {
         ...deps,
-        glanceFor,
         growHeap: createHeapRoom(deps, process),
         onTaken: (record, manifest, way) => images.spread(record, manifest, way),
         onAsked({ ref, name, tags }) {
@@ -41,5 +39,6 @@ export async function serveNova(
     );
     gateway.begin({ ...deps, images: service }, lifecycle);
   }
-  if (config.exports.socket !== '') await openExports({ ...deps, glanceFor }, lifecycle);
+  if (config.exports.socket !== '')
+    await openExports({ ...deps, glanceFor: callersGlance(config, lifecycle) }, lifecycle);
 }

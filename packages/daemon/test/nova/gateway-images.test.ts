@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { domain, imageRef, signImageRecord } from '@quarry/content';
 import type { ImageReads, ReadTurn, Swarm } from '@quarry/content';
-import { createMemoryImageCatalog, createMemoryOrigin, createMemoryPackStore } from '@quarry/content/memory';
+import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { createCompute, ingestImage } from '@quarry/image';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
@@ -23,7 +23,10 @@ const image: GlanceImage = {
 const { signal } = new AbortController();
 
 /** A service whose turn it always is. `ended`: how each turn ended. */
-function service(publishers: readonly Uint8Array[] = []): {
+function service(
+  publishers: readonly Uint8Array[] = [],
+  reads: Partial<ImageReads> = {},
+): {
   readonly images: ImageService;
   readonly ended: boolean[];
   /** Another node describes different bytes under the name and hash of `image`. */
@@ -56,10 +59,10 @@ function service(publishers: readonly Uint8Array[] = []): {
       ...disk,
       ...base,
       swarm,
+      reads: { ...swarm, ...reads },
       compute: createCompute({ maxThreads: 0 }),
       signer: createSigner(),
       trust: { publishers },
-      glanceFor: () => createMemoryOrigin({}),
       encoding: 'off',
       onTaken: () => {},
       onAsked: () => {},
@@ -86,34 +89,36 @@ async function* inBlocks(of = bytes): AsyncGenerator<Uint8Array> {
   for (let at = 0; at < of.length; at += 65_536) yield of.slice(at, at + 65_536);
 }
 
-const taking = { stored: image, algorithm: 'sha256' as const, signal, confirm: async () => {} };
+const origin = { kind: 'glance', canRange: () => true, open: () => inBlocks() };
+const opening = { origin, offset: 0, length: bytes.length, signal, willIngest: true, onTrouble: () => {} };
+const collect = async (opened: { readonly bytes: AsyncIterable<Uint8Array> }): Promise<Buffer> =>
+  Buffer.concat(await Array.fromAsync(opened.bytes));
+const taking = { algorithm: 'sha256' as const, signal, confirm: async () => {} };
 
 // Other hosts wait until then.
 describe('this node stops being the one that reads an image for the cluster', () => {
   test('when the image is published, though the read of Glance was over before', async () => {
     const { images, ended } = service();
-    const read = await images.openOriginRead({ signal, image });
-    const confirm = async (): Promise<void> => {
-      read.release();
-      expect(ended).toEqual([]);
-    };
-    await images.take(image, inBlocks(), { ...taking, confirm });
+    const { bytes: read, claim } = await images.open(image, opening);
+    const confirm = async (): Promise<void> => expect(ended).toEqual([]);
+    await images.take(image, read, { ...taking, claim, confirm });
     expect(ended).toEqual([true]);
   });
 
   test('when the image cannot be taken in', async () => {
     const { images, ended } = service();
-    const read = await images.openOriginRead({ signal, image });
+    const { bytes: read, claim } = await images.open(image, opening);
     const confirm = (): Promise<void> => Promise.reject(new Error('Glance gave other bytes'));
-    await expect(images.take(image, inBlocks(), { ...taking, confirm })).rejects.toThrow('other bytes');
-    expect(ended).toEqual([false]);
-    read.release();
+    await expect(images.take(image, read, { ...taking, claim, confirm })).rejects.toThrow('other bytes');
     expect(ended).toEqual([false]);
   });
 
-  test('when the read ends and nothing was taken in', async () => {
+  test('when Glance fails before the first byte', async () => {
     const { images, ended } = service();
-    (await images.openOriginRead({ signal, image })).release();
+    const open = (): never => {
+      throw new Error('Glance is down');
+    };
+    await expect(images.open(image, { ...opening, origin: { ...origin, open } })).rejects.toThrow('Glance is down');
     expect(ended).toEqual([false]);
   });
 });
@@ -121,30 +126,28 @@ describe('this node stops being the one that reads an image for the cluster', ()
 test('an upload is taken in though Glance names no hash of it yet', async () => {
   const { images, ended } = service();
   const pending = { ...image, hash: undefined, imageBytes: undefined };
-  await images.take(pending, inBlocks(), { ...taking, stored: undefined });
+  await images.take(pending, inBlocks(), taking);
   expect(ended).toEqual([]);
 });
 
-describe('an image that another node describes wrongly', () => {
-  const opening = { caller: { headers: {} }, offset: 0, length: bytes.length, signal, onProgress: () => {} };
-  const mismatch = { code: 'IMAGE_HASH_MISMATCH' };
+test('Nova gets its image from Glance if the limit itself fails', async () => {
+  const { images } = service([], { openOriginRead: () => Promise.reject(new Error('the limit is broken')) });
+  expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
+  expect((await collect({ bytes: images.limit(inBlocks(), { signal }) })).equals(bytes)).toBe(true);
+});
 
-  test('gives Nova no byte if the configuration names no seeder', async () => {
+describe('an image that another node describes wrongly', () => {
+  test('gives Nova no wrong byte if the configuration names no seeder', async () => {
     const { images, lie } = service();
     await lie();
-    await expect(images.open(image, opening)).rejects.toMatchObject(mismatch);
+    expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
   });
 
   test('breaks off one download at most, however many there are', async () => {
     const { images, lie } = service([createSigner().publicKey]);
     await lie();
-    const opened = await images.open(image, opening);
-    expect(opened?.isProvenLast).toBe(true);
-    const reading = async (): Promise<void> => {
-      for await (const _ of opened?.bytes ?? []);
-    };
-    await expect(reading()).rejects.toMatchObject(mismatch);
+    await expect(collect(await images.open(image, opening))).rejects.toMatchObject({ code: 'IMAGE_HASH_MISMATCH' });
     await lie();
-    await expect(images.open(image, opening)).rejects.toMatchObject(mismatch);
+    expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
   });
 });

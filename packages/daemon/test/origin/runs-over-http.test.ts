@@ -7,7 +7,9 @@ import type { AddressInfo } from 'node:net';
 import { fullPieceMask, imageRef, publicDomain } from '@quarry/content';
 import type { PackDescriptor, PackId, PieceSource } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
-import { ingestImage, originPieceSource } from '@quarry/image';
+import { limitedOrigin } from '@quarry/download';
+import { ingestImage } from '@quarry/image';
+import { originPieceSource } from '../../../download/src/swarming/origin-piece-source.ts';
 import { createHttpOrigin } from '@quarry/origin';
 import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
 import { afterEach, expect, test } from 'vitest';
@@ -82,7 +84,7 @@ async function serve(send: (response: ServerResponse, body: Uint8Array) => void)
   const descriptors = new Map<PackId, PackDescriptor>();
   for (const pack of manifest.packs) descriptors.set(pack, (await store.findPack(pack)) as PackDescriptor);
   const source = originPieceSource(
-    origin,
+    limitedOrigin(origin, { openOriginRead: async () => ({ take: async () => {}, release() {} }) }),
     await origin.describe(ref),
     manifest,
     (pack) => descriptors.get(pack) as PackDescriptor,

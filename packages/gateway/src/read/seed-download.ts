@@ -1,10 +1,9 @@
+import type { ReadTurn } from '@quarry/content';
 import { errorCode, messageOf, type Clock } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
 import type { GlanceImage, SeenImage } from '../ports.ts';
-import { freeBuffer, Tee } from '../tee.ts';
-import type { ByteSource } from './byte-source.ts';
-import { downloadBytes, type Download } from './download-bytes.ts';
+import { Tee } from '../tee.ts';
 
 export interface SeededDownload {
   /** The same bytes, for the client. */
@@ -23,37 +22,17 @@ export function seedDownload(
   { images, overflow, load, logger, numbers }: HandlerDeps,
   image: GlanceImage,
   bytes: AsyncIterable<Uint8Array>,
-  {
-    signal,
-    isAwaited,
-    isFromGlance,
-    recycle,
-  }: {
-    readonly signal: AbortSignal;
-    readonly isAwaited: () => boolean;
-    /** Whether all bytes so far came from Glance. Buffers of other sources must not be freed here. */
-    readonly isFromGlance: () => boolean;
-    /** Offers a buffer to the connection to Glance. If that returns false, the buffer is freed. */
-    readonly recycle?: ((bytes: Uint8Array) => boolean) | undefined;
-  },
+  options: { readonly claim: ReadTurn; readonly signal: AbortSignal; readonly recycle: (bytes: Uint8Array) => void },
 ): SeededDownload {
+  const { claim, signal, recycle: onDone } = options;
   const openFile = overflow && (() => overflow.create(undefined));
-  const onDone = (buffer: Uint8Array): void => {
-    if (isFromGlance() && !recycle?.(buffer)) freeBuffer(buffer);
-  };
-  const tee = new Tee(bytes, { openFile, load }, { maxAheadBytes: numbers.teeBytes, isUrgent: isAwaited, onDone });
+  const isUrgent = (): boolean => claim.isAwaited();
+  const tee = new Tee(bytes, { openFile, load }, { maxAheadBytes: numbers.teeBytes, isUrgent, onDone });
   const { hash, imageBytes } = image;
   const confirm = async (seen: SeenImage): Promise<void> => checkSeen(image, seen);
   const take = async (): Promise<void> => {
     try {
-      const { algorithm } = hash;
-      await images.take(image, tee.second, {
-        stored: image,
-        algorithm,
-        confirm,
-        signal,
-        onDone: tee.done,
-      });
+      await images.take(image, tee.second, { claim, algorithm: hash.algorithm, confirm, signal, onDone: tee.done });
     } catch (error) {
       if (signal.aborted) return;
       const message = messageOf(error);
@@ -78,26 +57,6 @@ function checkSeen({ ref, hash, imageBytes }: GlanceImage, seen: SeenImage): voi
   throw new GatewayError('GATEWAY_CONTENT_MISMATCH', message, {
     details: { ref, expectedBytes: imageBytes, actualBytes: seen.imageBytes, expected: hash.value, actual: seen.hash },
   });
-}
-
-export function leavingSlowClient(
-  deps: HandlerDeps,
-  download: Download,
-  seeded: SeededDownload,
-  isAwaited: () => boolean,
-): AsyncIterable<Uint8Array> {
-  const { clientGraceMs: graceMs, clientShare: maxHeldShare } = deps.numbers;
-  const rest = async function* (at: number): AsyncGenerator<Uint8Array, void, undefined> {
-    await seeded.ended; // by now this host has the image, or the ingest has failed
-    const sources: ByteSource[] = [];
-    const { offset, length } = download;
-    try {
-      yield* downloadBytes(deps, { ...download, offset: offset + at, length: length - at, sources });
-    } finally {
-      download.sources.push(...sources);
-    }
-  };
-  return withoutSlowClient(seeded.bytes, deps, { graceMs, maxHeldShare, isAwaited, rest });
 }
 
 export interface SlowClientOptions {

@@ -1,29 +1,29 @@
+import type { OpenedImage } from '@quarry/content';
 import { errorCode, messageOf } from '@quarry/runtime';
 import { hasBody, writeBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { askGlance, relayAnswer } from '../forward.ts';
 import { isSameContent, probeImage, showImage, type ShownImage } from '../glance/image-metadata.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
-import type { GlanceRead, Preparation, Served } from '../ports.ts';
+import type { Preparation, Served } from '../ports.ts';
 import { holdAnswer } from '../token-expiry.ts';
-import { checkBlock, findSource, nextBlock, sumBySource, type ByteSource } from './byte-source.ts';
-import { glanceSource } from './continue-from-glance.ts';
+import { GatewayError } from '../gateway-error.ts';
+import { createCallersOrigin, type CallersOrigin } from './callers-origin.ts';
 import { decideByProbe, decideRead, isExpected, servedHead, type AllowedRead } from './decide-read.ts';
-import { downloadBytes, type Download } from './download-bytes.ts';
 import { checkedBytes, takePreparation } from './prepared-disks.ts';
-import { leavingSlowClient, seedDownload, type SeededDownload } from './seed-download.ts';
+import { seedDownload, withoutSlowClient, type SeededDownload } from './seed-download.ts';
 
 /** A download that Glance has allowed. `requestId` is that of Glance's answer. */
 type Allowed = AllowedRead & { readonly requestId: string | undefined };
 
 /**
  * `GET /v2/images/{id}/file`. Asks Glance each time about the image and whether this caller may read it. The bytes come
- * from Quarry, or from Glance within the budget of the cluster. Unusual requests and images are passed on to Glance.
+ * from the node's download, which may read them from Glance. Unusual requests and images are passed on to Glance.
  */
 export class FileRequest {
   readonly #deps: HandlerDeps;
   readonly #exchange: Exchange;
-  readonly #sources: ByteSource[] = [];
+  readonly #opened: OpenedImage[] = [];
   /** Values for the audit log. See ServedDownload. */
   readonly #audit = {
     domain: 'unknown',
@@ -85,79 +85,59 @@ export class FileRequest {
   }
 
   async #download(allowed: Allowed): Promise<void> {
-    const { request, caller, signal } = this.#exchange;
-    const { image, range } = allowed;
-    const { rawHeaders, url: path = '/' } = request;
     const held = holdAnswer(this.#deps, this.#exchange, {
-      offset: range.offset,
+      ...allowed.range,
       sentBytes: () => this.#audit.sentBytes,
       isExpected: (answer) => isExpected(answer, allowed),
     });
-    const onTrouble = (reason: string): void => void (this.#audit.reason ??= reason);
-    const download = { image, ...range, caller, path, rawHeaders, signal, sources: this.#sources, held, onTrouble };
+    const origin = createCallersOrigin(this.#deps, this.#exchange, allowed, held);
     try {
       const preparation = takePreparation(this.#deps, this.#exchange);
-      if (preparation && range.isWhole) await this.#serveWithoutHash(allowed, download, preparation);
-      else await this.#serveFromAnySource(allowed, download);
+      if (preparation && allowed.range.isWhole) await this.#serveWithoutHash(allowed, origin, preparation);
+      else await this.#serveImage(allowed, origin);
     } finally {
       held.close();
     }
   }
 
-  /** Sends the image from Quarry, unless this host gets its turn to read from Glance first. */
-  async #serveFromAnySource(allowed: Allowed, download: Download): Promise<void> {
-    const { clock, numbers } = this.#deps;
+  /** The headers wait for the first bytes, so that Glance can still answer the client if the download fails before. */
+  async #serveImage(allowed: Allowed, origin: CallersOrigin): Promise<void> {
     const { response, signal } = this.#exchange;
-    const search = { willIngest: allowed.range.isWhole, onRefusal: download.onTrouble };
-    let timing = { headStartMs: numbers.openMs, openAfterMs: 0 };
-    for (;;) {
-      const found = await findSource(this.#deps, download, { ...search, ...timing });
-      if (found.kind === 'glance') return this.#serveFromGlance(allowed, download, found.read);
-      try {
-        // The first block is read before the status line is sent, so that Glance can still answer if it fails.
-        const first = await nextBlock(found.source, clock, numbers.switchMs, signal);
-        checkBlock(first, 'quarry', { at: 0, length: download.length });
-        this.#audit.served = 'quarry';
-        this.#sources.push(found.source);
-        this.#writeHead(allowed);
-        return await this.#writeBody(downloadBytes(this.#deps, download, first.value), (block) => {
-          for (const source of this.#sources) source.recycle?.(block);
-        });
-      } catch (error) {
-        if (response.headersSent || signal.aborted) throw error;
-        found.source.end(error);
-        download.onTrouble(errorCode(error) ?? 'unknown');
-        timing = { headStartMs: 0, openAfterMs: numbers.retryMs };
-      }
+    let opened: OpenedImage;
+    try {
+      opened = await this.#open(allowed, origin, { willIngest: allowed.range.isWhole });
+    } catch (error) {
+      const isGlanceDown = error instanceof GatewayError && error.canRetry && error.details.status === undefined;
+      if (signal.aborted || isGlanceDown || errorCode(error) === 'IMAGE_STALLED') throw error;
+      return await this.#passOn(errorCode(error) ?? 'unknown');
     }
+    const { bytes, claim } = opened;
+    const recycle = (block: Uint8Array): void => {
+      opened.recycle(block);
+      origin.recycle(block);
+    };
+    const seeded = (this.#seeded = claim && seedDownload(this.#deps, allowed.image, bytes, { claim, signal, recycle }));
+    const answer = opened.isFromCluster ? undefined : origin.firstAnswer();
+    if (answer) writeHeadOf(response, answer);
+    else this.#writeHead(allowed);
+    if (!seeded) return await this.#writeBody(bytes, recycle);
+    // By the time a slow client wants the rest, this host has the image, or the ingest has failed.
+    const open = (at: number): Promise<OpenedImage> => seeded.ended.then(() => this.#open(allowed, origin, { at }));
+    const rest = async function* (at: number): AsyncGenerator<Uint8Array, void, undefined> {
+      if (at < allowed.range.length) yield* (await open(at)).bytes;
+    };
+    const { clientGraceMs: graceMs, clientShare: maxHeldShare } = this.#deps.numbers;
+    const patience = { graceMs, maxHeldShare, isAwaited: () => claim.isAwaited(), rest };
+    await this.#writeBody(withoutSlowClient(seeded.bytes, this.#deps, patience), seeded.done);
   }
 
-  /** Passes Glance's answer on at the speed that the budget allows. A whole image is also stored for other hosts. */
-  async #serveFromGlance(allowed: Allowed, download: Download, read: GlanceRead | undefined): Promise<void> {
-    const { response, signal } = this.#exchange;
-    let source: ByteSource | undefined;
-    try {
-      let answer = await askGlance(this.#deps, this.#exchange, true);
-      const held = answer.status === 401 ? await download.held?.take(download.offset) : undefined;
-      if (held) {
-        answer.body.destroy();
-        answer = held.answer;
-      }
-      if (!isExpected(answer, allowed)) return await this.#relay(answer);
-      source = glanceSource(answer, { read, skipBytes: 0, signal });
-      this.#sources.push(source);
-      writeHeadOf(response, answer);
-      const bytes = downloadBytes(this.#deps, download);
-      if (!allowed.range.isWhole) return await this.#writeBody(bytes);
-      const isAwaited = (): boolean => read?.isAwaited?.() ?? false;
-      const isFromGlance = (): boolean => this.#sources.every(({ kind }) => kind === 'glance');
-      const { recycle } = answer;
-      this.#seeded = seedDownload(this.#deps, allowed.image, bytes, { signal, isAwaited, isFromGlance, recycle });
-      await this.#writeBody(leavingSlowClient(this.#deps, download, this.#seeded, isAwaited), this.#seeded.done);
-    } finally {
-      if (source) source.end(new Error('the download has ended'));
-      else read?.release();
-    }
+  /** Opens the requested range from its byte `at` on. */
+  async #open({ image, range }: Allowed, origin: CallersOrigin, { at = 0, willIngest = false }): Promise<OpenedImage> {
+    const onTrouble = (reason: string): void => void (this.#audit.reason ??= reason);
+    const rest = { offset: range.offset + at, length: range.length - at, signal: this.#exchange.signal };
+    const opened = await this.#deps.images.open(image, { ...rest, origin, willIngest, onTrouble });
+    if (this.#opened.push(opened) === 1 && opened.isFromCluster) this.#audit.served = 'quarry';
+    return opened;
   }
 
   /**
@@ -165,7 +145,7 @@ export class FileRequest {
    * because the client got no hash: with the image it gets `Content-Md5`, by which it notices a download that breaks
    * off behind a proxy. The gateway compares the real hash, and cuts the connection before the end of a wrong image.
    */
-  async #serveWithoutHash(allowed: Allowed, download: Download, preparation: Preparation): Promise<void> {
+  async #serveWithoutHash(allowed: Allowed, origin: CallersOrigin, preparation: Preparation): Promise<void> {
     const { response, signal } = this.#exchange;
     const beginAnswer = (): void => {
       response.setHeader('X-Accel-Buffering', 'no'); // nginx would keep the headers until the body ends
@@ -177,8 +157,7 @@ export class FileRequest {
       return writeBody(this.#exchange, []);
     }
     this.#writeHead(allowed);
-    await this.#writeBody(checkedBytes(allowed.image, downloadBytes(this.#deps, download)));
-    if (this.#sources.some(({ kind }) => kind === 'quarry')) this.#audit.served = 'quarry';
+    await this.#writeBody(checkedBytes(allowed.image, (await this.#open(allowed, origin, {})).bytes));
   }
 
   async #passOn(reason: string): Promise<undefined> {
@@ -218,7 +197,9 @@ export class FileRequest {
     const { response, caller, client, route } = this.#exchange;
     if (!response.headersSent || response.statusCode >= 500) return this.#reportEarlyFailure();
     if (response.statusCode !== 200 && response.statusCode !== 206) return;
-    const sum = sumBySource(this.#sources);
+    const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: this.#opened.length > 0 ? 0 : this.#audit.sentBytes };
+    for (const bytes of this.#opened.map((opened) => opened.bytesBySource()))
+      for (const kind of ['local', 'peer', 'seeder', 'origin'] as const) bytesBySource[kind] += bytes[kind];
     const entry = {
       requestId: caller.headers['x-openstack-request-id'],
       client,
@@ -227,7 +208,7 @@ export class FileRequest {
       method: 'GET',
       status: response.statusCode,
       ...this.#audit,
-      bytesBySource: this.#sources.length === 0 ? { ...sum, origin: this.#audit.sentBytes } : sum,
+      bytesBySource,
       durationMs: this.#elapsedMs(),
     };
     this.#deps.observer.served(entry, caller.headers.traceparent);

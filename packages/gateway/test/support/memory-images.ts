@@ -1,8 +1,23 @@
 import { createHash } from 'node:crypto';
-import type { BytesBySource, OpenedImage } from '@quarry/content';
-import type { GlanceImage, ImageService, GlanceRead, PendingImage } from '../../src/index.ts';
+import type { OriginRead } from '@quarry/content';
+import { systemClock, type Clock, type Waiting } from '@quarry/runtime';
+import { limitedBytes, limitedOrigin } from '../../../download/src/direct/limited-origin.ts';
+import { openDriver } from '../../../download/src/download.ts';
+import { Driver } from '../../../download/src/driver.ts';
+import { downloadDefaults, type DownloadNumbers } from '../../../download/src/options.ts';
+import { OWN_CLAIM } from '../../../download/src/resolving/await-claim.ts';
+import type { ClusterPort } from '../../../download/src/resolving/resolver.ts';
+import type { SwarmSource } from '../../../download/src/swarming/swarm-source.ts';
+import type { GlanceImage, ImageService, PendingImage } from '../../src/index.ts';
 
-type OpenOptions = Parameters<ImageService['open']>[1];
+type OpenOptions = { readonly offset: number; readonly length: number; readonly signal: AbortSignal };
+
+/** The bytes that the cluster has, from the offset that was asked for. */
+export interface OpenedImage {
+  readonly bytes: AsyncIterable<Uint8Array>;
+  /** Bytes that have arrived in any order. Default: none beside `bytes`. */
+  readonly progress?: () => number;
+}
 
 /** What one call of `take` saw, and how it ended. */
 export interface Taken {
@@ -12,20 +27,21 @@ export interface Taken {
   readonly ended: Promise<void>;
 }
 
-/** A node in memory: it knows the images that a test gives it, and takes in what passes by. */
+/** The real states of a download before a cluster in memory, which knows the images that a test gives it, and takes in what passes by. */
 export interface MemoryImages extends ImageService {
   /** Resolves to undefined if no node knows the image. */
   onOpen: (image: GlanceImage, options: OpenOptions) => Promise<OpenedImage | undefined>;
-  onOriginRead: (signal: AbortSignal) => Promise<GlanceRead>;
+  onOriginRead: (signal: AbortSignal) => Promise<OriginRead>;
   readonly opened: { readonly image: GlanceImage; readonly offset: number; readonly length: number }[];
   readonly taken: Taken[];
-  /** For each read of Glance: the image, if one host is to read it for all. */
-  readonly sharedReads: (GlanceImage | undefined)[];
+  /** The images that this host has claimed to read for all hosts. */
+  readonly sharedReads: GlanceImage[];
   /** Of reads of Glance: how many are held now, and all bytes that were asked for. */
   readonly origin: { held: number; takenBytes: number };
 }
 
-export function createMemoryImages(): MemoryImages {
+export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<DownloadNumbers> = {}): MemoryImages {
+  const reads = { openOriginRead: ({ signal }: Waiting = {}) => memory.onOriginRead(signal as AbortSignal) };
   const opened: MemoryImages['opened'] = [];
   const taken: Taken[] = [];
   const sharedReads: MemoryImages['sharedReads'] = [];
@@ -48,10 +64,25 @@ export function createMemoryImages(): MemoryImages {
         },
       };
     },
-    open(image, options) {
-      opened.push({ image, offset: options.offset, length: options.length });
-      return memory.onOpen(image, options);
+    open(image, { offset, length, signal, willIngest, onTrouble, ...options }) {
+      const cluster: ClusterPort = {
+        async findSource(at, waiting) {
+          opened.push({ image, offset: at, length: offset + length - at });
+          const found = await memory.onOpen(image, {
+            offset: at,
+            length: offset + length - at,
+            signal: waiting.signal,
+          });
+          return found && sourceOf(found, at);
+        },
+        awaitClaim: willIngest ? async () => (sharedReads.push(image), OWN_CLAIM) : undefined,
+      };
+      const deps = { cluster, clock, signal, onTrouble, origin: limitedOrigin(options.origin, reads) };
+      const described = { ...image, format: undefined, version: '' };
+      const numbers = { ...downloadDefaults, ...chosen };
+      return openDriver(new Driver({ ...deps, numbers, image: described }, { from: offset, to: offset + length }));
     },
+    limit: (bytes, waiting) => limitedBytes(reads, waiting, () => bytes),
     async take(image, bytes, { algorithm, confirm, signal }) {
       let ended: () => void = () => {};
       const entry: Taken = {
@@ -81,12 +112,36 @@ export function createMemoryImages(): MemoryImages {
       }
     },
     async forget() {},
-    openOriginRead({ signal, image }) {
-      sharedReads.push(image);
-      return memory.onOriginRead(signal);
-    },
   };
   return memory;
+}
+
+function sourceOf({ bytes, progress = () => 0 }: OpenedImage, from: number): SwarmSource {
+  const blocks = bytes[Symbol.asyncIterator]();
+  let step = { offset: from, length: 0, bytes: new Uint8Array() as Uint8Array };
+  let last = Promise.resolve(step);
+  const read = async (at: number): Promise<typeof step> => {
+    while (step.offset + step.length <= at) {
+      const { done, value } = await blocks.next();
+      if (done) throw new Error('the source has ended');
+      step = { offset: step.offset + step.length, length: value.length, bytes: value };
+    }
+    return step;
+  };
+  return {
+    found: { mustMatch: undefined } as SwarmSource['found'],
+    read: (at) => (last = last.then(() => read(at))),
+    has: () => false,
+    progress,
+    spreads: () => 0,
+    failure: () => undefined,
+    fetched: () => ({ local: 0, peer: 0, seeder: 0, origin: 0 }),
+    async *readMissing(range, _, open) {
+      yield* open(range);
+    },
+    recycle() {},
+    async close() {},
+  };
 }
 
 /** Opens with these bytes, in blocks. */
@@ -95,16 +150,13 @@ export function openBytes(
   { offset, length }: { readonly offset: number; readonly length: number },
   blockBytes = 65_536,
 ): OpenedImage {
-  let given = 0;
   return {
     bytes: (async function* () {
       for (let at = offset; at < offset + length; at += blockBytes) {
         const block = bytes.subarray(at, Math.min(at + blockBytes, offset + length));
-        given += block.length;
         yield block;
       }
     })(),
-    bytesBySource: (): BytesBySource => ({ local: given, peer: 0, seeder: 0, origin: 0 }),
   };
 }
 

@@ -29,10 +29,15 @@ export async function startGateway(
   {
     clock = systemClock,
     preparedDisks,
+    download,
     ...options
-  }: { readonly clock?: Clock; readonly preparedDisks?: PreparedDisks } & Partial<GatewayOptions> = {},
+  }: {
+    readonly download?: Parameters<typeof createMemoryImages>[1];
+    readonly clock?: Clock;
+    readonly preparedDisks?: PreparedDisks;
+  } & Partial<GatewayOptions> = {},
 ): Promise<TestGateway> {
-  const images = createMemoryImages();
+  const images = createMemoryImages(clock, download);
   const failedEarly: Partial<ServedDownload>[] = [];
   const served: ServedDownload[] = [];
   const answered: { route: string; status: number }[] = [];

@@ -1,5 +1,5 @@
 import { limits } from '@quarry/content';
-import type { Domain, ImageHash, Origin, OriginImage, OriginRead, ZeroRun } from '@quarry/content';
+import type { Domain, ImageHash, Origin, OriginImage, ZeroRun } from '@quarry/content';
 import type { BufferPool } from '@quarry/runtime';
 import { ingestImage, type IngestDeps, type IngestOptions, type IngestResult } from './ingest-image.ts';
 
@@ -9,8 +9,6 @@ export interface OriginIngestOptions extends IngestOptions {
   readonly expectedHash?: ImageHash | undefined;
   /** Algorithm of the hash to compute and publish if there is no expected hash. */
   readonly hash?: ImageHash['algorithm'] | undefined;
-  /** The budget under which the origin is read; released by the caller. */
-  readonly read?: OriginRead | undefined;
 }
 
 /**
@@ -29,23 +27,13 @@ export async function ingestFromOrigin(
     ref: image.ref,
     domain,
     skipped: sparse.skipped,
-    bytes: paced(sparse.bytes, options),
+    bytes: sparse.bytes,
     pool,
     imageBytes: image.imageBytes,
     expectedHash,
     hash: expectedHash ? undefined : options.hash,
   };
   return await ingestImage(deps, source, options);
-}
-
-async function* paced(
-  bytes: AsyncIterable<Uint8Array>,
-  { read, signal }: OriginIngestOptions,
-): AsyncGenerator<Uint8Array, void, undefined> {
-  for await (const block of bytes) {
-    await read?.take(block.length, { signal });
-    yield block;
-  }
 }
 
 /** Zeros that are left out of a stream. */

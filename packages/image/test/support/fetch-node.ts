@@ -1,14 +1,22 @@
-import type { Manifest } from '@quarry/content';
-import type { FetchImageDeps } from '../../src/index.ts';
+import type { ImageReads, Manifest } from '@quarry/content';
+import type { ChunkReaderDeps } from '../../src/index.ts';
 import { createStoreBackedSwarm } from './store-backed-swarm.ts';
 import type { Peer, StoreBackedSwarm } from './store-backed-swarm.ts';
 import { createTestNode } from './test-node.ts';
 import type { TestNode } from './test-node.ts';
 
-export interface FetchNode extends TestNode, Omit<FetchImageDeps, keyof TestNode> {
+export interface FetchNode extends TestNode, Pick<ChunkReaderDeps, 'refetch'> {
+  readonly trust: { readonly publishers: readonly Uint8Array[] };
   readonly swarm: StoreBackedSwarm;
+  readonly reads: ImageReads;
   readonly peers: readonly Peer[];
 }
+
+/** No limit, and no other reader. */
+export const reads: ImageReads = {
+  awaitTurn: async () => ({ progress() {}, isAwaited: () => false, end() {} }),
+  openOriginRead: async () => ({ take: async () => {}, release() {} }),
+};
 
 /** A node that trusts what `publisher` signs, and fetches from these peers. */
 export function createFetchNode(publisher: TestNode, peers: readonly Peer[]): FetchNode {
@@ -18,7 +26,8 @@ export function createFetchNode(publisher: TestNode, peers: readonly Peer[]): Fe
 /** The same host, among these publishers and peers. */
 export function connect(node: TestNode, publishers: readonly TestNode[], peers: readonly Peer[]): FetchNode {
   const trust = { publishers: publishers.map(({ signer }) => signer.publicKey) };
-  return { ...node, peers, trust, swarm: createStoreBackedSwarm(node.store, peers) };
+  const swarm = createStoreBackedSwarm(node.store, peers);
+  return { ...node, peers, trust, swarm, reads, refetch: (wants, waiting) => swarm.fetch(wants, waiting) };
 }
 
 /** A peer that knows all about an image of `seeder` and has none of its chunks. */

@@ -1,14 +1,13 @@
 import { fixed64k } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
-import { findManifest } from '@quarry/image';
-import type { OpenImageDeps } from '@quarry/image';
+import { findManifest, type ManifestDeps } from '@quarry/download';
 import type { Abortable } from '@quarry/runtime';
 import { downloadOf, findObstacle, isStale, maxDiskBytesOf } from './decide.ts';
 import type { NovaApi } from './nova-api.ts';
 import type { Outlook, Placement, Placer } from './placer/placer.ts';
 
-export interface PlannerDeps extends OpenImageDeps {
+export interface PlannerDeps extends ManifestDeps {
   readonly placer: Placer;
   readonly nova: Pick<NovaApi, 'show'>;
 }

@@ -1,7 +1,6 @@
 import type { BytesBySource, ImageRef } from '@quarry/content';
 import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
-import { openChunkedImage } from '@quarry/image';
-import type { StreamDeps } from '@quarry/image';
+import { openChunkedImage, type DownloadDeps } from '@quarry/download';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { within } from '../../common/waiting.ts';
@@ -16,7 +15,7 @@ import { clearStaleDisks, findPlan } from './planner.ts';
 import type { Plan, PlannerDeps } from './planner.ts';
 import { refuseStaleDisk } from './refuse-stale-disk.ts';
 
-export interface PreparerDeps extends PlannerDeps, SenderDeps {
+export interface PreparerDeps extends Omit<PlannerDeps, 'swarm'>, SenderDeps {
   readonly instancesPath: string;
   readonly metrics: Pick<Metrics<keyof typeof metrics>, 'count' | 'observe'>;
   readonly fetchLog: FetchLog;
@@ -111,7 +110,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
   };
 }
 
-interface SenderDeps extends StreamDeps {
+interface SenderDeps extends DownloadDeps {
   readonly placer: Placer;
   readonly baseDigests: BaseDigests;
 }

@@ -1,0 +1,99 @@
+import type { OriginImage } from '@quarry/content';
+import { ImageError, type ImageRange, type VerifiedStep } from '@quarry/image';
+import type { SwarmSource } from '../swarming/swarm-source.ts';
+import type { LimitedOrigin } from './limited-origin.ts';
+
+export interface DirectReadDeps {
+  readonly origin: LimitedOrigin;
+  readonly image: OriginImage;
+  /** Checks the bytes against its manifest, and stores them. Without it they are passed on as the origin sends them. */
+  readonly source: SwarmSource | undefined;
+  /** Called with the number of further bytes received, including those that are skipped. */
+  readonly onBytes: (bytes: number) => void;
+  /** Called when `take` has something new, and when `isQueued` changes. */
+  readonly onChange: () => void;
+}
+
+/** One request to the origin. It reads only while the download asks for a block, and ends at the first error. */
+export class DirectRead {
+  readonly #deps: DirectReadDeps;
+  readonly #closing = new AbortController();
+  readonly #blocks: AsyncGenerator<VerifiedStep, void, undefined>;
+  #block: VerifiedStep | undefined;
+  #isReading = false;
+  /** The first byte that has not arrived. */
+  position: number;
+  hasBytes = false;
+  isQueued = false;
+  isEnded = false;
+  failure: { readonly error: unknown } | undefined;
+
+  constructor(deps: DirectReadDeps, range: ImageRange) {
+    this.#deps = deps;
+    this.position = range.from;
+    const mayEndEarly = deps.origin.canRange(deps.image);
+    this.#blocks = deps.source?.readMissing(range, mayEndEarly, (part) => this.#open(part)) ?? this.#open(range);
+  }
+
+  /** Returns the block with byte `at` if it has arrived. Otherwise it reads on, and drops the blocks before it. */
+  take(at: number): VerifiedStep | undefined {
+    if (this.position > at) return this.#block;
+    if (!this.#isReading && !this.isEnded) void this.#readBlock();
+    return undefined;
+  }
+
+  /** Whether byte `at` was dropped. */
+  hasPassed(at: number): boolean {
+    return (this.#block?.offset ?? 0) > at;
+  }
+
+  close(): void {
+    this.#closing.abort(new Error('the download needs no more bytes from the origin'));
+    this.#blocks.return().catch(() => {}); // a running generator handles this call after its current step
+  }
+
+  async #readBlock(): Promise<void> {
+    this.#isReading = true;
+    try {
+      const { value: block } = await this.#blocks.next();
+      if (block) [this.#block, this.position] = [block, block.offset + block.length];
+      else this.isEnded = true;
+    } catch (error) {
+      [this.failure, this.isEnded] = [{ error }, true];
+    }
+    this.#isReading = false;
+    this.#deps.onChange();
+  }
+
+  /** Holds the last block back until the stream has ended: some origins report a changed image only then. */
+  async *#open({ from, to }: ImageRange): AsyncGenerator<VerifiedStep, void, undefined> {
+    const { origin, image, onBytes, onChange } = this.#deps;
+    const count = (bytes: number): void => {
+      this.hasBytes = true;
+      onBytes(bytes);
+    };
+    const stream = origin.open(image, {
+      offset: from,
+      length: to - from,
+      signal: this.#closing.signal,
+      onSkip: async (bytes) => count(bytes),
+      onQueued: (isQueued) => {
+        this.isQueued = isQueued;
+        if (!this.hasBytes) onChange();
+      },
+    });
+    let offset = from;
+    let last: VerifiedStep | undefined;
+    for await (const bytes of stream) {
+      count(bytes.length);
+      const block = { offset, length: bytes.length, bytes };
+      offset += bytes.length;
+      if (offset > to) break;
+      if (offset < to) yield block;
+      else last ??= block;
+    }
+    if (offset === to && last) return yield last;
+    const message = `the origin (${origin.kind}) sent ${offset - from} bytes of image ${image.ref} instead of ${to - from}`;
+    throw new ImageError('IMAGE_ORIGIN_DIFFERS', message, { details: { ref: image.ref, from, to } });
+  }
+}

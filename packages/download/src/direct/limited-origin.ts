@@ -1,0 +1,55 @@
+import type { ImageReads, Origin, OriginImage } from '@quarry/content';
+import type { Waiting } from '@quarry/runtime';
+
+/** The part of an origin that a download uses. */
+export type OriginReader = Pick<Origin, 'kind' | 'open' | 'canRange'>;
+
+interface LimitOptions extends Waiting {
+  /** Called when the read begins to wait for the limit, and when it stops waiting. */
+  readonly onQueued?: ((isQueued: boolean) => void) | undefined;
+}
+
+export interface LimitedOrigin extends OriginReader {
+  readonly isLimited: true;
+  open(image: OriginImage, options?: Parameters<Origin['open']>[1] & LimitOptions): AsyncIterable<Uint8Array>;
+}
+
+/**
+ * Applies the cluster's limit and the operator's pause to every byte of an origin, including bytes that the origin
+ * skips to reach an offset. An origin that is limited already is returned as it is.
+ */
+export function limitedOrigin<Opened extends OriginReader>(
+  origin: Opened,
+  reads: Pick<ImageReads, 'openOriginRead'>,
+): LimitedOrigin & Opened {
+  if ('isLimited' in origin) return origin as LimitedOrigin & Opened;
+  const open: LimitedOrigin['open'] = (image, options = {}) =>
+    limitedBytes(reads, options, (take) => {
+      const onSkip = (bytes: number): Promise<void> => take(bytes).then(() => options.onSkip?.(bytes));
+      return origin.open(image, { ...options, onSkip });
+    });
+  return { ...origin, isLimited: true, open };
+}
+
+/** Opens a stream from an origin when the limit allows one more read, and passes it on as fast as the limit allows. */
+export async function* limitedBytes(
+  reads: Pick<ImageReads, 'openOriginRead'>,
+  { signal, onQueued }: LimitOptions,
+  open: (take: (bytes: number) => Promise<void>) => AsyncIterable<Uint8Array>,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const queued = <T>(waiting: () => Promise<T>): Promise<T> => {
+    onQueued?.(true);
+    return waiting().finally(() => onQueued?.(false));
+  };
+  const read = await queued(() => reads.openOriginRead({ signal }));
+  const take = (bytes: number): Promise<void> => queued(() => read.take(bytes, { signal }));
+  try {
+    signal?.throwIfAborted();
+    for await (const bytes of open(take)) {
+      await take(bytes.length);
+      yield bytes;
+    }
+  } finally {
+    read.release();
+  }
+}

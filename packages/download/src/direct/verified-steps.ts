@@ -1,0 +1,79 @@
+import { verifyPiece, type PackStore, type VerifiedPiece } from '@quarry/content';
+import { hasRun, ImageError } from '@quarry/image';
+import type { ImageRange, ImageStep, StepPart, VerifiedStep } from '@quarry/image';
+
+/** A request ends before this many bytes that the store has. A new request costs Glance as much time as 4 MiB. */
+const MIN_SKIPPED_BYTES = 4 * 2 ** 20;
+
+/** The steps that one request to the origin reads: all of them, or those before a long run that the store has. */
+export async function missingSteps(
+  store: Pick<PackStore, 'present'>,
+  steps: AsyncIterable<ImageStep>,
+  mayEndEarly: boolean,
+): Promise<ImageStep[]> {
+  const all: ImageStep[] = [];
+  let [count, presentBytes] = [0, 0];
+  for await (const step of steps) {
+    const isPresent = step.parts.every((part) =>
+      hasRun(store.present(part.descriptor.id), part.firstChunk, part.count),
+    );
+    all.push(step);
+    if (mayEndEarly && isPresent && count > 0) presentBytes += step.length;
+    else [count, presentBytes] = [all.length, 0];
+    if (presentBytes >= MIN_SKIPPED_BYTES) break;
+  }
+  return all.slice(0, count);
+}
+
+/**
+ * Reads consecutive steps in one request, and checks each chunk against its digest.
+ * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `open`
+ */
+export async function* verifiedSteps(
+  steps: readonly ImageStep[],
+  range: ImageRange,
+  open: (range: ImageRange) => AsyncIterable<VerifiedStep>,
+): AsyncGenerator<VerifiedStep & { readonly pieces: readonly VerifiedPiece[] }, void, undefined> {
+  const [first, last] = [steps[0], steps.at(-1)];
+  if (!first || !last) return;
+  // Chunks can only be checked whole, but a run of zeros may reach far beyond the range.
+  const from = first.parts.length === 0 ? range.from : first.offset;
+  const to = Math.min(last.offset + last.length, last.parts.length === 0 ? range.to : Infinity);
+  let index = 0;
+  let bytes: Uint8Array | undefined;
+  for await (const block of open({ from, to })) {
+    const blockEnd = block.offset + block.length;
+    for (let step = steps[index]; step && step.offset < blockEnd; step = steps[index]) {
+      const { offset, length, parts } = step;
+      if (parts.length > 0 && block.bytes) {
+        const start = Math.max(offset, block.offset);
+        bytes ??= new Uint8Array(length);
+        bytes.set(block.bytes.subarray(start - block.offset, offset + length - block.offset), start - offset);
+      }
+      if (Math.min(offset + length, to) > blockEnd) break;
+      const whole = bytes;
+      [index, bytes] = [index + 1, undefined];
+      yield { offset, length, bytes: whole, pieces: whole ? parts.flatMap((part) => piecesOf(part, whole)) : [] };
+    }
+  }
+}
+
+function piecesOf({ descriptor, firstChunk, count, at }: StepPart, bytes: Uint8Array): VerifiedPiece[] {
+  const { chunksPerPiece, offsets } = descriptor;
+  const start = (offsets[firstChunk] ?? 0) - at;
+  const pieces: VerifiedPiece[] = [];
+  for (let chunk = firstChunk; chunk < firstChunk + count; ) {
+    const piece = Math.floor(chunk / chunksPerPiece);
+    const end = Math.min(firstChunk + count, (piece + 1) * chunksPerPiece);
+    const mask = ((1 << (end - chunk)) - 1) << (chunk - piece * chunksPerPiece);
+    const inPiece = bytes.subarray((offsets[chunk] ?? 0) - start, (offsets[end] ?? 0) - start);
+    try {
+      pieces.push(verifyPiece(descriptor, piece, mask, inPiece));
+    } catch (cause) {
+      const message = `the image in the origin does not match pack ${descriptor.id} of its manifest: the image changed, or the manifest is wrong`;
+      throw new ImageError('IMAGE_ORIGIN_DIFFERS', message, { details: { pack: descriptor.id, piece }, cause });
+    }
+    chunk = end;
+  }
+  return pieces;
+}

@@ -1,0 +1,159 @@
+import { imageKeyOf } from '@quarry/content';
+import type { Domain, ImageKey, ImageReads, OpenedImage, OriginImage, Signer } from '@quarry/content';
+import { rangeOf } from '@quarry/image';
+import type { Abortable, Waiting } from '@quarry/runtime';
+import { limitedOrigin, type OriginReader } from './direct/limited-origin.ts';
+import { Driver, type DriverDeps } from './driver.ts';
+import { downloadDefaults, type DownloadNumbers } from './options.ts';
+import { awaitClaim, OWN_CLAIM, type ClaimDeps } from './resolving/await-claim.ts';
+import { findImage, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
+import { noteWrong, provenFirst, provenLast, withEarlierProof, type ProofDeps } from './resolving/hash-proof.ts';
+import type { ClusterPort } from './resolving/resolver.ts';
+import { openSwarmSource, type StoreOptions, type SwarmSourceDeps } from './swarming/swarm-source.ts';
+
+export interface ManifestDeps extends Omit<FindImageDeps, 'origin'>, Pick<ProofDeps, 'wrongManifests'> {
+  /** This node's own records are always trusted. */
+  readonly signer: Pick<Signer, 'publicKey'>;
+}
+
+export interface DownloadDeps
+  extends SwarmSourceDeps,
+    Omit<ManifestDeps, 'swarm'>,
+    Pick<ClaimDeps, 'hasRoom'>,
+    Pick<DriverDeps, 'originLimit'> {
+  /** The limit on reads from an origin, and the claims. A download with an origin needs it. */
+  readonly reads?: ImageReads | undefined;
+}
+
+export interface OpenOptions extends Waiting, StoreOptions, Pick<DriverDeps, 'onTrouble'> {
+  /** The origin as the caller may read it. The download applies the limit. Default: only the cluster is used. */
+  readonly origin?: OriginReader | undefined;
+  /** The caller ingests the whole image into this domain if the download returns a claim. Default: it does not. */
+  readonly ingestInto?: Domain | undefined;
+  /** Looks for the manifest once. Default: `findManifest`. */
+  readonly find?: ((waiting: Abortable) => Promise<FoundManifest | undefined>) | undefined;
+  /**
+   * If no trusted publisher vouches for the image, hash all of it before the first byte is returned. Default: the hash
+   * is checked while the caller reads, so a wrong image breaks off before its end.
+   */
+  readonly isHashedFirst?: boolean | undefined;
+}
+
+export interface OpenedDownload extends OpenedImage {
+  /** Buffers must not be changed. With `into` they are empty, unless there is a claim. */
+  readonly bytes: AsyncIterableIterator<Uint8Array>;
+  /** The manifest with which the download began. */
+  readonly found: FoundManifest | undefined;
+  /** Whether the image is verified only with its last bytes. */
+  readonly isProvenLast: boolean;
+}
+
+export interface Download {
+  /**
+   * Returns a range of an image from the store, the swarm or the origin: see `states.ts`. `image` is the origin's
+   * current description. Resolves when the first bytes are ready. Fetched chunks, the record and the manifest are kept.
+   * @throws ImageError IMAGE_BAD_RANGE, IMAGE_NOT_FOUND, IMAGE_STALLED, IMAGE_HASH_MISMATCH, IMAGE_ORIGIN_DIFFERS; the
+   * origin's errors; without an origin also those of the store and the swarm; the signal's reason
+   */
+  open(
+    image: OriginImage,
+    range: { readonly offset?: number | undefined; readonly length?: number | undefined },
+    options?: OpenOptions,
+  ): Promise<OpenedDownload>;
+}
+
+export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbers> = {}): Download {
+  const numbers = { ...downloadDefaults, ...chosen };
+  const { clock, reads, originLimit } = deps;
+  return {
+    async open(image, wanted, options = {}) {
+      const range = rangeOf(image.imageBytes, wanted);
+      const { signal, into, ingestInto: domain, isHashedFirst } = options;
+      if (options.origin && !reads) throw new TypeError('a download may read an origin only within the limit');
+      const origin = options.origin && reads && limitedOrigin(options.origin, reads);
+      const key = imageKeyOf(image);
+      const find =
+        options.find ??
+        (async (waiting) => key && findManifest(deps, { ...key, domain: image.domain }, { ...waiting, patienceMs: 0 }));
+      const isWhole = range.from === 0 && range.to === image.imageBytes;
+      const cluster: ClusterPort = {
+        async findSource(at, waiting) {
+          const offered = await find(waiting);
+          const found = offered && (into ? offered : await withEarlierProof(deps, offered));
+          const unproven = into ? undefined : found?.mustMatch;
+          if (!found || (unproven && (at > 0 || !isWhole))) return undefined;
+          const rest = { image, origin, numbers, range: { from: at, to: range.to } };
+          const source = await openSwarmSource(deps, found, { ...options, ...rest, ...waiting });
+          return unproven && isHashedFirst ? provenFirst(deps, source, unproven) : source;
+        },
+        awaitClaim:
+          origin && isWhole && domain !== undefined
+            ? async (waiting) => (key ? awaitClaim({ ...deps, reads }, { ...key, domain }, waiting) : OWN_CLAIM)
+            : undefined,
+      };
+      const onWrong = ({ manifest }: FoundManifest): void => noteWrong(deps, manifest.id);
+      const parts = { cluster, origin, image, clock, numbers, signal, originLimit, onWrong };
+      const driver = new Driver({ ...parts, onTrouble: options.onTrouble, isStoreOnly: into !== undefined }, range);
+      const opened = await openDriver(driver);
+      const { source } = driver;
+      const mustMatch = into || isHashedFirst ? undefined : source?.found.mustMatch;
+      if (!source || !mustMatch) return opened;
+      const bytes = provenLast(deps, { ...source.found, mustMatch }, opened.bytes, () => driver.source === source);
+      return { ...opened, isProvenLast: true, bytes: await withFirst(bytes, () => driver.close()) };
+    },
+  };
+}
+
+/** Resolves when the driver has the first bytes. */
+export async function openDriver(driver: Driver): Promise<OpenedDownload> {
+  async function* read(): AsyncGenerator<Uint8Array, void, undefined> {
+    try {
+      for (let bytes = await driver.next(); bytes; bytes = await driver.next()) yield bytes;
+    } finally {
+      await driver.close();
+    }
+  }
+  return {
+    bytes: await withFirst(read(), () => driver.close()),
+    found: driver.source?.found,
+    claim: driver.claim,
+    isFromCluster: driver.isFromCluster,
+    isProvenLast: false,
+    bytesBySource: () => driver.bytesBySource(),
+    recycle: (bytes) => driver.source?.recycle(bytes),
+  };
+}
+
+/** Reads the first buffer now. `stop` ends a read that is under way when the caller ends the iteration. */
+async function withFirst(
+  bytes: AsyncGenerator<Uint8Array, void, undefined>,
+  stop: () => Promise<void>,
+): Promise<AsyncIterableIterator<Uint8Array>> {
+  const ready = [await bytes.next()];
+  const iterator: AsyncIterableIterator<Uint8Array> = {
+    next: async () => ready.pop() ?? bytes.next(),
+    async return() {
+      ready.pop();
+      await stop();
+      return bytes.return();
+    },
+    [Symbol.asyncIterator]: () => iterator,
+  };
+  return iterator;
+}
+
+/**
+ * Finds a record and a manifest of the image on this host or at a peer. Records of peers for another domain are
+ * ignored. Undefined if no host knows them within `patienceMs`. The manifest may be wrong unless `mustMatch` is
+ * undefined.
+ */
+export async function findManifest(
+  deps: ManifestDeps,
+  { ref, imageBytes, hash, domain }: ImageKey & { readonly domain: Domain | undefined },
+  { patienceMs, signal }: Waiting & { readonly patienceMs: number },
+): Promise<FoundManifest | undefined> {
+  const described: OriginImage = { ref, name: ref, imageBytes, hash, format: undefined, version: hash.value };
+  const trust = { publishers: [...deps.trust.publishers, deps.signer.publicKey] };
+  const options = { signal, patienceMs, exceptManifests: deps.wrongManifests, described, domain };
+  return (await findImage({ ...deps, trust }, ref, options)).found;
+}

@@ -1,0 +1,294 @@
+import type { BytesBySource, OriginImage, ReadTurn } from '@quarry/content';
+import { ImageError, imageDefaults, type ImageRange, type VerifiedStep } from '@quarry/image';
+import { errorCode, isCodedError, type Clock } from '@quarry/runtime';
+import { DirectRead } from './direct/direct-read.ts';
+import type { LimitedOrigin } from './direct/limited-origin.ts';
+import type { DownloadNumbers } from './options.ts';
+import { Resolver, type ClusterPort } from './resolving/resolver.ts';
+import { initialState, nextState, type Observations } from './states.ts';
+import { addBytes, NO_BYTES, totalOf } from './swarming/fetch-chunks.ts';
+import type { SwarmSource } from './swarming/swarm-source.ts';
+
+export interface DriverDeps {
+  readonly cluster: ClusterPort;
+  readonly origin: LimitedOrigin | undefined;
+  readonly image: OriginImage;
+  readonly clock: Clock;
+  readonly numbers: DownloadNumbers;
+  readonly signal: AbortSignal | undefined;
+  /** Whether the caller needs the chunks in the store, and no bytes unless it ingests the image. */
+  readonly isStoreOnly?: boolean | undefined;
+  /** The limit on reads from the origin in bytes per second, if it is known. */
+  readonly originLimit?: (() => number) | undefined;
+  /** Called with the reason why a source failed or was left: a code, or `unknown-image`. */
+  readonly onTrouble?: ((reason: string) => void) | undefined;
+  /** Called with an unproven manifest that the origin contradicts. */
+  readonly onWrong?: ((found: SwarmSource['found']) => void) | undefined;
+}
+
+const ZEROS = new Uint8Array(imageDefaults.stepBytes);
+/** A read of the origin that is further behind the store is replaced by a new one. */
+const MAX_BEHIND_BYTES = 8 * 2 ** 20;
+/** Less than this does not end a silence, so that a peer that sends single bytes cannot keep a caller waiting. */
+const MOVE_BYTES = 16 * 1024;
+/** After these errors of a lookup the image can still be ingested. */
+const UNUSABLE = new Set<string | undefined>(['IMAGE_UNKNOWN_PARTS', 'IMAGE_BAD_MANIFEST']);
+
+/** Runs the states of one download: takes each next byte from the store or from the origin, whichever has it. */
+export class Driver {
+  readonly #deps: DriverDeps;
+  readonly #range: ImageRange;
+  readonly #resolver: Resolver;
+  readonly #sources: SwarmSource[] = [];
+  #state = initialState;
+  #at: number;
+  #direct: DirectRead | undefined;
+  #stored: { readonly source: SwarmSource; readonly at: number; step?: VerifiedStep } | undefined;
+  #lookupError: unknown;
+  #originFailure: { error: unknown; sinceMs: number; retryAtMs: number } | undefined;
+  #wake = (): void => {};
+  #closed: Promise<void> | undefined;
+  #cancelTick: (() => void) | undefined;
+  /** Totals so far, and those that the states have seen. */
+  readonly #total = { storeBytes: 0, swarmBytes: 0, originBytes: 0, spreads: 0 };
+  #seen = { ...this.#total };
+  /** Time waited without data from any source, without data from the origin, and for the limit. */
+  readonly #waited = { silentMs: 0, originMs: 0, queuedMs: 0 };
+
+  constructor(deps: DriverDeps, range: ImageRange) {
+    [this.#deps, this.#range, this.#at] = [deps, range, range.from];
+    deps.signal?.addEventListener('abort', this.#onAbort, { once: true });
+    this.#resolver = new Resolver({
+      ...deps,
+      retryMs: deps.numbers.retryMs,
+      position: () => this.#at,
+      onChange: this.#onChange,
+      onFound: (source) => this.#adopt(source),
+      onTrouble: (error) => {
+        this.#lookupError = error;
+        deps.onTrouble?.(error === undefined ? 'unknown-image' : (errorCode(error) ?? 'unknown'));
+      },
+    });
+  }
+
+  get source(): SwarmSource | undefined {
+    return this.#resolver.source;
+  }
+
+  get claim(): ReadTurn | undefined {
+    return this.#resolver.claim;
+  }
+
+  /** Whether any bytes so far came from the store. */
+  get isFromCluster(): boolean {
+    return this.#total.storeBytes > 0;
+  }
+
+  bytesBySource(): BytesBySource {
+    const direct = { ...NO_BYTES, origin: this.#total.originBytes };
+    const fetched = { ...this.#sources.reduce((sum, source) => addBytes(sum, source.fetched()), direct), local: 0 };
+    return { ...fetched, local: Math.max(0, this.#at - this.#range.from - totalOf(fetched)) };
+  }
+
+  /** The next bytes; undefined at the end. One call at a time. */
+  async next(): Promise<Uint8Array | undefined> {
+    const { clock, signal, numbers } = this.#deps;
+    for (let waitedMs = 0; ; ) {
+      signal?.throwIfAborted();
+      if (this.#closed) throw new Error('the download was closed');
+      const isEmpty = this.#range.from === this.#range.to;
+      if (this.#at === this.#range.to && (!isEmpty || this.source || this.#resolver.offer() === 'none')) return;
+      const offer = this.#observe(waitedMs);
+      const step = isEmpty ? undefined : (this.#fromStore() ?? this.#fromOrigin(offer));
+      if (step) return this.#deliver(step);
+      this.#giveUpIfLost(offer);
+      const beganMs = clock.now();
+      this.#cancelTick ??= clock.after(numbers.tickMs, () => {
+        this.#cancelTick = undefined;
+        this.#wake();
+      });
+      await new Promise<void>((resolve) => (this.#wake = resolve));
+      waitedMs = clock.now() - beganMs;
+    }
+  }
+
+  /** Ends all work. A claim ends too, unless the caller has received bytes to ingest. */
+  close(): Promise<void> {
+    if (this.#closed) return this.#closed;
+    this.#onChange();
+    this.#deps.signal?.removeEventListener('abort', this.#onAbort);
+    this.#cancelTick?.();
+    this.#closeDirect();
+    if (this.#at === this.#range.from && this.#at < this.#range.to) this.#resolver.endClaim();
+    return (this.#closed = this.#resolver.close());
+  }
+
+  readonly #onAbort = (): void => void this.close();
+
+  /** Deferred, so that a change that `next` itself causes wakes the wait that follows. */
+  readonly #onChange = (): void => queueMicrotask(() => this.#wake());
+
+  #adopt(source: SwarmSource): boolean {
+    if (this.#at === this.#range.from) {
+      this.#closeDirect();
+      this.#resolver.endClaim();
+      this.#state = this.#state.name === 'direct' ? initialState : this.#state;
+    }
+    // A manifest that is proven only at the end must not continue other bytes. An ingest needs bytes.
+    else if (source.found.mustMatch || (this.#deps.isStoreOnly && this.claim)) return false;
+    this.#sources.push(source);
+    return true;
+  }
+
+  #observe(waitedMs: number): Observations['source'] {
+    const { clock, numbers, originLimit } = this.#deps;
+    const [total, seen, waited, before] = [this.#total, this.#seen, this.#waited, this.#state];
+    const fetchedBytes = this.#sources.reduce((sum, source) => sum + source.progress(), 0);
+    total.swarmBytes = Math.max(total.swarmBytes, total.storeBytes, fetchedBytes);
+    total.spreads = this.source?.spreads() ?? total.spreads;
+    if (before.lagMs >= numbers.stallMs) this.#resolver.hasMissed = true;
+    const source = this.#resolver.offer();
+    const observations = {
+      source,
+      waitedMs,
+      swarmBytes: total.swarmBytes - seen.swarmBytes,
+      originBytes: total.originBytes - seen.originBytes,
+      hasSpread: total.spreads !== seen.spreads,
+      remainingBytes: this.#range.to - this.#at,
+      limitBytesPerSecond: originLimit?.(),
+    };
+    this.#state = nextState(before, observations, clock.wallMs(), numbers);
+    this.#seen = { ...total };
+    if (this.#state.isTrial && !before.isTrial) this.#deps.onTrouble?.('IMAGE_STALLED');
+    if (this.#state.name !== 'direct') this.#closeDirect();
+
+    const hasMoved = Math.floor(total.swarmBytes / MOVE_BYTES) > Math.floor(seen.swarmBytes / MOVE_BYTES);
+    const isQueued = this.#direct?.isQueued === true;
+    if (!isQueued && source !== 'reader') waited.silentMs += waitedMs;
+    waited[isQueued ? 'queuedMs' : 'originMs'] += waitedMs;
+    if (observations.originBytes > 0) [waited.originMs, waited.queuedMs] = [0, 0];
+    if (observations.originBytes > 0 || hasMoved) waited.silentMs = 0;
+    return source;
+  }
+
+  #fromStore(): VerifiedStep | undefined {
+    const [source, at] = [this.source, this.#at];
+    if (!source) return undefined;
+    if (this.#stored?.source === source && this.#stored.at === at) return this.#stored.step;
+    const stored: { source: SwarmSource; at: number; step?: VerifiedStep } = (this.#stored = { source, at });
+    const onError = (error: unknown): void => void (this.source === source && this.#drop(error));
+    void source
+      .read(at)
+      .then((step) => (stored.step = step), onError)
+      .then(() => this.#wake());
+    return undefined;
+  }
+
+  #fromOrigin(offer: Observations['source']): VerifiedStep | undefined {
+    const { origin, image, clock, numbers, isStoreOnly } = this.#deps;
+    const [source, at, waited] = [this.source, this.#at, this.#waited];
+    if (!origin || this.#state.name !== 'direct' || (isStoreOnly && !source && this.#isLookupFatal())) return;
+    if (source?.has(at) && waited.silentMs < numbers.stallMs) return;
+    if (this.#direct) this.#superviseDirect(this.#direct, offer);
+    if (this.#state.name !== 'direct' || clock.now() < (this.#originFailure?.retryAtMs ?? -Infinity)) return;
+    const onBytes = (bytes: number): void => void (this.#total.originBytes += bytes);
+    const deps = { origin, image, source, onBytes, onChange: this.#onChange };
+    this.#direct ??= new DirectRead(deps, { from: at, to: this.#range.to });
+    // A trial beside a reader only measures: this host may still become the reader, who must begin at the first byte.
+    const step = this.#direct.take(offer === 'reader' ? Infinity : at);
+    if (step) this.#originFailure = undefined;
+    return step;
+  }
+
+  /** Closes a read of the origin that has ended, has failed or is of no use any more. */
+  #superviseDirect(direct: DirectRead, offer: Observations['source']): void {
+    const { origin, image, clock, numbers } = this.#deps;
+    const { originMs, queuedMs } = this.#waited;
+    const isFirst = this.#at === this.#range.from;
+    if (isFirst && !direct.isQueued && !direct.hasBytes) this.claim?.progress([]);
+    if (offer === 'reader') {
+      // If the limit has no room or the origin fails, the origin is not faster than the reader.
+      if (direct.failure || queuedMs >= numbers.trialMs) this.#state = initialState;
+      else if (direct.isEnded || !this.#state.isTrial) this.#resolver.readAlone();
+      else return;
+    } else if (isFirst && queuedMs >= numbers.claimMs && this.claim?.isAwaited()) {
+      this.#resolver.claimAfter(numbers.claimMs / 3); // this host may be paused, so another one reads
+      this.#state = initialState;
+    } else if (direct.failure || (direct.hasBytes && originMs >= numbers.originStallMs)) {
+      const error = direct.failure?.error ?? stalled(originMs, this.#at);
+      const isDiffering = errorCode(error) === 'IMAGE_ORIGIN_DIFFERS';
+      if (isDiffering && this.source?.found.mustMatch && !this.#deps.isStoreOnly) {
+        this.#deps.onWrong?.(this.source.found);
+        return this.#drop(error);
+      }
+      this.#deps.onTrouble?.(errorCode(error) ?? 'unknown');
+      const nowMs = clock.now();
+      const sinceMs = this.#originFailure?.sinceMs ?? nowMs;
+      // Before the first byte the caller can report the origin's error, and its client can try again.
+      const mayWait = !direct.failure || ((!isFirst || !!this.source) && nowMs - sinceMs < numbers.originStallMs);
+      const isOver = !mayWait || (!!direct.failure && !isTemporary(error));
+      this.#originFailure = { error, sinceMs, retryAtMs: isOver ? Infinity : nowMs + numbers.retryMs };
+    } else {
+      const isBehind = this.#at - direct.position > MAX_BEHIND_BYTES && origin?.canRange(image) === true;
+      if (!isBehind && !direct.isEnded && !direct.hasPassed(this.#at)) return;
+    }
+    this.#closeDirect();
+    this.#onChange();
+  }
+
+  #giveUpIfLost(offer: Observations['source']): void {
+    const { origin, numbers, isStoreOnly } = this.#deps;
+    const { silentMs, queuedMs } = this.#waited;
+    const hasOrigin = origin !== undefined && this.#originFailure?.retryAtMs !== Infinity;
+    const failure = this.source ? this.source.failure()?.error : this.#lookupError;
+    if (isStoreOnly && !this.source && this.#isLookupFatal()) throw failure;
+    if (offer === 'none' && !hasOrigin) {
+      const message = `no host in the cluster has image ${this.#deps.image.ref}`;
+      throw this.#originFailure?.error ?? failure ?? new ImageError('IMAGE_NOT_FOUND', message, { canRetry: true });
+    }
+    const swarmMs = this.#state.sinceSpreadMs < numbers.stallMs ? numbers.spreadMs : numbers.stallMs;
+    // A fetch into the store may be slow on purpose. Without an origin it ends when the swarm gives up.
+    const maxSilentMs = hasOrigin ? numbers.cutMs : isStoreOnly ? Infinity : swarmMs;
+    if (silentMs >= maxSilentMs) throw stalled(silentMs, this.#at, this.#originFailure?.error);
+    if (queuedMs >= numbers.queueMs && this.#at > this.#range.from) throw stalled(queuedMs, this.#at);
+  }
+
+  #isLookupFatal(): boolean {
+    if (this.#lookupError === undefined || (this.#at > 0 && this.claim)) return false;
+    return this.#at > 0 || !this.#deps.cluster.awaitClaim || !UNUSABLE.has(errorCode(this.#lookupError));
+  }
+
+  #deliver(step: VerifiedStep): Uint8Array {
+    const { offset, bytes } = step;
+    const isHidden = this.#deps.isStoreOnly === true && !this.claim;
+    const from = this.#at;
+    const to = Math.min(offset + step.length, this.#range.to, bytes || isHidden ? Infinity : from + ZEROS.length);
+    if (step === this.#stored?.step)
+      [this.#total.storeBytes, this.#waited.queuedMs] = [this.#total.storeBytes + to - from, 0];
+    [this.#at, this.#waited.silentMs] = [to, 0];
+    if (isHidden || !bytes) return ZEROS.subarray(0, isHidden ? 0 : to - from);
+    return to - from === bytes.length ? bytes : bytes.subarray(from - offset, to - offset);
+  }
+
+  #drop(error: unknown): void {
+    this.#closeDirect();
+    this.#resolver.drop(error);
+    this.#onChange();
+  }
+
+  #closeDirect(): void {
+    this.#direct?.close();
+    [this.#direct, this.#waited.originMs, this.#waited.queuedMs] = [undefined, 0, 0];
+  }
+}
+
+/** Errors of this host's store, and bytes that differ, are not the origin's to repair. */
+function isTemporary(error: unknown): boolean {
+  if (!isCodedError(error) || error instanceof ImageError) return false;
+  return error.canRetry || error.code === 'ORIGIN_NO_RANGE';
+}
+
+function stalled(ms: number, offset: number, cause?: unknown): ImageError {
+  const message = `received no data of the image from the origin or other hosts for ${Math.round(ms / 1000)} s`;
+  return new ImageError('IMAGE_STALLED', message, { details: { offset }, cause, canRetry: true });
+}

@@ -1,0 +1,29 @@
+import { stateDefaults, type StateNumbers } from './states.ts';
+
+export interface DownloadNumbers extends StateNumbers {
+  /** Pause before the manifest is looked up again, and before a failed read of the origin or fetch is repeated. */
+  readonly retryMs: number;
+  /** How long the origin may send nothing in the middle of a read, and how long it may fail again and again. */
+  readonly originStallMs: number;
+  /**
+   * Time without data from any source after which a download fails. It is long because a full link can starve a
+   * connection (RFC 6298), and a download that is cut is a failed unshelve.
+   */
+  readonly cutMs: number;
+  /** How long a download that has begun may wait for the limit on reads from the origin, beside `cutMs`. */
+  readonly queueMs: number;
+  /** How long a host may keep a claim that others wait for, while the limit allows it no read. */
+  readonly claimMs: number;
+  /** How long peers are asked for a record, manifest or descriptor: a node that starts has no peers yet. */
+  readonly patienceMs: number;
+}
+
+export const downloadDefaults: DownloadNumbers = {
+  ...stateDefaults,
+  retryMs: 500,
+  originStallMs: 30_000,
+  cutMs: 300_000,
+  queueMs: 900_000,
+  claimMs: 60_000,
+  patienceMs: 5_000,
+};

@@ -1,0 +1,74 @@
+import type { ImageCatalog, ImageRecord, Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
+import { createSemaphore, type Clock, type Random, type Waiting } from '@quarry/runtime';
+import { ImageError, storeFailure } from '@quarry/image';
+import { askPatiently } from './find-image.ts';
+
+/** Maximum number of descriptors that are requested or stored at once. */
+const MAX_CONCURRENT = 8;
+
+/**
+ * The descriptors of all packs of an image, from this host or from peers. Those of peers are not added to the store
+ * yet, because the caller has to check them against the manifest. @throws ImageError IMAGE_UNKNOWN_PARTS
+ */
+export async function getDescriptors(
+  deps: {
+    readonly store: Pick<PackStore, 'findPack'>;
+    readonly swarm: Pick<Swarm, 'findDescriptor'>;
+    readonly clock: Clock;
+    readonly random: Random;
+  },
+  manifest: Manifest,
+  options: { readonly patienceMs: number; readonly signal?: AbortSignal | undefined },
+): Promise<ReadonlyMap<PackId, PackDescriptor>> {
+  const { store, swarm } = deps;
+  const semaphore = createSemaphore(MAX_CONCURRENT);
+  const stop = new AbortController(); // one missing descriptor ends the search for all
+  const signal = options.signal ? AbortSignal.any([options.signal, stop.signal]) : stop.signal;
+  const getOne = async (pack: PackId): Promise<PackDescriptor> => {
+    const here = await store.findPack(pack, { signal });
+    const secret = manifest.secrets.get(pack);
+    const ask = (): Promise<PackDescriptor | undefined> => swarm.findDescriptor(pack, { secret, signal });
+    const found = here ?? (await askPatiently(deps, ask, { patienceMs: options.patienceMs, signal }));
+    if (found) return found;
+    const message = `no connected host has pack ${pack} of manifest ${manifest.id}. Try again when more hosts are running`;
+    throw new ImageError('IMAGE_UNKNOWN_PARTS', message, { details: { pack, manifest: manifest.id }, canRetry: true });
+  };
+  const searches = manifest.packs.map((pack) => semaphore.run(() => getOne(pack), { signal }));
+  try {
+    const descriptors = await Promise.all(searches);
+    return new Map(descriptors.map((descriptor) => [descriptor.id, descriptor]));
+  } catch (error) {
+    stop.abort(error);
+    await Promise.allSettled(searches);
+    throw error;
+  }
+}
+
+/**
+ * Stores the descriptors of an image before its first chunk arrives, so that a node that is killed can continue after a
+ * restart. The download waits for this, so the files are written in parallel and not synced: after a power cut they are
+ * requested from peers again. When this ends, no write is under way. @throws ImageError IMAGE_NO_SPACE,
+ * IMAGE_STORE_FAILED
+ */
+export async function noteParts(
+  { store, catalog }: { readonly store: PackStore; readonly catalog: ImageCatalog },
+  { record, manifest }: { readonly record: ImageRecord; readonly manifest: Manifest },
+  descriptors: ReadonlyMap<PackId, PackDescriptor>,
+  { signal }: Waiting,
+): Promise<void> {
+  const adding = createSemaphore(MAX_CONCURRENT);
+  const noteImage = async (): Promise<void> => {
+    await catalog.putManifest(manifest, { signal, isDurable: false });
+    await catalog.putRecord(record, { signal, isDurable: false });
+  };
+  const notes = [
+    noteImage(),
+    ...[...descriptors.values()].map((descriptor) =>
+      adding.run(() => store.addPack(descriptor, { signal }), { signal }),
+    ),
+  ];
+  for (const note of await Promise.allSettled(notes)) {
+    if (note.status === 'rejected')
+      throw storeFailure(`the parts of image ${record.ref} were saved`, note.reason, signal);
+  }
+}

@@ -1,0 +1,124 @@
+import { addChunk, ContentError, createChunkSet, verifyPiece } from '@quarry/content';
+import type { ChunkLocation, PackDescriptor, PackStore, VerifiedPiece } from '@quarry/content';
+import { errorCode, type Logger } from '@quarry/runtime';
+import { storeFailure } from '@quarry/image';
+import type { LocalCopy, PackCopies } from './plan-fetch.ts';
+
+export interface CopyDeps {
+  readonly store: PackStore;
+  readonly logger: Logger;
+}
+
+interface ReadCopy extends LocalCopy {
+  readonly bytes: Uint8Array;
+}
+
+/**
+ * Copies chunks from other packs of this host into a pack, piece by piece, and hashes them on the way. Returns the
+ * chunks that were missing or damaged: they have to be fetched.
+ */
+export async function copyLocal(
+  deps: CopyDeps,
+  descriptor: PackDescriptor,
+  { copies }: PackCopies,
+  options: { readonly signal?: AbortSignal | undefined; readonly onCopied?: (bytes: number) => void } = {},
+): Promise<readonly number[]> {
+  const { signal } = options;
+  const failedChunks: number[] = [];
+  for (const [piece, group] of Map.groupBy(copies, ({ chunk }) => Math.floor(chunk / descriptor.chunksPerPiece))) {
+    signal?.throwIfAborted();
+    const read = (await Promise.all(runsOf(group).map((run) => readRun(deps, descriptor, run, signal)))).flat();
+    const verified = await verifyCopies(deps, descriptor, piece, read, signal);
+    for (const { chunk } of group)
+      if (!isIn(verified, chunk - piece * descriptor.chunksPerPiece)) failedChunks.push(chunk);
+    if (!verified) continue;
+    await deps.store.writePiece(verified, { signal }).catch((error: unknown) => {
+      throw storeFailure('chunks were copied between packs', error, signal);
+    });
+    options.onCopied?.(verified.plainBytes);
+  }
+  return failedChunks;
+}
+
+/** Reads adjacent chunks at once. If some were evicted since the plan was made, reads them one by one. */
+async function readRun(
+  deps: CopyDeps,
+  descriptor: PackDescriptor,
+  run: readonly LocalCopy[],
+  signal: AbortSignal | undefined,
+): Promise<ReadCopy[]> {
+  const [first] = run;
+  if (!first) return [];
+  const { offsets } = descriptor;
+  const start = offsets[first.chunk] ?? 0;
+  try {
+    const bytes = await deps.store.readChunks(first.from.pack, first.from.chunk, run.length, { signal });
+    return run.map((copy) => ({
+      ...copy,
+      bytes: bytes.subarray((offsets[copy.chunk] ?? 0) - start, (offsets[copy.chunk + 1] ?? 0) - start),
+    }));
+  } catch (error) {
+    const code = errorCode(error);
+    if (code !== 'STORE_CHUNK_ABSENT' && code !== 'STORE_PACK_UNKNOWN') {
+      throw storeFailure('chunks were copied between packs', error, signal);
+    }
+    if (run.length === 1) return [];
+    return (await Promise.all(run.map((copy) => readRun(deps, descriptor, [copy], signal)))).flat();
+  }
+}
+
+/** Verifies the chunks as one piece. Damaged chunks are left out, and deleted from their source pack. */
+async function verifyCopies(
+  deps: CopyDeps,
+  descriptor: PackDescriptor,
+  piece: number,
+  read: readonly ReadCopy[],
+  signal: AbortSignal | undefined,
+): Promise<VerifiedPiece | undefined> {
+  for (let left = read; left.length > 0; ) {
+    let mask = 0;
+    for (const { chunk } of left) mask |= 1 << (chunk - piece * descriptor.chunksPerPiece);
+    try {
+      return verifyPiece(descriptor, piece, mask, Buffer.concat(left.map(({ bytes }) => bytes)));
+    } catch (error) {
+      const bad =
+        error instanceof ContentError ? left.find(({ chunk }) => chunk === error.details['chunk']) : undefined;
+      if (!bad) throw error;
+      await dropBad(deps, bad.from, signal);
+      left = left.filter((copy) => copy !== bad);
+    }
+  }
+  return undefined;
+}
+
+async function dropBad(
+  { store, logger }: CopyDeps,
+  { pack, chunk }: ChunkLocation,
+  signal: AbortSignal | undefined,
+): Promise<void> {
+  logger.warn('a chunk in the store is damaged', { pack, chunk });
+  const present = store.present(pack);
+  if (!present) return;
+  const bad = createChunkSet(present.chunkCount);
+  addChunk(bad, chunk);
+  await store.dropChunks(pack, bad, { signal }).catch((error: unknown) => {
+    throw storeFailure('a damaged chunk was deleted', error, signal);
+  });
+}
+
+/** Groups chunks that are adjacent in both the source pack and the target pack. */
+function runsOf(group: readonly LocalCopy[]): LocalCopy[][] {
+  const runs: LocalCopy[][] = [];
+  for (const copy of group) {
+    const last = runs.at(-1)?.at(-1);
+    const goesOn =
+      last?.from.pack === copy.from.pack && last.from.chunk + 1 === copy.from.chunk && last.chunk + 1 === copy.chunk;
+    if (goesOn) runs.at(-1)?.push(copy);
+    else runs.push([copy]);
+  }
+  return runs;
+}
+
+function isIn(piece: VerifiedPiece | undefined, index: number): boolean {
+  return piece !== undefined && ((piece.mask >> index) & 1) === 1;
+}

@@ -1,0 +1,128 @@
+import {
+  addChunk,
+  chunkDigest,
+  chunkLength,
+  chunksOf,
+  copyChunkSet,
+  createChunkSet,
+  hasChunk,
+  isEmpty,
+  limits,
+  minus,
+  publicDomain,
+  removeChunk,
+} from '@quarry/content';
+import type { ChunkLocation, ChunkSet, PackDescriptor, PackId, PackStore, PackWant } from '@quarry/content';
+import type { Waiting } from '@quarry/runtime';
+
+/** If a pack lacks more chunks than this, a sample is looked up first. See findElsewhere. */
+const SAMPLED_FROM = 512;
+const SAMPLE_STEP = 8;
+
+/** A chunk that another pack of this host holds under the same digest. */
+export interface LocalCopy {
+  readonly from: ChunkLocation;
+  readonly chunk: number;
+}
+
+/** The chunks that a pack lacks and that other packs of this host have, in order of chunk. */
+export interface PackCopies {
+  readonly pack: PackId;
+  readonly copies: readonly LocalCopy[];
+}
+
+/** Bytes are plain bytes of chunks, each counted once. */
+export interface FetchPlan {
+  readonly wantedBytes: number;
+  readonly presentBytes: number;
+  readonly copies: readonly PackCopies[];
+  /** For the swarm; packs in the order in which the image needs them. */
+  readonly wants: readonly PackWant[];
+}
+
+/**
+ * Decides for each chunk of an image whether it is here, can be copied from another pack of this host, or must be
+ * fetched. Copies come only from the pack's own domain and from `public`. Changes nothing. Call it before the packs are
+ * added to the store: a chunk that the index does not contain is cheaper to look up.
+ */
+export async function planFetch(
+  deps: { readonly store: Pick<PackStore, 'present' | 'findChunks'> },
+  needs: ReadonlyMap<PackId, ChunkSet>,
+  descriptorOf: (pack: PackId) => PackDescriptor,
+  options: Waiting = {},
+): Promise<FetchPlan> {
+  const { store } = deps;
+  const copies: PackCopies[] = [];
+  const wants: PackWant[] = [];
+  let wantedBytes = 0;
+  let presentBytes = 0;
+  for (const [pack, need] of needs) {
+    const descriptor = descriptorOf(pack);
+    const present = store.present(pack);
+    const missing = present ? minus(need, present) : copyChunkSet(need);
+    const neededBytes = bytesOf(descriptor, need);
+    wantedBytes += neededBytes;
+    presentBytes += neededBytes - bytesOf(descriptor, missing);
+    if (isEmpty(missing)) continue;
+    const found = await findElsewhere(store, descriptor, missing, options.signal);
+    for (const { chunk } of found) removeChunk(missing, chunk);
+    if (found.length > 0) copies.push({ pack, copies: found });
+    if (!isEmpty(missing)) wants.push({ pack, chunks: missing });
+  }
+  return { wantedBytes, presentBytes, copies, wants };
+}
+
+/** Adds chunks to a plan's wants that could not be copied after all. */
+export function withWants(
+  wants: readonly PackWant[],
+  pack: PackId,
+  chunkCount: number,
+  chunks: readonly number[],
+): readonly PackWant[] {
+  if (chunks.length === 0) return wants;
+  const known = wants.find((want) => want.pack === pack);
+  const set = known ? copyChunkSet(known.chunks) : createChunkSet(chunkCount);
+  for (const chunk of chunks) addChunk(set, chunk);
+  const want = { pack, chunks: set };
+  return known ? wants.map((other) => (other === known ? want : other)) : [...wants, want];
+}
+
+function bytesOf(descriptor: PackDescriptor, chunks: ChunkSet): number {
+  let bytes = 0;
+  for (let chunk = 0; chunk < chunks.chunkCount; chunk += 1)
+    if (hasChunk(chunks, chunk)) bytes += chunkLength(descriptor, chunk);
+  return bytes;
+}
+
+/**
+ * Most packs share nothing with this host, and the first byte waits for the answer. So only a sample of chunks is
+ * looked up first, and the rest only if one of the sample is found. Shared chunks usually lie together (Lillibridge et
+ * al., Sparse Indexing, FAST 2009): a run as long as the sample's step is always found.
+ */
+async function findElsewhere(
+  store: Pick<PackStore, 'findChunks'>,
+  descriptor: PackDescriptor,
+  missing: ChunkSet,
+  signal: AbortSignal | undefined,
+): Promise<readonly LocalCopy[]> {
+  const domains = descriptor.domain === publicDomain ? [publicDomain] : [descriptor.domain, publicDomain];
+  const find = async (chunks: readonly number[]): Promise<readonly LocalCopy[]> => {
+    const found = await store.findChunks(digestsOf(descriptor, chunks), { domains, signal });
+    return found.flatMap((from, i) =>
+      from && from.pack !== descriptor.id ? [{ from, chunk: chunks[i] as number }] : [],
+    );
+  };
+  const chunks = [...chunksOf(missing)];
+  if (chunks.length > SAMPLED_FROM) {
+    const sample = await find(chunks.filter((_, i) => i % SAMPLE_STEP === 0));
+    if (sample.length === 0) return sample;
+  }
+  return find(chunks);
+}
+
+function digestsOf(descriptor: PackDescriptor, chunks: readonly number[]): Uint8Array {
+  if (chunks.length === descriptor.chunkCount) return descriptor.digests;
+  const digests = new Uint8Array(chunks.length * limits.digestBytes);
+  for (const [i, chunk] of chunks.entries()) digests.set(chunkDigest(descriptor, chunk), i * limits.digestBytes);
+  return digests;
+}

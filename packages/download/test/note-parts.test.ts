@@ -1,0 +1,46 @@
+import { imageRef } from '@quarry/content';
+import type { PackDescriptor, PackStore } from '@quarry/content';
+import { CodedError } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { noteParts } from '../src/resolving/descriptors.ts';
+import { diskImage } from '../../image/test/support/any-image.ts';
+import { createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
+
+const publisher = createTestNode();
+const images = [
+  await ingestBytes(publisher, diskImage(4, 1), { ref: imageRef('one') }),
+  await ingestBytes(publisher, diskImage(4, 2), { ref: imageRef('other') }),
+] as const;
+const packs = images.flatMap(({ manifest }) => manifest.packs);
+const descriptors = new Map(
+  await Promise.all(packs.map(async (id) => [id, (await publisher.store.findPack(id)) as PackDescriptor] as const)),
+);
+
+test('all that an image is made of is there afterwards', async () => {
+  const node = createTestNode();
+  await noteParts(node, images[0], descriptors, {});
+  expect(await node.catalog.findRecords(images[0].record.ref)).toEqual([images[0].record]);
+  expect(await node.catalog.findManifest(images[0].manifest.id)).toEqual(images[0].manifest);
+  for (const pack of packs) expect(await node.store.findPack(pack)).toBeDefined();
+});
+
+test('a full disk is told once nothing is written any more', async () => {
+  const node = createTestNode();
+  const writing = Promise.withResolvers<void>();
+  let hasEnded = false;
+  const store: PackStore = {
+    ...node.store,
+    async addPack({ id }) {
+      if (id === packs[0]) throw new CodedError('STORE_DISK_FULL', 'no space left');
+      await writing.promise;
+      hasEnded = true;
+    },
+  };
+  const noted = noteParts({ ...node, store }, images[0], descriptors, {}).catch((error: unknown) => ({
+    hasEnded,
+    error,
+  }));
+  await new Promise((resolve) => setImmediate(resolve));
+  writing.resolve();
+  expect(await noted).toMatchObject({ hasEnded: true, error: { code: 'IMAGE_NO_SPACE' } });
+});

@@ -1,0 +1,57 @@
+import { publicDomain } from '@quarry/content';
+import { describe, expect, test } from 'vitest';
+import { createCompute, ingestImage } from '@quarry/image';
+import { noise } from '../../image/test/support/any-image.ts';
+import { connect } from '../../image/test/support/fetch-node.ts';
+import { MIB, image, opened, seederOf, targetOf } from './support/open-images.ts';
+import { anyRef, createTestNode } from '../../image/test/support/test-node.ts';
+
+describe('the buffers of an opened image', () => {
+  test('may all be given back as they come, and the next reader gets the same ones', async () => {
+    const compute = createCompute({ maxThreads: 0 });
+    const node = { ...connect(await seederOf(image), [], []), compute };
+    const read = async (): Promise<Set<ArrayBufferLike>> => {
+      const stream = await opened(node, targetOf(image));
+      const buffers = new Set<ArrayBufferLike>();
+      let at = 0;
+      for await (const bytes of stream.bytes) {
+        expect(Buffer.compare(bytes, image.subarray(at, at + bytes.length))).toBe(0);
+        at += bytes.length;
+        if (bytes.buffer instanceof SharedArrayBuffer) buffers.add(bytes.buffer);
+        stream.recycle(bytes);
+        stream.recycle(bytes);
+      }
+      expect(at).toBe(image.length);
+      return buffers;
+    };
+    const first = await read();
+    expect(first.size).toBeGreaterThan(0);
+    expect([...(await read())].filter((buffer) => !first.has(buffer))).toEqual([]);
+  });
+
+  test('are their reader’s still while an ingest reads them too', async () => {
+    const image = noise(20 * MIB, 9);
+    const node = { ...connect(await seederOf(image), [], []), compute: createCompute({ maxThreads: 0 }) };
+    const stream = await opened(node, targetOf(image));
+    const given: { readonly bytes: Uint8Array; readonly at: number }[] = [];
+    async function* source(): AsyncGenerator<Uint8Array> {
+      let at = 0;
+      for await (const bytes of stream.bytes) {
+        const from = at;
+        at += bytes.length;
+        if (from > 0) {
+          yield bytes;
+          given.push({ bytes, at: from });
+        } else {
+          yield Buffer.from(bytes);
+          stream.recycle(bytes); // from now on they are of those that are used again
+        }
+      }
+    }
+    await ingestImage(
+      { ...createTestNode(), compute: node.compute },
+      { ref: anyRef, domain: publicDomain, imageBytes: image.length, bytes: source() },
+    );
+    for (const { bytes, at } of given) expect(Buffer.compare(bytes, image.subarray(at, at + bytes.length))).toBe(0);
+  });
+});

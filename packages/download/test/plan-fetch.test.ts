@@ -1,0 +1,42 @@
+import { fullChunkSet } from '@quarry/content';
+import type { PackStore } from '@quarry/content';
+import { samplePack } from '@quarry/content/conformance';
+import { createMemoryPackStore } from '@quarry/content/memory';
+import { describe, expect, test } from 'vitest';
+import { planFetch, type FetchPlan } from '../src/swarming/plan-fetch.ts';
+
+const wanted = samplePack({ seed: 1, chunkCount: 1001 });
+
+/** Plans the whole pack where a store has some of its chunks, in a pack of another image. */
+async function planWith(shared: readonly number[]): Promise<{ readonly plan: FetchPlan; readonly askedFor: number }> {
+  const store = createMemoryPackStore();
+  const other = samplePack({ seed: 2, chunkCount: 3, shared: shared.map((chunk) => wanted.chunk(chunk)) });
+  await store.addPack(other.descriptor);
+  for (const piece of other.pieces()) await store.writePiece(piece);
+  let askedFor = 0;
+  const findChunks: PackStore['findChunks'] = (digests, options) => {
+    askedFor += digests.length / 32;
+    return store.findChunks(digests, options);
+  };
+  const needs = new Map([[wanted.descriptor.id, fullChunkSet(wanted.descriptor.chunkCount)]]);
+  const present: PackStore['present'] = (pack) => store.present(pack);
+  const plan = await planFetch({ store: { present, findChunks } }, needs, () => wanted.descriptor);
+  await store.close();
+  return { plan, askedFor };
+}
+
+describe('a pack of many chunks', () => {
+  test.for([0, 1, 5, 504, 993])('is copied where eight in a row are here, from chunk %i on', async (first) => {
+    const shared = Array.from({ length: 8 }, (_, i) => first + i);
+    const { plan } = await planWith([...shared, 300]);
+    const copied = plan.copies.flatMap(({ copies }) => copies.map(({ chunk }) => chunk));
+    expect(copied.sort((a, b) => a - b)).toEqual([...shared, 300].sort((a, b) => a - b));
+  });
+
+  test('that has nothing in common with what is here costs an eighth of the lookups', async () => {
+    const { plan, askedFor } = await planWith([]);
+    expect(plan.copies).toEqual([]);
+    expect(plan.wants).toEqual([{ pack: wanted.descriptor.id, chunks: fullChunkSet(wanted.descriptor.chunkCount) }]);
+    expect(askedFor).toBe(126);
+  });
+});

@@ -1,0 +1,103 @@
+import { createHash } from 'node:crypto';
+import { publicDomain } from '@quarry/content';
+import type { Domain, ImageHash, ImageKey, OriginImage } from '@quarry/content';
+import { createMemoryOrigin } from '@quarry/content/memory';
+import { errorCode } from '@quarry/runtime';
+import { expect } from 'vitest';
+import { createDownload, type DownloadDeps, type OpenedDownload, type OpenOptions } from '../../src/download.ts';
+import { reads } from '../../../image/test/support/fetch-node.ts';
+import { diskImage } from '../../../image/test/support/any-image.ts';
+import type { FetchNode } from '../../../image/test/support/fetch-node.ts';
+import { createManualSwarm } from './manual-swarm.ts';
+import type { ManualSwarm } from './manual-swarm.ts';
+import { anyRef, createTestNode, ingestBytes } from '../../../image/test/support/test-node.ts';
+import type { TestNode } from '../../../image/test/support/test-node.ts';
+import { watchOrigin } from './watched-origin.ts';
+import type { WatchedOrigin } from './watched-origin.ts';
+
+export const MIB = 1024 * 1024;
+export const image = diskImage(100, 1); // 25 pieces of 256 KiB
+export const stranger = createTestNode();
+export const STALL_MS = 8000;
+
+export type OpenTarget = ImageKey & OriginImage & { readonly domain: Domain };
+export type OpenImageOptions = OpenOptions & { readonly offset?: number; readonly length?: number };
+
+export function targetOf(bytes: Uint8Array): OpenTarget {
+  const hash: ImageHash = { algorithm: 'sha512', value: createHash('sha512').update(bytes).digest('hex') };
+  return {
+    ref: anyRef,
+    name: anyRef,
+    imageBytes: bytes.length,
+    hash,
+    domain: publicDomain,
+    format: undefined,
+    version: '',
+  };
+}
+
+export function opened(
+  node: DownloadDeps,
+  target: OpenTarget,
+  options: OpenImageOptions = {},
+): Promise<OpenedDownload> {
+  const download = createDownload(node, { patienceMs: 0, stallMs: STALL_MS });
+  return download.open(target, options, options);
+}
+
+/** Undefined if no host knows the image. */
+export function open(...args: Parameters<typeof opened>): Promise<OpenedDownload | undefined> {
+  return opened(...args).catch((error: unknown) => {
+    if (errorCode(error) !== 'IMAGE_NOT_FOUND') throw error;
+    return undefined;
+  });
+}
+
+export const seeders = new Map<Uint8Array, Promise<TestNode>>();
+
+/** One for all tests that only look. */
+export function seederOf(bytes: Uint8Array): Promise<TestNode> {
+  const make = async (): Promise<TestNode> => {
+    const seeder = createTestNode();
+    await ingestBytes(seeder, bytes, { hash: 'sha512' });
+    return seeder;
+  };
+  const known = seeders.get(bytes) ?? make();
+  seeders.set(bytes, known);
+  return known;
+}
+
+export function originWith(bytes: Uint8Array): WatchedOrigin {
+  const origin = createMemoryOrigin({});
+  origin.put(anyRef, bytes);
+  // The tests describe the image themselves, so they do not know its version.
+  return watchOrigin({
+    ...origin,
+    async *open(_, options) {
+      yield* origin.open(await origin.describe(anyRef), options);
+    },
+  });
+}
+
+/** A node that gets pieces of the seeder's when the test delivers them. */
+export function manualNode(seeder: TestNode): FetchNode & { readonly swarm: ManualSwarm } {
+  const node = createTestNode();
+  const swarm = createManualSwarm(node.store, seeder);
+  return { ...node, peers: [seeder], trust: { publishers: [seeder.signer.publicKey] }, swarm, reads };
+}
+
+/** Lets everything run that waits for nothing but a turn. */
+export async function settle(): Promise<void> {
+  for (let turn = 0; turn < 50; turn += 1) await new Promise((resolve) => setImmediate(resolve));
+}
+
+export async function until(isSo: () => boolean): Promise<void> {
+  while (!isSo()) await new Promise((resolve) => setImmediate(resolve));
+}
+
+/** Nothing is held, waited for or listened to any more. */
+export async function expectEnded(node: FetchNode & { readonly swarm: ManualSwarm }): Promise<void> {
+  await until(() => node.swarm.wanted.length === 0);
+  const packs = Array.from(node.store.inventory(), ({ pack }) => pack);
+  expect(await node.store.discard(packs)).toMatchObject({ removedPacks: packs, heldPacks: [] });
+}

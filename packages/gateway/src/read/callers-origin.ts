@@ -1,0 +1,153 @@
+import type { ByteRange } from '@quarry/content';
+import { isCodedError, messageOf } from '@quarry/runtime';
+import type { Exchange, HandlerDeps } from '../exchange.ts';
+import { askGlance } from '../forward.ts';
+import { GatewayError } from '../gateway-error.ts';
+import { boundImage, isSameContent, showImage } from '../glance/image-metadata.ts';
+import type { UpstreamAnswer } from '../glance/upstream.ts';
+import { endToEndHeaders } from '../headers.ts';
+import type { GlanceOrigin } from '../ports.ts';
+import { freeBuffer } from '../tee.ts';
+import type { HeldGlanceAnswer } from '../token-expiry.ts';
+import { isEncoded, isExpected, type AllowedRead } from './decide-read.ts';
+
+/** One image in Glance, read with the headers of the client that asked for it. */
+export interface CallersOrigin extends GlanceOrigin {
+  /** Glance's answer to the client's own request, if that was sent. */
+  firstAnswer(): UpstreamAnswer | undefined;
+  /** Reuses or frees a buffer that came from Glance. Ignores other buffers. */
+  recycle(bytes: Uint8Array): void;
+}
+
+/** An answer whose body begins `skipBytes` before the requested range. */
+interface Opened {
+  readonly answer: UpstreamAnswer;
+  readonly skipBytes: number;
+}
+
+/** A read rejects with a GatewayError, which has `canRetry` if Glance may succeed later. */
+export function createCallersOrigin(
+  deps: HandlerDeps,
+  exchange: Exchange,
+  allowed: AllowedRead,
+  held: HeldGlanceAnswer,
+): CallersOrigin {
+  const answers = new WeakMap<Uint8Array, UpstreamAnswer>();
+  let firstAnswer: UpstreamAnswer | undefined;
+  let canRange = true;
+
+  const askFirst = async (asking: Exchange): Promise<Opened> => {
+    const answer = await askGlance(deps, asking, true);
+    if (isExpected(answer, allowed)) return { answer: (firstAnswer = answer), skipBytes: 0 };
+    deps.upstream.discardAnswer(answer);
+    throw refused(answer.status, allowed);
+  };
+  const ask = async (range: ByteRange, signal: AbortSignal): Promise<Opened> => {
+    const isToEnd = range.offset + range.length >= allowed.range.offset + allowed.range.length;
+    const isAsAsked = range.offset === allowed.range.offset && range.length === allowed.range.length;
+    const asking = { ...exchange, signal };
+    let opened: Opened | undefined;
+    try {
+      opened = await (isAsAsked && !exchange.response.headersSent
+        ? askFirst(asking)
+        : askRange(deps, asking, allowed, range));
+      if (opened.answer.status === 206 || range.length === allowed.image.imageBytes) return opened;
+    } catch (error) {
+      if (!(error instanceof GatewayError) || error.details.status !== 401) throw error;
+      opened = isToEnd ? await held.take(range) : undefined; // the token has expired
+      if (isToEnd && !opened) throw error;
+    }
+    // Each further request would begin at the first byte, or be refused. So only a read to the end may continue.
+    canRange = false;
+    if (opened && isToEnd) return opened;
+    opened?.answer.body.destroy();
+    throw new GatewayError('GATEWAY_BAD_ANSWER', 'Glance cannot send a part of the image', { canRetry: true });
+  };
+
+  return {
+    kind: 'glance',
+    canRange: () => canRange,
+    firstAnswer: () => firstAnswer,
+    recycle(bytes) {
+      const answer = answers.get(bytes);
+      if (answers.delete(bytes) && !answer?.recycle?.(bytes)) freeBuffer(bytes);
+    },
+    async *open(_, { offset = 0, length = allowed.image.imageBytes - offset, signal = exchange.signal, onSkip } = {}) {
+      const { answer, skipBytes } = await ask({ offset, length }, signal);
+      const stop = (): void => void answer.body.destroy();
+      signal.addEventListener('abort', stop, { once: true });
+      let at = -skipBytes;
+      try {
+        for await (const block of answer.body as AsyncIterable<Uint8Array>) {
+          const isInside = at >= 0 && at + block.length <= length;
+          const wanted = isInside ? block : block.subarray(Math.max(0, -at), Math.max(0, length - at));
+          at += block.length;
+          if (isInside) answers.set(block, answer);
+          else await onSkip?.(block.length - wanted.length);
+          if (wanted.length > 0) yield wanted;
+          if (at >= length && offset + length < allowed.image.imageBytes && answer.status === 200) return;
+        }
+        if (at < length) throw new Error(`it sent ${Math.max(0, at)} of ${length} bytes`);
+      } catch (cause) {
+        signal.throwIfAborted();
+        if (isCodedError(cause) && cause.canRetry) throw cause;
+        const message = `Glance broke off image ${allowed.image.ref}: ${messageOf(cause)}`;
+        throw new GatewayError('GATEWAY_GLANCE_TRUNCATED', message, { canRetry: true });
+      } finally {
+        signal.removeEventListener('abort', stop);
+        stop();
+      }
+    },
+  };
+}
+
+/** Asks Glance first whether the image is still the same, since an id can be reused. */
+async function askRange(
+  deps: HandlerDeps,
+  { request, signal }: Exchange,
+  allowed: AllowedRead,
+  { offset, length }: ByteRange,
+): Promise<Opened> {
+  const { image } = allowed;
+  const changed = (why: string): GatewayError => {
+    const message = `cannot continue the download of image ${image.ref}: ${why}`;
+    return new GatewayError('GATEWAY_CONTENT_MISMATCH', message, { details: { ref: image.ref } });
+  };
+  const shown = await showImage(deps, image.ref, request.rawHeaders, { signal });
+  if (shown.status !== 200) throw refused(shown.status, allowed);
+  const now = shown.record && boundImage(shown.record);
+  if (!now || !isSameContent(now, image)) throw changed('the image changed in Glance');
+
+  const headers = endToEndHeaders(request.rawHeaders, ['accept-encoding', 'content-length', 'content-range', 'range']);
+  headers.push('Accept-Encoding', 'identity'); // the client has received uncompressed data so far
+  const path = request.url ?? '/';
+  const ask = (range: readonly string[]): Promise<UpstreamAnswer> =>
+    deps.upstream.request({ method: 'GET', path, rawHeaders: [...headers, ...range], signal, isData: true });
+  const [isWhole, span] = [length === image.imageBytes, `${offset}-${offset + length - 1}`];
+  let answer = await ask(isWhole ? [] : ['Range', `bytes=${span}`]);
+  if (answer.status === 400 && !isWhole) {
+    deps.upstream.discardAnswer(answer); // that is how Glance reports that its store has no ranges
+    answer = await ask([]);
+  }
+  const isPart = answer.status === 206;
+  const [range, sentBytes] = [answer.header('content-range'), answer.header('content-length')];
+  try {
+    if (!isPart && answer.status !== 200) throw refused(answer.status, allowed);
+    if (isEncoded(answer)) throw changed('a proxy compresses it');
+    if (isPart && range !== `bytes ${span}/${image.imageBytes}`)
+      throw changed(`Glance sent another range: ${JSON.stringify(range)}`);
+    if (sentBytes !== undefined && Number(sentBytes) !== (isPart ? length : image.imageBytes))
+      throw changed(`Glance sent ${sentBytes} bytes`);
+    return { answer, skipBytes: isPart ? 0 : offset };
+  } catch (error) {
+    deps.upstream.discardAnswer(answer);
+    throw error;
+  }
+}
+
+function refused(status: number, { image: { ref } }: AllowedRead): GatewayError {
+  const canRetry = status >= 500;
+  const code = canRetry ? 'GATEWAY_GLANCE_UNREACHABLE' : 'GATEWAY_BAD_ANSWER';
+  const message = `Glance did not send the data of image ${ref} (HTTP ${status})`;
+  return new GatewayError(code, message, { details: { ref, status }, canRetry });
+}
