@@ -10,7 +10,9 @@ import type { Search } from './recent.ts';
 import { cachedName, isPublic, manifestName } from './records.ts';
 
 const TIMEOUT_MS = 8000;
-/** The time that a host may take for a request that it delays: it fetches the blob itself, or the request is a hedge. */
+/** A trusted seeder gets more time, because its link may be full. */
+const SEEDER_MS = 60_000;
+/** Maximum time for which a host delays a hedge, or a request for a blob that it is still fetching. */
 export const MAX_DELAY_MS = 5000;
 const PARENT_MS_PER_PACK = 100;
 /** A reader can report a finished pack before the tracker knows that it has the pack. */
@@ -37,7 +39,9 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
   const known = recent.get(blob.cached);
   if (known) return blob.open(known);
   let value: T | undefined;
-  await context.limited(TIMEOUT_MS + 10 * blob.extraMs, { signal: outer }, async (signal) => {
+  const timeoutMs = TIMEOUT_MS + 10 * blob.extraMs;
+  const hasSeeder = search?.hosts?.seeders.some((peer) => tracker.isTrustedSeeder(peer));
+  await context.limited(timeoutMs + (hasSeeder ? SEEDER_MS : 0), { signal: outer }, async (signal) => {
     const waves = createWaves(clock, () => value !== undefined, { signal });
     const silent = new Set<PeerId>();
     const ask = async (peer: PeerId, isHedge: boolean): Promise<void> => {
@@ -72,7 +76,7 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
       await waves.ask(peers, ask, headStartMs);
       if (value !== undefined) return;
     }
-    await waves.linger(TIMEOUT_MS + 10 * blob.extraMs);
+    await waves.linger(timeoutMs + ([...silent].some(isSeeder) ? SEEDER_MS : 0));
   });
   return value;
 }
@@ -128,7 +132,7 @@ export function createBlobFinder(context: ImagesContext): Pick<Swarm, 'findManif
       yield nearFirst(shuffled(peers, context.random));
       // A seeder can know a pack of which no host has a chunk.
       yield seeders();
-      if (peers.length > 0) return;
+      if (peers.length > 0 || context.tracker.members().size === 0) return;
     }
   }
   const findDescriptor = (pack: PackId, secret: Uint8Array | undefined, signal: AbortSignal) => {

@@ -11,7 +11,7 @@ import type { Search } from './recent.ts';
 import { isPublic, latestFirst, topicOfRef, topicsOf } from './records.ts';
 import { openSealedCopy } from './sealed-copies.ts';
 
-/** Timeouts in milliseconds: of a search with its wait for a tracker, of trusted seeders, and of the last other peer. */
+/** Timeouts in milliseconds of the whole search, of the trusted seeders, and of the last other peer. */
 const TIMEOUTS = { search: 10_000, seeder: 5000, peer: 2000 } as const;
 const RECORD_BYTES = limits.maxImageRecordBytes + 4;
 

@@ -8,7 +8,7 @@ import { hexOf } from './records.ts';
 
 const KEEP_MS = 60_000;
 
-/** What this host has learned about an image that it is looking for. */
+/** The state of a search for an image. */
 export interface Search {
   readonly topic: string;
   /** Undefined if the topic is a reference. */
@@ -25,7 +25,7 @@ export interface Search {
   readonly slow: Set<PeerId>;
 }
 
-/** The last minute's searches and verified blobs. The children of this host in the tracker's tree get them from here. */
+/** The searches and verified blobs of the last minute. This host serves its children in the tree from them. */
 export interface Recent {
   readonly searches: ExpiringMap<string, Search>;
   /** Packs that were requested without a manifest. */

@@ -1,8 +1,8 @@
 import { checkPackProof, encodeManifest, encodePackDescriptor, imageKeyOf, imageSecret } from '@quarry/content';
 import { isImageProof, SEAL_NONCE_BYTES, sealParts } from '@quarry/content';
 import type { ImageLocator, ImageRecord, PackId, PeerId } from '@quarry/content';
-import { createExpiringMap, createSingleFlight, createTokenBucket, unlessAborted } from '@quarry/runtime';
 import { createRequestLimit } from '@quarry/network/messages';
+import { createExpiringMap, createSingleFlight, createTokenBucket, unlessAborted } from '@quarry/runtime';
 import type { TokenBucket } from '@quarry/runtime';
 import type { CallName } from './ask-peers.ts';
 import { blobRequest, keepRequest, MAX_LISTED, MAX_RECORDS, MAX_SEALED_BYTES, recordsAnswer } from './blob-messages.ts';

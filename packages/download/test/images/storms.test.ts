@@ -94,3 +94,13 @@ test('a pack is found although the tracker learns of it a moment later', async (
   world.clock.after(300, () => void nodes[0]?.store.addPack(descriptor));
   expect((await world.run(Promise.resolve(nodes[1]?.images.findDescriptor(descriptor.id))))?.id).toBe(descriptor.id);
 });
+
+test('a seeder whose link is full may take half a minute', async () => {
+  const { world, seeder, nodes } = await setUp(1);
+  const image = imageOf('debian');
+  await give(seeder, image);
+  const { findPack } = seeder.store;
+  seeder.store.findPack = (pack) => world.clock.sleep(30_000).then(() => findPack(pack));
+  await world.settle(10);
+  expect(await world.run(Promise.all(nodes.map((node) => resolve(node, image))))).toEqual([partsOf(image)]);
+});
