@@ -55,7 +55,7 @@ describe('quarry doctor', () => {
     expect(health.findings.filter(({ check, level }) => level !== 'ok' && !ofMachine.includes(check))).toEqual([]);
     expect(outcome.code).toBe({ ok: 0, warning: 1, error: 2 }[health.level]);
     expect(of(health, 'members')).toMatchObject([{ says: expect.stringContaining('1 other host') }]);
-    expect(of(health, 'versions')).toMatchObject([{ says: expect.stringContaining('all connected hosts') }]);
+    expect(of(health, 'versions')).toMatchObject([{ says: expect.stringContaining('all hosts') }]);
     expect(of(health, 'clock')).toMatchObject([
       { says: expect.stringContaining('agrees with the clock of the other host') },
     ]);

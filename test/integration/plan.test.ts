@@ -83,9 +83,12 @@ test('what a plan says hosts will receive is what they receive', async () => {
   const needed = plan.hosts.map(({ peerBytes, unheldBytes }) => peerBytes + unheldBytes);
   expect(reports.map(({ bytesBySource: { peer, seeder: seeded } }) => peer + seeded)).toEqual(needed);
 
+  // The tracker knows only whole segments, so the part of one at the end of the shared data counts as missing.
   const again = await planOf('--images', 'one,one,two', '--hosts', hosts, '--link', '1Gbit/s');
-  expect(again.neededBytes).toBe(0);
-  expect(again.bound.by).toContain('nothing');
+  for (const { peerBytes, unheldBytes } of again.hosts) expect(peerBytes + unheldBytes).toBeLessThan(MIB / 2);
+  const whole = await planOf('--images', 'base', '--hosts', n1.id, '--link', '1Gbit/s');
+  expect(whole.neededBytes).toBe(0);
+  expect(whole.bound.by).toContain('nothing');
 });
 
 test('all commands accept the name of a host that `quarry status` shows', async () => {

@@ -22,7 +22,6 @@ import {
   watchPrefetch,
 } from '../../packages/daemon/src/features/prefetch/api.ts';
 
-/** More than ten neighbours behind one address, which gossipsub punishes by default. */
 const NODES = 12;
 const IMAGE_BYTES = 4 * 2 ** 20;
 /** For all nodes together: the plan is under way for some seconds, in which it can be cancelled. */

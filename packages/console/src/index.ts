@@ -36,7 +36,7 @@ export interface SessionView {
   readonly zone: string;
   readonly version: string;
   readonly startedAtMs: number;
-  /** Reads from Glance are paused, and a seeder sends no new pieces. */
+  /** Reads from Glance are paused, and a seeder sends nothing. */
   readonly isPaused: boolean;
   readonly limits: LimitsView;
 }

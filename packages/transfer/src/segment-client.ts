@@ -48,6 +48,8 @@ interface Stream extends Arrival {
   readonly attempts: Counters[];
   readonly startedMs: number;
   firstByteMs: number | undefined;
+  /** Time in which the store flushed the chunks and updated its index. */
+  commitMs: number;
 }
 
 interface ClientState {
@@ -83,6 +85,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
         stop,
         signal,
         attempts: [],
+        commitMs: 0,
         startedMs: clock.now(),
       };
       const sum = (index: number): number => stream.attempts.reduce((all, each) => all + countOf(each, index), 0);
@@ -95,7 +98,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
           firstByteMs: stream.firstByteMs,
           limitMs: sum(LIMIT_MS),
           verifyMs: sum(VERIFY_MS),
-          writeMs: sum(WRITE_MS),
+          writeMs: sum(WRITE_MS) + stream.commitMs,
         }))
         .finally(() => {
           running.delete(stream);
@@ -133,16 +136,19 @@ async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): 
   while (!signal.aborted) {
     const isChecked = state.suspects.has(source.peer);
     let outcome = 'complete' as JobResult['outcome'] | 'recalled';
+    let writtenAtMs: number | undefined;
     const write = async (room: ChunkRoom, recall: { readonly signal: AbortSignal }): Promise<void> => {
       const either = AbortSignal.any([signal, recall.signal]);
       const route = isLibp2p ? await openLibp2p(deps, request, either) : endpoints;
       outcome = route ? await runJob(deps, state, stream, { route, room, isChecked, signal: either }) : 'failed';
       if (either.aborted && (outcome === 'aborted' || !route)) outcome = 'recalled';
+      writtenAtMs = deps.clock.now();
     };
     await deps.files.fill(descriptor.id, wanted, write, { signal }).catch((error: unknown) => {
       if (error !== signal.reason) throw error;
       outcome = 'aborted';
     });
+    if (writtenAtMs !== undefined) stream.commitMs += deps.clock.now() - writtenAtMs;
     if (outcome === 'unreachable') {
       state.fallbacks += 1;
       isLibp2p = true;

@@ -2,7 +2,7 @@
  * Limits the rate of one fetch: it requests the chunks in slices, and waits for the rate limit before each slice. Other
  * fetches of the node are not limited.
  */
-import { addChunk, chunkLength, chunksOf, chunksPerPieceFor, createChunkSet } from '@quarry/content';
+import { addChunk, chunkLength, chunksOf, chunksPerSegment, createChunkSet } from '@quarry/content';
 import type { FetchProgress, FetchReport, PackDescriptor, PackId, PackStore, PackWant, Swarm } from '@quarry/content';
 import type { Clock, RateLimit } from '@quarry/runtime';
 import { sumSources } from '../common/call-types.ts';
@@ -89,35 +89,35 @@ interface Slice {
   readonly bytes: number;
 }
 
-/** Splits the wanted chunks into pieces, in the requested order. */
+/** Splits the wanted chunks into segments, in the requested order: only whole ones can be passed on. */
 function createSlices(wants: readonly PackWant[], descriptors: ReadonlyMap<PackId, PackDescriptor>) {
-  const pieces = wants.flatMap(({ pack, chunks }) => {
+  const segments = wants.flatMap(({ pack, chunks }) => {
     const descriptor = descriptors.get(pack);
-    const perPiece = chunksPerPieceFor(chunks.chunkCount);
-    const byPiece = new Map<number, { readonly chunks: number[]; bytes: number }>();
+    const perSegment = chunksPerSegment(chunks.chunkCount);
+    const bySegment = new Map<number, { readonly chunks: number[]; bytes: number }>();
     for (const chunk of chunksOf(chunks)) {
-      const index = Math.floor(chunk / perPiece);
-      const piece = byPiece.get(index) ?? { chunks: [], bytes: 0 };
-      byPiece.set(index, piece);
-      piece.chunks.push(chunk);
-      piece.bytes += descriptor ? chunkLength(descriptor, chunk) : GUESSED_CHUNK_BYTES;
+      const index = Math.floor(chunk / perSegment);
+      const segment = bySegment.get(index) ?? { chunks: [], bytes: 0 };
+      bySegment.set(index, segment);
+      segment.chunks.push(chunk);
+      segment.bytes += descriptor ? chunkLength(descriptor, chunk) : GUESSED_CHUNK_BYTES;
     }
-    return [...byPiece.values()].map((piece) => ({ ...piece, pack, chunkCount: chunks.chunkCount }));
+    return [...bySegment.values()].map((segment) => ({ ...segment, pack, chunkCount: chunks.chunkCount }));
   });
   let next = 0;
   return {
-    wantedBytes: pieces.reduce((sum, { bytes }) => sum + bytes, 0),
-    /** Returns at least one piece, and more if they fit. Undefined: nothing is left. */
+    wantedBytes: segments.reduce((sum, { bytes }) => sum + bytes, 0),
+    /** Returns at least one segment, and more if they fit. Undefined: nothing is left. */
     take(maxBytes: number): Slice | undefined {
       const sets = new Map<PackId, PackWant>();
       let bytes = 0;
-      for (; next < pieces.length; next += 1) {
-        const piece = pieces[next];
-        if (!piece || (bytes > 0 && bytes + piece.bytes > maxBytes)) break;
-        const want = sets.get(piece.pack) ?? { pack: piece.pack, chunks: createChunkSet(piece.chunkCount) };
-        sets.set(piece.pack, want);
-        for (const chunk of piece.chunks) addChunk(want.chunks, chunk);
-        bytes += piece.bytes;
+      for (; next < segments.length; next += 1) {
+        const segment = segments[next];
+        if (!segment || (bytes > 0 && bytes + segment.bytes > maxBytes)) break;
+        const want = sets.get(segment.pack) ?? { pack: segment.pack, chunks: createChunkSet(segment.chunkCount) };
+        sets.set(segment.pack, want);
+        for (const chunk of segment.chunks) addChunk(want.chunks, chunk);
+        bytes += segment.bytes;
       }
       return sets.size === 0 ? undefined : { wants: [...sets.values()], bytes };
     },

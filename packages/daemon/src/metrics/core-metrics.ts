@@ -78,7 +78,7 @@ export const coreMetrics = {
     'source',
   ),
   quarry_bad_chunks_total: counter('Received chunks with a wrong digest, in downloads to files.'),
-  quarry_bad_pieces_total: counter('Received pieces with wrong digests. The sender is banned.'),
+  quarry_bad_pieces_total: counter('Streams that ended with a wrong digest. A sender that repeats it is banned.'),
   quarry_fetches_active: gauge('Running image downloads.'),
   quarry_unavailable_segments: gauge('Segments that running downloads need and that no host has.'),
   quarry_streams: gauge('Running streams of segments, by direction: sending, receiving.', 'direction'),

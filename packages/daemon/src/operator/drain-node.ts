@@ -74,12 +74,11 @@ export function createNodeDrain(deps: DrainNodeDeps) {
       const unconfirmed = await swarm.findSole(options);
       const packs = new Set(unconfirmed.map(({ pack }) => pack));
       // other hosts can find a private image only by its hash, so without one it cannot be handed over
-      const images = (await imagesWith(packs, options)).filter(
-        ({ record }) => record.domain === publicDomain || record.hash !== undefined,
-      );
+      const found = await imagesWith(packs, options);
+      const images = found.filter(({ record }) => record.domain === publicDomain || record.hash !== undefined);
       if (isAnew) unable.clear();
       let [underWay, untaken, asked] = [0, 0, 0];
-      const incomplete = new Set<PackId>();
+      const incomplete = new Set(found.flatMap((one) => (images.includes(one) ? [] : one.manifest.packs)));
       for (const image of images) {
         const progress = await progressOf(image, options);
         if (progress === 'complete') continue;

@@ -38,7 +38,7 @@ const ANSWER_MS = 5000;
 const PER_NODE = 2;
 /** Number of retries for a node that failed or forgot the request. */
 const MAX_RETRIES = 2;
-/** Few fetches at once are better than many slow ones: a piece of 1 MiB should arrive in seconds. */
+/** Few fetches at once are better than many slow ones: a segment of 16 MiB should arrive within a minute. */
 const MIN_SHARE = 256 * 1024;
 const MAX_SHARERS = 16;
 

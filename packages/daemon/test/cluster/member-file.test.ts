@@ -1,0 +1,25 @@
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createLifecycle, silentLogger } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { openMemberFile } from '../../src/cluster/member-file.ts';
+import { loadConfig } from '../../src/load-config.ts';
+import { memberOf } from '../support/member.ts';
+
+const member = memberOf('12D3KooWS1nvuJymAWF1E2mRysi357MEsyqpikMyp26NC1hxw4AS');
+
+test('members survive a restart, and whatever else the file contains is ignored', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-members-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const config = loadConfig({ flags: { 'node.dataDirectory': directory } });
+  const lifecycle = createLifecycle();
+  const open = (until = createLifecycle()) => openMemberFile({ config, isOffline: false, logger: silentLogger }, until);
+  (await open(lifecycle)).saveMembers([member]);
+  await lifecycle.close();
+  expect((await open()).savedMembers).toEqual([member]);
+  for (const text of ['', '[{"pe', '\0\0', '{}', JSON.stringify([null, 5, {}, { ...member, addresses: 7 }])]) {
+    await writeFile(join(directory, 'members.json'), text);
+    expect((await open()).savedMembers, text).toEqual([]);
+  }
+});

@@ -1,0 +1,42 @@
+import type { ImageCatalog, PackId } from '@quarry/content';
+import { silentLogger } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import type { HoldState } from '../../src/cluster/peer-calls.ts';
+import { createNodeDrain } from '../../src/operator/drain-node.ts';
+import { memberOf } from '../support/member.ts';
+
+type Deps = Parameters<typeof createNodeDrain>[0];
+
+/** Two images share a pack. The tracker never lists it for the seeder, as if that had only parts of its segments. */
+function drainOf(states: Record<string, HoldState['kind']>, solePacks = ['shared']) {
+  const catalog = {
+    async *listRecords() {
+      for (const manifest of ['one', 'two']) yield { ref: manifest, manifest, domain: 'project:a', hash: {} };
+    },
+    findManifest: async (id: string) => ({ id, packs: ['shared'] }),
+  } as unknown as ImageCatalog;
+  const swarm: Deps['swarm'] = {
+    findSole: async () => solePacks.map((pack) => ({ pack: pack as PackId, chunks: 3 })),
+    members: () => [memberOf('seeder', 'a', 'seeder')],
+    askToHold: async () => ({ kind: 'accepted' }),
+    holdStatus: async (_, manifest) => ({ kind: states[manifest] ?? 'failed', wantedBytes: 1, presentBytes: 0 }),
+  };
+  return createNodeDrain({ catalog, swarm, logger: silentLogger } as Deps);
+}
+
+test('parts of segments are safe only when a seeder has confirmed every image that uses their pack', async () => {
+  const states: Record<string, HoldState['kind']> = { one: 'complete', two: 'fetching' };
+  const drain = drainOf(states);
+  expect(await drain.round({})).toMatchObject({ isSafe: false, underWay: 2 });
+  expect(await drain.round({})).toMatchObject({ isSafe: false, underWay: 1, solePacks: 1 });
+  states.two = 'complete';
+  expect(await drain.round({})).toMatchObject({ isSafe: true, underWay: 0, solePacks: 0 });
+});
+
+test('a drain is not safe if the seeder fails, or if a pack belongs to no image', async () => {
+  const failing = drainOf({ one: 'complete' });
+  const orphaned = drainOf({ one: 'complete', two: 'complete' }, ['shared', 'orphan']);
+  for (const drain of [failing, orphaned]) await drain.round({});
+  expect(await failing.round({})).toMatchObject({ isSafe: false, underWay: 0, untaken: 1 });
+  expect(await orphaned.round({})).toMatchObject({ isSafe: false, orphanPacks: 1 });
+});
