@@ -207,10 +207,8 @@ const MAX_CHUNKS = 128;
 const FIRST_PACK = 1 << 30;
 const emptyWithinMs = (nodes: number): number => 60_000 + 1000 * nodes;
 const POLL_MS = 500;
-/**
- * Hosts announce within 30 s that chunks are gone. A few hosts do this so quickly that the storm need not wait for it.
- */
-const QUIET_MS_PER_HOST = 750;
+/** Time for the tracker to hear that the chunks are gone. */
+const QUIET_MS = 1000;
 
 /** A quarter of the largest image, up to 8 MiB. */
 function chunksFor({ images }: Storm): number {
@@ -241,8 +239,8 @@ async function makeWarmUpImages(stage: Stage): Promise<readonly string[]> {
 /**
  * All hosts unshelve these images, which are then deleted. In a real cluster daemons have run for weeks, but a new
  * daemon needs 3 s of CPU time to compile its code; 40 of them on two cores need a minute. The links have their limits
- * meanwhile, because a daemon remembers the speed of its link: after a faster one it requests pieces that are too
- * large. Resolves when no host has chunks of these images.
+ * meanwhile, because the tracker remembers the speeds that it has measured.
+ * Resolves when no host has chunks of these images.
  * @throws StormError STORM_PART_FAILED
  */
 async function warmUp(stage: Stage, cluster: StormCluster, ids: readonly string[], via: Via): Promise<void> {
@@ -273,5 +271,5 @@ async function warmUp(stage: Stage, cluster: StormCluster, ids: readonly string[
     const names = [...holders].map(({ name }) => name).join(', ');
     return holders.size === 0 ? undefined : `these nodes still have chunks of a deleted image: ${names}`;
   });
-  await clock.sleep(QUIET_MS_PER_HOST * cluster.nodes.length, { signal });
+  await clock.sleep(QUIET_MS, { signal });
 }
