@@ -41,7 +41,7 @@ describe('a fetch', () => {
 
   test('reads a segment that no host has from the origin, once for the cluster', async () => {
     const { nodes, settle, origin, originSource } = await startStorm(false);
-    const fetches = nodes.map(({ fetcher }) => fetcher.fetch(wholePack, { lastResort: originSource }));
+    const fetches = nodes.map(({ fetcher }) => fetcher.fetch(wholePack, { origin: originSource }));
     expect(await settle(fetches, 10_000)).toEqual(nodes.map(() => complete));
     expect(origin.pieces).toBe(PIECES);
   });
@@ -51,7 +51,7 @@ describe('a fetch', () => {
       fc.asyncProperty(fc.integer({ min: 0, max: 900 }), async (ms) => {
         const { seeder, nodes, settle, origin, originSource, clock } = await startStorm();
         clock.after(ms, () => seeder.kill());
-        const fetches = nodes.map(({ fetcher }) => fetcher.fetch(wholePack, { lastResort: originSource }));
+        const fetches = nodes.map(({ fetcher }) => fetcher.fetch(wholePack, { origin: originSource }));
         expect(await settle(fetches, 20_000)).toEqual(nodes.map(() => complete));
         expect(seeder.sentPieces + origin.pieces).toBeLessThanOrEqual(1.3 * PIECES);
       }),
@@ -112,7 +112,7 @@ describe('a fetch', () => {
   test('fails after the time limit if no host has the chunks, and at once if the origin refuses them', async () => {
     const { nodes, first, settle, origin, originSource } = await startStorm(false);
     origin.error = new CodedError('ORIGIN_NOT_FOUND', 'deleted');
-    const fetches = [first.fetcher.fetch(wholePack, { lastResort: originSource }), nodes[1]?.fetcher.fetch(wholePack)];
+    const fetches = [first.fetcher.fetch(wholePack, { origin: originSource }), nodes[1]?.fetcher.fetch(wholePack)];
     const noSource = { code: 'SWARM_NO_SOURCE' };
     expect(await settle(fetches as Promise<unknown>[], 5000)).toMatchObject([
       { ...noSource, cause: origin.error },

@@ -52,7 +52,7 @@ export interface Swarm {
     options?: Waiting & { readonly secret?: Uint8Array | undefined },
   ): Promise<PackDescriptor | undefined>;
   /**
-   * Downloads the wanted chunks into the store, from peers and seeders, or from `lastResort` if they do not have them.
+   * Downloads the wanted chunks into the store, from peers and seeders, or from `origin` if they do not have them.
    * One schedule covers all packs. Each piece is requested from one source at a time, and from a second one if the
    * first stalls. Concurrent fetches of this node share pieces. Resolves when all chunks are present. Rejects with
    * SWARM_NO_SOURCE, which lists the missing chunks, after `giveUpMs` without progress.
@@ -60,7 +60,7 @@ export interface Swarm {
   fetch(
     wants: readonly PackWant[],
     options?: Waiting & {
-      readonly lastResort?: PieceSource | undefined;
+      readonly origin?: PieceSource | undefined;
       readonly onProgress?: (progress: FetchProgress) => void;
       /**
        * Called with the number of further bytes received. They may belong to incomplete pieces: one piece can take

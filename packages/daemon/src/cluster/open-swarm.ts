@@ -102,6 +102,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     fetches: () => fetcher.fetches(),
     awaitTurn: (image, options) => parts.claims.awaitTurn(image, { ...options, ...untilClosed(options) }),
     openOriginRead: (waiting) => quota.openOriginRead(waiting),
+    originLimit: () => quota.status()?.limit.bytesPerSecond ?? Infinity,
     issueSetting: (change, waiting) => parts.settings.issue(change, waiting),
     members,
     tracker: () => client.current(),

@@ -40,6 +40,8 @@ export interface QuarrySwarm
   setRates(rates: Partial<SwarmRates>): void;
   /** Pauses reads from the origin. A seeder also stops sending, and nodes wait for it. */
   setPaused(isPaused: boolean): void;
+  /** The limit on reads from the origin for the whole cluster, in bytes per second. */
+  originLimit(): number;
   /** Saves the ban, disconnects the peer, and refuses it on both ports until `unban`. */
   ban(peer: PeerId, reason: string): void;
   /** The caller removes the saved ban. */

@@ -146,6 +146,7 @@ export async function openImages(
       return isAll && failed.every(({ code }) => code === 'SWARM_REFUSED');
     },
     reads: swarm,
+    originLimit: () => swarm.originLimit(),
     hasRoom: (imageBytes: number) => storeBudget.hasRoom(imageBytes),
     peers: () => swarm.members().length,
     fetchLog: history,

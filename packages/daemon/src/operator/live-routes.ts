@@ -12,7 +12,7 @@ import { ControlError } from '../control/control-error.ts';
 import type { NodeDrain } from './drain-node.ts';
 import type { LiveControl, LiveControlDeps } from './live-control.ts';
 import { viewOf } from './operator-state.ts';
-import type { PauseGate, SavedState } from './operator-state.ts';
+import type { SavedState } from './operator-state.ts';
 
 const MAX_REASON_BYTES = 255;
 const PEER_ID = /^[1-9A-HJ-NP-Za-km-z]{30,128}$/;
@@ -20,7 +20,6 @@ const PEER_ID = /^[1-9A-HJ-NP-Za-km-z]{30,128}$/;
 interface LiveRoutesDeps extends Pick<LiveControlDeps, 'state' | 'settings' | 'banned' | 'logger'> {
   readonly live: LiveControl;
   readonly swarm: Pick<QuarrySwarm, 'setPaused' | 'issueSetting' | 'members' | 'tracker'>;
-  readonly gate: PauseGate;
   readonly drain: NodeDrain;
   /** Returns the peer id of the host that an operator means. */
   readonly findPeer: (host: string) => string;
@@ -28,7 +27,7 @@ interface LiveRoutesDeps extends Pick<LiveControlDeps, 'state' | 'settings' | 'b
 
 /** What operators change while the daemon runs. Trusted nodes may call these, too. */
 export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
-  const { live, swarm, state, settings, banned, gate, drain, logger } = deps;
+  const { live, swarm, state, settings, banned, drain, logger } = deps;
   const view = (): ControlView => viewOf(state.value, settings);
   const setState = async (
     change: Partial<SavedState>,
@@ -44,7 +43,6 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
   const setPaused = async (isPaused: boolean, note: WorkOptions['note']): Promise<ControlView> => {
     const message = isPaused ? 'paused: this host does not read from Glance' : 'resumed';
     const after = await setState({ isPaused }, note, message);
-    gate.setShut(isPaused);
     swarm.setPaused(isPaused);
     return after;
   };

@@ -1,5 +1,4 @@
 import { join } from 'node:path';
-import { unlessAborted } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { decodeSetting, encodeSetting, subjectOf } from '@quarry/tracker';
 import type { ClusterSetting } from '@quarry/tracker';
@@ -10,7 +9,6 @@ import { openStateFile } from '../common/state-file.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { createAuditLog } from '../control/audit-log.ts';
-import type { Origin } from '@quarry/content';
 
 /** What operators set in earlier runs, and the log of what they change. */
 export type OperatorState = Awaited<ReturnType<typeof openOperatorState>>;
@@ -38,8 +36,6 @@ export async function openOperatorState(
     warnings,
   });
   const settings = await openSettingFile(dataDirectory, warnings);
-  const gate = createPauseGate();
-  gate.setShut(state.value.isPaused);
   const { budget } = settings;
   let configured = config.limits;
   if (state.value.isPaused || state.value.isDraining || budget)
@@ -53,7 +49,6 @@ export async function openOperatorState(
     state,
     settings,
     /** Shut while reads from the origin are paused. */
-    gate,
     /** The configured limits, or the budget that an operator set for the whole cluster. */
     get limits(): Config['limits'] {
       if (!settings.budget) return configured;
@@ -166,41 +161,4 @@ function readSetting(signed: string): ClusterSetting | undefined {
   } catch {
     return undefined;
   }
-}
-
-export type PauseGate = ReturnType<typeof createPauseGate>;
-
-/** The gate is shut while an operator has paused reads from the origin. */
-function createPauseGate() {
-  let opening: PromiseWithResolvers<void> | undefined;
-  return {
-    setShut(isShut: boolean): void {
-      if (!isShut) opening?.resolve();
-      opening = isShut ? (opening ?? Promise.withResolvers()) : undefined;
-    },
-    /** Resolves when the gate is open. Rejects with the signal's reason. */
-    async pass(signal: AbortSignal | undefined): Promise<void> {
-      if (opening) await unlessAborted(opening.promise, { signal });
-    },
-  };
-}
-
-/** Reads nothing while the gate is shut. A running read pauses after its current buffer. */
-export function pausableOrigin(origin: Origin, gate: PauseGate): Origin {
-  return {
-    kind: origin.kind,
-    describe: (ref, waiting) => origin.describe(ref, waiting),
-    list: (waiting) => origin.list(waiting),
-    holesOf: async (image, waiting) => (await origin.holesOf?.(image, waiting)) ?? [],
-    canRange: (image) => origin.canRange(image),
-    fileOf: (image) => origin.fileOf?.(image),
-    async *open(image, options = {}) {
-      await gate.pass(options.signal);
-      for await (const part of origin.open(image, options)) {
-        yield part;
-        await gate.pass(options.signal);
-      }
-    },
-    close: () => origin.close(),
-  };
 }

@@ -100,7 +100,7 @@ class FetchedSource implements SwarmSource {
   readonly #release: () => void;
   readonly #writes = new Set<Promise<unknown>>();
   readonly #counts: ChunkCounts;
-  #lastResort: PieceSource | undefined;
+  #pieces: PieceSource | undefined;
   #fetching: Promise<unknown> = Promise.resolve();
   #failure: { readonly error: unknown } | undefined;
   #onLoss = (): void => {};
@@ -115,7 +115,7 @@ class FetchedSource implements SwarmSource {
     const signal = (this.#signal = AbortSignal.any([options.signal, this.#closing.signal]));
     const sums = { wantedBytes: 0, presentBytes: 0, duplicateBytes: 0, badChunks: 0 };
     this.#counts = { ...sums, bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES };
-    const refetch: StepReaderDeps['refetch'] = (wants) => swarm.fetch(wants, { signal, lastResort: this.#lastResort });
+    const refetch: StepReaderDeps['refetch'] = (wants) => swarm.fetch(wants, { signal, origin: this.#pieces });
     this.#reader = createStepReader({ ...deps, refetch }, manifest, range, { signal, isLoaded: into === undefined });
     const lease = store.lease(manifest.packs);
     const stopListening = store.onAbsent((pack) => manifest.packs.includes(pack) && this.#onLoss());
@@ -201,7 +201,7 @@ class FetchedSource implements SwarmSource {
     const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
     const plan = await planFetch(deps, await rangeNeeds(manifest, descriptorOf, range), descriptorOf, { signal });
     await noteParts(deps, this.found, descriptors, { signal });
-    this.#lastResort = origin && originPieceSource(origin, image, manifest, descriptorOf);
+    this.#pieces = origin && originPieceSource(origin, image, manifest, descriptorOf);
     return { plan, descriptorOf };
   }
 
@@ -213,7 +213,7 @@ class FetchedSource implements SwarmSource {
       fetchChunks(this.#deps, parts ?? (await this.#prepare()), this.#counts, {
         signal,
         label: this.found.record.ref,
-        lastResort: this.#lastResort,
+        origin: this.#pieces,
         onBytes: (bytes) => void (this.#receivedBytes += bytes),
         onSpread: () => void (this.#spreads += 1),
         onCounted: () => this.#report(),

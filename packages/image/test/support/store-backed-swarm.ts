@@ -51,7 +51,7 @@ export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[])
           access?.kind === 'open' || (access?.kind === 'secret' && secret && digestEquals(access.secret, secret));
         return isGiven ? await peer.store.findPack(id, { signal }) : undefined;
       }),
-    async fetch(wants, { signal, lastResort, onProgress } = {}) {
+    async fetch(wants, { signal, origin, onProgress } = {}) {
       const bytesBySource: Record<SourceKind, number> = { local: 0, peer: 0, seeder: 0, origin: 0 };
       let [wantedBytes, fetchedBytes, badChunks] = [0, 0, 0];
       const report = (): FetchReport => ({
@@ -89,7 +89,7 @@ export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[])
             }
           }
           const left = missingMask(store, descriptor, piece, chunks);
-          if (left !== 0) await take('origin', await resort(lastResort, pack, piece, left, signal));
+          if (left !== 0) await take('origin', await resort(origin, pack, piece, left, signal));
         }
       }
       wantedBytes = fetchedBytes;

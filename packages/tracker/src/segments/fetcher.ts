@@ -233,7 +233,7 @@ class SegmentFetcher {
   /** Each fetch can read only the chunks of its own image. Later ones find many of them present. */
   *#originParts({ pack, segment }: SegmentId): Generator<OriginPart> {
     for (const fetch of this.fetches) {
-      const [origin, missing] = [fetch.options.lastResort, fetch.packs.get(pack)?.missing];
+      const [origin, missing] = [fetch.options.origin, fetch.packs.get(pack)?.missing];
       if (!origin || !missing || !fetch.hasOrigin || !fetch.needs(pack, segment)) continue;
       const onError = (error: unknown): void => {
         const mayPass = !isCodedError(error) || error.canRetry;

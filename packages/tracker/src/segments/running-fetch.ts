@@ -44,7 +44,7 @@ export class RunningFetch {
   }
 
   get hasOrigin(): boolean {
-    return this.options.lastResort !== undefined && this.originFailure === undefined;
+    return this.options.origin !== undefined && this.originFailure === undefined;
   }
 
   needs(pack: PackId, segment: number): boolean {

@@ -1,0 +1,116 @@
+// The states on a model of links: rates are constant for one tick, and streams share the origin's link equally.
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
+import { initialState, nextState, stateDefaults, type Observations } from '../src/states.ts';
+
+const { tickMs, stallMs, spreadMs, slotMs, trialMs, slowFactor, assumedBytesPerSecond } = stateDefaults;
+const MB = 1e6;
+const between = (min: number, max: number): fc.Arbitrary<number> =>
+  fc.double({ min: Math.log(min), max: Math.log(max), noNaN: true }).map(Math.exp);
+const anyTime = fc.nat(10 * slotMs);
+
+interface Alone {
+  readonly bytes: number;
+  readonly originRate: number;
+  /** Bytes per second from the peers, which know whether they are being compared with the origin. */
+  readonly peerRate: (nowMs: number, isDirect: boolean) => number;
+  readonly seen?: Partial<Observations>;
+  readonly wallMs?: number;
+}
+
+/** One host. What the swarm brings during a direct read is counted as useless. */
+function downloadAlone({ bytes, originRate, peerRate, seen, wallMs = 0 }: Alone): { ms: number; originBytes: number } {
+  let [state, ms, doneBytes, fromOrigin] = [initialState, 0, 0, 0];
+  for (; doneBytes < bytes; ms += tickMs) {
+    const isDirect = state.name === 'direct';
+    const swarmBytes = (peerRate(ms, isDirect) * tickMs) / 1000;
+    const originBytes = isDirect ? (originRate * tickMs) / 1000 : 0;
+    const isDropped = seen?.source === 'reader' && state.isTrial;
+    doneBytes += Math.max(swarmBytes, isDropped ? 0 : originBytes);
+    fromOrigin += originBytes;
+    const counts = { waitedMs: tickMs, swarmBytes, originBytes, remainingBytes: bytes - doneBytes };
+    const source = seen?.source === 'reader' && isDirect && !state.isTrial ? 'none' : (seen?.source ?? 'swarm');
+    state = nextState(state, { hasSpread: false, ...counts, ...seen, source }, wallMs + ms);
+  }
+  return { ms, originBytes: fromOrigin };
+}
+
+describe('one download', () => {
+  const anyDownload = fc.record({ seconds: between(0.1, 300), originRate: between(0.1 * MB, assumedBytesPerSecond) });
+  const anyPeerRate = fc.oneof(fc.constant(0), between(1, 1000 * MB));
+  const runs = { numRuns: propertyRuns(200) };
+
+  test('takes at most the stall time and a small factor longer than from the origin, at any speed of the peers', () => {
+    const property = fc.property(anyDownload, anyPeerRate, ({ seconds, originRate }, rate) => {
+      const { ms } = downloadAlone({ bytes: seconds * originRate, originRate, peerRate: () => rate });
+      expect(ms).toBeLessThanOrEqual(stallMs + trialMs + slowFactor * seconds * 1000);
+    });
+    fc.assert(property, runs);
+  });
+
+  test('keeps that bound if the peers change their speed, or are fast only while they are compared', () => {
+    const anyRates = fc.array(anyPeerRate, { minLength: 1, maxLength: 6 });
+    const property = fc.property(anyDownload, anyRates, fc.boolean(), ({ seconds, originRate }, rates, isCheating) => {
+      const peerRate: Alone['peerRate'] = (nowMs, isDirect) =>
+        isCheating ? Number(isDirect) * originRate : (rates[Math.floor(nowMs / 7000) % rates.length] ?? 0);
+      const { ms } = downloadAlone({ bytes: seconds * originRate, originRate, peerRate });
+      expect(ms).toBeLessThanOrEqual(stallMs + trialMs + slowFactor * seconds * 1000);
+    });
+    fc.assert(property, runs);
+  });
+
+  test.for([{ hasSpread: true }, { source: 'reader' }] as const)('is not held for ever by a false %j', (seen) => {
+    const property = fc.property(anyDownload, anyTime, ({ seconds, originRate }, wallMs) => {
+      const { ms } = downloadAlone({ bytes: seconds * originRate, originRate, peerRate: () => 0, seen, wallMs });
+      expect(ms).toBeLessThanOrEqual(spreadMs + 3 * (slotMs + trialMs) + (slowFactor + 1.5) * seconds * 1000);
+    });
+    fc.assert(property, runs);
+  });
+
+  test('reads nothing from the origin while the swarm is as fast as the limit, or reads are paused', () => {
+    const slow = { bytes: 100 * MB, originRate: 100 * MB, peerRate: () => MB };
+    expect(downloadAlone(slow).originBytes).toBeGreaterThan(0);
+    for (const limitBytesPerSecond of [MB, 0])
+      expect(downloadAlone({ ...slow, seen: { limitBytesPerSecond } }).originBytes).toBe(0);
+  });
+
+  test('returns to the swarm when that has recovered', () => {
+    const peerRate = (nowMs: number): number => (nowMs < 15_000 ? 0 : 10 * MB);
+    const { originBytes } = downloadAlone({ bytes: 1000 * MB, originRate: 10 * MB, peerRate });
+    expect(originBytes / (10 * MB)).toBeLessThan(5 + (2 * trialMs) / 1000);
+  });
+});
+
+/** Hosts that want the same image, behind one link. The seeder's stream reaches all of them. Returns the copies. */
+function storm(hosts: number, bytes: number, linkRate: number, wallMs: number, startsMs: number): number {
+  const all = Array.from({ length: hosts }, (_, i) => ({ state: initialState, startMs: (i * startsMs) / hosts }));
+  let linkBytes = 0;
+  for (let [ms, seededBytes] = [0, 0]; seededBytes < bytes; ms += tickMs) {
+    const share = (linkRate * tickMs) / 1000 / (1 + all.filter(({ state }) => state.name === 'direct').length);
+    const swarmBytes = 0.7 * share; // a real swarm does not reach the bound
+    seededBytes += swarmBytes;
+    linkBytes += swarmBytes;
+    for (const host of all.filter(({ startMs }) => startMs <= ms)) {
+      const originBytes = host.state.name === 'direct' ? share : 0;
+      linkBytes += originBytes;
+      const seen = { waitedMs: tickMs, swarmBytes, originBytes, hasSpread: ms % 1000 === 0, remainingBytes: bytes };
+      host.state = nextState(host.state, { ...seen, source: 'swarm' }, wallMs + ms);
+    }
+  }
+  return linkBytes / bytes;
+}
+
+describe('an honest storm', () => {
+  test('of 20 hosts at 20 Mbit/s reads nothing from the origin', () => {
+    fc.assert(fc.property(anyTime, (wallMs) => storm(20, 32 * 2 ** 20, 2.5 * MB, wallMs, 0) < 1.0001));
+  });
+
+  test('puts at most 1.08 copies on the link, whatever its size and speed', () => {
+    const anyStorm = fc.tuple(fc.integer({ min: 2, max: 300 }), between(5, 300), between(MB, 125 * MB), fc.nat(10_000));
+    const property = fc.property(anyStorm, anyTime, ([hosts, seconds, rate, startsMs], wallMs) => {
+      expect(storm(hosts, seconds * rate, rate, wallMs, startsMs)).toBeLessThanOrEqual(1.08);
+    });
+    fc.assert(property, { numRuns: propertyRuns(15) });
+  });
+});
