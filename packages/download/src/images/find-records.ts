@@ -1,6 +1,6 @@
 import { imageKeyOf, imageLocator, imageSecret, limits, makeImageProof } from '@quarry/content';
 import type { ImageKey, ImageRecord, PeerId, Swarm } from '@quarry/content';
-import { setRecent, within } from '@quarry/network/messages';
+import { within } from '@quarry/network/messages';
 import { createSingleFlight, shuffled } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
 import type { LookupAnswer } from '@quarry/tracker';
@@ -18,7 +18,7 @@ const RECORD_BYTES = limits.maxImageRecordBytes + 4;
 export function createRecordFinder(context: ImagesContext): Swarm['findRecords'] {
   const { recent, tombstones, isTrusted, limited } = context;
   const flights = createSingleFlight<ImageRecord[]>();
-  const repeats = new Map<string, number>();
+
   const find = (topic: string, key: ImageKey | undefined, wanted: number, waiting: Waiting): Promise<ImageRecord[]> => {
     const run = async (outer: AbortSignal): Promise<ImageRecord[]> => {
       const known = recent.searches.get(topic) ?? { topic, key, found: new Map(), packs: new Map(), slow: new Set() };
@@ -39,11 +39,11 @@ export function createRecordFinder(context: ImagesContext): Swarm['findRecords']
     if (isOfPublic === false && (!key || tombstones.covers(key))) return [];
     const topic = key ? imageLocator(key) : topicOfRef(ref);
     // A caller that asks again may have rejected the untrusted records, so more peers are asked each time.
-    const wanted = repeats.get(topic) ?? 1;
+    const wanted = recent.wanted.get(topic) ?? 1;
     const found = await find(topic, key, wanted, { signal });
     const records = found.filter((record) => isPublic(record) === (isOfPublic ?? isPublic(record)));
     if (records.some(isTrusted)) return latestFirst(records);
-    if (found.length > 0) setRecent(repeats, topic, Math.min(3 * wanted, 256), 4096);
+    if (found.length > 0) recent.wanted.set(topic, Math.min(3 * wanted, 256));
     // Only the reference finds a record without a hash. If no tracker has answered, the caller has waited enough.
     if (key && (isOfPublic ?? records.every(isPublic)) && recent.searches.get(topic)?.hosts) {
       records.push(...(await find(topicOfRef(ref), undefined, records.length > 0 ? 0 : 1, { signal })));

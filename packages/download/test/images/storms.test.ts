@@ -53,12 +53,13 @@ test('a slow seeder does not make the children ask it too', async () => {
   const image = imageOf('debian', { packs: 1, chunks: CHUNKS });
   await give(seeder, image);
   const { findPack } = seeder.store;
-  seeder.store.findPack = (pack) => world.clock.sleep(2000).then(() => findPack(pack));
+  let calls = 0;
+  seeder.store.findPack = (pack) => world.clock.sleep((calls += 1) <= 24 ? 900 : 0).then(() => findPack(pack));
   await world.settle(10);
   expect(await world.run(Promise.all(nodes.map((node) => resolve(node, image))))).toEqual(
     nodes.map(() => partsOf(image)),
   );
-  expect(sent.descriptors).toBeLessThanOrEqual(24 + 12);
+  expect(sent.descriptors).toBe(24 + 12);
 });
 
 test('a parent that stalls costs its children half a second', async () => {
