@@ -64,11 +64,13 @@ function beginOnHost(host: SimHost, fault: Extract<StormFault, { readonly host: 
   const { wire } = host.world;
   switch (fault.kind) {
     case 'kill':
-      return void kill(host);
+      kill(host);
+      return undefined;
     case 'restart':
       if (host.isAlive) return undefined;
       host.store.tear(fault.tornChunks);
-      return void host.restart();
+      host.restart();
+      return undefined;
     case 'stall': {
       const end = wire.stall(host.endpoint);
       return () => {
@@ -84,7 +86,8 @@ function beginOnHost(host: SimHost, fault: Extract<StormFault, { readonly host: 
       return () => wire.setSlowness(host.endpoint, 1);
     case 'lie':
       host.lie = fault.lie;
-      return void (host.isAlive && host.claimsEverything && host.fetcher.onConnect());
+      if (host.isAlive && host.claimsEverything) host.fetcher.onConnect();
+      return undefined;
   }
 }
 

@@ -37,7 +37,7 @@ export class Wire {
     this.#random = random;
     this.#control = control;
     this.#topology = topology;
-    this.#slowness = new Array<number>(topology.glance + 1).fill(1);
+    this.#slowness = Array.from({ length: topology.glance + 1 }, () => 1);
   }
 
   send(from: number, to: number, bytes: number, deliver: () => void): void {
