@@ -9,8 +9,8 @@ export interface Endpoint {
 
 /** Maximum number of endpoints of one source to try. */
 const MAX_ENDPOINTS = 8;
-const MULTIADDR = /^\/(?:ip[46]|dns[46]?)\/([^/]+)\/tcp\/(\d{1,5})(?:\/|$)/;
-const DATA_ADDRESS = /^(?:\[([\da-f:.]+)\]|([\w.-]*)):(\d{1,5})$/i;
+const MULTIADDR = /^\/(?:ip[46]|dns[46]?)\/([\w.:-]{1,253})\/tcp\/(\d{1,5})(?:\/|$)/;
+const DATA_ADDRESS = /^(?:\[([\da-f:.]+)\]|([\w.-]{0,253})):(\d{1,5})$/i;
 
 /** Parses a TCP multiaddr of the configuration. Throws SWARM_BAD_ADDRESS. */
 export function parseEndpoint(multiaddr: string): Endpoint {

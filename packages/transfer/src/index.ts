@@ -8,8 +8,8 @@
  *   segment-server      checks the access of a request, and lends the file. `arrivals` lets it wait for a stream
  *   transfer-thread     starts the thread. `thread-protocol` has their messages, `port-stream` carries libp2p streams
  * The transfer thread (`transfer-worker.ts`)
- *   receiving           dialer, receiver, answer-reader, room-writer
- *   sending             data-port, connection-table, sender, read-record
+ *   receiving           dialer, connection, receiver, answer-reader, room-writer
+ *   sending             data-port, connection-table, sender, send-answer, read-record
  */
 export { createTransfer } from './create-transfer.ts';
 export type * from './transfer-service.ts';

@@ -34,7 +34,8 @@ export interface ClientDeps {
   readonly thread: Pick<TransferThread, 'begin' | 'send'>;
   readonly arrivals: Arrivals;
   readonly traffic: TrafficTable;
-  readonly usesDataPorts: boolean;
+  /** Whether this host opens data connections. */
+  readonly dials: boolean;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -130,7 +131,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
 async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): Promise<SegmentResult['outcome']> {
   const { request, signal } = stream;
   const { source, descriptor, segment, chunks } = request;
-  const endpoints = deps.usesDataPorts ? endpointsOf(source, deps.network.hostOf(source.peer)) : [];
+  const endpoints = deps.dials ? endpointsOf(source, deps.network.hostOf(source.peer)) : [];
   const wanted = { ...segmentChunks(descriptor.chunkCount, segment), chunks };
   let isLibp2p = endpoints.length === 0;
   while (!signal.aborted) {

@@ -39,6 +39,7 @@ interface Answer {
   readonly counted: ReturnType<TrafficTable['begin']>;
   readonly ended: AbortController;
   descriptor?: PackDescriptor;
+  hasDamage?: boolean;
   graceEndMs?: number | undefined;
   /** Set while the thread has a grant. */
   returnGrant?: (() => void) | undefined;
@@ -178,7 +179,9 @@ async function dropDamaged({ store, logger }: ServerDeps, answer: Answer, chunks
   const { first } = segmentChunks(descriptor.chunkCount, request.segment);
   const damaged = createChunkSet(descriptor.chunkCount);
   for (const chunk of chunks) addChunk(damaged, first + chunk);
-  logger.error('deleted damaged chunks from the store', { pack: request.pack, chunks: chunks.length });
+  if (!answer.hasDamage)
+    logger.warn('deleted chunks from the store that are damaged, or whose file has changed', { pack: request.pack });
+  answer.hasDamage = true;
   await store.dropChunks(request.pack, damaged).catch((error: unknown) => {
     logger.warn('could not save that damaged chunks are absent', { pack: request.pack, error: errorCode(error) });
   });

@@ -1,11 +1,10 @@
 // Real hosts with real stores, threads and sockets. They are shared, because a thread needs time to start.
 import { once } from 'node:events';
-import { readFile, rm, truncate, writeFile, open } from 'node:fs/promises';
+import { open, readFile, rm, stat, symlink, truncate, writeFile } from 'node:fs/promises';
 import { connect, createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
 import { join } from 'node:path';
 import type { Duplex } from 'node:stream';
-import { stat } from 'node:fs/promises';
 import { execFileSync } from 'node:child_process';
 import { chunkOffset, domain, makePackProof } from '@quarry/content';
 import type { SendQuota } from '@quarry/content';
@@ -245,7 +244,7 @@ describe('streams that are still running', () => {
     const pack = newPack();
     await a.put(pack);
     await b.store.addPack(pack.descriptor);
-    execFileSync('ln', ['-s', '/dev/full', b.pathOf(pack)]);
+    await symlink('/dev/full', b.pathOf(pack));
     await expect(fetchFrom(a, pack)).rejects.toMatchObject({ code: 'STORE_DISK_FULL' });
     expect(await b.chunksOf(pack)).toEqual([]);
     await b.store.discard([pack.descriptor.id]);
@@ -452,6 +451,19 @@ function limitQuota(bytes: number): void {
 }
 
 describe('limits', () => {
+  test('a peer that hangs up no longer waits for the upload limit', async () => {
+    const pack = newPack();
+    await c.put(pack);
+    c.transfer.setRates({ ...NO_LIMITS, uploadBytesPerSecond: 1 });
+    onTestFinished(() => c.transfer.setRates(NO_LIMITS));
+    const client = await rawClient(c);
+    client.socket.write(encodeRequest({ pack: pack.descriptor.id }));
+    await until(() => c.transfer.figures().servedStreams === 1);
+    await rawClient(c); // the grant reaches the thread before this handshake ends
+    client.socket.destroy();
+    await until(() => c.transfer.figures().servedStreams === 0);
+  });
+
   test('a seeder sends exactly the bytes that its quota admits', async () => {
     const pack = newPack();
     await a.put(pack);
@@ -479,9 +491,12 @@ describe('limits', () => {
     const host = name.startsWith('up') ? a : b;
     const pack = newPack({ chunkBytes: () => 100_000 });
     await a.put(pack);
+    const before = b.transfer.figures().receivedBytes;
     host.transfer.setRates({ ...NO_LIMITS, [name]: 1 });
     const stream = await b.receive(a, pack);
-    await until(() => a.transfer.figures().servedStreams > 0 || stream.receivedBytes() > 0 || host === b);
+    await until(() =>
+      host === a ? a.transfer.figures().servedStreams > 0 : b.transfer.figures().receivedBytes > before,
+    );
     host.transfer.setRates(NO_LIMITS);
     expect(await stream.done).toMatchObject({ outcome: 'complete' });
   });

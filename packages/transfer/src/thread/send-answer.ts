@@ -20,6 +20,8 @@ export interface AnswerDeps {
 export interface Answer {
   readonly request: Omit<GrantRequest, 'answered'>;
   readonly stream: Duplex;
+  /** Aborts when the stream has closed. */
+  readonly signal: AbortSignal;
   /** The answer reads files only while it has a grant. */
   grant: Grant | undefined;
   isGrantRequested: boolean;
@@ -83,11 +85,11 @@ function woken(answer: Answer): Promise<void> {
 /** Sends a record in the slices that the quota and the limit admit. */
 async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingRecord, counters: Counters): Promise<void> {
   const { upload } = deps;
-  const { stream } = answer;
+  const { stream, signal } = answer;
   for (let at = 0; at < record.wireBytes; ) {
     let bytes = upload.slice(record.wireBytes - at);
-    const limited = upload.take(bytes);
-    if (limited) await limited;
+    const limited = upload.take(bytes, { signal });
+    if (limited) await limited.catch(() => {}); // the stream has closed
     for (const end = at + bytes; at < end; at += bytes) {
       bytes = countOf(deps.counters, IS_QUOTA_LIMITED) ? await takeQuota(deps, answer, end - at) : end - at;
       // The buffer of a closed stream is not used again, because a write may still refer to it.

@@ -34,6 +34,8 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
 
   const serve: Sender['serve'] = (client, stream) => {
     const connection = { ...client, isBusy: false, close: () => void stream.destroy() };
+    const closed = new AbortController();
+    const { signal } = closed;
     let unread = Buffer.alloc(0);
     let answer: Answer | undefined;
     let cancelIdle = clock.after(IDLE_MS, connection.close);
@@ -47,7 +49,7 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
         const bytes = new Uint8Array(unread.subarray(LENGTH_BYTES, end));
         const request = { kind: 'request', id, peer: client.peer, isLibp2p: client.isLibp2p, request: bytes } as const;
         unread = unread.subarray(end);
-        answer = { request, stream, grant: undefined, isGrantRequested: false, quotaBytes: 0, wake: () => {} };
+        answer = { request, stream, signal, grant: undefined, isGrantRequested: false, quotaBytes: 0, wake: () => {} };
         answers.set(id, answer);
         connection.isBusy = true;
         cancelIdle();
@@ -67,6 +69,7 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
     stream.once('close', () => {
       cancelIdle();
       connections.delete(connection);
+      closed.abort();
       answer?.wake();
     });
     if (addWithin(connections, connection, CLIENTS)) increase(deps.counters, REFUSED, 1);
