@@ -232,5 +232,5 @@ function transferOptions(network: Config['network'], isOffline: boolean): Transf
   if (isOffline || network.bulk === 'off') return { mode: 'off', listen: [] };
   // A relay or NAT may not forward the second port. Only the operator knows.
   const isAnnounced = network.announce.length === 0 || network.bulkAnnounce.length > 0;
-  return { mode: 'tls', listen: network.bulkListen, announce: network.bulkAnnounce, isAnnounced };
+  return { mode: 'tls', listen: network.bulkListen, announce: network.bulkAnnounce, isAnnounced, dials: network.dials };
 }

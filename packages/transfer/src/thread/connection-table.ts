@@ -18,7 +18,7 @@ export interface ConnectionLimits {
  * peer or host, or to the host with the most connections, so no host can lock out another one. It is the oldest idle
  * one if possible. `open` is in the order of age.
  */
-export function victimFor<T extends Incoming>(
+function victimFor<T extends Incoming>(
   open: readonly T[],
   added: Pick<Incoming, 'host' | 'peer'>,
   limits: ConnectionLimits,
@@ -37,12 +37,13 @@ function largestGroup<T>(all: readonly T[], keyOf: (each: T) => unknown): readon
     .reduce((largest, group) => (group.length > largest.length ? group : largest));
 }
 
-/** Adds a connection to a set, and closes another one if a limit requires it. Returns whether it closed one. */
-export function addWithin<T extends Incoming>(open: Set<T>, added: T, limits: ConnectionLimits): boolean {
-  const victim = victimFor([...open], added, limits);
+/** Adds a connection to a set, and closes others if the limits require it. Returns how many it closed. */
+export function addWithin<T extends Incoming>(open: Set<T>, added: T, limits: ConnectionLimits): number {
+  let closed = 0;
+  for (let victim: T | undefined; (victim = victimFor([...open], added, limits)); closed += 1) {
+    open.delete(victim);
+    victim.close();
+  }
   open.add(added);
-  if (!victim) return false;
-  open.delete(victim);
-  victim.close();
-  return true;
+  return closed;
 }

@@ -72,7 +72,7 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
       closed.abort();
       answer?.wake();
     });
-    if (addWithin(connections, connection, CLIENTS)) increase(deps.counters, REFUSED, 1);
+    increase(deps.counters, REFUSED, addWithin(connections, connection, CLIENTS));
   };
 
   return {
