@@ -45,6 +45,8 @@ const KEPT_PER_NAME = 20;
 const HANDOVER_MS = 250;
 /** Without faults, the segments that leave the image store do so at most this many times on average. */
 const MAX_CALM_COPIES = 2;
+/** Less data counts as this many chunks, because hosts that need only a few chunks each read them from a seeder. */
+const MIN_CALM_CHUNKS = 64;
 
 export function createInvariants(storm: Storm, topology: Topology, now: () => number): Invariants {
   const demanded = expectedToFinish(storm);
@@ -101,7 +103,7 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
       measure();
       checkLimit();
       const chunks = [...leftSegments].reduce((sum, { count }) => sum + count, 0);
-      const copies = topology.origin.flowBytes / (Math.max(1, chunks) * CHUNK_BYTES);
+      const copies = topology.origin.flowBytes / (Math.max(MIN_CALM_CHUNKS, chunks) * CHUNK_BYTES);
       if (storm.faults.length === 0 && copies > MAX_CALM_COPIES)
         fail('tooManyCopies', `${copies.toFixed(2)} copies left the image store, although there was no fault`);
       // In the smaller part of a split cluster, a read waits five minutes for each read before it.
