@@ -49,8 +49,8 @@ export class Driver {
   #wake = (): void => {};
   #closed: Promise<void> | undefined;
   #cancelTick: (() => void) | undefined;
-  /** Totals so far, and those that the states have seen. */
-  readonly #total = { storeBytes: 0, swarmBytes: 0, originBytes: 0, spreads: 0 };
+  /** Totals so far. Bytes that were in the store count for the swarm, and each byte counts once. */
+  readonly #total = { storeBytes: 0, localBytes: 0, swarmBytes: 0, originBytes: 0, spreads: 0 };
   #seen = { ...this.#total };
   /** Time waited without data from any source, without data from the origin, and for the limit. */
   readonly #waited = { silentMs: 0, originMs: 0, queuedMs: 0 };
@@ -144,9 +144,10 @@ export class Driver {
     const { clock, numbers, originLimit } = this.#deps;
     const [total, seen, waited, before] = [this.#total, this.#seen, this.#waited, this.#state];
     const fetchedBytes = this.#sources.reduce((sum, source) => sum + source.progress(), 0);
-    total.swarmBytes = Math.max(total.swarmBytes, total.storeBytes, fetchedBytes);
+    total.localBytes = Math.max(total.localBytes, total.storeBytes - fetchedBytes);
+    total.swarmBytes = total.localBytes + fetchedBytes;
     total.spreads = this.source?.spreads() ?? total.spreads;
-    if (before.lagMs >= numbers.stallMs) this.#resolver.hasMissed = true;
+    if (before.lagMs >= numbers.stallMs && !this.#deps.isStoreOnly) this.#resolver.hasMissed = true;
     const source = this.#resolver.offer();
     const observations = {
       source,
@@ -159,7 +160,6 @@ export class Driver {
     };
     this.#state = nextState(before, observations, clock.wallMs(), numbers);
     this.#seen = { ...total };
-    if (this.#state.isTrial && !before.isTrial) this.#deps.onTrouble?.('IMAGE_STALLED');
     if (this.#state.name !== 'direct') this.#closeDirect();
 
     const hasMoved = Math.floor(total.swarmBytes / MOVE_BYTES) > Math.floor(seen.swarmBytes / MOVE_BYTES);
@@ -189,10 +189,15 @@ export class Driver {
     const [source, at, waited] = [this.source, this.#at, this.#waited];
     if (!origin || this.#state.name !== 'direct' || (isStoreOnly && !source && this.#isLookupFatal())) return;
     if (source?.has(at) && waited.silentMs < numbers.stallMs) return;
-    if (this.#direct) this.#superviseDirect(this.#direct, offer);
-    if (this.#state.name !== 'direct' || clock.now() < (this.#originFailure?.retryAtMs ?? -Infinity)) return;
+    if (this.#direct && !this.#isUsable(this.#direct, offer)) {
+      this.#closeDirect();
+      return void this.#onChange();
+    }
+    if (!this.#direct && this.#state.isTrial) this.#deps.onTrouble?.('IMAGE_STALLED');
+    if (clock.now() < (this.#originFailure?.retryAtMs ?? -Infinity)) return;
     const onBytes = (bytes: number): void => void (this.#total.originBytes += bytes);
-    const deps = { origin, image, source, onBytes, onChange: this.#onChange };
+    const onRequest = (): void => void (at === this.#range.from && this.claim?.progress([]));
+    const deps = { origin, image, source, onBytes, onRequest, onChange: this.#onChange };
     this.#direct ??= new DirectRead(deps, { from: at, to: this.#range.to });
     // A trial beside a reader only measures: this host may still become the reader, who must begin at the first byte.
     const step = this.#direct.take(offer === 'reader' ? Infinity : at);
@@ -200,40 +205,42 @@ export class Driver {
     return step;
   }
 
-  /** Closes a read of the origin that has ended, has failed or is of no use any more. */
-  #superviseDirect(direct: DirectRead, offer: Observations['source']): void {
-    const { origin, image, clock, numbers } = this.#deps;
+  /** Whether a read of the origin may continue. If not, it prepares what follows. */
+  #isUsable(direct: DirectRead, offer: Observations['source']): boolean {
+    const { origin, image, numbers } = this.#deps;
     const { originMs, queuedMs } = this.#waited;
-    const isFirst = this.#at === this.#range.from;
-    if (isFirst && !direct.isQueued && !direct.hasBytes) this.claim?.progress([]);
     if (offer === 'reader') {
       // If the limit has no room or the origin fails, the origin is not faster than the reader.
       if (direct.failure || queuedMs >= numbers.trialMs) this.#state = initialState;
       else if (direct.isEnded || !this.#state.isTrial) this.#resolver.readAlone();
-      else return;
-    } else if (isFirst && queuedMs >= numbers.claimMs && this.claim?.isAwaited()) {
+      else return true;
+    } else if (this.#at === this.#range.from && queuedMs >= numbers.claimMs && this.claim?.isAwaited()) {
       this.#resolver.claimAfter(numbers.claimMs / 3); // this host may be paused, so another one reads
       this.#state = initialState;
-    } else if (direct.failure || (direct.hasBytes && originMs >= numbers.originStallMs)) {
-      const error = direct.failure?.error ?? stalled(originMs, this.#at);
-      const isDiffering = errorCode(error) === 'IMAGE_ORIGIN_DIFFERS';
-      if (isDiffering && this.source?.found.mustMatch && !this.#deps.isStoreOnly) {
-        this.#deps.onWrong?.(this.source.found);
-        return this.#drop(error);
-      }
-      this.#deps.onTrouble?.(errorCode(error) ?? 'unknown');
-      const nowMs = clock.now();
-      const sinceMs = this.#originFailure?.sinceMs ?? nowMs;
-      // Before the first byte the caller can report the origin's error, and its client can try again.
-      const mayWait = !direct.failure || ((!isFirst || !!this.source) && nowMs - sinceMs < numbers.originStallMs);
-      const isOver = !mayWait || (!!direct.failure && !isTemporary(error));
-      this.#originFailure = { error, sinceMs, retryAtMs: isOver ? Infinity : nowMs + numbers.retryMs };
-    } else {
+    } else if (direct.failure) this.#noteFailure(direct.failure.error, offer);
+    else if (direct.hasBytes && originMs >= numbers.originStallMs) this.#deps.onTrouble?.('IMAGE_STALLED');
+    else {
       const isBehind = this.#at - direct.position > MAX_BEHIND_BYTES && origin?.canRange(image) === true;
-      if (!isBehind && !direct.isEnded && !direct.hasPassed(this.#at)) return;
+      return !isBehind && !direct.isEnded && !direct.hasPassed(this.#at);
     }
-    this.#closeDirect();
-    this.#onChange();
+    return false;
+  }
+
+  #noteFailure(error: unknown, offer: Observations['source']): void {
+    const { clock, numbers, isStoreOnly, onWrong, onTrouble } = this.#deps;
+    if (errorCode(error) === 'IMAGE_ORIGIN_DIFFERS' && this.source?.found.mustMatch && !isStoreOnly) {
+      onWrong?.(this.source.found);
+      return this.#drop(error);
+    }
+    onTrouble?.(errorCode(error) ?? 'unknown');
+    const sinceMs = this.#originFailure?.sinceMs ?? clock.now();
+    // Before the first byte the caller can report the origin's error, and its client can try again.
+    const mayWait = this.#at > this.#range.from && clock.now() - sinceMs < numbers.originStallMs;
+    const retryAtMs =
+      isTemporary(error) && (mayWait || offer === 'swarm' || errorCode(error) === 'ORIGIN_NO_RANGE')
+        ? clock.now() + numbers.retryMs
+        : Infinity;
+    this.#originFailure = { error, sinceMs, retryAtMs };
   }
 
   #giveUpIfLost(offer: Observations['source']): void {
@@ -250,7 +257,7 @@ export class Driver {
     // A fetch into the store may be slow on purpose. Without an origin it ends when the swarm gives up.
     const maxSilentMs = hasOrigin ? numbers.cutMs : isStoreOnly ? Infinity : swarmMs;
     if (silentMs >= maxSilentMs) throw stalled(silentMs, this.#at, this.#originFailure?.error);
-    if (queuedMs >= numbers.queueMs && this.#at > this.#range.from) throw stalled(queuedMs, this.#at);
+    if (queuedMs >= numbers.queueMs && this.#at > this.#range.from && !isStoreOnly) throw stalled(queuedMs, this.#at);
   }
 
   #isLookupFatal(): boolean {
@@ -273,6 +280,7 @@ export class Driver {
   #drop(error: unknown): void {
     this.#closeDirect();
     this.#resolver.drop(error);
+    if (this.#at === this.#range.from) this.#state = initialState; // this host may still wait for a reader
     this.#onChange();
   }
 

@@ -65,16 +65,19 @@ test('a full disk does not stop a download, and each byte from the origin passes
   });
 });
 
-test('bytes from the origin do not prove a manifest that they contradict', async () => {
+test.for([
+  { lie: 'other chunks', isHashedFirst: false, rest: diskImage(50, 2) },
+  { lie: 'zeros', isHashedFirst: true, rest: Buffer.alloc(16 * 65536) },
+])('the origin wins over an unproven manifest with $lie, and does not prove it', async ({ isHashedFirst, rest }) => {
   const liar = createTestNode();
-  const { record, manifest } = await ingestBytes(
-    liar,
-    Buffer.concat([image.subarray(0, 50 * 65536), diskImage(50, 2)]),
-  );
+  const parts = [image.subarray(0, 40 * 65536), rest, image.subarray(40 * 65536 + rest.length)];
+  const { record, manifest } = await ingestBytes(liar, Buffer.concat(parts));
   const node = { ...manualNode(liar), wrongManifests: new Set<typeof manifest.id>() };
   const target = targetOf(image);
   const find = async () => (node.wrongManifests.size > 0 ? undefined : { record, manifest, mustMatch: target.hash });
-  expect((await passing(node, read(node, target, { origin: originWith(image), find }))).equals(image)).toBe(true);
+  expect(
+    (await passing(node, read(node, target, { origin: originWith(image), find, isHashedFirst }))).equals(image),
+  ).toBe(true);
   expect(await node.catalog.findVerified(manifest.id)).toBeUndefined();
   expect([...node.wrongManifests]).toEqual([manifest.id]);
 });

@@ -1,7 +1,8 @@
 import type { OriginImage } from '@quarry/content';
-import { ImageError, type ImageRange, type VerifiedStep } from '@quarry/image';
+import type { ImageRange, VerifiedStep } from '@quarry/image';
 import type { SwarmSource } from '../swarming/swarm-source.ts';
 import type { LimitedOrigin } from './limited-origin.ts';
+import { differs } from './verified-steps.ts';
 
 export interface DirectReadDeps {
   readonly origin: LimitedOrigin;
@@ -10,7 +11,9 @@ export interface DirectReadDeps {
   readonly source: SwarmSource | undefined;
   /** Called with the number of further bytes received, including those that are skipped. */
   readonly onBytes: (bytes: number) => void;
-  /** Called when `take` has something new, and when `isQueued` changes. */
+  /** Called when the limit has allowed the request. */
+  readonly onRequest: () => void;
+  /** Called when `take` has something new. */
   readonly onChange: () => void;
 }
 
@@ -67,7 +70,7 @@ export class DirectRead {
 
   /** Holds the last block back until the stream has ended: some origins report a changed image only then. */
   async *#open({ from, to }: ImageRange): AsyncGenerator<VerifiedStep, void, undefined> {
-    const { origin, image, onBytes, onChange } = this.#deps;
+    const { origin, image, onBytes, onRequest } = this.#deps;
     const count = (bytes: number): void => {
       this.hasBytes = true;
       onBytes(bytes);
@@ -79,7 +82,7 @@ export class DirectRead {
       onSkip: async (bytes) => count(bytes),
       onQueued: (isQueued) => {
         this.isQueued = isQueued;
-        if (!this.hasBytes) onChange();
+        if (!isQueued && !this.hasBytes) onRequest();
       },
     });
     let offset = from;
@@ -93,7 +96,6 @@ export class DirectRead {
       else last ??= block;
     }
     if (offset === to && last) return yield last;
-    const message = `the origin (${origin.kind}) sent ${offset - from} bytes of image ${image.ref} instead of ${to - from}`;
-    throw new ImageError('IMAGE_ORIGIN_DIFFERS', message, { details: { ref: image.ref, from, to } });
+    throw differs({ ref: image.ref, offset: from, expected: to - from, actual: offset - from });
   }
 }

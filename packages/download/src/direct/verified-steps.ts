@@ -45,11 +45,10 @@ export async function* verifiedSteps(
     const blockEnd = block.offset + block.length;
     for (let step = steps[index]; step && step.offset < blockEnd; step = steps[index]) {
       const { offset, length, parts } = step;
-      if (parts.length > 0 && block.bytes) {
-        const start = Math.max(offset, block.offset);
-        bytes ??= new Uint8Array(length);
-        bytes.set(block.bytes.subarray(start - block.offset, offset + length - block.offset), start - offset);
-      }
+      const start = Math.max(offset, block.offset);
+      const part = block.bytes?.subarray(start - block.offset, offset + length - block.offset) ?? new Uint8Array();
+      if (parts.length > 0) (bytes ??= new Uint8Array(length)).set(part, start - offset);
+      else if (!isZero(part)) throw differs({ offset });
       if (Math.min(offset + length, to) > blockEnd) break;
       const whole = bytes;
       [index, bytes] = [index + 1, undefined];
@@ -70,10 +69,18 @@ function piecesOf({ descriptor, firstChunk, count, at }: StepPart, bytes: Uint8A
     try {
       pieces.push(verifyPiece(descriptor, piece, mask, inPiece));
     } catch (cause) {
-      const message = `the image in the origin does not match pack ${descriptor.id} of its manifest: the image changed, or the manifest is wrong`;
-      throw new ImageError('IMAGE_ORIGIN_DIFFERS', message, { details: { pack: descriptor.id, piece }, cause });
+      throw differs({ pack: descriptor.id, piece }, cause);
     }
     chunk = end;
   }
   return pieces;
+}
+
+function isZero(bytes: Uint8Array): boolean {
+  return bytes.length === 0 || (bytes[0] === 0 && Buffer.compare(bytes.subarray(1), bytes.subarray(0, -1)) === 0);
+}
+
+export function differs(details: Readonly<Record<string, unknown>>, cause?: unknown): ImageError {
+  const message = 'the image in the origin does not match its manifest: the image changed, or the manifest is wrong';
+  return new ImageError('IMAGE_ORIGIN_DIFFERS', message, { details, cause });
 }

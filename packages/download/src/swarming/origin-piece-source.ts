@@ -1,8 +1,9 @@
 import { chunkLength, pieceChunks, verifyPiece } from '@quarry/content';
 import type { Manifest, OriginImage, PackDescriptor, PackId, PieceSource, PieceWant } from '@quarry/content';
 import type { VerifiedPiece } from '@quarry/content';
-import { chunkPlaces, ImageError, NOWHERE } from '@quarry/image';
+import { chunkPlaces, NOWHERE } from '@quarry/image';
 import type { LimitedOrigin } from '../direct/limited-origin.ts';
+import { differs } from '../direct/verified-steps.ts';
 
 export interface OriginReadOptions {
   /**
@@ -55,11 +56,7 @@ export function originPieceSource(
     try {
       return verifyPiece(descriptor, piece, mask, bytes);
     } catch (cause) {
-      const message = `image ${image.ref} in its origin (${origin.kind}) does not match manifest ${manifest.id}: the image changed, or the manifest is wrong`;
-      throw new ImageError('IMAGE_ORIGIN_DIFFERS', message, {
-        details: { ref: image.ref, pack: descriptor.id, piece, mask },
-        cause,
-      });
+      throw differs({ ref: image.ref, pack: descriptor.id, piece, mask }, cause);
     }
   };
 
@@ -110,23 +107,15 @@ export function originPieceSource(
           position += buffer.length;
           if (position - read.offset > read.length) break;
         }
-        if (position - read.offset !== read.length) throw otherLength(origin, image, read, position - read.offset);
+        const details = { ref: image.ref, offset: read.offset, expected: read.length, actual: position - read.offset };
+        if (details.actual !== read.length) throw differs(details);
       }
     },
   };
 }
 
-function otherLength(origin: LimitedOrigin, image: OriginImage, read: RangedRead, actual: number): ImageError {
-  const { offset, length } = read;
-  const message = `the origin (${origin.kind}) sent ${actual} bytes of image ${image.ref} at ${offset} instead of ${length}`;
-  return new ImageError('IMAGE_ORIGIN_DIFFERS', message, {
-    details: { ref: image.ref, offset, expected: length, actual },
-    canRetry: true,
-  });
-}
-
 /** Consecutive bytes of an image, and where they go in the buffer of the piece they belong to. */
-export interface PlacedRange {
+interface PlacedRange {
   readonly offset: number;
   readonly length: number;
   readonly at: number;
@@ -136,7 +125,7 @@ export interface PlacedRange {
  * One ranged read: bytes [offset, offset + length) of the image. Its parts are in order and do not overlap. The bytes
  * between them are dropped.
  */
-export interface RangedRead {
+interface RangedRead {
   readonly offset: number;
   readonly length: number;
   readonly parts: readonly PlacedRange[];

@@ -1,5 +1,5 @@
 import type { ByteRange } from '@quarry/content';
-import { isCodedError, messageOf } from '@quarry/runtime';
+import { CodedError, isCodedError, messageOf } from '@quarry/runtime';
 import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { askGlance } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
@@ -61,7 +61,7 @@ export function createCallersOrigin(
     canRange = false;
     if (opened && isToEnd) return opened;
     opened?.answer.body.destroy();
-    throw new GatewayError('GATEWAY_BAD_ANSWER', 'Glance cannot send a part of the image', { canRetry: true });
+    throw new CodedError('ORIGIN_NO_RANGE', 'Glance cannot send a part of the image');
   };
 
   return {
