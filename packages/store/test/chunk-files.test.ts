@@ -66,7 +66,7 @@ test('chunks that were written during a sync that failed do not become present',
   const other = samplePack({ seed: 2 });
   const places = [pack, other].map((each, i) => ({
     descriptor: each.descriptor,
-    positions: [...each.descriptor.offsets.slice(0, -1)].map((offset) => offset + i * pack.bytes.length),
+    positions: Array.from(each.descriptor.offsets.subarray(0, -1), (offset) => offset + i * pack.bytes.length),
   }));
   const bytes = pack.bytes.length + other.bytes.length;
   await packs.beginImage?.({ name: 'shared', imageBytes: bytes, dataBytes: bytes }, places);

@@ -56,7 +56,8 @@ afterAll(() => Promise.all([a, b, c].map((host) => host.close())));
 
 const fetchFrom = async (...call: Parameters<TestHost['receive']>) => (await b.receive(...call)).done;
 const framed = (pack: SamplePack) => range(0, pack.descriptor.pieceCount).map((piece) => pack.framed(piece));
-const chunks = (pack: SamplePack, first: number, end: number) => plainRecord(...range(first, end).map(pack.chunk));
+const chunks = (pack: SamplePack, first: number, end: number) =>
+  plainRecord(...range(first, end).map((chunk) => pack.chunk(chunk)));
 const placesIn = ({ descriptor }: SamplePack, shift: (chunk: number) => number) =>
   range(0, descriptor.chunkCount).map((chunk) => chunkOffset(descriptor, chunk) + shift(chunk));
 
@@ -89,8 +90,14 @@ describe('segments', () => {
     expect(wireBytes - pack.bytes.length).toBeLessThan(100);
     const traffic = { sentBytes: 0, receivedBytes: wireBytes };
     expect(b.transfer.figures()).toMatchObject({
-      ...{ ...traffic, bulk: traffic, peers: new Map([[a.peer, traffic]]), crossZoneReceivedBytes: wireBytes },
-      ...{ receivedPlainBytes: pack.bytes.length, connections: 1, fallbacks: 0, receivedStreams: 0 },
+      ...traffic,
+      bulk: traffic,
+      peers: new Map([[a.peer, traffic]]),
+      crossZoneReceivedBytes: wireBytes,
+      receivedPlainBytes: pack.bytes.length,
+      connections: 1,
+      fallbacks: 0,
+      receivedStreams: 0,
     });
     const sent = { sentBytes: wireBytes, sentPlainBytes: pack.bytes.length, crossZoneSentBytes: 0 };
     expect(a.transfer.figures()).toMatchObject(sent);
@@ -290,7 +297,7 @@ describe('damage', () => {
     expect(await client.read(4)).toEqual(absentRecord(1));
   });
 
-  test('a liar is asked to check its chunks, is then corrupt, and its chunks reach neither store nor child', async () => {
+  test('a liar must check its chunks, is then corrupt, and its lies reach neither store nor child', async () => {
     const pack = newPack();
     const wrong = Buffer.alloc(pack.chunk(2).length);
     const liar = await rawServer(({ isChecked }, socket) =>

@@ -31,7 +31,7 @@ const PATIENCE_MS = 2000;
 const CONNECT_TIMEOUT_MS = 20_000;
 /** Delay before the next endpoint is tried too (RFC 8305). */
 const STAGGER_MS = 250;
-/** After a failure, the data port of a peer is not tried for a pause that doubles from the first to the second value. */
+/** The data port of a peer is not tried for a pause after a failure. The pause doubles with each failure. */
 const FIRST_PAUSE_MS = 5000;
 const MAX_PAUSE_MS = 300_000;
 const IDLE_MS = 30_000;

@@ -51,7 +51,18 @@ export async function startHost(options: Partial<TransferOptions> & { readonly q
   const pathOf = ({ descriptor: { id } }: SamplePack): string => join(directory, 'packs', id.slice(0, 2), `${id}.pack`);
 
   return {
-    ...{ peer, port, source, deps, store, network, transfer, clock, banned, otherZone, directory, pathOf },
+    peer,
+    port,
+    source,
+    deps,
+    store,
+    network,
+    transfer,
+    clock,
+    banned,
+    otherZone,
+    directory,
+    pathOf,
     /** Stores a whole pack, or these pieces of it. */
     async put(pack: SamplePack, pieces = pack.pieces()): Promise<void> {
       await store.addPack(pack.descriptor);
