@@ -15,6 +15,10 @@ const PARTIAL_TRIES = 3;
 const ORIGIN_STREAMS = 6;
 /** A stream that a source already sends counts as much as this many relays above it. */
 const LOAD_COST = 3;
+/** A host that has just begun does not read through more relays than this while they have received nothing. */
+const MAX_NEW_DEPTH = 2;
+/** After this time without a stream a host may read from a busy source, whose slots slow readers may have taken. */
+const STARVED_MS = 1000;
 
 export interface Choice {
   readonly need: Need;
@@ -59,7 +63,10 @@ export function choose(host: Host, origin: Host | undefined): Choice | undefined
     const source = cheapest(poolFor(need) ?? need.near, need);
     if (source !== undefined) return { need, source };
   }
-  return first;
+  if (first !== undefined || host.receiving.size > 0 || host.starvedMs < STARVED_MS) return first;
+  const need = host.queue.find((each) => each.near.sources.size > 0) ?? host.queue.find(poolFor);
+  const source = need && otherSource(need, 2 * STREAMS);
+  return need && source && { need, source };
 }
 
 /** The nodes from which the host may read the segment: those of its zone, or else all. Undefined: there are none. */
@@ -92,22 +99,21 @@ function cheapest(pool: Pool, need: Need): Host | undefined {
 }
 
 function costOf(source: Host, need: Need): number {
-  if (!trusts(need, source)) return Infinity;
-  return (
-    LOAD_COST * (source.sending.size + STREAMS - source.slots) +
-    depthOf(source.peer, need) +
-    STREAMS * source.complaints.size
-  );
+  const depth = trusts(need, source) ? depthOf(source.peer, need) : Infinity;
+  // Hosts that arrive one by one would form a chain. So they wait for the next check, and then form a tree together.
+  const isNew = need.host.busyMs === 0 && need.stream === undefined;
+  if (isNew && depth > MAX_NEW_DEPTH && need.segment.streams.get(source.peer)?.need.permille === 0) return Infinity;
+  return LOAD_COST * (source.sending.size + STREAMS - source.slots) + depth + STREAMS * source.complaints.size;
 }
 
 /** Another node for a stream that exists. Other streams may wait for this one, so a busy source will do. */
-export function otherSource(need: Need): Host | undefined {
+export function otherSource(need: Need, extraSlots = 2): Host | undefined {
   for (const pool of [need.near, need.segment.all]) {
     const candidates = [pool.open, pool.sources].flatMap((sources) => [...sources.values().take(8 * CANDIDATES)]);
     let [best, bestCost] = [undefined as Host | undefined, Infinity];
     for (const source of candidates) {
       const cost = costOf(source, need) + (isFree(source) ? 0 : 4 * STREAMS);
-      if (cost < bestCost && source !== need.stream?.source && source.sending.size <= source.slots + 1)
+      if (cost < bestCost && source !== need.stream?.source && source.sending.size < source.slots + extraSlots)
         [best, bestCost] = [source, cost];
     }
     if (best !== undefined) return best;
@@ -163,16 +169,16 @@ export function lastHolder(need: Need): Host | undefined {
   return need.hasOrigin && need.failures > 0 ? undefined : busy;
 }
 
-/** Whether the host has nothing to wait for. */
-export function isUnavailable(need: Need): boolean {
+/** Whether the host has nothing to wait for. A source that it tries again within a second still counts. */
+export function isUnavailable(need: Need, nowMs: number): boolean {
+  const { all, streams, seeders } = need.segment;
   if (need.hasOrigin || poolFor(need) !== undefined || hasSeeder(need) || isComing(need)) return false;
-  const { all, streams } = need.segment;
+  const isRetried = ({ account }: Host): boolean => (need.host.avoided.get(account) ?? Infinity) <= nowMs + 1000;
   const mayBring = (other: Need): boolean => isGood(other.host) && trusts(need, other.host);
-  if (streams.values().some((stream) => stream.isWhole && mayBring(stream.need)) || lastHolder(need)) return false;
-  return !all.waiting
-    .values()
-    .take(64)
-    .some((other) => other.hasOrigin && mayBring(other));
+  if ([...all.sources, ...seeders].some(isRetried) || lastHolder(need) !== undefined) return false;
+  if (streams.values().some(({ isWhole, need: other }) => isWhole && trusts(need, other.host))) return false;
+  const others = all.waiting.values().take(64);
+  return !others.some((other) => other.hasOrigin && mayBring(other));
 }
 
 /** One whole copy is cheaper than many parts if the waiting hosts need more than the sources can send. */

@@ -53,7 +53,8 @@ export function dispatch(registry: Registry, isSettling: boolean, nowMs: number)
   for (const root of freedRoots)
     for (const host of blocked.values().take(64)) if (root.sending.size < root.slots) serve(host);
   freedRoots.clear();
-  while (changed.size + opened.size > 0) {
+  while (broken.size + changed.size + opened.size > 0) {
+    for (const { need } of broken) repair(need);
     for (const pool of opened) if (opened.delete(pool)) offer(pool);
     for (const host of changed) if (changed.delete(host)) serve(host);
   }

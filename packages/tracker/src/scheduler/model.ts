@@ -38,8 +38,9 @@ export class Host {
   /** Bytes since the last measurement, and smoothed bytes per second. */
   receivedBytes = 0;
   receiveRate = 0;
-  /** For how long the host has had streams without a break. */
+  /** For how long the host has had needs, and for how long it has had at most one stream for them. */
   busyMs = 0;
+  starvedMs = 0;
 
   constructor({ peer, zone, machine, isSeeder }: Omit<ScheduledHost, 'bytesPerSecond'>) {
     [this.peer, this.zone, this.machine, this.isRoot] = [peer, zone, machine, isSeeder];
@@ -163,7 +164,7 @@ export function holds(host: Host, pack: PackId, segment: number, kind: number = 
 export function depthOf(source: PeerId, { host, segment }: Need): number {
   let depth = source === host.peer ? Infinity : 0;
   for (let stream = segment.streams.get(source); stream !== undefined; stream = stream.parent) {
-    if (stream.isBroken || stream.from === host.peer) return Infinity;
+    if (stream.source === undefined || stream.from === host.peer) return Infinity;
     depth += 1;
   }
   return depth;

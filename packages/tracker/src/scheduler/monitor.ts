@@ -1,11 +1,11 @@
 import { REPORT_MS } from '../segments/segment-messages.ts';
 import { freeSeeder, lastHolder, otherSource, takesWhole } from './choose.ts';
-import { STREAMS } from './model.ts';
+import { STREAMS, holds } from './model.ts';
 import type { Host, Need, Stream } from './model.ts';
 import type { Registry } from './registry.ts';
 import { AVOID_MS } from './reputation.ts';
 import type { Reputation } from './reputation.ts';
-import { Speeds, median, rateOf, setRootSlots } from './speeds.ts';
+import { Speeds, rateOf, setRootSlots } from './speeds.ts';
 
 /** A stream lags below this part of the usual speed of a stream. */
 const LAG_FACTOR = 0.4;
@@ -21,8 +21,17 @@ const SILENT_MS = 5000;
 /** Hosts pass bytes on in blocks of this size, so progress comes in steps. */
 const BLOCK_BYTES = 256 * 1024;
 const LEAF_MS = 3000;
+/** The readers of a root are replaced on trial if they gain less than this part in `STALL.ms`. */
+const TRIAL = { part: 0.3, everyMs: 60_000 };
 /** When a seeder is compared with a node, how often, and by what factor it must be faster. */
 const PROBE = { afterMs: 2500, minRemainingMs: 5000, everyMs: 30_000, factor: 3 };
+
+/** An adopted stream may read from a relay whose own stream ended before this tracker took over. */
+function isOrphan({ isWhole, source, parent, need: { segment } }: Stream, nowMs: number): boolean {
+  if (!isWhole || source === undefined || parent !== undefined || nowMs - source.joinedAtMs < REPORT_MS / 2)
+    return false;
+  return !holds(source, segment.pack.id, segment.index);
+}
 
 /** Finds slow hosts, and takes streams away from them. It judges speeds only against speeds that it has measured. */
 export class Monitor {
@@ -35,6 +44,7 @@ export class Monitor {
   /** Streams from a seeder, with the node that they have replaced and its speed. */
   readonly #probes = new WeakMap<Stream, { readonly node: Host; readonly rate: number }>();
   #nextProbeAtMs = -Infinity;
+  #trialAtMs = -Infinity;
 
   constructor(registry: Registry, reputation: Reputation) {
     [this.#registry, this.#reputation] = [registry, reputation];
@@ -86,7 +96,8 @@ export class Monitor {
     }
     for (const stream of hosts.flatMap((host) => [...host.receiving])) {
       if (stream.isBroken || stream.need.stream !== stream) continue;
-      if (stream.silentMs >= SILENT_MS) this.#dismiss(stream.need, nowMs);
+      if (isOrphan(stream, nowMs)) this.#registry.break(stream);
+      else if (stream.silentMs >= SILENT_MS) this.#dismiss(stream.need, nowMs);
       else if (stream.source?.isRoot === true) this.#checkRootReader(stream, stream.source, nowMs);
       else this.#checkSource(stream, nowMs);
     }
@@ -140,19 +151,23 @@ export class Monitor {
     this.#reputation.complain(source, reader, 'sends too slowly', nowMs);
   }
 
-  /** The limit or a pause can slow a root. So its reader is replaced soon only if other readers are much faster. */
+  /** The limit or a pause can slow a root. So its reader is replaced soon only if another reader is much faster. */
   #checkRootReader({ need, lag, stall, total, silentMs }: Stream, root: Host, nowMs: number): void {
     const { host, segment } = need;
-    const isAwaited = segment.isShared;
     const backoff = 2 ** Math.max(0, segment.rootStreams - 1);
-    const minMs = (this.#moveMs + (root === this.#registry.origin || !isAwaited ? GIVE_UP_MS : REPLACE_MS)) * backoff;
-    if (total.ms < STALL.ms && Math.max(lag.ms, silentMs) < minMs) return;
+    const minMs = (this.#moveMs + (root === this.#registry.origin ? GIVE_UP_MS : REPLACE_MS)) * backoff;
+    const isLagging = Math.max(lag.ms, silentMs) >= minMs;
+    const isLate =
+      total.ms >= STALL.ms * backoff && total.bytes < (TRIAL.part * need.bytes * need.share * total.ms) / STALL.ms;
+    if (!segment.isShared || !(isLagging || isLate)) return;
     const others = [...root.sending].filter((other) => other.need.host.machine !== host.machine);
-    const otherRate = median(others.map((other) => rateOf(other.lag.ms > 0 ? other.lag : other.total)));
-    const isSlower = Math.max(lag.ms, silentMs) >= minMs && rateOf(lag) < LAG_FACTOR * otherRate;
-    const isStuck = stall.ms >= 1.5 * STALL.ms * backoff;
-    const isAlone = others.length === 0 && total.ms >= STALL.ms * backoff && need.permille < 500;
-    if (isAwaited ? isSlower || isStuck || isAlone : isSlower && isStuck) this.#dismiss(need, nowMs);
+    const bestRate = Math.max(0, ...others.map((other) => rateOf(other.lag.ms > 0 ? other.lag : other.total)));
+    // All readers are equally slow. Only new readers can show whether the root is the cause.
+    const isTrial =
+      isLate && need.permille < 500 && (nowMs === this.#trialAtMs || nowMs > this.#trialAtMs + TRIAL.everyMs);
+    if (isTrial) this.#trialAtMs = nowMs;
+    const isSlower = isLagging && rateOf(lag) < LAG_FACTOR * bestRate;
+    if (isSlower || isTrial || stall.ms >= 1.5 * STALL.ms * backoff) this.#dismiss(need, nowMs);
   }
 
   /** Takes the stream from a host that does not run it properly. Another host gets the segment first. */

@@ -153,6 +153,7 @@ export class Registry {
   /** Starts a stream. It replaces the running stream of the need, whose readers go on. */
   start(need: Need, from: PeerId | undefined, isWhole: boolean, nowMs: number): Stream {
     const { host, segment } = need;
+    if (need.stream?.isWhole === true && !isWhole) this.breakReaders(host, segment);
     if (need.stream === undefined) this.#setWaiting(need, false);
     else this.#detach(need.stream);
     const stream = new Stream(need, from, isWhole, nowMs);
@@ -161,7 +162,6 @@ export class Registry {
     segment.streams.set(host.peer, stream);
     this.unannounced.add(need);
     this.link(stream);
-    if (!isWhole && from !== undefined) this.breakReaders(host, segment);
     this.refresh(host, segment);
     return stream;
   }

@@ -56,7 +56,7 @@ export function createScheduler(registry: Registry = new Registry()): Scheduler 
     registry.unannounced.clear();
     for (const host of isDue && !isSettling ? hosts.values() : [])
       for (const need of host.queue) {
-        if (isUnavailable(need) === need.isUnavailable) continue;
+        if (isUnavailable(need, nowMs) === need.isUnavailable) continue;
         need.isUnavailable = !need.isUnavailable;
         if (need.isUnavailable) noticeOf(host).unavailable.push(idOf(need));
         if (host.backlog.size > 0) registry.changed.add(host);

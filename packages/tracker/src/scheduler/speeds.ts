@@ -21,7 +21,8 @@ export class Speeds {
     for (const host of hosts) {
       host.receiveRate += weight * ((host.receivedBytes * 1000) / elapsedMs - host.receiveRate);
       host.receivedBytes = 0;
-      host.busyMs = host.needs.size > 0 ? host.busyMs + elapsedMs : 0;
+      host.busyMs = host.needs.size > 0 ? host.busyMs + Math.min(elapsedMs, SMOOTH_MS) : 0;
+      host.starvedMs = host.receiving.size < 2 ? Math.min(host.busyMs, host.starvedMs + elapsedMs) : 0;
     }
     this.current = median(hosts.flatMap((host) => (host.receiving.size > 0 && host.receiveRate) || []));
     this.usual = Math.max(this.current, this.usual * 0.5 ** (elapsedMs / MEMORY_MS));

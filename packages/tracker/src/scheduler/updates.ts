@@ -1,6 +1,6 @@
 /** Applies what a host reports. Updates and notices cross on the wire, so a report may be about an earlier stream. */
 import type { SegmentId, SegmentUpdate, StreamEnd, StreamProgress } from '../segments/segment-messages.ts';
-import { PARTIAL, SEEN, STREAMS, WHOLE, bitOf, depthOf } from './model.ts';
+import { PARTIAL, SEEN, STREAMS, WHOLE, bitOf } from './model.ts';
 import type { Host, Need } from './model.ts';
 import type { Monitor } from './monitor.ts';
 import type { Registry } from './registry.ts';
@@ -29,6 +29,7 @@ export function applyUpdate(parts: Parts, host: Host, update: SegmentUpdate, now
     registry.setHolding(host, pack, mask | (parts << BigInt(PARTIAL)) | seen);
   }
   for (const need of update.needs) registry.setNeed(host, need);
+  if (update.needs.length > 0) registry.refill(host);
   for (const progress of update.progress) applyProgress(parts, host, progress, nowMs);
 }
 
@@ -68,16 +69,14 @@ function applyEnd({ registry, reputation, monitor }: Parts, host: Host, end: Str
 
 function applyProgress({ registry, monitor }: Parts, host: Host, progress: StreamProgress, nowMs: number): void {
   const mayAdopt = nowMs - host.joinedAtMs < ADOPT_MS && host.receiving.size < 2 * STREAMS;
-  if (mayAdopt && host.backlog.has(progress.pack)) {
-    registry.refill(host);
-    registry.refill(host, progress.pack);
-  }
+  if (mayAdopt) registry.refill(host, progress.pack);
   const need = needOf(registry, host, progress);
   const { source, permille, isWhole } = progress;
   if (need === undefined) return;
   if (mayAdopt && !need.wasAssigned) {
     [need.permille, need.wasAssigned] = [permille, true];
-    if (source !== undefined && depthOf(source, need) === Infinity) return registry.cancel(need);
+    for (let above = source; above !== undefined; above = need.segment.streams.get(above)?.from)
+      if (above === host.peer) return registry.cancel(need);
     registry.start(need, source, isWhole && source !== undefined, nowMs);
     registry.unannounced.delete(need);
   }

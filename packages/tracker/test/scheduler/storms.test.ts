@@ -1,0 +1,225 @@
+import { createSeededRandom } from '@quarry/runtime';
+import { describe, expect, it } from 'vitest';
+import type { SegmentUpdate } from '../../src/segments/segment-messages.ts';
+import { GBIT, MIB, ModelCluster, range } from './model-cluster.ts';
+import type { HostOptions } from './model-cluster.ts';
+
+const image = range(32);
+const IMAGE_BYTES = 32 * 16 * MIB;
+const BOUND_MS = (1000 * IMAGE_BYTES) / GBIT;
+
+/** A seeder and, after the given hosts, honest hosts that need the image. */
+function storm(count: number, first: readonly HostOptions[] = [], cluster = new ModelCluster()) {
+  const seeder = cluster.add({ isSeeder: true, has: image });
+  const others = first.map((options) => cluster.add(options));
+  const hosts = cluster.addMany(count, () => ({ needs: image }));
+  return { cluster, seeder, others, hosts, copies: () => seeder.sentBytes / (image.length * cluster.segmentBytes) };
+}
+
+describe('an honest cluster', () => {
+  it.each([1, 4, 30])('gives one image to %i hosts at nearly the speed of a link, with one copy', (count) => {
+    const { cluster, hosts, copies } = storm(count);
+    expect(cluster.run(hosts)).toBeLessThan(1.25 * BOUND_MS);
+    expect(copies()).toBeCloseTo(1);
+    for (const { finished } of hosts) expect(Math.max(...finished.map((n, at) => n - at))).toBeLessThan(16);
+  });
+
+  it('sends each segment into each zone once', () => {
+    const cluster = new ModelCluster();
+    cluster.add({ isSeeder: true, has: image });
+    const hosts = cluster.addMany(15, (index) => ({ needs: image, zone: `${index % 3}` }));
+    const entries = new Set<string>();
+    while (cluster.run(hosts, 1) > 0)
+      for (const { streams, zone, peer } of hosts)
+        for (const [n, { source }] of streams)
+          if (source && cluster.hosts.get(source)?.zone !== zone) entries.add(peer + n);
+    expect(entries.size).toBe(3 * image.length);
+  });
+
+  it.each([1, 10])('fills the link of a seeder that is %i times as fast as a host', (factor) => {
+    const cluster = new ModelCluster();
+    cluster.add({ isSeeder: true, has: range(20 * 8), up: factor * GBIT });
+    const hosts = cluster.addMany(20, (index) => ({ needs: range(8, 8 * index) }));
+    expect(cluster.run(hosts)).toBeLessThan((1.2 * 5 * BOUND_MS) / factor);
+  });
+
+  it('reads from each seeder only what it has, and serves a seeder from a node', () => {
+    const cluster = new ModelCluster();
+    const seeders = [range(16), range(16, 16)].map((has) => cluster.add({ isSeeder: true, has }));
+    cluster.add({ has: range(8, 32) });
+    const hosts = [
+      cluster.add({ isSeeder: true, needs: range(8, 32) }),
+      ...cluster.addMany(4, () => ({ needs: range(40) })),
+    ];
+    expect(cluster.run(hosts)).toBeLessThan(2 * BOUND_MS);
+    expect(seeders.map(({ sentBytes }) => Math.round(sentBytes / cluster.segmentBytes))).toEqual([16, 16]);
+  });
+
+  it('prefers a node to a seeder', () => {
+    const { cluster, hosts, copies } = storm(3, [{ has: image }]);
+    cluster.run(hosts);
+    expect(copies()).toBe(0);
+  });
+
+  it('reads each segment from the origin once, also when the seeder dies', () => {
+    const cluster = new ModelCluster();
+    const seeder = cluster.add({ isSeeder: true, has: image });
+    const hosts = cluster.addMany(12, () => ({ needs: image, hasOrigin: true }));
+    cluster.run(hosts, BOUND_MS / 3);
+    cluster.remove(seeder);
+    expect(cluster.run(hosts)).toBeLessThan(1.2 * BOUND_MS);
+    expect((seeder.sentBytes + cluster.origin.sentBytes) / IMAGE_BYTES).toBeLessThan(1.05);
+  });
+
+  it.each([2.5e6, 200e3])('blames no host and repeats nothing if all links have %i bytes per second', (link) => {
+    const { cluster, hosts, copies } = storm(6, [], new ModelCluster(MIB / 2, link));
+    cluster.run(hosts);
+    expect([copies().toFixed(2), cluster.everSetAside.size]).toEqual(['1.00', 0]);
+  });
+
+  it.each(range(6))('blames no host and repeats little if all hosts stutter (seed %i)', (seed) => {
+    const random = createSeededRandom(seed);
+    const cluster = new ModelCluster(2 * MIB, 12.5e6);
+    const stutter = () => {
+      const isFrozen = range(200).map(() => random.next() < 0.3);
+      return (nowMs: number) => isFrozen[Math.floor(nowMs / 400)] === true;
+    };
+    const seeder = cluster.add({ isSeeder: true, has: image, isFrozen: stutter() });
+    const hosts = cluster.addMany(12, () => ({ needs: image, isFrozen: stutter() }));
+    expect(cluster.run(hosts)).toBeLessThan(25_000);
+    expect(cluster.everSetAside.size).toBe(0);
+    expect(seeder.sentBytes / (64 * MIB)).toBeLessThan(1.03);
+  });
+
+  it.each([0, 0.01])('waits for a seeder that sends at %f of its speed for a minute', (factor) => {
+    const cluster = new ModelCluster();
+    const seeder = cluster.add({ isSeeder: true, has: image });
+    const hosts = cluster.addMany(6, () => ({ needs: image, hasOrigin: true }));
+    cluster.run(hosts, 1200);
+    seeder.up = factor * GBIT;
+    cluster.run(hosts, 60_000);
+    for (const host of hosts) expect(cluster.nowMs - host.spreadAtMs).toBeLessThan(1500);
+    seeder.up = GBIT;
+    expect(cluster.run(hosts)).toBeLessThan(1.3 * BOUND_MS);
+    expect([cluster.origin.sentBytes, cluster.everSetAside.size]).toEqual([0, 0]);
+    expect(seeder.sentBytes / IMAGE_BYTES).toBeLessThan(1.03);
+  });
+
+  it.each([{ up: GBIT / 10 }, { up: GBIT / 10, down: GBIT / 10 }])('is hardly delayed by hosts with %o', (links) => {
+    const slow = { ...links, needs: image };
+    const { cluster, hosts, copies } = storm(14, [slow, slow]);
+    expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 5000);
+    expect(copies()).toBeLessThan(1.2);
+  });
+
+  it('lets a new tracker adopt the running streams, in whichever order the hosts connect', () => {
+    const { cluster, hosts, copies } = storm(12);
+    cluster.run(hosts, 1800);
+    const before = hosts.map(({ streams }) => [...streams.values()]);
+    cluster.replaceTracker();
+    for (const host of [...cluster.hosts.values()].reverse()) cluster.connect(host);
+    expect(cluster.scheduler.figures().streams).toBe(before.flat().length);
+    cluster.run(hosts);
+    expect(cluster.assignments).toBe(12 * image.length);
+    expect(copies()).toBeCloseTo(1);
+  });
+});
+
+describe('a slow source', () => {
+  it.each([
+    [0, 1],
+    [30e3, 1],
+    [600e3, 1],
+    [GBIT / 10, 1],
+    [600e3, 10],
+    [GBIT / 10, 10],
+  ])('that sends %i bytes per second to %i hosts is replaced by the seeder', (up, count) => {
+    const { cluster, hosts } = storm(count, [{ has: image, up }]);
+    expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 10_000);
+  });
+
+  it.each([30e3, 600e3, GBIT / 10])('that sends %i bytes per second is replaced by other nodes', (up) => {
+    const { cluster, hosts, copies } = storm(1, [{ has: image, up }, { has: image }, { has: image }]);
+    expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 3000);
+    expect(copies()).toBe(0);
+  });
+
+  it('is kept if there is no other', () => {
+    const cluster = new ModelCluster();
+    cluster.add({ has: range(4), up: 200e3 * 4 });
+    expect(cluster.run([cluster.add({ needs: range(4) })])).toBeLessThan(90_000);
+    expect(cluster.assignments).toBe(4);
+  });
+});
+
+describe('a liar', () => {
+  const withProgress =
+    (permille: number) =>
+    (update: SegmentUpdate): SegmentUpdate => ({
+      ...update,
+      progress: update.progress.map((each) => ({ ...each, permille })),
+    });
+  const accuse = (update: SegmentUpdate): SegmentUpdate => ({
+    ...update,
+    ended: update.progress.map((each) => ({ ...each, outcome: 'corrupt' })),
+  });
+  const liars: Record<string, HostOptions> = {
+    'claims all segments and sends nothing': { has: image, up: 0 },
+    'takes segments and passes nothing on': { needs: image, up: 0 },
+    'claims progress and receives nothing': { needs: image, down: 0, lie: withProgress(990) },
+    'denies its progress': { needs: image, up: 0, lie: withProgress(0) },
+    'receives nothing': { needs: image, down: 0 },
+    'receives a trickle': { needs: image, down: 1e6 },
+    'never reports': { needs: image, isFrozen: () => true },
+    'accuses its sources': { needs: image, lie: accuse },
+  };
+
+  describe.each([1, 3])('with %i identities on machines of their own', (count) => {
+    it.each(Object.keys(liars))('that %s delays others by at most about ten seconds', (kind) => {
+      const { cluster, hosts } = storm(
+        10,
+        range(count).map(() => liars[kind] ?? {}),
+      );
+      expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 11_000);
+    });
+  });
+
+  it.each(Object.keys(liars))('that %s does not keep a single host from the origin', (kind) => {
+    const cluster = new ModelCluster();
+    cluster.add({ ...liars[kind], hasOrigin: true });
+    expect(cluster.run([cluster.add({ needs: image, hasOrigin: true })])).toBeLessThan(BOUND_MS + 11_000);
+  });
+
+  it.each([0, GBIT])('that needs a lot, and reads %i bytes per second, leaves the seeder to others', (down) => {
+    const cluster = new ModelCluster();
+    cluster.add({ isSeeder: true, has: range(8000) });
+    cluster.add({ needs: range(7000, 1000), down });
+    const idle = cluster.add({ needs: [9000] });
+    cluster.run([idle], 1000);
+    expect(cluster.run(cluster.addMany(4, () => ({ needs: image })))).toBeLessThan(2.2 * BOUND_MS);
+  });
+
+  it('cannot keep the only holder busy by reading slowly', () => {
+    const cluster = new ModelCluster();
+    cluster.add({ has: image });
+    cluster.run([cluster.add({ needs: image, down: 1e6 })], 1000);
+    expect(cluster.run([cluster.add({ needs: image })])).toBeLessThan(5 * BOUND_MS + 3000);
+  });
+
+  it('cannot take the only holder away from others by accusing it from two machines', () => {
+    const cluster = new ModelCluster();
+    cluster.add({ has: image });
+    cluster.addMany(2, () => ({ needs: image, lie: accuse }));
+    expect(cluster.run([cluster.add({ needs: image })])).toBeLessThan(BOUND_MS + 11_000);
+  });
+
+  it('stays set aside when it connects again, but not for ever', () => {
+    const { cluster, hosts, others } = storm(6, [{ has: image, up: 0 }]);
+    const setAside = () => cluster.scheduler.figures().setAside.map(({ peer }) => peer);
+    cluster.run(hosts);
+    for (const liar of others) cluster.connect(liar);
+    expect(setAside()).toEqual(others.map(({ peer }) => peer));
+    cluster.run([cluster.add({ needs: [9000] })], 20_000);
+    expect(setAside()).toEqual([]);
+  });
+});

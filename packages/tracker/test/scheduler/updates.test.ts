@@ -1,0 +1,258 @@
+import type { PackId, PeerId } from '@quarry/content';
+import { createSeededRandom } from '@quarry/runtime';
+import { describe, expect, it } from 'vitest';
+import { MAX_PACKS, Registry } from '../../src/scheduler/registry.ts';
+import { createScheduler } from '../../src/scheduler/scheduler.ts';
+import type { Assignment, PackNeed, SegmentUpdate, StreamEnd } from '../../src/segments/segment-messages.ts';
+import { MIB, emptyUpdate, range } from './model-cluster.ts';
+
+const pack = 'pack' as PackId;
+const peer = (name: string) => name as PeerId;
+const needOf = (segments: number[], more: Partial<PackNeed> = {}): PackNeed => {
+  return { pack, segments, segmentBytes: MIB, shares: segments.map(() => 255), hasOrigin: false, ...more };
+};
+const from = (source: string | undefined, segment = 0) => ({ pack, segment, source: source as PeerId | undefined });
+
+/** Hosts whose name begins with "seeder" are seeders. A host joins with its first update. */
+function setUp() {
+  const registry = new Registry();
+  const scheduler = createScheduler(registry);
+  let nowMs = 0;
+  function send(name: string, lists: Partial<SegmentUpdate>): void {
+    const host = { peer: peer(name), zone: '', machine: name, isSeeder: name.startsWith('seeder'), bytesPerSecond: 0 };
+    if (!registry.hosts.has(host.peer)) scheduler.join(host, nowMs);
+    scheduler.update(host.peer, { ...emptyUpdate, ...lists }, nowMs);
+  }
+  /** Lets time pass, and returns the notices as lines such as "a reads 0 from b". */
+  function decide(ms = 250, isSettling = false): string[] {
+    nowMs += ms;
+    return [...scheduler.decide(nowMs, { isSettling })].flatMap(([host, { assigned, cancelled, unavailable }]) => [
+      ...cancelled.map(({ segment }) => `${host} stops ${segment}`),
+      ...assigned.map(({ segment, source }) => `${host} reads ${segment} from ${source ?? 'origin'}`),
+      ...unavailable.map(({ segment }) => `${host} cannot get ${segment}`),
+    ]);
+  }
+  const hold = (name: string, whole: number[], partial: number[] = []) =>
+    send(name, { holdings: [{ pack, whole, partial }] });
+  const end = (name: string, source: string | undefined, outcome: StreamEnd['outcome']) =>
+    send(name, { ended: [{ ...from(source), outcome }] });
+  return { registry, scheduler, send, decide, hold, end };
+}
+
+describe('a segment that no host has whole', () => {
+  it('is tried at three holders of a part, and then read from the origin', () => {
+    const { send, decide, hold, end } = setUp();
+    for (const name of ['p', 'q', 'r', 's']) hold(name, [], [0]);
+    send('a', { needs: [needOf([0], { hasOrigin: true })] });
+    for (const name of ['p', 'q', 'r']) {
+      expect(decide()).toEqual([`a reads 0 from ${name}`]);
+      end('a', name, 'absent');
+    }
+    expect(decide()).toEqual(['a reads 0 from origin']);
+  });
+
+  it('is read from the origin by one host that can, and passed on when that has ended', () => {
+    const { send, decide, end } = setUp();
+    send('a', { needs: [needOf([0])] });
+    for (const name of ['b', 'c']) send(name, { needs: [needOf([0], { hasOrigin: true })] });
+    expect(decide(250, true)).toEqual([]);
+    expect([...decide(), ...decide()]).toEqual(['b reads 0 from origin']);
+    end('b', undefined, 'whole');
+    expect(
+      decide(2)
+        .map((line) => line[0])
+        .sort(),
+    ).toEqual(['a', 'c']);
+  });
+
+  it('is reported as unavailable once for each change, but not while the tracker settles', () => {
+    const { scheduler, send, decide, hold } = setUp();
+    send('a', { needs: [needOf([0])] });
+    expect(decide(250, true)).toEqual([]);
+    expect([...decide(), ...decide()]).toEqual(['a cannot get 0']);
+    hold('b', [0]);
+    expect(decide(2)).toEqual(['a reads 0 from b']);
+    scheduler.leave(peer('b'), 0);
+    expect([...decide(), ...decide()]).toEqual(['a stops 0', 'a cannot get 0']);
+  });
+
+  it('is not unavailable because one connection broke', () => {
+    const { send, decide, hold, end } = setUp();
+    hold('b', [0]);
+    send('a', { needs: [needOf([0])] });
+    decide();
+    end('a', 'b', 'failed');
+    expect([...decide(230), ...decide(), ...decide()]).toEqual(['a stops 0', 'a reads 0 from b']);
+  });
+
+  it('does not keep a host from later packs', () => {
+    const { send, decide, hold } = setUp();
+    hold('b', [0]);
+    send('a', { needs: [...range(5).map((n) => needOf(range(64), { pack: `${n}` as PackId })), needOf([0])] });
+    expect(range(4).flatMap(() => decide())).toContain('a reads 0 from b');
+  });
+});
+
+describe('reports that cross a notice', () => {
+  it('neither end nor revive the stream that has replaced theirs', () => {
+    const { scheduler, send, decide, hold, end } = setUp();
+    for (const name of ['b', 'c']) hold(name, [0]);
+    send('a', { needs: [needOf([0])] });
+    expect(decide()).toEqual(['a reads 0 from b']);
+    scheduler.leave(peer('b'), 0);
+    expect(decide()).toEqual(['a reads 0 from c']);
+    send('a', { progress: [{ ...from('b'), isWhole: true, permille: 10 }] });
+    end('a', 'b', 'failed');
+    expect(decide()).toEqual([]);
+    expect(scheduler.figures()).toMatchObject({ streams: 1, waitingSegments: 0 });
+  });
+
+  it('do not revive a cancelled stream', () => {
+    const { scheduler, send, decide, hold } = setUp();
+    hold('b', [0]);
+    send('a', { needs: [needOf([0])] });
+    decide();
+    hold('b', []);
+    expect(decide()).toContain('a stops 0');
+    send('a', { progress: [{ ...from('b'), isWhole: true, permille: 10 }] });
+    expect(scheduler.figures()).toMatchObject({ streams: 0, waitingSegments: 1 });
+  });
+
+  it('cannot leave a host waiting for a stream that it does not run', () => {
+    const { send, decide, hold } = setUp();
+    hold('b', [0]);
+    send('a', { needs: [needOf([0])] });
+    expect(range(24).flatMap(() => decide())).toEqual(['a reads 0 from b', 'a reads 0 from b']);
+  });
+
+  it('are not adopted if they form a circle', () => {
+    const { send, decide } = setUp();
+    send('a', { needs: [needOf([0])], progress: [{ ...from('b'), isWhole: true, permille: 10 }] });
+    send('b', { needs: [needOf([0])], progress: [{ ...from('a'), isWhole: true, permille: 10 }] });
+    expect(decide(2, true)).toContain('b stops 0');
+  });
+});
+
+it('has one host take all of a segment only if many hosts need parts of it', () => {
+  const wholeStreams = (count: number): number => {
+    const { scheduler, send, hold } = setUp();
+    hold('seeder', [0]);
+    for (const n of range(count)) send(`${n}`, { needs: [needOf([0], { shares: [50] })] });
+    const notices = [...scheduler.decide(0, { isSettling: false }).values()];
+    return notices.flatMap(({ assigned }) => assigned.filter(({ isWhole }) => isWhole)).length;
+  };
+  expect([wholeStreams(2), wholeStreams(10)]).toEqual([0, 1]);
+});
+
+it('sets a source aside when two machines have received wrong bytes, but never a seeder', () => {
+  for (const source of ['liar', 'seeder']) {
+    const { scheduler, send, decide, hold, end } = setUp();
+    hold(source, [0]);
+    const counts = ['a', 'b'].map((name) => {
+      send(name, { needs: [needOf([0])] });
+      decide();
+      end(name, source, 'corrupt');
+      send(name, { needs: [needOf([])] });
+      return scheduler.figures().setAside.length;
+    });
+    expect(counts).toEqual([0, source === 'liar' ? 1 : 0]);
+  }
+});
+
+it('counts a segment as at risk until it has seen streams bring it to enough machines', () => {
+  const { scheduler, send, decide, hold, end } = setUp();
+  hold('seeder', [0]);
+  send('a', { needs: [needOf([0, 1])] });
+  decide();
+  hold('boaster', [0]);
+  send('b', { needs: [needOf([0])] });
+  expect(scheduler.atRisk(peer('seeder'), 1)).toEqual({ segments: 1, needers: ['a', 'b'] });
+  end('a', 'seeder', 'whole');
+  expect([1, 2].map((minHolders) => scheduler.atRisk(peer('seeder'), minHolders).segments)).toEqual([0, 1]);
+  expect(new Map(scheduler.holdings(pack)).get(peer('a'))).toEqual({ pack, whole: [0], partial: [] });
+});
+
+it('remembers a bounded number of holdings and needs for a host', () => {
+  const { registry, send, decide } = setUp();
+  const packs = range(MAX_PACKS + 100).map((n) => `${n}` as PackId);
+  const segments = range(64);
+  send('a', { holdings: packs.map((id) => ({ pack: id, whole: [], partial: [0] })) });
+  send('a', { needs: packs.map((id) => needOf(segments, { pack: id })) });
+  for (const _ of range(20)) decide();
+  const host = registry.hosts.get(peer('a'));
+  expect(host?.holdings.size).toBe(MAX_PACKS);
+  expect(host?.backlog.size).toBeLessThanOrEqual(MAX_PACKS);
+  expect(host?.needs.size).toBeLessThan(1200);
+});
+
+describe('any sequence of updates', () => {
+  function expectConsistent({ hosts, packs, roots }: Registry): void {
+    const problems: string[] = [];
+    const check = (isTrue: boolean, problem: string) => void (isTrue || problems.push(problem));
+    for (const host of [...hosts.values(), ...roots]) {
+      check(host.queue.length + host.receiving.size === host.needs.size, 'a need is lost');
+      for (const stream of host.sending) check(stream.need.stream === stream, 'a slot is lost');
+      for (const stream of host.receiving) {
+        let depth = 0;
+        for (let above = stream.parent; above && depth <= hosts.size; above = above.parent) depth += 1;
+        check(depth <= hosts.size && !stream.isBroken, 'a stream has no way to get bytes');
+      }
+    }
+    for (const { all, streams, seeders } of [...packs.values()].flatMap(({ segments }) => [...segments.values()])) {
+      check(all.waiting.size + streams.size > 0, 'no host needs a segment');
+      for (const source of [...all.sources, ...seeders]) check(hosts.get(source.peer) === source, 'a source has left');
+      for (const source of all.sources) check(all.open.has(source) !== source.parkedIn.has(all), 'a source is lost');
+    }
+    expect(problems).toEqual([]);
+  }
+
+  it.each(range(40))('keeps the tables consistent, lets all needs be served, and leaves nothing (seed %i)', (seed) => {
+    const random = createSeededRandom(seed);
+    const below = (count: number): number => Math.floor(random.next() * count);
+    const pick = <T>(values: readonly T[]): T => values[below(values.length)] as T;
+    const some = <T>(create: () => T): T[] => range(pick([0, 0, 0, 1, 1, 3])).map(create);
+    const names = ['a', 'b', 'c', 'd', 'e', 'seeder', 'seeder2'];
+    const packs = ['x', 'y'] as PackId[];
+    const segment = (): number => pick([0, 0, 1, 2, 63]);
+    const stream = () => ({ pack: pick(packs), segment: segment(), source: pick([...names, undefined]) as PeerId });
+    const outcomes = ['failed', 'whole', 'partial', 'absent', 'corrupt', 'dropped'] as const;
+    const { registry, scheduler, send, decide } = setUp();
+    const running = (name: string): Assignment[] =>
+      [...(registry.hosts.get(peer(name))?.receiving ?? [])].map(({ need, from: source, isWhole }) => {
+        return { pack: need.segment.pack.id, segment: need.segment.index, source, isWhole };
+      });
+
+    for (const _ of range(300)) {
+      const name = pick(names);
+      const known = () => ({ isWhole: below(4) > 0, ...pick([stream(), ...running(name)]) });
+      if (below(15) === 0) scheduler.leave(peer(name), 0);
+      else
+        send(name, {
+          ended: some(() => ({ ...known(), outcome: pick(outcomes) })),
+          holdings: some(() => ({ pack: pick(packs), whole: some(segment), partial: some(segment) })),
+          needs: some(() => {
+            const lists = { shares: some(() => below(256)), segmentBytes: pick([0, MIB]), hasOrigin: below(2) > 0 };
+            return needOf([...some(segment), ...some(segment)], { pack: pick(packs), ...lists });
+          }),
+          progress: some(() => ({ ...known(), permille: below(1001) })),
+        });
+      if (below(2) === 0) continue;
+      decide(pick([0, 2, 250, 250, 3000]), below(10) === 0);
+      expectConsistent(registry);
+    }
+
+    send('seeder3', { holdings: packs.map((id) => ({ pack: id, whole: range(64), partial: [] })) });
+    for (const _ of range(60)) {
+      decide();
+      for (const name of names) send(name, { ended: running(name).map((each) => ({ ...each, outcome: 'whole' })) });
+    }
+    expect(scheduler.figures()).toMatchObject({ streams: 0, waitingSegments: 0 });
+
+    send('a', { needs: [needOf(range(8, 10), { pack: pick(packs) })] });
+    decide();
+    for (const name of [...names, 'seeder3']) scheduler.leave(peer(name), 0);
+    decide(600_000);
+    const tables = [...Object.values(registry), registry.origin.sending].filter((each) => 'size' in each);
+    expect(tables.flatMap((table) => [...table])).toEqual([registry.origin]);
+  });
+});
