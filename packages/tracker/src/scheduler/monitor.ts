@@ -21,10 +21,10 @@ const SILENT_MS = 5000;
 /** Hosts pass bytes on in blocks of this size, so progress comes in steps. */
 const BLOCK_BYTES = 256 * 1024;
 const LEAF_MS = 3000;
-/** The readers of a root are replaced on trial if they gain less than this part in `STALL.ms`. */
+/** The first readers of a segment are replaced on trial if they gain less than this part in `STALL.ms`. */
 const TRIAL = { part: 0.3, everyMs: 60_000 };
 /** When a seeder is compared with a node, how often, and by what factor it must be faster. */
-const PROBE = { afterMs: 2500, minRemainingMs: 5000, everyMs: 30_000, factor: 3 };
+const PROBE = { afterMs: 2500, minRemainingMs: 5000, everyMs: 30_000, factor: 2 };
 
 /** An adopted stream may read from a relay whose own stream ended before this tracker took over. */
 function isOrphan({ isWhole, source, parent, need: { segment } }: Stream, nowMs: number): boolean {
@@ -98,8 +98,8 @@ export class Monitor {
       if (stream.isBroken || stream.need.stream !== stream) continue;
       if (isOrphan(stream, nowMs)) this.#registry.break(stream);
       else if (stream.silentMs >= SILENT_MS) this.#dismiss(stream.need, nowMs);
-      else if (stream.source?.isRoot === true) this.#checkRootReader(stream, stream.source, nowMs);
-      else this.#checkSource(stream, nowMs);
+      else if (this.#holdsUpOthers(stream, nowMs)) this.#dismiss(stream.need, nowMs);
+      else if (stream.source?.isRoot !== true) this.#checkSource(stream, nowMs);
     }
   }
 
@@ -151,23 +151,30 @@ export class Monitor {
     this.#reputation.complain(source, reader, 'sends too slowly', nowMs);
   }
 
-  /** The limit or a pause can slow a root. So its reader is replaced soon only if another reader is much faster. */
-  #checkRootReader({ need, lag, stall, total, silentMs }: Stream, root: Host, nowMs: number): void {
+  /**
+   * Whether the reader at the top of a tree should be replaced. The limit or a pause can slow its source, so that
+   * happens soon only if another reader of the source is much faster.
+   */
+  #holdsUpOthers({ need, source, parent, lag, stall, total, silentMs }: Stream, nowMs: number): boolean {
     const { host, segment } = need;
+    if (source === undefined || parent !== undefined || (lag.ms + silentMs < MOVE_MS && total.ms < STALL.ms))
+      return false;
+    if (source.isRoot ? !segment.isShared : !host.sending.values().some((each) => each.need.segment === segment))
+      return false;
     const backoff = 2 ** Math.max(0, segment.rootStreams - 1);
-    const minMs = (this.#moveMs + (root === this.#registry.origin ? GIVE_UP_MS : REPLACE_MS)) * backoff;
+    const minMs = (this.#moveMs + (source === this.#registry.origin ? GIVE_UP_MS : REPLACE_MS)) * backoff;
     const isLagging = Math.max(lag.ms, silentMs) >= minMs;
     const isLate =
       total.ms >= STALL.ms * backoff && total.bytes < (TRIAL.part * need.bytes * need.share * total.ms) / STALL.ms;
-    if (!segment.isShared || !(isLagging || isLate)) return;
-    const others = [...root.sending].filter((other) => other.need.host.machine !== host.machine);
+    if (!isLagging && !isLate) return false;
+    const others = [...source.sending].filter((other) => other.need.host.machine !== host.machine);
     const bestRate = Math.max(0, ...others.map((other) => rateOf(other.lag.ms > 0 ? other.lag : other.total)));
-    // All readers are equally slow. Only new readers can show whether the root is the cause.
+    // All readers are equally slow. Only new readers can show whether the source is the cause.
     const isTrial =
       isLate && need.permille < 500 && (nowMs === this.#trialAtMs || nowMs > this.#trialAtMs + TRIAL.everyMs);
     if (isTrial) this.#trialAtMs = nowMs;
     const isSlower = isLagging && rateOf(lag) < LAG_FACTOR * bestRate;
-    if (isSlower || isTrial || stall.ms >= 1.5 * STALL.ms * backoff) this.#dismiss(need, nowMs);
+    return isSlower || isTrial || stall.ms >= 1.5 * STALL.ms * backoff;
   }
 
   /** Takes the stream from a host that does not run it properly. Another host gets the segment first. */
