@@ -34,8 +34,8 @@ describe('limits of a running daemon', () => {
   afterAll(() => cluster.stop());
 
   const fetchTimed = async (image: string): Promise<number> => {
-    const { fetchMs, wireBytesBySource } = await node.client.call(fetchImage, { image, destination: at(image) });
-    expect(wireBytesBySource.seeder).toBe(IMAGE_BYTES);
+    const { fetchMs, bytesBySource } = await node.client.call(fetchImage, { image, destination: at(image) });
+    expect(bytesBySource.seeder).toBe(IMAGE_BYTES);
     expect(Buffer.compare(await readFile(at(image)), await readFile(at('store', image)))).toBe(0);
     return fetchMs;
   };

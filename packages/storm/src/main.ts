@@ -32,8 +32,8 @@ interface StormOptions {
   readonly scenario?: string;
   readonly hosts?: number;
   readonly seed: number;
-  /** Bytes per second. Undefined: as in the scenario. */
-  readonly link: number | undefined;
+  /** Bytes per second, or as in the scenario. */
+  readonly link: number | 'file';
   readonly scale: number;
   readonly against: readonly Contestant[];
   /** When an unshelve ends: with the gateway's last byte, with the end of `quarry fetch`, or when the disk is ready. */
@@ -84,7 +84,7 @@ function stormCommand(): Command {
     .option(
       '--link <rate>',
       'link of each host. Other links change in the same way. "file": as in the scenario',
-      (rate: string) => (rate === 'file' ? undefined : linkRate(rate)),
+      (rate: string) => (rate === 'file' ? rate : linkRate(rate)),
       linkRate(LINK),
     )
     .option('--scale <part>', 'reduce images to this part of their size', imageScale, imageScale(SCALE))
@@ -127,7 +127,8 @@ export async function stormCli(words: readonly string[], context: CommandContext
 }
 
 async function run(options: StormOptions, context: CommandContext): Promise<number> {
-  const { scenario, hosts, seed, link, scale, json, report, logs, soak } = options;
+  const { scenario, hosts, seed, scale, json, report, logs, soak } = options;
+  const link = options.link === 'file' ? undefined : options.link;
   if (options.list) {
     context.out.write(scenarioList(json === true));
     return exitCodes.ok.code;
