@@ -3,7 +3,7 @@ import { generateKeyPairSync, sign } from 'node:crypto';
 import { basename, dirname, join } from 'node:path';
 import { imageRef, publicDomain } from '@quarry/content';
 import type { Signer } from '@quarry/content';
-import { createCompute, ingestFromOrigin, rebuildImage } from '@quarry/image';
+import { createCompute, ingestImage, openSparse, rebuildImage } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
@@ -32,8 +32,10 @@ const compute = createCompute({ clock: systemClock });
 async function ingest({ packs: store, images: catalog }: DiskStore, path: string): Promise<void> {
   const origin = createDirectoryOrigin({ clock: systemClock }, { directory: dirname(path) });
   const image = await origin.describe(imageRef(basename(path)));
-  const deps = { store, catalog, origin, signer: createSigner(), clock: systemClock, logger: silentLogger, compute };
-  await ingestFromOrigin(deps, image, { domain: publicDomain });
+  const deps = { store, catalog, signer: createSigner(), clock: systemClock, logger: silentLogger, compute };
+  const pool = compute.blocks.openPool();
+  const source = { ...(await openSparse(origin, image, { pool })), pool, imageBytes: image.imageBytes };
+  await ingestImage(deps, { ...source, ref: image.ref, domain: publicDomain });
   await origin.close();
 }
 

@@ -117,7 +117,7 @@ groups:
           description: "{{ $value | humanize }} within 15 minutes. Nova does not repeat a download: the instance is in the state ERROR."
           runbook: |
             1. The log has a line "image served" with `"served":"cut"`, the image, the request id of Nova and the `reason`.
-            2. GATEWAY_STALLED: neither Quarry nor Glance sent data. GATEWAY_CONTENT_MISMATCH: the data does not match the hash in Glance.
+            2. IMAGE_STALLED: neither Quarry nor Glance sent data. GATEWAY_CONTENT_MISMATCH: the data does not match the hash in Glance.
             3. Repair the cause, then run `openstack server unshelve` or `rebuild`.
 
       - alert: QuarryFetchesFail

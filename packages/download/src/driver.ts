@@ -3,6 +3,7 @@ import { ImageError, imageDefaults, type ImageRange, type VerifiedStep } from '@
 import { errorCode, isCodedError, type Clock } from '@quarry/runtime';
 import { DirectRead } from './direct/direct-read.ts';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
+import { Meter } from './meter.ts';
 import type { DownloadNumbers } from './options.ts';
 import { Resolver, type ClusterPort } from './resolving/resolver.ts';
 import { initialState, nextState, type Observations } from './states.ts';
@@ -29,8 +30,6 @@ export interface DriverDeps {
 const ZEROS = new Uint8Array(imageDefaults.stepBytes);
 /** A read of the origin that is further behind the store is replaced by a new one. */
 const MAX_BEHIND_BYTES = 8 * 2 ** 20;
-/** Less than this does not end a silence, so that a peer that sends single bytes cannot keep a caller waiting. */
-const MOVE_BYTES = 16 * 1024;
 /** After these errors of a lookup the image can still be ingested. */
 const UNUSABLE = new Set<string | undefined>(['IMAGE_UNKNOWN_PARTS', 'IMAGE_BAD_MANIFEST']);
 
@@ -40,6 +39,7 @@ export class Driver {
   readonly #range: ImageRange;
   readonly #resolver: Resolver;
   readonly #sources: SwarmSource[] = [];
+  readonly #meter = new Meter();
   #state = initialState;
   #at: number;
   #direct: DirectRead | undefined;
@@ -49,11 +49,6 @@ export class Driver {
   #wake = (): void => {};
   #closed: Promise<void> | undefined;
   #cancelTick: (() => void) | undefined;
-  /** Totals so far. Bytes that were in the store count for the swarm, and each byte counts once. */
-  readonly #total = { storeBytes: 0, localBytes: 0, swarmBytes: 0, originBytes: 0, spreads: 0 };
-  #seen = { ...this.#total };
-  /** Time waited without data from any source, without data from the origin, and for the limit. */
-  readonly #waited = { silentMs: 0, originMs: 0, queuedMs: 0 };
 
   constructor(deps: DriverDeps, range: ImageRange) {
     [this.#deps, this.#range, this.#at] = [deps, range, range.from];
@@ -81,11 +76,11 @@ export class Driver {
 
   /** Whether any bytes so far came from the store. */
   get isFromCluster(): boolean {
-    return this.#total.storeBytes > 0;
+    return this.#meter.storeBytes > 0;
   }
 
   bytesBySource(): BytesBySource {
-    const direct = { ...NO_BYTES, origin: this.#total.originBytes };
+    const direct = { ...NO_BYTES, origin: this.#meter.originBytes };
     const fetched = { ...this.#sources.reduce((sum, source) => addBytes(sum, source.fetched()), direct), local: 0 };
     return { ...fetched, local: Math.max(0, this.#at - this.#range.from - totalOf(fetched)) };
   }
@@ -98,6 +93,7 @@ export class Driver {
       if (this.#closed) throw new Error('the download was closed');
       const isEmpty = this.#range.from === this.#range.to;
       if (this.#at === this.#range.to && (!isEmpty || this.source || this.#resolver.offer() === 'none')) return;
+      if (this.#deps.isStoreOnly) this.#checkStorable();
       const offer = this.#observe(waitedMs);
       const step = isEmpty ? undefined : (this.#fromStore() ?? this.#fromOrigin(offer));
       if (step) return this.#deliver(step);
@@ -141,33 +137,13 @@ export class Driver {
   }
 
   #observe(waitedMs: number): Observations['source'] {
-    const { clock, numbers, originLimit } = this.#deps;
-    const [total, seen, waited, before] = [this.#total, this.#seen, this.#waited, this.#state];
-    const fetchedBytes = this.#sources.reduce((sum, source) => sum + source.progress(), 0);
-    total.localBytes = Math.max(total.localBytes, total.storeBytes - fetchedBytes);
-    total.swarmBytes = total.localBytes + fetchedBytes;
-    total.spreads = this.source?.spreads() ?? total.spreads;
-    if (before.lagMs >= numbers.stallMs && !this.#deps.isStoreOnly) this.#resolver.hasMissed = true;
-    const source = this.#resolver.offer();
-    const observations = {
-      source,
-      waitedMs,
-      swarmBytes: total.swarmBytes - seen.swarmBytes,
-      originBytes: total.originBytes - seen.originBytes,
-      hasSpread: total.spreads !== seen.spreads,
-      remainingBytes: this.#range.to - this.#at,
-      limitBytesPerSecond: originLimit?.(),
-    };
-    this.#state = nextState(before, observations, clock.wallMs(), numbers);
-    this.#seen = { ...total };
+    const { clock, numbers, originLimit, isStoreOnly } = this.#deps;
+    if (this.#state.lagMs >= numbers.stallMs && !isStoreOnly) this.#resolver.hasMissed = true;
+    const [source, isQueued] = [this.#resolver.offer(), this.#direct?.isQueued === true];
+    const seen = this.#meter.observe(this.#sources, { source, waitedMs, isQueued });
+    const known = { remainingBytes: this.#range.to - this.#at, limitBytesPerSecond: originLimit?.() };
+    this.#state = nextState(this.#state, { ...seen, ...known }, clock.wallMs(), numbers);
     if (this.#state.name !== 'direct') this.#closeDirect();
-
-    const hasMoved = Math.floor(total.swarmBytes / MOVE_BYTES) > Math.floor(seen.swarmBytes / MOVE_BYTES);
-    const isQueued = this.#direct?.isQueued === true;
-    if (!isQueued && source !== 'reader') waited.silentMs += waitedMs;
-    waited[isQueued ? 'queuedMs' : 'originMs'] += waitedMs;
-    if (observations.originBytes > 0) [waited.originMs, waited.queuedMs] = [0, 0];
-    if (observations.originBytes > 0 || hasMoved) waited.silentMs = 0;
     return source;
   }
 
@@ -185,17 +161,17 @@ export class Driver {
   }
 
   #fromOrigin(offer: Observations['source']): VerifiedStep | undefined {
-    const { origin, image, clock, numbers, isStoreOnly } = this.#deps;
-    const [source, at, waited] = [this.source, this.#at, this.#waited];
-    if (!origin || this.#state.name !== 'direct' || (isStoreOnly && !source && this.#isLookupFatal())) return;
-    if (source?.has(at) && waited.silentMs < numbers.stallMs) return;
+    const { origin, image, clock, numbers } = this.#deps;
+    const [source, at] = [this.source, this.#at];
+    if (!origin || this.#state.name !== 'direct') return;
+    if (source?.has(at) && this.#meter.silentMs < numbers.stallMs) return;
     if (this.#direct && !this.#isUsable(this.#direct, offer)) {
       this.#closeDirect();
       return void this.#onChange();
     }
     if (!this.#direct && this.#state.isTrial) this.#deps.onTrouble?.('IMAGE_STALLED');
     if (clock.now() < (this.#originFailure?.retryAtMs ?? -Infinity)) return;
-    const onBytes = (bytes: number): void => void (this.#total.originBytes += bytes);
+    const onBytes = (bytes: number): void => void (this.#meter.originBytes += bytes);
     const onRequest = (): void => void (at === this.#range.from && this.claim?.progress([]));
     const deps = { origin, image, source, onBytes, onRequest, onChange: this.#onChange };
     this.#direct ??= new DirectRead(deps, { from: at, to: this.#range.to });
@@ -208,7 +184,7 @@ export class Driver {
   /** Whether a read of the origin may continue. If not, it prepares what follows. */
   #isUsable(direct: DirectRead, offer: Observations['source']): boolean {
     const { origin, image, numbers } = this.#deps;
-    const { originMs, queuedMs } = this.#waited;
+    const { originMs, queuedMs } = this.#meter;
     if (offer === 'reader') {
       // If the limit has no room or the origin fails, the origin is not faster than the reader.
       if (direct.failure || queuedMs >= numbers.trialMs) this.#state = initialState;
@@ -236,19 +212,16 @@ export class Driver {
     const sinceMs = this.#originFailure?.sinceMs ?? clock.now();
     // Before the first byte the caller can report the origin's error, and its client can try again.
     const mayWait = this.#at > this.#range.from && clock.now() - sinceMs < numbers.originStallMs;
-    const retryAtMs =
-      isTemporary(error) && (mayWait || offer === 'swarm' || errorCode(error) === 'ORIGIN_NO_RANGE')
-        ? clock.now() + numbers.retryMs
-        : Infinity;
+    const mayRetry = errorCode(error) === 'ORIGIN_NO_RANGE' || (isTemporary(error) && (mayWait || offer === 'swarm'));
+    const retryAtMs = mayRetry ? clock.now() + numbers.retryMs : Infinity;
     this.#originFailure = { error, sinceMs, retryAtMs };
   }
 
   #giveUpIfLost(offer: Observations['source']): void {
     const { origin, numbers, isStoreOnly } = this.#deps;
-    const { silentMs, queuedMs } = this.#waited;
+    const { silentMs, queuedMs } = this.#meter;
     const hasOrigin = origin !== undefined && this.#originFailure?.retryAtMs !== Infinity;
     const failure = this.source ? this.source.failure()?.error : this.#lookupError;
-    if (isStoreOnly && !this.source && this.#isLookupFatal()) throw failure;
     if (offer === 'none' && !hasOrigin) {
       const message = `no host in the cluster has image ${this.#deps.image.ref}`;
       throw this.#originFailure?.error ?? failure ?? new ImageError('IMAGE_NOT_FOUND', message, { canRetry: true });
@@ -260,9 +233,11 @@ export class Driver {
     if (queuedMs >= numbers.queueMs && this.#at > this.#range.from && !isStoreOnly) throw stalled(queuedMs, this.#at);
   }
 
-  #isLookupFatal(): boolean {
-    if (this.#lookupError === undefined || (this.#at > 0 && this.claim)) return false;
-    return this.#at > 0 || !this.#deps.cluster.awaitClaim || !UNUSABLE.has(errorCode(this.#lookupError));
+  /** Without a manifest, only an ingest gets an image into the store. */
+  #checkStorable(): void {
+    const error = this.#lookupError;
+    if (this.source || error === undefined || (this.#at > 0 && this.claim)) return;
+    if (this.#at > 0 || !this.#deps.cluster.awaitClaim || !UNUSABLE.has(errorCode(error))) throw error;
   }
 
   #deliver(step: VerifiedStep): Uint8Array {
@@ -271,8 +246,8 @@ export class Driver {
     const from = this.#at;
     const to = Math.min(offset + step.length, this.#range.to, bytes || isHidden ? Infinity : from + ZEROS.length);
     if (step === this.#stored?.step)
-      [this.#total.storeBytes, this.#waited.queuedMs] = [this.#total.storeBytes + to - from, 0];
-    [this.#at, this.#waited.silentMs] = [to, 0];
+      [this.#meter.storeBytes, this.#meter.queuedMs] = [this.#meter.storeBytes + to - from, 0];
+    [this.#at, this.#meter.silentMs] = [to, 0];
     if (isHidden || !bytes) return ZEROS.subarray(0, isHidden ? 0 : to - from);
     return to - from === bytes.length ? bytes : bytes.subarray(from - offset, to - offset);
   }
@@ -286,14 +261,13 @@ export class Driver {
 
   #closeDirect(): void {
     this.#direct?.close();
-    [this.#direct, this.#waited.originMs, this.#waited.queuedMs] = [undefined, 0, 0];
+    [this.#direct, this.#meter.originMs, this.#meter.queuedMs] = [undefined, 0, 0];
   }
 }
 
 /** Errors of this host's store, and bytes that differ, are not the origin's to repair. */
 function isTemporary(error: unknown): boolean {
-  if (!isCodedError(error) || error instanceof ImageError) return false;
-  return error.canRetry || error.code === 'ORIGIN_NO_RANGE';
+  return isCodedError(error) && error.canRetry && !(error instanceof ImageError);
 }
 
 function stalled(ms: number, offset: number, cause?: unknown): ImageError {

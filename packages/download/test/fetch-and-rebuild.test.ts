@@ -158,10 +158,11 @@ describe('a node that is stopped at any instant', () => {
             await isOver.promise; // nothing happens after this instant, as far as the next run can see
           }
         };
-        const signal = how === 'aborted' ? controller.signal : undefined;
+        const cleanup = new AbortController();
+        const { signal } = how === 'aborted' ? controller : cleanup;
         const running = run(node, destination, onPoint, signal).then(
           () => 'through',
-          (error: unknown) => (error === 'enough' ? 'stopped' : Promise.reject(error)),
+          (error: unknown) => (error === 'enough' || cleanup.signal.aborted ? 'stopped' : Promise.reject(error)),
         );
         outcome = await Promise.race([running, isStopped.promise]);
         if (outcome === 'through') break;
@@ -170,6 +171,7 @@ describe('a node that is stopped at any instant', () => {
           [],
         );
         await expectResumable(node, destination);
+        cleanup.abort('enough');
         isOver.reject('enough');
         await running;
         await rm(here, { recursive: true });

@@ -15,8 +15,7 @@ export { chunkPlaces, dataBytesOf, hasRun, isAllPresent, NOWHERE, packsIn, range
 export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './image-steps.ts';
 export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-steps.ts';
 export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/cut-image.ts';
-export { ingestFromOrigin, openSparse } from './ingest/ingest-from-origin.ts';
-export type { OriginIngestOptions, SparseSource } from './ingest/ingest-from-origin.ts';
+export { openSparse, type SparseSource } from './ingest/open-sparse.ts';
 export { ingestImage } from './ingest/ingest-image.ts';
 export type {
   ImageSource,

@@ -5,8 +5,6 @@ type DaemonErrorCode =
   | 'DAEMON_IMAGE_NOT_FOUND'
   /** Several images have this name, or an id that begins like this. */
   | 'DAEMON_IMAGE_AMBIGUOUS'
-  /** The size or hash of the image in Glance has changed. */
-  | 'DAEMON_IMAGE_CHANGED'
   /** The file, directory or image to seed does not exist, or the origin cannot list its images. */
   | 'DAEMON_SEED_NOT_FOUND'
   /** The file has a name that Glance, Nova or Cinder give their files. It may be private, so it is not seeded. */

@@ -19,7 +19,7 @@ import { createCompute, threadsForIngest, type Compute } from '../threads/comput
 import { createImageHasher } from '../threads/image-hasher.ts';
 import { ChunkPlacer } from './chunk-placer.ts';
 import { cutImage, sizeMismatch } from './cut-image.ts';
-import type { SkippedZeros } from './ingest-from-origin.ts';
+import type { SkippedZeros } from './open-sparse.ts';
 import { beginLater } from './source-blocks.ts';
 
 export interface IngestDeps {

@@ -1,40 +1,6 @@
 import { limits } from '@quarry/content';
-import type { Domain, ImageHash, Origin, OriginImage, ZeroRun } from '@quarry/content';
+import type { Origin, OriginImage, ZeroRun } from '@quarry/content';
 import type { BufferPool } from '@quarry/runtime';
-import { ingestImage, type IngestDeps, type IngestOptions, type IngestResult } from './ingest-image.ts';
-
-export interface OriginIngestOptions extends IngestOptions {
-  readonly domain: Domain;
-  /** Overrides the hash that the origin gives. */
-  readonly expectedHash?: ImageHash | undefined;
-  /** Algorithm of the hash to compute and publish if there is no expected hash. */
-  readonly hash?: ImageHash['algorithm'] | undefined;
-}
-
-/**
- * Ingests an image from its origin, and verifies the size and hash that the origin reports.
- * @throws as ingestImage; an error of the origin is the `cause` of IMAGE_SOURCE_FAILED
- */
-export async function ingestFromOrigin(
-  deps: IngestDeps & { readonly origin: Origin },
-  image: OriginImage,
-  options: OriginIngestOptions,
-): Promise<IngestResult> {
-  const { domain, signal, expectedHash = image.hash } = options;
-  const pool = deps.compute?.blocks.openPool();
-  const sparse = await openSparse(deps.origin, image, { signal, pool });
-  const source = {
-    ref: image.ref,
-    domain,
-    skipped: sparse.skipped,
-    bytes: sparse.bytes,
-    pool,
-    imageBytes: image.imageBytes,
-    expectedHash,
-    hash: expectedHash ? undefined : options.hash,
-  };
-  return await ingestImage(deps, source, options);
-}
 
 /** Zeros that are left out of a stream. */
 export interface SkippedZeros {

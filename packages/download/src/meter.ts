@@ -1,0 +1,36 @@
+import type { Observations } from './states.ts';
+import type { SwarmSource } from './swarming/swarm-source.ts';
+
+/** Less than this does not end a silence, so that a peer that sends single bytes cannot keep a caller waiting. */
+const MOVE_BYTES = 16 * 1024;
+
+/** Counts what the sources of one download bring, and how long the download waits for them. */
+export class Meter {
+  /** Bytes delivered from the store, and bytes received by direct reads. */
+  storeBytes = 0;
+  originBytes = 0;
+  /** Time waited without data from any source, without data from the origin, and for the limit. */
+  silentMs = 0;
+  originMs = 0;
+  queuedMs = 0;
+  #localBytes = 0;
+  #seen = { swarmBytes: 0, originBytes: 0, spreads: 0 };
+
+  /** Returns what has happened since the last call. Bytes that were in the store already count for the swarm. */
+  observe(
+    sources: readonly SwarmSource[],
+    { source, waitedMs, isQueued }: Pick<Observations, 'source' | 'waitedMs'> & { readonly isQueued: boolean },
+  ): Omit<Observations, 'remainingBytes'> {
+    const fetchedBytes = sources.reduce((sum, each) => sum + each.progress(), 0);
+    this.#localBytes = Math.max(this.#localBytes, this.storeBytes - fetchedBytes);
+    const [before, spreads] = [this.#seen, sources.at(-1)?.spreads() ?? 0];
+    const now = (this.#seen = { swarmBytes: this.#localBytes + fetchedBytes, originBytes: this.originBytes, spreads });
+    const [swarmBytes, originBytes] = [now.swarmBytes - before.swarmBytes, now.originBytes - before.originBytes];
+    const hasMoved = Math.floor(now.swarmBytes / MOVE_BYTES) > Math.floor(before.swarmBytes / MOVE_BYTES);
+    if (!isQueued && source !== 'reader') this.silentMs += waitedMs;
+    this[isQueued ? 'queuedMs' : 'originMs'] += waitedMs;
+    if (originBytes > 0) [this.originMs, this.queuedMs] = [0, 0];
+    if (originBytes > 0 || hasMoved) this.silentMs = 0;
+    return { source, waitedMs, swarmBytes, originBytes, hasSpread: spreads > before.spreads };
+  }
+}
