@@ -7,7 +7,7 @@ import { describe, expect, test } from 'vitest';
 import { ingestImage } from '@quarry/image';
 import { fetchImage } from '../src/index.ts';
 import { readImage } from '../../image/test/support/read-image.ts';
-import type { FetchImageProgress } from '../src/index.ts';
+import type { FetchImageProgress } from '../src/fetch-image.ts';
 import { diskImage, noise } from '../../image/test/support/any-image.ts';
 import { connect, createFetchNode, createKnowingPeer } from '../../image/test/support/fetch-node.ts';
 import { streamOf } from '../../image/test/support/streams.ts';

@@ -1,3 +1,4 @@
+import { Readable } from 'node:stream';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, it } from 'vitest';
 import { FILE, bytes, image, start, asGlance, noGrant, never, fail, until } from './support/file-gateway.ts';
@@ -30,6 +31,15 @@ describe('an image that Quarry knows', () => {
     expect(gateway.served).toMatchObject([
       { status: 200, served: 'quarry', sentBytes: bytes.length, reason: undefined },
     ]);
+  });
+
+  it('does not free the buffers of the node, which may use them again', async () => {
+    const { gateway } = await start();
+    const buffer = Uint8Array.from(bytes);
+    gateway.images.onOpen = async () => ({ bytes: Readable.from([buffer]) });
+    expect((await ask(gateway.url, FILE)).body.equals(bytes)).toBe(true);
+    await until(() => gateway.served.length > 0);
+    expect(buffer).toHaveLength(bytes.length);
   });
 
   it('is served in part where a range is asked for', async () => {

@@ -66,7 +66,9 @@ test('a gateway answers before its node is up, and serves the downloads that hav
       bytes: (async function* () {
         yield BYTES;
       })(),
+      isFromCluster: true,
       bytesBySource: () => bytesBySource,
+      recycle() {},
     }),
   };
   const lifecycle = createLifecycle();

@@ -27,7 +27,7 @@ export function createTakingImages(): TakingImages {
     onBlock: () => {},
     onForget: async () => {},
     async open() {
-      return undefined;
+      throw new Error('no host knows the image');
     },
     async take(image, bytes, { algorithm, confirm, signal }) {
       taking += 1;
@@ -58,9 +58,7 @@ export function createTakingImages(): TakingImages {
       images.forgotten.push(image);
       await images.onForget();
     },
-    async openOriginRead() {
-      return { take: async () => {}, release: () => {} };
-    },
+    limit: (bytes) => bytes,
   };
   return images;
 }
