@@ -353,7 +353,7 @@ tests:
     input_series:
       - { series: 'quarry_info{job="quarry",instance="a",role="node",version="0.1.0"}', values: "1x500" }
       - { series: 'quarry_info{job="quarry",instance="b",role="node",version="0.2.0"}', values: "1x500" }
-      - { series: 'quarry_members{job="quarry",instance="a"}', values: "1x500" }
+      - { series: 'quarry_members{job="quarry",instance="a"}', values: "2x500" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 8h

@@ -98,9 +98,14 @@ function nested(values: ReadonlyMap<ConfigKey, unknown>): Config {
   return config as unknown as Config;
 }
 
+const MAX_ZONE_BYTES = 64;
+
 /** Computes defaults that depend on other settings, and rejects settings that contradict each other. */
 function finish(config: Config): Config {
   const dataDirectory = resolve(config.node.dataDirectory);
+  // A tracker refuses a host whose description it cannot decode.
+  if (Buffer.byteLength(config.node.zone) > MAX_ZONE_BYTES || /\p{Cc}/u.test(config.node.zone))
+    throw badValue('node.zone', `node.zone must be one line of at most ${MAX_ZONE_BYTES} bytes`);
   const { kind, path } = config.origin;
   const url = kind === 'http' ? config.origin.url : withoutVersion(config.origin.url);
   if ((kind === 'directory' || kind === 'glance-store') && path === '')

@@ -163,6 +163,10 @@ describe('configuration', () => {
     });
   });
 
+  test.for(['z'.repeat(65), 'rack\n7'])('refuses a zone that no tracker would accept: %j', (zone) => {
+    expect(errorOf(() => loadConfig({ flags: { 'node.zone': zone } }))).toMatchObject({ code: 'CONFIG_BAD_VALUE' });
+  });
+
   test('shows every default in a form that it reads back', () => {
     for (const key of configKeys) {
       const setting = settingOf(key);
