@@ -41,7 +41,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   const arrivals = createArrivals(clock);
   const traffic = createTrafficTable(deps.isOtherZone);
   const shared = { self, files, thread, arrivals, traffic, clock, logger };
-  const client = createSegmentClient({ ...shared, network, dials: usesDataPorts && options.dials !== false });
+  const client = createSegmentClient({ ...shared, network, dials: usesDataPorts });
   const server = createSegmentServer({ ...shared, store, admits, quota });
 
   const updateQuota = (): void => void (counters[IS_QUOTA_LIMITED] = Number(quota?.isLimited() ?? false));

@@ -39,8 +39,6 @@ export interface TransferOptions {
   readonly announce?: readonly string[] | undefined;
   /** False: `addresses` is empty, so other hosts read from this one over libp2p. The default is true. */
   readonly isAnnounced?: boolean | undefined;
-  /** The setting `network.dials`. False: this host opens no data connections. The default is true. */
-  readonly dials?: boolean | undefined;
   /** The default is no limit. */
   readonly rates?: TransferRates | undefined;
 }

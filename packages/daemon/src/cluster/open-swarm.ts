@@ -90,7 +90,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     },
     async start() {
       await images.start(handlers);
-      parts.start();
+      parts.opened.start();
     },
     findRecords: (ref, options) => images.findRecords(ref, options),
     findManifest: (id, waiting) => images.findManifest(id, waiting),
@@ -106,7 +106,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     issueSetting: (change, waiting) => parts.settings.issue(change, waiting),
     members,
     tracker: () => client.current(),
-    clockAheadMs: parts.clockAheadMs,
+    clockAheadMs: () => parts.opened.clockAheadMs(),
     dataAddresses: () => transfer.addresses(),
     holdings: (packs, waiting) => fetcher.holdings(packs, untilClosed(waiting)),
     findSole(waiting) {
@@ -160,7 +160,7 @@ async function openParts(deps: SwarmDeps, handlers: OwnHandlers, lifecycle: Life
     const addresses = { addresses: network.addresses().slice(0, 16), dataAddresses: transfer.addresses() };
     return { ...self, ...addresses, version, bytesPerSecond: fastest < Infinity ? Math.ceil(fastest) : 0 };
   };
-  const { tracker, client, clockAheadMs, start, close } = openTracker({
+  const opened = openTracker({
     ...base,
     ...(await openMemberFile(deps, lifecycle)),
     network,
@@ -168,7 +168,8 @@ async function openParts(deps: SwarmDeps, handlers: OwnHandlers, lifecycle: Life
     trusted: config.trust.publishers.map(parsePeerId),
     expectsPeers: !deps.isOffline && config.network.bootstrap.length > 0,
   });
-  lifecycle.onClose('the tracker', close);
+  lifecycle.onClose('the tracker', () => opened.close());
+  const { tracker, client } = opened;
 
   const quota = createQuotaClient(client, base, { role: self.role, limit: limitOf() });
   lifecycle.onClose('the limit on reads from the origin', () => quota.close());
@@ -214,23 +215,18 @@ async function openParts(deps: SwarmDeps, handlers: OwnHandlers, lifecycle: Life
   serveClaims(tracker);
   serveImages(tracker);
   serveSettings(tracker, trust);
-  return {
-    ...{ client, quota, transfer, sources, fetcher, images, claims, settings, calls, scheduler, granting },
-    start,
-    ban,
-    clockAheadMs,
-    rates: (): SwarmRates => rates,
-    setRates(changed: Partial<SwarmRates>): void {
-      rates = { ...rates, ...changed };
-      transfer.setRates(rates);
-      quota.setLimit(limitOf());
-    },
+  const setRates = (changed: Partial<SwarmRates>): void => {
+    rates = { ...rates, ...changed };
+    transfer.setRates(rates);
+    quota.setLimit(limitOf());
   };
+  const clients = { client, quota, transfer, sources, fetcher, images, claims, settings, calls };
+  return { ...clients, opened, scheduler, granting, ban, rates: (): SwarmRates => rates, setRates };
 }
 
 function transferOptions(network: Config['network'], isOffline: boolean): TransferOptions {
   if (isOffline || network.bulk === 'off') return { mode: 'off', listen: [] };
   // A relay or NAT may not forward the second port. Only the operator knows.
   const isAnnounced = network.announce.length === 0 || network.bulkAnnounce.length > 0;
-  return { mode: 'tls', listen: network.bulkListen, announce: network.bulkAnnounce, isAnnounced, dials: network.dials };
+  return { mode: 'tls', listen: network.bulkListen, announce: network.bulkAnnounce, isAnnounced };
 }

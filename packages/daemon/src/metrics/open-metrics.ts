@@ -34,7 +34,7 @@ export function openMetrics(
   });
   const tally = createStreamTally();
   metrics.onScrape(() => tally.set(metrics));
-  return { metrics, observe: tally.observe };
+  return { metrics, observe: (stream) => tally.observe(stream) };
 }
 
 const SAMPLE_MS = 1000;

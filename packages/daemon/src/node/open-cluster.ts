@@ -107,7 +107,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     /** Names of all hosts by peer id, also of hosts that left or are banned. */
     hostNames: namesNow,
     /** Null while this host is looking for a tracker. */
-    trackerView(): TrackerView | null {
+    trackerView: (): TrackerView | null => {
       const peer = swarm.tracker()?.peer;
       if (peer === undefined) return null;
       const isSeeder = peer === self.peer ? self.role === 'seeder' : trustsPeer(peer);

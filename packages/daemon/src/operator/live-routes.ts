@@ -99,13 +99,12 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
       const members = located();
       const host = members.find((member) => member.peer === peer)?.seenAt;
       const others = othersAtSameHost([{ peer, host }], members);
-      const ban = async (one: {
-        readonly peer: string;
-        readonly reason: string;
-      }): Promise<ClusterReport | undefined> =>
-        args.isClusterWide === true
-          ? await issue({ kind: 'ban', peer: parsePeerId(one.peer), reason: one.reason }, { signal })
-          : void (await live.ban(one.peer, one.reason));
+      const ban = async (one: (typeof others)[number]): Promise<ClusterReport | undefined> => {
+        if (args.isClusterWide === true)
+          return await issue({ kind: 'ban', peer: parsePeerId(one.peer), reason: one.reason }, { signal });
+        await live.ban(one.peer, one.reason);
+        return undefined;
+      };
       // The named identity comes last, so that its report does not wait for the others.
       await Promise.all(others.map(ban));
       const cluster = await ban({ peer, reason });
