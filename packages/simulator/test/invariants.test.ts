@@ -35,7 +35,7 @@ describe('the rules notice', () => {
   });
 
   test.each([1, 0])('more bytes than the limit allows, with %i seeders', async (seeders) => {
-    const storm = evenStorm(4, { origin: { seeders, isReadable: true, budgetBytesPerSecond: 0.5 * RATE } });
+    const storm = evenStorm(4, { origin: { seeders, isReadable: true, budgetBytesPerSecond: 0.7 * RATE } });
     expect(names(await run(storm, { ignoresLimit: true }))).toEqual(['budgetExceeded']);
     expect(names(await run(storm))).toEqual([]);
   });

@@ -78,8 +78,8 @@ export class FlowNetwork {
   #stepMs: number;
   #steps = 0;
   #movedUntilMs = 0;
-  #timer: number | undefined;
-  readonly #run = (): void => this.#step();
+  /** Identifies the event of the next step. Undefined: there are no flows. */
+  #timer: (() => void) | undefined;
 
   /** `bytesPerSecond`: the speed of the fastest host. It determines the shortest step. */
   constructor(queue: EventQueue, bytesPerSecond: number) {
@@ -103,14 +103,17 @@ export class FlowNetwork {
   /** Call this before a change that lets flows move or stops them. It ends a long step now. */
   wake(): void {
     if (this.#timer === undefined || this.#stepMs <= 2 * this.#minStepMs) return;
-    this.#queue.cancel(this.#timer);
     this.#move();
     this.#schedule(this.#minStepMs);
   }
 
   #schedule(stepMs: number): void {
     this.#stepMs = stepMs;
-    this.#timer = this.#queue.at(this.#queue.nowMs + stepMs, this.#run);
+    const timer = (): void => {
+      if (this.#timer === timer) this.#step();
+    };
+    this.#timer = timer;
+    this.#queue.at(this.#queue.nowMs + stepMs, timer);
   }
 
   #step(): void {

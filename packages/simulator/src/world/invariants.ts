@@ -2,7 +2,6 @@ import { formatBytes } from '@quarry/runtime';
 import type { Storm } from '@quarry/scenario';
 import { expectedToFinish } from '../expected-to-finish.ts';
 import type { BrokenInvariant, InvariantName } from '../simulation.ts';
-import { RateCheck } from './rate-check.ts';
 import { CHUNK_BYTES } from './sim-packs.ts';
 import type { Segment } from './sim-packs.ts';
 import type { Topology } from './topology.ts';
@@ -38,7 +37,7 @@ export interface InvariantReport {
   readonly expectedToFinish: number;
 }
 
-type Fail = (name: InvariantName, message: string, atMs?: number) => void;
+type Fail = (name: InvariantName, message: string) => void;
 
 const KEPT_PER_NAME = 20;
 /** A slot that moves to another read counts twice until both hosts have their notices. */
@@ -59,16 +58,16 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
   const leftSegments = new Set<Segment>();
   let [reads, withinSinceMs] = [0, 0];
 
-  const fail: Fail = (name, message, atMs = now()) => {
+  const fail: Fail = (name, message) => {
     const count = (counts.get(name) ?? 0) + 1;
     counts.set(name, count);
-    if (count <= KEPT_PER_NAME) broken.push({ atMs, name, message });
+    if (count <= KEPT_PER_NAME) broken.push({ atMs: now(), name, message });
   };
   const nameOf = (unshelve: number): string => {
     const { host, image, atMs } = storm.unshelves[unshelve] ?? { host: -1, image: -1, atMs: 0 };
     return `the unshelve of ${storm.images[image]?.name} at ${storm.hosts[host]?.name}, begun at ${seconds(atMs)}`;
   };
-  const { measure, checkLimit } = createMeter(storm, topology, now, fail);
+  const measure = createMeter(storm, topology, now, fail);
 
   return {
     measure() {
@@ -101,7 +100,6 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
     },
     finish() {
       measure();
-      checkLimit();
       const chunks = [...leftSegments].reduce((sum, { count }) => sum + count, 0);
       const copies = topology.origin.flowBytes / (Math.max(MIN_CALM_CHUNKS, chunks) * CHUNK_BYTES);
       if (storm.faults.length === 0 && copies > MAX_CALM_COPIES)
@@ -119,7 +117,7 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
           broken.push({ atMs: now(), name, message: `${count - KEPT_PER_NAME} more like this` });
       const finished = [...endedWith].filter(([, error]) => error === undefined).map(([unshelve]) => unshelve);
       return {
-        broken: broken.toSorted((a, b) => a.atMs - b.atMs),
+        broken,
         brokenCount: [...counts.values()].reduce((sum, count) => sum + count, 0),
         regives,
         badChunksAccepted: counts.get('badChunkAccepted') ?? 0,
@@ -131,44 +129,30 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
 
 /** The counter of a link may be late by one step of the flows. */
 const STEP_SLACK_MS = 16;
-/** In the longer period, a burst hardly matters. */
-const CHECKED_SPANS_MS = [1000, 10_000];
 /** The tracker saves unused bytes for 100 ms, and a grant is valid for 500 ms. */
 const BURST_MS = 600;
 
-/** Checks that no link exceeds its speed, and that the data from the image store stays within its limit. */
-function createMeter(
-  storm: Storm,
-  { names, origin }: Topology,
-  now: () => number,
-  fail: Fail,
-): { readonly measure: () => void; readonly checkLimit: () => void } {
-  const { budgetBytesPerSecond } = storm.origin;
+/** Returns a function that checks that no link has exceeded its speed, and the image store not its limit. */
+function createMeter(storm: Storm, { names, origin }: Topology, now: () => number, fail: Fail): () => void {
+  const limitPerMs = storm.origin.budgetBytesPerSecond / 1000;
   const meters = Array.from(names, ([link, name]) => ({ link, name, bytes: 0, rate: link.bytesPerSecond }));
-  const rate = new RateCheck();
-  let [measuredAtMs, originBytes] = [0, 0];
-  return {
-    measure() {
-      const spanMs = now() - measuredAtMs;
-      for (const meter of meters) {
-        const { link, name } = meter;
-        const bytes = link.flowBytes - meter.bytes;
-        if (bytes > (link.bytesPerSecond * spanMs + meter.rate * STEP_SLACK_MS) / 1000)
-          fail('linkExceeded', `${name} carried ${formatBytes(bytes)} in ${seconds(spanMs)}`);
-        meter.bytes = link.flowBytes;
-      }
-      if (budgetBytesPerSecond < Infinity) rate.add(measuredAtMs, now(), origin.flowBytes - originBytes);
-      [measuredAtMs, originBytes] = [now(), origin.flowBytes];
-    },
-    checkLimit() {
-      for (const spanMs of CHECKED_SPANS_MS) {
-        const { bytes, endMs } = rate.fullest(spanMs);
-        const allowed = (budgetBytesPerSecond * spanMs) / 1000;
-        if (bytes <= allowed + (budgetBytesPerSecond * BURST_MS) / 1000) continue;
-        const what = `${formatBytes(bytes)} left the image store in ${spanMs / 1000} s`;
-        fail('budgetExceeded', `${what}, but the limit is ${formatBytes(allowed)}`, endMs);
-      }
-    },
+  // The excess is the level of a leaky bucket, so it covers periods of every length.
+  let [measuredAtMs, excessBytes] = [0, 0];
+  return () => {
+    const spanMs = now() - measuredAtMs;
+    measuredAtMs = now();
+    for (const meter of meters) {
+      const { link, name } = meter;
+      const bytes = link.flowBytes - meter.bytes;
+      meter.bytes = link.flowBytes;
+      if (bytes > (link.bytesPerSecond * spanMs + meter.rate * STEP_SLACK_MS) / 1000)
+        fail('linkExceeded', `${name} carried ${formatBytes(bytes)} in ${seconds(spanMs)}`);
+      if (link === origin && limitPerMs < Infinity)
+        excessBytes = Math.max(0, excessBytes + bytes - limitPerMs * spanMs);
+    }
+    if (excessBytes <= limitPerMs * BURST_MS) return;
+    fail('budgetExceeded', `${formatBytes(excessBytes)} more than the limit allows left the image store`);
+    excessBytes = 0;
   };
 }
 

@@ -42,7 +42,7 @@ export class Wire {
 
   send(from: number, to: number, bytes: number, deliver: () => void): void {
     const { nowMs } = this.#queue;
-    if (from === to) return void this.#queue.at(nowMs, deliver);
+    if (from === to) return this.#queue.at(nowMs, deliver);
     const { jitterMs } = this.#control;
     this.messages += 1;
     this.messageBytes += bytes + FRAMING_BYTES;
