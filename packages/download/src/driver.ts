@@ -167,7 +167,8 @@ export class Driver {
     if (source?.has(at) && this.#meter.silentMs < numbers.stallMs) return;
     if (this.#direct && !this.#isUsable(this.#direct, offer)) {
       this.#closeDirect();
-      return void this.#onChange();
+      this.#onChange();
+      return;
     }
     if (!this.#direct && this.#state.isTrial) this.#deps.onTrouble?.('IMAGE_STALLED');
     if (clock.now() < (this.#originFailure?.retryAtMs ?? -Infinity)) return;

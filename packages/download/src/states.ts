@@ -12,9 +12,10 @@
  * the bytes that arrived. So a silent swarm and a slow one are the same case, and a download takes at most `stallMs`
  * plus `slowFactor` times as long as from the origin alone.
  *
- * A storm must not move to the origin, where each host would get a small part of one link. Three rules prevent that:
+ * A storm must not move to the origin, where each host would get a small part of one link. These rules prevent that:
  * - `direct` begins as a trial, and ends as soon as the swarm is not much slower than the measured origin.
- * - While other hosts receive the same packs, the timer needs `spreadMs` instead of `stallMs`.
+ * - While other hosts receive or read the same image, the timer needs `spreadMs` instead of `stallMs`. The download also
+ *   waits `slowFactor` times as long as the origin would need for the rest, which outlasts the pause of a seeder.
  * - Such hosts begin their trials at the same time of day. So each measures the share that it would get in a stampede,
  *   and all trials together take the origin's link for `trialMs`, however many hosts there are.
  */
@@ -34,7 +35,7 @@ export interface StateNumbers {
   readonly slowFactor: number;
   /** Rate of an origin that was not measured. A busy worker of Glance sends less. */
   readonly assumedBytesPerSecond: number;
-  /** A measured rate doubles in this time, up to the assumed one: the storm that made the origin slow may be over. */
+  /** After a storm a measured rate doubles in this time, up to the assumed one: the origin may be faster now. */
   readonly doublingMs: number;
 }
 
@@ -75,13 +76,13 @@ export interface DownloadState {
   readonly isTrial: boolean;
   /** The stall timer. */
   readonly lagMs: number;
-  /** Total time waited for another host that reads the image. */
-  readonly readerMs: number;
+  /** Total time waited while other hosts received or read the image. */
+  readonly sharedMs: number;
   /** Time waited since `onSpread` was last called. */
   readonly sinceSpreadMs: number;
   /** The estimated rate of the origin; undefined before the first measurement. */
   readonly originBytesPerSecond: number | undefined;
-  /** What the swarm has brought since it began to lag. */
+  /** The swarm's bytes since it began to lag. */
   readonly lagging: Sample;
   /** The measurement that runs in `direct`. */
   readonly sample: Sample;
@@ -101,7 +102,7 @@ export const initialState: DownloadState = {
   name: 'resolving',
   isTrial: false,
   lagMs: 0,
-  readerMs: 0,
+  sharedMs: 0,
   sinceSpreadMs: Infinity,
   originBytesPerSecond: undefined,
   lagging: EMPTY,
@@ -119,9 +120,9 @@ export function nextState(
   if (seen.source === 'none') return { ...state, name: 'direct', isTrial: false, lagging: EMPTY, sample: EMPTY };
   if (state.name === 'direct') return measure(state, seen, numbers);
   const name = seen.source === 'swarm' ? 'swarming' : 'resolving';
-  const isShared = seen.source === 'reader' || state.sinceSpreadMs < SPREAD_LASTS_MS;
-  const isInSlot = !isShared || wallMs % numbers.slotMs < Math.max(seen.waitedMs, 2 * numbers.tickMs);
-  const isLate = seen.source === 'swarm' ? state.lagMs >= numbers.stallMs : isReaderLate(state, seen, numbers);
+  const isInSlot = !isShared(state, seen) || wallMs % numbers.slotMs < Math.max(seen.waitedMs, 2 * numbers.tickMs);
+  const isSlow = seen.source === 'reader' || (seen.source === 'swarm' && state.lagMs >= numbers.stallMs);
+  const isLate = isSlow && !waitsForOthers(state, seen, numbers);
   return isLate && isInSlot ? { ...state, name: 'direct', isTrial: true, sample: EMPTY } : { ...state, name };
 }
 
@@ -129,13 +130,15 @@ export function nextState(
 function advance(state: DownloadState, seen: Observations, numbers: StateNumbers): DownloadState {
   const { waitedMs } = seen;
   const sinceSpreadMs = seen.hasSpread ? 0 : state.sinceSpreadMs + waitedMs;
+  const isStorm = isShared({ ...state, sinceSpreadMs }, seen);
   const measured = state.originBytesPerSecond;
+  const growth = isStorm ? 1 : 2 ** (waitedMs / numbers.doublingMs);
   const originBytesPerSecond =
-    measured &&
-    Math.max(measured, Math.min(numbers.assumedBytesPerSecond, measured * 2 ** (waitedMs / numbers.doublingMs)));
-  const aged = { ...state, sinceSpreadMs, originBytesPerSecond };
-  if (seen.source === 'reader') return { ...aged, lagMs: 0, readerMs: state.readerMs + waitedMs };
-  const speed = sinceSpreadMs < SPREAD_LASTS_MS ? Math.min(1, numbers.stallMs / numbers.spreadMs) : 1;
+    measured && Math.max(measured, Math.min(numbers.assumedBytesPerSecond, measured * growth));
+  const aged = { ...state, sinceSpreadMs, originBytesPerSecond, sharedMs: state.sharedMs + (isStorm ? waitedMs : 0) };
+  // The packs of a reader do not show its speed, because zeros and known chunks make none. Only the total time does.
+  if (seen.source === 'reader') return { ...aged, lagMs: 0 };
+  const speed = isStorm ? Math.min(1, numbers.stallMs / numbers.spreadMs) : 1;
   const lateMs = waitedMs - allowedMs(state, seen, seen.swarmBytes, numbers);
   const lagMs = Math.min(numbers.stallMs, Math.max(0, state.lagMs + speed * lateMs));
   return { ...aged, lagMs, lagging: lagMs === 0 ? EMPTY : add(state.lagging, seen) };
@@ -148,10 +151,14 @@ function allowedMs(state: DownloadState, seen: Observations, bytes: number, numb
   return rate === 0 ? Infinity : (numbers.slowFactor * 1000 * bytes) / rate;
 }
 
-/** The packs of a reader do not show its speed, because zeros and known chunks make none. Only the total time does. */
-function isReaderLate(state: DownloadState, seen: Observations, numbers: StateNumbers): boolean {
+function isShared(state: DownloadState, seen: Observations): boolean {
+  return seen.source === 'reader' || state.sinceSpreadMs < SPREAD_LASTS_MS;
+}
+
+/** The more hosts share the origin's link in a trial, the longer each of them waits. */
+function waitsForOthers(state: DownloadState, seen: Observations, numbers: StateNumbers): boolean {
   const deadlineMs = numbers.spreadMs + allowedMs(state, seen, seen.remainingBytes, numbers);
-  return seen.source === 'reader' && state.readerMs >= deadlineMs;
+  return isShared(state, seen) && state.sharedMs < deadlineMs;
 }
 
 /** Compares the origin with the cluster, once in each `trialMs`. */
@@ -166,12 +173,10 @@ function measure(state: DownloadState, seen: Observations, numbers: StateNumbers
   const measured = { ...state, originBytesPerSecond: (1000 * sample.originBytes) / sample.ms };
   // A trial takes a part of the link from the swarm, so the swarm's rate before the trial counts too.
   const swarmRate = Math.max(swarmRateOf(sample), state.isTrial ? swarmRateOf(state.lagging) : 0);
-  const isClusterGood =
-    seen.source === 'swarm'
-      ? swarmRate * (numbers.slowFactor - 1) >= measured.originBytesPerSecond
-      : seen.source === 'reader' && !isReaderLate(measured, seen, numbers);
+  const isSwarmGood = seen.source === 'swarm' && swarmRate * (numbers.slowFactor - 1) >= measured.originBytesPerSecond;
   // Half of the lag stays, so that a peer gains little if it is fast only during trials.
-  if (isClusterGood) return { ...measured, ...back, lagMs: Math.min(state.lagMs, numbers.stallMs / 2) };
+  if (isSwarmGood || waitsForOthers(measured, seen, numbers))
+    return { ...measured, ...back, lagMs: Math.min(state.lagMs, numbers.stallMs / 2) };
   return { ...measured, isTrial: false, sample: EMPTY };
 }
 

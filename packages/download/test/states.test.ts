@@ -19,7 +19,7 @@ interface Alone {
   readonly wallMs?: number;
 }
 
-/** One host. What the swarm brings during a direct read is counted as useless. */
+/** One host. Bytes from the swarm during a direct read are counted as useless. */
 function downloadAlone({ bytes, originRate, peerRate, seen, wallMs = 0 }: Alone): { ms: number; originBytes: number } {
   let [state, ms, doneBytes, fromOrigin] = [initialState, 0, 0, 0];
   for (; doneBytes < bytes; ms += tickMs) {
@@ -83,12 +83,12 @@ describe('one download', () => {
 });
 
 /** Hosts that want the same image, behind one link. The seeder's stream reaches all of them. Returns the copies. */
-function storm(hosts: number, bytes: number, linkRate: number, wallMs: number, startsMs: number): number {
+function storm(hosts: number, bytes: number, linkRate: number, wallMs: number, startsMs: number, pauseMs = 0): number {
   const all = Array.from({ length: hosts }, (_, i) => ({ state: initialState, startMs: (i * startsMs) / hosts }));
   let [linkBytes, seededBytes] = [0, 0];
   for (let ms = 0; seededBytes < bytes; ms += tickMs) {
     const share = (linkRate * tickMs) / 1000 / (1 + all.filter(({ state }) => state.name === 'direct').length);
-    const swarmBytes = 0.7 * share; // a real swarm does not reach the bound
+    const swarmBytes = ms < pauseMs ? 0 : 0.7 * share; // a real swarm does not reach the bound
     seededBytes += swarmBytes;
     linkBytes += swarmBytes;
     for (const host of all.filter(({ startMs }) => startMs <= ms)) {
@@ -107,6 +107,13 @@ describe('an honest storm', () => {
       fc.property(anyTime, (wallMs) => storm(20, 32 * 2 ** 20, 2.5 * MB, wallMs, 0) < 1.0001),
       { numRuns: 10 },
     );
+  });
+
+  test('waits for a seeder that is paused for ten minutes', () => {
+    const property = fc.property(fc.integer({ min: 20, max: 100 }), anyTime, (hosts, wallMs) => {
+      expect(storm(hosts, 10_000 * MB, 125 * MB, wallMs, 10_000, 600_000)).toBeLessThanOrEqual(1.08);
+    });
+    fc.assert(property, { numRuns: 3 });
   });
 
   test('puts at most 1.08 copies on the link, whatever its size and speed', () => {

@@ -159,7 +159,11 @@ describe('chunks in the store that are not what they should be', () => {
         return node.swarm.fetch(wants, options);
       },
     };
-    await rebuildImage({ ...node, refetch: swarm.fetch }, manifest, join(directory, 'image'));
+    await rebuildImage(
+      { ...node, refetch: (wants, waiting) => swarm.fetch(wants, waiting) },
+      manifest,
+      join(directory, 'image'),
+    );
     expect(wanted[0]).toBe(manifest.extents.chunkCounts[0]);
   });
 

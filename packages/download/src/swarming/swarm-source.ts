@@ -22,7 +22,7 @@ export interface SwarmSource extends StepReader {
   spreads(): number;
   /** Why the fetch has stopped. It starts again after a pause. */
   failure(): { readonly error: unknown } | undefined;
-  /** What the fetch has brought. */
+  /** Bytes that the fetch has brought. */
   fetched(): BytesBySource;
   /**
    * Reads the start of `range` with `open`, checks it against the manifest, and stores it. With `mayEndEarly` it ends
