@@ -1,6 +1,6 @@
 /** Chooses what a host reads next, and from whom. */
-import { PARTIAL, STREAMS, depthOf, holds } from './model.ts';
-import type { Host, Need, Pool } from './model.ts';
+import { PARTIAL, STREAMS, canFeed, holds } from './model.ts';
+import type { Host, Need, Pool, Segment } from './model.ts';
 
 /** A host reads one of this many next segments from other nodes, so that an image arrives roughly in order. */
 const AHEAD = 16;
@@ -13,10 +13,8 @@ const PARTIAL_TRIES = 3;
 
 /** Maximum number of streams from the origin for one group of hosts. They cannot be relayed before they end. */
 const ORIGIN_STREAMS = 6;
-/** A stream that a source already sends counts as much as this many relays above it. */
-const LOAD_COST = 3;
 /** A host that has just begun does not read through more relays than this while they have received nothing. */
-const MAX_NEW_DEPTH = 2;
+const MAX_NEW_DEPTH = 6;
 /** After this time without a stream a host may read from a busy source, whose slots slow readers may have taken. */
 const STARVED_MS = 1000;
 
@@ -84,7 +82,8 @@ const hasSeeder = (need: Need): boolean => hasAny(need.segment.seeders, need);
 
 /** The free source with the least load that is nearest to the root of the segment's tree. */
 function cheapest(pool: Pool, need: Need): Host | undefined {
-  let [best, bestCost, left] = [undefined as Host | undefined, Infinity, CANDIDATES];
+  let best: Host | undefined;
+  let [bestCost, left] = [Infinity, CANDIDATES];
   for (const source of pool.open) {
     if (!isFree(source)) {
       pool.open.delete(source);
@@ -92,18 +91,39 @@ function cheapest(pool: Pool, need: Need): Host | undefined {
       continue;
     }
     const cost = costOf(source, need);
-    if (cost < bestCost) [best, bestCost] = [source, cost];
-    if (cost === 0 || (cost < Infinity && --left === 0)) break;
+    if (cost < bestCost && (spareSlots(source, need.segment) > 0 || isLastSource(source, pool))) {
+      best = source;
+      bestCost = cost;
+    }
+    if (bestCost === 0 || (best !== undefined && --left <= 0)) break;
   }
-  return best;
+  if (best === undefined || !canFeed(best, need)) return undefined;
+  // The last free slot of a segment goes to a host that can pass the segment on.
+  const isLastSlot = pool.waiting.size > 2 && spareSlots(best, need.segment) <= 1 && isLastSource(best, pool);
+  return isLastSlot && spareSlots(need.host) <= 0 ? undefined : best;
+}
+
+/** The free slots of a host, without one for each other arriving segment that only this host can pass on. */
+function spareSlots(host: Host, except?: Segment): number {
+  let spare = host.slots - host.sending.size;
+  for (const { need, isWhole } of host.receiving)
+    if (isWhole && need.segment !== except && isLastSource(host, need.near)) spare -= 1;
+  return spare;
+}
+
+function isLastSource(host: Host, { open, waiting, sources }: Pool): boolean {
+  if (waiting.size === 0 || open.size > CANDIDATES || !sources.has(host)) return false;
+  for (const other of open) if (other !== host && isFree(other)) return false;
+  return true;
 }
 
 function costOf(source: Host, need: Need): number {
-  const depth = trusts(need, source) ? depthOf(source.peer, need) : Infinity;
+  const relay = need.segment.streams.get(source.peer);
+  const depth = relay?.depth ?? 0;
   // Hosts that arrive one by one would form a chain. So they wait for the next check, and then form a tree together.
-  const isNew = need.host.busyMs === 0 && need.stream === undefined;
-  if (isNew && depth > MAX_NEW_DEPTH && need.segment.streams.get(source.peer)?.need.permille === 0) return Infinity;
-  return LOAD_COST * (source.sending.size + STREAMS - source.slots) + depth + STREAMS * source.complaints.size;
+  const isEarly = depth > MAX_NEW_DEPTH && need.host.busyMs === 0 && relay?.need.permille === 0;
+  if (isEarly || !trusts(need, source)) return Infinity;
+  return source.sending.size + STREAMS - source.slots + depth + STREAMS * source.complaints.size;
 }
 
 /** Another node for a stream that exists. Other streams may wait for this one, so a busy source will do. */
@@ -113,7 +133,12 @@ export function otherSource(need: Need, extraSlots = 2): Host | undefined {
     let [best, bestCost] = [undefined as Host | undefined, Infinity];
     for (const source of candidates) {
       const cost = costOf(source, need) + (isFree(source) ? 0 : 4 * STREAMS);
-      if (cost < bestCost && source !== need.stream?.source && source.sending.size < source.slots + extraSlots)
+      if (
+        cost < bestCost &&
+        source !== need.stream?.source &&
+        source.sending.size < source.slots + extraSlots &&
+        canFeed(source, need)
+      )
         [best, bestCost] = [source, cost];
     }
     if (best !== undefined) return best;
@@ -162,7 +187,7 @@ export function lastHolder(need: Need): Host | undefined {
   for (const holder of (need.tried?.length ?? 0) < PARTIAL_TRIES ? pack.holders : []) {
     const isPartial = holds(holder, pack.id, index, PARTIAL);
     const has = holder.isSetAside ? !need.hasOrigin && (isPartial || holds(holder, pack.id, index)) : isPartial;
-    if (!has || !trusts(need, holder) || depthOf(holder.peer, need) > 0) continue;
+    if (!has || !trusts(need, holder) || holder === need.host || need.segment.streams.has(holder.peer)) continue;
     if (isFree(holder)) return holder;
     busy = holder;
   }

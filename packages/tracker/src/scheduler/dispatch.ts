@@ -1,6 +1,6 @@
 import { choose, firstSource, otherSource, takesWhole } from './choose.ts';
 import type { Choice } from './choose.ts';
-import { STREAMS, depthOf } from './model.ts';
+import { STREAMS, canFeed } from './model.ts';
 import type { Host, Need, Pool } from './model.ts';
 import type { Registry } from './registry.ts';
 
@@ -16,8 +16,7 @@ export function dispatch(registry: Registry, isSettling: boolean, nowMs: number)
 
   /** Gives a broken stream a new source, so that its readers go on. If there is none, they need new sources too. */
   function repair(need: Need): void {
-    const isUsable = (node: Host): boolean =>
-      !need.host.avoided.has(node.account) && depthOf(node.peer, need) < Infinity;
+    const isUsable = (node: Host): boolean => !need.host.avoided.has(node.account) && canFeed(node, need);
     const source =
       otherSource(need) ?? (need.segment.all.sources.values().some(isUsable) ? undefined : firstSource(need, origin));
     if (source === undefined) registry.cancel(need);
@@ -27,7 +26,9 @@ export function dispatch(registry: Registry, isSettling: boolean, nowMs: number)
   /** Assigns one segment. The host then waits for its next turn. */
   function serve(host: Host): void {
     registry.refill(host);
-    const hasRoom = host.queue.length > 0 && host.receiving.size < STREAMS - (host.leafUntilMs === 0 ? 0 : 1);
+    // A host that passes little on takes less, so that the links of the others are enough for them.
+    const maxStreams = host.isSetAside ? 1 : STREAMS - (host.leafUntilMs === 0 ? 0 : 1);
+    const hasRoom = host.queue.length > 0 && host.receiving.size < maxStreams;
     const choice = hasRoom ? choose(host, origin) : undefined;
     blocked[hasRoom && choice === undefined ? 'add' : 'delete'](host);
     if (choice === undefined) return;

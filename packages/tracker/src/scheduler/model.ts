@@ -127,6 +127,8 @@ export class Stream {
   /** Undefined: the origin. */
   readonly from: PeerId | undefined;
   readonly isWhole: boolean;
+  /** The number of streams from the top of the tree to this one, when it began. */
+  readonly depth: number;
   /** Undefined if the stream is broken, or while the source of an adopted stream has not joined. */
   source: Host | undefined;
   /** The stream has lost its source. It keeps its readers until the next decision gives it another one. */
@@ -141,6 +143,7 @@ export class Stream {
 
   constructor(need: Need, from: PeerId | undefined, isWhole: boolean, nowMs: number) {
     [this.need, this.from, this.isWhole, this.reportedAtMs] = [need, from, isWhole, nowMs];
+    this.depth = 1 + (this.parent?.depth ?? 0);
   }
 
   /** The stream by which the source still receives the segment. */
@@ -160,12 +163,9 @@ export function holds(host: Host, pack: PackId, segment: number, kind: number = 
   return ((host.holdings.get(pack) ?? 0n) & bitOf(kind, segment)) !== 0n;
 }
 
-/** The number of relays above and including `source`. Infinity if the bytes would pass `need.host`, or not come. */
-export function depthOf(source: PeerId, { host, segment }: Need): number {
-  let depth = source === host.peer ? Infinity : 0;
-  for (let stream = segment.streams.get(source); stream !== undefined; stream = stream.parent) {
-    if (stream.source === undefined || stream.from === host.peer) return Infinity;
-    depth += 1;
-  }
-  return depth;
+/** Whether the source gets its bytes from a known host, and not through the host that needs them. */
+export function canFeed(source: Host, { host, segment }: Need): boolean {
+  for (let stream = segment.streams.get(source.peer); stream !== undefined; stream = stream.parent)
+    if (stream.source === undefined || stream.source === host) return false;
+  return source !== host;
 }

@@ -59,7 +59,9 @@ export class Monitor {
     const elapsedMs = nowMs - stream.reportedAtMs;
     if (bytes > 0) need.segment.pack.advancedAtMs = nowMs;
     host.receivedBytes += bytes;
-    [need.permille, stream.reportedAtMs, stream.silentMs] = [Math.max(need.permille, permille), nowMs, 0];
+    need.permille = Math.max(need.permille, permille);
+    stream.reportedAtMs = nowMs;
+    stream.silentMs = 0;
     for (const span of [total, lag, stall]) {
       // A late report says little about the source: the tracker or the reader has not run.
       span.ms += span === total ? elapsedMs : Math.min(elapsedMs, 2 * REPORT_MS);

@@ -66,6 +66,7 @@ export class Registry {
 
   /** Takes packs from the backlog: the given one, or as many as keep the host busy. */
   refill(host: Host, pack?: PackId): void {
+    if (host.backlog.size === 0) return;
     for (const wanted of pack === undefined ? host.backlog.values() : [host.backlog.get(pack)]) {
       if (wanted === undefined || host.needs.size >= MAX_ACTIVE_NEEDS) return;
       if (pack === undefined && host.queue.filter((need) => !need.isUnavailable).length >= ACTIVE_NEEDS) return;
@@ -104,7 +105,8 @@ export class Registry {
 
   #setWaiting(need: Need, isWaiting: boolean): void {
     const { host, segment, near } = need;
-    for (const { waiting } of [near, segment.all]) waiting[isWaiting ? 'add' : 'delete'](need);
+    near.waiting[isWaiting ? 'add' : 'delete'](need);
+    segment.all.waiting[isWaiting ? 'add' : 'delete'](need);
     segment.demand += isWaiting ? need.share : -need.share;
     if (isWaiting) host.queue.splice(host.queue.findLastIndex(({ rank }) => rank < need.rank) + 1, 0, need);
     else host.queue.splice(host.queue.indexOf(need), 1);
@@ -112,8 +114,8 @@ export class Registry {
 
   removeNeed(need: Need): void {
     const { host, segment } = need;
-    this.#stop(need);
-    this.#setWaiting(need, false);
+    if (need.stream === undefined) this.#setWaiting(need, false);
+    this.#stop(need, false);
     host.needs.delete(segment);
     if (segment.all.waiting.size + segment.streams.size > 0) return;
     for (const pool of [segment.all, ...segment.zones.values()])
@@ -146,6 +148,7 @@ export class Registry {
   unpark(host: Host): void {
     if (host.isRoot) this.freedRoots.add(host);
     if (host.sending.size >= host.slots) return;
+    if (this.blocked.has(host)) this.changed.add(host);
     for (const pool of host.parkedIn) this.#open(pool, host);
     host.parkedIn.clear();
   }
@@ -187,15 +190,15 @@ export class Registry {
 
   /** Stops the stream of the need, and notifies the host. The need waits again. */
   cancel(need: Need): void {
-    this.#stop(need);
+    this.#stop(need, true);
     this.unannounced.add(need);
   }
 
-  #stop(need: Need): void {
+  #stop(need: Need, isStillNeeded: boolean): void {
     const { host, segment } = need;
     if (need.stream === undefined) return;
     this.#detach(need.stream);
-    this.#setWaiting(need, true);
+    if (isStillNeeded) this.#setWaiting(need, true);
     this.changed.add(host);
     if (!holds(host, segment.pack.id, segment.index)) this.breakReaders(host, segment);
     this.refresh(host, segment);
