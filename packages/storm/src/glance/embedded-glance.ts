@@ -44,6 +44,8 @@ export interface EmbeddedGlance {
   failing: GlanceFailure;
 }
 
+const TOKEN_LIFE_MS = 86_400_000;
+
 type ImageJson = Record<string, unknown> & { readonly id: string; size: number | null };
 
 export function createEmbeddedGlance(
@@ -115,7 +117,13 @@ export function createEmbeddedGlance(
   };
   const respond = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const path = (request.url ?? '').split('?')[0] ?? '';
-    if (request.headers['x-auth-token'] !== token) return answer(response, 401, 'The token is not valid.');
+    if (request.headers['x-auth-token'] !== token) {
+      response.setHeader('WWW-Authenticate', `Keystone uri="http://${request.headers.host}"`);
+      return answer(response, 401, 'The token is not valid.');
+    }
+    // A gateway that cannot learn when a token expires opens a spare download, which fills the buffers of a socket.
+    if (path === '/v3/auth/tokens')
+      return answer(response, 200, { token: { expires_at: new Date(clock.wallMs() + TOKEN_LIFE_MS).toISOString() } });
     if (path === '/v2/schemas/image')
       return answer(response, 200, { name: 'image', properties: {}, additionalProperties: { type: 'string' } });
     if (path === '/v2/images') {

@@ -59,3 +59,10 @@ test('accepts the data of an image once', async () => {
   const answer = await served.ask(`/v2/images/${id}/file`);
   expect(new Uint8Array(await answer.arrayBuffer())).toEqual(BYTES);
 });
+
+test('names itself as Keystone, and reports that the token outlives a storm', async () => {
+  const refused = await served.ask('/v2/images', { headers: { 'x-auth-token': 'other' } });
+  expect(refused.headers.get('www-authenticate')).toBe(`Keystone uri="${new URL(refused.url).origin}"`);
+  const { token } = (await (await served.ask('/v3/auth/tokens')).json()) as { token: { expires_at: string } };
+  expect(Date.parse(token.expires_at)).toBeGreaterThan(Date.now() + 3_600_000);
+});
