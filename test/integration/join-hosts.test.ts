@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtime';
 import { encodeJoinToken, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
 import { createStormNetwork } from '../../packages/storm/src/network/storm-network.ts';
 import type { Place, StormNetwork } from '../../packages/storm/src/network/storm-network.ts';
 import { runToEnd, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
@@ -12,6 +13,7 @@ import type { RunningProcess } from '../../packages/storm/src/toolkit/processes.
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { stormOf } from '../../packages/storm/test/network/storm-of.ts';
 import { daemonScript } from './support/cluster.ts';
+import { until } from './support/until.ts';
 
 const quarry = [process.execPath, '--conditions=source', '--disable-warning=ExperimentalWarning', daemonScript];
 /** A host on which nothing was ever configured: /etc and /var/lib are empty. */
@@ -73,6 +75,19 @@ describeWithNetwork('a storage host and two compute hosts', () => {
       expect((await readFile(copy)).equals(image)).toBe(true);
       expect(await run(node, 'config', 'show')).toContain(`/ip4/${network.origin.address}/tcp/4747`);
     }
+  });
+
+  test('a ban covers every peer id that has connected from the address of the host, and no other host', async () => {
+    const status = async (): Promise<DaemonStatus> => JSON.parse(await run(seeder, 'status', '--json')) as DaemonStatus;
+    const [broken, honest] = network.hosts as [Place, Place];
+    await start(broken, 'join', token, '--listen', '/ip4/0.0.0.0/tcp/5747');
+    await until(async () => (await status()).members === 4);
+    const [first, second] = (await status()).hosts.filter(({ seenAt }) => seenAt === broken.address);
+    const said = await run(seeder, 'ban', first?.peer ?? '', '--reason', 'broken into', '--cluster');
+    expect(said).toContain(`other peer ids at its address: ${second?.peer}`);
+    const { hosts, offenders } = await status();
+    expect(hosts.map(({ seenAt }) => seenAt)).toEqual([honest.address]);
+    expect(offenders.filter(({ isBanned }) => isBanned)).toHaveLength(2);
   });
 
   test('an address without a host is named', async () => {
