@@ -10,6 +10,8 @@ const CANDIDATES = 8;
 const NEARLY_ALL = 0.75;
 /** A host tries this many holders of a part of a segment before it reads from the origin. */
 const PARTIAL_TRIES = 3;
+/** A host without an origin tries this many. */
+export const MAX_TRIED = 64;
 
 /** Maximum number of streams from the origin for one group of hosts. They cannot be relayed before they end. */
 const ORIGIN_STREAMS = 6;
@@ -24,9 +26,8 @@ export interface Choice {
 }
 
 const isFree = (host: Host): boolean => host.sending.size < host.slots;
-const isGood = (host: Host): boolean => host.leafUntilMs === 0 && !host.isSetAside;
-const trusts = ({ host, tried }: Need, source: Host): boolean =>
-  !host.avoided.has(source.account) && tried?.includes(source) !== true;
+const isGood = (host: Host): boolean => host.leafUntilMs === 0 && !host.isSetAside && host.slots > STREAMS / 2;
+const trusts = ({ host }: Need, source: Host): boolean => !host.avoided.has(source.account);
 
 /** Each segment leaves a root once and enters each zone once. Otherwise the rarest one in the zone comes first. */
 export function choose(host: Host, origin: Host | undefined): Choice | undefined {
@@ -74,7 +75,7 @@ function poolFor(need: Need): Pool | undefined {
 }
 
 function hasAny(sources: Set<Host>, need: Need): boolean {
-  if (sources.size === 0 || (need.host.avoided.size === 0 && need.tried === undefined)) return sources.size > 0;
+  if (sources.size === 0 || need.host.avoided.size === 0) return sources.size > 0;
   return sources.values().some((source) => trusts(need, source));
 }
 
@@ -184,8 +185,8 @@ const admits = (root: Host, { segment }: Need): boolean => root.sending.size < r
 export function lastHolder(need: Need): Host | undefined {
   const { pack, index } = need.segment;
   let busy: Host | undefined;
-  for (const holder of (need.tried?.length ?? 0) < PARTIAL_TRIES ? pack.holders : []) {
-    const isPartial = holds(holder, pack.id, index, PARTIAL);
+  for (const holder of need.tried.length < (need.hasOrigin ? PARTIAL_TRIES : MAX_TRIED) ? pack.holders : []) {
+    const isPartial = holds(holder, pack.id, index, PARTIAL) && !need.tried.includes(holder.peer);
     const has = holder.isSetAside ? !need.hasOrigin && (isPartial || holds(holder, pack.id, index)) : isPartial;
     if (!has || !trusts(need, holder) || holder === need.host || need.segment.streams.has(holder.peer)) continue;
     if (isFree(holder)) return holder;

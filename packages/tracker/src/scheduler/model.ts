@@ -35,9 +35,10 @@ export class Host {
   /** A leaf receives slowly, so it passes a segment on only when it has all of it. 0: the host is no leaf. */
   leafUntilMs = 0;
   isSetAside = false;
-  /** Bytes since the last measurement, and smoothed bytes per second. */
+  /** Bytes since the last measurement, and smoothed bytes per second: now, and at best. */
   receivedBytes = 0;
   receiveRate = 0;
+  peakRate = 0;
   /** For how long the host has had needs, and for how long it has had at most one stream for them. */
   busyMs = 0;
   starvedMs = 0;
@@ -112,8 +113,8 @@ export class Need {
   /** A late report of a stream that this tracker has ended must not start it again. */
   wasAssigned = false;
   isUnavailable = false;
-  /** Hosts that turned out not to have the needed chunks. */
-  tried: readonly Host[] | undefined;
+  /** Holders of a part that turned out not to have the needed chunks. */
+  tried: readonly PeerId[] = [];
   /** How many streams for this need were too slow or have failed. */
   failures = 0;
 

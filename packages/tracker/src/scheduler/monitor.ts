@@ -132,11 +132,12 @@ export class Monitor {
     const { need, source, lag, stall } = stream;
     const { host, segment } = need;
     const mayBlame = !this.#isClusterSlow && host.leafUntilMs === 0;
-    const isHopeless = stall.ms >= STALL.ms || (mayBlame && lag.ms >= this.#moveMs + GIVE_UP_MS);
-    if (!isHopeless && (lag.ms < this.#moveMs || !mayBlame)) return this.#probe(stream, nowMs);
-    const other = otherSource(need);
+    // A reader that has never been faster may have a slow link.
+    const isTooSlow = lag.ms >= this.#moveMs + GIVE_UP_MS && rateOf(lag) < (LAG_FACTOR * host.peakRate) / STREAMS;
+    const isHopeless = stall.ms >= STALL.ms || (mayBlame && isTooSlow);
+    const other = isHopeless || (mayBlame && lag.ms >= this.#moveMs) ? otherSource(need) : undefined;
     if (other === undefined && !(isHopeless && (segment.seeders.size > 0 || need.hasOrigin || lastHolder(need))))
-      return;
+      return this.#probe(stream, nowMs);
     if (++need.failures >= 3) this.#registry.breakReaders(host, segment);
     if (other === undefined) this.#registry.break(stream);
     this.#move(need, other, nowMs);
@@ -189,18 +190,19 @@ export class Monitor {
     return source && this.#registry.start(need, source.peer, takesWhole({ need, source }), nowMs);
   }
 
-  /** If one or two nodes feed all others, no measurement shows that they are slow. So an idle seeder sends a segment. */
+  /** If one or two nodes feed all others, no measurement shows that they are slow. So a seeder sends one segment. */
   #probe({ need, source: node, parent }: Stream, nowMs: number): void {
     const { host, segment } = need;
     if (nowMs < this.#nextProbeAtMs || host.busyMs < PROBE.afterMs || !node || parent || segment.rootStreams > 0)
       return;
     if (segment.all.sources.size - segment.streams.size > 2) return;
-    const rate = node.sending.values().reduce((sum, { total }) => sum + rateOf(total), 0);
+    const sent = node.sending.values().reduce((sum, { total }) => sum + rateOf(total), 0);
+    const rate = Math.max(sent, host.receiveRate);
     const bytes = host.needs
       .values()
       .reduce((sum, each) => sum + each.bytes * each.share * (1 - each.permille / 1000), 0);
     const seeder = freeSeeder(need);
-    if (seeder === undefined || bytes * 1000 < Math.max(rate, host.receiveRate) * PROBE.minRemainingMs) return;
+    if (seeder === undefined || bytes * 1000 < rate * PROBE.minRemainingMs) return;
     const stream = this.#move(need, seeder, nowMs);
     if (stream !== undefined) this.#probes.set(stream, { node, rate });
     this.#nextProbeAtMs = nowMs + PROBE.everyMs;

@@ -87,7 +87,7 @@ export class Registry {
       const share = Math.max(1, shares[position] ?? WHOLE_SHARE) / WHOLE_SHARE;
       if (need.stream === undefined) segment.demand += share - need.share;
       // A new fetch may need other chunks of the segment, and must learn if it is unavailable.
-      Object.assign(need, { share, bytes: segmentBytes || 1, hasOrigin, isUnavailable: false, tried: undefined });
+      Object.assign(need, { share, bytes: segmentBytes || 1, hasOrigin, isUnavailable: false, tried: [] });
     }
   }
 

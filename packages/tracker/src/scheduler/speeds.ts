@@ -20,6 +20,7 @@ export class Speeds {
     const weight = 1 - Math.exp(-elapsedMs / SMOOTH_MS);
     for (const host of hosts) {
       host.receiveRate += weight * ((host.receivedBytes * 1000) / elapsedMs - host.receiveRate);
+      host.peakRate = Math.max(host.peakRate, host.receiveRate);
       host.receivedBytes = 0;
       host.busyMs = host.needs.size > 0 ? host.busyMs + Math.min(elapsedMs, SMOOTH_MS) : 0;
       host.starvedMs = host.receiving.size < 2 ? Math.min(host.busyMs, host.starvedMs + elapsedMs) : 0;

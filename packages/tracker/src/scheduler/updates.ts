@@ -1,6 +1,7 @@
 /** Applies what a host reports. Updates and notices cross on the wire, so a report may be about an earlier stream. */
 import type { SegmentId, SegmentUpdate, StreamEnd, StreamProgress } from '../segments/segment-messages.ts';
-import { PARTIAL, SEEN, STREAMS, WHOLE, bitOf } from './model.ts';
+import { MAX_TRIED } from './choose.ts';
+import { PARTIAL, SEEN, STREAMS, WHOLE, bitOf, holds } from './model.ts';
 import type { Host, Need } from './model.ts';
 import type { Monitor } from './monitor.ts';
 import type { Registry } from './registry.ts';
@@ -13,7 +14,7 @@ const ADOPT_MS = 10_000;
 const RETRY_MS = 250;
 const reasons = { absent: 'lacks segments that it reports', failed: 'cannot be reached', corrupt: 'sends wrong data' };
 
-export interface Parts {
+interface Parts {
   readonly registry: Registry;
   readonly reputation: Reputation;
   readonly monitor: Monitor;
@@ -23,15 +24,20 @@ export function applyUpdate(parts: Parts, host: Host, update: SegmentUpdate, now
   const { registry } = parts;
   for (const end of update.ended) applyEnd(parts, host, end, nowMs);
   for (const { pack, whole, partial } of update.holdings) {
-    const mask = whole.reduce((sum, segment) => sum | bitOf(WHOLE, segment), 0n);
-    const parts = partial.reduce((sum, segment) => sum | bitOf(WHOLE, segment), 0n) & ~mask;
+    // A host may report the chunks of a stream before it reports the end of the stream.
+    for (const { need, from } of host.receiving)
+      if (need.segment.pack.id === pack && whole.includes(need.segment.index))
+        applyEnd(parts, host, { pack, segment: need.segment.index, source: from, outcome: 'whole' }, nowMs);
+    const mask = maskOf(whole);
     const seen = (host.holdings.get(pack) ?? 0n) & (mask << BigInt(SEEN));
-    registry.setHolding(host, pack, mask | (parts << BigInt(PARTIAL)) | seen);
+    registry.setHolding(host, pack, mask | ((maskOf(partial) & ~mask) << BigInt(PARTIAL)) | seen);
   }
   for (const need of update.needs) registry.setNeed(host, need);
   if (update.needs.length > 0) registry.refill(host);
   for (const progress of update.progress) applyProgress(parts, host, progress, nowMs);
 }
+
+const maskOf = (segments: readonly number[]): bigint => segments.reduce((sum, each) => sum | bitOf(WHOLE, each), 0n);
 
 function needOf({ packs }: Registry, host: Host, { pack, segment }: SegmentId): Need | undefined {
   const found = packs.get(pack)?.segments.get(segment);
@@ -58,8 +64,8 @@ function applyEnd({ registry, reputation, monitor }: Parts, host: Host, end: Str
   registry.break(stream);
   // A relay lacks chunks if its own source has failed.
   if (source === undefined || (outcome === 'absent' && parent !== undefined && failures < 2)) return;
-  if (outcome === 'absent' && source !== registry.origin && !need.segment.all.sources.has(source)) {
-    need.tried = [...(need.tried ?? []), source].slice(-2 * STREAMS);
+  if (outcome === 'absent' && holds(source, pack, segment, PARTIAL) && !stream.isWhole && parent === undefined) {
+    need.tried = [...need.tried, source.peer].slice(-MAX_TRIED);
     return;
   }
   const isBrief = outcome === 'failed' || source.isRoot;

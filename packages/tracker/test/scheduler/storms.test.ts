@@ -61,6 +61,14 @@ describe('an honest cluster', () => {
     expect(copies()).toBe(0);
   });
 
+  it('does not send a host with a slow link to the seeder', () => {
+    const { cluster, hosts, seeder } = storm(2);
+    cluster.run(hosts);
+    cluster.run([cluster.add({ needs: image, down: GBIT / 20 })]);
+    // It may compare the nodes with the seeder twice a minute.
+    expect(seeder.sentBytes / cluster.segmentBytes).toBeLessThanOrEqual(image.length + 3);
+  });
+
   it('reads each segment from the origin once, also when the seeder dies', () => {
     const cluster = new ModelCluster();
     const seeder = cluster.add({ isSeeder: true, has: image });

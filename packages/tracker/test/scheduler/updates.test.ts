@@ -51,6 +51,17 @@ describe('a segment that no host has whole', () => {
     expect(decide()).toEqual(['a reads 0 from origin']);
   });
 
+  it('is read from a holder of a part again when that has all of it', () => {
+    const { send, decide, hold, end } = setUp();
+    hold('b', [], [0]);
+    send('a', { needs: [needOf([0])] });
+    decide();
+    end('a', 'b', 'absent');
+    expect(decide()).toEqual(['a stops 0', 'a cannot get 0']);
+    hold('b', [0]);
+    expect(decide()).toEqual(['a reads 0 from b']);
+  });
+
   it('is read from the origin by one host that can, and passed on when that has ended', () => {
     const { send, decide, end } = setUp();
     send('a', { needs: [needOf([0])] });
@@ -167,6 +178,7 @@ it('counts a segment as at risk until it has seen streams bring it to enough mac
   hold('boaster', [0]);
   send('b', { needs: [needOf([0])] });
   expect(scheduler.atRisk(peer('seeder'), 1)).toEqual({ segments: 1, needers: ['a', 'b'] });
+  hold('a', [0]);
   end('a', 'seeder', 'whole');
   expect([1, 2].map((minHolders) => scheduler.atRisk(peer('seeder'), minHolders).segments)).toEqual([0, 1]);
   expect(new Map(scheduler.holdings(pack)).get(peer('a'))).toEqual({ pack, whole: [0], partial: [] });
