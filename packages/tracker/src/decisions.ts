@@ -1,5 +1,5 @@
 /** The tracker's decisions without I/O, for the simulator. */
-export type * from './segments/scheduler-port.ts';
+export type * from './scheduler/scheduler-port.ts';
 export * from './segments/segment-messages.ts';
 export { createScheduler } from './scheduler/scheduler.ts';
 export type { OriginLimit, QuotaNotice, QuotaUpdate } from './quota/quota-messages.ts';

@@ -1,6 +1,6 @@
 /** What the scheduler remembers. `Registry` keeps these objects consistent. */
 import type { PackId, PeerId } from '@quarry/content';
-import type { ScheduledHost } from '../segments/scheduler-port.ts';
+import type { ScheduledHost } from './scheduler-port.ts';
 import type { PackNeed } from '../segments/segment-messages.ts';
 
 /** A host receives this many segments at once, and sends as many. Unequal numbers cost 15 to 35 % of time. */

@@ -1,6 +1,6 @@
 import { MAX_SEGMENTS_PER_PACK } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
-import type { Scheduler } from '../segments/scheduler-port.ts';
+import type { Scheduler } from './scheduler-port.ts';
 import { REPORT_MS } from '../segments/segment-messages.ts';
 import type { Assignment, SegmentId } from '../segments/segment-messages.ts';
 import { isUnavailable } from './choose.ts';

@@ -2,7 +2,7 @@
 import type { PackId, PeerId } from '@quarry/content';
 import { Registry } from '../../src/scheduler/registry.ts';
 import { createScheduler } from '../../src/scheduler/scheduler.ts';
-import type { Scheduler } from '../../src/segments/scheduler-port.ts';
+import type { Scheduler } from '../../src/scheduler/scheduler-port.ts';
 import { REPORT_MS, WHOLE_SHARE } from '../../src/segments/segment-messages.ts';
 import type { Assignment, SegmentId, SegmentNotice, SegmentUpdate } from '../../src/segments/segment-messages.ts';
 

@@ -1,7 +1,7 @@
 import type { PeerId } from '@quarry/content';
 import type { CallHandler, Network } from '@quarry/network';
 import { SwarmError } from '@quarry/network/messages';
-import { createScheduler } from '../scheduler/scheduler.ts';
+import { createScheduler } from './scheduler.ts';
 import type { Session, Tracker, TrackerContext } from '../service.ts';
 import { TICK_MS } from '../stream-messages.ts';
 import {
@@ -11,10 +11,10 @@ import {
   HOLDINGS_CALL,
   holdingsAnswer,
   holdingsQuery,
-} from './query-messages.ts';
+} from '../segments/query-messages.ts';
 import type { SchedulerFigures } from './scheduler-port.ts';
-import { segmentChannel } from './segment-messages.ts';
-import type { PackHolding, SegmentNotice, SegmentUpdate } from './segment-messages.ts';
+import { segmentChannel } from '../segments/segment-messages.ts';
+import type { PackHolding, SegmentNotice, SegmentUpdate } from '../segments/segment-messages.ts';
 
 const MAX_QUERY_BYTES = 4096;
 

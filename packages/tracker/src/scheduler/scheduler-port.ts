@@ -1,5 +1,5 @@
 import type { PackId, PeerId } from '@quarry/content';
-import type { PackHolding, SegmentNotice, SegmentUpdate } from './segment-messages.ts';
+import type { PackHolding, SegmentNotice, SegmentUpdate } from '../segments/segment-messages.ts';
 
 export interface ScheduledHost {
   readonly peer: PeerId;
