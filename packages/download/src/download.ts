@@ -7,8 +7,8 @@ import { Driver, type DriverDeps } from './driver.ts';
 import { downloadDefaults, type DownloadNumbers } from './options.ts';
 import { awaitClaim, OWN_CLAIM, type ClaimDeps } from './resolving/await-claim.ts';
 import { findImage, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
-import { noteWrong, provenFirst, provenLast, withEarlierProof, type ProofDeps } from './resolving/hash-proof.ts';
-import type { ClusterPort } from './resolving/resolver.ts';
+import { noteWrong, provenFirst, provenLast, withEarlierProof, type ProofDeps } from './swarming/hash-proof.ts';
+import type { ClusterPort } from './resolver.ts';
 import { openSwarmSource, type StoreOptions, type SwarmSourceDeps } from './swarming/swarm-source.ts';
 
 export interface ManifestDeps extends Omit<FindImageDeps, 'origin'>, Pick<ProofDeps, 'wrongManifests'> {

@@ -5,7 +5,7 @@ import { DirectRead } from './direct/direct-read.ts';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
 import { Meter } from './meter.ts';
 import type { DownloadNumbers } from './options.ts';
-import { Resolver, type ClusterPort } from './resolving/resolver.ts';
+import { Resolver, type ClusterPort } from './resolver.ts';
 import { initialState, nextState, type Observations } from './states.ts';
 import { addBytes, NO_BYTES, totalOf } from './swarming/fetch-chunks.ts';
 import type { SwarmSource } from './swarming/swarm-source.ts';

@@ -1,8 +1,8 @@
 /**
  * download: decides where the next byte of an image comes from. Start at `download.ts` and `states.ts`.
- * - driver.ts runs the states of one download.
- * - resolving/ finds and proves the manifest, or waits for the host that reads the image from its origin.
- * - swarming/ gets chunks into the store while the store is read.
+ * - driver.ts runs the states of one download, with resolver.ts and meter.ts.
+ * - resolving/ finds the manifest, or waits for the host that reads the image from its origin.
+ * - swarming/ gets chunks into the store while the store is read, and proves a manifest that is not trusted.
  * - direct/ reads the origin within the limit.
  * - images/ exchanges records, manifests and descriptors with other hosts.
  * - fetch-image.ts and chunked-image.ts open downloads for files and for prepared disks.

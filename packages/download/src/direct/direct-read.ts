@@ -1,14 +1,26 @@
 import type { OriginImage } from '@quarry/content';
 import type { ImageRange, VerifiedStep } from '@quarry/image';
-import type { SwarmSource } from '../swarming/swarm-source.ts';
 import type { LimitedOrigin } from './limited-origin.ts';
 import { differs } from './verified-steps.ts';
+
+/** An image whose manifest is known. */
+export interface KnownImage {
+  /**
+   * Reads the start of `range` with `open`, checks it against the manifest, and stores it. With `mayEndEarly` it ends
+   * before a long run that the store has. @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `open`
+   */
+  readMissing(
+    range: ImageRange,
+    mayEndEarly: boolean,
+    open: (range: ImageRange) => AsyncIterable<VerifiedStep>,
+  ): AsyncGenerator<VerifiedStep, void, undefined>;
+}
 
 export interface DirectReadDeps {
   readonly origin: LimitedOrigin;
   readonly image: OriginImage;
   /** Checks the bytes against its manifest, and stores them. Without it they are passed on as the origin sends them. */
-  readonly source: SwarmSource | undefined;
+  readonly source: KnownImage | undefined;
   /** Called with the number of further bytes received, including those that are skipped. */
   readonly onBytes: (bytes: number) => void;
   /** Called when the limit has allowed the request. */

@@ -4,6 +4,7 @@ import { beginImageFile, createDescriptorCache, createStepReader, imageSteps, is
 import { packsIn, rangeNeeds, storeFailure } from '@quarry/image';
 import type { ImageRange, StepReader, StepReaderDeps, VerifiedStep } from '@quarry/image';
 import { unlessAborted, type Clock, type Random } from '@quarry/runtime';
+import type { KnownImage } from '../direct/direct-read.ts';
 import type { LimitedOrigin } from '../direct/limited-origin.ts';
 import { missingSteps, verifiedSteps } from '../direct/verified-steps.ts';
 import type { DownloadNumbers } from '../options.ts';
@@ -14,7 +15,7 @@ import { originPieceSource } from './origin-piece-source.ts';
 import { planFetch } from './plan-fetch.ts';
 
 /** An image whose manifest is known: the swarm brings the missing chunks while the store is read. */
-export interface SwarmSource extends StepReader {
+export interface SwarmSource extends StepReader, KnownImage {
   readonly found: FoundManifest;
   /** Bytes that the swarm has brought, in any order, or is about to finish. */
   progress(): number;
@@ -24,15 +25,6 @@ export interface SwarmSource extends StepReader {
   failure(): { readonly error: unknown } | undefined;
   /** Bytes that the fetch has brought. */
   fetched(): BytesBySource;
-  /**
-   * Reads the start of `range` with `open`, checks it against the manifest, and stores it. With `mayEndEarly` it ends
-   * before a long run that the store has. @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `open`
-   */
-  readMissing(
-    range: ImageRange,
-    mayEndEarly: boolean,
-    open: (range: ImageRange) => AsyncIterable<VerifiedStep>,
-  ): AsyncGenerator<VerifiedStep, void, undefined>;
 }
 
 export interface SwarmSourceDeps extends Pick<StepReaderDeps, 'store' | 'compute' | 'logger'> {

@@ -6,7 +6,7 @@ import { openDriver } from '../../../download/src/download.ts';
 import { Driver } from '../../../download/src/driver.ts';
 import { downloadDefaults, type DownloadNumbers } from '../../../download/src/options.ts';
 import { OWN_CLAIM } from '../../../download/src/resolving/await-claim.ts';
-import type { ClusterPort } from '../../../download/src/resolving/resolver.ts';
+import type { ClusterPort } from '../../../download/src/resolver.ts';
 import type { SwarmSource } from '../../../download/src/swarming/swarm-source.ts';
 import type { GlanceImage, ImageService, PendingImage } from '../../src/index.ts';
 

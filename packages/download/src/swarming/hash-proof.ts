@@ -2,8 +2,8 @@
 import type { ImageCatalog, ImageHash, ManifestId } from '@quarry/content';
 import { createImageHasher, createStepReader, ImageError, type StepReaderDeps } from '@quarry/image';
 import { messageOf, unlessAborted, type Logger } from '@quarry/runtime';
-import type { SwarmSource } from '../swarming/swarm-source.ts';
-import type { FoundManifest } from './find-image.ts';
+import type { SwarmSource } from './swarm-source.ts';
+import type { FoundManifest } from '../resolving/find-image.ts';
 
 export interface ProofDeps {
   readonly catalog: ImageCatalog;

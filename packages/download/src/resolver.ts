@@ -1,8 +1,8 @@
 import type { ReadTurn } from '@quarry/content';
 import { unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
-import type { Observations } from '../states.ts';
-import type { SwarmSource } from '../swarming/swarm-source.ts';
-import { OWN_CLAIM } from './await-claim.ts';
+import type { Observations } from './states.ts';
+import type { SwarmSource } from './swarming/swarm-source.ts';
+import { OWN_CLAIM } from './resolving/await-claim.ts';
 
 /** What a download asks of the cluster. */
 export interface ClusterPort {
