@@ -155,7 +155,7 @@ describeWithOpenStack('the gateway before a real Glance', () => {
     const alice = cloud.as(cloud.alice);
     const { id } = await alice.createImage({ name: 'cut', diskFormat: 'raw', bytes });
     await truncate(join(cloud.glance.imagesDir, id), 100_000);
-    const impatient = await startGateway(cloud.glance.url, { stallMs: 3000, cutMs: 8000, answerMs: 60_000 });
+    const impatient = await startGateway(cloud.glance.url, { download: { originStallMs: 3000, cutMs: 20_000 } });
     try {
       const answer = await askRaw(
         impatient.port,
