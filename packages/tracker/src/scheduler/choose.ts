@@ -1,4 +1,4 @@
-/** Chooses what a host reads next, and from whom. */
+/** Chooses the next segment of a host, and its source. */
 import { PARTIAL, STREAMS, canFeed, holds } from './model.ts';
 import type { Host, Need, Pool, Segment } from './model.ts';
 
@@ -153,7 +153,7 @@ function leavesToOthers({ host }: Need, { waiting }: Pool, mustHaveOrigin = fals
   return !isGood(host) && waiting.values().take(64).some(canFetch);
 }
 
-/** The source of a segment that no usable node has whole: a seeder, a holder of a part, or the origin if it is given. */
+/** The source of a segment that no usable node has whole: a seeder, a holder of a part, or the given origin. */
 export function firstSource(need: Need, origin: Host | undefined): Host | undefined {
   const { segment } = need;
   if (isComing(need)) return undefined;

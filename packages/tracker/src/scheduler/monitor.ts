@@ -23,8 +23,8 @@ const BLOCK_BYTES = 256 * 1024;
 const LEAF_MS = 3000;
 /** The first readers of a segment are replaced on trial if they gain less than this part in `STALL.ms`. */
 const TRIAL = { part: 0.3, everyMs: 60_000 };
-/** When a seeder is compared with a node, how often, and by what factor it must be faster. */
-const PROBE = { afterMs: 2500, minRemainingMs: 5000, everyMs: 30_000, factor: 2 };
+/** When a seeder is compared with a node, how much faster it must be, and the gap until the next comparison. */
+const PROBE = { afterMs: 2500, minRemainingMs: 5000, factor: 2, gapSegments: 64, maxGapMs: 600_000 };
 
 /** An adopted stream may read from a relay whose own stream ended before this tracker took over. */
 function isOrphan({ isWhole, source, parent, need: { segment } }: Stream, nowMs: number): boolean {
@@ -43,7 +43,6 @@ export class Monitor {
   #moveMs = Infinity;
   /** Streams from a seeder, with the node that they have replaced and its speed. */
   readonly #probes = new WeakMap<Stream, { readonly node: Host; readonly rate: number }>();
-  #nextProbeAtMs = -Infinity;
   #trialAtMs = -Infinity;
 
   constructor(registry: Registry, reputation: Reputation) {
@@ -78,7 +77,7 @@ export class Monitor {
     const probe = this.#probes.get(stream);
     if (probe === undefined || rateOf(total) <= PROBE.factor * probe.rate || !this.#probes.delete(stream)) return;
     this.#giveUp(probe.node, host, nowMs);
-    this.#nextProbeAtMs = nowMs;
+    probe.node.nextProbeAtMs = nowMs;
   }
 
   /** Call it every `REPORT_MS`. */
@@ -125,7 +124,7 @@ export class Monitor {
     host.slots = untilMs === 0 ? STREAMS : 1;
     this.#registry.unpark(host);
     for (const { need } of host.receiving) this.#registry.refresh(host, need.segment);
-    if (untilMs > 0) for (const { need } of [...host.sending]) this.#move(need, otherSource(need), nowMs);
+    if (untilMs > 0) for (const { need } of host.sending) this.#move(need, otherSource(need), nowMs);
   }
 
   #checkSource(stream: Stream, nowMs: number): void {
@@ -193,9 +192,8 @@ export class Monitor {
   /** If one or two nodes feed all others, no measurement shows that they are slow. So a seeder sends one segment. */
   #probe({ need, source: node, parent }: Stream, nowMs: number): void {
     const { host, segment } = need;
-    if (nowMs < this.#nextProbeAtMs || host.busyMs < PROBE.afterMs || !node || parent || segment.rootStreams > 0)
-      return;
-    if (segment.all.sources.size - segment.streams.size > 2) return;
+    if (!node || parent || nowMs < node.nextProbeAtMs || host.busyMs < PROBE.afterMs) return;
+    if (segment.rootStreams > 0 || segment.all.sources.size - segment.streams.size > 2) return;
     const sent = node.sending.values().reduce((sum, { total }) => sum + rateOf(total), 0);
     const rate = Math.max(sent, host.receiveRate);
     const bytes = host.needs
@@ -205,6 +203,6 @@ export class Monitor {
     if (seeder === undefined || bytes * 1000 < rate * PROBE.minRemainingMs) return;
     const stream = this.#move(need, seeder, nowMs);
     if (stream !== undefined) this.#probes.set(stream, { node, rate });
-    this.#nextProbeAtMs = nowMs + PROBE.everyMs;
+    node.nextProbeAtMs = nowMs + Math.min(PROBE.maxGapMs, (PROBE.gapSegments * need.bytes * 1000) / rate);
   }
 }

@@ -9,13 +9,13 @@ export interface ScheduledHost {
   readonly machine: string;
   /** A trusted seeder. It sends over the link of the image store. */
   readonly isSeeder: boolean;
-  /** What the host says about its link. 0: unknown, which is common. */
+  /** The speed that the host claims for its link. 0: unknown. The scheduler uses only speeds that it measures. */
   readonly bytesPerSecond: number;
 }
 
 /**
- * Decides which host reads which segment from whom. It has no I/O and no clock. Any host may lie in any update. What a
- * host can make it remember is bounded.
+ * Assigns a source to each segment that a host needs. It has no I/O and no clock. Any host may lie in any update. The
+ * memory for each host is bounded.
  */
 export interface Scheduler {
   join(host: ScheduledHost, nowMs: number): void;
@@ -27,7 +27,7 @@ export interface Scheduler {
    * calls no segment unavailable.
    */
   decide(nowMs: number, state: { readonly isSettling: boolean }): ReadonlyMap<PeerId, SegmentNotice>;
-  /** What each host says that it has of a pack. */
+  /** The segments of a pack that each host has reported. */
   holdings(pack: PackId): Iterable<readonly [PeerId, PackHolding]>;
   /**
    * The segments that hosts need and this seeder has, but that fewer than `minHolders` other machines have whole. Only

@@ -31,8 +31,8 @@ export class Speeds {
 }
 
 /**
- * Streams share a root's link equally, whatever its speed. Segments that only one host needs get so many slots that
- * they are finished soon after the shared segments, of which `STREAMS` flow at a time.
+ * Streams share a root's link equally, whatever its speed. `STREAMS` shared segments flow at a time. Segments that only
+ * one host needs get slots in proportion to their bytes, so that both kinds are finished together.
  */
 export function setRootSlots({ hosts, roots, origin }: Registry): void {
   let ownBytes = 0;

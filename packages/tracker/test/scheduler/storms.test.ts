@@ -65,8 +65,8 @@ describe('an honest cluster', () => {
     const { cluster, hosts, seeder } = storm(2);
     cluster.run(hosts);
     cluster.run([cluster.add({ needs: image, down: GBIT / 20 })]);
-    // It may compare the nodes with the seeder twice a minute.
-    expect(seeder.sentBytes / cluster.segmentBytes).toBeLessThanOrEqual(image.length + 3);
+    // It may compare each node with the seeder once.
+    expect(seeder.sentBytes / cluster.segmentBytes).toBeLessThanOrEqual(image.length + 2);
   });
 
   it('reads each segment from the origin once, also when the seeder dies', () => {
