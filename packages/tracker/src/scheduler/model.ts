@@ -36,7 +36,7 @@ export class Host {
   leafUntilMs = 0;
   isSetAside = false;
   /** The host's speed is not compared with that of a seeder before this time. */
-  nextProbeAtMs = -Infinity;
+  nextProbeAtMs: number = -Infinity;
   /** Bytes since the last measurement, and smoothed bytes per second: now, and at best. */
   receivedBytes = 0;
   receiveRate = 0;

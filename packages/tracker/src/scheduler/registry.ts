@@ -26,6 +26,8 @@ export class Registry {
   readonly broken: Set<Stream> = new Set();
   /** Needs whose stream has started or was cancelled since the last notice. */
   readonly unannounced: Set<Need> = new Set();
+  /** One string for each pack id that hosts have reported lately. Their holdings share it, which halves the memory. */
+  readonly packIds: Map<PackId, PackId> = new Map();
   #nextRank = 0;
 
   remove(host: Host): void {
@@ -34,13 +36,16 @@ export class Registry {
     for (const need of host.needs.values()) this.removeNeed(need);
     for (const pack of host.holdings.keys()) this.setHolding(host, pack, 0n);
     for (const set of [this.roots, this.blocked, this.changed, this.freedRoots]) set.delete(host);
+    if (this.hosts.size === 0) this.packIds.clear();
   }
 
   setHolding(host: Host, id: PackId, mask: bigint): void {
     const difference = BigInt.asUintN(64, mask ^ (host.holdings.get(id) ?? 0n));
     const pack = this.packs.get(id);
+    if (this.packIds.size > 8 * MAX_PACKS) this.packIds.clear();
+    if (mask !== 0n && !this.packIds.has(id)) this.packIds.set(id, id);
     if (mask === 0n) host.holdings.delete(id);
-    else host.holdings.set(id, mask);
+    else host.holdings.set(this.packIds.get(id) ?? id, mask);
     pack?.holders[mask === 0n ? 'delete' : 'add'](host);
     for (let rest = difference; pack !== undefined && rest !== 0n; rest &= rest - 1n) {
       const segment = pack.segments.get(Math.round(Math.log2(Number(rest & -rest))));
