@@ -61,6 +61,23 @@ describe('the choice of the tracker', () => {
     expect(trackersOf(nodes)).toEqual(['s']);
   });
 
+  test.each(['close', 'kill'] as const)(
+    'a node that returns after a %s finds the others without a seeder',
+    async (end) => {
+      const { clock, start } = createCluster();
+      const [seeder, first] = [start('s', { role: 'seeder' }), start('a')];
+      const others = [start('b'), start('c')];
+      await clock.advance(5000);
+      first[end]();
+      await clock.advance(1000);
+      seeder.kill();
+      await clock.advance(10_000);
+      const again = start('a');
+      await clock.advance(40_000);
+      expect(trackersOf([again, ...others])).toEqual([end === 'close' ? 'b' : 'a']);
+    },
+  );
+
   test('a node that knows only the second seeder follows it to the first', async () => {
     const { clock, start } = createCluster();
     const hosts = [

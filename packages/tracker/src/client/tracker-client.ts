@@ -133,7 +133,7 @@ export class Client implements TrackerClient {
       return { peer, role, addresses, isTrusted: trusted.includes(peer) || this.#discovery.isVouchedFor(peer) };
     // A seeder that lists no other one follows another seeder only while no host uses its own tracker.
     const isUsed = server.sessions.size > Number(server.sessions.has(peer));
-    return { peer, role, addresses, isTrusted: isUsed || trusted.some((other) => other !== peer) };
+    return { peer, role, addresses, isUnused: !isUsed, isTrusted: isUsed || trusted.some((other) => other !== peer) };
   }
 
   #elect(): void {
