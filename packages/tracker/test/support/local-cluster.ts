@@ -74,7 +74,7 @@ export function createLocalCluster(clock: VirtualClock = createVirtualClock()): 
       close() {
         cancelRedial();
         opened.close();
-        void network.close();
+        clock.after(1, () => void network.close()); // the goodbye arrives first
       },
       kill() {
         cancelRedial();
