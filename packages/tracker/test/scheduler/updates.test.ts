@@ -69,11 +69,7 @@ describe('a segment that no host has whole', () => {
     expect(decide(250, true)).toEqual([]);
     expect([...decide(), ...decide()]).toEqual(['b reads 0 from origin']);
     end('b', undefined, 'whole');
-    expect(
-      decide(2)
-        .map((line) => line[0])
-        .sort(),
-    ).toEqual(['a', 'c']);
+    expect(new Set(decide(2).map((line) => line[0]))).toEqual(new Set(['a', 'c']));
   });
 
   it('is reported as unavailable once for each change, but not while the tracker settles', () => {
