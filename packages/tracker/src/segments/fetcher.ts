@@ -211,7 +211,10 @@ class SegmentFetcher {
         this.#unavailable.set(pack, (this.#unavailable.get(pack) ?? new Set<number>()).add(segment));
         if (fetch.originFailure?.untilMs === Infinity) this.#giveUp(fetch, 'The origin has refused to send them');
       }
-    if (isSpreading) this.#moved(this.fetches, (fetch) => fetch.options.onSpread?.());
+    if (!isSpreading) return;
+    // A download waits longer while an image spreads, so a hostile tracker must not be able to claim that.
+    const isBelieved = this.#deps.client.current()?.isTrusted === true;
+    this.#moved(this.fetches, (fetch) => isBelieved && fetch.options.onSpread?.());
   }
 
   #open(assignment: Assignment, { descriptor, missing }: Lack, waiting: Abortable): SegmentStream | undefined {
