@@ -111,7 +111,7 @@ describeWithNetwork('Quarry in a storm', () => {
     const played = await prepare(stormOf(''), 'file');
     expect(await Promise.all([0, 1].map((host) => played.unshelve(host)))).toEqual([0, 0]);
     const withCommand = played.attempt.processes().filter(({ clientRssMiB = 0 }) => clientRssMiB > 0);
-    expect(withCommand.map(({ host }) => host).toSorted()).toEqual([0, 1]);
+    expect(withCommand.map(({ host }) => host).toSorted((a = 0, b = 0) => a - b)).toEqual([0, 1]);
     expect((await played.attempt.account({ signal })).causes).toHaveLength(2);
   });
 });

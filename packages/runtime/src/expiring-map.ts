@@ -2,12 +2,12 @@ import type { Clock } from './clock.ts';
 
 /** A map that forgets an entry some time after it was set, and forgets the oldest entries when it is full. */
 export interface ExpiringMap<K, V> {
-  get(key: K): V | undefined;
+  readonly get: (key: K) => V | undefined;
   /** Returns the value. The default weight is 1. */
   set(key: K, value: V, weight?: number): V;
   /** Oldest first. */
   values(): V[];
-  clear(): void;
+  readonly clear: () => void;
 }
 
 export function createExpiringMap<K, V>(

@@ -44,7 +44,7 @@ export interface TrackerContext<Notice> {
   share(): number;
   /**
    * Whether hosts of an earlier tracker may still be on their way to this one. Until then, missing information does not
-   * mean that nobody has a thing. Lasts a few seconds at most, and is false in a cluster of one host.
+   * mean that no host has a thing. Lasts a few seconds at most, and is false in a cluster of one host.
    */
   isSettling(): boolean;
 }

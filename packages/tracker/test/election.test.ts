@@ -119,7 +119,7 @@ describe('the choice of the tracker', () => {
   });
 
   test('nodes without a seeder agree on one tracker, whichever host each of them knows', async () => {
-    const names = fc.shuffledSubarray([...'abcdefg'], { minLength: 2 });
+    const names = fc.shuffledSubarray(Array.from('abcdefg'), { minLength: 2 });
     await fc.assert(
       fc.asyncProperty(names, fc.infiniteStream(fc.nat()), async (order, draws) => {
         const { clock, start } = createCluster();
@@ -135,7 +135,7 @@ describe('the choice of the tracker', () => {
 
   test('the shares of the two halves of a split cluster add up to one, and the halves join again', async () => {
     const { clock, networks, start, shareOf } = createCluster();
-    const hosts = [start('s', { role: 'seeder' }), ...[...'abcd'].map((name) => start(name))];
+    const hosts = [start('s', { role: 'seeder' }), ...Array.from('abcd').map((name) => start(name))];
     await clock.advance(5000);
     const isFar = (name: string): boolean => 'cd'.includes(name);
     networks.isCut = (x, y) => isFar(x) !== isFar(y);
@@ -151,7 +151,7 @@ describe('the choice of the tracker', () => {
     const { clock, start, shareOf } = createCluster();
     const seeder = start('s', { role: 'seeder' });
     for (const name of 'abc') start(name);
-    const invented = [...'ABCDEFGHJKLMNPQRSTUVWXYZ'].map((name) => start(`x${name}`, { address: '10.0.0.9' }));
+    const invented = Array.from('ABCDEFGHJKLMNPQRSTUVWXYZ').map((name) => start(`x${name}`, { address: '10.0.0.9' }));
     await clock.advance(2000);
     expect(seeder.client.members().size).toBe(3 + 16);
     for (const host of invented) host.kill();

@@ -10,7 +10,7 @@ const PIECES = pack.descriptor.pieceCount;
 async function startStorm(isSeeded = true) {
   const cluster = createFetchCluster();
   const seeder = await cluster.start('s', { role: 'seeder', isFull: isSeeded });
-  const nodes = await Promise.all([...'abcde'].map((name) => cluster.start(name)));
+  const nodes = await Promise.all(Array.from('abcde').map((name) => cluster.start(name)));
   await cluster.clock.advance(4000);
   /** Resolves to the reports or errors of the fetches that have ended after this time. */
   const settle = async (fetches: readonly Promise<unknown>[], ms: number): Promise<unknown[]> => {

@@ -43,7 +43,11 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
   });
   const context: ImagesContext = {
     ...deps,
-    ...{ channel, tombstones, recent, isTrusted, askPeer: createAskPeer(deps, closing.signal) },
+    channel,
+    tombstones,
+    recent,
+    isTrusted,
+    askPeer: createAskPeer(deps, closing.signal),
     seeders: () => [...tracker.members().keys()].filter((peer) => tracker.isTrustedSeeder(peer)),
     nearFirst(peers) {
       const connected = new Set(peers.length > 1 ? network.peers() : []);

@@ -60,7 +60,7 @@ export function serveBlobs(context: ImagesContext, local: LocalImages, handlers:
   return [
     handle('records', async (request) => recordsAnswer.encode({ records: await images.records(request) })),
     handle('list', async ({ topic }) => recordsAnswer.encode({ records: images.list(topic ?? '') })),
-    handle('manifest', images.manifest),
+    handle('manifest', (request) => images.manifest(request)),
     handle('descriptor', descriptor),
     handle('sealed', async ({ topic = '', index }) => sealed?.find(topic as ImageLocator, index ?? 0)),
     network.handle('images/keep', { maxRequestBytes: MAX_SEALED_BYTES + 1024 }, async ({ peer, bytes }) => {
@@ -111,7 +111,7 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages, han
         { signal },
       );
     const known = best([...(own ?? search?.found.keys() ?? [])].filter((record) => isProven || isPublic(record)));
-    const allowed = await Promise.all(known.map((record) => isPublic(record) || mayServe(record)));
+    const allowed = await Promise.all(known.map(async (record) => isPublic(record) || mayServe(record)));
     return known.filter((_, at) => allowed[at]);
   };
   const load = async (record: ImageRecord, signal: AbortSignal): Promise<Uint8Array | undefined> => {

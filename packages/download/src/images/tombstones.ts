@@ -13,8 +13,8 @@ export interface Tombstones {
   /** Verifies and applies a tombstone. `found`: records of the image that a search has found on other hosts. */
   receive(key: ImageKey, signed: Uint8Array, found?: readonly ImageRecord[]): void;
   /** Reports those of these local records that a tombstone covers. */
-  apply(records: readonly ImageRecord[]): void;
-  covers(image: ImageRecord | ImageKey): boolean;
+  readonly apply: (records: readonly ImageRecord[]) => void;
+  readonly covers: (image: ImageRecord | ImageKey) => boolean;
   all(): RelayedTombstone[];
 }
 

@@ -151,8 +151,15 @@ export function createImageWorld() {
     } = options;
     const seen: Pick<Host, 'withdrawn' | 'doubted' | 'banned'> = { withdrawn: [], doubted: [], banned: [] };
     const images = createClusterImages({
-      ...{ network: local.network, tracker: local.client, signer: local.signer, catalog, store, peerOfPublicKey },
-      ...{ clock, random, logger: silentLogger },
+      network: local.network,
+      tracker: local.client,
+      signer: local.signer,
+      catalog,
+      store,
+      peerOfPublicKey,
+      clock,
+      random,
+      logger: silentLogger,
       trustsKey: (key) => peerOfPublicKey(key).startsWith('seeder') || peerOfPublicKey(key) === name,
       ban: (peer) => void seen.banned.push(peer),
       fetcher: {

@@ -64,7 +64,14 @@ test('a private image with a manifest of megabytes is found and withdrawn over l
     const opened = openTracker({ ...base, ...members, network, self });
     const [catalog, store, withdrawn] = [createMemoryImageCatalog(), createMemoryPackStore(), [] as string[]];
     const images = createClusterImages({
-      ...{ ...base, network, tracker: opened.client, catalog, store, signer, peerOfPublicKey, ban: network.ban },
+      ...base,
+      network,
+      tracker: opened.client,
+      catalog,
+      store,
+      signer,
+      peerOfPublicKey,
+      ban: (peer, reason) => network.ban(peer, reason),
       fetcher: { holdings: async () => new Map() },
       trustsKey: (key) => trusted.includes(peerOfPublicKey(key)),
     });

@@ -52,7 +52,7 @@ test('a slow seeder does not make the children ask it too', async () => {
   const { world, seeder, nodes, sent } = await setUp(60);
   const image = imageOf('debian', { packs: 1, chunks: CHUNKS });
   await give(seeder, image);
-  const { findPack } = seeder.store;
+  const findPack = seeder.store.findPack.bind(seeder.store);
   let calls = 0;
   seeder.store.findPack = (pack) => world.clock.sleep((calls += 1) <= 24 ? 900 : 0).then(() => findPack(pack));
   await world.settle(10);
@@ -100,7 +100,7 @@ test('a seeder whose link is full may take half a minute', async () => {
   const { world, seeder, nodes } = await setUp(1);
   const image = imageOf('debian');
   await give(seeder, image);
-  const { findPack } = seeder.store;
+  const findPack = seeder.store.findPack.bind(seeder.store);
   seeder.store.findPack = (pack) => world.clock.sleep(30_000).then(() => findPack(pack));
   await world.settle(10);
   expect(await world.run(Promise.all(nodes.map((node) => resolve(node, image))))).toEqual([partsOf(image)]);

@@ -9,7 +9,7 @@ const MAX_PAUSE_MS = 16_000;
 const MAX_RUNNING = 8;
 const MAX_ANSWER_BYTES = 16_384;
 
-/** What a connected host has said about itself and its tracker. */
+/** The last statement of a connected host about itself and its tracker. */
 interface Neighbour {
   found: readonly Member[];
   /** A tracker that this neighbour trusts. */

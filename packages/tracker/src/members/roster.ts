@@ -70,7 +70,9 @@ export function createRoster(
         else if (!absentSinceMs.has(peer)) absentSinceMs.set(peer, nowMs);
       }
     },
-    close: () => void (cancelSave && saveNow()),
+    close() {
+      if (cancelSave) saveNow();
+    },
   };
 }
 

@@ -8,7 +8,7 @@ export interface LimitChoice {
   /** The limit that applies now. */
   current(): OriginLimit;
   /** See `QuotaClient.ownLimit`. */
-  own(): OriginLimit;
+  readonly own: () => OriginLimit;
   set(limit: OriginLimit): void;
   /** Handles the limit in a notice. */
   learn(limit: OriginLimit): void;

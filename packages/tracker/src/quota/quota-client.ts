@@ -15,7 +15,7 @@ export interface QuotaClient extends Pick<ImageReads, 'openOriginRead'> {
   /** For `createTransfer`. It never limits a node. */
   readonly sendQuota: SendQuota;
   /** The limit that this host's tracker grants: its own. A node prefers the last one of a trusted seeder. */
-  ownLimit(): OriginLimit;
+  readonly ownLimit: () => OriginLimit;
   setLimit(limit: OriginLimit): void;
   /** While the host is paused, its reads from the origin wait, and so does the sending of a seeder. */
   setPaused(isPaused: boolean): void;

@@ -84,7 +84,7 @@ export function createQuotaRequests(
     const isActive = isPaced && !isFallback() && !demand.isPaused && (slots > 0 || isSending || waitingBytes > 0);
     const reads = needsSlots ? all.filter((read) => read.hasSlot || !demand.isPaused).slice(0, MAX_READS) : [];
     totalBytes = credit.request(waitingBytes, isActive) ?? totalBytes;
-    const state = `${totalBytes} ${reads.map((read) => read.id)}`;
+    const state = `${totalBytes} ${reads.map((read) => read.id).join()}`;
     if (state !== reported && (isLimit(limit) || reported !== '')) {
       reported = state;
       send({ totalBytes, isSending, reads: reads.map((read) => ({ ...read })) });

@@ -44,7 +44,10 @@ export function createFetcher(deps: FetcherDeps, options: { readonly giveUpMs: n
     fetch: (wants, fetchOptions = {}) => fetcher.fetch(wants, fetchOptions),
     fetches: () =>
       [...fetcher.fetches].map((fetch) => ({
-        ...{ id: fetch.id, label: fetch.options.label, beganAtMs: fetch.beganAtMs, packs: fetch.packs.size },
+        id: fetch.id,
+        label: fetch.options.label,
+        beganAtMs: fetch.beganAtMs,
+        packs: fetch.packs.size,
         ...fetch.progress(),
       })),
     figures: () => fetcher.figures(),

@@ -20,7 +20,7 @@ export function createReporter(deps: {
   readonly send: (update: SegmentUpdate) => void;
 }): Reporter {
   const { store } = deps;
-  /** What the tracker believes this host to have. */
+  /** The holdings of this host as the tracker knows them. */
   const reported = new Map<PackId, Omit<PackHolding, 'pack'>>();
   const [changedHoldings, changedNeeds] = [new Set<PackId>(), new Set<PackId>()];
   let ended: StreamEnd[] = [];

@@ -84,7 +84,12 @@ export class Server implements TrackerServer {
     const isHeard = ({ peer }: Session): boolean => (this.#links.get(peer)?.silentTicks ?? 0) <= SHARING_TICKS;
     const share = (): number => (this.#share ??= shareOf(this.sessions.values().filter(isHeard), roster, self));
     const service = create({
-      ...{ self, clock, random, logger, share, sessions: this.sessions },
+      self,
+      clock,
+      random,
+      logger,
+      share,
+      sessions: this.sessions,
       send: (peer, notice) => this.#send(peer, { channel: channel.number, body: channel.notice.encode(notice) }),
       isSettling: () => clock.now() < this.#settledAtMs && share() < 1,
     });

@@ -249,7 +249,7 @@ test.each(['never answers', 'names new readers', 'repeats a report', 'reconnects
     const [node, hostile] = [addHost(world), world.add()];
     const first = world.add({ isTrustedSeeder: true }).session.peer;
     const report = sealReport({ sequence: 1, packs: [] }, image, first, world.random);
-    let send = (_: ClaimNotice): void => {};
+    let send: (notice: ClaimNotice) => void = () => {};
     hostile.tracker.serve(claimChannel, (context) => {
       send = (notice) => context.send(node.session.peer, notice);
       return { update() {} };

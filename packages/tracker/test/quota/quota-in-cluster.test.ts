@@ -83,7 +83,7 @@ test('an image keeps its only reader while both seeders die', async () => {
   const hash = { algorithm: 'sha256', value: 'ab'.repeat(32) } as const;
   const image: ImageKey = { ref: 'image' as ImageRef, imageBytes: 2 ** 30, hash };
   const turns: ReadTurn[] = [];
-  const options = { signal: new AbortController().signal, onPack() {}, arrivedBytes: clock.now };
+  const options = { signal: new AbortController().signal, onPack() {}, arrivedBytes: () => clock.now() };
   for (const { claims } of nodes.toReversed()) void claims.awaitTurn(image, options).then((turn) => turns.push(turn));
   for (const { host } of hosts.slice(0, 2)) {
     await clock.advance(2000);

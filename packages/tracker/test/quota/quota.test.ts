@@ -211,10 +211,10 @@ describe('an untrusted tracker', () => {
   function underTracker(limit: OriginLimit, notice: QuotaNotice | undefined) {
     const world = createWiredHosts();
     const [node, hostile] = [addHost(world, limit), world.add(), world.add(), world.add()];
-    hostile.tracker.serve(quotaChannel, ({ send, clock }) => {
+    hostile.tracker.serve(quotaChannel, (context) => {
       const repeat = (): void => {
-        if (notice) send(node.session.peer, notice);
-        clock.after(100, repeat);
+        if (notice) context.send(node.session.peer, notice);
+        context.clock.after(100, repeat);
       };
       repeat();
       return { update() {} };

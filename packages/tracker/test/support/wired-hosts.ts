@@ -55,7 +55,9 @@ export function createWiredHosts(latencyMs = 2): WiredHosts {
   tickAll();
 
   const add: WiredHosts['add'] = ({ machine, isTrustedSeeder = false } = {}) => {
-    const peer = `Host${[...String(all.size)].map((digit) => 'abcdefghij'[Number(digit)]).join('')}` as PeerId;
+    const peer = `Host${Array.from(String(all.size))
+      .map((digit) => 'abcdefghij'[Number(digit)])
+      .join('')}` as PeerId;
     const session = { peer, machine: machine ?? peer, isTrustedSeeder } as Session;
     const maps = { sessions: new Map(), services: new Map(), listeners: new Map() };
     const inside: Inside = { ...maps, link: undefined, settledAtMs: 0, isTickDue: false };
@@ -64,7 +66,11 @@ export function createWiredHosts(latencyMs = 2): WiredHosts {
     const tracker: Tracker = {
       serve(channel, create) {
         const service = create({
-          ...{ self: peer, clock, random, logger: silentLogger, sessions: inside.sessions },
+          self: peer,
+          clock,
+          random,
+          logger: silentLogger,
+          sessions: inside.sessions,
           send(to, notice) {
             const other = insides.get(to) as Inside;
             if (!inside.sessions.has(to)) return;

@@ -18,5 +18,7 @@ declare module 'replaced:packages/transfer/src/thread/send-answer.ts' {
 }
 
 declare module 'replaced:packages/tracker/src/segments/segment-sets.ts' {
-  export const holdingOf: (pack: string, present: import('@quarry/content').ChunkSet | undefined) => unknown;
+  import type { ChunkSet } from '@quarry/content';
+
+  export const holdingOf: (pack: string, present: ChunkSet | undefined) => unknown;
 }
