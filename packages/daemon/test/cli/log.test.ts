@@ -73,7 +73,19 @@ describe('the log', () => {
 
   // A search of the log for an image must find every line about it.
   test('calls an image, a peer, a manifest and an error by one name everywhere, and its messages are constant', () => {
-    const sources = ['content', 'daemon', 'gateway', 'image', 'origin', 'seeder', 'store', 'swarm'].flatMap((name) => {
+    const sources = [
+      'content',
+      'daemon',
+      'gateway',
+      'image',
+      'origin',
+      'seeder',
+      'store',
+      'download',
+      'network',
+      'tracker',
+      'transfer',
+    ].flatMap((name) => {
       const directory = join(root, 'packages', name, 'src');
       const files = readdirSync(directory, { recursive: true }).map(String);
       return files.filter((file) => file.endsWith('.ts')).map((file) => join(directory, file));

@@ -96,8 +96,10 @@ export class SimDownload {
     host.after(stateDefaults.tickMs, () => this.#tick());
     if (!storm.origin.isReadable) return;
     const source = this.#hasFetchFailed ? 'none' : this.#fetch ? 'swarm' : 'searching';
+    const tracker = host.client.session?.tracker.host;
+    const isTrusted = tracker === host || tracker?.isSeeder === true;
     // The states use the remaining bytes only while another host reads a new image.
-    const seen = { waitedMs, swarmBytes, originBytes, hasSpread, remainingBytes: 0 };
+    const seen = { waitedMs, swarmBytes, originBytes, hasSpread: hasSpread && isTrusted, remainingBytes: 0 };
     const before = this.#state.name;
     const limitBytesPerSecond = limit.bytesPerSecond;
     this.#state = nextState(this.#state, { ...seen, source, limitBytesPerSecond }, timeOfDayMs + nowMs);

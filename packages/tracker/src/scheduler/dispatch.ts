@@ -2,16 +2,16 @@ import { choose, firstSource, otherSource, takesWhole } from './choose.ts';
 import type { Choice } from './choose.ts';
 import { STREAMS, canFeed } from './model.ts';
 import type { Host, Need, Pool } from './model.ts';
-import type { Registry } from './registry.ts';
+import type { StreamTable } from './stream-table.ts';
 
 /** Fills the free slots of hosts. It looks only at hosts for which something has changed. */
-export function dispatch(registry: Registry, isSettling: boolean, nowMs: number): void {
-  const { blocked, changed, opened, freedRoots, broken } = registry;
-  const origin = isSettling ? undefined : registry.origin;
+export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number): void {
+  const { blocked, changed, opened, freedRoots, broken } = table;
+  const origin = isSettling ? undefined : table.origin;
 
   function assign(choice: Choice): void {
     const from = choice.source === origin ? undefined : choice.source.peer;
-    registry.start(choice.need, from, takesWhole(choice), nowMs);
+    table.start(choice.need, from, takesWhole(choice), nowMs);
   }
 
   /** Gives a broken stream a new source, so that its readers go on. If there is none, they need new sources too. */
@@ -19,13 +19,13 @@ export function dispatch(registry: Registry, isSettling: boolean, nowMs: number)
     const isUsable = (node: Host): boolean => !need.host.avoided.has(node.account) && canFeed(node, need);
     const source =
       otherSource(need) ?? (need.segment.all.sources.values().some(isUsable) ? undefined : firstSource(need, origin));
-    if (source === undefined) registry.cancel(need);
+    if (source === undefined) table.cancel(need);
     else assign({ need, source });
   }
 
   /** Assigns one segment. The host then waits for its next turn. */
   function serve(host: Host): void {
-    registry.refill(host);
+    table.refill(host);
     // A host that passes little on takes less, so that the links of the others are enough for them.
     const maxStreams = host.isSetAside ? 1 : STREAMS - (host.leafUntilMs === 0 ? 0 : 1);
     const hasRoom = host.queue.length > 0 && host.receiving.size < maxStreams;

@@ -1,4 +1,4 @@
-/** What the scheduler remembers. `Registry` keeps these objects consistent. */
+/** What the scheduler remembers. `StreamTable` keeps these objects consistent. */
 import type { PackId, PeerId } from '@quarry/content';
 import type { ScheduledHost } from './scheduler-port.ts';
 import type { PackNeed } from '../segments/segment-messages.ts';

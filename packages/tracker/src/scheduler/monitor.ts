@@ -2,7 +2,7 @@ import { REPORT_MS } from '../segments/segment-messages.ts';
 import { freeSeeder, lastHolder, otherSource, takesWhole } from './choose.ts';
 import { STREAMS, holds } from './model.ts';
 import type { Host, Need, Stream } from './model.ts';
-import type { Registry } from './registry.ts';
+import type { StreamTable } from './stream-table.ts';
 import { AVOID_MS } from './reputation.ts';
 import type { Reputation } from './reputation.ts';
 import { Speeds, rateOf, setRootSlots } from './speeds.ts';
@@ -35,7 +35,7 @@ function isOrphan({ isWhole, source, parent, need: { segment } }: Stream, nowMs:
 
 /** Finds slow hosts, and takes streams away from them. It judges speeds only against speeds that it has measured. */
 export class Monitor {
-  readonly #registry: Registry;
+  readonly #table: StreamTable;
   readonly #reputation: Reputation;
   readonly #speeds = new Speeds();
   /** Most sources are slow at the moment, so none of them is to blame. */
@@ -45,8 +45,8 @@ export class Monitor {
   readonly #probes = new WeakMap<Stream, { readonly node: Host; readonly rate: number }>();
   #trialAtMs = -Infinity;
 
-  constructor(registry: Registry, reputation: Reputation) {
-    [this.#registry, this.#reputation] = [registry, reputation];
+  constructor(table: StreamTable, reputation: Reputation) {
+    [this.#table, this.#reputation] = [table, reputation];
   }
 
   /** Records a report of the stream's host. */
@@ -82,9 +82,9 @@ export class Monitor {
 
   /** Call it every `REPORT_MS`. */
   check(elapsedMs: number, nowMs: number): void {
-    const hosts = [...this.#registry.hosts.values()];
+    const hosts = [...this.#table.hosts.values()];
     this.#speeds.measure(hosts, elapsedMs);
-    setRootSlots(this.#registry);
+    setRootSlots(this.#table);
     this.#moveMs = Math.max(MOVE_MS, (3 * BLOCK_BYTES * STREAMS * 1000) / this.#speeds.usual);
     const senders = hosts.filter((host) => host.sending.size > 0);
     const slow = senders.filter(({ sending }) => sending.values().some((s) => s.lag.ms > 0 || s.silentMs > REPORT_MS));
@@ -97,7 +97,7 @@ export class Monitor {
     }
     for (const stream of hosts.flatMap((host) => [...host.receiving])) {
       if (stream.isBroken || stream.need.stream !== stream) continue;
-      if (isOrphan(stream, nowMs)) this.#registry.break(stream);
+      if (isOrphan(stream, nowMs)) this.#table.break(stream);
       else if (stream.silentMs >= SILENT_MS) this.#dismiss(stream.need, nowMs);
       else if (this.#holdsUpOthers(stream, nowMs)) this.#dismiss(stream.need, nowMs);
       else if (stream.source?.isRoot !== true) this.#checkSource(stream, nowMs);
@@ -122,8 +122,8 @@ export class Monitor {
     host.leafUntilMs = untilMs;
     if (host.isRoot) return;
     host.slots = untilMs === 0 ? STREAMS : 1;
-    this.#registry.unpark(host);
-    for (const { need } of host.receiving) this.#registry.refresh(host, need.segment);
+    this.#table.unpark(host);
+    for (const { need } of host.receiving) this.#table.refresh(host, need.segment);
     if (untilMs > 0) for (const { need } of host.sending) this.#move(need, otherSource(need), nowMs);
   }
 
@@ -137,8 +137,8 @@ export class Monitor {
     const other = isHopeless || (mayBlame && lag.ms >= this.#moveMs) ? otherSource(need) : undefined;
     if (other === undefined && !(isHopeless && (segment.seeders.size > 0 || need.hasOrigin || lastHolder(need))))
       return this.#probe(stream, nowMs);
-    if (++need.failures >= 3) this.#registry.breakReaders(host, segment);
-    if (other === undefined) this.#registry.break(stream);
+    if (++need.failures >= 3) this.#table.breakReaders(host, segment);
+    if (other === undefined) this.#table.break(stream);
     this.#move(need, other, nowMs);
     if (source === undefined) return;
     if (isHopeless) return this.#giveUp(source, host, nowMs);
@@ -164,7 +164,7 @@ export class Monitor {
     if (source.isRoot ? !segment.isShared : !host.sending.values().some((each) => each.need.segment === segment))
       return false;
     const backoff = 2 ** Math.max(0, segment.rootStreams - 1);
-    const minMs = (this.#moveMs + (source === this.#registry.origin ? GIVE_UP_MS : REPLACE_MS)) * backoff;
+    const minMs = (this.#moveMs + (source === this.#table.origin ? GIVE_UP_MS : REPLACE_MS)) * backoff;
     const isLagging = Math.max(lag.ms, silentMs) >= minMs;
     const isLate =
       total.ms >= STALL.ms * backoff && total.bytes < (TRIAL.part * need.bytes * need.share * total.ms) / STALL.ms;
@@ -181,12 +181,12 @@ export class Monitor {
 
   /** Takes the stream from a host that does not run it properly. Another host gets the segment first. */
   #dismiss(need: Need, nowMs: number): void {
-    this.#registry.cancel(need);
+    this.#table.cancel(need);
     this.#setLeaf(need.host, nowMs + LEAF_MS, nowMs);
   }
 
   #move(need: Need, source: Host | undefined, nowMs: number): Stream | undefined {
-    return source && this.#registry.start(need, source.peer, takesWhole({ need, source }), nowMs);
+    return source && this.#table.start(need, source.peer, takesWhole({ need, source }), nowMs);
   }
 
   /** If one or two nodes feed all others, no measurement shows that they are slow. So a seeder sends one segment. */

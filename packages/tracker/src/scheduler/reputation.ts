@@ -1,6 +1,6 @@
 import { STREAMS } from './model.ts';
 import type { Host } from './model.ts';
-import type { Registry } from './registry.ts';
+import type { StreamTable } from './stream-table.ts';
 
 /** For how long a reader avoids a source, and a complaint counts. */
 export const AVOID_MS = 30_000;
@@ -12,17 +12,16 @@ const MAX_AVOIDED = 64;
 export class Reputation {
   /** By machine, so that a new connection or identity does not help. An entry outlasts its time to count offences. */
   readonly offenders: Map<string, { reason: string; untilMs: number; offences: number }> = new Map();
-  readonly #registry: Registry;
+  readonly #table: StreamTable;
 
-  constructor(registry: Registry) {
-    this.#registry = registry;
+  constructor(table: StreamTable) {
+    this.#table = table;
   }
 
   avoid(source: Host, reader: Host, untilMs: number): void {
     if (reader.avoided.size >= MAX_AVOIDED) for (const old of reader.avoided.keys().take(1)) reader.avoided.delete(old);
     reader.avoided.set(source.account, untilMs);
-    for (const stream of source.isRoot ? [] : reader.receiving)
-      if (stream.source === source) this.#registry.break(stream);
+    for (const stream of source.isRoot ? [] : reader.receiving) if (stream.source === source) this.#table.break(stream);
   }
 
   /** Sets the source aside if two machines complain. A host that fails with many sources is the cause itself. */
@@ -40,9 +39,9 @@ export class Reputation {
   expire(nowMs: number): void {
     for (const [machine, { untilMs }] of this.offenders)
       if (untilMs + 4 * AVOID_MS < nowMs) this.offenders.delete(machine);
-    for (const host of this.#registry.hosts.values()) {
+    for (const host of this.#table.hosts.values()) {
       for (const table of [host.avoided, host.complaints])
-        for (const [key, untilMs] of table) if (untilMs <= nowMs) table.delete(key);
+        for (const [key, untilMs] of expiries) if (untilMs <= nowMs) expiries.delete(key);
       this.apply(host, nowMs);
     }
   }
@@ -52,9 +51,9 @@ export class Reputation {
     const isSetAside = !host.isRoot && (this.offenders.get(host.machine)?.untilMs ?? -Infinity) > nowMs;
     if (isSetAside === host.isSetAside) return;
     host.isSetAside = isSetAside;
-    if (isSetAside) for (const stream of host.sending) this.#registry.break(stream);
-    for (const { holders, segments } of this.#registry.packs.values())
-      if (holders.has(host)) for (const segment of segments.values()) this.#registry.refresh(host, segment);
-    for (const { need } of host.receiving) this.#registry.refresh(host, need.segment);
+    if (isSetAside) for (const stream of host.sending) this.#table.break(stream);
+    for (const { holders, segments } of this.#table.packs.values())
+      if (holders.has(host)) for (const segment of segments.values()) this.#table.refresh(host, segment);
+    for (const { need } of host.receiving) this.#table.refresh(host, need.segment);
   }
 }

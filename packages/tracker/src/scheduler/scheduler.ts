@@ -8,7 +8,7 @@ import { dispatch } from './dispatch.ts';
 import { Host, PARTIAL, SEEN, WHOLE, holds } from './model.ts';
 import type { Need } from './model.ts';
 import { Monitor } from './monitor.ts';
-import { Registry } from './registry.ts';
+import { StreamTable } from './stream-table.ts';
 import { Reputation } from './reputation.ts';
 import { applyUpdate } from './updates.ts';
 
@@ -17,17 +17,17 @@ const allSegments = Array.from({ length: MAX_SEGMENTS_PER_PACK }, (_, segment) =
 const idOf = ({ segment }: Need): SegmentId => ({ pack: segment.pack.id, segment: segment.index });
 type Notice = { cancelled: SegmentId[]; assigned: Assignment[]; unavailable: SegmentId[]; isSpreading: boolean };
 
-/** Tests pass a registry to examine it. */
-export function createScheduler(registry: Registry = new Registry()): Scheduler {
-  const { hosts } = registry;
-  const reputation = new Reputation(registry);
-  const monitor = new Monitor(registry, reputation);
+/** Tests pass a table to examine it. */
+export function createScheduler(table: StreamTable = new StreamTable()): Scheduler {
+  const { hosts } = table;
+  const reputation = new Reputation(table);
+  const monitor = new Monitor(table, reputation);
   const counts = { originStreams: 0, repeatedOriginStreams: 0 };
   let [checkedAtMs, spreadAtMs, wasSettling] = [-Infinity, -Infinity, false];
 
   function leave(peer: PeerId): void {
     const host = hosts.get(peer);
-    if (host !== undefined) registry.remove(host);
+    if (host !== undefined) table.remove(host);
   }
 
   function decide(nowMs: number, { isSettling }: { readonly isSettling: boolean }): Map<PeerId, Notice> {
@@ -41,10 +41,10 @@ export function createScheduler(registry: Registry = new Registry()): Scheduler 
     const isDue = nowMs - checkedAtMs >= 0.9 * REPORT_MS;
     if (isDue) reputation.expire(nowMs);
     if (isDue) monitor.check(Math.min(nowMs - checkedAtMs, 60_000), nowMs);
-    if (isDue || isSettling !== wasSettling) for (const host of registry.blocked) registry.changed.add(host);
+    if (isDue || isSettling !== wasSettling) for (const host of table.blocked) table.changed.add(host);
     [checkedAtMs, wasSettling] = [isDue ? nowMs : checkedAtMs, isSettling];
-    dispatch(registry, isSettling, nowMs);
-    for (const need of registry.unannounced) {
+    dispatch(table, isSettling, nowMs);
+    for (const need of table.unannounced) {
       const { host, stream, segment } = need;
       if (stream !== undefined)
         noticeOf(host).assigned.push({ ...idOf(need), source: stream.from, isWhole: stream.isWhole });
@@ -53,13 +53,13 @@ export function createScheduler(registry: Registry = new Registry()): Scheduler 
       counts.originStreams += 1;
       if (segment.rootStreams++ > 0) counts.repeatedOriginStreams += 1;
     }
-    registry.unannounced.clear();
+    table.unannounced.clear();
     for (const host of isDue && !isSettling ? hosts.values() : [])
       for (const need of host.queue) {
         if (isUnavailable(need, nowMs) === need.isUnavailable) continue;
         need.isUnavailable = !need.isUnavailable;
         if (need.isUnavailable) noticeOf(host).unavailable.push(idOf(need));
-        if (host.backlog.size > 0) registry.changed.add(host);
+        if (host.backlog.size > 0) table.changed.add(host);
       }
     if (nowMs - spreadAtMs < SPREADING_MS) return notices;
     spreadAtMs = nowMs;
@@ -73,13 +73,13 @@ export function createScheduler(registry: Registry = new Registry()): Scheduler 
       leave(joining.peer);
       const host = Object.assign(new Host(joining), { joinedAtMs: nowMs });
       hosts.set(host.peer, host);
-      if (host.isRoot) registry.roots.add(Object.assign(host, { slots: 128 }));
+      if (host.isRoot) table.roots.add(Object.assign(host, { slots: 128 }));
       reputation.apply(host, nowMs);
     },
     leave,
     update(peer, update, nowMs) {
       const host = hosts.get(peer);
-      if (host !== undefined) applyUpdate({ registry, reputation, monitor }, host, update, nowMs);
+      if (host !== undefined) applyUpdate({ table, reputation, monitor }, host, update, nowMs);
     },
     decide,
     *holdings(pack) {

@@ -1,6 +1,6 @@
 import { STREAMS } from './model.ts';
 import type { Host } from './model.ts';
-import type { Registry } from './registry.ts';
+import type { StreamTable } from './stream-table.ts';
 
 /** Time constant of smoothed rates, and half-life of the usual rate when hosts become slower. */
 const SMOOTH_MS = 500;
@@ -34,7 +34,7 @@ export class Speeds {
  * Streams share a root's link equally, whatever its speed. `STREAMS` shared segments flow at a time. Segments that only
  * one host needs get slots in proportion to their bytes, so that both kinds are finished together.
  */
-export function setRootSlots({ hosts, roots, origin }: Registry): void {
+export function setRootSlots({ hosts, roots, origin }: StreamTable): void {
   let ownBytes = 0;
   const sharedBytes: number[] = [];
   for (const { queue } of hosts.values()) {

@@ -4,7 +4,7 @@ import { MAX_TRIED } from './choose.ts';
 import { PARTIAL, SEEN, STREAMS, WHOLE, bitOf, holds } from './model.ts';
 import type { Host, Need } from './model.ts';
 import type { Monitor } from './monitor.ts';
-import type { Registry } from './registry.ts';
+import type { StreamTable } from './stream-table.ts';
 import { AVOID_MS } from './reputation.ts';
 import type { Reputation } from './reputation.ts';
 
@@ -15,13 +15,13 @@ const RETRY_MS = 250;
 const reasons = { absent: 'lacks segments that it reports', failed: 'cannot be reached', corrupt: 'sends wrong data' };
 
 interface Parts {
-  readonly registry: Registry;
+  readonly table: StreamTable;
   readonly reputation: Reputation;
   readonly monitor: Monitor;
 }
 
 export function applyUpdate(parts: Parts, host: Host, update: SegmentUpdate, nowMs: number): void {
-  const { registry } = parts;
+  const { table } = parts;
   for (const end of update.ended) applyEnd(parts, host, end, nowMs);
   for (const { pack, whole, partial } of update.holdings) {
     // A host may report the chunks of a stream before it reports the end of the stream.
@@ -30,38 +30,38 @@ export function applyUpdate(parts: Parts, host: Host, update: SegmentUpdate, now
         applyEnd(parts, host, { pack, segment: need.segment.index, source: from, outcome: 'whole' }, nowMs);
     const mask = maskOf(whole);
     const seen = (host.holdings.get(pack) ?? 0n) & (mask << BigInt(SEEN));
-    registry.setHolding(host, pack, mask | ((maskOf(partial) & ~mask) << BigInt(PARTIAL)) | seen);
+    table.setHolding(host, pack, mask | ((maskOf(partial) & ~mask) << BigInt(PARTIAL)) | seen);
   }
-  for (const need of update.needs) registry.setNeed(host, need);
-  if (update.needs.length > 0) registry.refill(host);
+  for (const need of update.needs) table.setNeed(host, need);
+  if (update.needs.length > 0) table.refill(host);
   for (const progress of update.progress) applyProgress(parts, host, progress, nowMs);
 }
 
 const maskOf = (segments: readonly number[]): bigint => segments.reduce((sum, each) => sum | bitOf(WHOLE, each), 0n);
 
-function needOf({ packs }: Registry, host: Host, { pack, segment }: SegmentId): Need | undefined {
+function needOf({ packs }: StreamTable, host: Host, { pack, segment }: SegmentId): Need | undefined {
   const found = packs.get(pack)?.segments.get(segment);
   return found && host.needs.get(found);
 }
 
-function applyEnd({ registry, reputation, monitor }: Parts, host: Host, end: StreamEnd, nowMs: number): void {
+function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: StreamEnd, nowMs: number): void {
   const { pack, segment, outcome } = end;
-  registry.refill(host, pack);
-  const need = needOf(registry, host, end);
+  table.refill(host, pack);
+  const need = needOf(table, host, end);
   const stream = need?.stream?.from === end.source ? need?.stream : undefined;
   if (outcome === 'whole' || outcome === 'partial' || outcome === 'dropped') {
     if (stream !== undefined && outcome !== 'dropped') monitor.advance(stream, 1000, nowMs);
     const whole = bitOf(WHOLE, segment) | (stream === undefined ? 0n : bitOf(SEEN, segment));
     const rest = (host.holdings.get(pack) ?? 0n) & ~bitOf(PARTIAL, segment);
-    if (outcome === 'whole') registry.setHolding(host, pack, rest | whole);
-    if (outcome === 'partial' && need) registry.setHolding(host, pack, rest | bitOf(PARTIAL, segment));
-    if (need !== undefined && host.needs.has(need.segment)) registry.removeNeed(need);
+    if (outcome === 'whole') table.setHolding(host, pack, rest | whole);
+    if (outcome === 'partial' && need) table.setHolding(host, pack, rest | bitOf(PARTIAL, segment));
+    if (need !== undefined && host.needs.has(need.segment)) table.removeNeed(need);
     return;
   }
   if (need === undefined || stream === undefined || stream.isBroken) return;
   const { source, parent } = stream;
   const failures = need.failures++;
-  registry.break(stream);
+  table.break(stream);
   // A relay lacks chunks if its own source has failed.
   if (source === undefined || (outcome === 'absent' && parent !== undefined && failures < 2)) return;
   if (outcome === 'absent' && holds(source, pack, segment, PARTIAL) && !stream.isWhole && parent === undefined) {
@@ -73,21 +73,21 @@ function applyEnd({ registry, reputation, monitor }: Parts, host: Host, end: Str
   reputation.complain(source, host, reasons[outcome], nowMs);
 }
 
-function applyProgress({ registry, monitor }: Parts, host: Host, progress: StreamProgress, nowMs: number): void {
+function applyProgress({ table, monitor }: Parts, host: Host, progress: StreamProgress, nowMs: number): void {
   const mayAdopt = nowMs - host.joinedAtMs < ADOPT_MS && host.receiving.size < 2 * STREAMS;
-  if (mayAdopt) registry.refill(host, progress.pack);
-  const need = needOf(registry, host, progress);
+  if (mayAdopt) table.refill(host, progress.pack);
+  const need = needOf(table, host, progress);
   const { source, permille, isWhole } = progress;
   if (need === undefined) return;
   if (mayAdopt && !need.wasAssigned) {
     [need.permille, need.wasAssigned] = [permille, true];
     for (let above = source; above !== undefined; above = need.segment.streams.get(above)?.from)
-      if (above === host.peer) return registry.cancel(need);
-    registry.start(need, source, isWhole && source !== undefined, nowMs);
-    registry.unannounced.delete(need);
+      if (above === host.peer) return table.cancel(need);
+    table.start(need, source, isWhole && source !== undefined, nowMs);
+    table.unannounced.delete(need);
   }
   const { stream } = need;
   if (stream === undefined || stream.from !== source || stream.isBroken) return;
-  if (stream.source === undefined) registry.link(stream);
+  if (stream.source === undefined) table.link(stream);
   monitor.advance(stream, permille, nowMs);
 }

@@ -1,6 +1,6 @@
 /** A coarse model of hosts around a scheduler. Streams share links equally, and messages take one step. */
 import type { PackId, PeerId } from '@quarry/content';
-import { Registry } from '../../src/scheduler/registry.ts';
+import { StreamTable } from '../../src/scheduler/stream-table.ts';
 import { createScheduler } from '../../src/scheduler/scheduler.ts';
 import type { Scheduler } from '../../src/scheduler/scheduler-port.ts';
 import { REPORT_MS, WHOLE_SHARE } from '../../src/segments/segment-messages.ts';
@@ -52,8 +52,8 @@ export interface ModelHost extends HostOptions {
 }
 
 export class ModelCluster {
-  registry: Registry = new Registry();
-  scheduler: Scheduler = createScheduler(this.registry);
+  table: StreamTable = new StreamTable();
+  scheduler: Scheduler = createScheduler(this.table);
   readonly hosts: Map<PeerId, ModelHost> = new Map();
   readonly origin: { up: number; sentBytes: number } = { up: GBIT, sentBytes: 0 };
   readonly everSetAside: Set<PeerId> = new Set();
@@ -95,8 +95,8 @@ export class ModelCluster {
   }
 
   replaceTracker(): void {
-    this.registry = new Registry();
-    this.scheduler = createScheduler(this.registry);
+    this.table = new StreamTable();
+    this.scheduler = createScheduler(this.table);
   }
 
   connect(host: ModelHost): void {

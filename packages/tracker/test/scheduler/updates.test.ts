@@ -1,7 +1,7 @@
 import type { PackId, PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { describe, expect, it } from 'vitest';
-import { MAX_PACKS, Registry } from '../../src/scheduler/registry.ts';
+import { MAX_PACKS, StreamTable } from '../../src/scheduler/stream-table.ts';
 import { createScheduler } from '../../src/scheduler/scheduler.ts';
 import type { Assignment, PackNeed, SegmentUpdate, StreamEnd } from '../../src/segments/segment-messages.ts';
 import { MIB, emptyUpdate, range } from './model-cluster.ts';
@@ -15,12 +15,12 @@ const from = (source: string | undefined, segment = 0) => ({ pack, segment, sour
 
 /** Hosts whose name begins with "seeder" are seeders. A host joins with its first update. */
 function setUp() {
-  const registry = new Registry();
-  const scheduler = createScheduler(registry);
+  const table = new StreamTable();
+  const scheduler = createScheduler(table);
   let nowMs = 0;
   function send(name: string, lists: Partial<SegmentUpdate>): void {
     const host = { peer: peer(name), zone: '', machine: name, isSeeder: name.startsWith('seeder'), bytesPerSecond: 0 };
-    if (!registry.hosts.has(host.peer)) scheduler.join(host, nowMs);
+    if (!table.hosts.has(host.peer)) scheduler.join(host, nowMs);
     scheduler.update(host.peer, { ...emptyUpdate, ...lists }, nowMs);
   }
   /** Lets time pass, and returns the notices as lines such as "a reads 0 from b". */
@@ -36,7 +36,7 @@ function setUp() {
     send(name, { holdings: [{ pack, whole, partial }] });
   const end = (name: string, source: string | undefined, outcome: StreamEnd['outcome']) =>
     send(name, { ended: [{ ...from(source), outcome }] });
-  return { registry, scheduler, send, decide, hold, end };
+  return { table, scheduler, send, decide, hold, end };
 }
 
 describe('a segment that no host has whole', () => {
@@ -181,20 +181,20 @@ it('counts a segment as at risk until it has seen streams bring it to enough mac
 });
 
 it('remembers a bounded number of holdings and needs for a host', () => {
-  const { registry, send, decide } = setUp();
+  const { table, send, decide } = setUp();
   const packs = range(MAX_PACKS + 100).map((n) => `${n}` as PackId);
   const segments = range(64);
   send('a', { holdings: packs.map((id) => ({ pack: id, whole: [], partial: [0] })) });
   send('a', { needs: packs.map((id) => needOf(segments, { pack: id })) });
   for (const _ of range(20)) decide();
-  const host = registry.hosts.get(peer('a'));
+  const host = table.hosts.get(peer('a'));
   expect(host?.holdings.size).toBe(MAX_PACKS);
   expect(host?.backlog.size).toBeLessThanOrEqual(MAX_PACKS);
   expect(host?.needs.size).toBeLessThan(1200);
 });
 
 describe('any sequence of updates', () => {
-  function expectConsistent({ hosts, packs, roots }: Registry): void {
+  function expectConsistent({ hosts, packs, roots }: StreamTable): void {
     const problems: string[] = [];
     const check = (isTrue: boolean, problem: string) => void (isTrue || problems.push(problem));
     for (const host of [...hosts.values(), ...roots]) {
@@ -224,9 +224,9 @@ describe('any sequence of updates', () => {
     const segment = (): number => pick([0, 0, 1, 2, 63]);
     const stream = () => ({ pack: pick(packs), segment: segment(), source: pick([...names, undefined]) as PeerId });
     const outcomes = ['failed', 'whole', 'partial', 'absent', 'corrupt', 'dropped'] as const;
-    const { registry, scheduler, send, decide } = setUp();
+    const { table, scheduler, send, decide } = setUp();
     const running = (name: string): Assignment[] =>
-      [...(registry.hosts.get(peer(name))?.receiving ?? [])].map(({ need, from: source, isWhole }) => {
+      [...(table.hosts.get(peer(name))?.receiving ?? [])].map(({ need, from: source, isWhole }) => {
         return { pack: need.segment.pack.id, segment: need.segment.index, source, isWhole };
       });
 
@@ -246,7 +246,7 @@ describe('any sequence of updates', () => {
         });
       if (below(2) === 0) continue;
       decide(pick([0, 2, 250, 250, 3000]), below(10) === 0);
-      expectConsistent(registry);
+      expectConsistent(table);
     }
 
     send('seeder3', { holdings: packs.map((id) => ({ pack: id, whole: range(64), partial: [] })) });
@@ -260,7 +260,7 @@ describe('any sequence of updates', () => {
     decide();
     for (const name of [...names, 'seeder3']) scheduler.leave(peer(name), 0);
     decide(600_000);
-    const tables = [...Object.values(registry), registry.origin.sending].filter((each) => 'size' in each);
-    expect(tables.flatMap((table) => [...table])).toEqual([registry.origin]);
+    const tables = [...Object.values(table), table.origin.sending].filter((each) => 'size' in each);
+    expect(tables.flatMap((each) => [...each])).toEqual([table.origin]);
   });
 });

@@ -12,7 +12,7 @@ const ACTIVE_NEEDS = 192;
 const MAX_ACTIVE_NEEDS = 1024;
 
 /** Hosts, their holdings and needs, and the streams between them. It keeps the indexes right and decides nothing. */
-export class Registry {
+export class StreamTable {
   readonly hosts: Map<PeerId, Host> = new Map();
   readonly origin: Host = new Host({ peer: '' as PeerId, zone: '', machine: '', isSeeder: true });
   readonly roots: Set<Host> = new Set([this.origin]);
