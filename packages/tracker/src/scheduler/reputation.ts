@@ -40,7 +40,7 @@ export class Reputation {
     for (const [machine, { untilMs }] of this.offenders)
       if (untilMs + 4 * AVOID_MS < nowMs) this.offenders.delete(machine);
     for (const host of this.#table.hosts.values()) {
-      for (const table of [host.avoided, host.complaints])
+      for (const expiries of [host.avoided, host.complaints])
         for (const [key, untilMs] of expiries) if (untilMs <= nowMs) expiries.delete(key);
       this.apply(host, nowMs);
     }
