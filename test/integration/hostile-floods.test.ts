@@ -1,0 +1,150 @@
+// One machine sends the tracker as much as it can. The seeder must keep its memory, its time and its honest hosts.
+import { randomBytes } from 'node:crypto';
+import { readFile } from 'node:fs/promises';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { ImageLocator, PackId } from '@quarry/content';
+import { createSeededRandom } from '@quarry/runtime';
+import { imageChannel } from '@quarry/tracker';
+import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
+import type { PackNeed } from '@quarry/tracker/decisions';
+import { describe, test } from 'vitest';
+import { claimChannel } from '../../packages/tracker/src/claims/claims-messages.ts';
+import { AT_RISK_CALL, atRiskQuery } from '../../packages/tracker/src/segments/query-messages.ts';
+import { memberChannel } from '../../packages/tracker/src/stream-messages.ts';
+import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
+import { statusOf } from './support/attacked-cluster.ts';
+import type { Member } from './support/cluster.ts';
+import { hostileAddress } from './support/hostile-host.ts';
+import type { HostileHost, Session } from './support/hostile-host.ts';
+
+const image = newImage(4);
+const segments = range(64);
+const newId = <T extends string>(): T => randomBytes(32).toString('hex') as T;
+const needOf = (pack: PackId, wanted = segments): PackNeed => {
+  return { pack, segments: wanted, shares: wanted.map(() => 255), segmentBytes: 2 ** 24, hasOrigin: true };
+};
+const noImages = { tombstones: [], announcements: [], lookups: [] };
+
+/** Processor time of the main thread. Linux counts it in hundredths of a second. */
+async function cpuMsOf({ process: { pid } }: Member): Promise<number> {
+  const fields = (await readFile(`/proc/${pid}/task/${pid}/stat`, 'utf8')).split(') ')[1]?.split(' ') ?? [];
+  return 10 * (Number(fields[11]) + Number(fields[12]));
+}
+
+/** Each of them sends about a megabyte. */
+const floods: Record<string, (host: HostileHost & Session) => void> = {
+  needs: (host) =>
+    host.update(segmentChannel, ...range(4).map(() => ({ ...noUpdate, needs: range(2048).map(() => needOf(newId())) }))),
+  holdings(host) {
+    const holdings = () => range(2048).map(() => ({ pack: newId<PackId>(), whole: segments, partial: [] }));
+    host.update(segmentChannel, ...range(5).map(() => ({ ...noUpdate, holdings: holdings() })));
+  },
+  images(host) {
+    const announcements = () => range(1024).map(() => ({ topic: newId(), has: 'trusted' as const }));
+    const lookups = () => range(1024).map((id) => ({ id, topic: newId(), wants: 'parent' as const }));
+    host.update(imageChannel, ...range(8).map(() => ({ ...noImages, announcements: announcements(), lookups: lookups() })));
+  },
+  tombstones(host) {
+    const tombstones = () => range(1024).map(() => ({ locator: newId<ImageLocator>(), signed: randomBytes(256) }));
+    host.update(imageChannel, ...range(3).map(() => ({ ...noImages, tombstones: tombstones() })));
+  },
+  claims(host) {
+    const claim = { state: 'reading', failed: undefined, report: randomBytes(4096) } as const;
+    host.update(claimChannel, ...range(300).map((id) => ({ ...claim, id, locator: newId<ImageLocator>() })));
+  },
+  quota(host) {
+    const reads = (first: number) => range(256).map((at) => ({ id: 256 * first + at, hasSlot: true }));
+    host.update(quotaChannel, ...range(400).map((at) => ({ totalBytes: 2 ** 50, isSending: true, reads: reads(at) })));
+  },
+  hellos(host) {
+    const member = { ...host.member, addresses: range(16).map(() => 'x'.repeat(255)) };
+    host.update(memberChannel, ...range(200).map((wallMs) => ({ member, wallMs, isLeaving: false })));
+  },
+};
+
+describe.skipIf(!hostileAddress)('the tracker of a seeder', () => {
+  test('admits 16 identities of a machine, and bounds what they make it remember', async ({ expect }) => {
+    await using world = await createAttackedCluster([image], { flags: ['--origin-reads', '4'] });
+    const { seeder } = world;
+    const node = await world.startNode('node');
+    const before = (await statusOf(seeder)).memory.rssBytes;
+    const hosts = await Promise.all(range(20).map(() => world.hostile.join(seeder)));
+    expect(hosts.filter((host) => host.isOpen())).toHaveLength(16);
+    let most = before;
+    for (const flood of Object.values(floods)) {
+      for (const host of hosts.filter((one) => one.isOpen()).slice(0, 4)) flood(host);
+      await sleep(500);
+      most = Math.max(most, (await statusOf(seeder)).memory.rssBytes);
+    }
+    expect(await boots(node, image)).toBe(true);
+    console.log('MEM', most - before, hosts.filter((host) => host.isOpen()).length);
+    expect(most - before).toBeLessThan(400e6);
+    expect(world.reads).toEqual([]);
+  });
+
+  test.for<[string, (host: HostileHost & Session, seeder: Member) => unknown]>([
+    [
+      'needs that come and go',
+      (host) => {
+        const pack = newId<PackId>();
+        const needs = range(2048).map((at) => needOf(pack, at % 2 === 0 ? segments : [0]));
+        const ended = [{ pack, segment: 63, source: undefined, outcome: 'failed' as const }];
+        const first = { ...noUpdate, needs: [needOf(pack)] };
+        host.update(segmentChannel, first, ...range(4).map(() => ({ ...noUpdate, ended, needs })));
+        host.update(segmentChannel, { ...noUpdate, needs: [needOf(pack, [])] });
+      },
+    ],
+    [
+      'questions that only a seeder may ask',
+      (host, seeder) => range(8).map(() => host.call(seeder, AT_RISK_CALL, atRiskQuery.encode({ minHolders: 3 }))),
+    ],
+  ])('spends little of its time on %s', async ([, attack], { expect }) => {
+    await using world = await createAttackedCluster([image]);
+    const { seeder } = world;
+    const node = await world.startNode('node');
+    const host = await world.hostile.join(seeder, { role: 'seeder' });
+    const packs = range(4).map(() => range(2000).map(() => newId<PackId>()));
+    if (attack.length > 1) for (const ids of packs) host.update(segmentChannel, { ...noUpdate, needs: ids.map((id) => needOf(id)) });
+    const [beganMs, cpuMs] = [performance.now(), await cpuMsOf(seeder)];
+    for (let round = 0; round < 30; round += 1) {
+      void Promise.allSettled([attack(host, seeder)].flat());
+      await sleep(200);
+    }
+    expect(await boots(node, image)).toBe(true);
+    const [spentMs, tookMs] = [(await cpuMsOf(seeder)) - cpuMs, performance.now() - beganMs];
+    console.log('CPU', spentMs, tookMs);
+    expect(spentMs).toBeLessThan(3000 + tookMs / 5);
+    expect(world.reads).toEqual([]);
+  });
+
+  test('survives any mix of reports about real and invented streams', async ({ expect }) => {
+    await using world = await createAttackedCluster([image]);
+    const { seeder } = world;
+    const node = await world.startNode('node');
+    const hosts = await Promise.all(range(4).map(() => world.hostile.join(seeder)));
+    const { pack: real } = await learn(hosts[0] as HostileHost, seeder, image);
+    const random = createSeededRandom(47);
+    const pick = <T>(items: readonly T[]): T => items[(random.bytes(1)[0] ?? 0) % items.length] as T;
+    const some = <T>(make: () => T): T[] => range(pick([0, 0, 1, 3])).map(make);
+    const packs = [real, newId<PackId>()];
+    const peers = [undefined, ...(hosts[0]?.members.keys() ?? []), ...hosts.map(({ peer }) => peer), 'Nobody'];
+    const segment = (): number => pick([0, 1, 2, 63]);
+    const stream = () => ({ pack: pick(packs), segment: segment(), source: pick(peers) as HostileHost['peer'] });
+    const outcomes = ['failed', 'whole', 'partial', 'absent', 'corrupt', 'dropped'] as const;
+    const update = () => ({
+      ended: some(() => ({ ...stream(), outcome: pick(outcomes) })),
+      holdings: some(() => ({ pack: pick(packs), whole: some(segment), partial: some(segment) })),
+      needs: some(() => ({ ...needOf(pick(packs), some(segment)), segmentBytes: pick([0, 1, 2 ** 26]) })),
+      progress: some(() => ({ ...stream(), isWhole: pick([true, false]), permille: pick([0, 500, 1000]) })),
+    });
+    for (let round = 0; round < 400; round += 1) {
+      for (const host of hosts) host.update(segmentChannel, ...range(pick([1, 2, 8])).map(update));
+      await sleep(5);
+    }
+    // An error in a service would have ended a session.
+    expect(hosts.map((host) => host.isOpen())).toEqual([true, true, true, true]);
+    await world.hostile.close();
+    expect(await boots(node, image)).toBe(true);
+    expect(world.reads).toEqual([]);
+  });
+});

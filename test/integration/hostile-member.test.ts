@@ -1,0 +1,110 @@
+// A hostile machine with many identities meets a ban, the limit on reads, and a seeder that wants to stop.
+import type { PeerId } from '@quarry/content';
+import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
+import { describe, test } from 'vitest';
+import { ban, changeLimits, lock } from '../../packages/daemon/src/control/control-api.ts';
+import { settingsChannel } from '../../packages/tracker/src/settings/settings-messages.ts';
+import { PLAIN } from '../../packages/transfer/src/records.ts';
+import { encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
+import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
+import { statusOf } from './support/attacked-cluster.ts';
+import type { Member } from './support/cluster.ts';
+import { hostileAddress } from './support/hostile-host.ts';
+import type { HostileHost } from './support/hostile-host.ts';
+import { until } from './support/until.ts';
+
+const [image, unseeded] = [newImage(4), newImage(4)];
+
+describe.concurrent.skipIf(!hostileAddress)('a hostile machine', () => {
+  test('loses all members by a ban, and all other identities by the lock, on both ports', async ({ expect }) => {
+    await using world = await createAttackedCluster([image]);
+    const { seeder, hostile } = world;
+    const node = await world.startNode('node');
+    await boots(node, image);
+    const [named, second, hidden] = [await hostile.join(seeder), await hostile.join(seeder), await hostile.start()];
+    const { pack } = await learn(named, seeder, image);
+    const connect = (host: HostileHost, { id }: Member) =>
+      host.connectData({ peer: id as PeerId, dataAddresses: [], ...named.members.get(id) });
+    const getsChunk = async (connection: Awaited<ReturnType<typeof connect>>): Promise<boolean> => {
+      connection.socket.write(encodeRequest({ pack, mask: Uint8Array.of(1) }));
+      return (await connection.read(4 + 65_536))[0] === PLAIN;
+    };
+    /** For both daemons: whether the host gets a record, and whether it gets a chunk. */
+    const access = (host: HostileHost): Promise<boolean[]> =>
+      Promise.all(
+        [seeder, node]
+          .flatMap((daemon) => [learn(host, daemon, image).then(Boolean), connect(host, daemon).then(getsChunk)])
+          .map((attempt) => attempt.catch(() => false)),
+      );
+    const [all, none] = [range(4).map(() => true), range(4).map(() => false)];
+    for (const host of [named, second, hidden]) expect(await access(host)).toEqual(all);
+    const open = await Promise.all([seeder, node].map((daemon) => connect(second, daemon)));
+    for (const connection of open) expect(await getsChunk(connection)).toBe(true);
+
+    await seeder.client.call(ban, { peer: named.peer, reason: 'broken into', isClusterWide: true });
+    await Promise.all(open.map(({ closed }) => closed));
+    for (const host of [named, second]) await expect.poll(() => access(host)).toEqual(none);
+
+    // The lock first bans these two. The one that learns of that brings a new identity, before the cluster is locked.
+    const [returned, watcher, late] = [await hostile.join(seeder), await hostile.join(seeder), await hostile.start()];
+    await late.dial(seeder);
+    const joined = new Promise((resolve) =>
+      watcher.onNotice(settingsChannel, () => {
+        watcher.onNotice(settingsChannel, () => {});
+        resolve(late.join(seeder));
+      }),
+    );
+    await seeder.client.call(lock, { isLocked: true });
+    await joined;
+    for (const host of [returned, watcher, late, hidden, await hostile.start()])
+      await expect.poll(() => access(host), { timeout: 20_000 }).toEqual(none);
+    expect((await statusOf(seeder)).hosts.map(({ peer }) => peer)).toEqual([node.id]);
+  });
+
+  test('that asks for everything gets one share of the limit, and another host still reads', async ({ expect }) => {
+    const RATE = 2e6;
+    const flags = ['--origin-rate', '2MB/s', '--origin-reads', '2'];
+    await using world = await createAttackedCluster([image, unseeded], { seeded: [image], flags });
+    const node = await world.startNode('node');
+    const [granted, beganMs] = [{ bytes: 0, slots: 0 }, performance.now()];
+    for (const host of await Promise.all(range(8).map(() => world.hostile.join(world.seeder, { role: 'seeder' })))) {
+      host.onNotice(quotaChannel, ({ bytes, slots }) => {
+        [granted.bytes, granted.slots] = [granted.bytes + bytes, Math.max(granted.slots, slots.length)];
+      });
+      const reads = range(256).map((id) => ({ id, hasSlot: true }));
+      host.update(quotaChannel, { totalBytes: 2 ** 50, isSending: true, reads });
+    }
+    await until(() => granted.slots > 0 && granted.bytes > 0);
+    expect(await boots(node, unseeded)).toBe(true);
+    expect(granted.slots).toBeLessThanOrEqual(2);
+    expect(granted.bytes + unseeded.bytes.length).toBeLessThan((RATE * (performance.now() - beganMs + 200)) / 1000);
+  });
+
+  test('that claims to have an image does not make the seeder stop too early', async ({ expect }) => {
+    await using world = await createAttackedCluster([image], { flags: ['--upload-rate', '20kB/s', '--drain', '5m'] });
+    const { seeder } = world;
+    const node = await world.startNode('node');
+    const hosts = await Promise.all(range(4).map(() => world.hostile.join(seeder, { role: 'seeder' })));
+    const { pack } = await learn(hosts[0] as HostileHost, seeder, image);
+    const segments = range(8);
+    // Each identity has the tracker assign all segments, and reports at once that they have arrived.
+    for (const host of hosts) {
+      const left = new Set(segments);
+      host.onNotice(segmentChannel, ({ assigned }) => {
+        for (const { segment } of assigned) left.delete(segment);
+        host.update(segmentChannel, { ...noUpdate, ended: assigned.map((one) => ({ ...one, outcome: 'whole' })) });
+      });
+      const need = { pack, segments, segmentBytes: 2 ** 19, shares: [], hasOrigin: false };
+      host.update(segmentChannel, { ...noUpdate, needs: [need] });
+      await until(() => left.size === 0);
+    }
+    const booting = boots(node, image);
+    await until(() => hosts.some(({ dataRequests }) => dataRequests.length > 0));
+    seeder.process.signal('SIGTERM');
+    await expect.poll(async () => (await statusOf(seeder)).leaving).toMatchObject({ needers: [node.id] });
+    await seeder.client.call(changeLimits, { uploadBytesPerSecond: null });
+    expect(await booting).toBe(true);
+    expect(world.reads).toEqual([]);
+    await seeder.process.ended;
+  });
+});

@@ -1,0 +1,197 @@
+// A hostile host tries to make the download of another host slow. The tests count bytes: the tracker must take the
+// work away from the hostile host. The nodes are patient, so a read from Glance means that the tracker has failed.
+import type { Duplex } from 'node:stream';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { chunkLength, chunkOffset, segmentChunks, segmentCount } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
+import { segmentChannel } from '@quarry/tracker/decisions';
+import type { Assignment, PackNeed } from '@quarry/tracker/decisions';
+import { describe, test } from 'vitest';
+import { listBans } from '../../packages/daemon/src/control/control-api.ts';
+import { chunksOfMask } from '../../packages/transfer/src/segment-messages.ts';
+import type { ChunkRequest } from '../../packages/transfer/src/segment-messages.ts';
+import { PLAIN } from '../../packages/transfer/src/records.ts';
+import { record } from '../../packages/transfer/test/support/raw-peer.ts';
+import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
+import { statusOf } from './support/attacked-cluster.ts';
+import { hostileAddress } from './support/hostile-host.ts';
+import type { Session } from './support/hostile-host.ts';
+import { until } from './support/until.ts';
+
+const [image, other] = [newImage(32), newImage(32)];
+const SLICE_BYTES = 16_384;
+/** Far more than a download needs on a busy machine, and less than each of these attacks would take. */
+const timeout = 100_000;
+
+const needOf = (pack: PackId, segments: readonly number[], segmentBytes = 2 ** 19): PackNeed => {
+  return { pack, segments, segmentBytes, shares: [], hasOrigin: true };
+};
+
+/** A cluster, and a hostile machine that has the image. All its identities together send `bytesPerSecond`. */
+async function prepare(bytesPerSecond: number, { bytes = image.bytes, images = [image] } = {}) {
+  const world = await createAttackedCluster(images);
+  const victim = await world.startNode('victim');
+  const scout = await world.hostile.start();
+  const { pack, descriptor } = await learn(scout, world.seeder, image);
+  const sent = { requests: 0, bytes: 0, freeAtMs: 0 };
+  const serve = async ({ segment, mask }: ChunkRequest, socket: Duplex): Promise<void> => {
+    sent.requests += 1;
+    for (const offset of bytesPerSecond > 0 ? chunksOfMask(mask) : []) {
+      const chunk = segmentChunks(descriptor.chunkCount, segment).first + offset;
+      const body = bytes.subarray(chunkOffset(descriptor, chunk)).subarray(0, chunkLength(descriptor, chunk));
+      const answer = record(PLAIN, 1, body);
+      for (let at = 0; at < answer.length; at += SLICE_BYTES) {
+        if (socket.destroyed) return;
+        const slice = answer.subarray(at, at + SLICE_BYTES);
+        sent.freeAtMs = Math.max(sent.freeAtMs, performance.now()) + (1000 * slice.length) / bytesPerSecond;
+        await sleep(sent.freeAtMs - performance.now(), undefined, { ref: false });
+        socket.write(slice);
+        sent.bytes += slice.length;
+      }
+    }
+  };
+  const segments = range(segmentCount(descriptor.chunkCount));
+  const join = () => world.hostile.join(world.seeder, { serve });
+  return {
+    ...{ ...world, victim, scout, pack, segments, sent, join },
+    async joinAsHolder() {
+      const host = await join();
+      host.update(segmentChannel, { ...noUpdate, holdings: [{ pack, whole: segments, partial: [] }] });
+      return host;
+    },
+  };
+}
+
+/** Reads nothing, and reports for each assigned stream the progress that `permilleAt` invents. */
+function pretendToRead(host: Session, permilleAt: (ms: number) => number, running: readonly Assignment[] = []) {
+  const streams = new Map(running.map((one) => [one.pack + one.segment, { ...one, atMs: performance.now() }]));
+  host.onNotice(segmentChannel, ({ cancelled, assigned }) => {
+    for (const one of cancelled) streams.delete(one.pack + one.segment);
+    for (const one of assigned) streams.set(one.pack + one.segment, { ...one, atMs: performance.now() });
+  });
+  host.every(200, () => {
+    const all = [...streams.values()].map((one) => ({ ...one, permille: permilleAt(performance.now() - one.atMs) }));
+    const ended = all.filter(({ permille }) => permille >= 1000).map((one) => ({ ...one, outcome: 'whole' as const }));
+    for (const one of ended) streams.delete(one.pack + one.segment);
+    host.update(segmentChannel, { ...noUpdate, ended, progress: all.filter(({ permille }) => permille < 1000) });
+  });
+  return streams;
+}
+
+describe.concurrent('a source', { timeout }, () => {
+  test.for([
+    [0, 1],
+    [30e3, 1],
+    [600e3, 1],
+    [600e3, 4],
+  ] as const)('that sends %i bytes per second as %i hosts is replaced', async ([rate, identities], { expect, skip }) => {
+    skip(identities > 1 && !hostileAddress);
+    await using world = await prepare(rate);
+    await Promise.all(range(identities).map(world.joinAsHolder));
+    expect(await boots(world.victim, image)).toBe(true);
+    expect(world.sent.requests).toBeGreaterThan(0);
+    expect(world.sent.bytes).toBeLessThanOrEqual(20 * rate);
+    expect(world.reads).toEqual([]);
+  });
+
+  test('that has a tenth of the speed of another one gets little work', async ({ expect }) => {
+    await using world = await prepare(500e3);
+    expect(await boots(await world.startNode('honest', '--upload-rate', '5MB/s'), image)).toBe(true);
+    await world.joinAsHolder();
+    expect(await boots(world.victim, image)).toBe(true);
+    expect(world.sent.requests).toBeGreaterThan(0);
+    expect(world.sent.bytes).toBeLessThan(image.bytes.length / 4);
+    expect(world.reads).toEqual([]);
+  });
+
+  test('that sends wrong bytes is banned, and Nova gets none of them', async ({ expect }) => {
+    await using world = await prepare(50e6, { bytes: other.bytes });
+    const { peer } = await world.joinAsHolder();
+    expect(await boots(world.victim, image)).toBe(true);
+    expect(await world.victim.client.call(listBans)).toMatchObject([{ peer }]);
+    expect(world.reads).toEqual([]);
+  });
+});
+
+describe.concurrent('a reader', { timeout }, () => {
+  test.for<[string, (ms: number) => number]>([
+    ['no progress', () => 0],
+    ['quick progress', (ms) => ms],
+    ['progress that never ends', (ms) => Math.min(999, 500 + ms / 200)],
+  ])('that passes nothing on from the seeder, and reports %s, is replaced', async ([, permilleAt], { expect }) => {
+    await using world = await prepare(0);
+    const host = await world.join();
+    const streams = pretendToRead(host, permilleAt);
+    host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
+    await until(() => streams.size > 0);
+    expect(await boots(world.victim, image)).toBe(true);
+    expect(world.reads).toEqual([]);
+  });
+
+  test('that invents a slow stream from Glance is not waited for', async ({ expect }) => {
+    await using world = await prepare(0);
+    const host = await world.join();
+    host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, [0])] }, {
+      ...noUpdate,
+      progress: [{ pack: world.pack, segment: 0, source: undefined, isWhole: false, permille: 500 }],
+    });
+    const invented = { pack: world.pack, segment: 0, source: undefined, isWhole: false };
+    pretendToRead(host, (ms) => Math.min(999, 500 + ms / 250), [invented]);
+    expect(await boots(world.victim, image)).toBe(true);
+    expect(world.reads).toEqual([]);
+  });
+
+  test('that relays slowly from an identity of its own is replaced', async ({ expect, skip }) => {
+    skip(!hostileAddress);
+    await using world = await prepare(20e3);
+    await world.joinAsHolder();
+    const relay = await world.join();
+    const streams = pretendToRead(relay, (ms) => ms / 200);
+    relay.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
+    await until(() => streams.size === 4);
+    expect(await boots(world.victim, image)).toBe(true);
+    expect(world.sent.bytes).toBeLessThan(20 * 20e3);
+    expect(world.reads).toEqual([]);
+  });
+
+  test('with many identities cannot take all streams of the seeder', async ({ expect, skip }) => {
+    skip(!hostileAddress);
+    await using world = await prepare(0, { images: [image, other] });
+    const { pack } = await learn(world.scout, world.seeder, other);
+    // Large needs that several hosts share make the tracker give the seeder few streams.
+    const shared = needOf('ab'.repeat(32) as PackId, range(64), 2 ** 26);
+    const all = await Promise.all(
+      range(8).map(async (at) => {
+        const host = await world.join();
+        const needs = [needOf(pack, [3 * at, 3 * at + 1, 3 * at + 2]), { ...shared, hasOrigin: false }];
+        host.update(segmentChannel, { ...noUpdate, needs });
+        return pretendToRead(host, () => 0);
+      }),
+    );
+    await until(() => all.reduce((sum, { size }) => sum + size, 0) >= 8);
+    expect(await boots(world.victim, image)).toBe(true);
+    expect(world.reads).toEqual([]);
+  });
+
+  test('with many identities cannot have an honest host set aside', async ({ expect, skip }) => {
+    skip(!hostileAddress);
+    await using world = await prepare(0);
+    const honest = await world.startNode('honest');
+    expect(await boots(honest, image)).toBe(true);
+    const accusers = new Set<PeerId>();
+    for (const host of await Promise.all(range(4).map(world.join))) {
+      host.onNotice(segmentChannel, ({ assigned }) => {
+        const accused = assigned.filter(({ source }) => source === honest.id);
+        if (accused.length === 0) return;
+        accusers.add(host.peer);
+        const ended = accused.map((one) => ({ ...one, outcome: 'corrupt' as const }));
+        host.update(segmentChannel, { ...noUpdate, ended, needs: [needOf(world.pack, [])] });
+      });
+      host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
+      await until(() => accusers.has(host.peer));
+    }
+    expect(await boots(world.victim, image)).toBe(true);
+    expect((await statusOf(world.seeder)).offenders).toEqual([]);
+    expect((await statusOf(honest)).network.bulk.sentBytes).toBeGreaterThan(image.bytes.length / 2);
+  });
+});

@@ -1,0 +1,121 @@
+// No seeder can be reached, and a hostile host has made itself the tracker.
+import { randomBytes } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { imageLocator, signTombstone } from '@quarry/content';
+import type { PackId } from '@quarry/content';
+import { systemClock } from '@quarry/runtime';
+import { imageChannel } from '@quarry/tracker';
+import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
+import { describe, test } from 'vitest';
+import { settingsChannel } from '../../packages/tracker/src/settings/settings-messages.ts';
+import { memberChannel } from '../../packages/tracker/src/stream-messages.ts';
+import { boots, createAttackedCluster, learn, newImage, range, statusOf } from './support/attacked-cluster.ts';
+import { usesTracker } from './support/attacked-cluster.ts';
+import type { GlanceImage } from './support/attacked-cluster.ts';
+import { forgedSettings, forgedTombstones, identityOf, imageIdsOf, settingsOn } from './support/forgeries.ts';
+import { memberOf } from './support/hostile-host.ts';
+import type { Session } from './support/hostile-host.ts';
+import { until } from './support/until.ts';
+
+const [cached, deleted, wanted] = [newImage(2), newImage(2), newImage(4)];
+const noNotice = { cancelled: [], assigned: [], unavailable: [], isSpreading: false };
+const invented = (at: number): string => `Invented${String(at).replaceAll('0', 'z')}`;
+
+/** A node with these images whose seeder has died. `session` is its first one with the hostile tracker. */
+async function takeOver(images: readonly GlanceImage[], ...flags: string[]) {
+  const world = await createAttackedCluster([cached, deleted, wanted], { flags });
+  const victim = await world.startNode('victim', '--gateway-stall', '10s');
+  for (const image of images) await boots(victim, image);
+  const host = await world.hostile.join(world.seeder, { role: 'seeder' });
+  const { pack } = await learn(host, world.seeder, wanted);
+  const sessions: Session[] = [];
+  host.beTracker((session) => sessions.push(session));
+  await until(async () => (await statusOf(victim)).members === 3);
+  await world.seeder.kill();
+  await usesTracker(victim, host.peer);
+  return { ...world, victim, host, pack, sessions, session: sessions.at(-1) as Session };
+}
+
+describe.concurrent('a hostile tracker', () => {
+  test('deletes no image, changes no setting, and does not raise the limit', async ({ expect }) => {
+    await using world = await takeOver([cached, deleted], '--origin-rate', '8MB/s');
+    const { victim, session } = world;
+    const before = await settingsOn(victim);
+    const signers = { hostile: world.host.identity, seeder: await identityOf(world.seeder), victim: victim.id };
+    const settings = await forgedSettings(signers);
+    session.notify(settingsChannel, ...settings.map((one) => ({ kind: 'issued' as const, settings: [one] })));
+    session.notify(quotaChannel, { limit: { bytesPerSecond: Infinity, reads: Infinity }, bytes: 2 ** 32, slots: [] });
+    const tombstones = await forgedTombstones([cached], { ...signers, deleted });
+    session.notify(imageChannel, { tombstones, answer: undefined });
+    await expect.poll(() => imageIdsOf(victim)).toEqual([cached.id]);
+    expect(await settingsOn(victim)).toEqual(before);
+    expect((await statusOf(victim)).originBudget).toMatchObject({ budget: { bytesPerSecond: 8e6 } });
+  });
+
+  test('that answers nothing does not keep Nova from its image, or the node from its seeder', async ({ expect }) => {
+    await using world = await takeOver([]);
+    world.session.every(500, () => world.session.notify(segmentChannel, { ...noNotice, isSpreading: true }));
+    const beganMs = performance.now();
+    expect(await boots(world.victim, wanted)).toBe(true);
+    console.log('SILENT', performance.now() - beganMs);
+    expect(world.reads).toEqual([wanted.id]);
+    await usesTracker(world.victim, (await world.restartSeeder()).id);
+  });
+
+  test('that floods a node with members, streams and tombstones neither stops it nor fills it', async ({ expect }) => {
+    await using world = await takeOver([cached]);
+    const { victim, pack, sessions } = world;
+    const before = (await statusOf(victim)).memory.rssBytes;
+    const addresses = ['/ip4/127.0.0.1/tcp/1', '/dns4/', 'rubbish', '/p2p-circuit'];
+    const dataAddresses = [':0', ':99999', '[::]:-1', `${'x'.repeat(200)}:1`];
+    const { signed } = await signTombstone(cached.key, Math.floor(systemClock.wallMs()), world.host.identity);
+    const tombstones = range(1024).map(() => ({ locator: imageLocator(cached.key), signed: signed.with(-1, 0) }));
+    const booting = boots(victim, wanted);
+    for (let round = 0; round < 40; round += 1) {
+      const session = sessions.at(-1) as Session;
+      const joined = range(512).map((at) => memberOf(invented(512 * round + at), { addresses, dataAddresses }));
+      const rest = { left: undefined, hasStopped: false, isComplete: false };
+      session.notify(memberChannel, ...joined.map((one) => ({ ...rest, joined: one })));
+      const assigned = joined.map(({ peer }, at) => {
+        const id = at % 2 === 0 ? pack : (randomBytes(32).toString('hex') as PackId);
+        return { pack: id, segment: at % 64, source: peer, isWhole: true };
+      });
+      session.notify(segmentChannel, { ...noNotice, assigned, unavailable: assigned });
+      session.notify(imageChannel, ...range(8).map(() => ({ tombstones, answer: undefined })));
+      await sleep(100);
+    }
+    // Checking all these signatures would take the node a minute.
+    expect(await booting).toBe(true);
+    expect(world.session.isOpen()).toBe(false);
+    const { memory, members } = await statusOf(victim);
+    expect(members).toBeLessThanOrEqual(4097);
+    expect(memory.rssBytes - before).toBeLessThan(300e6);
+  });
+
+  test('cannot keep a new node away from the seeder by calling that a node', async ({ expect }) => {
+    await using world = await createAttackedCluster([cached]);
+    await world.seeder.kill();
+    const host = await world.hostile.start({ isGoodId: (peer) => peer < world.seeder.id });
+    host.beTracker(() => {}, [memberOf(world.seeder.id)]);
+    const victim = await world.launchNode('victim', '--bootstrap', host.member.addresses[0] as string);
+    await until(async () => (await statusOf(victim)).tracker !== null);
+    if (victim.id > host.peer) await usesTracker(victim, host.peer);
+    await world.restartSeeder();
+    await expect.poll(async () => (await statusOf(victim)).tracker?.peer).toBe(world.seeder.id);
+  });
+
+  test('cannot lower the limit with invented members while a seeder that starts follows it', async ({ expect }) => {
+    await using world = await createAttackedCluster([wanted], { flags: ['--origin-rate', '8MB/s'] });
+    await world.seeder.kill();
+    const seeder = await world.restartSeeder();
+    const host = await world.hostile.start({ role: 'seeder', isGoodId: (peer) => peer < seeder.id });
+    host.beTracker(
+      () => {},
+      range(4000).map((at) => memberOf(invented(at))),
+    );
+    await host.dial(seeder);
+    await usesTracker(seeder, host.peer);
+    // With a share of 2 in 4,000, the image would take a quarter of an hour.
+    expect(await boots(await world.startNode('victim'), wanted)).toBe(true);
+  }, 100_000);
+});

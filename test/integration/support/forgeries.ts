@@ -1,0 +1,59 @@
+// Tombstones and settings that must not count, whichever host relays them.
+import { join } from 'node:path';
+import { imageLocator, signTombstone } from '@quarry/content';
+import type { PeerId, Signer } from '@quarry/content';
+import { loadIdentity } from '@quarry/network';
+import { systemClock, systemRandom } from '@quarry/runtime';
+import { encodeSetting } from '@quarry/tracker';
+import type { RelayedTombstone, SettingChange } from '@quarry/tracker';
+import { listBans, listImages } from '../../../packages/daemon/src/control/control-api.ts';
+import { signSetting } from '../../../packages/tracker/src/settings/cluster-setting.ts';
+import { statusOf } from './attacked-cluster.ts';
+import type { GlanceImage } from './attacked-cluster.ts';
+import type { Member } from './cluster.ts';
+
+interface Signers {
+  readonly hostile: Signer;
+  readonly seeder: Signer;
+}
+
+/** Tests use the key of a seeder to make what the seeder may have sent earlier. */
+export const identityOf = ({ directory }: Member) => loadIdentity(join(directory, 'identity.key'), systemRandom);
+
+const impostor = ({ hostile, seeder }: Signers): Signer => ({ ...hostile, publicKey: seeder.publicKey });
+
+/** The last tombstone is the genuine one of `deleted`. Its effect shows that a host has handled all of them. */
+export async function forgedTombstones(
+  images: readonly GlanceImage[],
+  signers: Signers & { readonly deleted: GlanceImage },
+): Promise<RelayedTombstone[]> {
+  const { hostile, seeder, deleted } = signers;
+  const nowMs = Math.floor(systemClock.wallMs());
+  const genuine = await signTombstone(deleted.key, nowMs, seeder);
+  const all = images.map(async ({ key }) => {
+    const forged = await Promise.all([hostile, impostor(signers)].map((one) => signTombstone(key, nowMs, one)));
+    return [...forged, genuine].map(({ signed }) => ({ locator: imageLocator(key), signed }));
+  });
+  return [...(await Promise.all(all)).flat(), { locator: imageLocator(deleted.key), signed: genuine.signed }];
+}
+
+/** First those with the signature of the hostile host, and then those that claim the seeder as their issuer. */
+export async function forgedSettings(signers: Signers & { readonly victim: string }): Promise<Uint8Array[]> {
+  const changes: SettingChange[] = [
+    { kind: 'budget', budget: { bytesPerSecond: 1e12, reads: 1000 } },
+    { kind: 'ban', peer: signers.victim as PeerId, reason: 'forged' },
+    { kind: 'lock' },
+  ];
+  const nowMs = Math.floor(systemClock.wallMs());
+  const signed = [signers.hostile, impostor(signers)].flatMap((one) => changes.map((c) => signSetting(c, nowMs, one)));
+  return (await Promise.all(signed)).map(encodeSetting);
+}
+
+export async function settingsOn(daemon: Member) {
+  const { limits, control } = await statusOf(daemon);
+  return { limits, control, bans: await daemon.client.call(listBans) };
+}
+
+export async function imageIdsOf({ client }: Member): Promise<string[]> {
+  return (await client.call(listImages, {})).map(({ image }) => image);
+}

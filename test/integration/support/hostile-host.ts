@@ -1,0 +1,164 @@
+// A compute host that was broken into. It has the cluster key, speaks all protocols, and sends whatever a test wants.
+import { once } from 'node:events';
+import { connect, createServer } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
+import { networkInterfaces } from 'node:os';
+import type { Duplex } from 'node:stream';
+import type { PeerId } from '@quarry/content';
+import { createIdentity, createLibp2pNetwork, loadClusterKey } from '@quarry/network';
+import type { MessageStream } from '@quarry/network';
+import { silentLogger, systemClock as clock, systemRandom as random } from '@quarry/runtime';
+import type { Channel, Member, Role } from '@quarry/tracker';
+import { blobRequest } from '../../../packages/download/src/images/blob-messages.ts';
+import type { BlobRequest } from '../../../packages/download/src/images/blob-messages.ts';
+import * as tracker from '../../../packages/tracker/src/stream-messages.ts';
+import type { ChunkRequest } from '../../../packages/transfer/src/segment-messages.ts';
+import { connectRaw, serveRaw } from '../../../packages/transfer/test/support/raw-peer.ts';
+import type { Cluster, Member as Daemon } from './cluster.ts';
+
+/** On loopback each identity counts as a machine. So hostile identities connect from this address, if there is one. */
+export const hostileAddress: string | undefined = Object.values(networkInterfaces())
+  .flat()
+  .find((one) => one?.family === 'IPv4' && !one.internal)?.address;
+
+export interface HostileOptions {
+  /** What it claims to be. A node that claims to be a seeder is the first tracker after the trusted ones. */
+  readonly role?: Role;
+  /** Answers the requests on its data port. By default it stays silent. */
+  readonly serve?: (request: ChunkRequest, socket: Duplex) => unknown;
+  /** New identities are made until one passes. */
+  readonly isGoodId?: (peer: PeerId) => boolean;
+}
+
+export type HostileHost = Awaited<ReturnType<typeof startIdentity>>;
+export type HostileMachine = ReturnType<typeof createHostileMachine>;
+/** One end of a stream between a host and a tracker. It sends heartbeats. */
+export type Session = ReturnType<typeof sessionOn>;
+
+/** All identities of the machine connect from `hostileAddress`. */
+export function createHostileMachine({ keyFile }: Pick<Cluster, 'keyFile'>) {
+  const closers: (() => unknown)[] = [];
+  const start = (options: HostileOptions = {}) => startIdentity(keyFile, options, (close) => closers.push(close));
+  return {
+    start,
+    /** A new identity with a session at the tracker of the daemon. */
+    async join(daemon: Daemon, options?: HostileOptions) {
+      const host = await start(options);
+      return { ...host, ...(await host.join(daemon)) };
+    },
+    close: () => Promise.all(closers.splice(0).map((close) => close())),
+  };
+}
+
+async function startIdentity(keyFile: string, options: HostileOptions, onClose: (close: () => unknown) => void) {
+  const { role = 'node', serve = () => {}, isGoodId = () => true } = options;
+  let identity = await createIdentity(random);
+  while (!isGoodId(identity.peerId)) identity = await createIdentity(random);
+  const [peer, keys] = [identity.peerId, { identity, clusterKey: await loadClusterKey(keyFile) }];
+  const listen = ['/ip4/127.0.0.1/tcp/0'];
+  const network = await createLibp2pNetwork({ ...keys, clock, random, logger: silentLogger }, { listen });
+  const data = await serveRaw(keys, serve);
+  onClose(() => Promise.all([network.close(), data.close()]));
+  const member = memberOf(peer, { role, addresses: network.addresses(), dataAddresses: data.source.dataAddresses });
+
+  const dial = async (daemon: Daemon): Promise<PeerId> => {
+    if (network.peers().includes(daemon.id as PeerId)) return daemon.id as PeerId;
+    const port = await relayTo(Number(daemon.address.split('/')[4]), onClose);
+    return await network.dialAddress(`/ip4/127.0.0.1/tcp/${port}/p2p/${daemon.id}`);
+  };
+  const call = async (daemon: Daemon, name: string, request: Uint8Array): Promise<Uint8Array> =>
+    await network.call(await dial(daemon), name, request, { maxBytes: 2 ** 26 });
+  return {
+    ...{ peer, identity, network, member, dial, call, dataRequests: data.requests },
+    ask: (daemon: Daemon, name: string, request: BlobRequest) =>
+      call(daemon, `images/${name}`, blobRequest.encode(request)),
+    answer: (name: string, answer: (request: BlobRequest) => Uint8Array): void =>
+      void network.handle(`images/${name}`, { maxRequestBytes: 1024 }, async ({ bytes }) =>
+        answer(blobRequest.decode(bytes)),
+      ),
+    connectData: ({ peer: server, dataAddresses }: Pick<Member, 'peer' | 'dataAddresses'>) =>
+      connectRaw(keys, { peer: server, port: Number(dataAddresses[0]?.split(':').at(-1)) }),
+    /** Resolves when the tracker has sent its members, or has ended the session. */
+    async join(daemon: Daemon) {
+      const stream = await network.openMessages(await dial(daemon), tracker.TRACKER_PROTOCOL, tracker.streamLimits);
+      const session = sessionOn(stream);
+      const [members, ready] = [new Map<string, Member>(), Promise.withResolvers<void>()];
+      session.onNotice(tracker.memberChannel, ({ joined, isComplete }) => {
+        if (joined) members.set(joined.peer, joined);
+        if (isComplete) ready.resolve();
+      });
+      session.update(tracker.memberChannel, { member, wallMs: clock.wallMs(), isLeaving: false });
+      await Promise.race([ready.promise, session.closed]);
+      return { ...session, members };
+    },
+    /** Accepts each host that chooses this one as its tracker. `onReady` is called after the list of members. */
+    beTracker(onReady: (session: Session) => void, members: readonly Member[] = []): void {
+      const description = tracker.descriptionMessage.encode({ member, tracker: member, isTrackerTrusted: true });
+      network.handle(tracker.DESCRIBE_CALL, { maxRequestBytes: 1024 }, async () => description);
+      network.handleMessages(tracker.TRACKER_PROTOCOL, tracker.streamLimits, (_, stream) => {
+        const session = sessionOn(stream);
+        const none = { joined: undefined, left: undefined, hasStopped: false, isComplete: false };
+        const notices = [member, ...members].map((joined) => ({ ...none, joined }));
+        session.notify(tracker.memberChannel, ...notices, { ...none, isComplete: true });
+        onReady(session);
+      });
+    },
+  };
+}
+
+export function memberOf(peer: string, claims: Partial<Member> = {}): Member {
+  const place = { host: 'hostile', zone: '', addresses: [], dataAddresses: [], seenAt: '', clockAheadMs: 0 };
+  return { peer: peer as PeerId, role: 'node', version: '0', bytesPerSecond: 0, ...place, ...claims };
+}
+
+function sessionOn(stream: MessageStream) {
+  const listeners = new Map<number, (body: Uint8Array) => void>();
+  const closed = Promise.withResolvers<void>();
+  let isOpen = true;
+  const send = (channel: number, bodies: readonly Uint8Array[]): void =>
+    stream.send(tracker.batchMessage.encode({ parts: bodies.map((body) => ({ channel, body })) }));
+  /** Repeats the action until the session ends. */
+  const every = (ms: number, act: () => void): void => {
+    const timer = setInterval(act, ms);
+    void closed.promise.then(() => clearInterval(timer));
+  };
+  every(tracker.TICK_MS, () => send(0, []));
+  stream.listen({
+    onMessage(bytes) {
+      for (const { channel, body } of tracker.batchMessage.decode(bytes).parts) listeners.get(channel)?.(body);
+    },
+    onClose() {
+      isOpen = false;
+      closed.resolve();
+    },
+  });
+  return {
+    ...{ send, every, closed: closed.promise, isOpen: (): boolean => isOpen },
+    update: <U, N>({ number, update }: Channel<U, N>, ...all: NoInfer<U>[]): void =>
+      send(number, all.map(update.encode)),
+    notify: <U, N>({ number, notice }: Channel<U, N>, ...all: NoInfer<N>[]): void =>
+      send(number, all.map(notice.encode)),
+    onUpdate: <U, N>({ number, update }: Channel<U, N>, listener: (update: U) => void): void =>
+      void listeners.set(number, (body) => listener(update.decode(body))),
+    onNotice: <U, N>({ number, notice }: Channel<U, N>, listener: (notice: N) => void): void =>
+      void listeners.set(number, (body) => listener(notice.decode(body))),
+  };
+}
+
+/** libp2p cannot choose its source address, so a relay does. Resolves to the port of the relay. */
+async function relayTo(port: number, onClose: (close: () => unknown) => void): Promise<number> {
+  const sockets = new Set<Socket>();
+  const server = createServer({ noDelay: true }, (near) => {
+    const far = connect({ host: '127.0.0.1', port, localAddress: hostileAddress ?? '127.0.0.1', noDelay: true });
+    for (const [from, to] of [[near, far] as const, [far, near] as const]) {
+      sockets.add(from.on('error', () => {}).on('close', () => to.destroy()));
+      from.pipe(to);
+    }
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  onClose(() => {
+    for (const socket of sockets) socket.destroy();
+    server.close();
+  });
+  return (server.address() as AddressInfo).port;
+}
