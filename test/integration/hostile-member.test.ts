@@ -15,7 +15,7 @@ import { until } from './support/until.ts';
 
 const [image, unseeded] = [newImage(4), newImage(4)];
 
-describe.concurrent.skipIf(!hostileAddress)('a hostile machine', () => {
+describe.skipIf(!hostileAddress)("a hostile machine", { concurrent: true }, () => {
   test('loses all members by a ban, and all other identities by the lock, on both ports', async ({ expect }) => {
     await using world = await createAttackedCluster([image]);
     const { seeder, hostile } = world;
@@ -42,7 +42,7 @@ describe.concurrent.skipIf(!hostileAddress)('a hostile machine', () => {
     for (const connection of open) expect(await getsChunk(connection)).toBe(true);
 
     await seeder.client.call(ban, { peer: named.peer, reason: 'broken into', isClusterWide: true });
-    await Promise.all(open.map(({ closed }) => closed));
+    for (const connection of open) expect(await connection.read(1)).toHaveLength(0);
     for (const host of [named, second]) await expect.poll(() => access(host)).toEqual(none);
 
     // The lock first bans these two. The one that learns of that brings a new identity, before the cluster is locked.

@@ -44,7 +44,7 @@ async function prepare(bytesPerSecond: number, { bytes = image.bytes, images = [
         if (socket.destroyed) return;
         const slice = answer.subarray(at, at + SLICE_BYTES);
         sent.freeAtMs = Math.max(sent.freeAtMs, performance.now()) + (1000 * slice.length) / bytesPerSecond;
-        await sleep(sent.freeAtMs - performance.now(), undefined, { ref: false });
+        await sleep(Math.max(0, sent.freeAtMs - performance.now()), undefined, { ref: false });
         socket.write(slice);
         sent.bytes += slice.length;
       }

@@ -54,6 +54,8 @@ export async function createAttackedCluster(
     const image = images[at];
     if (!image) return void response.writeHead(404).end();
     if (!isFile) return void response.setHeader('content-type', 'application/json').end(JSON.stringify(records[at]));
+    // The gateway asks with this range whether the caller may read the image.
+    if (request.headers.range === `bytes=${image.bytes.length}-`) return void response.writeHead(416).end();
     reads.push(image.id);
     serveBytes(request, response, image.bytes, {});
   });

@@ -20,7 +20,7 @@ import type { ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 import type { ImageLabels } from '../images/image-names.ts';
 import { createNodeDrain } from './drain-node.ts';
-import { liveRoutes } from './live-routes.ts';
+import { liveRoutes, othersAtSameHost } from './live-routes.ts';
 import { createMemberAnswerer, forwarding } from './member-routes.ts';
 import type { BannedPeers, OperatorState, SavedState, SettingFile } from './operator-state.ts';
 
@@ -158,8 +158,12 @@ function createLiveControl(deps: LiveControlDeps) {
       case 'unban':
         await unban(change.peer);
         return;
-      case 'lock':
-        return await admit([self, peerOfPublicKey(setting.issuer), ...swarm.members().map(({ peer }) => peer)]);
+      case 'lock': {
+        // A banned host can connect under a new peer id at the last moment.
+        const returned = new Set(othersAtSameHost(banned.all, swarm.members()).map(({ peer }) => peer));
+        const members = swarm.members().flatMap(({ peer }) => (returned.has(peer) ? [] : [peer]));
+        return await admit([self, peerOfPublicKey(setting.issuer), ...members]);
+      }
       case 'unlock':
         await admit(undefined);
     }

@@ -1,6 +1,7 @@
 import type { PeerId } from '@quarry/content';
 import type { MessageStream } from '@quarry/network';
 import type { Clock, Logger } from '@quarry/runtime';
+import type { Credit } from '../credit.ts';
 import type { Member } from '../members/member.ts';
 import { MAX_MEMBERS } from '../members/roster.ts';
 import { createOutbox } from '../outbox.ts';
@@ -36,9 +37,10 @@ export interface ConnectionEvents {
   onClose(): void;
 }
 
+/** `credit` bounds the time that an untrusted tracker takes of this host. */
 export function openConnection(
   deps: { readonly self: () => Member; readonly clock: Clock; readonly logger: Logger },
-  { peer, stream }: { readonly peer: PeerId; readonly stream: MessageStream },
+  { peer, stream, credit }: { readonly peer: PeerId; readonly stream: MessageStream; readonly credit: Credit | undefined },
   events: ConnectionEvents,
 ): Connection {
   const { clock, logger } = deps;
@@ -87,6 +89,10 @@ export function openConnection(
     isReady = notice.isComplete;
     if (isReady) events.onReady();
   };
+  const handle = (part: Part): void => {
+    if (part.channel === memberChannel.number) handleMember(memberChannel.notice.decode(part.body));
+    else if (isReady) events.onPart(part);
+  };
 
   stream.listen({
     onMessage(bytes) {
@@ -94,8 +100,9 @@ export function openConnection(
       try {
         for (const part of batchMessage.decode(bytes).parts) {
           if (isClosed) return;
-          if (part.channel === memberChannel.number) handleMember(memberChannel.notice.decode(part.body));
-          else if (isReady) events.onPart(part);
+          if (credit?.isSpent(peer)) throw new RangeError('its messages take too much time');
+          if (credit) credit.timed(peer, () => handle(part));
+          else handle(part);
         }
       } catch (error) {
         logger.warn('cannot use a message of the tracker', { peer, error });

@@ -2,6 +2,7 @@
 import type { PeerId } from '@quarry/content';
 import type { MessageStream, Network } from '@quarry/network';
 import type { Clock, Logger } from '@quarry/runtime';
+import { createCredit } from '../credit.ts';
 import type { Member } from '../members/member.ts';
 import type { Roster } from '../members/roster.ts';
 import { createStreamPair } from '../outbox.ts';
@@ -46,6 +47,7 @@ export class Client implements TrackerClient {
   readonly #connections = new Set<Connection>();
   readonly #closing = new AbortController();
   readonly #discovery;
+  readonly #credit;
   #current: { readonly connection: Connection; readonly candidate: Candidate } | undefined;
   #members: ReadonlyMap<PeerId, Member> = new Map();
   #aloneNotBeforeMs = 0;
@@ -56,6 +58,7 @@ export class Client implements TrackerClient {
   constructor(deps: ClientDeps) {
     this.self = deps.network.peerId;
     this.#deps = deps;
+    this.#credit = createCredit(deps.clock);
     this.#discovery = createDiscovery({ ...deps, signal: this.#closing.signal, onFound: () => this.#elect() });
   }
 
@@ -117,10 +120,11 @@ export class Client implements TrackerClient {
     this.#elect();
   }
 
-  /** While a cluster has lost its seeders, its member list stays as it is. */
+  /** While a cluster has lost its seeders, its member list stays as it is. A seeder divides the limit by its list. */
   #admitsMembers(): boolean {
     const tracker = this.#current?.candidate;
-    return tracker !== undefined && ((tracker.role === 'seeder' && tracker.isTrusted) || !this.#knowsSeeder());
+    if (tracker?.role === 'seeder' && tracker.isTrusted) return true;
+    return tracker !== undefined && !this.#knowsSeeder() && (tracker.peer === this.self || this.#deps.self().role === 'node');
   }
 
   #knowsSeeder(): boolean {
@@ -145,8 +149,11 @@ export class Client implements TrackerClient {
     const known = new Map<PeerId, Candidate>();
     for (const member of [...found, ...roster.members.values(), self()]) {
       if (current?.role === 'seeder' && member.role === 'node') continue; // saves sorting all members
-      const addresses = [...(known.get(member.peer)?.addresses ?? []), ...member.addresses];
-      known.set(member.peer, this.#candidateOf({ ...member, addresses }));
+      const before = known.get(member.peer);
+      // An open list may come from a hostile tracker, which could call a trusted seeder a node.
+      const role = !isClosedList && before?.isTrusted && before.role === 'seeder' && member.peer !== this.self ? 'seeder' : member.role;
+      const addresses = [...(before?.addresses ?? []), ...member.addresses];
+      known.set(member.peer, this.#candidateOf({ peer: member.peer, role, addresses }));
     }
     if (current) known.set(current.peer, current);
     for (const [peer, { retryAtMs }] of this.#attempts) if (retryAtMs && !known.has(peer)) this.#attempts.delete(peer);
@@ -178,7 +185,7 @@ export class Client implements TrackerClient {
       const isCurrent = (): boolean => this.#current?.connection === connection;
       const connection = openConnection(
         this.#deps,
-        { peer, stream },
+        { peer, stream, credit: candidate.isTrusted || peer === this.self ? undefined : this.#credit },
         {
           onReady: () => this.#adopt(connection, candidate),
           onMember: (notice) => this.#noteMember(notice),

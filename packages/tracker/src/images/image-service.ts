@@ -80,7 +80,8 @@ function createImageService(context: TrackerContext<ImageNotice>): TrackerServic
       const affords = (cost: number): boolean => session.isTrustedSeeder || host.budget.tryTake(clock.now(), cost);
       for (const { locator, signed } of update.tombstones) {
         if (!tombstones.add(session, { locator, signed }, clock.now())) continue;
-        if (!affords((holders.get(locator)?.size ?? 0) / 4)) continue;
+        // Each holder verifies the signature.
+        if (!affords(holders.has(locator) ? 4 + (holders.get(locator)?.size ?? 0) / 4 : 0)) continue;
         const concerned = new Set([...(holders.get(locator)?.keys() ?? []), ...trees.askers(locator)]);
         for (const peer of concerned) if (peer !== session.peer) notify(peer, locator, [signed]);
       }

@@ -1,6 +1,7 @@
 import type { PeerId } from '@quarry/content';
-import type { CallHandler, Network } from '@quarry/network';
+import type { Network } from '@quarry/network';
 import { SwarmError } from '@quarry/network/messages';
+import { createCredit } from '../credit.ts';
 import { createScheduler } from './scheduler.ts';
 import type { Session, Tracker, TrackerContext } from '../service.ts';
 import { TICK_MS } from '../stream-messages.ts';
@@ -18,6 +19,8 @@ import type { PackHolding, SegmentNotice, SegmentUpdate } from '../segments/segm
 
 const MAX_QUERY_BYTES = 4096;
 
+type Answerer = (request: { readonly peer: PeerId; readonly bytes: Uint8Array }) => Uint8Array;
+
 export interface SegmentService {
   /** All zero unless hosts use the tracker of this host. */
   figures(): SchedulerFigures;
@@ -29,24 +32,26 @@ export function serveSegments(
   { network }: { readonly network: Pick<Network, 'handle'> },
 ): SegmentService {
   const scheduler = createScheduler();
-  const holdings: CallHandler = async ({ bytes }) => {
+  const holdings: Answerer = ({ bytes }) => {
     const byHost = new Map<PeerId, PackHolding[]>();
     for (const pack of new Set(holdingsQuery.decode(bytes).packs))
       for (const [peer, holding] of scheduler.holdings(pack)) byHost.set(peer, [...(byHost.get(peer) ?? []), holding]);
     return holdingsAnswer.encode({ hosts: [...byHost].map(([peer, held]) => ({ peer, holdings: held })) });
   };
-  const atRisk: CallHandler = async ({ peer, bytes }) =>
+  const atRisk: Answerer = ({ peer, bytes }) =>
     atRiskAnswer.encode(scheduler.atRisk(peer, atRiskQuery.decode(bytes).minHolders));
 
   return tracker.serve(segmentChannel, (context: TrackerContext<SegmentNotice>) => {
     const { clock } = context;
-    const handle = (name: string, handler: CallHandler, mayAsk: (session: Session) => boolean): void =>
+    const credit = createCredit(clock);
+    const handle = (name: string, answer: Answerer, mayAsk: (session: Session) => boolean): void =>
       void network.handle(name, { maxRequestBytes: MAX_QUERY_BYTES }, async (request) => {
         const session = context.sessions.get(request.peer);
         if (!session || !mayAsk(session))
           throw new SwarmError('SWARM_REFUSED', 'the tracker does not answer this host');
-        while (context.isSettling()) await clock.sleep(TICK_MS, request);
-        return await handler(request);
+        const mustWait = (): boolean => !session.isTrustedSeeder && credit.isSpent(session.machine);
+        while (context.isSettling() || mustWait()) await clock.sleep(TICK_MS, request);
+        return credit.timed(session.machine, () => answer(request));
       });
     handle(HOLDINGS_CALL, holdings, () => true);
     handle(AT_RISK_CALL, atRisk, ({ role }) => role === 'seeder');

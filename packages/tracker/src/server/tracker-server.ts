@@ -3,6 +3,7 @@ import type { PeerId } from '@quarry/content';
 import type { MessageStream } from '@quarry/network';
 import { isBadMessage } from '@quarry/network/messages';
 import type { Clock, Logger, Random } from '@quarry/runtime';
+import { createCredit } from '../credit.ts';
 import type { Member } from '../members/member.ts';
 import { machineOf, MAX_MEMBERS, MAX_MEMBERS_PER_MACHINE, shareOf } from '../members/roster.ts';
 import { createOutbox } from '../outbox.ts';
@@ -10,7 +11,6 @@ import type { Outbox } from '../outbox.ts';
 import type { Channel, Session, Tracker, TrackerContext, TrackerService } from '../service.ts';
 import { batchMessage, memberChannel, TICK_MS } from '../stream-messages.ts';
 import type { Hello, MemberNotice, Part } from '../stream-messages.ts';
-import { createCredit } from './credit.ts';
 
 /** Updates that arrive within this time are decided together. */
 const DECIDE_AFTER_MS = 2;
@@ -130,9 +130,12 @@ export class Server implements TrackerServer {
       if (!this.#credit.take(link.machine, bytes.length)) return this.#end(link);
       for (const { channel, body } of batchMessage.decode(bytes).parts) {
         if (this.#links.get(link.peer) !== link) return;
+        if (this.#credit.isSpent(link.machine)) return this.#end(link);
         const session = this.sessions.get(link.peer);
+        const receive = () => session && this.#services.get(channel)?.receive(session, body);
         if (channel === memberChannel.number) this.#hello(link, memberChannel.update.decode(body));
-        else if (session) this.#services.get(channel)?.receive(session, body);
+        else if (session?.isTrustedSeeder) receive();
+        else this.#credit.timed(link.machine, receive);
         this.#decideSoon();
       }
     } catch (error) {
