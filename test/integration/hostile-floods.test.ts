@@ -12,7 +12,7 @@ import { claimChannel } from '../../packages/tracker/src/claims/claims-messages.
 import { AT_RISK_CALL, atRiskQuery } from '../../packages/tracker/src/segments/query-messages.ts';
 import { memberChannel } from '../../packages/tracker/src/stream-messages.ts';
 import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
-import { statusOf } from './support/attacked-cluster.ts';
+import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
 import { hostileAddress } from './support/hostile-host.ts';
 import type { HostileHost, Session } from './support/hostile-host.ts';
@@ -79,7 +79,7 @@ describe.skipIf(!hostileAddress)('the tracker of a seeder', () => {
     expect(await boots(node, image)).toBe(true);
     console.log('MEM', most - before, hosts.filter((host) => host.isOpen()).length);
     expect(most - before).toBeLessThan(400e6);
-    expect(world.reads).toEqual([]);
+    expect(await originBytesOf(node)).toBe(0);
   });
 
   test.for<[string, (host: HostileHost & Session, seeder: Member) => unknown]>([
@@ -114,7 +114,7 @@ describe.skipIf(!hostileAddress)('the tracker of a seeder', () => {
     const [spentMs, tookMs] = [(await cpuMsOf(seeder)) - cpuMs, performance.now() - beganMs];
     console.log('CPU', spentMs, tookMs);
     expect(spentMs).toBeLessThan(3000 + tookMs / 5);
-    expect(world.reads).toEqual([]);
+    expect(await originBytesOf(node)).toBe(0);
   });
 
   test('survives any mix of reports about real and invented streams', async ({ expect }) => {
@@ -145,6 +145,6 @@ describe.skipIf(!hostileAddress)('the tracker of a seeder', () => {
     expect(hosts.map((host) => host.isOpen())).toEqual([true, true, true, true]);
     await world.hostile.close();
     expect(await boots(node, image)).toBe(true);
-    expect(world.reads).toEqual([]);
+    expect(await originBytesOf(node)).toBe(0);
   });
 });

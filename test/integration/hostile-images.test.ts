@@ -12,7 +12,7 @@ import { manifestName, topicOfRef, topicsOf } from '../../packages/download/src/
 import { settingsChannel } from '../../packages/tracker/src/settings/settings-messages.ts';
 import { PLAIN } from '../../packages/transfer/src/records.ts';
 import { absentRecord, encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
-import { boots, createAttackedCluster, learn, newImage, statusOf } from './support/attacked-cluster.ts';
+import { boots, createAttackedCluster, learn, newImage, originBytesOf, statusOf } from './support/attacked-cluster.ts';
 import type { AttackedCluster, GlanceImage } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
 import { forgedSettings, forgedTombstones, identityOf, imageIdsOf, settingsOn } from './support/forgeries.ts';
@@ -70,7 +70,7 @@ test.for([
   // The seeder now has the hostile record too, and must not vouch for it.
   expect(isHeld).toBe(image.visibility === 'private');
   expect(await boots(node, image)).toBe(true);
-  expect({ served, reads: world.reads }).toEqual({ served: { manifests: 0 }, reads: [] });
+  expect([served.manifests, await originBytesOf(node)]).toEqual([0, 0]);
   await host.network.close();
 });
 

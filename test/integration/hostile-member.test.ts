@@ -1,4 +1,5 @@
 // A hostile machine with many identities meets a ban, the limit on reads, and a seeder that wants to stop.
+import { chunkLength, segmentCount } from '@quarry/content';
 import type { PeerId } from '@quarry/content';
 import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
@@ -7,7 +8,7 @@ import { settingsChannel } from '../../packages/tracker/src/settings/settings-me
 import { PLAIN } from '../../packages/transfer/src/records.ts';
 import { encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
 import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
-import { statusOf } from './support/attacked-cluster.ts';
+import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
 import { hostileAddress } from './support/hostile-host.ts';
 import type { HostileHost } from './support/hostile-host.ts';
@@ -22,12 +23,12 @@ describe.skipIf(!hostileAddress)("a hostile machine", { concurrent: true }, () =
     const node = await world.startNode('node');
     await boots(node, image);
     const [named, second, hidden] = [await hostile.join(seeder), await hostile.join(seeder), await hostile.start()];
-    const { pack } = await learn(named, seeder, image);
+    const { pack, descriptor } = await learn(named, seeder, image);
     const connect = (host: HostileHost, { id }: Member) =>
       host.connectData({ peer: id as PeerId, dataAddresses: [], ...named.members.get(id) });
     const getsChunk = async (connection: Awaited<ReturnType<typeof connect>>): Promise<boolean> => {
       connection.socket.write(encodeRequest({ pack, mask: Uint8Array.of(1) }));
-      return (await connection.read(4 + 65_536))[0] === PLAIN;
+      return (await connection.read(4 + chunkLength(descriptor, 0)))[0] === PLAIN;
     };
     /** For both daemons: whether the host gets a record, and whether it gets a chunk. */
     const access = (host: HostileHost): Promise<boolean[]> =>
@@ -85,8 +86,8 @@ describe.skipIf(!hostileAddress)("a hostile machine", { concurrent: true }, () =
     const { seeder } = world;
     const node = await world.startNode('node');
     const hosts = await Promise.all(range(4).map(() => world.hostile.join(seeder, { role: 'seeder' })));
-    const { pack } = await learn(hosts[0] as HostileHost, seeder, image);
-    const segments = range(8);
+    const { pack, descriptor } = await learn(hosts[0] as HostileHost, seeder, image);
+    const segments = range(segmentCount(descriptor.chunkCount));
     // Each identity has the tracker assign all segments, and reports at once that they have arrived.
     for (const host of hosts) {
       const left = new Set(segments);
@@ -104,7 +105,7 @@ describe.skipIf(!hostileAddress)("a hostile machine", { concurrent: true }, () =
     await expect.poll(async () => (await statusOf(seeder)).leaving).toMatchObject({ needers: [node.id] });
     await seeder.client.call(changeLimits, { uploadBytesPerSecond: null });
     expect(await booting).toBe(true);
-    expect(world.reads).toEqual([]);
+    expect(await originBytesOf(node)).toBe(0);
     await seeder.process.ended;
   });
 });

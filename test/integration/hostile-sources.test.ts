@@ -13,15 +13,13 @@ import type { ChunkRequest } from '../../packages/transfer/src/segment-messages.
 import { PLAIN } from '../../packages/transfer/src/records.ts';
 import { record } from '../../packages/transfer/test/support/raw-peer.ts';
 import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
-import { statusOf } from './support/attacked-cluster.ts';
+import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
 import { hostileAddress } from './support/hostile-host.ts';
 import type { Session } from './support/hostile-host.ts';
 import { until } from './support/until.ts';
 
-const [image, other] = [newImage(32), newImage(32)];
+const [image, other] = [newImage(16), newImage(16)];
 const SLICE_BYTES = 16_384;
-/** Far more than a download needs on a busy machine, and less than each of these attacks would take. */
-const timeout = 100_000;
 
 const needOf = (pack: PackId, segments: readonly number[], segmentBytes = 2 ** 19): PackNeed => {
   return { pack, segments, segmentBytes, shares: [], hasOrigin: true };
@@ -78,7 +76,7 @@ function pretendToRead(host: Session, permilleAt: (ms: number) => number, runnin
   return streams;
 }
 
-describe.concurrent('a source', { timeout }, () => {
+describe.concurrent('a source', () => {
   test.for([
     [0, 1],
     [30e3, 1],
@@ -91,17 +89,17 @@ describe.concurrent('a source', { timeout }, () => {
     expect(await boots(world.victim, image)).toBe(true);
     expect(world.sent.requests).toBeGreaterThan(0);
     expect(world.sent.bytes).toBeLessThanOrEqual(20 * rate);
-    expect(world.reads).toEqual([]);
+    expect(await originBytesOf(world.victim)).toBe(0);
   });
 
   test('that has a tenth of the speed of another one gets little work', async ({ expect }) => {
-    await using world = await prepare(500e3);
-    expect(await boots(await world.startNode('honest', '--upload-rate', '5MB/s'), image)).toBe(true);
+    await using world = await prepare(300e3);
+    expect(await boots(await world.startNode('honest', '--upload-rate', '3MB/s'), image)).toBe(true);
     await world.joinAsHolder();
     expect(await boots(world.victim, image)).toBe(true);
     expect(world.sent.requests).toBeGreaterThan(0);
     expect(world.sent.bytes).toBeLessThan(image.bytes.length / 4);
-    expect(world.reads).toEqual([]);
+    expect(await originBytesOf(world.victim)).toBe(0);
   });
 
   test('that sends wrong bytes is banned, and Nova gets none of them', async ({ expect }) => {
@@ -109,11 +107,11 @@ describe.concurrent('a source', { timeout }, () => {
     const { peer } = await world.joinAsHolder();
     expect(await boots(world.victim, image)).toBe(true);
     expect(await world.victim.client.call(listBans)).toMatchObject([{ peer }]);
-    expect(world.reads).toEqual([]);
+    expect(await originBytesOf(world.victim)).toBe(0);
   });
 });
 
-describe.concurrent('a reader', { timeout }, () => {
+describe.concurrent('a reader', () => {
   test.for<[string, (ms: number) => number]>([
     ['no progress', () => 0],
     ['quick progress', (ms) => ms],
@@ -125,7 +123,7 @@ describe.concurrent('a reader', { timeout }, () => {
     host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
     await until(() => streams.size > 0);
     expect(await boots(world.victim, image)).toBe(true);
-    expect(world.reads).toEqual([]);
+    expect(await originBytesOf(world.victim)).toBe(0);
   });
 
   test('that invents a slow stream from Glance is not waited for', async ({ expect }) => {
@@ -138,7 +136,7 @@ describe.concurrent('a reader', { timeout }, () => {
     const invented = { pack: world.pack, segment: 0, source: undefined, isWhole: false };
     pretendToRead(host, (ms) => Math.min(999, 500 + ms / 250), [invented]);
     expect(await boots(world.victim, image)).toBe(true);
-    expect(world.reads).toEqual([]);
+    expect(await originBytesOf(world.victim)).toBe(0);
   });
 
   test('that relays slowly from an identity of its own is replaced', async ({ expect, skip }) => {
@@ -151,7 +149,7 @@ describe.concurrent('a reader', { timeout }, () => {
     await until(() => streams.size === 4);
     expect(await boots(world.victim, image)).toBe(true);
     expect(world.sent.bytes).toBeLessThan(20 * 20e3);
-    expect(world.reads).toEqual([]);
+    expect(await originBytesOf(world.victim)).toBe(0);
   });
 
   test('with many identities cannot take all streams of the seeder', async ({ expect, skip }) => {
@@ -170,7 +168,7 @@ describe.concurrent('a reader', { timeout }, () => {
     );
     await until(() => all.reduce((sum, { size }) => sum + size, 0) >= 8);
     expect(await boots(world.victim, image)).toBe(true);
-    expect(world.reads).toEqual([]);
+    expect(await originBytesOf(world.victim)).toBe(0);
   });
 
   test('with many identities cannot have an honest host set aside', async ({ expect, skip }) => {

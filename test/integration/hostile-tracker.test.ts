@@ -10,7 +10,7 @@ import { describe, test } from 'vitest';
 import { settingsChannel } from '../../packages/tracker/src/settings/settings-messages.ts';
 import { memberChannel } from '../../packages/tracker/src/stream-messages.ts';
 import { boots, createAttackedCluster, learn, newImage, range, statusOf } from './support/attacked-cluster.ts';
-import { usesTracker } from './support/attacked-cluster.ts';
+import { originBytesOf, usesTracker } from './support/attacked-cluster.ts';
 import type { GlanceImage } from './support/attacked-cluster.ts';
 import { forgedSettings, forgedTombstones, identityOf, imageIdsOf, settingsOn } from './support/forgeries.ts';
 import { memberOf } from './support/hostile-host.ts';
@@ -58,7 +58,7 @@ describe.concurrent('a hostile tracker', () => {
     const beganMs = performance.now();
     expect(await boots(world.victim, wanted)).toBe(true);
     console.log('SILENT', performance.now() - beganMs);
-    expect(world.reads).toEqual([wanted.id]);
+    expect(await originBytesOf(world.victim)).toBe(wanted.bytes.length);
     await usesTracker(world.victim, (await world.restartSeeder()).id);
   });
 
@@ -117,5 +117,5 @@ describe.concurrent('a hostile tracker', () => {
     await usesTracker(seeder, host.peer);
     // With a share of 2 in 4,000, the image would take a quarter of an hour.
     expect(await boots(await world.startNode('victim'), wanted)).toBe(true);
-  }, 100_000);
+  });
 });

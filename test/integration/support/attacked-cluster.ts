@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net';
 import { decodeManifest, decodePackDescriptor, imageRef } from '@quarry/content';
 import type { ImageKey, ImageRecord, PackId } from '@quarry/content';
 import type { SegmentUpdate } from '@quarry/tracker/decisions';
-import { showStatus } from '../../../packages/daemon/src/control/control-api.ts';
+import { showMetrics, showStatus } from '../../../packages/daemon/src/control/control-api.ts';
 import { recordsAnswer } from '../../../packages/download/src/images/blob-messages.ts';
 import { topicOfRef } from '../../../packages/download/src/images/records.ts';
 import { glanceRecord } from '../../../packages/origin/test/support/glance-like.ts';
@@ -47,7 +47,6 @@ export async function createAttackedCluster(
   const cluster = await createCluster();
   const hostile = createHostileMachine(cluster);
   const records = images.map(({ id, bytes, visibility }) => ({ ...glanceRecord(id, bytes), visibility, owner: 'a' }));
-  const reads: string[] = [];
   const glance = createServer((request, response) => {
     const [, id, isFile] = /^\/v2\/images\/([^/?]+)(\/file)?/.exec(request.url ?? '') ?? [];
     const at = images.findIndex((image) => image.id === id);
@@ -56,7 +55,6 @@ export async function createAttackedCluster(
     if (!isFile) return void response.setHeader('content-type', 'application/json').end(JSON.stringify(records[at]));
     // The gateway asks with this range whether the caller may read the image.
     if (request.headers.range === `bytes=${image.bytes.length}-`) return void response.writeHead(416).end();
-    reads.push(image.id);
     serveBytes(request, response, image.bytes, {});
   });
   await once(glance.listen(0, '127.0.0.1'), 'listening');
@@ -77,11 +75,8 @@ export async function createAttackedCluster(
   });
   const launchNode = (name: string, ...more: string[]): Promise<GatewayNode> =>
     startGatewayNode(cluster, name, url, ['--bootstrap', seeder.address, '--trust', seeder.id, ...more]);
-  reads.length = 0;
   return {
     ...{ cluster, seeder, hostile, launchNode, [Symbol.asyncDispose]: stop },
-    /** The ids of the images whose data Glance was asked for, since the seeder was ready. */
-    reads,
     /** Starts a seeder that was killed again, at its address. */
     restartSeeder: () => startSeeder('--listen', seeder.address.replace(/\/p2p\/.*/, '')),
     /** Resolves when the node uses the tracker of the seeder. */
@@ -91,6 +86,11 @@ export async function createAttackedCluster(
       return node;
     },
   };
+}
+
+/** The bytes that a node has read from Glance. */
+export async function originBytesOf({ client }: Member): Promise<number> {
+  return Number(/^quarry_origin_egress_bytes_total (\d+)/m.exec(await client.call(showMetrics))?.[1]);
 }
 
 export const usesTracker = (daemon: Member, peer: string): Promise<void> =>

@@ -56,7 +56,7 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
   while (!isGoodId(identity.peerId)) identity = await createIdentity(random);
   const [peer, keys] = [identity.peerId, { identity, clusterKey: await loadClusterKey(keyFile) }];
   const listen = ['/ip4/127.0.0.1/tcp/0'];
-  const network = await createLibp2pNetwork({ ...keys, clock, random, logger: silentLogger }, { listen });
+  const network = await createLibp2pNetwork({ ...keys, clock, random, logger: silentLogger }, { listen, dialTimeoutMs: 60_000 });
   const data = await serveRaw(keys, serve);
   onClose(() => Promise.all([network.close(), data.close()]));
   const member = memberOf(peer, { role, addresses: network.addresses(), dataAddresses: data.source.dataAddresses });

@@ -166,7 +166,9 @@ export function firstSource(need: Need, origin: Host | undefined): Host | undefi
 
 /** Whether another host, which this one can read from, takes the segment from a root. */
 function isComing(need: Need): boolean {
-  const reader = need.segment.fromRoot?.need.host;
+  const { fromRoot } = need.segment;
+  // A host can invent a slow stream from the origin.
+  const reader = fromRoot?.from === undefined && hasSeeder(need) ? undefined : fromRoot?.need.host;
   return reader !== undefined && reader !== need.host && !reader.isSetAside && trusts(need, reader);
 }
 

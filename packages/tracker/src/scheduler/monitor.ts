@@ -1,7 +1,8 @@
+import { MAX_MEMBERS_PER_MACHINE } from '../members/roster.ts';
 import { REPORT_MS } from '../segments/segment-messages.ts';
 import { freeSeeder, lastHolder, otherSource, takesWhole } from './choose.ts';
 import { STREAMS, holds } from './model.ts';
-import type { Host, Need, Stream } from './model.ts';
+import type { Host, Need, Segment, Stream } from './model.ts';
 import type { StreamTable } from './stream-table.ts';
 import { AVOID_MS } from './reputation.ts';
 import type { Reputation } from './reputation.ts';
@@ -31,6 +32,15 @@ function isOrphan({ isWhole, source, parent, need: { segment } }: Stream, nowMs:
   if (!isWhole || source === undefined || parent !== undefined || nowMs - source.joinedAtMs < REPORT_MS / 2)
     return false;
   return !holds(source, segment.pack.id, segment.index);
+}
+
+/** Whether at most two machines have the segment. Each of them may have many identities. */
+function hasFewHolders({ all: { sources }, streams }: Segment): boolean {
+  const count = sources.size - streams.size;
+  if (count <= 2 || count > 2 * MAX_MEMBERS_PER_MACHINE) return count <= 2;
+  const machines = new Set<string>();
+  for (const { peer, machine } of sources) if (!streams.has(peer) && machines.add(machine).size > 2) return false;
+  return true;
 }
 
 /** Finds slow hosts, and takes streams away from them. It judges speeds only against speeds that it has measured. */
@@ -192,8 +202,8 @@ export class Monitor {
   /** If one or two nodes feed all others, no measurement shows that they are slow. So a seeder sends one segment. */
   #probe({ need, source: node, parent }: Stream, nowMs: number): void {
     const { host, segment } = need;
-    if (!node || parent || nowMs < node.nextProbeAtMs || host.busyMs < PROBE.afterMs) return;
-    if (segment.rootStreams > 0 || segment.all.sources.size - segment.streams.size > 2) return;
+    if (!node || nowMs < node.nextProbeAtMs || host.busyMs < PROBE.afterMs || segment.rootStreams > 0) return;
+    if ((parent && parent.source?.machine !== node.machine) || !hasFewHolders(segment)) return;
     const sent = node.sending.values().reduce((sum, { total }) => sum + rateOf(total), 0);
     const rate = Math.max(sent, host.receiveRate);
     const bytes = host.needs

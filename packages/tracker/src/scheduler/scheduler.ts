@@ -127,7 +127,8 @@ function atRisk(hosts: Host[], seeder: Host | undefined, minHolders: number): Re
   }
   const needers = hosts.filter(({ needs, backlog }) => {
     const active = [...needs.keys()].map(({ pack, index }) => isAtRisk(pack.id, index));
-    const later = [...backlog.values()].flatMap(({ pack, segments }) => segments.map((each) => isAtRisk(pack, each)));
+    const seeded = [...backlog.values()].filter(({ pack }) => seeder?.holdings.has(pack));
+    const later = seeded.flatMap(({ pack, segments }) => segments.map((each) => isAtRisk(pack, each)));
     return active.includes(true) || later.includes(true);
   });
   const segments = risks.values().reduce((sum, { needed }) => sum + needed.size, 0);

@@ -45,7 +45,12 @@ export function setRootSlots({ hosts, roots, origin }: StreamTable): void {
     if (queue.length > 0) sharedBytes.push(bytes);
   }
   const slots = Math.max(MIN_ROOT_SLOTS, Math.ceil((STREAMS * (ownBytes + 1)) / median(sharedBytes)));
-  for (const root of roots) root.slots = Math.min(slots, root === origin ? MAX_ORIGIN_SLOTS : MAX_SEEDER_SLOTS);
+  for (const root of roots) {
+    root.slots = Math.min(slots, root === origin ? MAX_ORIGIN_SLOTS : MAX_SEEDER_SLOTS);
+    // A machine with many identities takes no more slots than one host.
+    for (const streams of Map.groupBy(root.sending, ({ need }) => need.host.machine).values())
+      root.slots += Math.max(0, streams.length - STREAMS);
+  }
 }
 
 export function rateOf({ ms, bytes }: { readonly ms: number; readonly bytes: number }): number {
