@@ -34,7 +34,10 @@ async function cpuMsOf({ process: { pid } }: Member): Promise<number> {
 /** Each of them sends about a megabyte. */
 const floods: Record<string, (host: HostileHost & Session) => void> = {
   needs: (host) =>
-    host.update(segmentChannel, ...range(4).map(() => ({ ...noUpdate, needs: range(2048).map(() => needOf(newId())) }))),
+    host.update(
+      segmentChannel,
+      ...range(4).map(() => ({ ...noUpdate, needs: range(2048).map(() => needOf(newId())) })),
+    ),
   holdings(host) {
     const holdings = () => range(2048).map(() => ({ pack: newId<PackId>(), whole: segments, partial: [] }));
     host.update(segmentChannel, ...range(5).map(() => ({ ...noUpdate, holdings: holdings() })));
@@ -42,7 +45,10 @@ const floods: Record<string, (host: HostileHost & Session) => void> = {
   images(host) {
     const announcements = () => range(1024).map(() => ({ topic: newId(), has: 'trusted' as const }));
     const lookups = () => range(1024).map((id) => ({ id, topic: newId(), wants: 'parent' as const }));
-    host.update(imageChannel, ...range(8).map(() => ({ ...noImages, announcements: announcements(), lookups: lookups() })));
+    host.update(
+      imageChannel,
+      ...range(8).map(() => ({ ...noImages, announcements: announcements(), lookups: lookups() })),
+    );
   },
   tombstones(host) {
     const tombstones = () => range(1024).map(() => ({ locator: newId<ImageLocator>(), signed: randomBytes(256) }));
@@ -104,7 +110,8 @@ describe.skipIf(!hostileAddress)('the tracker of a seeder', () => {
     const node = await world.startNode('node');
     const host = await world.hostile.join(seeder, { role: 'seeder' });
     const packs = range(4).map(() => range(2000).map(() => newId<PackId>()));
-    if (attack.length > 1) for (const ids of packs) host.update(segmentChannel, { ...noUpdate, needs: ids.map((id) => needOf(id)) });
+    if (attack.length > 1)
+      for (const ids of packs) host.update(segmentChannel, { ...noUpdate, needs: ids.map((id) => needOf(id)) });
     const [beganMs, cpuMs] = [performance.now(), await cpuMsOf(seeder)];
     for (let round = 0; round < 30; round += 1) {
       void Promise.allSettled([attack(host, seeder)].flat());

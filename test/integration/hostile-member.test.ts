@@ -16,7 +16,7 @@ import { until } from './support/until.ts';
 
 const [image, unseeded] = [newImage(4), newImage(4)];
 
-describe.skipIf(!hostileAddress)("a hostile machine", { concurrent: true }, () => {
+describe.skipIf(!hostileAddress)('a hostile machine', { concurrent: true }, () => {
   test('loses all members by a ban, and all other identities by the lock, on both ports', async ({ expect }) => {
     await using world = await createAttackedCluster([image]);
     const { seeder, hostile } = world;
@@ -93,7 +93,10 @@ describe.skipIf(!hostileAddress)("a hostile machine", { concurrent: true }, () =
       const left = new Set(segments);
       host.onNotice(segmentChannel, ({ assigned }) => {
         for (const { segment } of assigned) left.delete(segment);
-        host.update(segmentChannel, { ...noUpdate, ended: assigned.map((one) => ({ ...one, outcome: 'whole' })) });
+        host.update(segmentChannel, {
+          ...noUpdate,
+          ended: assigned.map((one) => ({ ...one, outcome: 'whole' as const })),
+        });
       });
       const need = { pack, segments, segmentBytes: 2 ** 19, shares: [], hasOrigin: false };
       host.update(segmentChannel, { ...noUpdate, needs: [need] });

@@ -82,15 +82,18 @@ describe.concurrent('a source', () => {
     [30e3, 1],
     [600e3, 1],
     [600e3, 4],
-  ] as const)('that sends %i bytes per second as %i hosts is replaced', async ([rate, identities], { expect, skip }) => {
-    skip(identities > 1 && !hostileAddress);
-    await using world = await prepare(rate);
-    await Promise.all(range(identities).map(world.joinAsHolder));
-    expect(await boots(world.victim, image)).toBe(true);
-    expect(world.sent.requests).toBeGreaterThan(0);
-    expect(world.sent.bytes).toBeLessThanOrEqual(20 * rate);
-    expect(await originBytesOf(world.victim)).toBe(0);
-  });
+  ] as const)(
+    'that sends %i bytes per second as %i hosts is replaced',
+    async ([rate, identities], { expect, skip }) => {
+      skip(identities > 1 && !hostileAddress);
+      await using world = await prepare(rate);
+      await Promise.all(range(identities).map(world.joinAsHolder));
+      expect(await boots(world.victim, image)).toBe(true);
+      expect(world.sent.requests).toBeGreaterThan(0);
+      expect(world.sent.bytes).toBeLessThanOrEqual(20 * rate);
+      expect(await originBytesOf(world.victim)).toBe(0);
+    },
+  );
 
   test('that has a tenth of the speed of another one gets little work', async ({ expect }) => {
     await using world = await prepare(300e3);
@@ -129,10 +132,14 @@ describe.concurrent('a reader', () => {
   test('that invents a slow stream from Glance is not waited for', async ({ expect }) => {
     await using world = await prepare(0);
     const host = await world.join();
-    host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, [0])] }, {
-      ...noUpdate,
-      progress: [{ pack: world.pack, segment: 0, source: undefined, isWhole: false, permille: 500 }],
-    });
+    host.update(
+      segmentChannel,
+      { ...noUpdate, needs: [needOf(world.pack, [0])] },
+      {
+        ...noUpdate,
+        progress: [{ pack: world.pack, segment: 0, source: undefined, isWhole: false, permille: 500 }],
+      },
+    );
     const invented = { pack: world.pack, segment: 0, source: undefined, isWhole: false };
     pretendToRead(host, (ms) => Math.min(999, 500 + ms / 250), [invented]);
     expect(await boots(world.victim, image)).toBe(true);

@@ -19,7 +19,7 @@ import { until } from './support/until.ts';
 
 const [cached, deleted, wanted] = [newImage(2), newImage(2), newImage(4)];
 const noNotice = { cancelled: [], assigned: [], unavailable: [], isSpreading: false };
-const invented = (at: number): string => `Invented${String(at).replaceAll('0', 'z')}`;
+const invented = (at: number): string => `Fake${String(at).replaceAll('0', 'z')}`;
 
 /** A node with these images whose seeder has died. `session` is its first one with the hostile tracker. */
 async function takeOver(images: readonly GlanceImage[], ...flags: string[]) {

@@ -56,7 +56,10 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
   while (!isGoodId(identity.peerId)) identity = await createIdentity(random);
   const [peer, keys] = [identity.peerId, { identity, clusterKey: await loadClusterKey(keyFile) }];
   const listen = ['/ip4/127.0.0.1/tcp/0'];
-  const network = await createLibp2pNetwork({ ...keys, clock, random, logger: silentLogger }, { listen, dialTimeoutMs: 60_000 });
+  const network = await createLibp2pNetwork(
+    { ...keys, clock, random, logger: silentLogger },
+    { listen, dialTimeoutMs: 60_000 },
+  );
   const data = await serveRaw(keys, serve);
   onClose(() => Promise.all([network.close(), data.close()]));
   const member = memberOf(peer, { role, addresses: network.addresses(), dataAddresses: data.source.dataAddresses });
@@ -99,8 +102,11 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
         const session = sessionOn(stream);
         const none = { joined: undefined, left: undefined, hasStopped: false, isComplete: false };
         const notices = [member, ...members].map((joined) => ({ ...none, joined }));
-        session.notify(tracker.memberChannel, ...notices, { ...none, isComplete: true });
-        onReady(session);
+        session.onUpdate(tracker.memberChannel, () => {
+          session.onUpdate(tracker.memberChannel, () => {});
+          session.notify(tracker.memberChannel, ...notices, { ...none, isComplete: true });
+          onReady(session);
+        });
       });
     },
   };

@@ -180,6 +180,7 @@ describe('a tombstone', () => {
     await world.settle();
     flood(locatorOf);
     flood(() => locator);
+    await world.settle(); // the flood has used up the budget for lookups
     const topics = [locatorOf(0), locatorOf(2999), locator];
     hostile.send({ lookups: topics.map((topic, id) => ({ id, topic, wants: 'tombstones' })) });
     await give(asker, image, record);

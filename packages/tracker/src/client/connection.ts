@@ -40,7 +40,11 @@ export interface ConnectionEvents {
 /** `credit` bounds the time that an untrusted tracker takes of this host. */
 export function openConnection(
   deps: { readonly self: () => Member; readonly clock: Clock; readonly logger: Logger },
-  { peer, stream, credit }: { readonly peer: PeerId; readonly stream: MessageStream; readonly credit: Credit | undefined },
+  {
+    peer,
+    stream,
+    credit,
+  }: { readonly peer: PeerId; readonly stream: MessageStream; readonly credit: Credit | undefined },
   events: ConnectionEvents,
 ): Connection {
   const { clock, logger } = deps;

@@ -124,7 +124,9 @@ export class Client implements TrackerClient {
   #admitsMembers(): boolean {
     const tracker = this.#current?.candidate;
     if (tracker?.role === 'seeder' && tracker.isTrusted) return true;
-    return tracker !== undefined && !this.#knowsSeeder() && (tracker.peer === this.self || this.#deps.self().role === 'node');
+    return (
+      tracker !== undefined && !this.#knowsSeeder() && (tracker.peer === this.self || this.#deps.self().role === 'node')
+    );
   }
 
   #knowsSeeder(): boolean {
@@ -151,7 +153,10 @@ export class Client implements TrackerClient {
       if (current?.role === 'seeder' && member.role === 'node') continue; // saves sorting all members
       const before = known.get(member.peer);
       // An open list may come from a hostile tracker, which could call a trusted seeder a node.
-      const role = !isClosedList && before?.isTrusted && before.role === 'seeder' && member.peer !== this.self ? 'seeder' : member.role;
+      const role =
+        !isClosedList && before?.isTrusted && before.role === 'seeder' && member.peer !== this.self
+          ? 'seeder'
+          : member.role;
       const addresses = [...(before?.addresses ?? []), ...member.addresses];
       known.set(member.peer, this.#candidateOf({ peer: member.peer, role, addresses }));
     }
