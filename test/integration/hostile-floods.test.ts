@@ -83,7 +83,6 @@ describe.skipIf(!hostileAddress)('the tracker of a seeder', () => {
       most = Math.max(most, (await statusOf(seeder)).memory.rssBytes);
     }
     expect(await boots(node, image)).toBe(true);
-    console.log('MEM', most - before, hosts.filter((host) => host.isOpen()).length);
     expect(most - before).toBeLessThan(400e6);
     expect(await originBytesOf(node)).toBe(0);
   });
@@ -119,7 +118,6 @@ describe.skipIf(!hostileAddress)('the tracker of a seeder', () => {
     }
     expect(await boots(node, image)).toBe(true);
     const [spentMs, tookMs] = [(await cpuMsOf(seeder)) - cpuMs, performance.now() - beganMs];
-    console.log('CPU', spentMs, tookMs);
     expect(spentMs).toBeLessThan(3000 + tookMs / 5);
     expect(await originBytesOf(node)).toBe(0);
   });

@@ -55,9 +55,7 @@ describe.concurrent('a hostile tracker', () => {
   test('that answers nothing does not keep Nova from its image, or the node from its seeder', async ({ expect }) => {
     await using world = await takeOver([]);
     world.session.every(500, () => world.session.notify(segmentChannel, { ...noNotice, isSpreading: true }));
-    const beganMs = performance.now();
     expect(await boots(world.victim, wanted)).toBe(true);
-    console.log('SILENT', performance.now() - beganMs);
     expect(await originBytesOf(world.victim)).toBe(wanted.bytes.length);
     await usesTracker(world.victim, (await world.restartSeeder()).id);
   });
