@@ -31,7 +31,6 @@ export interface HostileOptions {
 }
 
 export type HostileHost = Awaited<ReturnType<typeof startIdentity>>;
-export type HostileMachine = ReturnType<typeof createHostileMachine>;
 /** One end of a stream between a host and a tracker. It sends heartbeats. */
 export type Session = ReturnType<typeof sessionOn>;
 

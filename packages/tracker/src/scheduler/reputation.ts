@@ -21,7 +21,8 @@ export class Reputation {
   avoid(source: Host, reader: Host, untilMs: number): void {
     if (reader.avoided.size >= MAX_AVOIDED) for (const old of reader.avoided.keys().take(1)) reader.avoided.delete(old);
     reader.avoided.set(source.account, untilMs);
-    for (const stream of source.isRoot ? [] : reader.receiving) if (stream.source?.account === source.account) this.#table.break(stream);
+    for (const stream of source.isRoot ? [] : reader.receiving)
+      if (stream.source?.account === source.account) this.#table.break(stream);
   }
 
   /** Sets the source aside if two machines complain. A host that fails with many sources is the cause itself. */
