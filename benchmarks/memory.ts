@@ -8,7 +8,7 @@ import { bundled } from './processes.ts';
 
 const NODES = 20;
 const STARTS_AT_ONCE = 4;
-/** Nodes announce their images every 30 s, so this includes several announcements. */
+/** Longer than the time after which unused connections are closed. */
 const IDLE_MS = 75_000;
 const COUNTED_MS = 60_000;
 

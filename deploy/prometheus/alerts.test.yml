@@ -245,7 +245,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryFetchesSlow"}', value: 1 }
 
-  - name: a firewall closes the bulk port
+  - name: a firewall closes the data port
     interval: 1m
     input_series:
       - { series: 'quarry_bulk_fallbacks_total{job="quarry",instance="a"}', values: "0+60x40" }

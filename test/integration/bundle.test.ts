@@ -57,7 +57,7 @@ test('a node from the bundle reads an image from an HTTP server', async () => {
   }
 });
 
-// 51 MiB were measured, 12 of them for the bulk thread. Memory shared with other processes is not counted, since it
+// 51 MiB were measured, 12 of them for the transfer thread. Memory shared with other processes is not counted, since it
 // depends on them.
 test.runIf(process.platform === 'linux')('an idle node from the bundle has less than 62 MiB to itself', async () => {
   cluster = await createCluster({ command: [...daemonFlags, script] });

@@ -2,7 +2,7 @@ import { limits } from './limits.ts';
 
 /**
  * A set of chunks of one pack: one bit per chunk, chunk 0 in the lowest bit of the first byte, ceil(chunkCount / 8)
- * bytes. It describes which chunks a node has, needs or announces. A piece is present if all its chunks are present.
+ * bytes. It describes which chunks a node has or needs. A piece is present if all its chunks are present.
  */
 export interface ChunkSet {
   readonly chunkCount: number;
@@ -56,6 +56,33 @@ export function minus(set: ChunkSet, other: ChunkSet): ChunkSet {
   const bits = new Uint8Array(set.bits);
   for (let i = 0; i < bits.length; i += 1) bits[i] = (bits[i] ?? 0) & ~(other.bits[i] ?? 0);
   return { chunkCount: set.chunkCount, bits };
+}
+
+export function intersect(set: ChunkSet, other: ChunkSet): ChunkSet {
+  return minus(set, minus(set, other));
+}
+
+/** Adds all of `other`. Both have a set for each pack. */
+export function addPackSets<Pack>(sets: Map<Pack, ChunkSet>, other: ReadonlyMap<Pack, ChunkSet>): void {
+  for (const [pack, chunks] of other) {
+    const set = sets.get(pack);
+    if (set) addAll(set, chunks);
+    else sets.set(pack, copyChunkSet(chunks));
+  }
+}
+
+/** The chunks that are in `sets` and not in `other`, without empty sets. */
+export function minusPackSets<Pack>(
+  sets: ReadonlyMap<Pack, ChunkSet>,
+  other: ReadonlyMap<Pack, ChunkSet>,
+): Map<Pack, ChunkSet> {
+  const rest = new Map<Pack, ChunkSet>();
+  for (const [pack, set] of sets) {
+    const theirs = other.get(pack);
+    const left = theirs ? minus(set, theirs) : copyChunkSet(set);
+    if (!isEmpty(left)) rest.set(pack, left);
+  }
+  return rest;
 }
 
 export function countChunks(set: ChunkSet): number {

@@ -38,16 +38,6 @@ export function imageLocator(key: ImageKey): ImageLocator {
   return digestHex(Buffer.concat([LOCATOR, encodeImageKey(key)])) as ImageLocator;
 }
 
-export function imageLocatorFrom(bytes: Uint8Array): ImageLocator {
-  if (bytes.length !== 32) throw new TypeError(`a locator has 32 bytes, not ${bytes.length}`);
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex') as ImageLocator;
-}
-
-/** The 32 bytes of the locator. */
-export function locatorBytes(locator: ImageLocator): Uint8Array {
-  return Buffer.from(locator, 'hex');
-}
-
 /** 32 bytes that only nodes with the key can compute. Never sent. */
 export function imageSecret(key: ImageKey): Uint8Array {
   return digestOf(Buffer.concat([SECRET, encodeImageKey(key)]));

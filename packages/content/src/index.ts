@@ -1,7 +1,7 @@
 /**
  * The data model. A cutter divides an image into chunks, a pack contains chunks, a manifest lists the chunks of an
  * image in order, and a signed image record names the manifest. FORMAT.md describes every byte. `ports/` has the
- * interfaces that the packages store, origin and swarm implement.
+ * interfaces that the packages store, origin, tracker, transfer and download implement.
  */
 export { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
 export { cdc64k, fixed64k, createCutter } from './cutter.ts';
@@ -46,7 +46,7 @@ export type { ChosenEncoding, EncodingChoice, EncodingConditions, Encoding } fro
 export { openParts, SEAL_NONCE_BYTES, sealParts } from './sealed-parts.ts';
 export type { ImageParts } from './sealed-parts.ts';
 export * from './segment.ts';
-export { sealFrame, sealPiece, verifyFrame, verifyPiece } from './verified-piece.ts';
+export { sealPiece, verifyPiece } from './verified-piece.ts';
 export { isZero } from './chunk-bytes.ts';
 export type { VerifiedPiece } from './verified-piece.ts';
 export type * from './ports/chunk-file.ts';

@@ -1,3 +1,5 @@
+import { chunksOf } from './chunk-set.ts';
+import type { ChunkSet } from './chunk-set.ts';
 import { publicDomain } from './ids.ts';
 import type { Domain, PackId } from './ids.ts';
 import { limits } from './limits.ts';
@@ -70,6 +72,12 @@ export function chunkOffset(descriptor: PackDescriptor, chunk: number): number {
 
 export function chunkLength(descriptor: PackDescriptor, chunk: number): number {
   return (descriptor.offsets[chunk + 1] ?? 0) - (descriptor.offsets[chunk] ?? 0);
+}
+
+export function plainBytesOf(descriptor: PackDescriptor, set: ChunkSet): number {
+  let bytes = 0;
+  for (const chunk of chunksOf(set)) bytes += chunkLength(descriptor, chunk);
+  return bytes;
 }
 
 /** First chunk and number of chunks of a piece. The last piece may have fewer chunks. */

@@ -1,9 +1,7 @@
 import { ContentError } from './limits.ts';
 import { digestEquals, digestOf } from './digest.ts';
 import { chunkDigest, chunkLength, fullPieceMask, maskedBytes, pieceChunks } from './pack-descriptor.ts';
-import { decodePiece } from './piece-encoding.ts';
 import type { PackDescriptor } from './pack-descriptor.ts';
-import { freeBytes } from './chunk-bytes.ts';
 
 declare const verified: unique symbol;
 
@@ -18,10 +16,7 @@ export interface VerifiedPiece {
   readonly mask: number;
   /** Plain size of the masked chunks. */
   readonly plainBytes: number;
-  /**
-   * The masked chunks, plain, in ascending order. Each access decodes the frame again if there is one, so callers that
-   * only store or send the frame should not read this.
-   */
+  /** The masked chunks, plain, in ascending order. */
   readonly bytes: Uint8Array;
   /**
    * The zstd frame that `bytes` was decoded from, if it contains the whole piece. A store may keep and send the frame
@@ -57,46 +52,9 @@ export function verifyPiece(descriptor: PackDescriptor, piece: number, mask: num
   return { descriptor, piece, mask, plainBytes: bytes.length, bytes, frame: undefined } as VerifiedPiece;
 }
 
-/**
- * Decodes the frame of a whole piece, and checks the digest of every chunk. Never decodes more bytes than the piece
- * has.
- * @throws ContentError CONTENT_MALFORMED, CONTENT_DIGEST_MISMATCH
- */
-export function verifyFrame(descriptor: PackDescriptor, piece: number, frame: Uint8Array): VerifiedPiece {
-  const sealed = sealFrame(descriptor, piece, frame);
-  const plain = sealed.bytes;
-  try {
-    verifyPiece(descriptor, piece, sealed.mask, plain);
-  } finally {
-    freeBytes(plain);
-  }
-  return sealed;
-}
-
-/** Only for a frame that another thread has just passed to `verifyFrame`. Does not decode or hash it again. */
-export function sealFrame(descriptor: PackDescriptor, piece: number, frame: Uint8Array): VerifiedPiece {
-  checkPiece(descriptor, piece);
-  const mask = fullPieceMask(descriptor, piece);
-  const plainBytes = maskedBytes(descriptor, piece, mask);
-  const verifiedFrame = {
-    descriptor,
-    piece,
-    mask,
-    plainBytes,
-    get bytes() {
-      return decodePiece(frame, plainBytes);
-    },
-    frame,
-  };
-  return verifiedFrame as unknown as VerifiedPiece;
-}
-
-/**
- * Only for bytes that the ingest or another thread has just hashed. Checks the length and the mask, and does not
- * hash again. The default mask is the whole piece.
- */
-export function sealPiece(descriptor: PackDescriptor, piece: number, bytes: Uint8Array, part?: number): VerifiedPiece {
-  const mask = part ?? (piece >= 0 && piece < descriptor.pieceCount ? fullPieceMask(descriptor, piece) : 0);
+/** Only for a whole piece that the ingest has just hashed. Checks the length, and does not hash again. */
+export function sealPiece(descriptor: PackDescriptor, piece: number, bytes: Uint8Array): VerifiedPiece {
+  const mask = piece >= 0 && piece < descriptor.pieceCount ? fullPieceMask(descriptor, piece) : 0;
   checkShape(descriptor, piece, mask, bytes);
   return { descriptor, piece, mask, plainBytes: bytes.length, bytes, frame: undefined } as VerifiedPiece;
 }

@@ -5,10 +5,8 @@ import {
   encodeImageKey,
   imageKeyOf,
   imageLocator,
-  imageLocatorFrom,
   imageSecret,
   isImageProof,
-  locatorBytes,
   makeImageProof,
 } from '../src/image-key.ts';
 import type { ImageKey } from '../src/image-key.ts';
@@ -36,7 +34,6 @@ describe('an image key', () => {
         expect(imageLocator(a) === imageLocator(b)).toBe(isSame);
         expect(Buffer.compare(imageSecret(a), imageSecret(b)) === 0).toBe(isSame);
         expect(imageLocator(a)).not.toBe(Buffer.from(imageSecret(a)).toString('hex'));
-        expect(imageLocatorFrom(locatorBytes(imageLocator(a)))).toBe(imageLocator(a));
       }),
     );
   });

@@ -143,7 +143,7 @@ async function ingest(
     });
     claim?.end({ isPublished: true });
     const { newBytes, knownBytes: presentBytes } = report;
-    const sums = { wantedBytes: newBytes + presentBytes, presentBytes, duplicateBytes: 0, badChunks: 0, imageBytes };
+    const sums = { wantedBytes: newBytes + presentBytes, presentBytes, badChunks: 0, imageBytes };
     const bytesBySource = { ...NO_BYTES, origin: newBytes };
     const counts = { ...sums, bytesBySource, wireBytesBySource: { ...NO_BYTES, origin: imageBytes } };
     return { record, manifest, mustMatch: undefined, report: { ...counts, route: 'ingest' } };

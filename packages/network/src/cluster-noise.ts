@@ -3,9 +3,8 @@ import { noise } from '@chainsafe/libp2p-noise';
 import type { NoiseComponents, NoiseExtensions } from '@chainsafe/libp2p-noise';
 import type { ConnectionEncrypter, MessageStream } from '@libp2p/interface';
 import { isMultiaddr } from '@multiformats/multiaddr';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, setRecent } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import { setRecent } from './peer-limits.ts';
 import { hostOfAddress } from './addresses.ts';
 import type { ClusterKey } from './cluster-key.ts';
 

@@ -1,6 +1,7 @@
 import type { Connection, Libp2p } from '@libp2p/interface';
 import type { Multiaddr } from '@multiformats/multiaddr';
 import type { PeerId } from '@quarry/content';
+import { messageOf } from '@quarry/runtime';
 import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
 import { parseAddress, peerIdOf, peerOfAddress, toLibp2pPeerId } from './addresses.ts';
 import { otherClusterMessage } from './cluster-noise.ts';
@@ -167,13 +168,9 @@ export function dialError(error: unknown, target: string): SwarmError {
       },
     );
   }
-  return new SwarmError('SWARM_UNREACHABLE', `cannot connect to ${target}: ${messageOf(tried)}`, {
+  return new SwarmError('SWARM_UNREACHABLE', `cannot connect to ${target}: ${tried.map(messageOf).join('; ')}`, {
     details,
     cause: error,
     canRetry: true,
   });
-}
-
-function messageOf(errors: readonly unknown[]): string {
-  return errors.map((error) => (error instanceof Error ? error.message : String(error))).join('; ');
 }

@@ -43,8 +43,6 @@ export interface Libp2pNetwork extends Network {
   dialAddress(address: string, options?: Waiting): Promise<PeerId>;
   /** The peers that have answered at the bootstrap addresses. They may be disconnected now. */
   bootstrapPeers(): readonly PeerId[];
-  /** All banned peers. The caller keeps them, and passes them as `banned` after a restart. */
-  banned(): readonly PeerId[];
   traffic(): Traffic;
   /**
    * Bootstrap addresses that this node could not connect to at its last attempt, with the reason. SWARM_REFUSED: the
@@ -53,8 +51,6 @@ export interface Libp2pNetwork extends Network {
   unreachable(): ReadonlyMap<string, SwarmError>;
   /** Hosts that tried to connect with another cluster key, the latest first. */
   strangers(): readonly Stranger[];
-  /** Current number of incoming and outgoing connections. */
-  connections(): { readonly inbound: number; readonly outbound: number };
 }
 
 /** Maximum number of incoming streams of one protocol on one connection. */
@@ -141,11 +137,9 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
       cut(peer, bannedError(peer));
     },
     unban: (peer) => void banned.delete(peer),
-    banned: () => [...banned],
     bootstrapPeers: () => [...new Set(dialler.bootstrapPeers.values())],
     unreachable: () => dialler.unreachable,
     strangers: strangers.list,
-    connections: () => countConnections(node),
     traffic: () => ({ ...traffic }),
     close: () => (closed ??= close()),
   };
@@ -210,12 +204,6 @@ function connectionsTo(node: Libp2p, peer: PeerId): Connection[] {
 /** Older connections may be dead if the peer has restarted. */
 function newestConnection(node: Libp2p, peer: PeerId): Connection | undefined {
   return connectionsTo(node, peer).findLast(({ status }) => status === 'open');
-}
-
-function countConnections(node: Libp2p): { readonly inbound: number; readonly outbound: number } {
-  const open = node.getConnections().filter(({ status }) => status === 'open');
-  const inbound = open.filter(({ direction }) => direction === 'inbound').length;
-  return { inbound, outbound: open.length - inbound };
 }
 
 function listenError(listen: readonly string[], cause: unknown): SwarmError {

@@ -1,5 +1,5 @@
 import type { PeerId } from '@quarry/content';
-import { createTokenBucket } from '@quarry/runtime';
+import { createTokenBucket, setRecent } from '@quarry/runtime';
 import type { Clock, TokenBucket } from '@quarry/runtime';
 
 const MAX_PEERS = 16_384;
@@ -17,11 +17,4 @@ export function createRequestLimit(
     setRecent(buckets, peer, bucket, MAX_PEERS);
     return bucket.tryTake(nowMs, 1);
   };
-}
-
-/** Sets an entry of a map that is ordered by last use. Removes the oldest entry if there are more than `maxSize`. */
-export function setRecent<K, V>(map: Map<K, V>, key: K, value: V, maxSize: number): void {
-  map.delete(key);
-  map.set(key, value);
-  if (map.size > maxSize) map.delete(map.keys().next().value as K);
 }

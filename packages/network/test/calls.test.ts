@@ -80,10 +80,6 @@ describe('a call', () => {
     const [one, other] = await startPair();
     one.handle('echo', SMALL, echo);
     expect(text(await other.call(one.peerId, 'echo', bytes('hi'), SMALL))).toBe('hi');
-    expect([one.connections(), other.connections()]).toEqual([
-      { inbound: 0, outbound: 1 },
-      { inbound: 1, outbound: 0 },
-    ]);
     expect(one.traffic()).toEqual({ sentBytes: other.traffic().receivedBytes, receivedBytes: 10 });
     other.hangUp(one.peerId);
     for (const peer of [one.peerId, 'invented' as never])

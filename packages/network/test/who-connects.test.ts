@@ -212,7 +212,6 @@ describe('a banned peer', () => {
       code: expect.stringMatching(/^SWARM_/),
     });
     expect(judge.peers()).toEqual([]);
-    expect(judge.banned()).toEqual([liar.peerId]);
   });
 
   test('stays banned in the next run, when it is handed in again', async () => {
@@ -221,7 +220,6 @@ describe('a banned peer', () => {
     await liar.dial(judge.peerId, judge.addresses()).catch(() => undefined);
     await disconnected(liar, judge.peerId);
     expect(judge.peers()).toEqual([]);
-    expect(judge.banned()).toEqual([liar.peerId]);
   });
 
   test('may connect again after it is unbanned', async () => {
@@ -229,7 +227,7 @@ describe('a banned peer', () => {
     judge.ban(liar.peerId, 'sent a bad chunk');
     judge.unban(liar.peerId);
     await judge.dial(liar.peerId, liar.addresses());
-    expect([judge.peers(), judge.banned()]).toEqual([[liar.peerId], []]);
+    expect(judge.peers()).toEqual([liar.peerId]);
   });
 
   test('is also one that is no longer admitted', async () => {

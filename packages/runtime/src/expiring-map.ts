@@ -34,3 +34,10 @@ export function createExpiringMap<K, V>(
     clear: () => [...entries.keys()].forEach(remove),
   };
 }
+
+/** Sets an entry of a map that is ordered by last use. Removes the oldest entry if there are more than `maxSize`. */
+export function setRecent<K, V>(map: Map<K, V>, key: K, value: V, maxSize: number): void {
+  map.delete(key);
+  map.set(key, value);
+  if (map.size > maxSize) map.delete(map.keys().next().value as K);
+}

@@ -4,11 +4,9 @@
  */
 export { allocateBlock, BLOCK_OFFSET_BYTES, createBufferStock } from './buffer-pool.ts';
 export type { BufferPool, BufferStock } from './buffer-pool.ts';
-export { createBufferBank } from './buffer-bank.ts';
-export type { BufferBank, BufferBankOptions, BufferBankView } from './buffer-bank.ts';
 export { CodedError, errorCode, isCodedError, messageOf } from './coded-error.ts';
 export type { CodedErrorOptions } from './coded-error.ts';
-export { createExpiringMap } from './expiring-map.ts';
+export { createExpiringMap, setRecent } from './expiring-map.ts';
 export type { ExpiringMap } from './expiring-map.ts';
 export { createWriteBehind, fileState, findHoles, makeDirectory, syncDirectory } from './files.ts';
 export type { FileHole } from './files.ts';

@@ -1,14 +1,4 @@
-import {
-  addAll,
-  addRun,
-  copyChunkSet,
-  countChunks,
-  createChunkSet,
-  hasChunk,
-  isEmpty,
-  limits,
-  minus,
-} from '@quarry/content';
+import { addRun, countChunks, createChunkSet, hasChunk, intersect, limits } from '@quarry/content';
 import type { ChunkSet } from '@quarry/content';
 import type { StormPack, StormRun } from './storm.ts';
 
@@ -27,32 +17,12 @@ export function packSetsOf(runs: Iterable<StormRun>, packs: readonly StormPack[]
   return sets;
 }
 
-/** Adds all of `other`. */
-export function addPackSets(sets: PackSets, other: PackSets): void {
-  for (const [pack, chunks] of other) {
-    const set = sets.get(pack);
-    if (set) addAll(set, chunks);
-    else sets.set(pack, copyChunkSet(chunks));
-  }
-}
-
-/** The chunks that are in `sets` and not in `other`. */
-export function minusPackSets(sets: PackSets, other: PackSets): PackSets {
-  const rest: PackSets = new Map();
-  for (const [pack, set] of sets) {
-    const theirs = other.get(pack);
-    const left = theirs ? minus(set, theirs) : copyChunkSet(set);
-    if (!isEmpty(left)) rest.set(pack, left);
-  }
-  return rest;
-}
-
 /** The chunks that are in both. */
 export function commonPackSets(sets: PackSets, other: PackSets): PackSets {
   const both: PackSets = new Map();
   for (const [pack, set] of sets) {
     const theirs = other.get(pack);
-    if (theirs) both.set(pack, minus(set, minus(set, theirs)));
+    if (theirs) both.set(pack, intersect(set, theirs));
   }
   return both;
 }

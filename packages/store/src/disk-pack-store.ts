@@ -1,5 +1,5 @@
 import { copyChunkSet, limits, packAccess, chunkOffset } from '@quarry/content';
-import type { PackInventory, PackStore, PackDescriptor } from '@quarry/content';
+import type { PackId, PackInventory, PackStore, PackDescriptor } from '@quarry/content';
 import { allocateBlock } from '@quarry/runtime';
 import { createCalls } from './calls.ts';
 import type { Calls } from './calls.ts';
@@ -17,6 +17,7 @@ import { startUpkeep } from './recover-packs.ts';
 import { packSource } from './source-files.ts';
 import { findStrayFiles, verifyPacks } from './verify-packs.ts';
 import type { StrayFileUses } from './verify-packs.ts';
+import type { ChunkRun } from './present-chunks.ts';
 
 /** A PackStore on disk. Each pack has a sparse file, and a record in the index. */
 export interface DiskPackStore extends PackStore {
@@ -79,10 +80,6 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
       calls.check();
       const pack = known.find(id);
       return pack && packAccess(pack);
-    },
-    hasFrames(id) {
-      calls.check();
-      return known.find(id)?.presence.frames !== undefined;
     },
     findChunks: (digests, { domains, allowAbsent = false, signal }) =>
       calls.run(signal, async () => {
@@ -150,58 +147,46 @@ function* inventoryOf(packs: Iterable<KnownPack>): Generator<PackInventory> {
   for (const { id, presence } of packs) yield { pack: id, present: copyChunkSet(presence.present) };
 }
 
-type StoreReads = Required<Pick<PackStore, 'readStored' | 'readChunks' | 'lendChunks'>>;
+type StoreReads = Required<Pick<PackStore, 'readChunks' | 'lendChunks'>>;
 
 /** The methods of the pack store that read chunks. */
 function createStoreReads(
   { known, lifecycle, reader }: Pick<PackStoreParts, 'known' | 'lifecycle' | 'reader'>,
   calls: Calls,
 ): StoreReads {
-  const reading = <T>(pack: KnownPack, work: (descriptor: PackDescriptor) => Promise<T>): Promise<T> =>
-    lifecycle.using(pack, async () => {
+  const reading = async <T>(
+    id: PackId,
+    { first, count }: ChunkRun,
+    work: (pack: KnownPack, descriptor: PackDescriptor) => Promise<T>,
+  ): Promise<T> => {
+    const pack = known.getAny(id);
+    return await lifecycle.using(pack, async () => {
       const descriptor = await lifecycle.descriptorOf(pack);
       if (!descriptor) throw unknownPackError(pack.id);
-      const result = await work(descriptor);
+      if (!isRun(descriptor, first, count))
+        throw new TypeError(`pack ${id} has no chunks ${first} to ${first + count - 1}`);
+      const result = await work(pack, descriptor);
       known.touch(pack);
       return result;
     });
+  };
   return {
-    readStored: (id, piece, { into, signal } = {}) =>
-      calls.run(signal, async () => {
-        const pack = known.get(id);
-        return await reading(pack, async (descriptor) => {
-          if (!isPiece(descriptor, piece)) throw new TypeError(`pack ${id} has no piece ${piece}`);
-          return await reader.readStored(pack, descriptor, piece, into);
-        });
-      }),
     readChunks: (id, first, count, { into, signal } = {}) =>
-      calls.run(signal, async () => {
-        const pack = known.getAny(id);
-        return await reading(pack, async (descriptor) => {
-          if (!isRun(descriptor, first, count))
-            throw new TypeError(`pack ${id} has no chunks ${first} to ${first + count - 1}`);
+      calls.run(signal, () =>
+        reading(id, { first, count }, async (pack, descriptor) => {
           const bytes = chunkOffset(descriptor, first + count) - chunkOffset(descriptor, first);
           if (into && into.length !== bytes)
             throw new TypeError(`the chunks have ${bytes} bytes, but the buffer has ${into.length}`);
           const out = into ?? allocateBlock(bytes);
           await reader.read(pack, descriptor, { first, count }, out);
           return out;
-        });
-      }),
+        }),
+      ),
     lendChunks: (id, first, count, read, { signal } = {}) =>
-      calls.run(signal, async () => {
-        const pack = known.getAny(id);
-        return await reading(pack, async (descriptor) => {
-          if (!isRun(descriptor, first, count))
-            throw new TypeError(`pack ${id} has no chunks ${first} to ${first + count - 1}`);
-          return await reader.lend(pack, descriptor, { first, count }, read);
-        });
-      }),
+      calls.run(signal, () =>
+        reading(id, { first, count }, (pack, descriptor) => reader.lend(pack, descriptor, { first, count }, read)),
+      ),
   };
-}
-
-function isPiece(descriptor: PackDescriptor, piece: number): boolean {
-  return Number.isInteger(piece) && piece >= 0 && piece < descriptor.pieceCount;
 }
 
 function isRun(descriptor: PackDescriptor, first: number, count: number): boolean {

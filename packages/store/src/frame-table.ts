@@ -16,8 +16,7 @@ import type { ChunkRun } from './present-chunks.ts';
 /**
  * The frames of a pack: size and checksum for each piece, or size 0 if the piece is stored as plain chunks. Packs
  * without frames have no table. One with 256 pieces has 1,792 bytes, so a TiB of packs needs 7 MiB.
- * The checksum consists of 4 bytes of the frame's BLAKE3. It finds damage before a frame is sent, and not only when the
- * receiver checks the chunks.
+ * The checksum consists of 4 bytes of the frame's BLAKE3. It finds damage before a frame is decoded.
  */
 export type FrameTable = Uint8Array;
 

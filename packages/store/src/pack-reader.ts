@@ -1,15 +1,5 @@
-import {
-  addChunk,
-  addRun,
-  chunkOffset,
-  chunksOf,
-  createChunkSet,
-  fullPieceMask,
-  maskedBytes,
-  pieceChunks,
-} from '@quarry/content';
-import type { ChunkSet, PackDescriptor, PackId, StoredPiece } from '@quarry/content';
-import { allocateBlock } from '@quarry/runtime';
+import { addChunk, addRun, chunkOffset, chunksOf, createChunkSet, pieceChunks } from '@quarry/content';
+import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
 import type { Logger } from '@quarry/runtime';
 import { StoreError } from './errors.ts';
 import { createFrameReader, frameBytes } from './frame-table.ts';
@@ -33,11 +23,6 @@ export interface PackReader extends RawReader {
    * @throws StoreError STORE_CHUNK_ABSENT
    */
   read(pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun, into: Uint8Array): Promise<void>;
-  /**
-   * Reads a piece as it is stored, into `into` if that is large enough.
-   * @throws StoreError STORE_CHUNK_ABSENT
-   */
-  readStored(pack: KnownPack, descriptor: PackDescriptor, piece: number, into?: Uint8Array): Promise<StoredPiece>;
   readonly frames: FrameReader;
 }
 
@@ -94,12 +79,12 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
   const readFrame = async (
     { pack, descriptor, lossCount }: Reading,
     piece: number,
-    get: () => Promise<Uint8Array | undefined>,
   ): Promise<Uint8Array | undefined> => {
-    const bytes = await get();
-    if (bytes === undefined && pack.presence.lossCount === lossCount) await dropBadFrame(pack, descriptor, piece);
-    return bytes;
+    const plain = await frames.decode(pack, descriptor, piece);
+    if (plain === undefined && pack.presence.lossCount === lossCount) await dropBadFrame(pack, descriptor, piece);
+    return plain;
   };
+
   /** Like `readPlain`, for a run with plain pieces and frames. */
   const readMixed = async (reading: Reading, run: ChunkRun, into: Uint8Array): Promise<Uint8Array | undefined> => {
     const { pack, descriptor } = reading;
@@ -111,7 +96,7 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
         if (!(await readPlain(reading, { first, count }, room))) return undefined;
         continue;
       }
-      const plain = await readFrame(reading, piece, () => frames.decode(pack, descriptor, piece));
+      const plain = await readFrame(reading, piece);
       if (!plain) return undefined;
       const pieceStart = chunkOffset(descriptor, pieceChunks(descriptor, piece).first);
       room.set(plain.subarray(from - pieceStart, to - pieceStart));
@@ -126,20 +111,6 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
       await whilePresent(pack, run, (lossCount) => {
         const read = pack.presence.frames ? readMixed : readPlain;
         return read({ pack, descriptor, lossCount }, run, into);
-      });
-    },
-    async readStored(pack, descriptor, piece, into) {
-      const run = pieceChunks(descriptor, piece);
-      return await whilePresent(pack, run, async (lossCount) => {
-        const reading = { pack, descriptor, lossCount };
-        if (frameBytes(pack.presence.frames, piece) > 0) {
-          const frame = await readFrame(reading, piece, () => frames.read(pack, descriptor, piece, into));
-          return frame && { encoding: 'zstd' as const, bytes: frame };
-        }
-        const length = maskedBytes(descriptor, piece, fullPieceMask(descriptor, piece));
-        const room = into && into.length >= length ? into.subarray(0, length) : allocateBlock(length);
-        const plain = await readPlain(reading, run, room);
-        return plain && { encoding: 'plain' as const, bytes: plain };
       });
     },
   };

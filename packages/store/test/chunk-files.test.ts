@@ -11,6 +11,7 @@ import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { checkOfFrame } from '../src/frame-table.ts';
 import { temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
+import { readStored } from '../../content/test/conformance/stored-piece.ts';
 
 const pack = samplePack({ seed: 1, chunkCount: 8, isCompressible: true, chunkBytes: () => 3000 });
 const { descriptor } = pack;
@@ -95,7 +96,7 @@ test.each([
     if (result === 'succeeds') writeFrame(room, 0);
   });
   await writing;
-  expect(await subject.store.packs.readStored(id, 0)).toMatchObject({ encoding });
+  expect(await readStored(subject.store.packs, id, 0)).toMatchObject({ encoding });
   expect(await subject.store.packs.verify()).toMatchObject({ checkedChunks: 8, badChunks: [] });
 });
 

@@ -37,13 +37,6 @@ async function actAtRandom(store: PackStore, below: (limit: number) => number): 
     await store.addPack(descriptor);
     const written = below(2) === 0 ? pack.framed(piece) : mask === 0 ? pack.piece(piece) : pack.piece(piece, mask);
     await unlessGone(() => store.writePiece(written));
-  } else if (dice < 10) {
-    await unlessGone(async () => {
-      const { encoding, bytes } = await store.readStored(id, piece);
-      const stored = encoding === 'zstd' ? pack.framed(piece).frame : pack.piece(piece).bytes;
-      expect(Buffer.compare(bytes, stored), `piece ${piece} of ${id}, ${encoding}`).toBe(0);
-      compared += 1;
-    });
   } else if (dice < 14) {
     await unlessGone(async () => {
       const { first, count } = pieceChunks(descriptor, piece);
@@ -69,7 +62,7 @@ async function actAtRandom(store: PackStore, below: (limit: number) => number): 
   else if (dice < 19) expect(await store.verify()).toMatchObject({ badChunks: [], strayFiles: [] });
   else {
     const lease = store.lease([id]);
-    await unlessGone(() => store.readStored(id, piece));
+    await unlessGone(() => store.readChunks(id, pieceChunks(descriptor, piece).first, 1));
     lease.release();
   }
   return compared;

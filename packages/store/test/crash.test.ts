@@ -12,6 +12,7 @@ import { startChild } from './processes/child.ts';
 import { CRASH_PACKS, crashPackOptions } from './processes/crash-packs.ts';
 import { deps } from './temporary-store.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
+import { readStored } from '../../content/test/conformance/stored-piece.ts';
 
 const KILLS = propertyRuns(20);
 const seed = Number(process.env.QUARRY_SEED ?? 20_260_101);
@@ -105,7 +106,7 @@ async function compareFrames(packs: PackStore, sample: SamplePack, message: stri
   let frames = 0;
   for (let piece = 0; present && piece < descriptor.pieceCount; piece += 1) {
     if (pieceMask(present, piece, descriptor.chunksPerPiece) !== fullPieceMask(descriptor, piece)) continue;
-    const { encoding, bytes } = await packs.readStored(descriptor.id, piece);
+    const { encoding, bytes } = await readStored(packs, descriptor.id, piece);
     const expected = encoding === 'zstd' ? sample.framed(piece).frame : sample.piece(piece).bytes;
     expect(Buffer.compare(bytes, expected), `${message}: piece ${piece} is wrong`).toBe(0);
     if (encoding === 'zstd') frames += 1;

@@ -9,6 +9,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import type { Logger } from '@quarry/runtime';
 import { deps, packPath, temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
+import { readStored } from '../../content/test/conformance/stored-piece.ts';
 
 let temporary: TemporaryStore;
 beforeEach(async () => {
@@ -228,7 +229,7 @@ describe('a damaged index', () => {
     expect(temporary.store.indexDamage).toBe(damage);
     expect((await store.verify()).badChunks).toEqual([]);
     for (const each of [pack, other, frames]) await expectWhole(store, each);
-    expect((await store.readStored(frames.descriptor.id, 1)).encoding).toBe('zstd');
+    expect((await readStored(store, frames.descriptor.id, 1)).encoding).toBe('zstd');
     await expectWhole((await temporary.reopen()).packs, pack);
     expect(temporary.store.indexDamage).toBeUndefined();
   });

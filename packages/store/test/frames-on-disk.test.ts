@@ -6,6 +6,7 @@ import type { SamplePack } from '@quarry/content/conformance';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { packPath, temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
+import { readStored } from '../../content/test/conformance/stored-piece.ts';
 
 let temporary: TemporaryStore;
 beforeEach(async () => {
@@ -49,7 +50,7 @@ test('a pack whose last piece is a frame is whole after reopening, though its fi
   const { packs } = await temporary.reopen();
   expect(presentIn(packs)).toHaveLength(11);
   expect(Buffer.compare(await packs.readChunks(id, 0, 11), pack.bytes)).toBe(0);
-  expect((await packs.readStored(id, 2)).encoding).toBe('zstd');
+  expect((await readStored(packs, id, 2)).encoding).toBe('zstd');
 });
 
 test('a file that was cut within a frame while the store was closed loses that piece and those behind it', async () => {
@@ -68,7 +69,7 @@ test('a file that is cut within a frame while the store is open answers with abs
   await writeFramed(packs, pack);
   await truncate(packPath(temporary.directory, id), chunkOffset(descriptor, 4) + 10);
   await expect(packs.readChunks(id, 3, 2)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT', details: { chunk: 4 } });
-  await expect(packs.readStored(id, 2)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
+  await expect(readStored(packs, id, 2)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
   expect(presentIn(packs)).toEqual([0, 1, 2, 3]);
 });
 

@@ -23,6 +23,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { createDiskStore } from '../src/index.ts';
 import { deps, temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
+import { readStored } from '../../content/test/conformance/stored-piece.ts';
 
 const packs = [samplePack({ seed: 1, chunkCount: 40 }), samplePack({ seed: 2, chunkCount: 25 })] as const;
 const [one, two] = packs;
@@ -148,7 +149,7 @@ test.skipIf(sharesBlocks)(
     expect(await filesIn('images')).toEqual([]);
     await appendFile(await take(await fetched()), 'a guest has written');
     for (const { descriptor } of packs)
-      await expect(store.readStored(descriptor.id, 0)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
+      await expect(readStored(store, descriptor.id, 0)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
     await fetched();
     await expectWhole(store);
   },

@@ -303,28 +303,19 @@ test.for([
     await first();
     const known = parts.known.get(id);
     const use = parts.files.use.bind(parts.files);
-    for (const read of ['read', 'readStored'] as const) {
-      let isOvertaken = false;
-      Object.assign(parts.files, {
-        use: async (...args: Parameters<typeof use>) => {
-          Object.assign(parts.files, { use });
-          isOvertaken = true;
-          await parts.marks.drop(known, pack.descriptor, chunks(0, 1, 2, 3));
-          await second();
-          return await use(...args);
-        },
-      });
-      if (read === 'read') {
-        const into = new Uint8Array(pack.run(1, 2).length);
-        await parts.reader.read(known, pack.descriptor, { first: 1, count: 2 }, into);
-        expect(Buffer.compare(into, pack.run(1, 2))).toBe(0);
-      } else {
-        const { encoding, bytes } = await parts.reader.readStored(known, pack.descriptor, 0);
-        expect(Buffer.compare(bytes, encoding === 'zstd' ? pack.framed(0).frame : pack.run(0, 4))).toBe(0);
-      }
-      expect(isOvertaken).toBe(true);
-      await parts.marks.drop(known, pack.descriptor, chunks(0, 1, 2, 3));
-      await first();
-    }
+    let isOvertaken = false;
+    Object.assign(parts.files, {
+      use: async (...args: Parameters<typeof use>) => {
+        Object.assign(parts.files, { use });
+        isOvertaken = true;
+        await parts.marks.drop(known, pack.descriptor, chunks(0, 1, 2, 3));
+        await second();
+        return await use(...args);
+      },
+    });
+    const into = new Uint8Array(pack.run(1, 2).length);
+    await parts.reader.read(known, pack.descriptor, { first: 1, count: 2 }, into);
+    expect(Buffer.compare(into, pack.run(1, 2))).toBe(0);
+    expect(isOvertaken).toBe(true);
   },
 );

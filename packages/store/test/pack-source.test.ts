@@ -11,6 +11,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { packSource, placesOf } from '../src/source-files.ts';
 import { temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
+import { readStored } from '../../content/test/conformance/stored-piece.ts';
 
 const pack = samplePack({ seed: 5, chunkCount: 30 });
 const { descriptor } = pack;
@@ -48,7 +49,7 @@ describe('a pack in a file of others', () => {
     await refer(subject.store.packs);
     const { packs } = await subject.reopen();
     expect(Buffer.compare(await readAll(packs), plain)).toBe(0);
-    const stored = await packs.readStored(id, 3);
+    const stored = await readStored(packs, id, 3);
     expect(Buffer.compare(stored.bytes, pack.pieces()[3]?.bytes ?? new Uint8Array())).toBe(0);
     const lent = await packs.lendChunks?.(id, 8, 4, async ({ parts }) => parts);
     expect(lent?.map(({ firstChunk, count, position }) => [firstChunk, count, position])).toEqual([
@@ -78,7 +79,7 @@ describe('a pack in a file of others', () => {
     const gone: string[] = [];
     packs.onAbsent((absent) => gone.push(absent));
     await change();
-    await expect(packs.readStored(id, 0)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
+    await expect(readStored(packs, id, 0)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
     expect(gone).toEqual([id]);
     expect(packs.usage().presentBytes).toBe(0);
     for (const { piece, mask, bytes } of pack.pieces())

@@ -1,20 +1,20 @@
 import type { MessagePort } from 'node:worker_threads';
 import { makePackProof, segmentChunks } from '@quarry/content';
 import type { ChunkFiles, ChunkRoom, PeerId, SegmentRequest, SegmentResult, Transfer } from '@quarry/content';
-import { messageOf } from '@quarry/runtime';
+import { messageOf, setRecent } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { Arrival, Arrivals } from './arrivals.ts';
 import { countOf, LIMIT_MS, PLAIN_BYTES, VERIFY_MS, WIRE_PLAIN, WIRE_ZSTD, WRITE_MS } from './counters.ts';
 import type { Counters } from './counters.ts';
 import { endpointsOf } from './data-addresses.ts';
 import { portOf } from './port-stream.ts';
-import { remember } from './remember.ts';
 import { layoutOf, segmentKey } from './segment-layout.ts';
 import { chunkRequest, maskOf, SEGMENT_PROTOCOL } from './segment-messages.ts';
 import type { JobResult, ReceiveJob } from './thread-protocol.ts';
 import type { TrafficTable } from './traffic.ts';
 import type { TransferDeps, TransferFigures } from './transfer-service.ts';
 import type { TransferThread } from './transfer-thread.ts';
+import { MAX_PEERS } from './thread-protocol.ts';
 
 /** The main thread's part of receiving: it borrows the file, chooses the route, and repeats a request if needed. */
 export interface SegmentClient extends Pick<Transfer, 'receive'> {
@@ -157,7 +157,7 @@ async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): 
       state.badPieces += 1;
       if (isChecked) return 'corrupt';
       deps.logger.warn('a peer sent a damaged chunk. It must check its chunks from now on', { peer: source.peer });
-      remember(state.suspects, source.peer, true);
+      setRecent(state.suspects, source.peer, true, MAX_PEERS);
     } else if (outcome === 'recalled') {
       // The store recalls a room if it is complete, or closes, or if another stream replaces this one.
       if (deps.arrivals.streams.get(stream.key) !== stream) break;

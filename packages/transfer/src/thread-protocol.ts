@@ -6,6 +6,9 @@ import type { Endpoint } from './data-addresses.ts';
 import type { SegmentLayout } from './segment-layout.ts';
 import type { TransferRates } from './transfer-service.ts';
 
+/** Maximum number of peers in each table about other hosts. */
+export const MAX_PEERS = 4096;
+
 export interface ThreadStart {
   readonly keys: OwnKeys;
   readonly listen: readonly Endpoint[];

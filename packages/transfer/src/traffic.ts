@@ -1,8 +1,9 @@
 import type { PeerId } from '@quarry/content';
+import { setRecent } from '@quarry/runtime';
 import { countOf, createCounters, PLAIN_BYTES, WIRE_PLAIN, WIRE_ZSTD } from './counters.ts';
 import type { Counters } from './counters.ts';
-import { remember } from './remember.ts';
 import type { Traffic, TransferFigures } from './transfer-service.ts';
+import { MAX_PEERS } from './thread-protocol.ts';
 
 /** Adds up the counters of all streams. */
 export interface TrafficTable {
@@ -43,7 +44,7 @@ export function createTrafficTable(isOtherZone: (peer: PeerId) => boolean): Traf
     const carrier = stream.isLibp2p ? 'libp2p' : 'bulk';
     totals[carrier] = plus(totals[carrier], wireBytes);
     if (isOtherZone(stream.peer)) totals.crossZone = plus(totals.crossZone, wireBytes);
-    remember(peers, stream.peer, plus(peers.get(stream.peer) ?? NONE, wireBytes));
+    setRecent(peers, stream.peer, plus(peers.get(stream.peer) ?? NONE, wireBytes), MAX_PEERS);
   };
 
   return {

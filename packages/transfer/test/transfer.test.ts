@@ -27,6 +27,7 @@ import {
 import type { RawClient, RawServer } from './support/raw-peer.ts';
 import { newClusterKey, newCredentials, newPack, range, startHost, until } from './support/test-host.ts';
 import type { TestHost } from './support/test-host.ts';
+import { readStored } from '../../content/test/conformance/stored-piece.ts';
 
 const ALL = range(0, 8);
 const NO_LIMITS = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
@@ -135,7 +136,7 @@ describe('segments', () => {
     const wireBytes = framed(pack).reduce((sum, { frame }) => sum + 4 + frame.length, 0);
     for (const result of [await fetchFrom(a, pack), await child.done])
       expect(result).toMatchObject({ outcome: 'complete', wireBytes, plainBytes: pack.bytes.length });
-    expect((await c.store.readStored(pack.descriptor.id, 1)).encoding).toBe('zstd');
+    expect((await readStored(c.store, pack.descriptor.id, 1)).encoding).toBe('zstd');
     expect(await c.chunksOf(pack)).toEqual(ALL);
   });
 

@@ -2,7 +2,6 @@ import type { Waiting } from '@quarry/runtime';
 import type { ChunkSet } from '../chunk-set.ts';
 import type { Domain, PackId } from '../ids.ts';
 import type { PackAccess, PackDescriptor } from '../pack-descriptor.ts';
-import type { Encoding } from '../piece-encoding.ts';
 import type { VerifiedPiece } from '../verified-piece.ts';
 import type { ChunkFiles } from './chunk-file.ts';
 
@@ -42,8 +41,6 @@ export interface PackStore {
   present(pack: PackId): ChunkSet | undefined;
   /** Which nodes may read a known pack from this host; undefined for an unknown pack. From memory. */
   access(pack: PackId): PackAccess | undefined;
-  /** Whether pieces of the pack may be stored as frames. From memory. */
-  hasFrames(pack: PackId): boolean;
   /**
    * Returns for each digest (32 bytes each, concatenated) a present chunk in one of `domains`. If there is none and
    * `allowAbsent` is set, returns a known absent chunk. Otherwise returns undefined.
@@ -86,15 +83,6 @@ export interface PackStore {
   ): Promise<string>;
   /** Begins a pack whose descriptor is not known yet; see PackStage. Several stages may be open at the same time. */
   stagePack(waiting?: Waiting): Promise<PackStage>;
-  /**
-   * Reads a whole piece in the form in which it is stored, plain or as a zstd frame, to send it to a peer. The frame's
-   * checksum is checked, the digests of its chunks are not. Uses `into` if it is long enough.
-   */
-  readStored(
-    pack: PackId,
-    piece: number,
-    options?: Waiting & { readonly into?: Uint8Array | undefined },
-  ): Promise<StoredPiece>;
   /** Reads `count` consecutive chunks into `into`, which must have exactly their plain size, or into a new buffer. */
   readChunks(
     pack: PackId,
@@ -221,11 +209,6 @@ export interface ImageFileRoom {
   write(bytes: Uint8Array, offset: number): Promise<void>;
   /** Whether these chunks are at `offset` of the file, and were checked when they arrived. */
   isReady(descriptor: PackDescriptor, firstChunk: number, count: number, offset: number): boolean;
-}
-
-export interface StoredPiece {
-  readonly encoding: Encoding;
-  readonly bytes: Uint8Array;
 }
 
 export interface LentChunks {

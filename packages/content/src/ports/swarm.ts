@@ -6,7 +6,6 @@ import type { ImageRecord } from '../image-record.ts';
 import type { Manifest } from '../manifest.ts';
 import type { PackDescriptor } from '../pack-descriptor.ts';
 import type { VerifiedPiece } from '../verified-piece.ts';
-import type {} from './pack-store.ts';
 
 /**
  * The source of bytes, in the order in which a node prefers them. Bytes from `seeder` and `origin` use the link of the
@@ -21,13 +20,13 @@ export type BytesBySource = Readonly<Record<SourceKind, number>>;
  * The other hosts. Rules for every implementation:
  * - Data with a wrong digest or signature is never returned or stored. The peer that sent it is banned, and another
  *   peer is asked.
- * - `find…` resolves to undefined if no connected peer has the data.
+ * - `find…` resolves to undefined if no host that it asks has the data.
  * - All calls reject with the signal's reason when it aborts.
  */
 export interface Swarm {
   /**
-   * Returns records for `ref` with valid signatures from connected peers, latest first. Seeders are asked first. The
-   * caller decides whether to trust the publishers.
+   * Returns records for `ref` with valid signatures, latest first. The tracker names the hosts to ask. The caller
+   * decides whether to trust the publishers.
    * `imageBytes` and `hash` are known only to callers that may read the image in the origin. With them, private images
    * are found too, and the key is kept for one minute for `findManifest`. Images
    * that their owner has withdrawn are not found.
@@ -53,9 +52,9 @@ export interface Swarm {
   ): Promise<PackDescriptor | undefined>;
   /**
    * Downloads the wanted chunks into the store, from peers and seeders, or from `origin` if they do not have them.
-   * One schedule covers all packs. Each piece is requested from one source at a time, and from a second one if the
-   * first stalls. Concurrent fetches of this node share pieces. Resolves when all chunks are present. Rejects with
-   * SWARM_NO_SOURCE, which lists the missing chunks, after `giveUpMs` without progress.
+   * The tracker chooses one source for each segment, and another one if that stalls. Concurrent fetches of this node
+   * share segments. Resolves when all chunks are present. Rejects with SWARM_NO_SOURCE, which lists the missing
+   * chunks, after `giveUpMs` without progress.
    */
   fetch(
     wants: readonly PackWant[],
@@ -63,7 +62,7 @@ export interface Swarm {
       readonly origin?: PieceSource | undefined;
       readonly onProgress?: (progress: FetchProgress) => void;
       /**
-       * Called with the number of further bytes received. They may belong to incomplete pieces: one piece can take
+       * Called with the number of further bytes received. They may belong to incomplete segments: one can take
        * seconds over a slow link.
        */
       readonly onBytes?: ((bytes: number) => void) | undefined;
@@ -169,8 +168,6 @@ export interface FetchProgress {
 }
 
 export interface FetchReport extends FetchProgress {
-  /** Bytes that arrived although they were already present, because two sources were asked. */
-  readonly duplicateBytes: number;
   readonly badChunks: number;
   readonly durationMs: number;
 }

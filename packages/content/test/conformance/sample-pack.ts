@@ -7,7 +7,7 @@ import { createPackDescriptor, decodePackDescriptor, encodePackDescriptor } from
 import { chunkOffset, pieceChunks } from '../../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../../src/pack-descriptor.ts';
 import { encodePiece } from '../../src/piece-encoding.ts';
-import { verifyFrame, verifyPiece } from '../../src/verified-piece.ts';
+import { verifyPiece } from '../../src/verified-piece.ts';
 import type { VerifiedPiece } from '../../src/verified-piece.ts';
 
 export interface SamplePackOptions {
@@ -80,7 +80,7 @@ export function samplePack(options: SamplePackOptions): SamplePack {
     framed(index) {
       const frame = encodePiece(piece(index).bytes);
       if (!frame) throw new TypeError(`piece ${index} does not get smaller: make the pack compressible`);
-      return { ...verifyFrame(descriptor, index, frame), frame };
+      return { ...piece(index), frame };
     },
   };
 }

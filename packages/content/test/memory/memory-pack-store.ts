@@ -1,10 +1,10 @@
 import { chunksOf, copyChunkSet, countChunks } from '../../src/chunk-set.ts';
 import { limits } from '../../src/limits.ts';
 import { chunkOffset, packAccess } from '../../src/pack-descriptor.ts';
-import type { PackDescriptor } from '../../src/pack-descriptor.ts';
 import type { ChunkLocation, PackStore, VerifyReport } from '../../src/ports/pack-store.ts';
 import { createMemoryPackStage } from './memory-pack-stage.ts';
 import { MemoryPacks, sum } from './memory-packs.ts';
+import type { ShowsFrames } from '../conformance/stored-piece.ts';
 
 /** A PackStore in memory: for tests, and for nodes without a disk. */
 export function createMemoryPackStore(): PackStore {
@@ -17,7 +17,7 @@ function findCalls(
   state: MemoryPacks,
 ): Pick<
   PackStore,
-  'addPack' | 'findPack' | 'inventory' | 'present' | 'access' | 'hasFrames' | 'findChunks' | 'writePiece' | 'stagePack'
+  'addPack' | 'findPack' | 'inventory' | 'present' | 'access' | 'findChunks' | 'writePiece' | 'stagePack'
 > {
   return {
     async addPack(descriptor, { signal } = {}) {
@@ -36,11 +36,6 @@ function findCalls(
       state.enter();
       const known = state.packs.get(pack);
       return known && copyChunkSet(known.present);
-    },
-    hasFrames(pack) {
-      state.enter();
-      const known = state.packs.get(pack);
-      return known !== undefined && known.storedBytes < known.presentBytes;
     },
     access(pack) {
       state.enter();
@@ -69,18 +64,9 @@ function findCalls(
 }
 
 /** The calls that read chunks. */
-function readCalls(state: MemoryPacks): Pick<PackStore, 'readStored' | 'readChunks'> {
+function readCalls(state: MemoryPacks): Pick<PackStore, 'readChunks'> & ShowsFrames {
   return {
-    async readStored(pack, piece, { into, signal } = {}) {
-      state.enter(signal);
-      const known = state.getPack(pack);
-      if (!isPiece(known.descriptor, piece)) throw new TypeError(`pack ${pack} has no piece ${piece}`);
-      const { encoding, bytes } = known.readStored(piece);
-      known.usedAt = state.nextUse();
-      const room = roomFor(bytes.length, into);
-      room.set(bytes);
-      return { encoding, bytes: room };
-    },
+    frameOf: (pack, piece) => state.getPack(pack).frameOf(piece),
     async readChunks(pack, firstChunk, count, { into, signal } = {}) {
       state.enter(signal);
       const known = state.getAny(pack);
@@ -228,12 +214,4 @@ function checkCalls(
       state.locations.clear();
     },
   };
-}
-
-function isPiece(descriptor: PackDescriptor, piece: number): boolean {
-  return Number.isInteger(piece) && piece >= 0 && piece < descriptor.pieceCount;
-}
-
-function roomFor(bytes: number, into: Uint8Array | undefined): Uint8Array {
-  return into && into.length >= bytes ? into.subarray(0, bytes) : new Uint8Array(bytes);
 }

@@ -11,7 +11,6 @@ import {
 } from '../../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../../src/pack-descriptor.ts';
 import { decodePiece } from '../../src/piece-encoding.ts';
-import type { StoredPiece } from '../../src/ports/pack-store.ts';
 import type { VerifiedPiece } from '../../src/verified-piece.ts';
 import { MemoryStoreError } from './memory-store-error.ts';
 
@@ -30,11 +29,8 @@ export interface MemoryPack {
    * @throws MemoryStoreError STORE_CHUNK_ABSENT
    */
   read(chunks: readonly number[], into: Uint8Array): void;
-  /**
-   * A whole piece in the form in which it is stored; not a copy.
-   * @throws MemoryStoreError STORE_CHUNK_ABSENT
-   */
-  readStored(piece: number): StoredPiece;
+  /** The frame of a piece that is stored as one; not a copy. */
+  frameOf(piece: number): Uint8Array | undefined;
   /**
    * Removes chunks. If a chunk is part of a frame, its whole piece is removed. Returns the number of removed chunks.
    */
@@ -124,13 +120,7 @@ export function createMemoryPack(descriptor: PackDescriptor, usedAt: number): Me
       return added;
     },
     read,
-    readStored(piece) {
-      const { first, count } = pieceChunks(descriptor, piece);
-      for (let chunk = first; chunk < first + count; chunk += 1) checkPresent(chunk);
-      const frame = frames[piece];
-      if (frame) return { encoding: 'zstd', bytes: frame };
-      return { encoding: 'plain', bytes: Buffer.concat(chunks.slice(first, first + count).filter((each) => !!each)) };
-    },
+    frameOf: (piece) => frames[piece],
     drop(dropped) {
       let count = 0;
       for (const chunk of dropped) {

@@ -9,7 +9,8 @@ import {
 } from '@quarry/content';
 import type { ImageRecord, Manifest, ManifestId, PeerId } from '@quarry/content';
 import type { CallOptions, Network } from '@quarry/network';
-import { createRequestLimit, setRecent, SwarmError } from '@quarry/network/messages';
+import { createRequestLimit, SwarmError } from '@quarry/network/messages';
+import { setRecent } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import {
   holdDecision,

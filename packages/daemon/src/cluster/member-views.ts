@@ -1,5 +1,6 @@
 import type { MemberFigures, OwnState } from '@quarry/console';
-import type { PackStore } from '@quarry/content';
+import type { PackStore, PeerId } from '@quarry/content';
+import { createRequestLimit } from '@quarry/network/messages';
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { ControlView } from '../common/call-types.ts';
 import { version } from '../version.ts';
@@ -12,27 +13,15 @@ type MemberViewName = 'figures' | 'fetches' | 'fetch' | 'transfers' | 'demand' |
 /** Returns a view as JSON, or undefined if it does not exist. `query` comes from a peer and is not checked. */
 type ReadMemberView = (query: unknown, waiting: Abortable) => unknown;
 
-/** A peer may send this number of requests at once, then one in each `REFILL_MS`: some reports are large. */
-const BURST = 64;
-const REFILL_MS = 50;
-/** Maximum number of peers whose requests are counted. */
-const MAX_PEERS = 4096;
+/** Limit on the requests of one peer, because some reports are large. */
+const REQUEST_LIMIT = { burst: 64, perSecond: 20 };
 
 export type MemberViews = ReturnType<typeof createMemberViews>;
 
 /** Reports that parts of the daemon provide to peers. Only trusted peers receive views that name private images. */
 export function createMemberViews(deps: { readonly clock: Clock; readonly trusts: (peer: string) => boolean }) {
   const views = new Map<string, { readonly read: ReadMemberView; readonly isForAll: boolean }>();
-  const spent = new Map<string, { asks: number; atMs: number }>();
-  const admits = (peer: string): boolean => {
-    const nowMs = deps.clock.now();
-    const before = spent.get(peer) ?? { asks: 0, atMs: nowMs };
-    const asks = Math.max(0, before.asks - (nowMs - before.atMs) / REFILL_MS) + 1;
-    if (asks > BURST) return false;
-    if (spent.size >= MAX_PEERS) spent.clear();
-    spent.set(peer, { asks, atMs: nowMs });
-    return true;
-  };
+  const admits = createRequestLimit(deps.clock, REQUEST_LIMIT);
   return {
     /**
      * `isForAll`: also answers members that are not trusted.
@@ -53,7 +42,7 @@ export function createMemberViews(deps: { readonly clock: Clock; readonly trusts
       { peer, signal }: { readonly peer: string; readonly signal: AbortSignal },
     ): Promise<unknown> {
       const view = views.get(name);
-      if (!view || !(view.isForAll || deps.trusts(peer)) || !admits(peer)) return undefined;
+      if (!view || !(view.isForAll || deps.trusts(peer)) || !admits(peer as PeerId)) return undefined;
       return await view.read(query, { signal });
     },
   };

@@ -97,7 +97,6 @@ export interface FetchToFileReport {
   readonly bytesBySource: BytesBySource;
   /** Bytes that crossed a link, compressed where the pieces were. */
   readonly wireBytesBySource: BytesBySource;
-  readonly duplicateBytes: number;
   readonly badChunks: number;
   readonly fetchMs: number;
   readonly rebuildMs: number;

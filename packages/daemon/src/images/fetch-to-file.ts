@@ -197,7 +197,6 @@ async function fetchAndRebuild(
       // chunks that were already in the store count as local
       bytesBySource: { ...report.bytesBySource, local: report.bytesBySource.local + report.presentBytes },
       wireBytesBySource: report.wireBytesBySource,
-      duplicateBytes: report.duplicateBytes,
       badChunks: report.badChunks,
       fetchMs: fetchedMs - startMs,
       rebuildMs: clock.now() - fetchedMs,

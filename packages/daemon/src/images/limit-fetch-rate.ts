@@ -22,8 +22,8 @@ const MAX_UNDER_WAY = 2;
 const GUESSED_CHUNK_BYTES = 64 * 1024;
 
 /**
- * Counts the bytes on the link, including duplicates. If a slice took fewer bytes than expected, the next one pays
- * less. So the received bytes never exceed rate × time by more than the slices in flight.
+ * Counts the bytes on the link. If a slice took fewer bytes than expected, the next one pays less. So the received
+ * bytes never exceed rate × time by more than the slices in flight.
  */
 export function limitFetchRate({ swarm, store, clock }: LimitFetchRateDeps, pace: RateLimit): Swarm {
   return {
@@ -55,7 +55,7 @@ export function limitFetchRate({ swarm, store, clock }: LimitFetchRateDeps, pace
           },
         });
         reports.set(slice, report);
-        credit += slice.bytes - report.wireBytes - report.duplicateBytes;
+        credit += slice.bytes - report.wireBytes;
       };
       try {
         for (;;) {
@@ -125,12 +125,11 @@ function createSlices(wants: readonly PackWant[], descriptors: ReadonlyMap<PackI
 }
 
 function sumReports(slices: readonly SliceReport[]): Omit<FetchReport, 'wantedBytes' | 'durationMs'> {
-  const sum = (name: 'fetchedBytes' | 'wireBytes' | 'duplicateBytes' | 'badChunks'): number =>
+  const sum = (name: 'fetchedBytes' | 'wireBytes' | 'badChunks'): number =>
     slices.reduce((total, slice) => total + (slice[name] ?? 0), 0);
   return {
     fetchedBytes: sum('fetchedBytes'),
     wireBytes: sum('wireBytes'),
-    duplicateBytes: sum('duplicateBytes'),
     badChunks: sum('badChunks'),
     bytesBySource: sumSources(slices.map(({ bytesBySource }) => bytesBySource)),
     wireBytesBySource: sumSources(slices.map(({ wireBytesBySource }) => wireBytesBySource)),

@@ -98,7 +98,6 @@ async function keep(name: string, isSeeder: boolean) {
         ...sums,
         bytesBySource,
         wireBytesBySource: bytesBySource,
-        duplicateBytes: 0,
         badChunks: 0,
         durationMs: 1,
       };

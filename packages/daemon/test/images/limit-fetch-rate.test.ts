@@ -51,7 +51,6 @@ async function subject(wirePart: number, failAt = Infinity): Promise<Subject> {
           bytesBySource: by,
           wireBytes: bytes * wirePart,
           wireBytesBySource: { ...by, peer: bytes * wirePart },
-          duplicateBytes: 0,
           badChunks: 0,
           durationMs: 100,
         };

@@ -1,7 +1,7 @@
 import { imageKeyOf, imageLocator, openTombstone, TOMBSTONE_MS } from '@quarry/content';
 import type { ImageKey, ImageLocator, ImageRecord, Tombstone } from '@quarry/content';
-import { setRecent } from '@quarry/network/messages';
 import type { RelayedTombstone } from '@quarry/tracker';
+import { setRecent } from '@quarry/runtime';
 import type { ClusterImagesDeps, ImageHandlers } from './images-port.ts';
 import { hexOf, isPublic, topicsOf } from './records.ts';
 

@@ -14,7 +14,6 @@ export interface ChunkCounts {
   /** The part that crossed a link, in bytes on the link (compressed, if the pieces were). */
   wireBytesBySource: BytesBySource;
   /** Bytes that arrived and were here already. */
-  duplicateBytes: number;
   badChunks: number;
 }
 
@@ -69,7 +68,6 @@ export async function fetchChunks(
     const message = `no peer or origin has the missing parts of the image: ${messageOf(cause)}`;
     throw new ImageError('IMAGE_CHUNKS_ABSENT', message, { details, cause, canRetry: true });
   });
-  counts.duplicateBytes += report.duplicateBytes;
   counts.badChunks += report.badChunks;
   onProgress(report);
 }

@@ -1,14 +1,13 @@
 import {
   addChunk,
   chunkDigest,
-  chunkLength,
   chunksOf,
   copyChunkSet,
   createChunkSet,
-  hasChunk,
   isEmpty,
   limits,
   minus,
+  plainBytesOf,
   publicDomain,
   removeChunk,
 } from '@quarry/content';
@@ -60,9 +59,9 @@ export async function planFetch(
     const descriptor = descriptorOf(pack);
     const present = store.present(pack);
     const missing = present ? minus(need, present) : copyChunkSet(need);
-    const neededBytes = bytesOf(descriptor, need);
+    const neededBytes = plainBytesOf(descriptor, need);
     wantedBytes += neededBytes;
-    presentBytes += neededBytes - bytesOf(descriptor, missing);
+    presentBytes += neededBytes - plainBytesOf(descriptor, missing);
     if (isEmpty(missing)) continue;
     const found = await findElsewhere(store, descriptor, missing, options.signal);
     for (const { chunk } of found) removeChunk(missing, chunk);
@@ -85,13 +84,6 @@ export function withWants(
   for (const chunk of chunks) addChunk(set, chunk);
   const want = { pack, chunks: set };
   return known ? wants.map((other) => (other === known ? want : other)) : [...wants, want];
-}
-
-function bytesOf(descriptor: PackDescriptor, chunks: ChunkSet): number {
-  let bytes = 0;
-  for (let chunk = 0; chunk < chunks.chunkCount; chunk += 1)
-    if (hasChunk(chunks, chunk)) bytes += chunkLength(descriptor, chunk);
-  return bytes;
 }
 
 /**

@@ -105,7 +105,7 @@ class FetchedSource implements SwarmSource {
     const { selection: manifest = found.manifest, range, into } = options;
     [this.#deps, this.found, this.#options, this.#manifest] = [deps, found, options, manifest];
     const signal = (this.#signal = AbortSignal.any([options.signal, this.#closing.signal]));
-    const sums = { wantedBytes: 0, presentBytes: 0, duplicateBytes: 0, badChunks: 0 };
+    const sums = { wantedBytes: 0, presentBytes: 0, badChunks: 0 };
     this.#counts = { ...sums, bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES };
     const refetch: StepReaderDeps['refetch'] = (wants) => swarm.fetch(wants, { signal, origin: this.#pieces });
     this.#reader = createStepReader({ ...deps, refetch }, manifest, range, { signal, isLoaded: into === undefined });

@@ -50,7 +50,7 @@ export function createManualSwarm(store: PackStore, peer: Peer): ManualSwarm {
         const bytes = { peer: 0 };
         const report = (): FetchReport => {
           const bytesBySource = { local: 0, peer: bytes.peer, seeder: 0, origin: 0 };
-          const sums = { wantedBytes: 0, fetchedBytes: bytes.peer, wireBytes: bytes.peer, duplicateBytes: 0 };
+          const sums = { wantedBytes: 0, fetchedBytes: bytes.peer, wireBytes: bytes.peer };
           return { ...sums, bytesBySource, wireBytesBySource: bytesBySource, badChunks: 0, durationMs: 0 };
         };
         const fetch: Running = {

@@ -60,7 +60,6 @@ export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[])
         wireBytes: fetchedBytes,
         wireBytesBySource: { ...bytesBySource },
         bytesBySource: { ...bytesBySource },
-        duplicateBytes: 0,
         badChunks,
         durationMs: 0,
       });

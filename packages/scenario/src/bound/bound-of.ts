@@ -1,4 +1,5 @@
-import { addPackSets, bytesOf, commonPackSets, minusPackSets, packSetsOf } from '../pack-sets.ts';
+import { addPackSets, minusPackSets } from '@quarry/content';
+import { bytesOf, commonPackSets, packSetsOf } from '../pack-sets.ts';
 import type { PackSets } from '../pack-sets.ts';
 import type { Storm, StormFault } from '../storm.ts';
 import { demandOf, holdingsOf, originRateOf, ownBounds } from './storm-demand.ts';

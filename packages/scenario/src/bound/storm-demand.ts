@@ -1,4 +1,5 @@
-import { addPackRun, addPackSets, bytesOf, commonPackSets, minusPackSets, packSetsOf } from '../pack-sets.ts';
+import { addPackSets, minusPackSets } from '@quarry/content';
+import { addPackRun, bytesOf, commonPackSets, packSetsOf } from '../pack-sets.ts';
 import type { PackSets } from '../pack-sets.ts';
 import type { Storm } from '../storm.ts';
 

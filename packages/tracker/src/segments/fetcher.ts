@@ -1,5 +1,5 @@
 /** `Swarm.fetch`: tells the tracker what this host needs, and does what the tracker assigns. */
-import { addAll, chunksPerPieceFor, chunksPerSegment, createChunkSet } from '@quarry/content';
+import { addAll, chunksPerPieceFor, chunksPerSegment, createChunkSet, intersect } from '@quarry/content';
 import type { FetchReport, PackId, PackStore, PackWant, PeerId, SegmentResult, SegmentStream } from '@quarry/content';
 import type { SourceKind, Transfer } from '@quarry/content';
 import type { Network } from '@quarry/network';
@@ -16,7 +16,7 @@ import type { FetchOptions, WantedPack } from './running-fetch.ts';
 import { REPORT_MS, segmentChannel } from './segment-messages.ts';
 import type { Assignment, PackNeed, SegmentId, SegmentNotice } from './segment-messages.ts';
 import { createSegmentQueries } from './segment-queries.ts';
-import { chunksOfSegment, intersect, needOf } from './segment-sets.ts';
+import { chunksOfSegment, needOf } from './segment-sets.ts';
 import { Streams } from './streams.ts';
 import type { Lack } from './streams.ts';
 
@@ -128,7 +128,7 @@ class SegmentFetcher {
         await fetch.result.promise;
       }
       const durationMs = clock.now() - fetch.beganAtMs;
-      return { ...fetch.progress(), duplicateBytes: 0, badChunks: fetch.corruptStreams, durationMs };
+      return { ...fetch.progress(), badChunks: fetch.corruptStreams, durationMs };
     } finally {
       signal?.removeEventListener('abort', onAbort);
       lease.release();

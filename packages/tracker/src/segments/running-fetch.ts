@@ -1,8 +1,8 @@
-import { addAll, countChunks, createChunkSet, isEmpty, minus } from '@quarry/content';
+import { addAll, countChunks, createChunkSet, intersect, isEmpty, minus, plainBytesOf } from '@quarry/content';
 import type { ChunkSet, FetchProgress, PackDescriptor, PackId, SourceKind, Swarm } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { counted } from '@quarry/runtime';
-import { countInSegment, intersect, plainBytesOf } from './segment-sets.ts';
+import { countInSegment } from './segment-sets.ts';
 
 export type FetchOptions = NonNullable<Parameters<Swarm['fetch']>[1]>;
 

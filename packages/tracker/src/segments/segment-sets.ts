@@ -1,12 +1,9 @@
 /** Turns sets of chunks into what the tracker hears about segments. Pure. */
 import {
   addRun,
-  chunkLength,
-  chunksOf,
   chunksPerSegment,
   createChunkSet,
   hasChunk,
-  minus,
   packBytes,
   segmentChunks,
   segmentCount,
@@ -32,16 +29,6 @@ export function chunksOfSegment(chunkCount: number, segment: number): ChunkSet {
   const { first, count } = segmentChunks(chunkCount, segment);
   addRun(set, first, count);
   return set;
-}
-
-export function intersect(set: ChunkSet, other: ChunkSet): ChunkSet {
-  return minus(set, minus(set, other));
-}
-
-export function plainBytesOf(descriptor: PackDescriptor, set: ChunkSet): number {
-  let bytes = 0;
-  for (const chunk of chunksOf(set)) bytes += chunkLength(descriptor, chunk);
-  return bytes;
 }
 
 export function holdingOf(pack: PackId, present: ChunkSet | undefined): PackHolding {

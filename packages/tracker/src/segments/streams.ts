@@ -1,9 +1,9 @@
 /** Runs the streams that the tracker assigns to this host: at most one for each segment. */
-import { countChunks, minus, segmentCount } from '@quarry/content';
+import { countChunks, intersect, minus, plainBytesOf, segmentCount } from '@quarry/content';
 import type { ChunkSet, PackDescriptor, PackId, PackStore, SegmentResult, SegmentStream } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
 import type { Assignment, SegmentId, StreamEnd, StreamProgress } from './segment-messages.ts';
-import { chunksOfSegment, countInSegment, intersect, isWholeIn, plainBytesOf } from './segment-sets.ts';
+import { chunksOfSegment, countInSegment, isWholeIn } from './segment-sets.ts';
 
 /** Far more than a tracker assigns. A hostile one cannot make this host open more connections. */
 const MAX_STREAMS = 64;

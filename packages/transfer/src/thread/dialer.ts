@@ -1,12 +1,13 @@
 import type { PeerId } from '@quarry/content';
+import { setRecent } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { CONNECTIONS, increase } from '../counters.ts';
 import type { Counters } from '../counters.ts';
 import type { Endpoint } from '../data-addresses.ts';
-import { remember } from '../remember.ts';
 import { connectTls } from './connection.ts';
 import type { Connection } from './connection.ts';
 import type { PairKeys } from './pair-keys.ts';
+import { MAX_PEERS } from '../thread-protocol.ts';
 
 /** Opens data connections, and keeps idle ones. */
 export interface Dialer {
@@ -85,7 +86,7 @@ export function createDialer(deps: DialerDeps): Dialer {
       let isLate = false;
       const giveUp = (): void => {
         const pauseMs = Math.min(MAX_PAUSE_MS, 2 * (last?.pauseMs ?? 0) || FIRST_PAUSE_MS);
-        remember(histories, peer, { endpoints: names, pauseMs, pausedUntilMs: clock.now() + pauseMs });
+        setRecent(histories, peer, { endpoints: names, pauseMs, pausedUntilMs: clock.now() + pauseMs }, MAX_PEERS);
         isLate = true;
         resolve(undefined);
       };
@@ -94,7 +95,7 @@ export function createDialer(deps: DialerDeps): Dialer {
         cancelPatience();
         if (!winner) return isLate ? undefined : giveUp();
         const { connection, host } = winner;
-        remember(histories, peer, { endpoints: names, host, pauseMs: 0, pausedUntilMs: -Infinity });
+        setRecent(histories, peer, { endpoints: names, host, pauseMs: 0, pausedUntilMs: -Infinity }, MAX_PEERS);
         increase(counters, CONNECTIONS, 1);
         connection.stream.once('close', () => increase(counters, CONNECTIONS, -1));
         if (isLate) release(peer, connection);

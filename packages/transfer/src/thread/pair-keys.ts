@@ -2,8 +2,9 @@ import { constants, createPrivateKey, createPublicKey, diffieHellman, hkdfSync }
 import type { SecureContextOptions } from 'node:tls';
 import { ed25519 } from '@noble/curves/ed25519.js';
 import type { PeerId } from '@quarry/content';
-import { remember } from '../remember.ts';
+import { setRecent } from '@quarry/runtime';
 import type { OwnKeys } from '../thread-protocol.ts';
+import { MAX_PEERS } from '../thread-protocol.ts';
 
 /**
  * The pre-shared keys of TLS. Only a client and a server that have their private keys and the cluster key can compute
@@ -54,7 +55,7 @@ export function createPairKeys({ peerId: self, seed, clusterSecret }: OwnKeys): 
   const keyOf = (peer: string, pair: string): Buffer | undefined => {
     const secret = secrets.get(peer) ?? agree(peer);
     if (!secret) return undefined;
-    remember(secrets, peer, secret);
+    setRecent(secrets, peer, secret, MAX_PEERS);
     return Buffer.from(hkdfSync('sha256', secret, clusterSecret, `quarry data key v1 ${pair}`, 32));
   };
   return {

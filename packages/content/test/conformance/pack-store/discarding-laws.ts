@@ -181,7 +181,6 @@ async function expectForgotten(store: PackStore, pack: SamplePack): Promise<void
   expect(knownIds(store)).not.toContain(id);
   expect(store.present(id)).toBeUndefined();
   expect(await store.findChunks(digestsOf(pack, [0]), { domains, allowAbsent: true })).toEqual([undefined]);
-  await expectCode(store.readStored(id, 0), 'STORE_PACK_UNKNOWN');
   await expectCode(store.writePiece(pack.piece(0)), 'STORE_PACK_UNKNOWN');
 }
 

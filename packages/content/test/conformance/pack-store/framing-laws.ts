@@ -7,6 +7,7 @@ import type { SamplePack, SamplePackOptions } from '../sample-pack.ts';
 import { fullPieceMask, pieceChunks } from '../../../src/pack-descriptor.ts';
 import { expectBytes, expectCode } from './subject.ts';
 import type { Laws, PackStoreHarness } from './subject.ts';
+import { readStored } from '../stored-piece.ts';
 
 const compressible = { seed: 1, isCompressible: true } as const;
 
@@ -58,42 +59,30 @@ export function framingLaws({ open }: Laws): void {
     const { id } = pack.descriptor;
     await store.addPack(pack.descriptor);
     await store.writePiece(pack.piece(1));
-    expect(store.hasFrames(id)).toBe(false);
     await store.writePiece(pack.framed(0));
     await store.writePiece(pack.piece(2, 0b011));
-    expect(store.hasFrames(id)).toBe(true);
-    const framed = await store.readStored(id, 0);
+    const framed = await readStored(store, id, 0);
     expect(framed.encoding).toBe('zstd');
     expectBytes(framed.bytes, pack.framed(0).frame);
-    const plain = await store.readStored(id, 1);
+    const plain = await readStored(store, id, 1);
     expect(plain.encoding).toBe('plain');
     expectBytes(plain.bytes, pack.run(4, 4));
-    await expect(store.readStored(id, 2)).rejects.toMatchObject({
+    await expect(readStored(store, id, 2)).rejects.toMatchObject({
       code: 'STORE_CHUNK_ABSENT',
       details: { pack: id, chunk: 10 },
     });
-    await expect(store.readStored(id, 3)).rejects.toThrow(TypeError);
-    await expectCode(store.readStored(samplePack({ seed: 9 }).descriptor.id, 0), 'STORE_PACK_UNKNOWN');
   });
 
   test.for([
     ['a frame', true],
     ['a plain piece', false],
-  ] as const)('%s is read into the buffer that the reader brings, if it is long enough', async ([, isFramed]) => {
+  ] as const)('%s is read into the buffer that the reader brings', async ([, isFramed]) => {
     const store = await open();
     const pack = samplePack(compressible);
     const { id } = pack.descriptor;
     await store.addPack(pack.descriptor);
     await store.writePiece(isFramed ? pack.framed(0) : pack.piece(0));
-    const stored = isFramed ? pack.framed(0).frame : pack.run(0, 4);
-    const room = new Uint8Array(pack.run(0, 4).length + 20);
-    const { bytes } = await store.readStored(id, 0, { into: room.subarray(10) });
-    expect([bytes.buffer, bytes.byteOffset, bytes.length]).toEqual([room.buffer, 10, stored.length]);
-    expectBytes(bytes, stored);
-    expectBytes(room.subarray(0, 10), new Uint8Array(10));
-    expectBytes(room.subarray(10 + stored.length), new Uint8Array(room.length - 10 - stored.length));
-    expectBytes((await store.readStored(id, 0, { into: new Uint8Array(stored.length - 1) })).bytes, stored);
-    const into = room.subarray(0, pack.run(1, 2).length);
+    const into = new Uint8Array(pack.run(1, 2).length);
     expect(await store.readChunks(id, 1, 2, { into })).toBe(into);
     expectBytes(into, pack.run(1, 2));
   });
@@ -107,9 +96,8 @@ export function framingLaws({ open }: Laws): void {
     const { frame } = pack.framed(0);
     await store.writePiece(written);
     written.frame.fill(0xff);
-    (await store.readStored(id, 0)).bytes.fill(0xff);
     (await store.readChunks(id, 0, 4)).fill(0xff);
-    expectBytes((await store.readStored(id, 0)).bytes, frame);
+    expectBytes((await readStored(store, id, 0)).bytes, frame);
     expectBytes(await store.readChunks(id, 0, 4), pack.run(0, 4));
   });
 
@@ -142,7 +130,7 @@ export function mixedEncodingLaws({ open }: Laws): void {
     await store.addPack(pack.descriptor);
     await store.writePiece(pack.piece(0, 0b0100));
     await store.writePiece(pack.framed(0));
-    const { encoding, bytes } = await store.readStored(id, 0);
+    const { encoding, bytes } = await readStored(store, id, 0);
     expect(encoding).toBe('plain');
     expectBytes(bytes, pack.run(0, 4));
     expect(store.usage()).toMatchObject({ presentBytes: bytes.length, storedBytes: bytes.length });
@@ -162,8 +150,8 @@ export function mixedEncodingLaws({ open }: Laws): void {
     await store.writePiece(pack.framed(1));
     expect(told).toEqual([]);
     expect(store.usage()).toEqual(usage);
-    expect((await store.readStored(pack.descriptor.id, 0)).encoding).toBe('zstd');
-    expect((await store.readStored(pack.descriptor.id, 1)).encoding).toBe('plain');
+    expect((await readStored(store, pack.descriptor.id, 0)).encoding).toBe('zstd');
+    expect((await readStored(store, pack.descriptor.id, 1)).encoding).toBe('plain');
   });
 
   test('a piece that is written plain, in parts and as a frame at the same moment is never half of each', async () => {
@@ -182,7 +170,7 @@ export function mixedEncodingLaws({ open }: Laws): void {
       await Promise.all(turned.map((piece) => store.writePiece(piece)));
       expect(told).toBe(0b1111);
       expectBytes(await store.readChunks(id, 0, 4), pack.run(0, 4));
-      const { encoding, bytes } = await store.readStored(id, 0);
+      const { encoding, bytes } = await readStored(store, id, 0);
       expectBytes(bytes, encoding === 'zstd' ? pack.framed(0).frame : pack.run(0, 4));
       expect(store.usage()).toMatchObject({ presentBytes: pack.run(0, 4).length, storedBytes: bytes.length });
     }
@@ -197,7 +185,7 @@ export function mixedEncodingLaws({ open }: Laws): void {
     await store.dropChunks(id, dropped);
     expect([...chunksOf(store.present(id) ?? createChunkSet(1))]).toEqual([0, 1, 2, 3, 8, 9, 10]);
     await expectCode(store.readChunks(id, 5, 1), 'STORE_CHUNK_ABSENT');
-    await expectCode(store.readStored(id, 1), 'STORE_CHUNK_ABSENT');
+    await expectCode(readStored(store, id, 1), 'STORE_CHUNK_ABSENT');
     const [first = Buffer.of(), , last = Buffer.of()] = framesOf(pack);
     expect(store.usage()).toMatchObject({
       presentBytes: pack.bytes.length - pack.run(4, 4).length,
@@ -259,27 +247,20 @@ export function damagedFrameLaws({ subject }: Laws, { capabilities }: PackStoreH
       expect((await store.verify()).badChunks).toEqual([]);
     });
 
-    test.for(['readStored', 'readChunks'] as const)(
-      'a damaged frame is not given out: %s drops its piece and says that it is absent',
-      async (read) => {
-        const { store, damage } = await subject();
-        const pack = await addFramed(store);
-        const { id } = pack.descriptor;
-        await store.sync();
-        await damage?.(id, 4);
-        const told: string[] = [];
-        store.onAbsent((absent) => told.push(absent));
-        const reading = {
-          readStored: () => store.readStored(id, 1),
-          readChunks: () => store.readChunks(id, 2, 7),
-        };
-        await expectCode(reading[read](), 'STORE_CHUNK_ABSENT');
-        expect(told).toEqual([id]);
-        expect([...chunksOf(store.present(id) ?? createChunkSet(1))]).toEqual([0, 1, 2, 3, 8, 9, 10]);
-        await store.writePiece(pack.piece(1));
-        expectBytes(await store.readChunks(id, 0, 11), pack.bytes);
-      },
-    );
+    test('a damaged frame is not given out: a read drops its piece and says that it is absent', async () => {
+      const { store, damage } = await subject();
+      const pack = await addFramed(store);
+      const { id } = pack.descriptor;
+      await store.sync();
+      await damage?.(id, 4);
+      const told: string[] = [];
+      store.onAbsent((absent) => told.push(absent));
+      await expectCode(store.readChunks(id, 2, 7), 'STORE_CHUNK_ABSENT');
+      expect(told).toEqual([id]);
+      expect([...chunksOf(store.present(id) ?? createChunkSet(1))]).toEqual([0, 1, 2, 3, 8, 9, 10]);
+      await store.writePiece(pack.piece(1));
+      expectBytes(await store.readChunks(id, 0, 11), pack.bytes);
+    });
   }
 
   test.for([1, 2, 3, 4])(
@@ -375,7 +356,7 @@ function createModel(pack: SamplePack): Model {
       return { presentBytes, storedBytes };
     },
     async compare(store, piece) {
-      const reading = store.readStored(descriptor.id, piece);
+      const reading = readStored(store, descriptor.id, piece);
       if (maskOf(piece) !== fullPieceMask(descriptor, piece)) return await expectCode(reading, 'STORE_CHUNK_ABSENT');
       const { encoding, bytes } = await reading;
       expect(encoding).toBe(framed.has(piece) ? 'zstd' : 'plain');

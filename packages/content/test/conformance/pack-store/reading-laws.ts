@@ -39,17 +39,10 @@ export function readingLaws({ open }: Laws): void {
     await expect(store.readChunks(pack.descriptor.id, first, count)).rejects.toThrow(TypeError);
   });
 
-  test.for([-1, 3, 0.5])('a pack of 11 chunks has no piece %d', async (piece) => {
-    const store = await open();
-    const pack = await addWhole(store, { seed: 1 });
-    await expect(store.readStored(pack.descriptor.id, piece)).rejects.toThrow(TypeError);
-  });
-
   test('the reader owns what it got: changing it changes nothing', async () => {
     const store = await open();
     const pack = await addWhole(store, { seed: 1 });
     const { id } = pack.descriptor;
-    (await store.readStored(id, 0)).bytes.fill(0xff);
     (await store.readChunks(id, 0, 4)).fill(0xff);
     expectBytes(await store.readChunks(id, 0, 4), pack.run(0, 4));
   });
@@ -57,7 +50,6 @@ export function readingLaws({ open }: Laws): void {
   test('reads of a pack that was never added say so', async () => {
     const store = await open();
     const { id } = samplePack({ seed: 1 }).descriptor;
-    await expectCode(store.readStored(id, 0), 'STORE_PACK_UNKNOWN');
     await expectCode(store.readChunks(id, 0, 1), 'STORE_PACK_UNKNOWN');
   });
 

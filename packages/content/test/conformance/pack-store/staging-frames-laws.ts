@@ -6,6 +6,7 @@ import { samplePack } from '../sample-pack.ts';
 import type { SamplePack } from '../sample-pack.ts';
 import { expectBytes } from './subject.ts';
 import type { Laws, PackStoreHarness } from './subject.ts';
+import { readStored } from '../stored-piece.ts';
 
 const compressible = { seed: 1, isCompressible: true } as const;
 
@@ -40,7 +41,7 @@ async function expectEncoded(store: PackStore, pack: SamplePack): Promise<void> 
   for (let piece = 0; piece < pieceCount; piece += 1) {
     const plain = pack.piece(piece).bytes;
     const frame = encodePiece(plain);
-    const { encoding, bytes } = await store.readStored(id, piece);
+    const { encoding, bytes } = await readStored(store, id, piece);
     expect(encoding, `piece ${piece}`).toBe(frame ? 'zstd' : 'plain');
     expectBytes(bytes, frame ?? plain);
     storedBytes += bytes.length;
@@ -63,9 +64,9 @@ export function stagingFramesLaws({ open }: Laws): void {
     expect(store.usage()).toMatchObject({ packs: 0, storedBytes: 0 });
     await stage.finish(pack.descriptor);
     expect(told).toEqual([0b1111, 0b1111, 0b111].map((mask, piece) => [id, piece, mask]));
-    expectBytes((await store.readStored(id, 0)).bytes, first);
-    expect((await store.readStored(id, 1)).encoding).toBe('plain');
-    expectBytes((await store.readStored(id, 2)).bytes, last);
+    expectBytes((await readStored(store, id, 0)).bytes, first);
+    expect((await readStored(store, id, 1)).encoding).toBe('plain');
+    expectBytes((await readStored(store, id, 2)).bytes, last);
     expectBytes(await store.readChunks(id, 0, 11), pack.bytes);
     const storedBytes = first.length + pack.run(4, 4).length + last.length;
     expect(store.usage()).toMatchObject({ presentBytes: pack.bytes.length, storedBytes });
@@ -82,8 +83,8 @@ export function stagingFramesLaws({ open }: Laws): void {
     await stage.finish(pack.descriptor);
     await Promise.all(appends);
     expectBytes(await store.readChunks(pack.descriptor.id, 0, 64), pack.bytes);
-    expect((await store.readStored(pack.descriptor.id, 3)).encoding).toBe('plain');
-    expect((await store.readStored(pack.descriptor.id, 4)).encoding).toBe('zstd');
+    expect((await readStored(store, pack.descriptor.id, 3)).encoding).toBe('plain');
+    expect((await readStored(store, pack.descriptor.id, 4)).encoding).toBe('zstd');
   });
 
   test.for([
@@ -112,7 +113,7 @@ export function stagingFramesLaws({ open }: Laws): void {
     await appendFramed(stage, pack, 0, 8);
     await stage.append([pack.chunk(8)]);
     await stage.finish(pack.descriptor);
-    expect((await store.readStored(pack.descriptor.id, 0)).encoding).toBe('plain');
+    expect((await readStored(store, pack.descriptor.id, 0)).encoding).toBe('plain');
     await expectEncoded(store, pack);
   });
 
@@ -125,7 +126,7 @@ export function stagingFramesLaws({ open }: Laws): void {
     await appendFramed(stage, pack, 7, 1);
     await appendFramed(stage, pack, 8, 3);
     await stage.finish(pack.descriptor);
-    const encodings = await Promise.all([0, 1, 2].map((piece) => store.readStored(pack.descriptor.id, piece)));
+    const encodings = await Promise.all([0, 1, 2].map((piece) => readStored(store, pack.descriptor.id, piece)));
     expect(encodings.map(({ encoding }) => encoding)).toEqual(['plain', 'plain', 'zstd']);
     expectBytes(await store.readChunks(pack.descriptor.id, 0, 11), pack.bytes);
     expect(await store.verify()).toMatchObject({ badChunks: [], strayFiles: [] });
@@ -142,7 +143,7 @@ export function frameConflictLaws({ open, subject }: Laws, { capabilities }: Pac
     await store.writePiece(pack.piece(0, 0b0010));
     await store.writePiece(pack.piece(1));
     await stageFramed(store, pack, 4);
-    const encodings = await Promise.all([0, 1, 2].map((piece) => store.readStored(id, piece)));
+    const encodings = await Promise.all([0, 1, 2].map((piece) => readStored(store, id, piece)));
     expect(encodings.map(({ encoding }) => encoding)).toEqual(['plain', 'plain', 'zstd']);
     expectBytes(await store.readChunks(id, 0, 11), pack.bytes);
   });

@@ -18,7 +18,6 @@ const calls: Readonly<Record<string, (store: PackStore, waiting: Waiting) => Pro
     store.findChunks(pack.descriptor.digests, { domains: [publicDomain], signal: waiting.signal }),
   writePiece: (store, waiting) => store.writePiece(pack.piece(0), waiting),
   stagePack: (store, waiting) => store.stagePack(waiting),
-  readStored: (store, waiting) => store.readStored(id, 0, waiting),
   readChunks: (store, waiting) => store.readChunks(id, 0, 1, waiting),
   evict: (store, waiting) => store.evict(0, waiting),
   discard: (store, waiting) => store.discard([id], waiting),

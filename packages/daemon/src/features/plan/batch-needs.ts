@@ -1,7 +1,8 @@
+import { addPackSets, minusPackSets } from '@quarry/content';
 import type { ChunkSet } from '@quarry/content';
 import type { PlanFacts, PlanImage } from './api.ts';
 import type { PlanInput } from './batch.ts';
-import { addPackChunks, bytesOfChunks, chunksOfRuns, withoutChunks } from './pack-runs.ts';
+import { bytesOfChunks, chunksOfRuns } from './pack-runs.ts';
 import type { PackChunks } from './pack-runs.ts';
 
 /**
@@ -52,7 +53,7 @@ export function batchNeeds({ facts, unshelves }: PlanInput): BatchNeeds {
   const onNodes = new Map<number, ChunkSet>();
   const onSeeders = new Map<number, ChunkSet>();
   for (const [i, { role }] of members.entries())
-    addPackChunks(role === 'node' ? onNodes : onSeeders, holds[i] ?? new Map());
+    addPackSets(role === 'node' ? onNodes : onSeeders, holds[i] ?? new Map());
 
   const wantedBy = new Map<number, { readonly made: Map<number, ChunkSet>; readonly whole: Set<number> }>();
   const unheld = new Map<number, ChunkSet>();
@@ -67,16 +68,16 @@ export function batchNeeds({ facts, unshelves }: PlanInput): BatchNeeds {
       return { wantedBytes: whole, missingBytes: whole, isWhole: true };
     }
     const chunks = images[image] ?? new Map<number, ChunkSet>();
-    const missing = withoutChunks(chunks, holds[host] ?? new Map());
-    addPackChunks(wanted.made, chunks);
-    addPackChunks(unheld, withoutChunks(missing, onNodes));
+    const missing = minusPackSets(chunks, holds[host] ?? new Map());
+    addPackSets(wanted.made, chunks);
+    addPackSets(unheld, minusPackSets(missing, onNodes));
     return { wantedBytes: bytes(chunks), missingBytes: bytes(missing), isWhole: false };
   });
   const wholes = (of: Iterable<number>): number =>
     [...of].reduce((sum, image) => sum + (wholeBytesOf(facts.images[image]) ?? 0), 0);
   const hosts = [...wantedBy].map(([host, { made, whole }]): HostNeed => {
-    const missing = withoutChunks(made, holds[host] ?? new Map());
-    const unheldChunks = withoutChunks(missing, onNodes);
+    const missing = minusPackSets(made, holds[host] ?? new Map());
+    const unheldChunks = minusPackSets(missing, onNodes);
     const unheldBytes = bytes(unheldChunks);
     const missingBytes = bytes(missing);
     const wantedBytes = bytes(made);
@@ -86,7 +87,7 @@ export function batchNeeds({ facts, unshelves }: PlanInput): BatchNeeds {
       localBytes: wantedBytes - missingBytes,
       peerBytes: missingBytes - unheldBytes,
       unheldBytes: unheldBytes + wholes(whole),
-      glanceBytes: bytes(withoutChunks(unheldChunks, onSeeders)) + wholes(whole),
+      glanceBytes: bytes(minusPackSets(unheldChunks, onSeeders)) + wholes(whole),
     };
   });
   return {
@@ -94,7 +95,7 @@ export function batchNeeds({ facts, unshelves }: PlanInput): BatchNeeds {
     unshelves: needs,
     neededBytes: hosts.reduce((sum, { peerBytes, unheldBytes }) => sum + peerBytes + unheldBytes, 0),
     storeBytes: bytes(unheld) + wholes(unmade),
-    glanceBytes: bytes(withoutChunks(unheld, onSeeders)) + wholes(unmade),
+    glanceBytes: bytes(minusPackSets(unheld, onSeeders)) + wholes(unmade),
   };
 }
 
@@ -128,7 +129,7 @@ export function bestHosts({ images, members, packs }: PlanFacts): readonly Image
     const chunks = chunksOfRuns(one.chunks, packs);
     const wantedBytes = bytesOfChunks(chunks, packs);
     const hosts = nodes.map(({ peer, zone, holds }): HostStanding => {
-      const missingBytes = bytesOfChunks(withoutChunks(chunks, holds), packs);
+      const missingBytes = bytesOfChunks(minusPackSets(chunks, holds), packs);
       return { peer, zone, heldBytes: wantedBytes - missingBytes, missingBytes };
     });
     return {

@@ -153,11 +153,9 @@ function secondsOf(ms: number): number | null {
 export const planDefaults = {
   /** Headers per byte of content: 66 bytes for each segment of 1,448 bytes, and 66 for every second acknowledgement. */
   headerPart: 0.069,
-  /**
-   * Time from the request of a client to the first request for a piece: Glance, records, manifest and peers are asked.
-   */
+  /** Time from the request of a client to the first stream: Glance, the tracker and peers are asked. */
   startMs: 250,
-  /** Time from the last received piece until the client has the last byte. */
+  /** Time from the last received chunk until the client has the last byte. */
   endMs: 50,
   /** Speed at which an image is rebuilt and sent to the client when nothing must be fetched. */
   rebuildBytesPerSecond: 250e6,

@@ -1,15 +1,4 @@
-import {
-  addAll,
-  addRun,
-  chunkLength,
-  chunksOf,
-  copyChunkSet,
-  createChunkSet,
-  hasChunk,
-  isEmpty,
-  limits,
-  minus,
-} from '@quarry/content';
+import { addRun, chunkLength, chunksOf, createChunkSet, hasChunk, isEmpty, limits } from '@quarry/content';
 import type { ChunkSet, PackDescriptor } from '@quarry/content';
 import type { PackRuns, PlanPack } from './api.ts';
 
@@ -45,26 +34,6 @@ export function chunksOfRuns(list: readonly PackRuns[], packs: readonly PlanPack
     }
   }
   return sets;
-}
-
-/** Adds the chunks of `other` to `sets`. */
-export function addPackChunks(sets: Map<number, ChunkSet>, other: PackChunks): void {
-  for (const [pack, chunks] of other) {
-    const set = sets.get(pack);
-    if (set) addAll(set, chunks);
-    else sets.set(pack, copyChunkSet(chunks));
-  }
-}
-
-/** Returns the chunks of `sets` that `other` lacks. */
-export function withoutChunks(sets: PackChunks, other: PackChunks): Map<number, ChunkSet> {
-  const rest = new Map<number, ChunkSet>();
-  for (const [pack, set] of sets) {
-    const theirs = other.get(pack);
-    const left = theirs ? minus(set, theirs) : set;
-    if (!isEmpty(left)) rest.set(pack, left);
-  }
-  return rest;
 }
 
 export function planPackOf(descriptor: PackDescriptor): PlanPack {

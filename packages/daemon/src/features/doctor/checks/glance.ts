@@ -169,7 +169,7 @@ export async function checkOrigin({ config }: ExaminedHost): Promise<readonly Fi
 
 /** At this rate a 1 GB image takes a quarter of an hour for the whole cluster. */
 const TINY_BYTES_PER_SECOND = 1e6;
-/** A new node needs this time to find a grantor. */
+/** A new node needs this time to find a tracker. */
 const YOUNG_MS = 60_000;
 
 /** Checks the limit on reads from the store: whether one is set, makes sense, and is granted by a node. */
