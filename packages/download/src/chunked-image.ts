@@ -34,9 +34,9 @@ export async function openChunkedImage(
   { record, manifest }: Pick<FoundManifest, 'record' | 'manifest'>,
   { signal, ...numbers }: { readonly signal?: AbortSignal | undefined } & Partial<DownloadNumbers> = {},
 ): Promise<ChunkedImage | undefined> {
-  const { patienceMs = downloadDefaults.patienceMs } = numbers;
+  const { searchMs = downloadDefaults.searchMs } = numbers;
   if (manifest.cutter.name !== fixed64k.name) return undefined;
-  const descriptors = await getDescriptors(deps, manifest, { patienceMs, signal });
+  const descriptors = await getDescriptors(deps, manifest, { searchMs, signal });
   const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
   await rangeNeeds(manifest, descriptorOf, { from: 0, to: manifest.imageBytes }); // checks that they fit together
   await noteParts(deps, { record, manifest }, descriptors, { signal });

@@ -74,7 +74,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
       const key = imageKeyOf(image);
       const find =
         options.find ??
-        (async (waiting) => key && findManifest(deps, { ...key, domain: image.domain }, { ...waiting, patienceMs: 0 }));
+        (async (waiting) => key && findManifest(deps, { ...key, domain: image.domain }, { ...waiting, searchMs: 0 }));
       const isWhole = range.from === 0 && range.to === image.imageBytes;
       const cluster: ClusterPort = {
         async findSource(at, waiting) {
@@ -144,16 +144,16 @@ async function withFirst(
 
 /**
  * Finds a record and a manifest of the image on this host or at a peer. Records of peers for another domain are
- * ignored. Undefined if no host knows them within `patienceMs`. The manifest may be wrong unless `mustMatch` is
+ * ignored. Undefined if no host knows them within `searchMs`. The manifest may be wrong unless `mustMatch` is
  * undefined.
  */
 export async function findManifest(
   deps: ManifestDeps,
   { ref, imageBytes, hash, domain }: ImageKey & { readonly domain: Domain | undefined },
-  { patienceMs, signal }: Waiting & { readonly patienceMs: number },
+  { searchMs, signal }: Waiting & { readonly searchMs: number },
 ): Promise<FoundManifest | undefined> {
   const described: OriginImage = { ref, name: ref, imageBytes, hash, format: undefined, version: hash.value };
   const trust = { publishers: [...deps.trust.publishers, deps.signer.publicKey] };
-  const options = { signal, patienceMs, exceptManifests: deps.wrongManifests, described, domain };
+  const options = { signal, searchMs, exceptManifests: deps.wrongManifests, described, domain };
   return (await findImage({ ...deps, trust }, ref, options)).found;
 }

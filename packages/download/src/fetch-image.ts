@@ -29,8 +29,8 @@ export interface FetchImageOptions {
   readonly encoding?: 'off' | 'zstd' | undefined;
   /** Whether chunks are written directly to their positions in an image file. See `handOverImage`. */
   readonly isForFile?: boolean | undefined;
-  /** How long peers are asked before anything else is tried. Default downloadDefaults.patienceMs. */
-  readonly patienceMs?: number;
+  /** How long peers are asked before anything else is tried. Default downloadDefaults.searchMs. */
+  readonly searchMs?: number;
 }
 
 export interface FetchImageProgress {
@@ -66,10 +66,10 @@ export async function fetchImage(
   target: ImageRef | ImageRecord,
   options: FetchImageOptions = {},
 ): Promise<FetchedImage> {
-  const { signal, expectedHash, onProgress, patienceMs = downloadDefaults.patienceMs } = options;
+  const { signal, expectedHash, onProgress, searchMs = downloadDefaults.searchMs } = options;
   const [ref, record] = typeof target === 'string' ? [target] : [target.ref, target];
   const finder = { ...deps, trust: { publishers: [...deps.trust.publishers, deps.signer.publicKey] } };
-  const search = { signal, expectedHash, exceptManifests: options.exceptManifests, patienceMs, record };
+  const search = { signal, expectedHash, exceptManifests: options.exceptManifests, searchMs, record };
   const { found: first, described, reason, rivals } = await findImage(finder, ref, search);
   const origin = described && deps.origin;
   const ingestInto = origin && options.ingestInto && (described.domain ?? options.ingestInto);
@@ -79,7 +79,7 @@ export async function fetchImage(
     const offers = [found];
     const exceptManifests = new Set([...(options.exceptManifests ?? []), ...(found ? [found.manifest.id] : [])]);
     // Later lookups follow a manifest that could not be used, or wait for the host that reads the image.
-    const again = { ...search, described, exceptManifests, patienceMs: 0 };
+    const again = { ...search, described, exceptManifests, searchMs: 0 };
     const find = async (waiting: Abortable): Promise<FoundManifest | undefined> => {
       const next = offers.length > 0 ? offers.pop() : (await findImage(finder, ref, { ...again, ...waiting })).found;
       if (next) await options.onFound?.(next.manifest);
@@ -99,7 +99,7 @@ export async function fetchImage(
     };
     // A store that keeps frames would have to decode them.
     const into = options.isForFile && options.encoding !== 'zstd' ? 'file' : 'store';
-    const download = createDownload(deps, { patienceMs });
+    const download = createDownload(deps, { searchMs });
     const opened = await download.open(image, {}, { origin, signal, ingestInto, find, into, onCounts });
     if (opened.claim && ingestInto) return await ingest(deps, image, opened, { ...options, ingestInto });
     for await (const _ of opened.bytes);

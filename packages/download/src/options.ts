@@ -15,7 +15,7 @@ export interface DownloadNumbers extends StateNumbers {
   /** How long a host may keep a claim that others wait for, while the limit allows it no read. */
   readonly claimMs: number;
   /** How long peers are asked for a record, manifest or descriptor: a node that starts has no peers yet. */
-  readonly patienceMs: number;
+  readonly searchMs: number;
 }
 
 export const downloadDefaults: DownloadNumbers = {
@@ -25,5 +25,5 @@ export const downloadDefaults: DownloadNumbers = {
   cutMs: 300_000,
   queueMs: 900_000,
   claimMs: 60_000,
-  patienceMs: 5_000,
+  searchMs: 5_000,
 };

@@ -19,7 +19,7 @@ import type { TestNode } from '../../image/test/support/test-node.ts';
 
 const image = diskImage(20, 1);
 const stranger = createTestNode();
-const now = { patienceMs: 0 };
+const now = { searchMs: 0 };
 
 function sha512(bytes: Uint8Array): ImageHash {
   return { algorithm: 'sha512', value: createHash('sha512').update(bytes).digest('hex') };
@@ -333,22 +333,22 @@ describe('where an image comes from', () => {
     const seeder = await seederOf(image);
     const peers: TestNode[] = [];
     const node = { ...createFetchNode(seeder, peers), origin: originWith(image) };
-    const fetching = fetchImage(node, anyRef, { patienceMs: 5000, ingestInto: publicDomain });
+    const fetching = fetchImage(node, anyRef, { searchMs: 5000, ingestInto: publicDomain });
     await node.clock.advance(2000);
     peers.push(seeder);
     await node.clock.advance(1000);
     expect((await fetching).report).toMatchObject({ route: 'packs', bytesBySource: { peer: image.length, origin: 0 } });
   });
 
-  test('nowhere after its patience, or as soon as it is told to stop', async () => {
+  test('nowhere after its time to search, or as soon as it is told to stop', async () => {
     const node = createFetchNode(stranger, []);
-    const fetching = expect(fetchImage(node, anyRef, { patienceMs: 5000 })).rejects.toMatchObject({
+    const fetching = expect(fetchImage(node, anyRef, { searchMs: 5000 })).rejects.toMatchObject({
       code: 'IMAGE_NOT_FOUND',
     });
     await node.clock.advance(5000);
     await fetching;
     const controller = new AbortController();
-    const stopped = expect(fetchImage(node, anyRef, { patienceMs: 5000, signal: controller.signal })).rejects.toBe(
+    const stopped = expect(fetchImage(node, anyRef, { searchMs: 5000, signal: controller.signal })).rejects.toBe(
       'stop',
     );
     await node.clock.advance(100);

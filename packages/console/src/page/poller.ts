@@ -29,7 +29,7 @@ export interface PollOptions<T> {
 
 const MAX_PAUSE_MS = 30_000;
 /** Minimum timeout of a request. Views that are read rarely may take longer. */
-const PATIENCE_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 
 /** Polls a view. After errors it polls less and less often. Without a valid token it stops. */
 export function createPoller<T>(clock: PageClock, options: PollOptions<T>): Poller {
@@ -47,7 +47,7 @@ export function createPoller<T>(clock: PageClock, options: PollOptions<T>): Poll
     if (isStopped || !isVisible || asking) return;
     const controller = new AbortController();
     asking = controller;
-    const giveUp = clock.after(Math.max(PATIENCE_MS, options.everyMs), () =>
+    const giveUp = clock.after(Math.max(TIMEOUT_MS, options.everyMs), () =>
       controller.abort(new ApiError('gone', 'the daemon does not answer')),
     );
     try {

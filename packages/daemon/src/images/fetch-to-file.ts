@@ -136,7 +136,7 @@ async function fetchAndRebuild(
       encoding: deps.encoding,
       isForFile,
       onFound: found,
-      ...(isAlone && { patienceMs: 0 }),
+      ...(isAlone && { searchMs: 0 }),
       onProgress: ({ phase, presentBytes, wantedBytes, bytesBySource }) =>
         onProgress({
           step: phase,

@@ -38,7 +38,7 @@ const STALLS = 3;
  * Nova waits meanwhile. Peers that do not know an image are asked again while this node waits for its turn to read
  * Glance.
  */
-const PATIENCE_MS = 1000;
+const SEARCH_MS = 1000;
 const GROW_EVERY_MS = 5000;
 
 export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { readonly stallMs: number }): ImageService {
@@ -50,7 +50,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
   const wrongManifests = new Set<ManifestId>();
   const reads = failingOpen(deps.reads, deps.logger);
   const parts = { ...deps, reads, wrongManifests };
-  const numbers = { stallMs: stallMs / STALLS, originStallMs: stallMs, cutMs: 10 * stallMs, patienceMs: PATIENCE_MS };
+  const numbers = { stallMs: stallMs / STALLS, originStallMs: stallMs, cutMs: 10 * stallMs, searchMs: SEARCH_MS };
   const download = createDownload(parts, numbers);
 
   return {
@@ -62,7 +62,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         {
           ...options,
           ingestInto: willIngest ? image.domain : undefined,
-          find: (waiting) => findManifest(parts, image, { ...waiting, patienceMs: deps.isLonely() ? PATIENCE_MS : 0 }),
+          find: (waiting) => findManifest(parts, image, { ...waiting, searchMs: deps.isLonely() ? SEARCH_MS : 0 }),
           isHashedFirst: deps.trust.publishers.length === 0 || wrongManifests.size > 0,
         },
       );

@@ -1,7 +1,7 @@
 import type { ImageCatalog, ImageRecord, Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
 import { createSemaphore, type Clock, type Random, type Waiting } from '@quarry/runtime';
 import { ImageError, storeFailure } from '@quarry/image';
-import { askPatiently } from './find-image.ts';
+import { askUntilFound } from './find-image.ts';
 
 /** Maximum number of descriptors that are requested or stored at once. */
 const MAX_CONCURRENT = 8;
@@ -18,7 +18,7 @@ export async function getDescriptors(
     readonly random: Random;
   },
   manifest: Manifest,
-  options: { readonly patienceMs: number; readonly signal?: AbortSignal | undefined },
+  options: { readonly searchMs: number; readonly signal?: AbortSignal | undefined },
 ): Promise<ReadonlyMap<PackId, PackDescriptor>> {
   const { store, swarm } = deps;
   const semaphore = createSemaphore(MAX_CONCURRENT);
@@ -28,7 +28,7 @@ export async function getDescriptors(
     const here = await store.findPack(pack, { signal });
     const secret = manifest.secrets.get(pack);
     const ask = (): Promise<PackDescriptor | undefined> => swarm.findDescriptor(pack, { secret, signal });
-    const found = here ?? (await askPatiently(deps, ask, { patienceMs: options.patienceMs, signal }));
+    const found = here ?? (await askUntilFound(deps, ask, { searchMs: options.searchMs, signal }));
     if (found) return found;
     const message = `no connected host has pack ${pack} of manifest ${manifest.id}. Try again when more hosts are running`;
     throw new ImageError('IMAGE_UNKNOWN_PARTS', message, { details: { pack, manifest: manifest.id }, canRetry: true });

@@ -33,7 +33,7 @@ export interface FindImageOptions {
   readonly exceptManifests?: ReadonlySet<ManifestId> | undefined;
   /** Only records that were published later count. Unix milliseconds. */
   readonly publishedAfterMs?: number | undefined;
-  readonly patienceMs: number;
+  readonly searchMs: number;
   /** The description of the image, if the caller knows it for certain. Then the origin is not asked. */
   readonly described?: OriginImage | undefined;
   /** Ignore records of peers for other domains: they could show the image to the wrong users. Default: any domain. */
@@ -61,7 +61,7 @@ export interface FoundManifest extends Candidate {
 /** Gets the current description from the origin, then a matching record and manifest from this host or a peer. */
 export async function findImage(deps: FindImageDeps, ref: ImageRef, options: FindImageOptions): Promise<FoundImage> {
   const { catalog, swarm } = deps;
-  const { signal, patienceMs, exceptManifests = new Set<ManifestId>() } = options;
+  const { signal, searchMs, exceptManifests = new Set<ManifestId>() } = options;
   const { described, error } = options.described
     ? { described: options.described, error: undefined }
     : await describe(deps, ref, signal);
@@ -91,7 +91,7 @@ export async function findImage(deps: FindImageDeps, ref: ImageRef, options: Fin
     const usable = there.filter(({ domain }) => domain === (options.domain ?? domain));
     return withManifest(judge.choose([...here, ...usable]));
   };
-  return finish(await askPatiently(deps, ask, { signal, patienceMs }));
+  return finish(await askUntilFound(deps, ask, { signal, searchMs }));
 }
 
 function noteRivals({ logger }: FindImageDeps, image: ImageRef, candidates: readonly Candidate[]): number {
@@ -218,13 +218,13 @@ const MAX_PAUSE_MS = 500;
  * Asks peers until one answers or the time is over. A node that has just started has no peers yet. If every such node
  * turned to the origin at once, it would be overloaded.
  */
-export async function askPatiently<T>(
+export async function askUntilFound<T>(
   deps: { readonly clock: Clock; readonly random: Random },
   ask: () => Promise<T | undefined>,
-  options: { readonly patienceMs: number; readonly signal?: AbortSignal | undefined },
+  options: { readonly searchMs: number; readonly signal?: AbortSignal | undefined },
 ): Promise<T | undefined> {
   const { clock, random } = deps;
-  const giveUpAtMs = clock.now() + options.patienceMs;
+  const giveUpAtMs = clock.now() + options.searchMs;
   for (;;) {
     options.signal?.throwIfAborted();
     const answer = await ask();

@@ -48,7 +48,7 @@ interface SourceOptions extends StoreOptions {
   readonly image: OriginImage;
   readonly range: ImageRange;
   readonly origin: LimitedOrigin | undefined;
-  readonly numbers: Pick<DownloadNumbers, 'patienceMs' | 'retryMs' | 'cutMs'>;
+  readonly numbers: Pick<DownloadNumbers, 'searchMs' | 'retryMs' | 'cutMs'>;
   readonly signal: AbortSignal;
   /** Called when the fetch fails. */
   readonly onChange: () => void;
@@ -189,7 +189,7 @@ class FetchedSource implements SwarmSource {
     const { range, origin, image, numbers } = this.#options;
     const [deps, manifest, signal] = [this.#deps, this.#manifest, this.#signal];
     const needed = { ...manifest, packs: packsIn(manifest, range) };
-    const descriptors = await getDescriptors(deps, needed, { patienceMs: numbers.patienceMs, signal });
+    const descriptors = await getDescriptors(deps, needed, { searchMs: numbers.searchMs, signal });
     const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
     const plan = await planFetch(deps, await rangeNeeds(manifest, descriptorOf, range), descriptorOf, { signal });
     await noteParts(deps, this.found, descriptors, { signal });

@@ -41,7 +41,7 @@ export function opened(
   target: OpenTarget,
   options: OpenImageOptions = {},
 ): Promise<OpenedDownload> {
-  const download = createDownload(node, { patienceMs: 0, stallMs: STALL_MS });
+  const download = createDownload(node, { searchMs: 0, stallMs: STALL_MS });
   return download.open(target, options, options);
 }
 

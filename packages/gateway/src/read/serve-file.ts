@@ -127,8 +127,8 @@ export class FileRequest {
       if (at < allowed.range.length) yield* (await open(at)).bytes;
     };
     const { clientGraceMs: graceMs, clientShare: maxHeldShare } = this.#deps.numbers;
-    const patience = { graceMs, maxHeldShare, isAwaited: () => claim.isAwaited(), rest };
-    await this.#writeBody(withoutSlowClient(seeded.bytes, this.#deps, patience), seeded.done);
+    const slowClient = { graceMs, maxHeldShare, isAwaited: () => claim.isAwaited(), rest };
+    await this.#writeBody(withoutSlowClient(seeded.bytes, this.#deps, slowClient), seeded.done);
   }
 
   /** Opens the requested range from its byte `at` on. */

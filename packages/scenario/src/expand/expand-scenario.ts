@@ -74,8 +74,8 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
   return { ...calm, faults, limitMs: limitOf(scenario, calm, faults, withBound) };
 }
 
-const patienceInBounds = 20;
-const leastPatienceMs = 60_000;
+const timeoutInBounds = 20;
+const leastTimeoutMs = 60_000;
 
 function limitOf(scenario: Scenario, storm: Storm, faults: readonly StormFault[], scales: Required<Scales>): number {
   if (scenario.limit !== undefined) return msOf(scenario.limit, scales);
@@ -83,7 +83,7 @@ function limitOf(scenario: Scenario, storm: Storm, faults: readonly StormFault[]
   const ends = faults.flatMap((fault) => ('untilMs' in fault ? [fault.untilMs] : []));
   let lastMs = 0;
   for (const ms of [...times, ...ends]) if (ms !== Infinity) lastMs = Math.max(lastMs, ms);
-  return lastMs + Math.max(leastPatienceMs, patienceInBounds * scales.boundMs);
+  return lastMs + Math.max(leastTimeoutMs, timeoutInBounds * scales.boundMs);
 }
 
 /** Parses `1/32` or `0.25`. Undefined if the text is no number above 0. */

@@ -16,11 +16,11 @@ import type {
 } from '@quarry/scenario';
 
 /**
- * Time limit after the last event of a storm: this, plus `PATIENCE` times its expected duration. What has not finished
- * by then hangs.
+ * Time limit after the last event of a storm: this, plus `TIMEOUT_FACTOR` times its expected duration. What has not
+ * finished by then hangs.
  */
-const LEAST_PATIENCE_MS = 300_000;
-const PATIENCE = 40;
+const LEAST_TIMEOUT_MS = 300_000;
+const TIMEOUT_FACTOR = 40;
 
 /**
  * Creates a small storm with random hosts, images and faults. Depends only on the seed, so it is the same on every
@@ -64,7 +64,7 @@ export function randomStorm(seed: number): Storm {
     'untilMs' in event ? [event.atMs, event.untilMs] : [event.atMs],
   );
   const lastMs = Math.max(...times.filter((ms) => ms < Infinity));
-  return { ...calm, faults, limitMs: lastMs + LEAST_PATIENCE_MS + PATIENCE * estimateMs };
+  return { ...calm, faults, limitMs: lastMs + LEAST_TIMEOUT_MS + TIMEOUT_FACTOR * estimateMs };
 }
 
 function randomZones(dice: Dice): StormZone[] {

@@ -28,7 +28,7 @@ export interface DialerDeps {
 }
 
 /** Time that a stream waits for a connection. The attempt goes on, because a busy host or link may only be late. */
-const PATIENCE_MS = 2000;
+const MAX_WAIT_MS = 2000;
 const CONNECT_TIMEOUT_MS = 20_000;
 /** Delay before the next endpoint is tried too (RFC 8305). */
 const STAGGER_MS = 250;
@@ -90,9 +90,9 @@ export function createDialer(deps: DialerDeps): Dialer {
         isLate = true;
         resolve(undefined);
       };
-      const cancelPatience = clock.after(PATIENCE_MS, giveUp);
+      const cancelWait = clock.after(MAX_WAIT_MS, giveUp);
       connectToAny(clock, ordered, { identity: self, psk }, (winner) => {
-        cancelPatience();
+        cancelWait();
         if (!winner) return isLate ? undefined : giveUp();
         const { connection, host } = winner;
         setRecent(histories, peer, { endpoints: names, host, pauseMs: 0, pausedUntilMs: -Infinity }, MAX_PEERS);

@@ -111,8 +111,8 @@ export type ExpectedBy =
   | { readonly kind: 'formula'; readonly factor: number };
 
 /** The simulation stops when it takes this many times the lower bound. */
-const PATIENCE_BOUNDS = 20;
-const PATIENCE_MS = 60_000;
+const TIMEOUT_BOUNDS = 20;
+const TIMEOUT_MS = 60_000;
 
 interface Simulating {
   readonly clock: Clock;
@@ -160,7 +160,7 @@ async function simulatedMs(
   { simulationMs, clock, signal }: Simulating & { readonly simulationMs: number },
 ): Promise<readonly number[] | undefined> {
   const { simulate } = await import('@quarry/simulator');
-  const limitMs = boundMs * PATIENCE_BOUNDS + PATIENCE_MS;
+  const limitMs = boundMs * TIMEOUT_BOUNDS + TIMEOUT_MS;
   const last = Math.max(0, ...storm.unshelves.map(({ atMs }) => atMs));
   try {
     const scaled = { ...(parts === 1 ? storm : scaleStorm(storm, parts)), limitMs: limitMs + last };

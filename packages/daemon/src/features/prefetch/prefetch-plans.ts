@@ -76,7 +76,7 @@ interface Plans {
 /** Maximum number of plans to keep. The oldest ended plans are deleted first. */
 const MAX_PLANS = 100;
 /** How long to look for an image. After a start no other node is connected yet. */
-const FIND_PATIENCE_MS = 60_000;
+const FIND_TIMEOUT_MS = 60_000;
 const FIND_EVERY_MS = 2000;
 
 export function createPrefetchPlans(deps: PrefetchDeps): PrefetchPlans {
@@ -252,7 +252,7 @@ function release(plans: Plans, plan: Plan, onRound: () => void): void {
 async function findImages(deps: PrefetchDeps, plan: Plan, signal: AbortSignal): Promise<void> {
   const { clock, logger } = deps;
   const found = new Map(plan.images);
-  const giveUpAtMs = clock.now() + FIND_PATIENCE_MS;
+  const giveUpAtMs = clock.now() + FIND_TIMEOUT_MS;
   for (const image of new Set(plan.tasks.filter(isOpenTask).map((task) => task.image))) {
     while (!found.has(image)) {
       try {

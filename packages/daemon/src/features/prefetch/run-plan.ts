@@ -30,7 +30,7 @@ interface PlanWork {
 
 const POLL_EVERY_MS = 1000;
 /** A node that does not answer for this time is given up. */
-const PATIENCE_MS = 30_000;
+const TIMEOUT_MS = 30_000;
 /** A node that does not answer may still download. Its part of the rate is free again after this time. */
 const SILENT_MS = 300_000;
 const ANSWER_MS = 5000;
@@ -204,8 +204,8 @@ function missed(run: Run, index: number, error: unknown): void {
   const nowMs = run.clock.now();
   const sinceMs = run.answeredAtMs.get(index) ?? nowMs;
   run.logger.debug('a host of a prefetch does not answer', { peer: run.tasks[index]?.peer, code: errorCode(error) });
-  if (nowMs - sinceMs >= PATIENCE_MS)
-    change(run, index, { state: 'unreachable', reason: `no answer for ${PATIENCE_MS / 1000} s` });
+  if (nowMs - sinceMs >= TIMEOUT_MS)
+    change(run, index, { state: 'unreachable', reason: `no answer for ${TIMEOUT_MS / 1000} s` });
 }
 
 function retry(run: Run, index: number, why: string): void {
@@ -222,7 +222,7 @@ export async function releaseTasks(
 ): Promise<void> {
   const { swarm, clock } = deps;
   const { signal } = options;
-  const giveUpAtMs = clock.now() + PATIENCE_MS;
+  const giveUpAtMs = clock.now() + TIMEOUT_MS;
   for (const [index, task] of tasks.entries())
     if (task.state === 'waiting') tasks[index] = { ...task, state: 'cancelled', reason: undefined };
   for (;;) {

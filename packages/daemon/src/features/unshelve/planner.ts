@@ -25,7 +25,7 @@ export interface Plan {
 }
 
 /** How long peers are asked for the manifest. A daemon that has just started has no peers yet. */
-const PATIENCE_MS = 1000;
+const SEARCH_MS = 1000;
 
 /**
  * Has the placer move away the disks that failed unshelves have left, and returns what Nova's files show afterwards.
@@ -69,7 +69,7 @@ export async function findPlan(
   if (obstacle !== undefined) throw new Error(obstacle);
   const [shown, found, isAllowed] = await Promise.all([
     deps.nova.show(instance, caller, waiting),
-    findManifest(deps, image, { patienceMs: PATIENCE_MS, ...waiting }),
+    findManifest(deps, image, { searchMs: SEARCH_MS, ...waiting }),
     original !== undefined && mayRead(original as ImageRef, waiting),
   ]);
   const reason = findObstacle(image, shown);
