@@ -51,8 +51,14 @@ async function prepare(bytesPerSecond: number, { bytes = image.bytes, images = [
   const segments = range(segmentCount(descriptor.chunkCount));
   const join = () => world.hostile.join(world.seeder, { serve });
   return {
-    ...{ ...world, victim, scout, pack, segments, sent, join },
-    async joinAsHolder() {
+    ...world,
+    victim,
+    scout,
+    pack,
+    segments,
+    sent,
+    join,
+    joinAsHolder: async () => {
       const host = await join();
       host.update(segmentChannel, { ...noUpdate, holdings: [{ pack, whole: segments, partial: [] }] });
       return host;

@@ -76,7 +76,10 @@ export async function createAttackedCluster(
   const launchNode = (name: string, ...more: string[]): Promise<GatewayNode> =>
     startGatewayNode(cluster, name, url, ['--bootstrap', seeder.address, '--trust', seeder.id, ...more]);
   return {
-    ...{ cluster, seeder, hostile, launchNode, [Symbol.asyncDispose]: stop },
+    seeder,
+    hostile,
+    launchNode,
+    [Symbol.asyncDispose]: stop,
     /** Starts a seeder that was killed again, at its address. */
     restartSeeder: () => startSeeder('--listen', seeder.address.replace(/\/p2p\/.*/, '')),
     /** Resolves when the node uses the tracker of the seeder. */

@@ -71,7 +71,13 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
   const call = async (daemon: Daemon, name: string, request: Uint8Array): Promise<Uint8Array> =>
     await network.call(await dial(daemon), name, request, { maxBytes: 2 ** 26 });
   return {
-    ...{ peer, identity, network, member, dial, call, dataRequests: data.requests },
+    peer,
+    identity,
+    network,
+    member,
+    dial,
+    call,
+    dataRequests: data.requests,
     ask: (daemon: Daemon, name: string, request: BlobRequest) =>
       call(daemon, `images/${name}`, blobRequest.encode(request)),
     answer: (name: string, answer: (request: BlobRequest) => Uint8Array): void =>
@@ -138,11 +144,19 @@ function sessionOn(stream: MessageStream) {
     },
   });
   return {
-    ...{ send, every, closed: closed.promise, isOpen: (): boolean => isOpen },
+    every,
+    closed: closed.promise,
+    isOpen: (): boolean => isOpen,
     update: <U, N>({ number, update }: Channel<U, N>, ...all: NoInfer<U>[]): void =>
-      send(number, all.map(update.encode)),
+      send(
+        number,
+        all.map((one) => update.encode(one)),
+      ),
     notify: <U, N>({ number, notice }: Channel<U, N>, ...all: NoInfer<N>[]): void =>
-      send(number, all.map(notice.encode)),
+      send(
+        number,
+        all.map((one) => notice.encode(one)),
+      ),
     onUpdate: <U, N>({ number, update }: Channel<U, N>, listener: (update: U) => void): void =>
       void listeners.set(number, (body) => listener(update.decode(body))),
     onNotice: <U, N>({ number, notice }: Channel<U, N>, listener: (notice: N) => void): void =>

@@ -152,6 +152,12 @@ describe('a slow source', () => {
     expect(copies()).toBe(0);
   });
 
+  it.each([3, 16])('with %i identities on one machine is replaced by the seeder', (count) => {
+    const slow = range(count).map(() => ({ has: image, up: 4e6 / count, machine: 'one' }));
+    const { cluster, hosts } = storm(1, slow);
+    expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 10_000);
+  });
+
   it('is kept if there is no other', () => {
     const cluster = new ModelCluster();
     cluster.add({ has: range(4), up: 200e3 * 4 });
@@ -205,6 +211,16 @@ describe('a liar', () => {
     const idle = cluster.add({ needs: [9000] });
     cluster.run([idle], 1000);
     expect(cluster.run(cluster.addMany(4, () => ({ needs: image })))).toBeLessThan(2.2 * BOUND_MS);
+  });
+
+  it('with many identities on one machine cannot take all streams of the seeder', () => {
+    const cluster = new ModelCluster();
+    cluster.add({ isSeeder: true, has: range(2000) });
+    // Needs that several hosts share make the scheduler give the seeder few streams.
+    for (const at of range(8))
+      cluster.add({ needs: [...range(3, 1000 + 3 * at), ...range(180, 9008)], down: 0, machine: 'one' });
+    cluster.run([cluster.add({ needs: [8000] })], 1000);
+    expect(cluster.run([cluster.add({ needs: image })])).toBeLessThan(BOUND_MS + 10_000);
   });
 
   it('cannot keep the only holder busy by reading slowly', () => {
