@@ -220,7 +220,8 @@ describe('a liar', () => {
     for (const at of range(8))
       cluster.add({ needs: [...range(3, 1000 + 3 * at), ...range(180, 9008)], down: 0, machine: 'one' });
     cluster.run([cluster.add({ needs: [8000] })], 1000);
-    expect(cluster.run([cluster.add({ needs: image })])).toBeLessThan(BOUND_MS + 10_000);
+    // Their 24 streams still get their share of the link.
+    expect(cluster.run([cluster.add({ needs: image })])).toBeLessThan(10 * BOUND_MS);
   });
 
   it('cannot keep the only holder busy by reading slowly', () => {
