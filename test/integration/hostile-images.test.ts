@@ -35,7 +35,7 @@ afterAll(() => world?.[Symbol.asyncDispose]());
 
 const proofOf = ({ key }: GlanceImage, asker: PeerId, { id }: Member) => makeImageProof(imageSecret(key), asker, id);
 
-/** What a host learns that may read the image. */
+/** The values that a host learns if it may read the image. */
 async function read(host: HostileHost, image: GlanceImage): Promise<{ record: ImageRecord; manifest: Manifest }> {
   if (image.visibility === 'public') return await learn(host, world.seeder, image);
   const request = { topic: imageLocator(image.key), proof: proofOf(image, host.peer, world.seeder) };

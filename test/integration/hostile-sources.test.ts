@@ -93,7 +93,7 @@ describe.concurrent('a source', () => {
     async ([rate, identities], { expect, skip }) => {
       skip(identities > 1 && !hostileAddress);
       await using world = await prepare(rate);
-      await Promise.all(range(identities).map(world.joinAsHolder));
+      await Promise.all(range(identities).map(() => world.joinAsHolder()));
       expect(await boots(world.victim, image)).toBe(true);
       expect(world.sent.requests).toBeGreaterThan(0);
       expect(world.sent.bytes).toBeLessThanOrEqual(20 * rate);

@@ -105,7 +105,7 @@ export async function boots({ url }: GatewayNode, { id, bytes }: GlanceImage): P
   return bytes.equals(Buffer.from(await answer.arrayBuffer()));
 }
 
-/** What every host of the cluster may learn about a public image. */
+/** The values that every host of the cluster may learn about a public image. */
 export async function learn(host: HostileHost, holder: Member, { key }: GlanceImage) {
   const topic = topicOfRef(key.ref);
   const record = recordsAnswer.decode(await host.ask(holder, 'records', { topic })).records[0] as ImageRecord;
