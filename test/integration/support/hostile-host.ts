@@ -12,6 +12,8 @@ import type { Channel, Member, Role } from '@quarry/tracker';
 import { blobRequest } from '../../../packages/download/src/images/blob-messages.ts';
 import type { BlobRequest } from '../../../packages/download/src/images/blob-messages.ts';
 import * as tracker from '../../../packages/tracker/src/stream-messages.ts';
+import { LENGTH_BYTES } from '../../../packages/transfer/src/records.ts';
+import { chunkRequest, SEGMENT_PROTOCOL } from '../../../packages/transfer/src/segment-messages.ts';
 import type { ChunkRequest } from '../../../packages/transfer/src/segment-messages.ts';
 import { connectRaw, serveRaw } from '../../../packages/transfer/test/support/raw-peer.ts';
 import type { Cluster, Member as Daemon } from './cluster.ts';
@@ -59,7 +61,14 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
     { ...keys, clock, random, logger: silentLogger },
     { listen, dialTimeoutMs: 60_000 },
   );
-  const data = await serveRaw(keys, serve);
+  const dataRequests: ChunkRequest[] = [];
+  const onRequest = (request: ChunkRequest, socket: Duplex): unknown =>
+    dataRequests.push(request) && serve(request, socket);
+  const data = await serveRaw(keys, onRequest);
+  // A host uses libp2p if the data port answers late, as on a busy machine.
+  network.handleBytes(SEGMENT_PROTOCOL, (_, stream) =>
+    stream.on('data', (bytes: Buffer) => onRequest(chunkRequest.decode(bytes.subarray(LENGTH_BYTES)), stream)),
+  );
   onClose(() => Promise.all([network.close(), data.close()]));
   const member = memberOf(peer, { role, addresses: network.addresses(), dataAddresses: data.source.dataAddresses });
 
@@ -77,7 +86,7 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
     member,
     dial,
     call,
-    dataRequests: data.requests,
+    dataRequests,
     ask: (daemon: Daemon, name: string, request: BlobRequest) =>
       call(daemon, `images/${name}`, blobRequest.encode(request)),
     answer: (name: string, answer: (request: BlobRequest) => Uint8Array): void =>
