@@ -32,7 +32,7 @@ export function packsOf(sizeBytes: number): PackId[] {
 
 export function memberOf(peer: PeerId, role: Role): Member {
   const place = { addresses: ['/ip4/10.0.0.1/tcp/4747'], dataAddresses: [':4748'], seenAt: '', clockAheadMs: 0 };
-  return { peer, role, host: peer.slice(-8), zone: '', version: '0', bytesPerSecond: LINK_BYTES_PER_SECOND, ...place };
+  return { peer, role, host: peer.slice(-8), zone: '', version: '0', ...place };
 }
 
 export async function startScriptedHost(options: { clusterKey: string; address: string; counts: Counts }) {

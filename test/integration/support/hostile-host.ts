@@ -128,7 +128,7 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
 
 export function memberOf(peer: string, claims: Partial<Member> = {}): Member {
   const place = { host: 'hostile', zone: '', addresses: [], dataAddresses: [], seenAt: '', clockAheadMs: 0 };
-  return { peer: peer as PeerId, role: 'node', version: '0', bytesPerSecond: 0, ...place, ...claims };
+  return { peer: peer as PeerId, role: 'node', version: '0', ...place, ...claims };
 }
 
 function sessionOn(stream: MessageStream) {

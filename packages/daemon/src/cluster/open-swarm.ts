@@ -41,7 +41,6 @@ export interface SwarmDeps {
   readonly catalog: ImageCatalog;
   /** The limits at the start. */
   readonly rates: SwarmRates;
-  readonly linkBytesPerSecond: number | undefined;
   /** False for a banned peer, and for a new one while the cluster is locked. */
   readonly admits: (peer: PeerId) => boolean;
   readonly isBanned: (peer: PeerId) => boolean;
@@ -156,9 +155,8 @@ async function openParts(deps: SwarmDeps, handlers: OwnHandlers, lifecycle: Life
   let rates = deps.rates;
   const limitOf = () => ({ bytesPerSecond: rates.originBytesPerSecond, reads: rates.originReads });
   const describe = () => {
-    const fastest = Math.min(deps.linkBytesPerSecond ?? Infinity, rates.uploadBytesPerSecond);
     const addresses = { addresses: network.addresses().slice(0, 16), dataAddresses: transfer.addresses() };
-    return { ...self, ...addresses, version, bytesPerSecond: fastest < Infinity ? Math.ceil(fastest) : 0 };
+    return { ...self, ...addresses, version };
   };
   const opened = openTracker({
     ...base,

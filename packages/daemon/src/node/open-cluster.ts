@@ -46,7 +46,6 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
       ...deps,
       network,
       rates: { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads },
-      linkBytesPerSecond,
       admits,
       isBanned,
       trustsKey,

@@ -58,7 +58,7 @@ test('a private image with a manifest of megabytes is found and withdrawn over l
   const start = async (role: 'node' | 'seeder') => {
     const signer = role === 'seeder' ? first : await createIdentity(systemRandom);
     const network = await startNode({}, { identity: signer });
-    const facts = { peer: network.peerId, role, host: '', zone: '', version: '', dataAddresses: [], bytesPerSecond: 0 };
+    const facts = { peer: network.peerId, role, host: '', zone: '', version: '', dataAddresses: [] };
     const self = () => ({ ...facts, addresses: network.addresses() });
     const members = { trusted, expectsPeers: role === 'node', savedMembers: [], saveMembers() {} };
     const opened = openTracker({ ...base, ...members, network, self });

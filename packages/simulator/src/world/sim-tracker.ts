@@ -64,7 +64,7 @@ export class SimTracker {
     this.sessions.set(session.host, session);
     const zone = zones.length > 1 ? (zones[hosts[endpoint]?.zone ?? -1]?.name ?? '') : '';
     // Most hosts do not know the speed of their link, so the scheduler has to measure it.
-    this.scheduler.join({ peer, zone, machine: peer, isSeeder, bytesPerSecond: 0 }, world.queue.nowMs);
+    this.scheduler.join({ peer, zone, machine: peer, isSeeder }, world.queue.nowMs);
     this.#tick();
   }
 

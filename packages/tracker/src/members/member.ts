@@ -18,8 +18,6 @@ export interface Member {
   readonly addresses: readonly string[];
   /** See `Transfer.addresses`. */
   readonly dataAddresses: readonly string[];
-  /** Speed of the host's link, or its limit if that is lower. 0: unknown. */
-  readonly bytesPerSecond: number;
   /** The IP address from which the host has connected to the tracker. Empty for the tracker itself. */
   readonly seenAt: string;
   /** By how many milliseconds the host's clock is ahead of the tracker's. */
@@ -42,7 +40,6 @@ export const memberMessage: Message<Member> = pb.message<Member>('Member', {
   version: [5, pb.text(64)],
   addresses: [6, pb.repeated(pb.text(255), MAX_ADDRESSES)],
   dataAddresses: [7, pb.repeated(pb.text(255), 4)],
-  bytesPerSecond: [8, pb.uint()],
-  seenAt: [9, pb.text(255)],
-  clockAheadMs: [10, { ...signed, proto: 'sint64' }],
+  seenAt: [8, pb.text(255)],
+  clockAheadMs: [9, { ...signed, proto: 'sint64' }],
 });

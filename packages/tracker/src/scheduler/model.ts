@@ -45,7 +45,7 @@ export class Host {
   busyMs = 0;
   starvedMs = 0;
 
-  constructor({ peer, zone, machine, isSeeder }: Omit<ScheduledHost, 'bytesPerSecond'>) {
+  constructor({ peer, zone, machine, isSeeder }: ScheduledHost) {
     [this.peer, this.zone, this.machine, this.isRoot] = [peer, zone, machine, isSeeder];
     this.account = isSeeder ? `root ${peer}` : machine;
   }

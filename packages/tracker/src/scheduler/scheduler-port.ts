@@ -9,8 +9,6 @@ export interface ScheduledHost {
   readonly machine: string;
   /** A trusted seeder. It sends over the link of the image store. */
   readonly isSeeder: boolean;
-  /** The speed that the host claims for its link. 0: unknown. The scheduler uses only speeds that it measures. */
-  readonly bytesPerSecond: number;
 }
 
 /**

@@ -56,8 +56,8 @@ export function serveSegments(
     handle(HOLDINGS_CALL, holdings, () => true);
     handle(AT_RISK_CALL, atRisk, ({ role }) => role === 'seeder');
     return {
-      join: ({ peer, zone, machine, isTrustedSeeder, bytesPerSecond }: Session) =>
-        scheduler.join({ peer, zone, machine, isSeeder: isTrustedSeeder, bytesPerSecond }, clock.now()),
+      join: ({ peer, zone, machine, isTrustedSeeder }: Session) =>
+        scheduler.join({ peer, zone, machine, isSeeder: isTrustedSeeder }, clock.now()),
       update: ({ peer }: Session, update: SegmentUpdate) => scheduler.update(peer, update, clock.now()),
       leave: ({ peer }: Session) => scheduler.leave(peer, clock.now()),
       tick(nowMs: number) {

@@ -102,7 +102,7 @@ export class ModelCluster {
   connect(host: ModelHost): void {
     const { peer, zone = '', machine = peer, isSeeder = false, hasOrigin = false } = host;
     const { segmentBytes } = this;
-    this.scheduler.join({ peer, zone, machine, isSeeder, bytesPerSecond: 0 }, this.nowMs);
+    this.scheduler.join({ peer, zone, machine, isSeeder }, this.nowMs);
     const whole = host.bytes.keys().filter((n) => host.bytes.get(n) === segmentBytes);
     this.#send(host, {
       holdings: byPack(whole).map(([pack, segments]) => ({ pack, whole: segments, partial: [] })),

@@ -19,7 +19,7 @@ function setUp() {
   const scheduler = createScheduler(table);
   let nowMs = 0;
   function send(name: string, lists: Partial<SegmentUpdate>): void {
-    const host = { peer: peer(name), zone: '', machine: name, isSeeder: name.startsWith('seeder'), bytesPerSecond: 0 };
+    const host = { peer: peer(name), zone: '', machine: name, isSeeder: name.startsWith('seeder') };
     if (!table.hosts.has(host.peer)) scheduler.join(host, nowMs);
     scheduler.update(host.peer, { ...emptyUpdate, ...lists }, nowMs);
   }

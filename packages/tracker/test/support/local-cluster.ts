@@ -46,7 +46,7 @@ export function createLocalCluster(clock: VirtualClock = createVirtualClock()): 
     const peer = name as PeerId;
     const network = networks.add(peer, address);
     if (role === 'seeder' && !seeders.includes(peer)) seeders.push(peer);
-    const facts = { version: '0', dataAddresses: [], bytesPerSecond: 0 };
+    const facts = { version: '0', dataAddresses: [] };
     const opened = openTracker({
       network,
       self: () => ({ peer, role, host: name.slice(-16), zone, addresses: network.addresses(), ...facts }),
