@@ -97,8 +97,7 @@ export async function fetchImage(
         bytesBySource,
       });
     };
-    // A store that keeps frames would have to decode them.
-    const into = options.isForFile && options.encoding !== 'zstd' ? 'file' : 'store';
+    const into = options.isForFile ? 'file' : 'store';
     const download = createDownload(deps, { searchMs });
     const opened = await download.open(image, {}, { origin, signal, ingestInto, find, into, onCounts });
     if (opened.claim && ingestInto) return await ingest(deps, image, opened, { ...options, ingestInto });

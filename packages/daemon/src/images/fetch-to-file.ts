@@ -20,10 +20,18 @@ import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { parseImageHash } from './image-names.ts';
 
+/**
+ * A host that keeps frames passes on fewer bytes, but must decode and copy the image afterwards. From 1 Gbit/s on, that
+ * takes longer than it saves, so the chunks go straight into the file.
+ */
+const FAST_LINK_BYTES_PER_SECOND = 125e6;
+
 export interface FetchToFileDeps extends FetchImageDeps {
   /** Domain of images for which the origin names no owner. */
   readonly domain: Domain;
   readonly encoding: EncodingChoice;
+  /** Undefined: unknown. */
+  readonly linkBytesPerSecond?: number | undefined;
   readonly storeDirectory: string;
   readonly metrics: Metrics;
   /** Connected members now. */
@@ -113,6 +121,7 @@ async function fetchAndRebuild(
   const ref = imageRef(request.image);
   const expectedHash = request.expectedHash === undefined ? undefined : parseImageHash(request.expectedHash);
   const isForFile = request.device !== undefined && request.device === (await stat(deps.storeDirectory)).dev;
+  const keepsFrames = deps.encoding === 'zstd' && (deps.linkBytesPerSecond ?? 0) < FAST_LINK_BYTES_PER_SECOND;
   const startMs = clock.now();
   const onProgress = reportSometimes(clock, onAnyProgress);
   const reading: RebuildDeps = { ...deps, refetch: (wants, waiting) => deps.swarm.fetch(wants, waiting) };
@@ -134,7 +143,7 @@ async function fetchAndRebuild(
       exceptManifests,
       ingestInto: deps.domain,
       encoding: deps.encoding,
-      isForFile,
+      isForFile: isForFile && !keepsFrames,
       onFound: found,
       ...(isAlone && { searchMs: 0 }),
       onProgress: ({ phase, presentBytes, wantedBytes, bytesBySource }) =>

@@ -4,7 +4,7 @@ import type { Clock } from '@quarry/runtime';
 const SMALL_HEAP = '--optimize-for-size';
 
 /**
- * While this host ingests an image, the heap may triple before V8 collects everything. V8 counts each buffer that comes
+ * While this host receives or ingests an image, the heap may triple before V8 collects everything. V8 counts each buffer that comes
  * from a socket or a thread as growth, so with the usual limit it would collect all the time.
  */
 const BUSY_FLAGS = ['--no-optimize-for-size', '--heap-growing-percent=200'];

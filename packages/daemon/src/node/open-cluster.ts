@@ -10,6 +10,7 @@ import { openFetchHistory, openTraceExport } from '../fetch-records/open-fetch-r
 import type { MetricTable } from '../metrics/core-metrics.ts';
 import { openMetrics } from '../metrics/open-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
+import { createHeapRoom } from './heap-room.ts';
 import type { Base, Disk } from './open-disk.ts';
 
 type OpenClusterDeps = Base & Disk & { readonly operator: OperatorState; readonly metricSpecs: MetricTable };
@@ -41,6 +42,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     lifecycle,
   );
   const { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads } = operator.limits;
+  const growHeap = createHeapRoom({ clock }, process);
   const swarm = await openSwarm(
     {
       ...deps,
@@ -53,6 +55,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
       observe(stream) {
         history.observe(stream);
         observe(stream);
+        growHeap();
       },
     },
     lifecycle,
@@ -99,6 +102,8 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     memberViews,
     metrics,
     history,
+    /** Lets the heap grow for some seconds. */
+    growHeap,
     trust: { publishers },
     trustsPeer,
     trustsKey,

@@ -7,7 +7,6 @@
  */
 import type { PreparedDisks } from '@quarry/gateway';
 import type { Lifecycle } from '@quarry/runtime';
-import { createHeapRoom } from '../node/heap-room.ts';
 import { callersGlance } from '../node/image-sources.ts';
 import type { Core } from '../node/node.ts';
 import { createGatewayImages } from './gateway-images.ts';
@@ -26,7 +25,6 @@ export async function serveNova(
     const service = createGatewayImages(
       {
         ...deps,
-        growHeap: createHeapRoom(deps, process),
         onTaken: (record, manifest, way) => images.spread(record, manifest, way),
         onAsked({ ref, name, tags }) {
           labels.note(ref, { name, tags });
