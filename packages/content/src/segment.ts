@@ -1,9 +1,12 @@
+/** A segment is a fixed part of a pack, made of whole pieces. It is the unit that the tracker assigns. */
 import { chunksPerPieceFor } from './pack-descriptor.ts';
 
-/** A segment is a fixed part of a pack, made of whole pieces. It is the unit that the tracker assigns. */
+/** The most that messages allow. */
 export const MAX_SEGMENTS_PER_PACK = 64;
 /** 16 MiB at the mean size of a chunk. */
 const CHUNKS_IN_LARGE_SEGMENT = 256;
+/** With twice as many, 20 hosts needed a sixth more CPU time and were no faster. */
+const SEGMENTS_IN_SMALL_PACK = 32;
 /** 512 KiB. A smaller segment would cost more in messages than it gains. */
 const MIN_CHUNKS = 8;
 /** A pack with more chunks than this is nearly full, so it is usually part of a large image. */
@@ -13,7 +16,7 @@ const LARGE_PACK_CHUNKS = 3072;
 export function chunksPerSegment(chunkCount: number): number {
   if (chunkCount > LARGE_PACK_CHUNKS) return CHUNKS_IN_LARGE_SEGMENT;
   const perPiece = chunksPerPieceFor(chunkCount);
-  return Math.max(MIN_CHUNKS, Math.ceil(chunkCount / MAX_SEGMENTS_PER_PACK / perPiece) * perPiece);
+  return Math.max(MIN_CHUNKS, Math.ceil(chunkCount / SEGMENTS_IN_SMALL_PACK / perPiece) * perPiece);
 }
 
 /** 1 to `MAX_SEGMENTS_PER_PACK`. */

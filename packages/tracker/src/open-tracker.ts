@@ -10,7 +10,7 @@ import { DESCRIBE_CALL, descriptionMessage, streamLimits, TRACKER_PROTOCOL } fro
 
 export interface TrackerDeps {
   readonly network: Network;
-  /** This host as it is now. Called four times a second. */
+  /** This host as it is now. Called every few seconds. */
   readonly self: () => Omit<Member, 'seenAt' | 'clockAheadMs'>;
   /** `trust.publishers`. */
   readonly trusted: readonly PeerId[];

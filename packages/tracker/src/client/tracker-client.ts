@@ -50,6 +50,8 @@ export class Client implements TrackerClient {
   readonly #credit;
   #current: { readonly connection: Connection; readonly candidate: Candidate } | undefined;
   #members: ReadonlyMap<PeerId, Member> = new Map();
+  /** Listing the addresses of this host is slow, and the election does not need them. */
+  #own: Pick<Member, 'peer' | 'role' | 'addresses'>;
   #aloneNotBeforeMs = 0;
   #aloneAtLatestMs = Infinity;
   #stop: (() => void)[] = [];
@@ -58,6 +60,7 @@ export class Client implements TrackerClient {
   constructor(deps: ClientDeps) {
     this.self = deps.network.peerId;
     this.#deps = deps;
+    this.#own = { peer: this.self, role: 'node', addresses: [] };
     this.#credit = createCredit(deps.clock);
     this.#discovery = createDiscovery({ ...deps, signal: this.#closing.signal, onFound: () => this.#elect() });
   }
@@ -98,7 +101,8 @@ export class Client implements TrackerClient {
   start(): void {
     const { network, clock, expectsPeers, self } = this.#deps;
     this.#aloneAtLatestMs = clock.now() + JOIN_MS;
-    if (expectsPeers && self().role === 'node') this.#aloneNotBeforeMs = this.#aloneAtLatestMs;
+    this.#own = { ...this.#own, role: self().role };
+    if (expectsPeers && this.#own.role === 'node') this.#aloneNotBeforeMs = this.#aloneAtLatestMs;
     // A tracker hears from its members by itself.
     const peerConnected = (): void => void (this.current()?.peer === this.self || this.#discovery.ask(this.#members));
     this.#stop.push(network.listen({ peerConnected }));
@@ -144,12 +148,12 @@ export class Client implements TrackerClient {
 
   #elect(): void {
     if (this.#closing.signal.aborted) return;
-    const { roster, clock, self } = this.#deps;
+    const { roster, clock } = this.#deps;
     const isClosedList = this.#knowsSeeder();
     const found = this.#discovery.found().filter((member) => !isClosedList || this.#candidateOf(member).isTrusted);
     const current = this.#current && this.#candidateOf(this.#current.candidate);
     const known = new Map<PeerId, Candidate>();
-    for (const member of [...found, ...roster.members.values(), self()]) {
+    for (const member of [...found, ...roster.members.values(), this.#own]) {
       if (current?.role === 'seeder' && member.role === 'node') continue; // saves sorting all members
       const before = known.get(member.peer);
       // An open list may come from a hostile tracker, which could call a trusted seeder a node.
