@@ -50,7 +50,7 @@ describeWith(['e2fsprogs', 'qemu-utils'], 'related disk images', () => {
   test.for([
     { held: 'base.raw', wanted: 'app.qcow2', cutter: 'fixed-64k' },
     { held: 'base.c.qcow2', wanted: 'app.c.qcow2', cutter: 'cdc-64k' },
-  ] as const)('a node that holds $held fetches of $wanted what the script counts, within 2 %', async (choice) => {
+  ] as const)('a node that holds $held fetches of $wanted at most 2 % more than the script counts', async (choice) => {
     const { held, wanted, cutter } = choice;
     const node = await cluster.startNode(wanted, ['--bootstrap', seeder.address, '--trust', seeder.id]);
     const destination = join(node.directory, 'fetched');
@@ -58,7 +58,9 @@ describeWith(['e2fsprogs', 'qemu-utils'], 'related disk images', () => {
     const { bytesBySource } = await node.client.call(fetchImage, { image: wanted, destination });
     const expected = await uniqueBytes([pathOf(held)], pathOf(wanted), cutter);
     const fetched = bytesBySource.peer + bytesBySource.seeder + bytesBySource.origin;
-    expect(Math.abs(fetched - expected.bytes)).toBeLessThanOrEqual(TOLERANCE * expected.bytes);
+    expect(fetched).toBeLessThanOrEqual((1 + TOLERANCE) * expected.bytes);
+    // The first fetch has taken whole segments, which can contain chunks of the second image.
+    expect(fetched).toBeGreaterThan(0.9 * expected.bytes);
     expect(await countWrongBytes(pathOf(wanted), destination)).toBe(0);
     await node.process.stop();
   });
