@@ -66,7 +66,7 @@ async function open<T>(
 async function meets(member: Member, peer: string): Promise<void> {
   const late = AbortSignal.timeout(30_000);
   for (;;) {
-    const { hosts } = await member.client.call(showStatus, {}, { signal: late });
+    const hosts = (await member.client.call(showStatus, {}, { signal: late })).swarm.members;
     if (hosts.some((each) => each.peer === peer)) return;
     await systemClock.sleep(50, { signal: late });
   }

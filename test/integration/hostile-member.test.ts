@@ -59,7 +59,7 @@ describe.skipIf(!hostileAddress)('a hostile machine', { concurrent: true }, () =
     await joined;
     for (const host of [returned, watcher, late, hidden, await hostile.start()])
       await expect.poll(() => access(host), { timeout: 20_000 }).toEqual(none);
-    expect((await statusOf(seeder)).hosts.map(({ peer }) => peer)).toEqual([node.id]);
+    expect((await statusOf(seeder)).swarm.members.map(({ peer }) => peer)).toEqual([node.id]);
   });
 
   test('that asks for everything gets one share of the limit, and another host still reads', async ({ expect }) => {

@@ -82,10 +82,11 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     const [broken, honest] = network.hosts as [Place, Place];
     await start(broken, 'join', token, '--listen', '/ip4/0.0.0.0/tcp/5747');
     await until(async () => (await status()).members === 4);
-    const [first, second] = (await status()).hosts.filter(({ seenAt }) => seenAt === broken.address);
+    const [first, second] = (await status()).swarm.members.filter(({ seenAt }) => seenAt === broken.address);
     const said = await run(seeder, 'ban', first?.peer ?? '', '--reason', 'broken into', '--cluster');
     expect(said).toContain(`other peer ids at its address: ${second?.peer}`);
-    const { hosts, offenders } = await status();
+    const { swarm, offenders } = await status();
+    const hosts = swarm.members;
     expect(hosts.map(({ seenAt }) => seenAt)).toEqual([honest.address]);
     expect(offenders.filter(({ isBanned }) => isBanned)).toHaveLength(2);
   });

@@ -36,7 +36,7 @@ describe('an operator', () => {
     expect(Buffer.compare(await readFile(destination), await readFile(at('store', image)))).toBe(0);
   };
   const connected = (member: Member, peers: number): Promise<unknown> =>
-    vi.waitFor(async () => expect((await member.client.call(showStatus)).hosts).toHaveLength(peers), {
+    vi.waitFor(async () => expect((await member.client.call(showStatus)).swarm.members).toHaveLength(peers), {
       timeout: 60_000,
       interval: 50,
     });
@@ -150,7 +150,7 @@ describe('an operator', () => {
     two = await started('two');
     const warnings = async (): Promise<string> => (await seeder.client.call(showStatus)).warnings.join();
     await expect.poll(warnings).toContain(two.id);
-    expect((await seeder.client.call(showStatus)).hosts).toHaveLength(1);
+    expect((await seeder.client.call(showStatus)).swarm.members).toHaveLength(1);
     await done(seeder, 'ban', '--remove', two.id, '--cluster');
     for (const member of [seeder, one, two]) await connected(member, 2);
     expect(await warnings()).not.toContain(two.id);

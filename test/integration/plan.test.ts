@@ -93,7 +93,8 @@ test('what a plan says hosts will receive is what they receive', async () => {
 
 test('all commands accept the name of a host that `quarry status` shows', async () => {
   const [n1] = nodes as [Member];
-  const { hosts, host: seederName } = await seeder.client.call(showStatus);
+  const { swarm, host: seederName } = await seeder.client.call(showStatus);
+  const hosts = swarm.members;
   const name = hosts.find(({ peer }) => peer === n1.id)?.host ?? '';
   // All daemons of this test run on one host, so their names have a port.
   expect(name).toMatch(/:\d+$/);

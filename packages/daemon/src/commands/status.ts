@@ -240,7 +240,8 @@ function problemLines(problems: readonly Problem[], isVerbose: boolean): string[
 }
 
 function detailLines(status: DaemonStatus): string[] {
-  const { store, network, limits, crossZone, skipped, hosts } = status;
+  const { store, network, limits, crossZone, skipped } = status;
+  const hosts = status.swarm.members;
   const limit = (rate: number | null): string => (rate === null ? 'without a limit' : `at most ${formatRate(rate)}`);
   const slow = network.libp2p.receivedBytes + network.libp2p.sentBytes;
   return [
@@ -279,7 +280,7 @@ function originLimitLines(view: DaemonStatus['originBudget'] | null): string[] {
   return [`Glance: all hosts together at most ${formatRate(budget.bytesPerSecond ?? Infinity)}${reads}. ${now}`];
 }
 
-function hostTable(hosts: DaemonStatus['hosts']): string {
+function hostTable(hosts: DaemonStatus['swarm']['members']): string {
   return textTable(
     ['host', 'role', 'zone', 'version', 'peer id'],
     hosts

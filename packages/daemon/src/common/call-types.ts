@@ -154,8 +154,15 @@ export interface DaemonStatus {
   readonly memory: { readonly rssBytes: number };
   /** Number of hosts in the cluster, including this one. */
   readonly members: number;
-  /** The other hosts. `host` is the name that commands accept. */
-  readonly hosts: readonly Member[];
+  /** Number of other hosts that this one can download from: all members, or none while it has no tracker. */
+  readonly peers: number;
+  readonly swarm: {
+    /** The other hosts. `host` is the name that commands accept. */
+    readonly members: readonly Member[];
+    /** Image data on the link, for each of the `peers`. */
+    readonly peers: readonly { readonly peer: string; readonly sentBytes: number; readonly receivedBytes: number }[];
+    readonly banned: readonly { readonly peer: string; readonly reason: string }[];
+  };
   /** The host whose tracker this one uses, which may be this one. Null: it is looking for one. */
   readonly tracker: TrackerView | null;
   /** Bytes of image data on the link, from and to nodes of other zones, since the daemon started. */

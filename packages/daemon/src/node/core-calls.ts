@@ -55,6 +55,7 @@ function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
       const figures = swarm.figures();
       const { transfer } = figures;
       const hosts = swarm.members();
+      const peers = figures.tracker ? hosts : [];
       const names = deps.hostNames();
       const offender = (peer: string, isBanned: boolean, problem: string): DaemonStatus['offenders'][number] => ({
         peer,
@@ -80,7 +81,12 @@ function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
         store: { directory: deps.storeDirectory, maxBytes: storeMaxBytes, ...store.usage() },
         memory: { rssBytes: process.memoryUsage.rss() },
         members: hosts.length + 1,
-        hosts: hosts.map((member) => ({ ...member, host: names.get(member.peer) ?? member.host })),
+        peers: peers.length,
+        swarm: {
+          members: hosts.map((member) => ({ ...member, host: names.get(member.peer) ?? member.host })),
+          peers: peers.map(({ peer }) => ({ peer, sentBytes: 0, receivedBytes: 0, ...transfer.peers.get(peer) })),
+          banned: operator.banned.all.map(({ peer, reason }) => ({ peer, reason })),
+        },
         tracker: deps.trackerView(),
         originBudget: originBudgetOf(figures.quota),
         offenders: [

@@ -52,7 +52,8 @@ const newNode: DaemonStatus = {
   limits: { uploadBytesPerSecond: null, downloadBytesPerSecond: null, originBytesPerSecond: null, originReads: null },
   control: { isPaused: false, isDraining: false, clusterBudget: null, isLocked: false },
   leaving: undefined,
-  hosts: [{ ...memberOf(otherId, 'store', 'seeder'), host: 'storage-1' }],
+  peers: 1,
+  swarm: { members: [{ ...memberOf(otherId, 'store', 'seeder'), host: 'storage-1' }], peers: [], banned: [] },
   tracker: { peer: otherId, host: 'storage-1', isFallback: false },
 };
 const well: StatusReport['health'] = { level: 'ok', findings: [] };
