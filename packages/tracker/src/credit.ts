@@ -17,6 +17,8 @@ export interface Credit {
   /** Returns false, and charges nothing, if the machine has too little credit. */
   take(machine: string, bytes: number): boolean;
   isSpent(machine: string): boolean;
+  /** Whether less than half of the credit is left. */
+  isLow(machine: string): boolean;
   /** Charges the time that `work` takes, because a few bytes can cause much work. */
   timed<T>(machine: string, work: () => T): T;
 }
@@ -37,6 +39,7 @@ export function createCredit(clock: Clock): Credit {
       return true;
     },
     isSpent: (machine) => usedMs(machine) > BURST_MS,
+    isLow: (machine) => usedMs(machine) > BURST_MS / 2,
     timed(machine, work) {
       const beganAtMs = clock.now();
       try {

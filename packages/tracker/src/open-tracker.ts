@@ -41,7 +41,16 @@ export interface OpenedTracker {
 /** Every host has both halves: it uses a tracker, and it can be one. */
 export function openTracker(deps: TrackerDeps): OpenedTracker {
   const { network, trusted, expectsPeers, clock, random, logger } = deps;
-  const self = (): Member => ({ ...deps.self(), seenAt: '', clockAheadMs: 0 });
+  let last: Member | undefined;
+  // Timers call this, and listing the addresses fails while the process has no free file descriptor.
+  const self = (): Member => {
+    try {
+      return (last = { ...deps.self(), seenAt: '', clockAheadMs: 0 });
+    } catch (error) {
+      if (!last) throw error;
+      return last;
+    }
+  };
   const roster = createRoster(clock, deps.savedMembers, deps.saveMembers);
   const server = new Server({
     self: network.peerId,

@@ -105,10 +105,10 @@ describe('what is cached', () => {
       storm.holdings.filter(({ run }) => run.firstChunk <= chunk && chunk < run.firstChunk + run.chunkCount),
     );
     expect(holders.every((hosts) => hosts.length === 3)).toBe(true);
-    // 1,600 chunks make segments of 32: all of a segment lie together, and segments apart.
+    // 1,600 chunks make segments of 56: all of a segment lie together, and segments apart.
     const names = holders.map((hosts) => hosts.map(({ host }) => host).join());
-    expect(names.every((name, chunk) => name === names[chunk - (chunk % 32)])).toBe(true);
-    expect(new Set(names).size).toBeGreaterThan(40);
+    expect(names.every((name, chunk) => name === names[chunk - (chunk % 56)])).toBe(true);
+    expect(new Set(names).size).toBeGreaterThan(20);
   });
 
   test('elsewhere is on hosts that do not unshelve it', () => {

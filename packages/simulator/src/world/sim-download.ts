@@ -1,3 +1,4 @@
+import { UNTRUSTED_SPREAD_MS } from '@quarry/tracker/decisions';
 import { initialState, nextState, stateDefaults } from '@quarry/download/states';
 import type { DownloadState } from '@quarry/download/states';
 import { findDescriptors } from './descriptors.ts';
@@ -36,6 +37,7 @@ export class SimDownload {
   /** Number of chunks at the start of the image that a direct download has delivered. */
   #position = 0;
   /** Bytes of the fetch that the states know about, and bytes of closed direct reads that they do not know about. */
+  #believesUntilMs: number | undefined;
   #seenBytes = 0;
   #closedBytes = 0;
   #tickedAtMs = 0;
@@ -98,8 +100,9 @@ export class SimDownload {
     const source = this.#hasFetchFailed ? 'none' : this.#fetch ? 'swarm' : 'searching';
     const tracker = host.client.session?.tracker.host;
     const isTrusted = tracker === host || tracker?.isSeeder === true;
+    const isBelieved = hasSpread && (isTrusted || nowMs < (this.#believesUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS));
     // The states use the remaining bytes only while another host reads a new image.
-    const seen = { waitedMs, swarmBytes, originBytes, hasSpread: hasSpread && isTrusted, remainingBytes: 0 };
+    const seen = { waitedMs, swarmBytes, originBytes, hasSpread: isBelieved, remainingBytes: 0 };
     const before = this.#state.name;
     const limitBytesPerSecond = limit.bytesPerSecond;
     this.#state = nextState(this.#state, { ...seen, source, limitBytesPerSecond }, timeOfDayMs + nowMs);

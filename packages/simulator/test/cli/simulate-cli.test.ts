@@ -121,8 +121,8 @@ describe('npm run simulate', () => {
     expect(events.filter(({ name }) => name === 'process_name')).toHaveLength(8 + 1 + 2);
     const spans = (kind: string): number => events.filter(({ ph, cat }) => ph === 'X' && cat === kind).length;
     expect(spans('unshelve')).toBe(8);
-    expect(spans('receive')).toBeGreaterThan(6 * 64);
-    expect(spans('send')).toBeGreaterThanOrEqual(64);
+    expect(spans('receive')).toBeGreaterThan(6 * 32);
+    expect(spans('send')).toBeGreaterThanOrEqual(32);
     expect(events.filter(({ cat, name }) => cat === 'fault' && name === 'kill')).toHaveLength(2);
   });
 

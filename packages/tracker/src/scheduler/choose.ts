@@ -39,7 +39,9 @@ export function choose(host: Host, origin: Host | undefined): Choice | undefined
     if (need.segment.fromRoot !== undefined && need.segment.isShared) flowing += 1;
   }
   // One slot stays free for other segments, because a root can be paused.
-  let tries = fromRoots < STREAMS - 1 ? CANDIDATES : 0;
+  // A seeder may take it if all others wait for the origin.
+  const isOriginFull = [...host.receiving].filter(({ from }) => from === undefined).length >= STREAMS - 1;
+  let tries = fromRoots < STREAMS - 1 || isOriginFull ? CANDIDATES : 0;
   for (const need of host.queue) {
     const pool = poolFor(need);
     const { fromRoot, isShared } = need.segment;
@@ -48,6 +50,7 @@ export function choose(host: Host, origin: Host | undefined): Choice | undefined
       if (seen++ >= AHEAD || pool.open.size === 0) continue;
       if (pool === need.near || !leavesToOthers(need, need.near)) rare.push(need);
     } else if (tries > 0 && !need.isUnavailable && (isShared ? shared : own) === undefined && !isComing(need)) {
+      if (isOriginFull && !hasSeeder(need)) continue;
       const source = firstSource(need, origin);
       if (source === undefined) tries -= 1;
       else if (isShared) shared = { need, source };

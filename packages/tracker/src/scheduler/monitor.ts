@@ -84,6 +84,8 @@ export class Monitor {
       source.complaints.clear();
       if (source.leafUntilMs === 0) source.slots = Math.min(STREAMS, source.slots + 1);
     }
+    if (permille === 1000 && source?.isRoot === true)
+      source.lastSent = { machine: host.machine, rate: rateOf(total), atMs: nowMs };
     const probe = this.#probes.get(stream);
     if (probe === undefined || rateOf(total) <= PROBE.factor * probe.rate || !this.#probes.delete(stream)) return;
     this.#giveUp(probe.node, host, nowMs);
@@ -180,7 +182,10 @@ export class Monitor {
       total.ms >= STALL.ms * backoff && total.bytes < (TRIAL.part * need.bytes * need.share * total.ms) / STALL.ms;
     if (!isLagging && !isLate) return false;
     const others = [...source.sending].filter((other) => other.need.host.machine !== host.machine);
-    const bestRate = Math.max(0, ...others.map((other) => rateOf(other.lag.ms > 0 ? other.lag : other.total)));
+    // A much faster reader may have finished already.
+    const { machine, rate = 0, atMs = 0 } = source.lastSent ?? {};
+    const lastRate = machine !== host.machine && nowMs - atMs < STALL.ms ? rate : 0;
+    const bestRate = Math.max(lastRate, ...others.map((other) => rateOf(other.lag.ms > 0 ? other.lag : other.total)));
     // All readers are equally slow. Only new readers can show whether the source is the cause.
     const isTrial =
       isLate && need.permille < 500 && (nowMs === this.#trialAtMs || nowMs > this.#trialAtMs + TRIAL.everyMs);

@@ -10,6 +10,7 @@ export const MAX_PACKS = 8192;
 /** Packs leave the backlog until the host has this many needs. Unavailable ones count only for the maximum. */
 const ACTIVE_NEEDS = 192;
 const MAX_ACTIVE_NEEDS = 1024;
+const LATEST_PACKS = 4;
 
 /** Hosts, their holdings and needs, and the streams between them. It keeps the indexes right and decides nothing. */
 export class StreamTable {
@@ -76,6 +77,16 @@ export class StreamTable {
       if (wanted === undefined || host.needs.size >= MAX_ACTIVE_NEEDS) return;
       if (pack === undefined && host.queue.filter((need) => !need.isUnavailable).length >= ACTIVE_NEEDS) return;
       this.#activate(host, wanted);
+    }
+  }
+
+  /** A host whose streams all wait for the origin may have a later download that other hosts can serve. */
+  overtake(host: Host): void {
+    if (host.receiving.size === 0 || host.receiving.values().some(({ from }) => from !== undefined)) return;
+    for (const pack of [...host.backlog.keys()].slice(-LATEST_PACKS)) {
+      if (!this.hosts.values().some((other) => other !== host && other.holdings.has(pack))) continue;
+      this.refill(host, pack);
+      this.changed.add(host);
     }
   }
 

@@ -1,5 +1,13 @@
 /** `Swarm.fetch`: tells the tracker what this host needs, and does what the tracker assigns. */
-import { addAll, chunksPerPieceFor, chunksPerSegment, createChunkSet, intersect } from '@quarry/content';
+import {
+  addAll,
+  chunksPerPieceFor,
+  chunksPerSegment,
+  createChunkSet,
+  intersect,
+  isEmpty,
+  minus,
+} from '@quarry/content';
 import type { FetchReport, PackId, PackStore, PackWant, PeerId, SegmentResult, SegmentStream } from '@quarry/content';
 import type { SourceKind, Transfer } from '@quarry/content';
 import type { Network } from '@quarry/network';
@@ -13,7 +21,7 @@ import type { OriginPart } from './origin-stream.ts';
 import { createReporter } from './reporter.ts';
 import { RunningFetch } from './running-fetch.ts';
 import type { FetchOptions, WantedPack } from './running-fetch.ts';
-import { REPORT_MS, segmentChannel } from './segment-messages.ts';
+import { REPORT_MS, segmentChannel, UNTRUSTED_SPREAD_MS } from './segment-messages.ts';
 import type { Assignment, PackNeed, SegmentId, SegmentNotice } from './segment-messages.ts';
 import { createSegmentQueries } from './segment-queries.ts';
 import { chunksOfSegment, needOf } from './segment-sets.ts';
@@ -187,8 +195,8 @@ class SegmentFetcher {
     }
   }
 
-  #lackOf(pack: PackId): Lack | undefined {
-    const entries = [...this.fetches].flatMap((fetch) => fetch.packs.get(pack) ?? []);
+  #lackOf(pack: PackId, fetches = [...this.fetches]): Lack | undefined {
+    const entries = fetches.flatMap((fetch) => fetch.packs.get(pack) ?? []);
     const descriptor = entries[0]?.descriptor;
     if (!descriptor) return undefined;
     const missing = createChunkSet(descriptor.chunkCount);
@@ -199,7 +207,12 @@ class SegmentFetcher {
   #needOf(pack: PackId): PackNeed {
     const [lack, present] = [this.#lackOf(pack), this.#deps.store.present(pack)];
     if (!lack || !present) return { pack, segmentBytes: 0, segments: [], shares: [], hasOrigin: false };
-    const hasOrigin = [...this.fetches].some((fetch) => fetch.hasOrigin && fetch.packs.has(pack));
+    // An origin has only the chunks of its own fetch.
+    const covered = this.#lackOf(
+      pack,
+      [...this.fetches].filter((fetch) => fetch.hasOrigin),
+    );
+    const hasOrigin = covered !== undefined && isEmpty(minus(lack.missing, covered.missing));
     return needOf(lack.descriptor, lack.missing, present, hasOrigin);
   }
 
@@ -215,9 +228,10 @@ class SegmentFetcher {
         if (fetch.originFailure?.untilMs === Infinity) this.#giveUp(fetch, 'The origin has refused to send them');
       }
     if (!isSpreading) return;
-    // A download waits longer while an image spreads, so a hostile tracker must not be able to claim that.
-    const isBelieved = this.#deps.client.current()?.isTrusted === true;
-    this.#moved(this.fetches, (fetch) => isBelieved && fetch.options.onSpread?.());
+    const [isTrusted, nowMs] = [this.#deps.client.current()?.isTrusted === true, this.#deps.clock.now()];
+    this.#moved(this.fetches, (fetch) => {
+      if (isTrusted || nowMs < (fetch.believesUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS)) fetch.options.onSpread?.();
+    });
   }
 
   #open(assignment: Assignment, { descriptor, missing }: Lack, waiting: Abortable): SegmentStream | undefined {
@@ -313,6 +327,7 @@ class SegmentFetcher {
   #tick(): void {
     const { clock } = this.#deps;
     this.#cancelTick = this.fetches.size > 0 ? clock.after(REPORT_MS, () => this.#tick()) : undefined;
+    this.#streams.dropOvertaken();
     this.#reporter.reportProgress();
     for (const id of this.#streams.fromOrigin()) this.#moved(this.#needing(id));
     for (const fetch of this.fetches) {

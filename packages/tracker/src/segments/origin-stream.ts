@@ -32,6 +32,8 @@ export function receiveFromOrigin(
     }
     let isWriting = false;
     try {
+      // Fails a moment later, like a read, so that the other streams of the same notice fail too.
+      if (wants.length === 0) await Promise.reject(new Error('the origin cannot read parts of this image'));
       for await (const piece of origin.readPieces(descriptor.id, wants, { signal, onBytes })) {
         const atMs = clock.now();
         isWriting = true;

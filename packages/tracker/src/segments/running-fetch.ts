@@ -24,6 +24,8 @@ export class RunningFetch {
   movedAtMs: number;
   /** The last error of the origin, and when the origin may be used again. */
   originFailure: { readonly error: unknown; readonly untilMs: number } | undefined;
+  /** See `UNTRUSTED_SPREAD_MS`. */
+  believesUntilMs: number | undefined;
   corruptStreams = 0;
   readonly #bytes = { local: 0, peer: 0, seeder: 0, origin: 0 };
   readonly #wireBytes = { local: 0, peer: 0, seeder: 0, origin: 0 };

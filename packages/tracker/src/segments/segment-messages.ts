@@ -8,6 +8,11 @@ import type { Channel } from '../service.ts';
 
 /** A host with running streams reports their progress at this interval. */
 export const REPORT_MS = 250;
+/**
+ * A download waits longer while its image spreads. It believes that of an untrusted tracker only for this time, which
+ * is enough to make up for a takeover.
+ */
+export const UNTRUSTED_SPREAD_MS = 5000;
 /** The most items in each list of one update or notice. */
 export const MAX_ITEMS = 2048;
 /** A need of this share is a need of the whole segment. */

@@ -36,6 +36,7 @@ interface Slot {
   stream: SegmentStream | undefined;
   countedBytes: number;
   abort: AbortController;
+  wasWhole?: boolean;
 }
 
 export class Streams {
@@ -90,6 +91,19 @@ export class Streams {
     for (const slot of this.#slots.values())
       if (!this.#neededOf(slot)) slot.abort.abort(new Error('no download needs the segment'));
     await Promise.all(this.#running);
+  }
+
+  /**
+   * Stops the streams whose segment was already whole at the last call. Something else has written it, and the tracker
+   * does not watch the stream of a whole segment.
+   */
+  dropOvertaken(): void {
+    for (const slot of this.#slots.values()) {
+      const present = this.#deps.store.present(slot.pack);
+      const isWhole = present !== undefined && isWholeIn(present, slot.segment);
+      if (isWhole && slot.wasWhole) slot.abort.abort(new Error('the store has the segment'));
+      slot.wasWhole = isWhole;
+    }
   }
 
   progress(): StreamProgress[] {

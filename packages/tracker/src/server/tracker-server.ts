@@ -112,6 +112,8 @@ export class Server implements TrackerServer {
     const siblings = [...this.#links.values()].filter((other) => other.machine === machine).length;
     const isFull = this.#links.size >= MAX_MEMBERS && peer !== this.#deps.self;
     if (this.#isClosed || isFull || siblings >= MAX_MEMBERS_PER_MACHINE) return stream.close();
+    // A host begins with all of its state. Attempts that fail halfway would use up the credit as fast as it returns.
+    if (this.#credit.isLow(machine)) return stream.close();
     this.#links.set(peer, link);
     this.#cancelTick ??= this.#deps.clock.after(TICK_MS, () => this.#tick());
   }
@@ -127,14 +129,16 @@ export class Server implements TrackerServer {
     if (this.#links.get(link.peer) !== link) return;
     link.silentTicks = 0;
     try {
-      if (!this.#credit.take(link.machine, bytes.length)) return this.#end(link);
+      // This host would connect again at once, in microtasks, so nothing else would ever run.
+      const isOwn = link.peer === this.#deps.self;
+      if (!isOwn && !this.#credit.take(link.machine, bytes.length)) return this.#end(link);
       for (const { channel, body } of batchMessage.decode(bytes).parts) {
         if (this.#links.get(link.peer) !== link) return;
         if (this.#credit.isSpent(link.machine)) return this.#end(link);
         const session = this.sessions.get(link.peer);
         const receive = () => session && this.#services.get(channel)?.receive(session, body);
         if (channel === memberChannel.number) this.#hello(link, memberChannel.update.decode(body));
-        else if (session?.isTrustedSeeder) receive();
+        else if (isOwn || session?.isTrustedSeeder) receive();
         else this.#credit.timed(link.machine, receive);
         this.#decideSoon();
       }
@@ -148,7 +152,7 @@ export class Server implements TrackerServer {
   #hello(link: Link, { member: claimed, wallMs, isLeaving }: Hello): void {
     const { self, clock, isTrustedSeeder } = this.#deps;
     const { peer, seenAt, machine } = link;
-    if (isLeaving || !this.#credit.take(machine, HELLO_COST)) return this.#end(link, isLeaving);
+    if (isLeaving || (peer !== self && !this.#credit.take(machine, HELLO_COST))) return this.#end(link, isLeaving);
     const known = this.sessions.get(peer);
     const clockAheadMs = Math.min(wallMs - clock.wallMs(), 2 ** 48);
     const member: Member = { ...claimed, peer, seenAt, clockAheadMs, role: known?.role ?? claimed.role };

@@ -33,7 +33,7 @@ export interface LocalCluster {
    * Add services to the result, and call its `start`. A name must be valid base58: no 0, O, I or l. Among hosts of one
    * role, the lowest name is the tracker. A host that is added again has the member list that it has saved.
    */
-  add(name: string, options?: HostOptions): LocalHost;
+  readonly add: (name: string, options?: HostOptions) => LocalHost;
 }
 
 export function createLocalCluster(clock: VirtualClock = createVirtualClock()): LocalCluster {

@@ -102,8 +102,8 @@ describe('a plan', () => {
     expect(slower).toBeLessThan(14 * PACK_SECONDS);
     expect(limitedEnd).toBeGreaterThan(100 * PACK_SECONDS);
     const [faster, limitedStill] = await ends({ host: 125e6 });
-    // The tracker needs about two seconds to notice that the limited host relays slowly.
-    expect(faster).toBeLessThan(PACK_SECONDS + 4);
+    // The tracker needs more than a second to notice that the limited host relays slowly.
+    expect(faster).toBeLessThan(2.5);
     expect(limitedStill).toBeGreaterThan(100 * PACK_SECONDS);
     const { assumptions, links } = planLinks(facts, {});
     expect(assumptions).toEqual([]);

@@ -1,0 +1,26 @@
+import { pb } from '@quarry/network/messages';
+import { expect, test } from 'vitest';
+import { createLocalCluster } from './support/local-cluster.ts';
+
+const blob = pb.message<{ bytes: Uint8Array }>('Blob', { bytes: [1, pb.bytes(2 ** 20)] });
+const channel = { number: 99, update: blob, notice: blob };
+
+test('a host is never cut off by its own tracker', async () => {
+  const { clock, add } = createLocalCluster();
+  const host = add('a');
+  let joins = 0;
+  host.tracker.serve(channel, () => ({ update() {}, join: () => void (joins += 1) }));
+  const send = host.client.open(channel, { onNotice() {} });
+  // Each attempt reads the clock. Without this, the fault would freeze the test.
+  let reads = 0;
+  const wallMs = clock.wallMs.bind(clock);
+  clock.wallMs = () => ((reads += 1) === 10_000 && queueMicrotask(() => host.kill()), wallMs());
+  host.start();
+  await clock.advance(1000);
+  for (let count = 0; count < 300; count += 1) {
+    send({ bytes: new Uint8Array(2 ** 17) });
+    await clock.advance(6);
+  }
+  expect(reads).toBeLessThan(100);
+  expect(joins).toBe(1);
+});
