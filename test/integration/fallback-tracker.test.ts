@@ -52,7 +52,7 @@ test('a node that crashes while the seeder is down finds the others in its saved
   const saved = ({ directory }: Member) => readFile(join(directory, 'members.json'), 'utf8').catch(() => '');
   await until(async () => (await saved(reader)).includes(holder.id) && (await saved(holder)).includes(reader.id));
   await Promise.all([seeder.kill(), reader.kill()]);
-  reader = await start('reader', '--listen', reader.address.replace(/\/p2p\/.*/, ''));
+  reader = await start('reader'); // on another port
   const statuses = () => Promise.all([holder, reader].map(({ client }) => client.call(showStatus)));
   await until(async () => (await statuses()).every(({ members }) => members === 2));
   const [one, other] = (await statuses()).map(({ tracker }) => tracker);

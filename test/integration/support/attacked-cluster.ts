@@ -5,6 +5,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { decodeManifest, decodePackDescriptor, imageRef } from '@quarry/content';
 import type { ImageKey, ImageRecord, PackId } from '@quarry/content';
+import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
 import type { SegmentUpdate } from '@quarry/tracker/decisions';
 import { showMetrics, showStatus } from '../../../packages/daemon/src/control/control-api.ts';
 import { recordsAnswer } from '../../../packages/download/src/images/blob-messages.ts';
@@ -59,10 +60,11 @@ export async function createAttackedCluster(
   });
   await once(glance.listen(0, '127.0.0.1'), 'listening');
   const url = `http://127.0.0.1:${(glance.address() as AddressInfo).port}`;
-  const startSeeder = (...more: string[]): Promise<Member> =>
+  const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
+  const startSeeder = (): Promise<Member> =>
     cluster.startSeeder(
       seeded.map(({ id }) => id),
-      ['--origin', 'glance', '--origin-url', url, ...flags, ...more],
+      ['--origin', 'glance', '--origin-url', url, '--listen', listen, ...flags],
     );
   const stop = async (): Promise<void> => {
     await hostile.close();
@@ -81,7 +83,7 @@ export async function createAttackedCluster(
     launchNode,
     [Symbol.asyncDispose]: stop,
     /** Starts a seeder that was killed again, at its address. */
-    restartSeeder: () => startSeeder('--listen', seeder.address.replace(/\/p2p\/.*/, '')),
+    restartSeeder: startSeeder,
     /** Resolves when the node uses the tracker of the seeder. */
     async startNode(name: string, ...more: string[]): Promise<GatewayNode> {
       const node = await launchNode(name, ...more);

@@ -35,7 +35,10 @@ export async function buildOf(commit: string, directory: string): Promise<string
   }
 }
 
-/** Uses the packages of the old commit, and the installed version of all other libraries. */
+/**
+ * Uses the packages of the old commit, and the installed version of all other libraries.
+ * Three packages of libp2p are in the root's devDependencies only for this.
+ */
 async function linkLibraries(source: string): Promise<void> {
   const [from, to] = [join(root, 'node_modules'), join(source, 'node_modules')];
   await mkdir(join(to, '@quarry'), { recursive: true });

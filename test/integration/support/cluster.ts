@@ -84,7 +84,7 @@ export async function createCluster({
       data: directory,
       'cluster-key-file': keyFile,
       'log-level': 'warn',
-      listen: '/ip4/127.0.0.1/tcp/0',
+      ...(!flags.includes('--listen') && { listen: '/ip4/127.0.0.1/tcp/0' }),
     });
     const daemon = await startDaemon(name, nodeCommand(script, ...leading, ...words, ...common, ...flags), {
       onStart: (started) => processes.add(started),
