@@ -35,6 +35,8 @@ export class Host {
   /** A leaf receives slowly, so it passes a segment on only when it has all of it. 0: the host is no leaf. */
   leafUntilMs = 0;
   isSetAside = false;
+  /** What seeders have sent instead of this node, for comparison. */
+  probedBytes = 0;
   /** The last complete stream of a root. */
   lastSent: { readonly machine: string; readonly rate: number; readonly atMs: number } | undefined;
   /** The host's speed is not compared with that of a seeder before this time. */

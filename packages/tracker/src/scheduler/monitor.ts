@@ -26,6 +26,8 @@ const LEAF_MS = 3000;
 const TRIAL = { part: 0.3, everyMs: 60_000 };
 /** When a seeder is compared with a node, how much faster it must be, and the gap until the next comparison. */
 const PROBE = { afterMs: 2500, minRemainingMs: 5000, factor: 2, gapSegments: 64, maxGapMs: 600_000 };
+/** One small segment measures mostly the latency of a busy seeder, so the first comparisons follow each other. */
+const MIN_PROBE_BYTES = 4 * 2 ** 20;
 
 /** An adopted stream may read from a relay whose own stream ended before this tracker took over. */
 function isOrphan({ isWhole, source, parent, need: { segment } }: Stream, nowMs: number): boolean {
@@ -218,6 +220,8 @@ export class Monitor {
     if (seeder === undefined || bytes * 1000 < rate * PROBE.minRemainingMs) return;
     const stream = this.#move(need, seeder, nowMs);
     if (stream !== undefined) this.#probes.set(stream, { node, rate });
-    node.nextProbeAtMs = nowMs + Math.min(PROBE.maxGapMs, (PROBE.gapSegments * need.bytes * 1000) / rate);
+    node.probedBytes += need.bytes;
+    const gapSegments = node.probedBytes < MIN_PROBE_BYTES ? 1 : PROBE.gapSegments;
+    node.nextProbeAtMs = nowMs + Math.min(PROBE.maxGapMs, (gapSegments * need.bytes * 1000) / rate);
   }
 }
