@@ -35,7 +35,7 @@ export class Host {
   /** A leaf receives slowly, so it passes a segment on only when it has all of it. 0: the host is no leaf. */
   leafUntilMs = 0;
   isSetAside = false;
-  /** What seeders have sent instead of this node, for comparison. */
+  /** Bytes that seeders have sent instead of this node, for comparison. */
   probedBytes = 0;
   /** The last complete stream of a root. */
   lastSent: { readonly machine: string; readonly rate: number; readonly atMs: number } | undefined;
