@@ -9,7 +9,7 @@ import {
   minus,
 } from '@quarry/content';
 import type { FetchReport, PackId, PackStore, PackWant, PeerId, SegmentResult, SegmentStream } from '@quarry/content';
-import type { SourceKind, Transfer } from '@quarry/content';
+import type { FetchProgress, SourceKind, Transfer } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import { SwarmError } from '@quarry/network/messages';
 import { isCodedError } from '@quarry/runtime';
@@ -56,7 +56,7 @@ export function createFetcher(deps: FetcherDeps, options: { readonly giveUpMs: n
         label: fetch.options.label,
         beganAtMs: fetch.beganAtMs,
         packs: fetch.packs.size,
-        ...fetch.progress(),
+        ...fetcher.progressOf(fetch),
       })),
     figures: () => fetcher.figures(),
     close: () => fetcher.close(),
@@ -141,6 +141,19 @@ class SegmentFetcher {
       signal?.removeEventListener('abort', onAbort);
       lease.release();
     }
+  }
+
+  /** Includes unfinished segments, which can take a minute on a slow link. */
+  progressOf(fetch: RunningFetch): FetchProgress {
+    const progress = fetch.progress();
+    const bytesBySource = { ...progress.bytesBySource };
+    let { fetchedBytes } = progress;
+    for (const { pack, segment, source, bytes } of this.#streams.unfinished()) {
+      const added = fetch.needs(pack, segment) ? Math.min(bytes, progress.wantedBytes - fetchedBytes) : 0;
+      bytesBySource[source && this.#deps.client.isTrustedSeeder(source) ? 'seeder' : 'peer'] += added;
+      fetchedBytes += added;
+    }
+    return { ...progress, fetchedBytes, bytesBySource };
   }
 
   figures(): FetcherFigures {

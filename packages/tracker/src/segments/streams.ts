@@ -61,6 +61,13 @@ export class Streams {
     return [...this.#slots.values()].filter(({ assignment }) => assignment && !assignment.source);
   }
 
+  /** Bytes that streams from other hosts have received. They count as present only when a stream ends. */
+  unfinished(): (Assignment & { readonly bytes: number })[] {
+    return [...this.#slots.values()].flatMap(({ assignment, countedBytes: bytes }) =>
+      assignment?.source ? [{ ...assignment, bytes }] : [],
+    );
+  }
+
   assign(assignment: Assignment): void {
     const { pack, segment, source } = assignment;
     const running = this.#slots.get(keyOf(assignment));
