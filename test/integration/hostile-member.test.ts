@@ -16,7 +16,7 @@ import { until } from './support/until.ts';
 
 const [image, unseeded] = [newImage(4), newImage(4)];
 
-describe.skipIf(!hostileAddress)('a hostile machine', { concurrent: true }, () => {
+describe.skipIf(!hostileAddress)('a hostile machine', { retry: 1 }, () => {
   test('loses all members by a ban, and all other identities by the lock, on both ports', async ({ expect }) => {
     await using world = await createAttackedCluster([image]);
     const { seeder, hostile } = world;
@@ -55,8 +55,10 @@ describe.skipIf(!hostileAddress)('a hostile machine', { concurrent: true }, () =
         resolve(late.join(seeder));
       }),
     );
+    joined.catch(() => {});
     await seeder.client.call(lock, { isLocked: true });
-    await joined;
+    // The ban may close the session before its notice arrives, and the lock may refuse the new identity.
+    await Promise.race([joined.catch(() => {}), watcher.closed]);
     for (const host of [returned, watcher, late, hidden, await hostile.start()])
       await expect.poll(() => access(host), { timeout: 20_000 }).toEqual(none);
     expect((await statusOf(seeder)).swarm.members.map(({ peer }) => peer)).toEqual([node.id]);

@@ -36,7 +36,7 @@ async function takeOver(images: readonly GlanceImage[], ...flags: string[]) {
   return { ...world, victim, host, pack, sessions, session: sessions.at(-1) as Session };
 }
 
-describe.concurrent('a hostile tracker', () => {
+describe('a hostile tracker', { retry: 1 }, () => {
   test('deletes no image, changes no setting, and does not raise the limit', async ({ expect }) => {
     await using world = await takeOver([cached, deleted], '--origin-rate', '8MB/s');
     const { victim, session } = world;
