@@ -13,7 +13,7 @@ export interface ChunkCounts {
   bytesBySource: BytesBySource;
   /** The part that crossed a link, in bytes on the link (compressed, if the pieces were). */
   wireBytesBySource: BytesBySource;
-  /** Bytes that arrived and were here already. */
+  /** Number of streams that ended because their source sent wrong data. */
   badChunks: number;
 }
 
