@@ -50,12 +50,13 @@ export interface GlanceStoreOriginDeps {
    * Glance, for names, hashes, sizes and permissions. Without it only the file is known, and an unfinished upload looks
    * like an image.
    */
-  readonly records?: Pick<Origin, 'describe'> | undefined;
+  readonly records?: Pick<Origin, 'describe' | 'open' | 'canRange'> | undefined;
 }
 
 /**
  * Reads images directly from the file store of Glance (`filesystem_store_datadir`), on the same host or over a shared
- * file system. The name of each file is the id of its image.
+ * file system. The name of each file is the id of its image. Glance can have more directories and other stores, so an
+ * image without a file here is read through `records`.
  */
 export function createGlanceStoreOrigin(
   { clock, records }: GlanceStoreOriginDeps,
@@ -68,10 +69,9 @@ export function createGlanceStoreOrigin(
     const record = await records?.describe(ref, { signal: call.signal });
     const file = await openImageFile(directory, ref, call).catch((cause: unknown) => {
       if (!record || !(cause instanceof OriginError && cause.code === 'ORIGIN_NOT_FOUND')) throw cause;
-      // In this case, Glance returns 204.
-      const message = `Glance has image ${ref}, but ${directory} has no file for it. The file was lost, or the image is in another Glance store`;
-      throw new OriginError('ORIGIN_NO_DATA', message, { details: { ref, directory }, cause });
+      return record;
     });
+    if (!('handle' in file)) return file;
     await file.handle.close();
     const { imageBytes, version, writtenAtMs } = file;
     if (!record) return { ref, name: ref, imageBytes, hash: undefined, format: undefined, version, writtenAtMs };
@@ -79,7 +79,17 @@ export function createGlanceStoreOrigin(
     return { ...record, version: `${record.version} ${version}` };
   };
 
-  return createFileOrigin(clock, options, { kind: 'glance-store', fileNameOf: checkId, describe });
+  const files = createFileOrigin(clock, options, { kind: 'glance-store', fileNameOf: checkId, describe });
+  // Only the version of an image with a file has two parts.
+  const sourceOf = ({ version }: OriginImage): Pick<Origin, 'open' | 'canRange' | 'holesOf' | 'fileOf'> =>
+    records && !version.includes(' ') ? records : files;
+  return {
+    ...files,
+    open: (image, reading) => sourceOf(image).open(image, reading),
+    canRange: (image) => sourceOf(image).canRange(image),
+    holesOf: async (image, waiting) => (await sourceOf(image).holesOf?.(image, waiting)) ?? [],
+    fileOf: (image) => sourceOf(image).fileOf?.(image),
+  };
 }
 
 function checkId(ref: ImageRef, directory: string): string {

@@ -1,11 +1,12 @@
-import type { ImageRef, ListOptions, Origin, OriginImage, SkippedItem } from '@quarry/content';
+import type { ImageRef, ListOptions, Origin, OriginImage } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
+import { listGlanceRecords } from './glance-list.ts';
 import { checksumIn, imageOf, isGlanceId, notARecord, parseGlanceRecord, type GlanceRecord } from './glance-record.ts';
 import { createHttpClient, httpStatus, type HttpResponse } from './http-client.ts';
 import { rangeOf } from './image-file.ts';
 import { changedError, originDefaults, OriginError } from './options.ts';
-import { createRangeMemory, failed, readBody, readJson } from './read-body.ts';
+import { createRangeMemory, failed, plain, readBody, readJson } from './read-body.ts';
 
 export interface GlanceOriginDeps {
   readonly clock: Clock;
@@ -25,8 +26,8 @@ export interface GlanceOrigin extends Origin {
    */
   askedWith(headers: Readonly<Record<string, string>>): Origin;
   /**
-   * Lists all records that the token can see, including hidden and unreadable images. With `changedSinceMs` (Unix
-   * milliseconds of Glance's clock) it lists only visible images that have changed. Sorted by creation, so that changes
+   * Lists all records that the token can see, including community, hidden and unreadable images. With `changedSinceMs`
+   * (Unix milliseconds of Glance's clock) it lists only images that have changed. Images that are changed or deleted
    * during the list do not hide other images. Rejects instead of returning an incomplete list. Otherwise like `list`,
    * but records with a `problem` are listed, and `onSkipped` is called only for records without a valid id.
    */
@@ -75,9 +76,9 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
       call: Call,
       dataBytes?: number,
     ): Promise<HttpResponse> => {
-      const send = (secrets: Headers): Promise<HttpResponse> => {
+      const send = async (secrets: Headers): Promise<HttpResponse> => {
         const request = { method: 'GET', path: `/v2/images${path}`, what, dataBytes } as const;
-        return client.request({ ...request, headers: { ...headers, ...secrets } }, call);
+        return plain(await client.request({ ...request, headers: { ...headers, ...secrets } }, call), what);
       };
       const secrets = await credentials(call);
       const response = await send(secrets);
@@ -98,6 +99,8 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
       if (record.ref !== ref) throw notARecord(`asked for ${ref}, it is that of ${record.ref}`);
       return imageOf(record);
     };
+    const records = (filter: Readonly<Record<string, string>>, call: Call, onSkipped: ListOptions['onSkipped']) =>
+      listGlanceRecords((query) => getJson(query, 'the image list of Glance', call), filter, onSkipped);
     const canRange = ({ ref }: OriginImage): boolean => ranges.find(ref) !== false;
     /** An id can get other content. If the headers do not show the version, the record is read again. */
     const check = async (image: OriginImage, response: HttpResponse, call: Call): Promise<void> => {
@@ -113,25 +116,19 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
       describe: (ref, { signal } = {}) => scope.run(signal, (call) => describe(ref, call)),
       list: ({ signal, onSkipped } = {}) =>
         scope.stream(signal, async function* list(call) {
-          for await (const record of listPages(
-            getJson,
-            `?status=active&${inOrder(originDefaults.pageImages)}`,
-            call,
-            onSkipped,
-          )) {
-            if (record.status !== 'active') continue;
+          for await (const record of records({ status: 'active' }, call, onSkipped)) {
+            if (record.status !== 'active' || record.imageBytes === 0) continue;
             if (record.problem === undefined) yield imageOf(record);
             else onSkipped?.({ name: record.name, reason: record.problem });
           }
         }),
       listRecords: ({ signal, changedSinceMs, onSkipped } = {}) =>
         scope.stream(signal, async function* list(call) {
-          const order = inOrder(originDefaults.watchPageImages);
-          for (const filter of filtersFor(changedSinceMs))
-            for await (const record of listPages(getJson, `?${filter}${order}`, call, onSkipped)) {
-              const canBeRead = record.status === 'active' && record.problem === undefined;
-              yield { record, image: canBeRead ? imageOf(record) : undefined };
-            }
+          const since = changedSinceMs === undefined ? undefined : new Date(changedSinceMs).toISOString().slice(0, 19);
+          for await (const record of records(since ? { updated_at: `gte:${since}Z` } : {}, call, onSkipped)) {
+            const canBeRead = record.status === 'active' && record.problem === undefined;
+            yield { record, image: canBeRead ? imageOf(record) : undefined };
+          }
         }),
       open(image, { offset, length, signal, onSkip } = {}) {
         const range = rangeOf(image, { offset, length });
@@ -174,17 +171,6 @@ type Headers = Readonly<Record<string, string>>;
 /** Returns headers for authentication. `refused`: headers that Glance has rejected. */
 type Credentials = (call: Call, refused?: Headers) => Promise<Headers>;
 
-/** Pages are sorted by creation time, which never changes. */
-function inOrder(limit: number): string {
-  return `sort_key=created_at&sort_dir=asc&limit=${limit}`;
-}
-
-/** Filters of the lists that together have all images, or all that changed since this time. */
-function filtersFor(changedSinceMs: number | undefined): readonly string[] {
-  if (changedSinceMs === undefined) return ['', 'os_hidden=true&'];
-  return [`updated_at=${encodeURIComponent(`gte:${new Date(changedSinceMs).toISOString().slice(0, 19)}Z`)}&`];
-}
-
 function tokenHeader(token: string): Readonly<Record<string, string>> {
   if (/^[\x21-\x7e]+$/.test(token)) return { 'x-auth-token': token };
   const message = 'the token is empty or has a character that tokens cannot have, such as a line break';
@@ -196,42 +182,4 @@ function checkId(ref: ImageRef): void {
   throw new OriginError('ORIGIN_NOT_FOUND', `${JSON.stringify(ref)} is not a Glance image id. Image ids are UUIDs`, {
     details: { ref },
   });
-}
-
-function recordOrSkipped(json: unknown): GlanceRecord | SkippedItem {
-  try {
-    return parseGlanceRecord(json);
-  } catch (error) {
-    return { name: 'an image has no id', reason: error instanceof Error ? error.message : String(error) };
-  }
-}
-
-function parsePage(json: unknown): { readonly images: readonly unknown[]; readonly next: string | undefined } {
-  if (typeof json !== 'object' || json === null || !('images' in json) || !Array.isArray(json.images))
-    throw notARecord('the answer is not a list');
-  const next = 'next' in json && typeof json.next === 'string' ? json.next : undefined;
-  // Follows only links to the list of images on the same server.
-  if (next !== undefined && !next.startsWith('/v2/images?'))
-    throw notARecord(`the address of the next page is ${JSON.stringify(next.slice(0, 200))}`);
-  return { images: json.images, next: next?.slice('/v2/images'.length) };
-}
-
-/** The records of a list, page after page. */
-async function* listPages(
-  getJson: (path: string, what: string, call: Call) => Promise<unknown>,
-  first: string,
-  call: Call,
-  onSkipped: ListOptions['onSkipped'],
-): AsyncGenerator<GlanceRecord, void, undefined> {
-  const what = 'the image list of Glance';
-  let path: string | undefined = first;
-  while (path !== undefined) {
-    const page = parsePage(await getJson(path, what, call));
-    for (const json of page.images) {
-      const record = recordOrSkipped(json);
-      if ('reason' in record) onSkipped?.(record);
-      else yield record;
-    }
-    path = page.images.length > 0 ? page.next : undefined;
-  }
 }

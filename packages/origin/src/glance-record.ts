@@ -23,7 +23,7 @@ export interface GlanceRecord {
   readonly visibility: string | undefined;
   /** Id of the project. */
   readonly owner: string | undefined;
-  /** All other text fields of the record, including those that users have added. */
+  /** The text fields of the record, including those that users have added. Very long ones may be cut or missing. */
   readonly properties: Readonly<Record<string, string>>;
   /** Unix milliseconds of Glance's clock, in whole seconds. */
   readonly createdAtMs: number | undefined;
@@ -31,6 +31,10 @@ export interface GlanceRecord {
   /** Why the image cannot be used, for example because of an invalid size or owner. */
   readonly problem: string | undefined;
 }
+
+/** Limits of all tags and all properties of one record. A seeder has the records of all images in memory. */
+const MAX_TAG_CHARACTERS = 1024;
+const MAX_TEXT_CHARACTERS = 8192;
 
 /** @throws OriginError ORIGIN_BAD_ANSWER if the record does not identify an image */
 export function parseGlanceRecord(json: unknown): GlanceRecord {
@@ -46,6 +50,8 @@ export function parseGlanceRecord(json: unknown): GlanceRecord {
   if (id === undefined || !isGlanceId(id)) throw notARecord('the record has no id');
   const hasSize = typeof size === 'number' && Number.isSafeInteger(size) && size >= 0;
   const name = text('name');
+  const tags = Array.isArray(record.tags) ? record.tags.filter((tag) => typeof tag === 'string') : [];
+  const texts = Object.entries(record).filter((entry): entry is [string, string] => typeof entry[1] === 'string');
   const whose = domainOf(text('visibility'), text('owner'));
   const problem = (): string | undefined => {
     if (status === 'unknown') return 'the record has no status';
@@ -64,17 +70,26 @@ export function parseGlanceRecord(json: unknown): GlanceRecord {
     checksum: /^[0-9a-f]{32}$/.exec(text('checksum')?.toLowerCase() ?? '')?.[0],
     format: text('disk_format'),
     domain: whose === 'odd' ? undefined : whose,
-    tags: Array.isArray(record.tags) ? record.tags.filter((tag) => typeof tag === 'string') : [],
+    tags: shortest(tags, (tag) => tag.length, MAX_TAG_CHARACTERS),
     createdAt: text('created_at') ?? '',
     visibility: text('visibility'),
     owner: text('owner'),
-    properties: Object.fromEntries(
-      Object.entries(record).filter((entry): entry is [string, string] => typeof entry[1] === 'string'),
-    ),
+    properties: Object.fromEntries(shortest(texts, ([key, value]) => key.length + value.length, MAX_TEXT_CHARACTERS)),
     createdAtMs: timeOf(text('created_at')),
     updatedAtMs: timeOf(text('updated_at')),
     problem: problem(),
   };
+}
+
+/** Returns all items if they fit into `maxSize`. Otherwise it omits the largest ones. */
+function shortest<Item>(items: readonly Item[], sizeOf: (item: Item) => number, maxSize: number): readonly Item[] {
+  const fitting = new Set<Item>();
+  let size = 0;
+  for (const item of items.toSorted((a, b) => sizeOf(a) - sizeOf(b))) {
+    size += sizeOf(item);
+    if (size <= maxSize) fitting.add(item);
+  }
+  return items.filter((item) => fitting.has(item));
 }
 
 function timeOf(text: string | undefined): number | undefined {

@@ -13,17 +13,10 @@ export const originDefaults = {
   fileBufferBytes: 1_048_576,
   /** Read-ahead of each HTTP stream. */
   bodyBufferBytes: 1_048_576,
-  /**
-   * Maximum size of an answer without image data. A record of Glance has about 1 KiB, and a page of 100 records 100
-   * KiB.
-   */
+  /** Maximum size of an answer without image data, after long strings are cut. A record of Glance has about 1 KiB. */
   maxRecordBytes: 4_194_304,
-  /** Images per page of Glance's list. Glance's own default is 25. */
-  pageImages: 100,
-  /**
-   * Images per page when the whole list is read again and again. Even records of 16 KiB fit. Glance's maximum is 1,000.
-   */
-  watchPageImages: 250,
+  /** Maximum number of images per page of Glance's list. Glance's own default is 25, and its maximum 1,000. */
+  pageImages: 250,
   /** A token is renewed this time before it expires, or when less than a tenth of its lifetime remains. */
   renewBeforeMs: 120_000,
   /** Time after which rejected credentials are tried again. */

@@ -1,4 +1,5 @@
 import type { ImageRef, OriginImage } from '@quarry/content';
+import { decompressed, errorCode, isCompression, withShortStrings } from '@quarry/runtime';
 import { httpStatus, statusError, type HttpResponse } from './http-client.ts';
 import type { CheckedRange } from './image-file.ts';
 import { originDefaults, OriginError } from './options.ts';
@@ -171,6 +172,25 @@ async function* exactly(
   }
 }
 
+/** Undoes the compression of a proxy that ignores `Accept-Encoding: identity`. */
+export function plain(response: HttpResponse, what: string): HttpResponse {
+  const encoding = response.header('content-encoding');
+  if (!isCompression(encoding)) return response;
+  return {
+    ...response,
+    header: (name) => (name === 'content-encoding' || name === 'content-length' ? undefined : response.header(name)),
+    async *read() {
+      try {
+        yield* decompressed(response.read(), encoding);
+      } catch (cause) {
+        if (!/^(Z_|ERR__ERROR_)/.test(errorCode(cause) ?? '')) throw cause;
+        const message = `${what}: the compressed answer is incomplete or damaged`;
+        throw new OriginError('ORIGIN_TRUNCATED', message, { cause, canRetry: true });
+      }
+    },
+  };
+}
+
 /** `server` names what should have answered, for the message. @throws OriginError ORIGIN_BAD_ANSWER */
 export async function readJson(response: HttpResponse, what: string, server: 'Glance' | 'Keystone'): Promise<unknown> {
   const { maxRecordBytes } = originDefaults;
@@ -178,7 +198,7 @@ export async function readJson(response: HttpResponse, what: string, server: 'Gl
     new OriginError('ORIGIN_BAD_ANSWER', `${what}: ${why}. Check that the URL is the one of ${server}`, { cause });
   const parts: Uint8Array[] = [];
   let bytes = 0;
-  for await (const part of response.read()) {
+  for await (const part of withShortStrings(plain(response, what).read())) {
     bytes += part.length;
     if (bytes > maxRecordBytes) throw bad(`the answer has more than ${maxRecordBytes} bytes`);
     parts.push(part);

@@ -203,9 +203,9 @@ describe('a body', () => {
     expect(await failureOf(readAll(origin.open(image)))).toMatchObject({ code: 'ORIGIN_CHANGED' });
   });
 
-  test('that is encoded although nobody asked is refused', async () => {
+  test('with an unknown encoding is refused', async () => {
     const { origin, image } = await withData((_, response) => {
-      response.writeHead(200, { 'content-encoding': 'gzip' }).end(BYTES);
+      response.writeHead(200, { 'content-encoding': 'compress' }).end(BYTES);
     });
     expect(await failureOf(readAll(origin.open(image)))).toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
   });

@@ -54,8 +54,11 @@ describe("Glance's file store", () => {
     await expectCode(origin.describe(imageRef(await put(1, BYTES.subarray(1), BYTES))), 'ORIGIN_CHANGED');
   });
 
-  test('an image without a file has no data', async () => {
-    await expectCode(origin.describe(imageRef(await put(1, BYTES, undefined))), 'ORIGIN_NO_DATA');
+  test('an image in another directory or store is read through Glance', async () => {
+    const image = await origin.describe(imageRef(await put(1, BYTES, undefined)));
+    expect(origin.fileOf?.(image)).toBeUndefined();
+    expect(await origin.holesOf?.(image)).toEqual([]);
+    expect((await readAll(origin.open(image, { offset: 3 }))).toString()).toBe('nite, basalt, gneiss');
   });
 
   test('a file that Glance does not know is not found', async () => {

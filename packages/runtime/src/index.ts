@@ -11,6 +11,7 @@ export type { ExpiringMap } from './expiring-map.ts';
 export { createWriteBehind, fileState, findHoles, makeDirectory, syncDirectory } from './files.ts';
 export type { FileHole } from './files.ts';
 export { trustHostAuthorities } from './host-authorities.ts';
+export { decompressed, isCompression, withShortStrings } from './http-bodies.ts';
 export { createAlarm, systemClock } from './clock.ts';
 export type { Clock } from './clock.ts';
 export { createSingleFlight, abortable, createSemaphore, unlessAborted, untilAborted } from './concurrency.ts';

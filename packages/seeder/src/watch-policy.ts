@@ -68,6 +68,7 @@ export function judgeImage({ rules }: WatchPolicy, image: ListedImage, wallMs: n
   if (image.status === 'deactivated') return skipped('it is deactivated in Glance');
   if (image.status !== 'active' || image.imageBytes === undefined || image.content === undefined)
     return skipped(`it has no data yet. Its status is ${image.status}`);
+  if (image.imageBytes === 0) return skipped('it is empty. The snapshot of a volume has its data in Cinder');
   let nearest: { readonly rule: WatchRule; readonly misses: readonly string[] } | undefined;
   for (const rule of rules) {
     const misses = missesOf(rule, image, wallMs);

@@ -1,0 +1,50 @@
+import process from 'node:process';
+import { pipeline, Readable } from 'node:stream';
+
+/** Maximum size of a string in `withShortStrings`. A name in Glance has at most 255 characters of 6 bytes. */
+const MAX_STRING_BYTES = 2048;
+const [QUOTE, BACKSLASH, LETTER_U] = [0x22, 0x5c, 0x75];
+
+/**
+ * Passes on JSON, but cuts each string after 2 KiB. Users of the cloud can write texts of any length into the record of
+ * an image, and Quarry needs none of the long ones. Valid JSON stays valid, and JSON that breaks off stays invalid.
+ */
+export async function* withShortStrings(json: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
+  /** Bytes of the current string so far, or -1 outside of strings. */
+  let stringBytes = -1;
+  /** Remaining bytes of an escape sequence, or -1 directly after its backslash. */
+  let escapeBytes = 0;
+  let isCut = false;
+  const isKept = (byte: number): boolean => {
+    if (stringBytes < 0) stringBytes = byte === QUOTE ? 0 : -1;
+    else if (escapeBytes === 0 && byte === QUOTE) [stringBytes, isCut] = [-1, false];
+    else {
+      stringBytes += 1;
+      if (escapeBytes === 0) isCut = stringBytes > MAX_STRING_BYTES;
+      if (escapeBytes < 0) escapeBytes = byte === LETTER_U ? 4 : 0;
+      else if (escapeBytes > 0) escapeBytes -= 1;
+      else if (byte === BACKSLASH) escapeBytes = -1;
+    }
+    return !isCut;
+  };
+  for await (const part of json) {
+    const kept = new Uint8Array(part.length);
+    let length = 0;
+    for (let i = 0; i < part.length; i++) if (isKept(part[i] as number)) kept[length++] = part[i] as number;
+    if (length > 0) yield kept.slice(0, length);
+  }
+}
+
+/** Whether `decompressed` knows this value of `Content-Encoding`. */
+export function isCompression(encoding: string | undefined): encoding is string {
+  return /^(gzip|x-gzip|deflate|br)$/i.test(encoding ?? '');
+}
+
+/** Decompresses a body. The stream fails if the body breaks off. Destroying the stream also ends the body. */
+export function decompressed(body: AsyncIterable<Uint8Array>, encoding: string): Readable {
+  const zlib = process.getBuiltinModule('node:zlib'); // an import would load the module in all processes
+  const options = { chunkSize: 128 * 1024 };
+  const decoder = encoding.toLowerCase() === 'br' ? zlib.createBrotliDecompress(options) : zlib.createUnzip(options);
+  // The reader of the decoder gets each error.
+  return pipeline(body instanceof Readable ? body : Readable.from(body), decoder, () => {});
+}
