@@ -1,14 +1,20 @@
 import { isIP } from 'node:net';
+import { unescape as unescapeQuery } from 'node:querystring';
 import type { Readable } from 'node:stream';
 import { errorCode, readOverHttp, trustHostAuthorities } from '@quarry/runtime';
-import type { errors, Pool } from 'undici';
+import type { Agent, Dispatcher } from 'undici';
 import type { Call } from './call-scope.ts';
 import { originDefaults, OriginError, type OriginErrorCode } from './options.ts';
+import { proxyFor, type Environment } from './proxy-for.ts';
 
 export interface HttpRequest {
   readonly method: 'GET' | 'HEAD' | 'POST';
   /** Path after the base URL, with its leading slash. */
   readonly path: string;
+  /** Where an earlier request for this path was redirected to. It is requested instead. */
+  readonly movedTo?: URL | undefined;
+  /** Ends the connection afterwards, so that a load balancer chooses a server again. */
+  readonly isLast?: boolean;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string;
   /** The requested object, for messages. */
@@ -19,6 +25,8 @@ export interface HttpRequest {
 
 export interface HttpResponse {
   readonly status: number;
+  /** The target of the last redirect. It may contain a signature, so it belongs in no message. */
+  readonly movedTo?: URL | undefined;
   /** `name` in lower case. Undefined if the header is missing or repeated. */
   header(name: string): string | undefined;
   /** Reads the body once. Rejects with ORIGIN_TRUNCATED or ORIGIN_STALLED. */
@@ -41,18 +49,26 @@ const MIN_OWN_CONNECTION_BYTES = 2 ** 20;
 
 const TLS_ERROR = /CERT|TLS|SSL|SELF_SIGNED|UNABLE_TO/;
 
+const REDIRECTS = [301, 302, 303, 307, 308];
+/** As in curl. */
+const MAX_REDIRECTS = 50;
+
+interface HttpClientOptions {
+  /** Certificate authorities (PEM) instead of those of the system. */
+  readonly ca?: string | undefined;
+  /** Follows redirects, and uses the proxies of this environment. Never for requests that carry a token. */
+  readonly likeCurlIn?: Environment;
+}
+
 /**
- * HTTP/1.1 client for one origin, without retries. It follows no redirects, because they could send a token to another
- * server. The number of connections is not limited: a request that waits for a connection would look like a silent
- * origin. `ca`: certificate authorities (PEM) instead of those of the system.
+ * HTTP/1.1 client for one origin, without retries. The number of connections is not limited: a request that waits for a
+ * connection would look like a silent origin.
  */
-export function createHttpClient(baseUrl: string, { ca }: { readonly ca?: string | undefined } = {}): HttpClient {
+export function createHttpClient(baseUrl: string, { ca, likeCurlIn }: HttpClientOptions = {}): HttpClient {
   const base = parseBaseUrl(baseUrl);
   const prefix = base.pathname.replace(/\/+$/, '');
-  const isTls = base.protocol === 'https:';
-  const host = base.hostname.replace(/^\[|\]$/g, '');
   // The call measures idle times with its own clock.
-  const options: Pool.Options = {
+  const options: Agent.Options = {
     headersTimeout: 0,
     bodyTimeout: 0,
     allowH2: false,
@@ -60,63 +76,95 @@ export function createHttpClient(baseUrl: string, { ca }: { readonly ca?: string
     ...(ca !== undefined && { connect: { ca } }),
   };
   const closing = new AbortController();
-  let opened: Promise<{ readonly pool: Pool; readonly errors: HttpErrors }> | undefined;
-  // Loads undici only when needed: it is a third of a node's code, and most nodes use no HTTP origin. The default
-  // export of a CommonJS module allows the bundle to omit the rest.
-  const open = (): NonNullable<typeof opened> =>
-    (opened ??= import('undici').then(({ default: undici }) => {
-      if (isTls && ca === undefined) trustHostAuthorities();
-      return { pool: new undici.Pool(base.origin, options), errors: undici.errors };
-    }));
+  /** By proxy. */
+  const agents = new Map<string | undefined, Dispatcher>();
+
+  const send = async (request: HttpRequest, call: Call): Promise<HttpResponse> => {
+    const { method, movedTo, isLast = false, body: sentBody, what, dataBytes = 0 } = request;
+    // Loads undici only when needed: it is a third of a node's code, and most nodes use no HTTP origin. The default
+    // export of a CommonJS module allows the bundle to omit the rest.
+    const { default: undici } = await import('undici');
+    const server = movedTo ?? base;
+    const path = movedTo ? movedTo.pathname + movedTo.search : prefix + request.path;
+    const proxy = likeCurlIn && proxyFor(server, likeCurlIn);
+    const isTls = server.protocol === 'https:';
+    if ((isTls || proxy !== undefined) && ca === undefined) trustHostAuthorities();
+    const isNotHttp = (cause: unknown): boolean =>
+      cause instanceof undici.errors.HTTPParserError || cause instanceof undici.errors.HeadersOverflowError;
+    const ending = new AbortController();
+    const headers = { 'accept-encoding': 'identity', 'user-agent': 'quarry', ...loginOf(server), ...request.headers };
+    const exchange = { what, call, isNotHttp };
+    try {
+      closing.signal.throwIfAborted();
+      if (dataBytes >= MIN_OWN_CONNECTION_BYTES && proxy === undefined) {
+        const host = server.hostname.replace(/^\[|\]$/g, '');
+        const asked = readOverHttp({
+          host,
+          port: Number(server.port) || (isTls ? 443 : 80),
+          tls: isTls ? { servername: isIP(host) ? '' : host, ...(ca !== undefined && { ca }) } : undefined,
+          path,
+          headers: Object.entries({ host: server.host, ...headers }).flat(),
+          signal: AbortSignal.any([ending.signal, closing.signal]),
+        });
+        const answer = await call.wait(asked, what);
+        if (answer) return responseOf(answer.status, headersOf(answer.rawHeaders), answer.body, exchange);
+      }
+      const agent =
+        agents.get(proxy) ??
+        (proxy === undefined ? new undici.Agent(options) : new undici.ProxyAgent({ ...options, uri: proxy }));
+      agents.set(proxy, agent);
+      const sent = agent.request({
+        origin: server.origin,
+        method,
+        path,
+        headers,
+        signal: ending.signal,
+        ...(sentBody !== undefined && { body: sentBody }),
+        reset: isLast, // by default undici closes the connection after each HEAD request
+        highWaterMark: originDefaults.bodyBufferBytes,
+      });
+      const { statusCode, headers: answered, body } = await call.wait(sent, what);
+      body.on('error', () => {}); // the reader of the body gets this error
+      return responseOf(statusCode, answered, body, exchange);
+    } catch (cause) {
+      ending.abort();
+      const through = proxy === undefined ? '' : ` through the proxy ${URL.parse(proxy)?.host ?? 'of the environment'}`;
+      throw requestError(cause, server.origin + through, exchange);
+    }
+  };
 
   return {
     url: base.origin + prefix,
-    async request({ method, path, headers = {}, body: sentBody, what, dataBytes = 0 }, call) {
-      const { pool, errors: httpErrors } = await open();
-      const isNotHttp = (cause: unknown): boolean =>
-        cause instanceof httpErrors.HTTPParserError || cause instanceof httpErrors.HeadersOverflowError;
-      const ending = new AbortController();
-      const sentHeaders = { 'accept-encoding': 'identity', 'user-agent': 'quarry', ...headers };
-      const exchange = { what, call, isNotHttp };
-      try {
-        if (dataBytes >= MIN_OWN_CONNECTION_BYTES) {
-          const asked = readOverHttp({
-            host,
-            port: Number(base.port) || (isTls ? 443 : 80),
-            tls: isTls ? { servername: isIP(host) ? '' : host, ...(ca !== undefined && { ca }) } : undefined,
-            path: prefix + path,
-            headers: Object.entries({ host: base.host, ...sentHeaders }).flat(),
-            signal: AbortSignal.any([ending.signal, closing.signal]),
-          });
-          const answer = await call.wait(asked, what);
-          if (answer) return responseOf(answer.status, headersOf(answer.rawHeaders), answer.body, exchange);
-        }
-        const sent = pool.request({
-          method,
-          path: prefix + path,
-          headers: sentHeaders,
-          signal: ending.signal,
-          ...(sentBody !== undefined && { body: sentBody }),
-          reset: false, // otherwise undici closes the connection after each HEAD request
-          highWaterMark: originDefaults.bodyBufferBytes,
-        });
-        const { statusCode, headers: answered, body } = await call.wait(sent, what);
-        body.on('error', () => {}); // the reader of the body gets this error
-        return responseOf(statusCode, answered, body, exchange);
-      } catch (cause) {
-        ending.abort();
-        throw requestError(cause, base.origin, exchange);
+    async request(request, call) {
+      let { movedTo } = request;
+      for (let redirects = 0; ; redirects += 1) {
+        const response = await send({ ...request, movedTo }, call);
+        const location = likeCurlIn && REDIRECTS.includes(response.status) ? response.header('location') : undefined;
+        if (location === undefined) return { ...response, movedTo };
+        await response.discard();
+        // Headers arrive as Latin-1, but servers write names in UTF-8.
+        const escaped = location.replace(/[\x80-\xff]/g, (byte) => `%${byte.charCodeAt(0).toString(16)}`);
+        movedTo = URL.parse(escaped, movedTo?.href ?? base.origin + prefix + request.path) ?? undefined;
+        const bad = (how: string) =>
+          new OriginError('ORIGIN_BAD_ANSWER', `${request.what}: the server redirects ${how}`);
+        if (!movedTo || !/^https?:$/.test(movedTo.protocol)) throw bad('to something that is no HTTP URL');
+        if (redirects === MAX_REDIRECTS) throw bad(`more than ${MAX_REDIRECTS} times, probably in a loop`);
       }
     },
     async close() {
       closing.abort(new Error('the client is closed'));
-      await (await opened)?.pool.destroy();
+      await Promise.all([...agents.values()].map((agent) => agent.destroy()));
     },
   };
 }
 
-type Body = Readable & Partial<Pick<Awaited<ReturnType<Pool['request']>>['body'], 'dump'>>;
-type HttpErrors = typeof errors;
+/** A redirect may name a user and a password. They go only to the server of that URL. */
+function loginOf({ username, password }: URL): { readonly authorization?: string } {
+  if (username === '') return {};
+  return { authorization: `Basic ${Buffer.from(unescapeQuery(`${username}:${password}`)).toString('base64')}` };
+}
+
+type Body = Readable & Partial<Pick<Dispatcher.ResponseData['body'], 'dump'>>;
 
 /** State of one request. */
 interface Exchange {
@@ -184,7 +232,8 @@ function requestError(cause: unknown, origin: string, { what, call, isNotHttp }:
     return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause });
   }
   const said = cause instanceof Error ? cause.message : String(cause);
-  const message = `${what}: cannot reach ${origin} (${code || said}). Check that it runs and that the URL is correct`;
+  // undici has only general codes for the refusal of a proxy.
+  const message = `${what}: cannot reach ${origin} (${said.startsWith('Proxy ') ? said : code || said}). Check that it runs and that the URL is correct`;
   return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause, canRetry: true });
 }
 
@@ -225,8 +274,7 @@ export const httpStatus = {
   partialContent: 206,
   badRequest: 400,
   unauthorized: 401,
-  methodNotAllowed: 405,
-  notImplemented: 501,
+  rangeNotSatisfiable: 416,
 } as const;
 
 /** Returns the error for a status that is no success. `what` is the requested object, for the message. */
@@ -247,7 +295,7 @@ export function statusError(status: number, what: string, details: Readonly<Reco
       return error('ORIGIN_NOT_FOUND', 'not found, or not visible with this token');
     case 410:
       return error('ORIGIN_GONE', 'it was deleted');
-    case 416:
+    case httpStatus.rangeNotSatisfiable:
       return error('ORIGIN_CHANGED', 'it became smaller while Quarry read it');
     default:
       if (status === 408 || status === 429 || status >= 500)
@@ -255,7 +303,7 @@ export function statusError(status: number, what: string, details: Readonly<Reco
       if (status >= 300 && status < 400)
         return error(
           'ORIGIN_BAD_ANSWER',
-          'the server redirects to another URL. Quarry does not follow redirects: set the new URL',
+          'the server redirects to another URL. Quarry sends no token there: set the new URL',
         );
       return error('ORIGIN_BAD_ANSWER', 'unexpected answer');
   }

@@ -100,7 +100,7 @@ export function openOrigin(
       return { origin: glance, glance };
     }
     case 'http':
-      return { origin: closed(createHttpOrigin(deps, { url, idleTimeoutMs })), glance: undefined };
+      return { origin: closed(createHttpOrigin(deps, { url, idleTimeoutMs, env: process.env })), glance: undefined };
   }
 }
 
