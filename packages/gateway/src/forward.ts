@@ -1,10 +1,10 @@
-import { Readable } from 'node:stream';
+import { pipeline, Readable, Transform } from 'node:stream';
 import { errorCode, messageOf, untilAborted } from '@quarry/runtime';
 import { hasBody, writeBody, writeHeadOf, type BodyListener, type Exchange, type HandlerDeps } from './exchange.ts';
 import { GatewayError } from './gateway-error.ts';
 import { boundImage, showImage, type ShownImage } from './glance/image-metadata.ts';
 import { readBody, type GlanceDeps, type UpstreamAnswer } from './glance/upstream.ts';
-import { findHeader } from './headers.ts';
+import { endToEndHeaders, findHeader } from './headers.ts';
 import type { GlanceImage } from './ports.ts';
 
 /** Passes a request on to Glance, and its answer back. */
@@ -13,13 +13,19 @@ export async function forward(deps: HandlerDeps, exchange: Exchange): Promise<vo
   await relayAnswer(deps, exchange, await withLinksToClient(deps, exchange, answer));
 }
 
-/** Sends the client's request, as it is, to Glance. Rejects as `Upstream.request` does. */
+/**
+ * Sends the client's request, as it is, to Glance. Only the record and the data of an image are always requested without
+ * compression, because the gateway reads them. Rejects as `Upstream.request` does.
+ */
 export function askGlance({ upstream }: GlanceDeps, exchange: Exchange, isData = false): Promise<UpstreamAnswer> {
-  const { request, response, signal } = exchange;
+  const { request, response, route, signal } = exchange;
+  const isRead = route.kind === 'show' || route.kind === 'file-get';
   return upstream.request({
     method: request.method ?? 'GET',
     path: request.url ?? '/',
-    rawHeaders: request.rawHeaders,
+    rawHeaders: isRead
+      ? [...endToEndHeaders(request.rawHeaders, ['accept-encoding']), 'Accept-Encoding', 'identity']
+      : request.rawHeaders,
     body: hasBody(request) ? request : undefined,
     signal,
     onContinue: () => response.writeContinue(),
@@ -67,6 +73,23 @@ export async function withLinksToClient(
   const body = await deps.upstream.readAnswer(answer);
   const bytes = Buffer.from(changed(body.toString('latin1')), 'latin1');
   return { ...withHeaders(answer, { 'content-length': `${bytes.length}` }), body: Readable.from([bytes]) };
+}
+
+/** Adds the length that a proxy has removed. Without it, a body that breaks off can look complete. */
+export function withLength(answer: UpstreamAnswer, length: number | undefined): UpstreamAnswer {
+  if (length === undefined || answer.header('content-length') !== undefined) return answer;
+  let missingBytes = length;
+  const wrong = (): Error =>
+    new GatewayError('GATEWAY_GLANCE_TRUNCATED', `Glance did not send exactly ${length} bytes`);
+  const counted = new Transform({
+    transform(block: Buffer, _, done) {
+      missingBytes -= block.length;
+      done(missingBytes < 0 ? wrong() : null, block);
+    },
+    flush: (done) => done(missingBytes > 0 ? wrong() : null),
+  });
+  const body = pipeline(answer.body, counted, () => {}); // the reader of the body gets each error
+  return withHeaders({ ...answer, body, rawHeaders: [...answer.rawHeaders, 'Content-Length', `${length}`] }, {});
 }
 
 /** The same answer with other values for headers that it already has. Names are lower-case. */

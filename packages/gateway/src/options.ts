@@ -66,7 +66,7 @@ export const gatewayDefaults = {
   spoolFirstDelayMs: 500,
   /** Longest pause between two tries. */
   spoolMaxDelayMs: 10_000,
-  /** Largest record of an image that is read; Glance's is about 1 KiB. */
+  /** Largest record of an image that is read, after long strings are cut. A usual one has about 1 KiB. */
   maxRecordBytes: 1_048_576,
   /**
    * An unwanted answer is read up to this size, so that its connection can be used again. A longer one is broken off.

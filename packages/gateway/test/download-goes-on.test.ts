@@ -274,7 +274,7 @@ describe('a download from Quarry that has begun', () => {
     expect(bytes.subarray(0, 131_072).equals(answer.body)).toBe(true);
   });
 
-  it('is cut where somebody before Glance encodes what it goes on with', async () => {
+  it('is cut if a proxy sends the rest in an unknown encoding', async () => {
     const { glance, gateway } = await start(
       withData((request) =>
         reply(

@@ -160,7 +160,7 @@ describe('an image that Quarry knows', () => {
     },
   );
 
-  it('is left to Glance where the probe brings data: that is no yes', async () => {
+  it('is left to Glance where the probe brings something that is no image', async () => {
     const { gateway } = await start((request) => {
       if (request.target.endsWith('/file')) return reply(request, '200 OK', [['Content-Type', 'x']], bytes);
       asGlance(request);

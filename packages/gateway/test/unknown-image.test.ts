@@ -53,12 +53,12 @@ describe('an image that nobody knows', () => {
     expect(gateway.log.join('')).toContain('GATEWAY_CONTENT_MISMATCH');
   });
 
-  it('is passed on as it comes, and not taken in, where somebody before Glance encodes it', async () => {
+  it('is passed on as it comes, and not taken in, if a proxy uses an unknown encoding', async () => {
     const { gateway } = await start(
-      withData((request) => reply(request, '200 OK', [['Content-Encoding', 'gzip']], bytes)),
+      withData((request) => reply(request, '200 OK', [['Content-Encoding', 'compress']], bytes)),
     );
     const answer = await ask(gateway.url, FILE);
-    expect(answer).toMatchObject({ status: 200, headers: { 'content-encoding': 'gzip' } });
+    expect(answer).toMatchObject({ status: 200, headers: { 'content-encoding': 'compress' } });
     expect(answer.body.equals(bytes)).toBe(true);
     expect(gateway.images.taken).toEqual([]);
     await until(() => gateway.images.origin.held === 0);

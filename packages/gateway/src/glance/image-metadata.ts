@@ -1,6 +1,6 @@
 import { domain, imageRef, parseGlanceHash, publicDomain } from '@quarry/content';
 import type { Domain, ImageHash, ImageRef } from '@quarry/content';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, withShortStrings } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, type RawHeaders } from '../headers.ts';
 import type { GlanceImage } from '../ports.ts';
@@ -39,7 +39,7 @@ export async function showImage(
   const headers = endToEndHeaders(rawHeaders, TRANSFER_HEADERS);
   headers.push('Accept', 'application/json', 'Accept-Encoding', 'identity');
   const answer = await deps.upstream.request({ method: 'GET', path: `/v2/images/${ref}`, rawHeaders: headers, signal });
-  const body = await deps.upstream.readAnswer(answer);
+  const body = await deps.upstream.readAnswer(answer, withShortStrings);
   return { status: answer.status, record: answer.status === 200 ? parseMetadata(body.toString(), ref) : undefined };
 }
 
@@ -123,7 +123,10 @@ function notARecord(ref: ImageRef, why: string): GatewayError {
   });
 }
 
-export const PROBE_ALLOWED = 416;
+/** Whether the answer to a probe allows the download. If a proxy removes the range, Glance begins to send the image. */
+export function isAllowedBy({ status, header }: Pick<UpstreamAnswer, 'status' | 'header'>): boolean {
+  return status === 416 || (status === 200 && header('content-type') === 'application/octet-stream');
+}
 
 /**
  * A range beyond the end of the image. Glance answers it with 416 only if the caller may read the image: it checks
@@ -158,5 +161,5 @@ export async function findAllowedImage(
   if (!image) return { image, status };
   const probe = await probeImage(deps, { path: `/v2/images/${ref}/file`, rawHeaders, image }, { signal });
   deps.upstream.discardAnswer(probe);
-  return { image: probe.status === PROBE_ALLOWED ? image : undefined, status: probe.status };
+  return { image: isAllowedBy(probe) ? image : undefined, status: probe.status };
 }

@@ -1,9 +1,9 @@
 import http from 'node:http';
 import https from 'node:https';
 import type { Readable } from 'node:stream';
-import { createSemaphore, createStallWatch, type Clock } from '@quarry/runtime';
+import { createSemaphore, createStallWatch, decompressed, isCompression, type Clock } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
-import type { RawHeaders } from '../headers.ts';
+import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
 import { gatewayDefaults, type GatewayNumbers } from '../options.ts';
 import { findGlance, readData, SAFE_METHODS, sendRequest, StaleConnection } from './send-request.ts';
 
@@ -40,18 +40,23 @@ export interface UpstreamAnswer {
   readonly recycle?: (bytes: Uint8Array) => boolean;
 }
 
+type BodyFilter = (body: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>;
+
 export interface Upstream {
   /** Scheme, host and port, and whatever path Glance is under. */
   readonly url: string;
   /**
    * Resolves with the headers of the answer, whatever the status. The request's body may still be under way. Redirects
-   * are not followed.
+   * are not followed. An answer is decompressed if a proxy has ignored `Accept-Encoding: identity`.
    * @throws GatewayError GATEWAY_GLANCE_UNREACHABLE, GATEWAY_STALLED, GATEWAY_BAD_ANSWER (`canRetry` tells whether the
    * client may try again), the error of the body, and the signal's reason
    */
   request(request: UpstreamRequest): Promise<UpstreamAnswer>;
-  /** The whole body of a small answer. @throws GatewayError as readBody; GATEWAY_BAD_ANSWER if it is too large */
-  readAnswer(answer: UpstreamAnswer): Promise<Buffer>;
+  /**
+   * The whole body of a small answer, after `filter`.
+   * @throws GatewayError as readBody; GATEWAY_BAD_ANSWER if it is too large
+   */
+  readAnswer(answer: UpstreamAnswer, filter?: BodyFilter): Promise<Buffer>;
   /** Drops an answer. A small one is read to its end, so that the connection can be used again. */
   discardAnswer(answer: UpstreamAnswer): void;
   /** Another server of the same cloud: with the same certificate authorities and limits. It closes with this one. */
@@ -98,7 +103,7 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
       closing.signal.throwIfAborted();
       request.signal.throwIfAborted();
       if (request.body !== undefined || !SAFE_METHODS.has(request.method)) return sendRequest(glance, request, fresh);
-      return answering.run(async () => {
+      const answer = await answering.run(async () => {
         closing.signal.throwIfAborted();
         const data = request.isData ? await readData(glance, request) : undefined;
         if (data) return data;
@@ -109,8 +114,9 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
           return await sendRequest(glance, request, fresh);
         }
       }, request);
+      return asRequested(request, answer);
     },
-    readAnswer: (answer) => readSmall(answer, clock, limits),
+    readAnswer: (answer, filter) => readSmall(answer, clock, limits, filter),
     discardAnswer(answer) {
       const isSmall = Number(answer.header('content-length')) <= limits.maxDiscardedBytes;
       if (isSmall) readSmall(answer, clock, limits).catch(() => {});
@@ -131,6 +137,16 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
       fresh.destroy();
     },
   };
+}
+
+function asRequested({ method, rawHeaders: asked }: UpstreamRequest, answer: UpstreamAnswer): UpstreamAnswer {
+  const { status, statusMessage, body } = answer;
+  const encoding = answer.header('content-encoding');
+  const hasData = method === 'GET' && (status === 200 || status === 206);
+  if (!hasData || !isCompression(encoding) || findHeader(asked, 'accept-encoding') !== 'identity') return answer;
+  const rawHeaders = endToEndHeaders(answer.rawHeaders, ['content-encoding', 'content-length']);
+  const header = (name: string): string | undefined => findHeader(rawHeaders, name);
+  return { status, statusMessage, rawHeaders, header, body: decompressed(body, encoding) };
 }
 
 /** What a request to Glance needs. */
@@ -167,11 +183,16 @@ export async function* readBody({ body }: UpstreamAnswer, clock: Clock, stallMs:
   }
 }
 
-async function readSmall(answer: UpstreamAnswer, clock: Clock, numbers: GatewayNumbers): Promise<Buffer> {
+async function readSmall(
+  answer: UpstreamAnswer,
+  clock: Clock,
+  numbers: GatewayNumbers,
+  filter: BodyFilter = (body) => body,
+): Promise<Buffer> {
   const { maxRecordBytes, stallMs } = numbers;
-  const blocks: Buffer[] = [];
+  const blocks: Uint8Array[] = [];
   let readBytes = 0;
-  for await (const block of readBody(answer, clock, stallMs)) {
+  for await (const block of filter(readBody(answer, clock, stallMs))) {
     readBytes += block.length;
     if (readBytes > maxRecordBytes)
       throw new GatewayError('GATEWAY_BAD_ANSWER', `the answer of Glance is larger than ${maxRecordBytes} bytes`);

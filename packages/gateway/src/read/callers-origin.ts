@@ -76,9 +76,11 @@ export function createCallersOrigin(
       const { answer, skipBytes } = await ask({ offset, length }, signal);
       const stop = (): void => void answer.body.destroy();
       signal.addEventListener('abort', stop, { once: true });
+      const endBytes = answer.status === 200 ? allowed.image.imageBytes - offset : Infinity;
       let at = -skipBytes;
       try {
         for await (const block of answer.body as AsyncIterable<Uint8Array>) {
+          if (at + block.length > endBytes) throw new Error('it sent more than the size of the image');
           const isInside = at >= 0 && at + block.length <= length;
           const wanted = isInside ? block : block.subarray(Math.max(0, -at), Math.max(0, length - at));
           at += block.length;

@@ -1,5 +1,5 @@
 import type { ByteRange } from '@quarry/content';
-import { boundImage, PROBE_ALLOWED, type GlanceMetadata, type ShownImage } from '../glance/image-metadata.ts';
+import { boundImage, isAllowedBy, type GlanceMetadata, type ShownImage } from '../glance/image-metadata.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import type { GlanceImage } from '../ports.ts';
 
@@ -60,8 +60,11 @@ function findRefusal(request: ReadRequest, { status, record }: ShownImage, minIm
 }
 
 /** What an answer to the probe means. */
-export function decideByProbe(status: number): PassRead | { readonly kind: 'allowed' | 'refused' } {
-  if (status === PROBE_ALLOWED) return { kind: 'allowed' };
+export function decideByProbe(
+  probe: Pick<UpstreamAnswer, 'status' | 'header'>,
+): PassRead | { readonly kind: 'allowed' | 'refused' } {
+  const { status } = probe;
+  if (isAllowedBy(probe)) return { kind: 'allowed' };
   if (status === 401 || status === 403 || status === 404) return { kind: 'refused' };
   return { kind: 'pass', reason: 'unclear-probe' };
 }
@@ -98,15 +101,30 @@ export function servedHead(
   return isWhole ? { status: 200, message: 'OK', headers } : { status: 206, message: 'Partial Content', headers };
 }
 
-/** Whether an answer has the expected size and checksum. Only then another source can continue it. */
-export function isExpected(answer: UpstreamAnswer, { checksum, range }: AllowedRead): boolean {
+/**
+ * Whether an answer has the expected size and checksum. Only then another source can continue it. A proxy may omit both,
+ * so the reader must count the bytes.
+ */
+export function isExpected(answer: UpstreamAnswer, { image, checksum, range }: AllowedRead): boolean {
+  const isPage = answer.header('content-type')?.startsWith('text/html') === true;
   const md5 = answer.header('content-md5');
   return (
     answer.status === (range.isWhole ? 200 : 206) &&
     !isEncoded(answer) &&
-    Number(answer.header('content-length')) === range.length &&
+    !isPage &&
+    lengthOf(answer, image.imageBytes) === range.length &&
     (md5 === undefined || checksum === undefined || md5.toLowerCase() === checksum)
   );
+}
+
+/** Size that the body of a download (200 or 206) must have, also without `Content-Length`. Undefined if unknown. */
+export function lengthOf(answer: UpstreamAnswer, imageBytes: number | undefined): number | undefined {
+  const length = answer.header('content-length');
+  if (length !== undefined) return Number(length);
+  if (isEncoded(answer)) return undefined;
+  if (answer.status === 200) return imageBytes;
+  const [, first, last] = /^bytes (\d+)-(\d+)\//.exec(answer.header('content-range') ?? '') ?? [];
+  return answer.status === 206 && last !== undefined ? Number(last) - Number(first) + 1 : undefined;
 }
 
 /** Whether the body has a content encoding, such as gzip. */

@@ -12,7 +12,7 @@ import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { askGlance, relayAnswer, withHeaders, withLinksToClient } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { boundImage, findAllowedImage, parseMetadata, type GlanceMetadata } from '../glance/image-metadata.ts';
-import type { UpstreamAnswer } from '../glance/upstream.ts';
+import { readBody, type UpstreamAnswer } from '../glance/upstream.ts';
 import type { GlanceImage, Preparation } from '../ports.ts';
 
 /** Maximum number of preparations that wait for their downloads. */
@@ -27,11 +27,24 @@ export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Pr
 async function withChanges(deps: HandlerDeps, exchange: Exchange, answer: UpstreamAnswer): Promise<UpstreamAnswer> {
   const isPlain = answer.status === 200 && answer.header('content-encoding') === undefined;
   if (!deps.preparedDisks || !isPlain || downloadKey(exchange) === undefined) return answer;
-  const body = await deps.upstream.readAnswer(answer);
+  const blocks: Buffer[] = [];
+  const rest = readBody(answer, deps.clock, deps.numbers.stallMs);
+  for (let next = await rest.next(), readBytes = 0; !next.done; next = await rest.next()) {
+    blocks.push(next.value);
+    readBytes += next.value.length;
+    // A user can make a record very large. The client then gets it unchanged, and downloads the image as usual.
+    if (readBytes > deps.numbers.maxRecordBytes) return { ...answer, body: Readable.from(joined(blocks, rest)) };
+  }
+  const body = Buffer.concat(blocks);
   const changes = await findChanges(deps, exchange, metadataIn(body, exchange));
   if (!changes) return { ...answer, body: Readable.from([body]) };
   const bytes = Buffer.from(JSON.stringify({ ...(JSON.parse(body.toString()) as object), ...changes }));
   return { ...withHeaders(answer, { 'content-length': `${bytes.length}` }), body: Readable.from([bytes]) };
+}
+
+async function* joined(start: readonly Buffer[], rest: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void, undefined> {
+  yield* start;
+  yield* rest;
 }
 
 /** Fields of the metadata that get another value. The value undefined removes a field. */

@@ -1,7 +1,7 @@
 import type { OpenedImage } from '@quarry/content';
 import { errorCode, messageOf } from '@quarry/runtime';
 import { hasBody, writeBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from '../exchange.ts';
-import { askGlance, relayAnswer } from '../forward.ts';
+import { askGlance, relayAnswer, withLength } from '../forward.ts';
 import { isSameContent, probeImage, showImage, type ShownImage } from '../glance/image-metadata.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
@@ -9,7 +9,7 @@ import type { Preparation, Served } from '../ports.ts';
 import { holdAnswer } from '../token-expiry.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { createCallersOrigin, type CallersOrigin } from './callers-origin.ts';
-import { decideByProbe, decideRead, isExpected, servedHead, type AllowedRead } from './decide-read.ts';
+import { decideByProbe, decideRead, isExpected, lengthOf, servedHead, type AllowedRead } from './decide-read.ts';
 import { checkedBytes, takePreparation } from './prepared-disks.ts';
 import { seedDownload, withoutSlowClient, type SeededDownload } from './seed-download.ts';
 
@@ -35,6 +35,7 @@ export class FileRequest {
     message: undefined as string | undefined,
   };
   #isAllowed = false;
+  #imageBytes: number | undefined;
   #seeded: SeededDownload | undefined;
 
   constructor(deps: HandlerDeps, exchange: Exchange) {
@@ -70,12 +71,13 @@ export class FileRequest {
     }
     if (!shown) return this.#passOn('odd-record');
     this.#audit.domain = shown.record?.domain ?? 'unknown';
+    this.#imageBytes = shown.record?.imageBytes;
     const asked = { range: headers.range, hasContentRange: 'content-range' in headers, hasBody: hasBody(request) };
     const read = decideRead(asked, shown, this.#deps.numbers.minImageBytes);
     if (read.kind === 'pass') return this.#passOn(read.reason);
 
     const probe = await probeImage(this.#deps, { path, rawHeaders, image: read.image }, { signal });
-    const verdict = decideByProbe(probe.status);
+    const verdict = decideByProbe(probe);
     if (verdict.kind === 'refused') return this.#relay(probe);
     this.#deps.upstream.discardAnswer(probe);
     if (verdict.kind === 'pass') return this.#passOn(verdict.reason);
@@ -118,7 +120,7 @@ export class FileRequest {
     };
     const seeded = (this.#seeded = claim && seedDownload(this.#deps, allowed.image, bytes, { claim, signal, recycle }));
     const answer = opened.isFromCluster ? undefined : origin.firstAnswer();
-    if (answer) writeHeadOf(response, answer);
+    if (answer?.header('content-length') !== undefined) writeHeadOf(response, answer);
     else this.#writeHead(allowed);
     if (!seeded) return await this.#writeBody(bytes, recycle);
     // By the time a slow client wants the rest, this host has the image, or the ingest has failed.
@@ -162,7 +164,8 @@ export class FileRequest {
 
   async #passOn(reason: string): Promise<undefined> {
     this.#audit.reason = reason;
-    await this.#relay(await askGlance(this.#deps, this.#exchange));
+    const answer = await askGlance(this.#deps, this.#exchange);
+    await this.#relay(withLength(answer, lengthOf(answer, this.#imageBytes)));
   }
 
   async #relay(answer: UpstreamAnswer): Promise<undefined> {

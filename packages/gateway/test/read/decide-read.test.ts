@@ -45,9 +45,11 @@ describe('decideRead', () => {
 
 describe('decideByProbe', () => {
   it('takes 416 alone for a yes', () => {
-    expect(decideByProbe(416)).toEqual({ kind: 'allowed' });
-    for (const status of [401, 403, 404]) expect(decideByProbe(status)).toEqual({ kind: 'refused' });
-    for (const status of [200, 204, 206, 300, 400, 410, 500, 503]) expect(decideByProbe(status).kind).toBe('pass');
+    expect(decideByProbe({ status: 416, header: () => undefined })).toEqual({ kind: 'allowed' });
+    for (const status of [401, 403, 404])
+      expect(decideByProbe({ status, header: () => undefined })).toEqual({ kind: 'refused' });
+    for (const status of [200, 204, 206, 300, 400, 410, 500, 503])
+      expect(decideByProbe({ status, header: () => undefined }).kind).toBe('pass');
   });
 });
 

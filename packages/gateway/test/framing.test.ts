@@ -1,0 +1,70 @@
+// A proxy in front of Glance may frame an answer in any way. Sharing, the limit and the end of a body stay the same.
+import { brotliCompressSync, constants, gzipSync } from 'node:zlib';
+import { describe, expect, test } from 'vitest';
+import { bytes, FILE, image, start } from './support/file-gateway.ts';
+import { ID } from './support/glance-images.ts';
+import type { WireRequest } from './support/scripted-glance.ts';
+import { ask } from './support/start-gateway.ts';
+
+type Frame = (head: string, body: Buffer) => readonly (string | Buffer)[];
+
+const chunked: Frame = (head, body) => [
+  `HTTP/1.1 ${head}Connection: close\r\nTransfer-Encoding: chunked\r\n\r\n${body.length.toString(16)}\r\n`,
+  body,
+  '\r\n0\r\n\r\n',
+];
+const sized: Frame = (head, body) => [
+  `HTTP/1.1 ${head}Connection: close\r\nContent-Length: ${body.length}\r\n\r\n`,
+  body,
+];
+const fast = { params: { [constants.BROTLI_PARAM_QUALITY]: 1 } };
+const FRAMES: Readonly<Record<string, Frame>> = {
+  chunks: chunked,
+  'a closed connection': (head, body) => [`HTTP/1.1 ${head}Connection: close\r\n\r\n`, body],
+  'HTTP/1.0': (head, body) => [`HTTP/1.0 ${head}\r\n`, body],
+  'gzip in chunks': (head, body) => chunked(`${head}Content-Encoding: gzip\r\n`, gzipSync(body)),
+  'gzip with a length': (head, body) => sized(`${head}Content-Encoding: gzip\r\n`, gzipSync(body)),
+  brotli: (head, body) => sized(`${head}Content-Encoding: br\r\n`, brotliCompressSync(body, fast)),
+};
+
+/** Glance behind a proxy that also removes `Content-Md5`. */
+function proxy(frame: Frame, { hasRanges = true, record = image.record, data = bytes } = {}) {
+  return ({ target, headers, socket }: WireRequest): void => {
+    const send = (status: string, type: string, body: Buffer): void => {
+      for (const part of frame(`${status}\r\nContent-Type: ${type}\r\n`, body)) socket.write(part);
+      socket.end();
+    };
+    if (target !== FILE) send('200 OK', 'application/json', Buffer.from(JSON.stringify(record)));
+    else if (hasRanges && headers['range']) send('416 Range', 'text/html', Buffer.from('no'));
+    else send('200 OK', 'application/octet-stream', data);
+  };
+}
+
+describe.for(Object.entries(FRAMES))('behind a proxy that answers with %s', ([, frame]) => {
+  test.for([true, false])('an image is shared and limited (ranges: %s)', async (hasRanges) => {
+    const { gateway } = await start(proxy(frame, { hasRanges }));
+    const answer = await ask(gateway.url, FILE, { headers: { 'Accept-Encoding': 'gzip, deflate' } });
+    expect(answer.body.equals(bytes)).toBe(true);
+    expect(answer.headers['content-length']).toBe(`${bytes.length}`);
+    await gateway.images.taken[0]?.ended;
+    expect(gateway.images.taken).toMatchObject([{ outcome: 'published' }]);
+    expect(gateway.images.origin.takenBytes).toBe(bytes.length);
+  });
+
+  test.for([-100_000, -1])('an image that is passed on is cut if its size is wrong by %i', async (difference) => {
+    const record = { ...image.record, os_hash_value: null, size: bytes.length - difference };
+    const { gateway } = await start(proxy(frame, { record }));
+    expect((await ask(gateway.url, FILE).catch(() => undefined))?.isWhole).not.toBe(true);
+  });
+});
+
+test('an image with the largest record that Glance allows is shared, and the client gets the whole record', async () => {
+  const notes = Array.from({ length: 128 }, (_, i) => [`note${i}`, '"\\x'.repeat(8000)]);
+  const record = { ...Object.fromEntries(notes), ...image.record };
+  const { gateway } = await start(proxy(chunked, { record }), { preparedDisks: { plan: async () => undefined } });
+  const shown = await ask(gateway.url, `/v2/images/${ID}`, { headers: { 'X-OpenStack-Request-ID': 'req-nova' } });
+  expect(shown.body.toString() === JSON.stringify(record)).toBe(true);
+  expect((await ask(gateway.url, FILE)).body.equals(bytes)).toBe(true);
+  await gateway.images.taken[0]?.ended;
+  expect(gateway.images.taken).toMatchObject([{ outcome: 'published' }]);
+});

@@ -1,0 +1,87 @@
+// The list is complete, whatever users do to their images and however a proxy frames it.
+import type { ServerResponse } from 'node:http';
+import { gzipSync } from 'node:zlib';
+import { expect, test } from 'vitest';
+import { glanceId, glanceRecord } from './support/glance-like.ts';
+import { BYTES, failureOf, originAt, withData } from './support/glance-subject.ts';
+import { startHttpServer } from './support/http-server.ts';
+import { readAll } from './support/scratch.ts';
+
+type Image = Record<string, unknown>;
+type Send = (response: ServerResponse, json: string, page: readonly Image[]) => void;
+
+const usual = glanceRecord('', BYTES);
+const imagesOf = (count: number, facts: (i: number) => Image = () => ({})): Image[] =>
+  Array.from({ length: count }, (_, i) => ({ ...usual, id: glanceId(i), ...facts(i) }));
+
+/** Lists as Glance 25.1 does for an account that is no administrator. */
+async function listed(images: Image[], send: Send = (response, json) => response.end(json)) {
+  const server = await startHttpServer(({ url = '' }, response) => {
+    const query = new URL(url, 'http://glance').searchParams;
+    const after = images.findIndex(({ id }) => id === query.get('marker'));
+    if (query.has('marker') && after < 0) return void response.writeHead(400).end();
+    const page = images
+      .slice(after + 1)
+      .filter(({ os_hidden }) => (os_hidden === true) === (query.get('os_hidden') === 'true'))
+      .filter(({ visibility }) => visibility !== 'community' || query.get('visibility') === 'all')
+      .filter(({ visibility }) => visibility !== 'shared' || query.get('member_status') === 'all')
+      .slice(0, Number(query.get('limit')));
+    const next = page.length === Number(query.get('limit')) ? `/v2/images?marker=${page.at(-1)?.id}` : undefined;
+    send(response, JSON.stringify({ images: page, next }), page);
+  });
+  return await Array.fromAsync(originAt(server).origin.listRecords(), ({ record }) => record);
+}
+
+test('has each image once, in any visibility and status, hidden or not', async () => {
+  const images = imagesOf(1200, (i) => ({
+    visibility: ['public', 'community', 'shared', 'private'][i % 4],
+    os_hidden: i % 3 === 0,
+    status: i % 5 === 0 ? 'deactivated' : 'active',
+  }));
+  expect((await listed(images)).map(({ ref }) => ref).sort()).toEqual(images.map(({ id }) => id));
+});
+
+test.for([1, 5, 40, 250])('continues if the last %i images of each page are deleted', async (count) => {
+  const images = imagesOf(800);
+  const ids = images.map(({ id }) => id);
+  const records = await listed(images, (response, json, page) => {
+    for (const image of page.slice(-count)) images.splice(images.indexOf(image), 1);
+    response.end(json);
+  });
+  expect(records.map(({ ref }) => ref)).toEqual(ids);
+});
+
+test('keeps little of huge properties and tags', async () => {
+  const notes = Object.fromEntries(Array.from({ length: 128 }, (_, i) => [`note${i}`, 'x'.repeat(2500)]));
+  const tags = [...Array.from({ length: 127 }, (_, i) => `${i}`.padEnd(255, 't')), 'golden'];
+  const huge = { ...notes, tags, image_type: 'snapshot' };
+  const records = await listed(imagesOf(20, (i) => (i === 3 ? { ...huge, more: 'x'.repeat(5e6) } : huge)));
+  expect(records).toHaveLength(20);
+  for (const record of records) {
+    expect(JSON.stringify(record).length).toBeLessThan(12_000);
+    expect([record.tags.at(-1), record.properties.image_type]).toEqual(['golden', 'snapshot']);
+  }
+});
+
+test.for<[string, Send]>([
+  ['fails', (response) => response.writeHead(500).end()],
+  ['is too slow for a proxy', (response) => response.writeHead(504).end()],
+  ['dies', (response) => response.destroy()],
+  ['is cut off', (response, json) => response.end(json.slice(0, -1))],
+])('asks for less if Glance %s with a large page, and rejects if that does not help', async ([, fail]) => {
+  const failAbove = (count: number): Send => {
+    return (response, json, page) => (page.length > count ? fail(response, json, page) : response.end(json));
+  };
+  expect(await listed(imagesOf(30), failAbove(4))).toHaveLength(30);
+  await failureOf(listed(imagesOf(30), failAbove(0)));
+});
+
+test('lists and data are read if a proxy compresses them, but not if they break off', async () => {
+  const zipped = (response: ServerResponse, body: string | Uint8Array, end?: number): void =>
+    void response.writeHead(200, { 'content-encoding': 'gzip' }).end(gzipSync(body).subarray(0, end));
+  expect(await listed(imagesOf(300), (response, json) => zipped(response, json))).toHaveLength(300);
+  const whole = await withData((_, response) => zipped(response, BYTES));
+  expect((await readAll(whole.origin.open(whole.image))).equals(BYTES)).toBe(true);
+  const cut = await withData((_, response) => zipped(response, BYTES, -20));
+  expect(await failureOf(readAll(cut.origin.open(cut.image)))).toMatchObject({ code: 'ORIGIN_TRUNCATED' });
+});
