@@ -1,7 +1,7 @@
 // A proxy in front of Glance may frame an answer in any way. Sharing, the limit and the end of a body stay the same.
 import { brotliCompressSync, constants, gzipSync } from 'node:zlib';
 import { describe, expect, test } from 'vitest';
-import { bytes, FILE, image, start } from './support/file-gateway.ts';
+import { bytes, FILE, image, isData, start } from './support/file-gateway.ts';
 import { ID } from './support/glance-images.ts';
 import type { WireRequest } from './support/scripted-glance.ts';
 import { ask } from './support/start-gateway.ts';
@@ -49,6 +49,14 @@ describe.for(Object.entries(FRAMES))('behind a proxy that answers with %s', ([, 
     await gateway.images.taken[0]?.ended;
     expect(gateway.images.taken).toMatchObject([{ outcome: 'published' }]);
     expect(gateway.images.origin.takenBytes).toBe(bytes.length);
+  });
+
+  test('an answer that breaks off is continued, and does not count as the image', async () => {
+    let answers = 0;
+    const [whole, cut] = [proxy(frame, { hasRanges: false }), proxy(frame, { data: bytes.subarray(0, 200_000) })];
+    const { gateway } = await start((request) => (isData(request) && answers++ === 0 ? cut : whole)(request));
+    expect((await ask(gateway.url, FILE)).body.equals(bytes)).toBe(true);
+    expect(answers).toBe(2);
   });
 
   test.for([-100_000, -1])('an image that is passed on is cut if its size is wrong by %i', async (difference) => {

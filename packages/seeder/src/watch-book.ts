@@ -4,6 +4,7 @@
  * same decisions.
  */
 import type { ImageRef } from '@quarry/content';
+import { displacedBy, isBefore, projectOf, projectsAtLimit } from './fair-share.ts';
 import { createSettling } from './settling.ts';
 import type { Settling } from './settling.ts';
 import { judgeImage } from './watch-policy.ts';
@@ -41,12 +42,12 @@ export interface WatchBook {
     images: readonly ListedImage[],
     facts: { readonly isWhole: boolean; readonly wallMs: number; readonly isGoneConfirmed?: boolean },
   ): ListOutcome;
-  /** Returns the next image to read that is not in `busy`. */
-  next(wallMs: number, busy: ReadonlySet<ImageRef>): WatchedImage | undefined;
+  /** Returns the next image to read that is not in `busy`. One project gets at most half of `maxReads`. */
+  next(wallMs: number, busy: ReadonlySet<ImageRef>, maxReads?: number): WatchedImage | undefined;
   /** Unix time at which a file that is still being written may be complete. The caller then lists the store again. */
   listAgainAtMs(): number | undefined;
   /** Unix time at which the next waiting image can be read. */
-  dueAtMs(busy: ReadonlySet<ImageRef>): number | undefined;
+  dueAtMs(busy: ReadonlySet<ImageRef>, maxReads?: number): number | undefined;
   /** Reports that an image was read. If it has changed meanwhile, it stays in the queue. */
   seeded(read: WatchedImage, wallMs: number): void;
   /**
@@ -59,8 +60,11 @@ export interface WatchBook {
   ): void;
   /** Reports that this host lost a seeded image. It is read again. */
   lost(ref: ImageRef, wallMs: number): void;
-  /** Reports that there is no space for the image now. It is tried again after the next list. */
-  postponed(ref: ImageRef, reason: string): void;
+  /**
+   * Reports that there is no space for the image now. It is tried again after the next list. If other images must give
+   * up `missingBytes` for it, they are postponed instead, and returned.
+   */
+  postponed(ref: ImageRef, reason: string, missingBytes?: number): readonly ImageRef[];
   dropped(ref: ImageRef): void;
   /** Queues failed images again, and returns their number. */
   retryFailed(wallMs: number): number;
@@ -122,18 +126,16 @@ export function createWatchBook(initial: WatchState, policy: WatchPolicy): Watch
           put({ ...image, stage: 'skipped', reason: 'it is missing in the list of images' });
       return { listed: refs.size, added, changed, gone: held ? [] : gone, held };
     },
-    next(wallMs, busy) {
+    next(wallMs, busy, maxReads) {
       let best: WatchedImage | undefined;
-      for (const image of images.values()) {
-        if (image.stage !== 'queued' || image.notBeforeMs > wallMs || busy.has(image.ref)) continue;
-        if (!best || isBefore(image, best)) best = image;
-      }
+      for (const image of waiting(images, busy, maxReads))
+        if (image.notBeforeMs <= wallMs && (!best || isBefore(image, best))) best = image;
       return best;
     },
     listAgainAtMs: () => settling.dueAtMs,
-    dueAtMs(busy) {
-      const waiting = [...images.values()].filter(({ stage, ref }) => stage === 'queued' && !busy.has(ref));
-      return waiting.length === 0 ? undefined : Math.min(...waiting.map(({ notBeforeMs }) => notBeforeMs));
+    dueAtMs(busy, maxReads) {
+      const atMs = waiting(images, busy, maxReads).reduce((ms, image) => Math.min(ms, image.notBeforeMs), Infinity);
+      return atMs === Infinity ? undefined : atMs;
     },
     seeded(read, wallMs) {
       const known = images.get(read.ref);
@@ -146,20 +148,9 @@ export function createWatchBook(initial: WatchState, policy: WatchPolicy): Watch
         ...(isLatest && known.stage === 'queued' ? { stage: 'seeded', attempts: 0, notBeforeMs: 0 } : {}),
       });
     },
-    failed(read, { message, isItsOwn, wallMs }) {
+    failed(read, why) {
       const known = images.get(read.ref);
-      if (!known || known.stage !== 'queued' || known.content !== read.content) return;
-      const most = isItsOwn ? MAX_ATTEMPTS : MAX_ATTEMPTS - 1;
-      const attempts = Math.min(most, known.attempts + 1);
-      const isGivenUp = attempts >= MAX_ATTEMPTS;
-      const delayMs = Math.min(MAX_BACK_OFF_MS, FIRST_BACK_OFF_MS * 2 ** (attempts - 1));
-      put({
-        ...known,
-        attempts,
-        stage: isGivenUp ? 'skipped' : 'queued',
-        reason: `${isGivenUp ? 'given up' : 'reading failed'}: ${message}`,
-        notBeforeMs: isGivenUp ? 0 : wallMs + delayMs,
-      });
+      if (known?.stage === 'queued' && known.content === read.content) put(afterFailure(known, why));
     },
     lost(ref, wallMs) {
       const known = images.get(ref);
@@ -171,9 +162,13 @@ export function createWatchBook(initial: WatchState, policy: WatchPolicy): Watch
           : without,
       );
     },
-    postponed(ref, reason) {
+    postponed(ref, reason, missingBytes = 0) {
       const known = images.get(ref);
-      if (known?.stage === 'queued') put({ ...known, stage: 'skipped', reason, attempts: 0 });
+      if (known?.stage !== 'queued') return [];
+      const displaced = displacedBy(known, missingBytes, [...images.values()]);
+      for (const image of displaced.length > 0 ? displaced : [known])
+        put({ ...image, stage: 'skipped', reason, attempts: 0 });
+      return displaced.map((image) => image.ref);
     },
     dropped: (ref) => void images.delete(ref),
     retryFailed(wallMs) {
@@ -196,6 +191,32 @@ export function createWatchBook(initial: WatchState, policy: WatchPolicy): Watch
   };
 }
 
+/** The queued images that may be read next to those in `busy`. */
+function waiting(
+  images: ReadonlyMap<ImageRef, WatchedImage>,
+  busy: ReadonlySet<ImageRef>,
+  maxReads = Infinity,
+): WatchedImage[] {
+  const atLimit = projectsAtLimit(
+    [...busy].flatMap((ref) => images.get(ref) ?? []),
+    maxReads,
+  );
+  return [...images.values()].filter(
+    (image) => image.stage === 'queued' && !busy.has(image.ref) && !atLimit.has(projectOf(image) ?? ''),
+  );
+}
+
+function afterFailure(
+  image: WatchedImage,
+  { message, isItsOwn, wallMs }: Parameters<WatchBook['failed']>[1],
+): WatchedImage {
+  const attempts = Math.min(isItsOwn ? MAX_ATTEMPTS : MAX_ATTEMPTS - 1, image.attempts + 1);
+  if (attempts >= MAX_ATTEMPTS)
+    return { ...image, attempts, stage: 'skipped', reason: `given up: ${message}`, notBeforeMs: 0 };
+  const delayMs = Math.min(MAX_BACK_OFF_MS, FIRST_BACK_OFF_MS * 2 ** (attempts - 1));
+  return { ...image, attempts, reason: `reading failed: ${message}`, notBeforeMs: wallMs + delayMs };
+}
+
 /** Decides the state of an image after a list. */
 function judged(
   listed: ListedImage,
@@ -203,8 +224,8 @@ function judged(
   { policy, settling, wallMs }: { readonly policy: WatchPolicy; readonly settling: Settling; readonly wallMs: number },
 ): WatchedImage {
   const { isTaken, rule, priority, reason } = judgeImage(policy, listed, wallMs);
-  const { ref, name, imageBytes = 0, content = '', hash, domain, visibility, updatedAtMs } = listed;
-  const facts = { ref, name, rule, priority, imageBytes, content, hash, domain, visibility, updatedAtMs };
+  const { ref, name, imageBytes = 0, content = '', hash, domain, visibility, owner, updatedAtMs } = listed;
+  const facts = { ref, name, rule, priority, imageBytes, content, hash, domain, visibility, owner, updatedAtMs };
   const base: WatchedImage = {
     ...facts,
     stage: 'skipped',
@@ -250,11 +271,4 @@ function heldBack(
 
 function queuedWith(image: WatchedImage, reason: string, wallMs: number): WatchedImage {
   return { ...image, stage: 'queued', reason, queuedAtMs: wallMs, attempts: 0, notBeforeMs: 0 };
-}
-
-/** Sorts by priority, then by time, then by size, so that many small images come before a large one. */
-function isBefore(a: WatchedImage, b: WatchedImage): boolean {
-  if (a.priority !== b.priority) return a.priority > b.priority;
-  if (a.queuedAtMs !== b.queuedAtMs) return a.queuedAtMs < b.queuedAtMs;
-  return a.imageBytes < b.imageBytes;
 }

@@ -51,12 +51,13 @@ export const anyImage: Omit<WatchRule, 'name'> = Object.freeze({
   maxAgeMs: Infinity,
 });
 
-/** Default rules: public images, and snapshots that hosts may unshelve. */
+/** Default rules: public images, snapshots that hosts may unshelve, and community images, which any user can create. */
 export const defaultPolicy: WatchPolicy = Object.freeze({
   rules: [
-    { ...anyImage, name: 'public', priority: 10, visibility: ['public', 'community'] },
+    { ...anyImage, name: 'public', priority: 10, visibility: ['public'] },
     { ...anyImage, name: 'shelved', priority: 5, names: ['*-shelved'] },
     { ...anyImage, name: 'snapshots', properties: { image_type: 'snapshot' } },
+    { ...anyImage, name: 'community', visibility: ['community'] },
   ],
 });
 

@@ -48,6 +48,7 @@ export interface WatchedImage {
   readonly hash?: ImageHash | undefined;
   readonly domain: Domain | undefined;
   readonly visibility: string | undefined;
+  readonly owner?: string | undefined;
   readonly updatedAtMs: number | undefined;
   /** The version that this host has, which may be older than that of the store. */
   readonly seeded: SeededContent | undefined;
@@ -124,7 +125,9 @@ function isWatchedImage(value: unknown): boolean {
   return (
     isTable(value) &&
     [value.ref, value.name, value.reason, value.content].every((text) => typeof text === 'string') &&
-    [value.rule, value.domain, value.visibility].every((text) => text === undefined || typeof text === 'string') &&
+    [value.rule, value.domain, value.visibility, value.owner].every(
+      (text) => text === undefined || typeof text === 'string',
+    ) &&
     [value.priority, value.imageBytes, value.queuedAtMs, value.attempts, value.notBeforeMs].every(Number.isFinite) &&
     (value.hash === undefined || isHash(value.hash)) &&
     isTimeOrNone(value.updatedAtMs) &&

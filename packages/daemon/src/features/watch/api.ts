@@ -39,7 +39,7 @@ export interface WatchView {
   /** Images that the last whole list lacks and that are kept all the same; undefined where there are none. */
   readonly held: { readonly images: number; readonly ofKnown: number; readonly reason: string } | undefined;
   readonly reads: readonly ReadView[];
-  /** Number of skipped images by reason, the most frequent first. */
+  /** Number of skipped images for the most frequent reasons. */
   readonly skipped: readonly { readonly reason: string; readonly images: number }[];
   /** The images of the requested stage. */
   readonly images: readonly WatchedImage[];

@@ -185,7 +185,10 @@ async function makeRoom({ store, storeMaxBytes: maxBytes }: SeedKeeperDeps, imag
     if (keptBytes + image.imageBytes <= maxBytes) return;
   }
   const message = 'the store is full of images that this seeder serves. Raise store.maxBytes';
-  throw new DaemonError('DAEMON_NO_ROOM', message, { details: { image: image.ref, heldBytes, maxBytes } });
+  const missingBytes = heldBytes + image.imageBytes - maxBytes;
+  throw new DaemonError('DAEMON_NO_ROOM', message, {
+    details: { image: image.ref, heldBytes, maxBytes, missingBytes },
+  });
 }
 
 function isFull(present: ChunkSet | undefined): boolean {

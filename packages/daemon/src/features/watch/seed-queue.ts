@@ -1,5 +1,6 @@
+import { setImmediate } from 'node:timers/promises';
 import type { ImageRef, OriginImage } from '@quarry/content';
-import { messageOf } from '@quarry/runtime';
+import { isCodedError, messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { mayReadAt, minutesToNextEdge } from '@quarry/seeder';
 import type { HourSpan, WatchBook, WatchedImage } from '@quarry/seeder';
@@ -28,6 +29,10 @@ interface Read {
 
 /** Errors of the store or of this host, not of a single image. */
 const NOT_ITS_OWN = /^(ORIGIN_(UNAVAILABLE|UNAUTHORIZED|STALLED|CLOSED|BAD_CREDENTIALS)|STORE_)/;
+/** A large book is not saved after each read. After a crash, the seeder finds such images in its store. */
+const IMAGES_PER_UNSAVED_READ = 200;
+/** Minimum time between two warnings about a full store. */
+const FULL_WARNING_MS = 60_000;
 
 export type SeedQueue = ReturnType<typeof createSeedQueue>;
 
@@ -38,7 +43,7 @@ export function createSeedQueue(
 ) {
   const { hours, signal } = options;
   const reads = new Map<ImageRef, Read & { readonly done: Promise<void> }>();
-  let readBytes = 0;
+  let [readBytes, unsaved, warnedAtMs] = [0, 0, -Infinity];
   let cancelWake = (): void => {};
   const minuteOfDay = (): number => {
     const time = new Date(clock.wallMs());
@@ -46,6 +51,15 @@ export function createSeedQueue(
   };
   const mayRead = (): boolean => mayReadAt(hours, minuteOfDay());
 
+  const postpone = async ({ ref, name }: WatchedImage, error: unknown): Promise<void> => {
+    const missingBytes = isCodedError(error) ? Number(error.details.missingBytes ?? 0) : 0;
+    for (const displaced of book.postponed(ref, messageOf(error), missingBytes)) keeper.letGo(displaced);
+    if (clock.now() - warnedAtMs >= FULL_WARNING_MS) {
+      warnedAtMs = clock.now();
+      logger.warn('image not seeded', { image: ref, name, error });
+    }
+    await setImmediate(); // thousands of images may follow, and none of them waits for the disk
+  };
   const readOne = async (read: Read): Promise<void> => {
     const { image } = read;
     const { ref, name, reason, imageBytes } = image;
@@ -65,14 +79,15 @@ export function createSeedQueue(
       if (signal.aborted) return;
       const codes = codesOf(error);
       const message = messageOf(error);
-      if (codes.includes('DAEMON_NO_ROOM')) book.postponed(ref, message);
-      else {
-        metrics.count('quarry_ingested_images_total', 1, { result: 'failed' });
-        const isItsOwn = !codes.some((code) => NOT_ITS_OWN.test(code));
-        book.failed(image, { message, isItsOwn, wallMs: clock.wallMs() });
-      }
+      if (codes.includes('DAEMON_NO_ROOM')) return await postpone(image, error);
+      metrics.count('quarry_ingested_images_total', 1, { result: 'failed' });
+      const isItsOwn = !codes.some((code) => NOT_ITS_OWN.test(code));
+      book.failed(image, { message, isItsOwn, wallMs: clock.wallMs() });
       logger.warn('image not seeded', { image: ref, name, error });
     }
+    unsaved += 1;
+    if (unsaved * IMAGES_PER_UNSAVED_READ < book.images().length) return;
+    unsaved = 0;
     await save();
   };
   const start = (): void => {
@@ -84,7 +99,7 @@ export function createSeedQueue(
     }
     const busy = new Set(reads.keys());
     while (reads.size < options.reads) {
-      const image = book.next(clock.wallMs(), busy);
+      const image = book.next(clock.wallMs(), busy, options.reads);
       if (!image) break;
       busy.add(image.ref);
       const read: Read = { image, begunMs: clock.now(), doneBytes: 0 };
@@ -97,7 +112,7 @@ export function createSeedQueue(
       reads.set(image.ref, Object.assign(read, { done }));
     }
     if (reads.size >= options.reads) return;
-    const dueAtMs = book.dueAtMs(busy);
+    const dueAtMs = book.dueAtMs(busy, options.reads);
     if (dueAtMs !== undefined) cancelWake = clock.after(Math.max(1, dueAtMs - clock.wallMs()), start);
   };
   return {

@@ -58,6 +58,8 @@ const MIN_WHOLE_MS = 30_000;
 const MAX_WHOLE_MS = 600_000;
 /** Minimum pause after a full listing, as a multiple of its duration. */
 const WHOLE_PAUSE = 20;
+/** Maximum number of reasons in the status. Each skipped image can have its own. */
+const MAX_REASONS = 20;
 
 /** What is known of the lists of the store, and the tasks in the background. */
 interface Watch {
@@ -222,10 +224,10 @@ async function passOnce(watch: Watch, isForced: boolean, isGoneConfirmed: boolea
       );
     watch.held = held;
   }
-  await file.save(() => book.state());
+  if (isWhole || added + changed > 0) await file.save(() => book.state());
   const dropped = await drop(watch, gone);
   await holdTaken(watch);
-  await file.save(() => book.state());
+  if (dropped > 0) await file.save(() => book.state());
   finish({ listed, added, changed, dropped });
   watch.queue.start();
 }
@@ -287,7 +289,10 @@ function viewOf(
     nextPassMs: nextPassAtMs === undefined ? undefined : Math.max(0, nextPassAtMs - clock.now()),
     held,
     reads: queue.reads(),
-    skipped: [...reasons].map(([reason, images]) => ({ reason, images })).sort((a, b) => b.images - a.images),
+    skipped: [...reasons]
+      .map(([reason, images]) => ({ reason, images }))
+      .sort((a, b) => b.images - a.images)
+      .slice(0, MAX_REASONS),
     images: all.filter((image) => image.stage === stage).slice(0, limit),
   };
 }
