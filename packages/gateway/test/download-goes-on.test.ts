@@ -282,7 +282,7 @@ describe('a download from Quarry that has begun', () => {
           '206 Partial Content',
           [
             ['Content-Range', 'bytes 131072-300000/300001'],
-            ['Content-Encoding', 'br'],
+            ['Content-Encoding', 'compress'],
           ],
           bytes.subarray(131_072),
         ),
