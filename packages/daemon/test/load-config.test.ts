@@ -37,7 +37,7 @@ describe('configuration', () => {
   test('accepts pieces one port higher than all else, or where it is told to', () => {
     const bulkListen = (listen: string, more: object = {}): readonly string[] =>
       loadConfig({ flags: { 'network.listen': listen, ...more } }).network.bulkListen;
-    expect(loadConfig().network.bulkListen).toEqual(['/ip4/0.0.0.0/tcp/4748']);
+    expect(loadConfig().network.bulkListen).toEqual(['/ip4/0.0.0.0/tcp/4748', '/ip6/::/tcp/4748']);
     expect(bulkListen('/ip4/10.0.0.1/tcp/9,/ip6/::1/tcp/0')).toEqual(['/ip4/10.0.0.1/tcp/10', '/ip6/::1/tcp/0']);
     expect(bulkListen('', {})).toEqual([]);
     expect(bulkListen('/ip4/10.0.0.1/tcp/9', { 'network.bulkListen': '/ip4/10.1.0.1/tcp/7' })).toEqual([

@@ -31,39 +31,9 @@ export function peerOfAddress(address: Multiaddr): PeerId | undefined {
   return text === undefined ? undefined : parsePeerId(text);
 }
 
-/** Bridges and cables of containers and virtual machines. Their addresses are the same on many hosts. */
-const VIRTUAL = /^(docker|virbr|veth|vnet|tap|qbr|qv[bo]|cali|cni|flannel|lxc|lxd|podman|br-[0-9a-f]{12}$)/;
-
-/**
- * Multiaddrs by how likely another host can use them: loopback and link-local addresses come last, those of virtual
- * interfaces before them. A node announces only the first of them, and a host may have dozens.
- */
-export function mostUsefulFirst(addresses: readonly string[], interfaces: Interfaces): string[] {
-  const rankOf = ranksFor(interfaces);
-  return addresses.toSorted((a, b) => rankOf(a) - rankOf(b));
-}
-
-/** The multiaddrs that other hosts can most likely use. Loopback addresses only if there are no others. */
-export function mostUseful(addresses: readonly string[], interfaces: Interfaces): string[] {
-  const rankOf = ranksFor(interfaces);
-  const best = Math.min(...addresses.map(rankOf));
-  return addresses.filter((address) => rankOf(address) === best);
-}
-
-type Interfaces = Readonly<Record<string, readonly { readonly address: string }[] | undefined>>;
-
-function ranksFor(interfaces: Interfaces): (address: string) => number {
-  const virtual = new Set(
-    Object.entries(interfaces).flatMap(([name, own = []]) =>
-      VIRTUAL.test(name) ? own.map(({ address }) => address) : [],
-    ),
-  );
-  return (address) => {
-    const host = address.split('/')[2] ?? '';
-    if (/^(127\.|::1$)/.test(host)) return 3;
-    if (/^(169\.254\.|fe80:)/i.test(host)) return 2;
-    return virtual.has(host) ? 1 : 0;
-  };
+/** The addresses that end in the same peer id form one group. An address without a peer id is a group of its own. */
+export function groupByPeer(addresses: readonly string[]): string[][] {
+  return [...Map.groupBy(addresses, (address) => /\/p2p\/(\w+)$/.exec(address)?.[1] ?? address).values()];
 }
 
 function badAddress(text: string, cause: unknown): SwarmError {

@@ -56,7 +56,7 @@ export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions):
       maxParallelDials: 32,
       maxDialQueueLength: 2_048,
       dialTimeout: options.dialTimeoutMs,
-      // The first addresses of a peer may belong to bridges that exist on every host, so leave time for the others.
+      // An address may accept the connection and then stay silent, so leave time for the others.
       addressDialTimeout: Math.ceil(options.dialTimeoutMs / 3),
       inboundUpgradeTimeout: 5_000,
       // Let the system resolve names. /dnsaddr lists would be fetched from servers on the internet.

@@ -3,10 +3,11 @@ import type { Multiaddr } from '@multiformats/multiaddr';
 import type { PeerId } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
-import { parseAddress, peerIdOf, peerOfAddress, toLibp2pPeerId } from './addresses.ts';
+import { groupByPeer, parseAddress, peerIdOf, peerOfAddress, toLibp2pPeerId } from './addresses.ts';
 import { otherClusterMessage } from './cluster-noise.ts';
 import type { ConnectedPeers } from './connected-peers.ts';
 import { withDeadline } from './deadlines.ts';
+import { dialFirst } from './dial-first.ts';
 import { keepDialling } from './keep-dialling.ts';
 import type { NetworkOptions } from './network-options.ts';
 import type { Network } from './network.ts';
@@ -15,8 +16,8 @@ import { SwarmError } from './swarm-error.ts';
 /** Opens connections to peers and to bootstrap addresses, and closes those that are not used. */
 export interface Dialler {
   readonly dial: Network['dial'];
-  readonly dialAddress: (address: string, waiting?: Waiting) => Promise<PeerId>;
-  /** Connects to all bootstrap addresses, and keeps them connected until the network closes. */
+  readonly dialAddress: (address: string | readonly string[], waiting?: Waiting) => Promise<PeerId>;
+  /** Connects to all bootstrap peers, each at one of its addresses, and keeps them connected until the network closes. */
   start(): void;
   /** Restarts the time after which an unused connection is closed. */
   readonly markUsed: (connection: Connection) => void;
@@ -43,6 +44,9 @@ export function createDialler(deps: DiallerDeps, options: NetworkOptions): Diall
   const usedAtMs = new WeakMap<Connection, number>();
   const markUsed = (connection: Connection): void => void usedAtMs.set(connection, clock.now());
 
+  const openConnection = (peer: PeerId): Connection | undefined =>
+    node.getConnections(toLibp2pPeerId(peer)).findLast(({ status }) => status === 'open');
+
   /** `target` is the address or the peer id, for messages. */
   const connect = async (target: string, addresses: Multiaddr[], { signal }: Waiting): Promise<PeerId> => {
     closing.throwIfAborted();
@@ -50,9 +54,16 @@ export function createDialler(deps: DiallerDeps, options: NetworkOptions): Diall
     if (peer !== undefined && deps.isBanned(peer)) throw bannedError(peer);
     const late = (): Error => new Error(`no answer within ${options.dialTimeoutMs} ms`);
     try {
+      const open = peer && openConnection(peer);
+      if (open) return (markUsed(open), peer);
       if (addresses.length === 0) throw new Error('it has no address');
-      const connection = await withDeadline(clock, { ms: options.dialTimeoutMs, late, signal }, (ending) =>
-        node.dial(addresses, { signal: ending }),
+      const deadline = {
+        ms: options.dialTimeoutMs,
+        late,
+        signal: signal ? AbortSignal.any([closing, signal]) : closing,
+      };
+      const connection = await withDeadline(clock, deadline, (ending) =>
+        dialFirst(addresses, (address) => node.dial(address, { signal: ending }), { clock, signal: ending }),
       );
       markUsed(connection);
       return peerIdOf(connection.remotePeer);
@@ -67,12 +78,13 @@ export function createDialler(deps: DiallerDeps, options: NetworkOptions): Diall
   peers.listen({ peerDisconnected: forget });
 
   const dialAddress: Dialler['dialAddress'] = async (address, waiting = {}) =>
-    await connect(address, [parseAddress(address)], waiting);
+    await connect([address].flat().join(', '), [address].flat().map(parseAddress), waiting);
   /** Undefined: the address is this node's own. */
-  const dialBootstrap = async (address: string, signal: AbortSignal): Promise<PeerId | undefined> => {
+  const dialBootstrap = async (group: readonly string[], signal: AbortSignal): Promise<PeerId | undefined> => {
+    const [address = ''] = group;
     if (peerOfAddress(parseAddress(address)) === peerIdOf(node.peerId)) return undefined;
     try {
-      const peer = await dialAddress(address, { signal });
+      const peer = await dialAddress(group, { signal });
       bootstrapPeers.set(address, peer);
       return peer;
     } catch (error) {
@@ -99,18 +111,21 @@ export function createDialler(deps: DiallerDeps, options: NetworkOptions): Diall
       closing.throwIfAborted();
       if (deps.isBanned(peer)) throw bannedError(peer);
       if (peer === peerIdOf(node.peerId)) return;
-      const open = node.getConnections(toLibp2pPeerId(peer)).findLast(({ status }) => status === 'open');
+      const open = openConnection(peer);
       if (open) return markUsed(open);
       const known = options.bootstrap.filter(
         (address) => (peerOfAddress(parseAddress(address)) ?? bootstrapPeers.get(address)) === peer,
       );
-      const targets = [...addresses, ...known].map((address) => addressOfPeer(peer, address));
+      const targets = [...known, ...addresses].map((address) => addressOfPeer(peer, address));
       await connect(peer, targets, waiting);
     },
     dialAddress,
     start() {
-      const keeping = { ...deps, dial: dialBootstrap, disconnected: peers.disconnected, unreachable };
-      for (const address of options.bootstrap) void keepDialling(keeping, address, { ...options, signal: closing });
+      for (const group of groupByPeer(options.bootstrap)) {
+        const dial = (_: string, signal: AbortSignal) => dialBootstrap(group, signal);
+        const keeping = { ...deps, dial, disconnected: peers.disconnected, unreachable };
+        void keepDialling(keeping, group[0] ?? '', { ...options, signal: closing });
+      }
       closeIdle();
     },
     markUsed,
@@ -133,17 +148,17 @@ export function bannedError(peer: PeerId): SwarmError {
 }
 
 function isDialToSelf(error: unknown): boolean {
-  return (
-    error instanceof SwarmError &&
-    error.cause instanceof Error &&
-    error.cause.message.toLowerCase().endsWith('dial self')
-  );
+  return error instanceof SwarmError && errorsIn(error.cause).some((one) => /dial self$/i.test(messageOf(one)));
+}
+
+function errorsIn(error: unknown): unknown[] {
+  return error instanceof AggregateError ? error.errors.flatMap(errorsIn) : [error];
 }
 
 /** Converts an error of libp2p's dialler to a SwarmError. `target` is part of the message. */
 export function dialError(error: unknown, target: string): SwarmError {
   if (error instanceof SwarmError) return error;
-  const tried = error instanceof AggregateError ? error.errors : [error];
+  const tried = errorsIn(error);
   const has = (isIt: (one: Error) => boolean): boolean => tried.some((one) => one instanceof Error && isIt(one));
   const details = { target };
   if (has(({ message }) => message === otherClusterMessage)) {

@@ -1,6 +1,7 @@
 export * from './messages.ts';
 export type * from './network.ts';
 export {
+  groupByPeer,
   hostOfAddress,
   parseAddress,
   parsePeerId,
@@ -8,16 +9,17 @@ export {
   peerOfPublicKey,
   publicKeyOfPeer,
 } from './addresses.ts';
-export { mostUsefulFirst } from './addresses.ts';
 export { generateClusterKey, loadClusterKey, parseClusterKey, readClusterKey, saveClusterKey } from './cluster-key.ts';
 export type { ClusterKey } from './cluster-key.ts';
 export type { Stranger } from './cluster-noise.ts';
 export type { Traffic } from './frames.ts';
+export type { Clone } from './clones.ts';
 export { createIdentity, loadIdentity } from './identity.ts';
 export type { Identity } from './identity.ts';
 export { encodeJoinToken, parseJoinToken } from './join-token.ts';
 export type { JoinToken } from './join-token.ts';
 export { createLibp2pNetwork } from './libp2p-network.ts';
 export type { Libp2pNetwork, NetworkDeps } from './libp2p-network.ts';
+export { addressesForNewHosts } from './own-addresses.ts';
 export { networkDefaults } from './network-options.ts';
 export type { NetworkOptions } from './network-options.ts';

@@ -1,8 +1,7 @@
 import { createHash } from 'node:crypto';
-import { networkInterfaces } from 'node:os';
 import { multiaddr } from '@multiformats/multiaddr';
 import type { PeerId } from '@quarry/content';
-import { mostUseful, peerOfPublicKey, publicKeyOfPeer } from './addresses.ts';
+import { peerOfPublicKey, publicKeyOfPeer } from './addresses.ts';
 import { clusterKeyBytes, clusterKeyText, parseClusterKey } from './cluster-key.ts';
 import { SwarmError } from './swarm-error.ts';
 
@@ -19,20 +18,16 @@ export interface JoinToken {
 const TOKEN_PREFIX = 'qjoin1_';
 const KEY_BYTES = 32;
 const CHECKSUM_BYTES = 4;
-/** A host may have many addresses, and people copy the token by hand. */
-const MAX_ADDRESSES = 4;
 
 /**
  * The text form has about 110 characters: `qjoin1_` and, as base64url, the cluster key (after its length), the seeder's
- * public key, its addresses (each after its length) and a checksum. Contains only the addresses that other hosts can
- * most likely use.
+ * public key, its addresses (each after its length) and a checksum.
  */
 export function encodeJoinToken({ clusterKey, seeder, addresses }: JoinToken): string {
-  const useful = mostUseful(addresses, networkInterfaces()).slice(0, MAX_ADDRESSES);
   const parts = [
     sized(clusterKeyBytes(clusterKey)),
     publicKeyOfPeer(seeder),
-    ...useful.map((address) => sized(multiaddr(address.replace(/\/p2p\/.*/, '')).bytes)),
+    ...addresses.map((address) => sized(multiaddr(address.replace(/\/p2p\/.*/, '')).bytes)),
   ];
   const body = Buffer.concat(parts);
   return TOKEN_PREFIX + Buffer.concat([body, checksum(body)]).toString('base64url');

@@ -3,14 +3,15 @@
  * cluster key. A call goes from call-client over its own stream to the call-server of the other host.
  */
 import { setMaxListeners } from 'node:events';
-import { networkInterfaces } from 'node:os';
 import type { Connection, Libp2p, Stream } from '@libp2p/interface';
 import type { PeerId } from '@quarry/content';
 import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
-import { hostOfAddress, mostUsefulFirst, parseAddress, peerIdOf, toLibp2pPeerId } from './addresses.ts';
+import { hostOfAddress, parseAddress, peerIdOf, toLibp2pPeerId } from './addresses.ts';
 import { createCallClient } from './call-client.ts';
 import { CALL_PROTOCOL } from './call-messages.ts';
 import { createCallServer } from './call-server.ts';
+import { CLONE_PROTOCOL, watchForClones } from './clones.ts';
+import type { Clone } from './clones.ts';
 import type { ClusterKey } from './cluster-key.ts';
 import { createStrangers } from './cluster-noise.ts';
 import type { Stranger } from './cluster-noise.ts';
@@ -24,6 +25,7 @@ import type { Identity } from './identity.ts';
 import { networkOptions } from './network-options.ts';
 import type { NetworkOptions } from './network-options.ts';
 import type { Network } from './network.ts';
+import { watchOwnAddresses } from './own-addresses.ts';
 import { toDuplex, toMessageStream } from './streams.ts';
 import { SwarmError } from './swarm-error.ts';
 
@@ -35,18 +37,22 @@ export interface NetworkDeps {
   readonly logger: Logger;
   /** Whether a peer that is not banned may connect. Called for each connection and stream. Default: yes. */
   readonly admits?: ((peer: PeerId) => boolean) | undefined;
+  /** Whether other hosts know this one by its peer id, so that a clone without that need must give way. */
+  readonly needsIdentity?: boolean | undefined;
+  /** Called each time that another running process proves that it has the identity of this host. */
+  readonly onClone?: ((clone: Clone) => void) | undefined;
 }
 
 /** The Network port, with additional information about a real network. */
 export interface Libp2pNetwork extends Network {
-  /** Dials an address. Resolves to the peer that answered. */
-  dialAddress(address: string, options?: Waiting): Promise<PeerId>;
+  /** Dials an address, or several of one peer. Resolves to the peer that answered. */
+  dialAddress(address: string | readonly string[], options?: Waiting): Promise<PeerId>;
   /** The peers that have answered at the bootstrap addresses. They may be disconnected now. */
   bootstrapPeers(): readonly PeerId[];
   traffic(): Traffic;
   /**
-   * Bootstrap addresses that this node could not connect to at its last attempt, with the reason. SWARM_REFUSED: the
-   * peer closed the connection at once, for example because it has banned this node.
+   * The first address of each bootstrap peer that this node could not connect to at its last attempt, with the reason.
+   * SWARM_REFUSED: the peer closed the connection at once, for example because it has banned this node.
    */
   unreachable(): ReadonlyMap<string, SwarmError>;
   /** Hosts that tried to connect with another cluster key, the latest first. */
@@ -83,6 +89,8 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const server = createCallServer({ clock, logger, traffic }, options);
   peers.listen({ peerDisconnected: server.forget });
   onStreams(CALL_PROTOCOL, MAX_STREAMS.calls, server.serve);
+  onStreams(CLONE_PROTOCOL, MAX_STREAMS.messages, watchForClones({ ...deps, node, traffic, closing }));
+  const ownAddresses = watchOwnAddresses(node, options.announce);
 
   const openInTime = (peer: PeerId, protocol: string, { signal }: Waiting): Promise<Stream> => {
     const late = (): Error => new SwarmError('SWARM_UNREACHABLE', 'the peer does not answer', { canRetry: true });
@@ -109,7 +117,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const self = identity.peerId;
   return {
     peerId: self,
-    addresses: () => (closing.aborted ? [] : mostUsefulFirst(node.getMultiaddrs().map(String), networkInterfaces())),
+    addresses: () => (closing.aborted ? [] : ownAddresses()),
     peers: () => [...peers.all],
     listen: peers.listen,
     hostOf(peer) {
@@ -178,12 +186,16 @@ function createStreams(deps: {
         throw new SwarmError('SWARM_UNREACHABLE', 'the connection broke', { details, cause, canRetry: true });
       }
     },
-    onStreams: (protocol: string, maxInboundStreams: number, handler: (peer: PeerId, stream: Stream) => void): void => {
+    onStreams: (
+      protocol: string,
+      maxInboundStreams: number,
+      handler: (peer: PeerId, stream: Stream, connection: Connection) => void,
+    ): void => {
       if (node.getProtocols().includes(protocol)) throw new TypeError(`${protocol} already has a handler`);
       const onStream = (stream: Stream, connection: Connection): void => {
         const peer = peerIdOf(connection.remotePeer);
         if (deps.isBanned(peer)) connection.abort(bannedError(peer));
-        else handler(peer, tracked(stream, connection));
+        else handler(peer, tracked(stream, connection), connection);
       };
       node
         .handle(protocol, onStream, { maxInboundStreams })

@@ -1,34 +1,42 @@
+import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { mostUseful, mostUsefulFirst } from '../src/addresses.ts';
+import { mostUseful } from '../src/own-addresses.ts';
 
-test('of a host with many interfaces the addresses that other hosts can use come first', () => {
-  const bridges = Array.from({ length: 20 }, (_, i) => `172.${17 + i}.0.1`);
-  const interfaces = {
-    lo: [{ address: '127.0.0.1' }],
-    ...Object.fromEntries(
-      bridges.map((address, i) => [i === 0 ? 'docker0' : `br-${`${i}`.padStart(12, 'a')}`, [{ address }]]),
-    ),
-    virbr0: [{ address: '192.168.122.1' }],
-    'br-mgmt': [{ address: '10.0.0.7' }],
-    'bond0.12': [{ address: '10.1.0.7' }],
-  };
-  const hosts = ['127.0.0.1', '169.254.3.4', ...bridges, '192.168.122.1', '10.0.0.7', '10.1.0.7'];
-  const ordered = mostUsefulFirst(
-    hosts.map((host) => `/ip4/${host}/tcp/4747/p2p/12D3`),
-    interfaces,
-  ).map((address) => address.split('/')[2]);
-  expect(ordered.slice(0, 3)).toEqual(['10.0.0.7', '10.1.0.7', '172.17.0.1']);
-  expect(ordered.slice(-2)).toEqual(['169.254.3.4', '127.0.0.1']);
+/** The hosts that `mostUseful` chooses among the addresses of these interfaces. */
+function choose(interfaces: Record<string, string[]>, proven: string[] = []): string[] {
+  const entries = Object.entries(interfaces).map(([name, own]) => [name, own.map((address) => ({ address }))] as const);
+  const addresses = Object.values(interfaces).flatMap((own) =>
+    own.map((host) => `/ip${host.includes(':') ? 6 : 4}/${host}/tcp/4747`),
+  );
+  return mostUseful(addresses, Object.fromEntries(entries), new Set(proven)).map((one) => one.split('/')[2] ?? '');
+}
+
+const lo = ['127.0.0.1', '::1'];
+const many = (count: number): string[] => Array.from({ length: count }, (_, i) => `10.99.${i >> 8}.${i & 255}`);
+
+test('addresses of virtual interfaces, and then of loopback, count only if there is nothing else', () => {
+  const virtual = { docker0: ['172.17.0.1'], 'br-0123456789ab': ['172.18.0.1'], virbr0: ['192.168.122.1'] };
+  const real = { 'br-mgmt': ['10.0.0.7', '169.254.3.4'], 'bond0.12': ['fe80::7', '2001:db8::7'] };
+  expect(choose({ lo, ...virtual, ...real })).toEqual(['10.0.0.7', '2001:db8::7']);
+  expect(choose({ lo, ...virtual })).toEqual(Object.values(virtual).flat());
+  expect(choose({ lo }, ['::1'])).toEqual(lo);
 });
 
-test('loopback addresses are useful to other hosts only if there is nothing else', () => {
-  const [loopback, bridge, lan] = ['127.0.0.1', '172.17.0.1', '10.0.0.7'].map((host) => `/ip4/${host}/tcp/4747`) as [
-    string,
-    string,
-    string,
-  ];
-  const interfaces = { docker0: [{ address: '172.17.0.1' }] };
-  expect(mostUseful([loopback, bridge, lan], interfaces)).toEqual([lan]);
-  expect(mostUseful([loopback, bridge], interfaces)).toEqual([bridge]);
-  expect(mostUseful([loopback], interfaces)).toEqual([loopback]);
+test('an interface with many addresses hides neither another interface nor an IP version', () => {
+  fc.assert(
+    fc.property(fc.integer({ min: 1, max: 500 }), (count) => {
+      const chosen = choose({ lo, vips: many(count), eth0: ['10.0.0.7', '10.0.0.8', 'fd00::7'] });
+      expect(chosen.slice(0, 3)).toEqual(['10.99.0.0', '10.0.0.7', 'fd00::7']);
+    }),
+  );
+});
+
+test('an address that is known to work comes first, whatever its interface is', () => {
+  fc.assert(
+    fc.property(fc.nat(299), fc.constantFrom('eth', 'virbr'), (at, name) => {
+      const interfaces = Object.fromEntries(many(300).map((host, i) => [`${name}${i}`, [host]]));
+      const proven = many(300).slice(at, at + 1);
+      expect(choose({ lo, eno1: ['10.0.0.7'], ...interfaces }, proven).slice(0, 2)).toEqual([...proven, '10.0.0.7']);
+    }),
+  );
 });

@@ -15,7 +15,7 @@ interface ConnectionProblem {
  */
 export function explainConnection(address: string, error: unknown): ConnectionProblem {
   const { host, port } = tcpOf(address) ?? { host: address, port: 4747 };
-  const at = `${host}:${port}`;
+  const at = showTcp({ host, port });
   const newToken = 'Run "quarry join --show" on the seeder. Then run the printed command on this host, with --force.';
   if (errorCode(error) === 'SWARM_OTHER_CLUSTER')
     return { says: `the seeder at ${at} and this host have different cluster keys`, advice: newToken };
@@ -36,17 +36,21 @@ export function explainConnection(address: string, error: unknown): ConnectionPr
   if (/ECONNREFUSED/.test(message))
     return {
       says: `${at} refuses the connection: the port is closed`,
-      advice: `Start the seeder on that host ("systemctl start quarry-seeder"). If it runs, open TCP ${port} and ${port + 1} in its firewall.`,
+      advice: `Start the seeder on that host ("systemctl start quarry-seeder"). If it runs, ${
+        /^(127\.|::1$)/.test(host)
+          ? 'but on another host, it needs an IPv4 or IPv6 address in network.listen that is not loopback or link-local'
+          : `open TCP ${port} and ${port + 1} in its firewall`
+      }.`,
     };
   if (/ENOTFOUND|EAI_AGAIN/.test(message))
     return {
       says: `the host name ${host} is unknown`,
       advice: 'Correct the name, or use the IP address of the seeder.',
     };
-  if (/EHOSTUNREACH|ENETUNREACH/.test(message))
+  if (/EHOSTUNREACH|ENETUNREACH|EADDRNOTAVAIL|EAFNOSUPPORT/.test(message))
     return {
       says: `there is no route to ${at}`,
-      advice: `Check the address and the network of this host. A firewall can cause this, too: open TCP ${port} and ${port + 1}.`,
+      advice: `Check the address and the ${host.includes(':') ? 'IPv6 ' : ''}network of this host. A firewall can cause this, too: open TCP ${port} and ${port + 1}.`,
     };
   return {
     says: `${at} does not answer`,
@@ -63,6 +67,10 @@ export interface TcpAddress {
 export function tcpOf(multiaddr: string): TcpAddress | undefined {
   const [, host, port] = /^\/(?:ip4|ip6|dns|dns4|dns6)\/([^/]+)\/tcp\/(\d{1,5})(?:\/|$)/.exec(multiaddr) ?? [];
   return host === undefined ? undefined : { host, port: Number(port) };
+}
+
+export function showTcp({ host, port }: TcpAddress): string {
+  return `${host.includes(':') ? `[${host}]` : host}:${port}`;
 }
 
 const WITHIN_MS = 3000;

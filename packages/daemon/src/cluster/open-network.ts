@@ -1,9 +1,10 @@
 /** Opens libp2p, and reads the keys that it needs. Part of the composition root. */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { errorCode, silentLogger, systemRandom } from '@quarry/runtime';
+import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, Waiting } from '@quarry/runtime';
 import {
+  addressesForNewHosts,
   createIdentity,
   createLibp2pNetwork,
   encodeJoinToken,
@@ -14,10 +15,10 @@ import {
   readClusterKey,
   saveClusterKey,
 } from '@quarry/network';
-import type { ClusterKey, Identity, Libp2pNetwork } from '@quarry/network';
+import type { ClusterKey, Identity, Libp2pNetwork, NetworkDeps } from '@quarry/network';
 import type { Config } from '../config/config.ts';
 
-export interface OpenNetworkDeps {
+export interface OpenNetworkDeps extends Pick<NetworkDeps, 'needsIdentity' | 'onClone'> {
   readonly identity: Identity;
   readonly clusterKey: ClusterKey;
   readonly banned: readonly { readonly peer: string }[];
@@ -58,20 +59,23 @@ export async function createJoinToken(
   { seeder, addresses }: { readonly seeder: string; readonly addresses: readonly string[] },
 ): Promise<string> {
   const clusterKey = await readClusterKey(config.network.clusterKeyFile);
-  return encodeJoinToken({ clusterKey, seeder: parsePeerId(seeder), addresses });
+  // Compute hosts reach Glance, so its network is likely theirs.
+  const neighbours = [URL.parse(config.origin.url)?.hostname.replace(/^\[|\]$/g, '') ?? []].flat();
+  const chosen = await addressesForNewHosts(addresses, { neighbours, clock: systemClock });
+  return encodeJoinToken({ clusterKey, seeder: parsePeerId(seeder), addresses: chosen });
 }
 
 /** A connection attempt that takes longer than this has failed. */
 const CONNECT_WITHIN_MS = 4000;
 
 /**
- * Connects to a seeder like a new host does, and disconnects. Resolves to the address that worked. If none works,
- * rejects with the error that says most about the reason: another cluster key, then another peer id, then the rest.
+ * Connects to a seeder like a new host does, and disconnects. If no address works, rejects with
+ * the error that says most about the reason: another cluster key, then another peer id, then the rest.
  */
 export async function tryToConnect(
   { addresses, clusterKey }: { readonly addresses: readonly string[]; readonly clusterKey: string },
   { clock, signal }: Waiting & { readonly clock: Clock },
-): Promise<string> {
+): Promise<void> {
   const network = await createLibp2pNetwork(
     {
       identity: await createIdentity(systemRandom),
@@ -83,16 +87,7 @@ export async function tryToConnect(
     { dialTimeoutMs: CONNECT_WITHIN_MS },
   );
   try {
-    return await Promise.any(
-      addresses.map(async (address) => {
-        await network.dialAddress(address, { signal });
-        return address;
-      }),
-    );
-  } catch (error) {
-    const errors: unknown[] = error instanceof AggregateError ? error.errors : [error];
-    const coded = (code: string): unknown => errors.find((one) => errorCode(one) === code);
-    throw coded('SWARM_OTHER_CLUSTER') ?? coded('SWARM_BAD_ADDRESS') ?? errors[0];
+    await network.dialAddress(addresses, { signal });
   } finally {
     await network.close();
   }
@@ -103,14 +98,18 @@ export interface KeyReader {
   /** Fingerprint of the cluster key in a file. Rejects if a daemon would refuse the file. */
   readonly fingerprint: (path: string) => Promise<string>;
   readonly isPeerId: (text: string) => boolean;
-  /** Connects to a multiaddr with the cluster key in the file, and disconnects. Rejects if that fails. */
-  readonly connect: (address: string, keyFile: string, waiting: Waiting & { readonly clock: Clock }) => Promise<void>;
+  /** Connects to one of the multiaddrs of a peer with the cluster key in the file, and disconnects. Rejects if not. */
+  readonly connect: (
+    addresses: string[],
+    keyFile: string,
+    waiting: Waiting & { readonly clock: Clock },
+  ) => Promise<void>;
 }
 
 export const keyReader: KeyReader = {
   fingerprint: async (path) => (await loadClusterKey(path)).fingerprint,
-  async connect(address, keyFile, waiting) {
-    await tryToConnect({ addresses: [address], clusterKey: await readClusterKey(keyFile) }, waiting);
+  async connect(addresses, keyFile, waiting) {
+    await tryToConnect({ addresses, clusterKey: await readClusterKey(keyFile) }, waiting);
   },
   isPeerId(text) {
     try {

@@ -22,6 +22,7 @@ import type { TransferOptions } from '@quarry/transfer';
 import type { Config } from '../config/config.ts';
 import { version } from '../version.ts';
 import { admittedTransfer } from './admitted-transfer.ts';
+import { tcpOf } from './explain-connection.ts';
 import { findSole } from './find-sole.ts';
 import { openMemberFile } from './member-file.ts';
 import { createPeerCalls } from './peer-calls.ts';
@@ -155,7 +156,7 @@ async function openParts(deps: SwarmDeps, handlers: OwnHandlers, lifecycle: Life
   let rates = deps.rates;
   const limitOf = () => ({ bytesPerSecond: rates.originBytesPerSecond, reads: rates.originReads });
   const describe = () => {
-    const addresses = { addresses: network.addresses().slice(0, 16), dataAddresses: transfer.addresses() };
+    const addresses = { addresses: network.addresses().slice(0, 16), dataAddresses: transfer.addresses().slice(0, 4) };
     return { ...self, ...addresses, version };
   };
   const opened = openTracker({
@@ -224,7 +225,9 @@ async function openParts(deps: SwarmDeps, handlers: OwnHandlers, lifecycle: Life
 
 function transferOptions(network: Config['network'], isOffline: boolean): TransferOptions {
   if (isOffline || network.bulk === 'off') return { mode: 'off', listen: [] };
-  // A relay or NAT may not forward the second port. Only the operator knows.
-  const isAnnounced = network.announce.length === 0 || network.bulkAnnounce.length > 0;
+  // If a relay or NAT changes the first port, only the operator knows the second.
+  const ports = network.listen.map((address) => tcpOf(address)?.port);
+  const keepsPorts = network.announce.every((address) => ports.includes(tcpOf(address)?.port));
+  const isAnnounced = keepsPorts || network.bulkAnnounce.length > 0;
   return { mode: 'tls', listen: network.bulkListen, announce: network.bulkAnnounce, isAnnounced };
 }

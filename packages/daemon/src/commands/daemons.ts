@@ -51,16 +51,23 @@ export function addNode({ program }: Cli, context: CliContext): void {
 export async function runNode(readConfig: () => Config, context: CliContext): Promise<void> {
   const config = readConfig();
   const logger = createLog(config.log);
-  const daemon = await startWithGateway(context, config, { role: 'node', logger, signal: context.signal });
-  reloadOnHangup(daemon, readConfig, logger);
+  const renewed = new AbortController();
+  const restart = (): void => renewed.abort();
+  const daemon = await startWithGateway(context, config, { role: 'node', logger, signal: context.signal, restart });
+  reloadOnHangup(daemon, readConfig, logger, renewed.signal);
   announceReady(daemon, config, context.terminal());
   const service = serviceOf(daemon, config, logger, context);
   void service.ready('ready');
-  await untilAborted(context.signal);
+  await untilAborted(AbortSignal.any([context.signal, renewed.signal]));
   void service.stopping();
   // Downloads and uploads in progress at the gateway may end first.
   if (config.gateway.glance !== '') context.stopLater(config.gateway.drainMs);
   await daemon.close();
+  if (context.signal.aborted) return;
+  // Only systemd can pass the socket of the gateway again. It restarts a daemon that fails.
+  if (process.env.NOTIFY_SOCKET !== undefined)
+    throw new CliError('CLI_INCOMPLETE', 'this host has a new identity, and needs a restart to use it');
+  await runNode(readConfig, context);
 }
 
 export function addSeed({ program }: Cli, context: CliContext): void {
@@ -215,7 +222,7 @@ function announceReady(daemon: RunningDaemon, config: Config, terminal: Terminal
  * Loads the configuration again when SIGHUP arrives (`systemctl reload`). In a terminal, SIGHUP ends the daemon as
  * usual. Call this before the daemon announces that it is ready, because SIGHUP kills a process without a handler.
  */
-function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger: DaemonLog): void {
+function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger: DaemonLog, ended?: AbortSignal): void {
   if (process.stderr.isTTY) return;
   const reload = async (): Promise<void> => {
     const config = readConfig();
@@ -226,6 +233,7 @@ function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger:
       logger.warn('these settings have changed and need a restart of the daemon', { settings: needRestart });
   };
   process.on('SIGHUP', () => {
+    if (ended?.aborted) return;
     reload().catch((error: unknown) => {
       logger.error('the configuration is wrong: the daemon keeps its settings', { error });
     });

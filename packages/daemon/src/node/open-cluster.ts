@@ -10,6 +10,7 @@ import { openFetchHistory, openTraceExport } from '../fetch-records/open-fetch-r
 import type { MetricTable } from '../metrics/core-metrics.ts';
 import { openMetrics } from '../metrics/open-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
+import { handleClones } from './handle-clones.ts';
 import { createHeapRoom } from './heap-room.ts';
 import type { Base, Disk } from './open-disk.ts';
 
@@ -38,7 +39,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const admits = (peer: string): boolean => !isBanned(peer) && operator.admits(peer);
   const network = await openNetwork(
     config,
-    { ...deps, identity: signer, banned: operator.banned.all, admits },
+    { ...deps, ...handleClones(deps, lifecycle), identity: signer, banned: operator.banned.all, admits },
     lifecycle,
   );
   const { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads } = operator.limits;

@@ -24,6 +24,8 @@ export interface Base {
   readonly random: Random;
   readonly logger: Logger;
   readonly warnings: Warnings;
+  /** Restarts the daemon, which has a new identity on its disk. Without it a clone only warns. */
+  readonly restart?: (() => void) | undefined;
 }
 
 /** The keys and the store in the data directory, and the threads that hash and compress. */

@@ -22,6 +22,7 @@ import {
 import type { EncodingChoice, ImageRecord, ImageRef, Origin } from '@quarry/content';
 import { formatRate } from '@quarry/runtime';
 import { limitedOrigin } from '@quarry/download';
+import { groupByPeer } from '@quarry/network';
 import type { Lifecycle, Waiting } from '@quarry/runtime';
 import { explainConnection } from '../cluster/explain-connection.ts';
 import { createHeldForPeers } from '../images/held-for-peers.ts';
@@ -142,7 +143,7 @@ export async function openImages(
     },
     isRefused(): boolean {
       const failed = [...network.unreachable().values()];
-      const isAll = failed.length > 0 && failed.length >= config.network.bootstrap.length;
+      const isAll = failed.length > 0 && failed.length >= groupByPeer(config.network.bootstrap).length;
       return isAll && failed.every(({ code }) => code === 'SWARM_REFUSED');
     },
     reads: swarm,

@@ -2,12 +2,16 @@ import type { PeerId } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import type { Clock } from '@quarry/runtime';
 import type { Member } from '../members/member.ts';
+import type { Roster } from '../members/roster.ts';
 import { DESCRIBE_CALL, descriptionMessage } from '../stream-messages.ts';
 
 const FIRST_PAUSE_MS = 1000;
 const MAX_PAUSE_MS = 16_000;
 const MAX_RUNNING = 8;
 const MAX_ANSWER_BYTES = 16_384;
+/** Hosts that know where the seeder is come back within this time. */
+const CALL_EVERY_MS = 5000;
+const MAX_CALLED = 32;
 
 /** The last statement of a connected host about itself and its tracker. */
 interface Neighbour {
@@ -80,5 +84,27 @@ export function createDiscovery(deps: {
     },
     found: () => [...neighbours.values()].flatMap(({ found }) => found),
     isVouchedFor: (peer) => trusted.some((other) => neighbours.get(other)?.vouched === peer),
+  };
+}
+
+/**
+ * Returns a function that connects to some saved members that are missing, all of them in turn. They may not know the
+ * new address of this seeder, and ask it like any connected host. Call it on each tick.
+ */
+export function createMissingCaller(deps: {
+  readonly network: Pick<Network, 'dial'>;
+  readonly roster: Roster;
+  readonly clock: Clock;
+  readonly signal: AbortSignal;
+}): (present: ReadonlyMap<PeerId, Member>) => void {
+  const { network, roster, clock, signal } = deps;
+  let waiting: Member[] = [];
+  let dueAtMs: number | undefined;
+  return (present) => {
+    if (clock.now() < (dueAtMs ??= clock.now() + CALL_EVERY_MS)) return;
+    dueAtMs = undefined;
+    waiting = (waiting.length > 0 ? waiting : [...roster.members.values()]).filter(({ peer }) => !present.has(peer));
+    for (const { peer, addresses } of waiting.splice(0, MAX_CALLED))
+      network.dial(peer, addresses, { signal }).catch(() => {}); // the host is down or banned
   };
 }

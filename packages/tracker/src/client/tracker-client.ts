@@ -12,7 +12,7 @@ import { streamLimits, TICK_MS, TRACKER_PROTOCOL } from '../stream-messages.ts';
 import type { Description, MemberNotice } from '../stream-messages.ts';
 import { openConnection } from './connection.ts';
 import type { Connection } from './connection.ts';
-import { createDiscovery } from './discovery.ts';
+import { createDiscovery, createMissingCaller } from './discovery.ts';
 import { compareCandidates, nextCandidate, retryAfterMs } from './election.ts';
 import type { Attempt, Candidate } from './election.ts';
 
@@ -48,6 +48,7 @@ export class Client implements TrackerClient {
   readonly #closing = new AbortController();
   readonly #discovery;
   readonly #credit;
+  readonly #callMissing;
   #current: { readonly connection: Connection; readonly candidate: Candidate } | undefined;
   #members: ReadonlyMap<PeerId, Member> = new Map();
   /** Listing the addresses of this host is slow, and the election does not need them. */
@@ -62,6 +63,7 @@ export class Client implements TrackerClient {
     this.#deps = deps;
     this.#own = { peer: this.self, role: 'node', addresses: [] };
     this.#credit = createCredit(deps.clock);
+    this.#callMissing = createMissingCaller({ ...deps, signal: this.#closing.signal });
     this.#discovery = createDiscovery({ ...deps, signal: this.#closing.signal, onFound: () => this.#elect() });
   }
 
@@ -120,6 +122,7 @@ export class Client implements TrackerClient {
     this.#cancelTick = this.#deps.clock.after(TICK_MS, () => this.#tick());
     for (const connection of this.#connections) connection.tick();
     if (this.#admitsMembers()) this.#deps.roster.expire(this.#members);
+    if (this.#own.role === 'seeder' && this.current()?.peer === this.self) this.#callMissing(this.#members);
     this.#discovery.ask(this.#members);
     this.#elect();
   }

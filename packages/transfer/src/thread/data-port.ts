@@ -3,6 +3,7 @@ import type { AddressInfo, Socket } from 'node:net';
 import { createServer } from 'node:tls';
 import type { Server, TLSSocket } from 'node:tls';
 import type { PeerId } from '@quarry/content';
+import { errorCode } from '@quarry/runtime';
 import { CONNECTIONS, increase, REFUSED } from '../counters.ts';
 import type { Counters } from '../counters.ts';
 import type { Endpoint } from '../data-addresses.ts';
@@ -30,13 +31,13 @@ export async function listenForData(deps: DataPortDeps, endpoints: readonly Endp
   for (const { host, port } of endpoints) {
     const server = createDataServer(deps, strangers);
     // A socket for all IPv6 addresses also accepts IPv4, unless another endpoint needs the port for that.
-    const ipv6Only = endpoints.some((other) => other.port === port && !other.host.includes(':'));
-    await once(
-      server.listen({ host, port, ipv6Only: ipv6Only && host === '::', backlog: STRANGERS.maxTotal }),
-      'listening',
-    );
+    const ipv6Only = host === '::' && endpoints.some((other) => other.port === port && !other.host.includes(':'));
+    server.listen({ host, port, ipv6Only, backlog: STRANGERS.maxTotal });
+    await once(server, 'listening').catch((error: unknown) => {
+      if (!ipv6Only || errorCode(error) === 'EADDRINUSE') throw error; // otherwise the kernel has no IPv6
+    });
     server.on('error', () => increase(deps.counters, REFUSED, 1)); // for example, too many open files
-    ports.push((server.address() as AddressInfo).port);
+    ports.push((server.address() as AddressInfo | null)?.port ?? port);
   }
   return ports;
 }

@@ -1,4 +1,5 @@
 import type { FindingView } from '@quarry/console';
+import { groupByPeer } from '@quarry/network';
 import { counted, formatDuration, shuffled, type Abortable } from '@quarry/runtime';
 import { explainConnection, probePort, tcpOf } from '../../../cluster/explain-connection.ts';
 import { version as ownVersion } from '../../../version.ts';
@@ -157,8 +158,12 @@ export async function checkReachability(host: ExaminedHost, { signal }: Abortabl
     daemon.members.filter(({ addresses }) => addresses.length > 0),
     random,
   ).slice(0, MAX_MEMBERS);
+  const own = new Set(daemon.addresses.map((address) => tcpOf(address)?.host));
   const silent = await Promise.all(
-    asked.map(async ({ addresses }) => {
+    asked.map(async ({ addresses: all }) => {
+      // An address that this host has too leads to this host.
+      const foreign = all.filter((address) => !own.has(tcpOf(address)?.host));
+      const addresses = foreign.length > 0 ? foreign : all;
       const troubles = await Promise.all(
         addresses.map(async (address) => {
           const tcp = tcpOf(address);
@@ -203,17 +208,17 @@ async function bootstrapFindings(
   const { bootstrap, clusterKeyFile } = network;
   if (bootstrap.length === 0) return [ok('network.bootstrap is empty, so this host waits for others')];
   const problems = await Promise.all(
-    bootstrap.map(async (address) => {
+    groupByPeer(bootstrap).map(async (addresses) => {
       try {
-        await keys.connect(address, clusterKeyFile, { clock, signal });
+        await keys.connect(addresses, clusterKeyFile, { clock, signal });
         return [];
       } catch (cause) {
-        return [explainConnection(address, cause)];
+        return [explainConnection(addresses[0] ?? '', cause)];
       }
     }),
   );
   const failures = problems.flat();
-  if (failures.length === 0) return [ok(`all ${bootstrap.length} addresses in network.bootstrap answer`)];
-  const level = failures.length === bootstrap.length ? error : warning;
+  if (failures.length === 0) return [ok(`all ${problems.length} hosts in network.bootstrap answer`)];
+  const level = failures.length === problems.length ? error : warning;
   return failures.map(({ says, advice }) => level(says, advice));
 }

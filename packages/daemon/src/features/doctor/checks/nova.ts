@@ -72,9 +72,10 @@ export async function checkNova(
 
 function isAddressOf({ host, port }: { readonly host: string; readonly port: number }, url: URL): boolean {
   const named = url.hostname.replace(/^\[|\]$/g, '');
-  const isLocal = (name: string): boolean => name === 'localhost' || name === '127.0.0.1';
-  const isHost = named === host || (isLocal(named) && (isLocal(host) || ANY_ADDRESS.has(host)));
-  return isHost && Number(url.port || (url.protocol === 'http:' ? 80 : 443)) === port;
+  const isLocal = (name: string): boolean => ['localhost', '127.0.0.1', '::1'].includes(name);
+  const isHost = named === host || (isLocal(named) && isLocal(host) && [named, host].includes('localhost'));
+  const isAny = isLocal(named) && ANY_ADDRESS.has(host) && (named !== '::1' || host === '::');
+  return (isHost || isAny) && Number(url.port || (url.protocol === 'http:' ? 80 : 443)) === port;
 }
 
 /** The gateway itself answers `OPTIONS` with `Max-Forwards: 0`, also behind haproxy. Its answer is empty plain text. */

@@ -6,7 +6,7 @@ import process from 'node:process';
 import type { FindingView } from '@quarry/console';
 import { digestBackend } from '@quarry/content';
 import { errorCode, formatBytes, type Abortable } from '@quarry/runtime';
-import { probePort, tcpOf } from '../../../cluster/explain-connection.ts';
+import { probePort, showTcp, tcpOf } from '../../../cluster/explain-connection.ts';
 import type { TcpAddress } from '../../../cluster/explain-connection.ts';
 import { findLinkSpeed } from '../../../cluster/open-network.ts';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
@@ -148,7 +148,7 @@ export async function checkPorts(
   const ports = portsOf(config).filter(({ port }) => port !== 0);
   const findings: FindingView[] = [];
   for (const { setting, host, port } of ports) {
-    const at = `${host}:${port} (${setting})`;
+    const at = `${showTcp({ host, port })} (${setting})`;
     const trouble = daemon
       ? await probePort({ host: reachable(host), port }, { clock, signal })
       : await listenOnce(host, port);
@@ -172,7 +172,9 @@ function portsOf({ network, gateway, control }: ExaminedHost['config']): Port[] 
   const multiaddrs = (setting: string, list: readonly string[]): Port[] =>
     list.flatMap((address) => {
       const tcp = tcpOf(address);
-      return tcp ? [{ ...tcp, setting }] : [];
+      // Beside an IPv4 address the daemon uses IPv6 only if the host has it.
+      const isOptional = tcp?.host === '::' && list.includes(`/ip4/0.0.0.0/tcp/${tcp.port}`);
+      return tcp && !isOptional ? [{ ...tcp, setting }] : [];
     });
   const plain = (setting: string, text: string): Port[] => {
     const address = parseHostAndPort(text);

@@ -1,0 +1,122 @@
+/**
+ * Finds hosts that were cloned with their identity. A host that has two connections with one peer id joins them with a
+ * stream. Each end sends a greeting with a new random number, and then signs both greetings. A valid signature of a
+ * greeting that is not its own proves to a host that another process has its private key now. The host in the middle
+ * cannot forge or replay that, and the process before a restart cannot answer any more.
+ */
+import type { Connection, Libp2p, Stream } from '@libp2p/interface';
+import type { PeerId } from '@quarry/content';
+import type { Clock, Random } from '@quarry/runtime';
+import type { Traffic } from './frames.ts';
+import type { Identity } from './identity.ts';
+import type { MessageStream } from './network.ts';
+import { withDeadline } from './deadlines.ts';
+import { toMessageStream } from './streams.ts';
+
+export const CLONE_PROTOCOL = '/quarry/clone/1';
+
+export interface Clone {
+  /** Whether this host must give way. That is true for exactly one of the two. */
+  readonly isThisHost: boolean;
+  /** Whether the other host needs the identity, and so keeps it in any case. */
+  readonly isOtherKeeping: boolean;
+}
+
+interface CloneDeps {
+  readonly node: Libp2p;
+  readonly identity: Identity;
+  readonly needsIdentity?: boolean | undefined;
+  readonly onClone?: ((clone: Clone) => void) | undefined;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly traffic: Traffic;
+  readonly closing: AbortSignal;
+}
+
+const CONTEXT = Buffer.from('quarry clone check v1\0');
+const NONCE_BYTES = 16;
+const LIMITS = { maxMessageBytes: 64, maxQueuedBytes: 1024 };
+const TIMEOUT_MS = 10_000;
+
+/** Compares the connections of other hosts from now on. Returns the handler of `CLONE_PROTOCOL`. */
+export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, connection: Connection) => void {
+  const { node, identity, clock, random } = deps;
+  const compared = new WeakMap<Connection, Connection>();
+  // Of many clones, one leaves after each comparison. Then the next two are compared.
+  for (const event of ['connection:open', 'connection:close'] as const)
+    node.addEventListener(event, ({ detail }) => {
+      const open = node.getConnections(detail.remotePeer).filter(({ status }) => status === 'open');
+      const [older, newer] = open.slice(-2);
+      if (!older || !newer || compared.get(newer) === older || deps.closing.aborted) return;
+      compared.set(newer, older);
+      void introduce(deps, older, newer);
+    });
+
+  // The lower greeting keeps the identity: that of a host that needs it, and then that of the older process.
+  const rank = Buffer.alloc(7, Number(!deps.needsIdentity));
+  rank.writeUIntBE(Math.floor(clock.wallMs()), 1, 6);
+  /** The greetings of all running checks, which a host in the middle could send back. */
+  const greetings = new Set<string>();
+
+  return (_peer, raw, connection) => {
+    const stream = toMessageStream(raw, deps, LIMITS);
+    const own = Buffer.concat([rank, random.bytes(NONCE_BYTES)]);
+    let other: Buffer | undefined;
+    let signed: Promise<void> | undefined;
+    let hasSignature = false;
+    const check = async (greeting: Buffer, signature: Uint8Array): Promise<void> => {
+      await signed;
+      stream.close();
+      if (!(await identity.privateKey.publicKey.verify(Buffer.concat([CONTEXT, greeting, own]), signature))) return;
+      const isThisHost = own.compare(greeting) > 0;
+      deps.onClone?.({ isThisHost, isOtherKeeping: greeting[0] === 0 });
+      if (isThisHost) await connection.close();
+    };
+    const onMessage = (message: Uint8Array): void => {
+      const bytes = Buffer.from(message);
+      if (hasSignature) return;
+      if (other) {
+        hasSignature = true;
+        return void check(other, bytes).catch(() => {}); // the signature has a wrong length
+      }
+      if (bytes.length !== own.length || greetings.has(bytes.toString('hex'))) return stream.close();
+      other = bytes;
+      signed = identity.sign(Buffer.concat([CONTEXT, own, other])).then((signature) => stream.send(signature));
+    };
+    greetings.add(own.toString('hex'));
+    stream.send(own);
+    listenBriefly(clock, stream, onMessage, () => greetings.delete(own.toString('hex')));
+  };
+}
+
+/** Joins the ends of two connections. Closes the older one if it is dead, as after a change of the peer's address. */
+async function introduce(deps: CloneDeps, older: Connection, newer: Connection): Promise<void> {
+  const { clock, closing } = deps;
+  const late = new Error('the connection is dead');
+  const streams: MessageStream[] = [];
+  const closeAll = (): void => streams.forEach((stream) => stream.close());
+  try {
+    for (const connection of [newer, older]) {
+      const deadline = { ms: TIMEOUT_MS, late: () => late, signal: closing };
+      const raw = await withDeadline(clock, deadline, (signal) => connection.newStream(CLONE_PROTOCOL, { signal }));
+      streams.push(toMessageStream(raw, deps, LIMITS));
+    }
+  } catch (error) {
+    if (error === late && streams.length > 0) older.abort(late);
+    return closeAll();
+  }
+  for (const [i, stream] of streams.entries()) {
+    const other = streams[1 - i] as MessageStream;
+    listenBriefly(clock, stream, other.send, other.close);
+  }
+}
+
+function listenBriefly(
+  clock: Clock,
+  stream: MessageStream,
+  onMessage: (message: Uint8Array) => void,
+  onClose: () => void,
+): void {
+  const cancel = clock.after(TIMEOUT_MS, () => stream.close());
+  stream.listen({ onMessage, onClose: () => (cancel(), onClose()) });
+}

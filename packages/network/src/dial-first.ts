@@ -1,0 +1,74 @@
+import type { LookupAddress } from 'node:dns';
+import { lookup } from 'node:dns/promises';
+import { once } from 'node:events';
+import { connect, isIP } from 'node:net';
+import { multiaddr } from '@multiformats/multiaddr';
+import type { Multiaddr } from '@multiformats/multiaddr';
+import { createSemaphore, unlessAborted } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
+import { hostOfAddress } from './addresses.ts';
+
+/** Delay before the next address is tried too (RFC 8305). */
+const STAGGER_MS = 100;
+/** Maximum number of addresses that are tried for one peer, and for one name. */
+const MAX_TRIED = 32;
+
+/** A lookup cannot be cancelled and occupies a thread of Node's pool, so attempts share the running one. */
+const lookups = new Map<string, Promise<LookupAddress[]>>();
+
+/**
+ * Calls `dial` with one address after the other until it succeeds, in the order in which they accept a TCP connection.
+ * So addresses that drop packets do not delay the others, and only one handshake runs at a time. A name stands for all
+ * IP addresses that it has now. Rejects with the error, or with nested AggregateErrors.
+ */
+export async function dialFirst<T>(
+  addresses: readonly Multiaddr[],
+  dial: (address: Multiaddr) => Promise<T>,
+  { clock, signal: outer }: Abortable & { readonly clock: Clock },
+): Promise<T> {
+  const done = new AbortController();
+  const signal = AbortSignal.any([outer, done.signal]);
+  const handshakes = createSemaphore(1);
+
+  const tryAll = (list: readonly Multiaddr[], hasOthers: boolean): Promise<T> => {
+    const distinct = [...new Map(list.map((address) => [address.toString(), address])).values()].slice(0, MAX_TRIED);
+    return Promise.any(
+      distinct.map(async (address, i) => {
+        if (i > 0) await clock.sleep(i * STAGGER_MS, { signal });
+        return await tryOne(address, hasOthers || distinct.length > 1);
+      }),
+    );
+  };
+  const tryOne = async (address: Multiaddr, hasOthers: boolean): Promise<T> => {
+    const host = hostOfAddress(address) ?? '';
+    const rest = address.getComponents().slice(1);
+    if (!isIP(host)) {
+      const found = await unlessAborted(resolve(host), { signal });
+      const numeric = found.map((one) => multiaddr(`/ip${one.family}/${one.address}`).encapsulate(multiaddr(rest)));
+      return await tryAll(numeric, hasOthers);
+    }
+    if (hasOthers) await probe(host, Number(rest[0]?.value), signal);
+    const shakeHands = async (): Promise<T> => {
+      const result = await dial(address);
+      done.abort();
+      return result;
+    };
+    return await handshakes.run(shakeHands, { signal });
+  };
+  return await tryAll(addresses, false);
+}
+
+function resolve(name: string): Promise<LookupAddress[]> {
+  const running = lookups.get(name) ?? lookup(name, { all: true }).finally(() => lookups.delete(name));
+  lookups.set(name, running);
+  return running;
+}
+
+async function probe(host: string, port: number, signal: AbortSignal): Promise<void> {
+  const socket = connect({ host, port }).on('error', () => {});
+  try {
+    await once(socket, 'connect', { signal });
+  } finally {
+    socket.destroy();
+  }
+}

@@ -1,0 +1,77 @@
+import { createVirtualClock, systemRandom } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { CLONE_PROTOCOL } from '../src/clones.ts';
+import { createIdentity } from '../src/index.ts';
+import type { Clone, Identity, Libp2pNetwork } from '../src/index.ts';
+import { connected, roundTrip, startNode, until } from './nodes.ts';
+
+async function startHost(identity: Identity, startedAtMs: number, needsIdentity = false) {
+  const found: Clone[] = [];
+  const clock = Object.assign(createVirtualClock(), { wallMs: () => startedAtMs });
+  const network = await startNode({}, { identity, needsIdentity, clock, onClone: (clone) => found.push(clone) });
+  return { network, found };
+}
+
+test.for([
+  { name: 'the one that started later', first: [2000, false], second: [1000, false], yields: [true, false] },
+  { name: 'the one that does not need it', first: [1000, false], second: [2000, true], yields: [true, false] },
+  { name: 'one of two that started together', first: [1000, true], second: [1000, true], yields: undefined },
+] as const)('of two hosts with one identity, $name gives way', async ({ first, second, yields }) => {
+  const identity = await createIdentity(systemRandom);
+  const witness = await startNode({}, { clock: createVirtualClock() });
+  const hosts = [await startHost(identity, first[0], first[1]), await startHost(identity, second[0], second[1])];
+  for (const { network } of hosts) await network.dial(witness.peerId, witness.addresses());
+  await until(() => hosts.every(({ found }) => found.length > 0));
+  const answers = hosts.map(({ found }) => found[0]?.isThisHost);
+  expect(yields ? answers : answers.toSorted()).toEqual(yields ?? [false, true]);
+  expect(hosts.map(({ found }) => found[0]?.isOtherKeeping)).toEqual([second[1], first[1]]);
+});
+
+test('of many clones only the oldest stays connected', async () => {
+  const identity = await createIdentity(systemRandom);
+  const witness = await startNode({}, { clock: createVirtualClock() });
+  const hosts = await Promise.all([3, 1, 5, 2, 4].map((atMs) => startHost(identity, atMs)));
+  await Promise.allSettled(hosts.map(({ network }) => network.dial(witness.peerId, witness.addresses())));
+  const yielded = () => hosts.map(({ found }) => found.some(({ isThisHost }) => isThisHost));
+  await until(() => yielded().filter(Boolean).length >= 4);
+  expect(yielded()).toEqual([true, false, true, true, true]);
+});
+
+/** One check of a host, in which a hostile peer plays the other end. */
+async function openCheck(hostile: Libp2pNetwork, victim: Libp2pNetwork) {
+  await hostile.dial(victim.peerId, victim.addresses());
+  await connected(victim, hostile.peerId);
+  const stream = await hostile.openMessages(victim.peerId, CLONE_PROTOCOL, {
+    maxMessageBytes: 64,
+    maxQueuedBytes: 999,
+  });
+  const check = { send: stream.send, got: [] as Uint8Array[], isClosed: false };
+  stream.listen({ onMessage: (message) => check.got.push(message), onClose: () => (check.isClosed = true) });
+  await until(() => check.got.length === 1);
+  return check;
+}
+
+test('a hostile host cannot prove a clone with the messages of the host itself, or of its earlier run', async () => {
+  const identity = await createIdentity(systemRandom);
+  const hostile = await startNode({}, { clock: createVirtualClock() });
+  const before = await startHost(identity, 1000);
+  const old = await openCheck(hostile, before.network);
+  old.send(new Uint8Array(23).fill(9));
+  await until(() => old.got.length === 2);
+  await before.network.close();
+  await until(() => hostile.peers().length === 0);
+
+  const { network, found } = await startHost(identity, 2000);
+  const replayed = await openCheck(hostile, network);
+  for (const message of old.got) replayed.send(message);
+  await until(() => replayed.isClosed);
+
+  const [one, other] = [await openCheck(hostile, network), await openCheck(hostile, network)];
+  one.send(other.got[0] as Uint8Array);
+  await until(() => one.isClosed || one.got.length === 2);
+  for (const message of one.got) other.send(message);
+  if (one.got.length === 1) other.send(new Uint8Array(64));
+  await until(() => other.isClosed);
+  await roundTrip(hostile, network);
+  expect([one.got.length, found]).toEqual([1, []]);
+});
