@@ -1,7 +1,7 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
-import { errorCode, isCodedError, messageOf, type Logger } from '@quarry/runtime';
-import { createClientConnections, createServer } from './client-connections.ts';
+import { createClientConnections, errorCode, isCodedError, messageOf, type Logger } from '@quarry/runtime';
+import { createServer } from './create-server.ts';
 import { answerError, callerOf, route, type Exchange, type GatewayDeps, type Handler, type Route } from './exchange.ts';
 import { forward, forwardDeletion } from './forward.ts';
 import { clientGone, GatewayError } from './gateway-error.ts';
@@ -50,7 +50,8 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
     delete: (exchange) => forwardDeletion(parts, exchange),
     other: (exchange) => forward(parts, exchange),
   };
-  const clients = createClientConnections(numbers.maxConnections);
+  const clients = createClientConnections(clock, { ...numbers, fileShare: 1 / 2,
+ onCrowded: (waiting) => logger.warn('the gateway has too many connections, so Nova waits. "ss -tnp" shows their processes', { waiting }) });
   /** The value is true if the socket comes from systemd. */
   const servers = new Map<Server, boolean>();
   const running = new Map<AbortController, Promise<void>>();
@@ -73,7 +74,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       client: clientOf(request.socket),
       signal: ending.signal,
       startedAtMs,
-      accept: () => clients.accept(request.socket),
+      accept: () => clients.accept(response, String(request.headers['x-auth-token'])),
     };
     const { kind } = exchange.route;
     response.on('error', () => {}); // the client has left, and 'close' follows
@@ -92,15 +93,17 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   const listenOn = (at: ListenAt): Promise<Server> =>
     new Promise((resolve, reject) => {
       const server = createServer(numbers, (request, response) =>
-        clients.answer(request, response, () => void handle(request, response)),
+        clients.answer(response, () => void handle(request, response)),
       );
-      server.on('connection', (socket) => clients.add(socket));
+      clients.guard(server);
       server.once('error', (cause) => {
         const where = 'fd' in at ? `file descriptor ${at.fd}` : `${at.host}:${at.port}`;
         const message = `the gateway cannot listen on ${where}: ${cause.message}`;
         reject(new GatewayError('GATEWAY_BAD_ADDRESS', message, { details: { ...at }, cause }));
       });
-      server.listen('fd' in at ? { fd: at.fd } : { host: at.host, port: at.port }, () => resolve(server));
+      server.listen('fd' in at ? { fd: at.fd, backlog: 4096 } : { host: at.host, port: at.port, backlog: 4096 }, () =>
+        resolve(server),
+      );
     });
 
   return {
@@ -132,7 +135,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       if (isCut) cut(); // also the requests that arrived meanwhile
       await Promise.allSettled(running.values());
       cancel();
-      for (const server of servers.keys()) server.closeAllConnections();
+      clients.close();
       upstream.close();
       await Promise.all(closed);
     },

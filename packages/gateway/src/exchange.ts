@@ -1,6 +1,7 @@
 // One request to the gateway: its route, what its handler receives, and how the answer is written.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { imageRef, type ImageRef } from '@quarry/content';
+import { printable } from '@quarry/runtime';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import { clientGone } from './gateway-error.ts';
 import type { Upstream, UpstreamAnswer } from './glance/upstream.ts';
@@ -127,7 +128,7 @@ export function writeHead(response: ServerResponse, status: number, message: str
 
 /** Sends an error of the gateway itself as plain text. */
 export function answerError(response: ServerResponse, status: number, message: string): void {
-  const body = Buffer.from(`${message}\n`);
+  const body = Buffer.from(`${printable(message)}\n`); // Nova logs it
   response.writeHead(status, { 'Content-Type': 'text/plain; charset=UTF-8', 'Content-Length': body.length });
   response.end(body);
 }

@@ -40,7 +40,8 @@ export async function relayAnswer(
   answer: UpstreamAnswer,
   listener?: BodyListener,
 ): Promise<void> {
-  if (answer.status < 300) exchange.accept();
+  // Glance answers other paths, such as /healthcheck, without a token.
+  if (answer.status < 300 && exchange.request.url?.startsWith('/v2/')) exchange.accept();
   writeHeadOf(exchange.response, answer);
   // No other source can continue this body, so a store that is slow for a while gets more time than `stallMs`.
   const body = readBody(answer, clock, numbers.cutMs);

@@ -78,8 +78,8 @@ export const gatewayDefaults = {
    * Maximum number of client connections. See ClientConnections for what happens to further ones. Nova opens up to 64.
    */
   maxConnections: 1_024,
-  /** Maximum number of requests without a body that wait for Glance to answer. Further ones wait for their turn. */
-  maxUpstreamRequests: 128,
+  /** How long a new client has for its request while others wait for a connection. */
+  requestMs: 250,
   /** Connections to Glance that are kept open while nothing uses them. */
   maxIdleUpstreamConnections: 16,
   /**

@@ -1,14 +1,15 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
+import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { start as startBefore } from './support/file-gateway.ts';
 import { reply, type WireRequest } from './support/scripted-glance.ts';
 import { ask, type startGateway, type TestGateway } from './support/start-gateway.ts';
 
-/** A Glance that accepts the token `good` only. It answers /slow with the beginning of a large body. */
+/** A Glance that accepts tokens that begin with `good`. It answers /v2/slow with the beginning of a large body. */
 function answerAsGlance(request: WireRequest): void {
-  if (request.headers['x-auth-token'] !== 'good') return reply(request, '401 Unauthorized', []);
-  if (request.target !== '/slow') return reply(request, '200 OK', [], 'ok');
+  if (!request.headers['x-auth-token']?.startsWith('good')) return reply(request, '401 Unauthorized', []);
+  if (request.target !== '/v2/slow') return reply(request, '200 OK', [], 'ok');
   request.socket.write('HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc');
 }
 
@@ -28,7 +29,7 @@ async function open({ port }: TestGateway, text: string): Promise<Socket> {
 
 const closed = (socket: Socket): Promise<void> => new Promise((resolve) => void socket.once('close', () => resolve()));
 const asNova = { headers: { 'X-Auth-Token': 'good' } };
-const slow = 'GET /slow HTTP/1.1\r\nHost: g\r\nX-Auth-Token: good\r\n\r\n';
+const slow = 'GET /v2/slow HTTP/1.1\r\nHost: g\r\nX-Auth-Token: good\r\n\r\n';
 
 describe('when clients have all connections, a new client', () => {
   it.each([
@@ -49,32 +50,20 @@ describe('when clients have all connections, a new client', () => {
     expect(download.destroyed).toBe(false);
   });
 
-  it('gets the place of the one that has been idle for the longest time', async () => {
-    const { gateway } = await start({ maxConnections: 2 });
-    const first = await open(gateway, '');
-    const second = await open(gateway, '');
-    first.write('GET / HTTP/1.1\r\nHost: g\r\n\r\n');
-    await once(first, 'data');
-    await Promise.all([ask(gateway.url, '/', asNova), closed(second)]);
-    expect(first.destroyed).toBe(false);
-  });
-
-  it('gets the place of a request without a valid token that Glance has not answered', async () => {
-    const { glance, gateway } = await start({ maxConnections: 1 }, (request) => {
+  it('waits until a request has had its time at Glance', async () => {
+    const clock = createVirtualClock();
+    const { glance, gateway } = await start({ maxConnections: 1, clock, requestMs: 4000 }, (request) => {
       if (request.headers['x-auth-token'] === 'good') answerAsGlance(request);
     });
     const unknown = await open(gateway, 'GET /v2/images HTTP/1.1\r\nHost: g\r\n\r\n');
     while (glance.requests.length < 1) await new Promise(setImmediate);
-    const [answer] = await Promise.all([ask(gateway.url, '/', asNova), closed(unknown)]);
-    expect(answer.status).toBe(200);
-  });
-
-  it('is turned away if Glance has accepted all others, whose downloads may take hours', async () => {
-    const { gateway } = await start({ maxConnections: 1 });
-    const download = await open(gateway, slow);
-    await once(download, 'data');
-    await expect(ask(gateway.url, '/', asNova)).rejects.toMatchObject({ code: 'ECONNRESET' });
-    expect(download.destroyed).toBe(false);
+    const answer = ask(gateway.url, '/', asNova);
+    while (!unknown.destroyed) {
+      await clock.advance(250);
+      await ask(glance.url, '/', asNova);
+    }
+    expect(clock.now()).toBeGreaterThanOrEqual(5000);
+    expect((await answer).status).toBe(200);
   });
 });
 
@@ -110,29 +99,34 @@ describe('a client that sends requests without waiting for answers', () => {
   });
 });
 
-describe('requests that wait for Glance', () => {
-  it('are limited in number, and the others wait for their turn', async () => {
-    const waiting: WireRequest[] = [];
-    const { gateway } = await start({ maxUpstreamRequests: 2 }, (request) => void waiting.push(request));
-    const answers = [1, 2, 3].map(() => ask(gateway.url, '/', asNova));
-    while (waiting.length < 2) await new Promise(setImmediate);
-    const other = await open(gateway, 'OPTIONS * HTTP/1.1\r\nHost: g\r\nMax-Forwards: 0\r\n\r\n');
-    await once(other, 'data'); // by now the third request has arrived, too
-    expect(waiting).toHaveLength(2);
-    for (let n = 0; n < 3; n += 1) {
-      while (waiting.length <= n) await new Promise(setImmediate);
-      reply(waiting[n] as WireRequest, '200 OK', []);
-    }
-    for (const answer of answers) expect((await answer).status).toBe(200);
-  });
+describe('a flood of connections', () => {
+  const request = (line: string, token: string, more = ''): string =>
+    `${line} HTTP/1.1\r\nHost: g\r\nX-Auth-Token: ${token}\r\n${more}\r\n`;
 
-  it('do not wait for downloads that have begun, nor for uploads', async () => {
-    const { glance, gateway } = await start({ maxUpstreamRequests: 1 }, (request) => {
-      if (request.method === 'GET') answerAsGlance(request);
+  it.each<[string, (n: number) => string]>([
+    ['nothing', () => ''],
+    ['one wrong token', () => request('GET /v2/images', 'wrong')],
+    ['different wrong tokens', (n) => request('GET /v2/images', `wrong-${n}`)],
+    ['pipelined requests', (n) => request('GET /v2/images', `wrong-${n}`).repeat(8)],
+    ['slow downloads of one user', () => request('GET /v2/slow', 'good-other')],
+    ['slow downloads with many tokens', (n) => request('GET /v2/slow', `good-${n}`)],
+    ['slow uploads', () => request('PUT /v2/slow', 'good-other', 'Content-Length: 99\r\n')],
+    ['idle connections of a user', (n) => request('GET /v2/images', `good-${n}`)],
+  ])('that send %s only delays Nova', async (_, textOf) => {
+    const clock = createVirtualClock();
+    let hasNovaAsked = false;
+    const { glance, gateway } = await start({ maxConnections: 8, clock, requestMs: 4000 }, (asked) => {
+      if (asked.headers['x-auth-token'] === 'good') hasNovaAsked = true;
+      if (asked.method === 'GET') answerAsGlance(asked);
     });
-    await once(await open(gateway, slow), 'data');
-    await open(gateway, 'POST /v2/images HTTP/1.1\r\nHost: g\r\nX-Auth-Token: good\r\nContent-Length: 9\r\n\r\nabc');
-    while (glance.requests.length < 2) await new Promise(setImmediate);
-    expect((await ask(gateway.url, '/', asNova)).status).toBe(200);
+    for (let n = 0; n < 40; n += 1) await open(gateway, textOf(n));
+    const nova = await open(gateway, request('GET /v2/images', 'good'));
+    const answer = once(nova, 'data');
+    for (let n = 0; n < 40; n += 1) await open(gateway, textOf(40 + n));
+    while (!hasNovaAsked) {
+      await clock.advance(250);
+      await ask(glance.url, '/'); // time passes only as fast as this machine's network works
+    }
+    expect(String(await answer)).toMatch(/^HTTP\/1.1 200/);
   });
 });

@@ -6,7 +6,7 @@
  * - threads/ hashes, compresses and copies on other threads.
  */
 export type { ChunkReaderDeps } from './chunk-reader.ts';
-export { checkRoom, findDestination } from './file/destination.ts';
+export { checkRoom, findDestination, refuseForeignLinks } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
 export { beginImageFile, handOverImage, rebuildImage, sendImage } from './file/rebuild-image.ts';
 export type { RebuildDeps, RebuildOptions, RebuildProgress, RebuildReport } from './file/rebuild-image.ts';

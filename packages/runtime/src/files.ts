@@ -1,7 +1,7 @@
 import { mkdir, open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import { dirname } from 'node:path';
-import type { BigIntStats } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { readFileSync, type BigIntStats } from 'node:fs';
 import { errorCode } from './coded-error.ts';
 
 export interface FileHole {
@@ -111,4 +111,14 @@ export function createWriteBehind(file: Pick<FileHandle, 'datasync'>): WriteBehi
     },
     settle: async () => await syncing,
   };
+}
+
+/** The number of files that this process may open. Undefined if the system does not report it. */
+export function openFileLimit(root = '/'): number | undefined {
+  try {
+    const [, soft] = /^Max open files\s+(\w+)/m.exec(readFileSync(join(root, 'proc/self/limits'), 'utf8')) ?? [];
+    return soft === undefined ? undefined : Number(soft) || Infinity;
+  } catch {
+    return undefined;
+  }
 }

@@ -4,11 +4,13 @@
  */
 export { allocateBlock, BLOCK_OFFSET_BYTES, createBufferStock } from './buffer-pool.ts';
 export type { BufferPool, BufferStock } from './buffer-pool.ts';
+export { createClientConnections } from './client-connections.ts';
+export type { ClientConnections } from './client-connections.ts';
 export { CodedError, errorCode, isCodedError, messageOf } from './coded-error.ts';
 export type { CodedErrorOptions } from './coded-error.ts';
 export { createExpiringMap, setRecent } from './expiring-map.ts';
 export type { ExpiringMap } from './expiring-map.ts';
-export { createWriteBehind, fileState, findHoles, makeDirectory, syncDirectory } from './files.ts';
+export { createWriteBehind, fileState, findHoles, makeDirectory, openFileLimit, syncDirectory } from './files.ts';
 export type { FileHole } from './files.ts';
 export { trustHostAuthorities } from './host-authorities.ts';
 export { decompressed, isCompression, withShortStrings } from './http-bodies.ts';
@@ -30,6 +32,7 @@ export { readOverHttp } from './read-over-http.ts';
 export type { DataAnswer, DataRequest } from './read-over-http.ts';
 export { createStallWatch } from './stall-watch.ts';
 export type { StallWatch } from './stall-watch.ts';
+export { isSameName, printable, printableData } from './text.ts';
 export { createThreadPool } from './thread-pool.ts';
 export type { RunOptions, ThreadPool, ThreadPoolOptions } from './thread-pool.ts';
 export { counted, formatBytes, formatDuration, formatRate, parseBytes, parseDuration, parseRate } from './units.ts';

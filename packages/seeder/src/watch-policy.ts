@@ -1,4 +1,4 @@
-import { formatBytes, formatDuration, parseBytes, parseDuration } from '@quarry/runtime';
+import { formatBytes, formatDuration, isSameName, parseBytes, parseDuration } from '@quarry/runtime';
 import { SeederError } from './seeder-error.ts';
 import { isTable } from './watch-state.ts';
 import type { ListedImage } from './watch-state.ts';
@@ -104,10 +104,13 @@ function missesOf(rule: WatchRule, image: ListedImage, wallMs: number): string[]
     rule.names.length === 0 || rule.names.some((glob) => globMatcher(glob)(image.name)),
     () => 'its name does not match',
   );
-  check(rule.tags.length === 0 || rule.tags.some((tag) => image.tags.includes(tag)), () => 'it has none of the tags');
+  check(rule.tags.length === 0 || image.tags.some((tag) => isAmong(tag, rule.tags)), () => 'it has none of the tags');
   check(isAmong(image.owner, rule.projects), () => 'it belongs to another project');
   for (const [key, value] of Object.entries(rule.properties))
-    check(image.properties[key] === value, () => `its property ${key} is not ${value}`);
+    check(
+      Object.entries(image.properties).some(([name, has]) => isSameName(name, key) && isAmong(has, [value])),
+      () => `its property ${key} is not ${value}`,
+    );
   check(size >= rule.minBytes, () => `${formatBytes(size)} is less than ${formatBytes(rule.minBytes)}`);
   check(size <= rule.maxBytes, () => `${formatBytes(size)} is more than ${formatBytes(rule.maxBytes)}`);
   check(ageMs <= rule.maxAgeMs, () => `it is older than ${formatDuration(rule.maxAgeMs)}`);
@@ -115,17 +118,17 @@ function missesOf(rule: WatchRule, image: ListedImage, wallMs: number): string[]
 }
 
 function isAmong(value: string | undefined, wanted: readonly string[]): boolean {
-  return wanted.length === 0 || (value !== undefined && wanted.includes(value));
+  return wanted.length === 0 || (value !== undefined && wanted.some((one) => isSameName(one, value)));
 }
 
-/** Matches the whole text with upper and lower case: `*` is any text, `?` any character. */
+/** Matches the whole text with upper and lower case, in any Unicode form: `*` is any text, `?` any character. */
 export function globMatcher(pattern: string): (text: string) => boolean {
-  const source = pattern
-    .replace(/[.+^${}()|[\]\\]/g, '\\$&')
-    .replace(/\*+/g, '.*')
-    .replace(/\?/g, '.');
+  const source = pattern.replace(/\*+|\?|[^*?]+/g, (part) => {
+    if (part.startsWith('*')) return '.*';
+    return part === '?' ? '.' : part.normalize('NFKC').replace(/[.*?+^${}()|[\]\\]/g, '\\$&');
+  });
   const expression = new RegExp(`^${source}$`, 'su');
-  return (text) => expression.test(text);
+  return (text) => expression.test(text.normalize('NFKC')) || expression.test(text.normalize('NFC'));
 }
 
 const VISIBILITIES = ['public', 'community', 'shared', 'private'];

@@ -98,10 +98,15 @@ export interface ImageReads {
   openOriginRead(options?: Waiting): Promise<OriginRead>;
 }
 
-/** A read of the origin within the budget of the cluster. It counts until `release`, even if no bytes flow. */
+/** A read of the origin within the budget of the cluster. It counts until `release`, even if the origin stalls. */
 export interface OriginRead {
   /** Resolves when this many more bytes may be read. Rejects with the signal's reason. */
   take(bytes: number, waiting?: Waiting): Promise<void>;
+  /**
+   * The read waits until its consumer has used these bytes. Call the result at the end of the wait. A consumer that is
+   * very slow loses its turn to other reads, and the next `take` waits for a new one.
+   */
+  awaitConsumer?(bytes: number): () => void;
   /** Ends the read. Further calls do nothing. */
   release(): void;
 }

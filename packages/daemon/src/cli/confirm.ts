@@ -1,6 +1,6 @@
 import { createInterface } from 'node:readline/promises';
 import type { Readable, Writable } from 'node:stream';
-import { counted, formatBytes } from '@quarry/runtime';
+import { counted, formatBytes, printableData } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
 import type { Command } from 'commander';
 import type { AffectedImages } from '../common/call-types.ts';
@@ -30,10 +30,10 @@ export async function confirm(
   const isAsking = !yes && !terminal.isJson && process.stdin.isTTY && process.stderr.isTTY;
   if (!dryRun && !isAsking) return true;
   const affected = await preview();
-  const text = toText(affectedText(affected));
+  const text = toText(affectedText(printableData(affected)));
   if (dryRun) terminal.result(affected, () => text);
   else {
-    terminal.note(text);
+    terminal.note(...text.split('\n'));
     if (await askYesNo('Continue? [y/N] ', { input: process.stdin, output: process.stderr, signal })) return true;
     terminal.note('Nothing was changed.');
     process.exitCode = exitCodes.interrupted.code;

@@ -1,4 +1,4 @@
-import { isCodedError } from '@quarry/runtime';
+import { isCodedError, printable } from '@quarry/runtime';
 import type { LogFields, Logger } from '@quarry/runtime';
 import { destination, pino } from 'pino';
 import type { Logger as PinoLogger } from 'pino';
@@ -27,7 +27,7 @@ export function createLog(options: Config['log']): DaemonLog {
   const output = isText || isTTY ? process.stderr : destination({ dest: 2, sync: true });
   const stream = {
     write(line: string): void {
-      const text = isText ? asText(line) : line;
+      const text = `${printable(isText ? asText(line) : line.trimEnd())}\n`;
       if (isJournal) output.write(withPriority((JSON.parse(line) as { level: Level }).level, text));
       // On a terminal, the line replaces the progress bar, which is drawn again below it.
       else output.write(isTTY ? `\r\u001b[K${text}` : text);
@@ -75,7 +75,7 @@ function asText(line: string): string {
   const rest = Object.entries(fields).map(
     ([key, value]) => `${key}=${typeof value === 'string' ? value : JSON.stringify(value)}`,
   );
-  return `${String(time).slice(11, 23)} ${String(level).padEnd(5)} ${[msg, ...rest].join(' ')}\n`;
+  return `${String(time).slice(11, 23)} ${String(level).padEnd(5)} ${[msg, ...rest].join(' ')}`;
 }
 
 /** Matches names of log fields that contain secrets. */

@@ -1,18 +1,21 @@
-import { formatBytes, formatRate } from '@quarry/runtime';
+import { formatBytes, formatRate, printable, printableData } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import type { Progress } from '../common/call-types.ts';
 
-/** Output of a command: results on standard output, everything else on standard error. */
+/**
+ * Output of a command: results on standard output, everything else on standard error. Control characters are shown as
+ * escapes, so that a name cannot steer the terminal or add a line.
+ */
 export interface Terminal {
   readonly isJson: boolean;
   /** Whether standard output is a terminal, so that `redraw` works. */
   readonly canRedraw: boolean;
-  /** Writes a result: an object as JSON with `--json`, otherwise the text that `toText` returns. */
+  /** Writes a result: as JSON with `--json`, otherwise the lines that `toText` makes of its printable copy. */
   result<T>(value: T, toText: (value: T) => string): void;
   /** Replaces the text of the last `redraw`. Lines and columns that do not fit on the screen are cut off. */
   redraw(text: string): void;
-  /** Writes a line for people to standard error. With `--json` it writes nothing. */
-  note(line: string): void;
+  /** Writes lines for people to standard error. With `--json` it writes nothing. */
+  note(...lines: readonly string[]): void;
   /**
    * Shows a progress bar on a terminal. If standard error is a file or a pipe, writes a line instead, at most every 10
    * s and every 10 %.
@@ -66,19 +69,19 @@ export function createTerminal(
     canRedraw: out.isTTY === true && !options.isJson,
     result(value, toText) {
       endProgress();
-      const text = options.isJson ? JSON.stringify(value) : toText(value);
-      if (text !== '') out.write(`${text}\n`);
+      const text = options.isJson ? JSON.stringify(value) : toText(printableData(value));
+      if (text !== '') out.write(printableLines(text.split('\n')));
     },
     redraw(text) {
       const lines = text.split('\n').slice(0, (out.rows ?? 24) - 1);
       const up = redrawnLines > 0 ? `\u001b[${redrawnLines}A` : '';
-      const drawn = lines.map((line) => `${line.slice(0, out.columns ?? 80)}\u001b[K\n`);
+      const drawn = lines.map((line) => `${printable(line).slice(0, out.columns ?? 80)}\u001b[K\n`);
       out.write(`${up}${drawn.join('')}\u001b[J`);
       redrawnLines = lines.length;
     },
-    note(line) {
+    note(...lines) {
       endProgress();
-      if (!options.isJson) err.write(`${line}\n`);
+      if (!options.isJson) err.write(printableLines(lines));
     },
     progress(progress) {
       if (options.isJson) return;
@@ -98,6 +101,10 @@ export function createTerminal(
   };
 }
 
+export function printableLines(lines: readonly string[]): string {
+  return lines.map((line) => `${printable(line)}\n`).join('');
+}
+
 /** Maps the daemon's names of steps to the terms of the documentation. */
 const STEPS: Readonly<Record<string, string>> = {
   fetching: 'downloading',
@@ -112,7 +119,7 @@ const STEPS: Readonly<Record<string, string>> = {
 export function progressLine(progress: Progress, bytesPerSecond: number, columns?: number): string {
   const { image, doneBytes, totalBytes } = progress;
   const step = STEPS[progress.step] ?? progress.step;
-  const head = image === undefined ? step : `${step} ${image}`;
+  const head = printable(image === undefined ? step : `${step} ${image}`);
   const tail = `, ${formatRate(bytesPerSecond)}`;
   const width = columns === undefined ? 0 : Math.min(30, columns - head.length - tail.length - 26);
   const line = `${head} ${progressBar(doneBytes, totalBytes, width)}${tail}`;

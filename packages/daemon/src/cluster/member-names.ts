@@ -1,3 +1,4 @@
+import { isSameName } from '@quarry/runtime';
 import { DaemonError } from '../common/daemon-error.ts';
 
 interface NamedMember {
@@ -21,10 +22,10 @@ const LEAST_LETTERS = 6;
 export function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
   const ways = [
     members.filter(({ peer }) => peer === text),
-    members.filter(({ host = '' }) => host === text || host.split('.')[0] === text),
+    members.filter(({ host = '' }) => [host, host.replace(/[.].*/, '')].some((name) => isSameName(name, text))),
     members.filter(({ host, addresses }) => addresses.some((address) => `${host}:${portOf(address)}` === text)),
     members.filter(({ addresses }) => addresses.some((address) => hostOfAddress(address) === text)),
-    members.filter(({ zone }) => zone === text),
+    members.filter(({ zone }) => zone !== undefined && isSameName(zone, text)),
     text.length < LEAST_LETTERS ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text)),
   ];
   return ways.find((way) => way.length > 0) ?? [];
@@ -39,13 +40,13 @@ export function findMember<Member extends KnownMember>(text: string, members: re
   const [only] = found;
   if (only && found.length === 1) return only.peer;
   const names = hostNames(members);
-  const lines = found.map(({ peer }) => `  ${peer}  ${names.get(peer)}`);
+  const lines = found.map(({ peer }) => `${peer}  ${names.get(peer)}`);
   throw new DaemonError(
     'DAEMON_BAD_REQUEST',
     only
-      ? `${found.length} hosts fit ${JSON.stringify(text)}. Use the peer id of one:\n${lines.join('\n')}`
+      ? `${found.length} hosts fit ${JSON.stringify(text)}. Use the peer id of one`
       : `no host of this cluster fits ${JSON.stringify(text)}. Use its name, its address or its peer id`,
-    { details: { host: text } },
+    { details: { host: text, lines } },
   );
 }
 

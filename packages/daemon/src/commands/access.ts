@@ -1,5 +1,5 @@
 /** Who may use a daemon from other machines, and what they changed: `token` and `audit`. */
-import { rm, writeFile } from 'node:fs/promises';
+import { open, rm, type FileHandle } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';
 import type { AuditEntry } from '@quarry/console';
@@ -74,12 +74,13 @@ function addCreate(cli: Cli, token: Command): void {
     async ({ send, terminal }, { name, role, out }: { name: string; role: TokenRole; out?: string }) => {
       if (out === undefined)
         return terminal.result({ name, role, ...(await send(createToken, { name, role })) }, (made) => made.token);
-      await writeNew(out, ''); // fails before the token exists
+      await using file = await openNew(out); // fails before the token exists
       const made = await send(createToken, { name, role }).catch(async (error: unknown) => {
         await rm(out, { force: true });
         throw error;
       });
-      await writeFile(out, `${made.token}\n`, { mode: 0o600, flush: true });
+      await file.writeFile(`${made.token}\n`);
+      await file.sync();
       terminal.result({ name, role, file: out }, () => `Wrote the token of ${name} (${role}) to ${out}.`);
     },
     { ...flags, mayCreate: true },
@@ -127,9 +128,9 @@ function addCertificate(token: Command, context: CliContext): void {
   });
 }
 
-async function writeNew(path: string, text: string): Promise<void> {
+async function openNew(path: string): Promise<FileHandle> {
   try {
-    await writeFile(path, text, { mode: 0o600, flag: 'wx' });
+    return await open(path, 'wx', 0o600);
   } catch (cause) {
     throw new CliError('CLI_BAD_ARGUMENT', `--out: cannot create ${path} (${errorCode(cause) ?? String(cause)})`, {
       cause,

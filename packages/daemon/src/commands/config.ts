@@ -52,5 +52,5 @@ export function addConfig({ program }: Cli, context: CliContext): void {
     .command('docs')
     .description('Describe every setting, with its default')
     .addHelpText('after', examples('quarry config docs', 'quarry config docs | grep -i rate'))
-    .action(() => context.terminal().result({ markdown: configDocs() }, (docs) => docs.markdown.trimEnd()));
+    .action(() => context.terminal().result({ markdown: configDocs() }, () => configDocs().trimEnd()));
 }

@@ -21,7 +21,7 @@ import * as api from '../control/control-api.ts';
 import { showJoinToken } from '../features/join/index.ts';
 import { addConfigFlags, configOf } from './flags.ts';
 import { leavingLine } from './status.ts';
-import { ownAsRoot, whileLocked } from './with-daemon.ts';
+import { ownAsRoot, refusePlantedLinks, whileLocked } from './with-daemon.ts';
 
 /** Settings that `--help` lists for both daemons. */
 const daemonKeys: readonly ConfigKey[] = ['node.dataDirectory', 'network.clusterKeyFile', 'trust.publishers'];
@@ -115,7 +115,7 @@ files of Glance and Nova. For the images of Glance, set [origin] in seeder.toml 
         paths.length === 0 && config.origin.kind === 'none'
           ? 'nothing seeded: name image files or directories, or set [origin] and [watch] in the configuration'
           : 'nothing seeded: no image was found. The log names what was skipped';
-      terminal.result({ event: 'seeded', ...report }, () => seededText(report) || (isWatchOnly ? '' : hint));
+      terminal.result({ event: 'seeded', ...report }, (shown) => seededText(shown) || (isWatchOnly ? '' : hint));
       if (report.images.length === 0 && report.failures.length > 0) {
         throw new CliError(
           'CLI_INCOMPLETE',
@@ -192,6 +192,7 @@ async function startWithGateway(
   config: Config,
   options: Omit<StartOptions, 'gateway'>,
 ): Promise<RunningDaemon> {
+  await refusePlantedLinks(config.node.dataDirectory);
   const { openGateway } = await import('../nova/open-gateway.ts');
   const { credentialsFile } = config.origin;
   // the credentials may name the certificate authorities of Glance
@@ -243,11 +244,11 @@ function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger:
 /** The token is a secret, so it is printed to a terminal only, never to the journal or a pipe. */
 async function announceJoin(daemon: RunningDaemon, terminal: Terminal): Promise<void> {
   const command = process.stderr.isTTY ? (await daemon.call(showJoinToken)).command : undefined;
-  terminal.note(
+  const text =
     command === undefined
       ? 'To add compute hosts, run on each the command that "quarry join --show" prints on this host.'
-      : `To add a compute host, run there:\n\n  ${command}\n\nThis command is a secret: every host that has it can join. "quarry join --show" prints it again.\n`,
-  );
+      : `To add a compute host, run there:\n\n  ${command}\n\nThis command is a secret: every host that has it can join. "quarry join --show" prints it again.\n`;
+  terminal.note(...text.split('\n'));
 }
 
 /** The first seeder of a cluster creates its key. A host with other members in its configuration must get theirs. */

@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
-import { stat } from 'node:fs/promises';
+import { lstat, stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
-import { formatBytes, formatDuration, messageOf } from '@quarry/runtime';
+import { formatBytes, formatDuration, messageOf, printableData } from '@quarry/runtime';
 import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import { exitCodes } from '../cli/exit-codes.ts';
@@ -25,6 +25,7 @@ export function addFetch({ program }: Cli, context: CliContext): void {
     .addHelpText('after', examples('quarry fetch debian-12 disk.img', 'quarry fetch 6f1c2a4e /dev/vdb --overwrite'));
   addConfigFlags(command).action(async (image: string, dest: string) => {
     const terminal = context.terminal();
+    const config = configOf(command);
     const { overwrite, checkHash, expectHash } = command.opts<{
       overwrite?: boolean;
       checkHash?: boolean;
@@ -66,24 +67,31 @@ export function addFetch({ program }: Cli, context: CliContext): void {
             onData: (bytes, offset) => reported(target.onData(bytes, offset)),
           },
         );
-      const { file, ...report } = await call(target.takeFile && (await stat(dirname(destination))).dev);
-      if (file !== undefined && !(await target.takeFile?.(file))) await call(undefined);
+      const takeFile = (await isOwnSocket(config.control.socket)) ? target.takeFile : undefined;
+      const { file, ...report } = await call(takeFile && (await stat(dirname(destination))).dev);
+      if (file !== undefined && !(await takeFile?.(file))) await call(undefined);
       await target.finish();
       return { ...report, destination };
     };
     try {
-      const report = await withDaemon(configOf(command), context, { isLocal: false }, fetchInto);
+      const report = await withDaemon(config, context, { isLocal: false }, fetchInto);
       if (report.rivals !== undefined)
         terminal.note(
           `Warning: ${report.rivals + 1} seeders have different images called ${image}. This is the latest one. Rename one, or use --expect-hash`,
         );
       if (!isPiped) return terminal.result(report, fetchSummary);
       process.exitCode = exitCodes.ok.code;
-      terminal.note(fetchSummary(report));
+      terminal.note(...fetchSummary(printableData(report)).split('\n'));
     } finally {
       await target.discard();
     }
   });
+}
+
+/** Whether the daemon runs as this user. A daemon of another user sends bytes: no path that it names is touched. */
+async function isOwnSocket(path: string): Promise<boolean> {
+  const found = await Promise.all([lstat(path), stat(dirname(path))]).catch(() => undefined);
+  return found?.every(({ uid }) => uid === process.getuid?.()) ?? false;
 }
 
 function writeOut(bytes: Uint8Array): Promise<void> {

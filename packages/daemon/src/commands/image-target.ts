@@ -1,8 +1,8 @@
 /** Where `quarry fetch` writes an image: a file, a block device, or a stream such as standard output. */
 import { constants } from 'node:fs';
-import { open, stat } from 'node:fs/promises';
+import { lstat, open, stat } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import { createPartFile, findDestination, ImageError } from '@quarry/image';
+import { createPartFile, findDestination, ImageError, refuseForeignLinks } from '@quarry/image';
 import type { PartFile } from '@quarry/image';
 import { createWriteBehind, formatBytes, systemRandom } from '@quarry/runtime';
 import type { ImageSize } from '../common/call-types.ts';
@@ -46,6 +46,7 @@ export async function openImageTarget(
 ): Promise<ImageTarget> {
   if (isStandardOutput(destination)) return streamTarget(options.writeOut, async () => {});
   const found = await stat(destination).catch(() => undefined);
+  await refuseForeignLinks(destination);
   if (found?.isBlockDevice()) return await deviceTarget(destination, options.mayOverwrite);
   if (found?.isCharacterDevice() || found?.isFIFO()) {
     const file = await opened(destination, constants.O_WRONLY);
@@ -147,7 +148,9 @@ function filledTarget(write: (bytes: Uint8Array, offset: number) => Promise<void
 
 async function opened(path: string, flags: number): Promise<FileHandle> {
   try {
-    return await open(path, flags);
+    // Another user may have put a link there since the path was checked.
+    const { uid } = await lstat(path);
+    return await open(path, flags | (process.getuid?.() === 0 && uid !== 0 ? constants.O_NOFOLLOW : 0));
   } catch (cause) {
     const { code = '' } = cause as NodeJS.ErrnoException;
     const why = code === 'EBUSY' ? 'it is in use or mounted' : `this user may not write there, or it is gone (${code})`;

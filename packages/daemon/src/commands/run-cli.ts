@@ -1,11 +1,11 @@
-import { isCodedError, messageOf, systemClock } from '@quarry/runtime';
+import { isCodedError, messageOf, printableData, systemClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { Command, CommanderError } from 'commander';
 import { configKeys } from '../catalogue.ts';
 import { allCommands, groupCommands, helpFormat } from '../cli/command-help.ts';
 import { exitCodeFor, exitCodes, Interrupted } from '../cli/exit-codes.ts';
 import type { Cli, CliContext, Names, Session } from '../cli/feature-cli.ts';
-import { createTerminal } from '../cli/terminal.ts';
+import { createTerminal, printableLines } from '../cli/terminal.ts';
 import type { Progress } from '../common/call-types.ts';
 import { codesOf } from '../common/daemon-error.ts';
 import { isLoggingToJournal, withPriority } from '../common/systemd.ts';
@@ -73,6 +73,9 @@ export function createProgram(context: CliContext): Command {
     .showHelpAfterError('Run "quarry --help" for a list of commands, and "quarry COMMAND --help" for its options.')
     .addHelpText('after', '\nRun "quarry COMMAND --help" for options and examples.')
     .configureHelp(helpFormat)
+    .configureOutput({
+      outputError: (text, write) => write(printableLines(text.trimEnd().split(/\n(?=\(Did you mean)/))),
+    })
     .helpCommand(false)
     .exitOverride();
   addRemoteFlags(program);
@@ -113,15 +116,17 @@ export function createProgram(context: CliContext): Command {
 function report(error: unknown, isJson: boolean): void {
   const code = codesOf(error)[0] ?? (error instanceof Interrupted ? 'INTERRUPTED' : 'INTERNAL');
   const message = messageOf(error);
-  const write = (text: string): void =>
-    void process.stderr.write(isLoggingToJournal() ? withPriority('error', text) : text);
-  if (isJson) {
-    const details = isCodedError(error) ? error.details : {};
-    write(`${JSON.stringify({ error: { code, message, details } })}\n`);
-    return;
-  }
-  write(`quarry: ${message.replace(/(?=\n)|$/, ` [${code}]`)}\n`);
-  if (exitCodeFor(error) === exitCodes.internal.code && error instanceof Error) write(`${error.stack}\n`);
+  const details = isCodedError(error) ? error.details : {};
+  const isInternal = exitCodeFor(error) === exitCodes.internal.code && error instanceof Error;
+  const stack = isInternal ? (error.stack?.replace(message, '').split('\n') ?? []) : [];
+  // A message is one line, because it may quote foreign text. An error lists what follows it in `details.lines`.
+  const more = Array.isArray(details.lines) ? details.lines.map((line) => `  ${String(line)}`) : [];
+  const text = printableLines(
+    isJson
+      ? [JSON.stringify({ error: { code, message, details } })]
+      : [`quarry: ${message} [${code}]`, ...more, ...stack],
+  );
+  process.stderr.write(isLoggingToJournal() ? withPriority('error', text) : text);
 }
 
 export function createCli(program: Command, context: CliContext): Cli {
@@ -155,9 +160,9 @@ function createSession(command: Command, context: CliContext, connected: Control
     sendToStore: (call) =>
       withDaemon(configOf(command), context, { isLocal: true, command }, (local) => local.call(call, {}, usual)),
     async print(result, toText) {
-      const known = terminal.isJson ? undefined : await send(showNames);
+      const known = terminal.isJson ? undefined : printableData(await send(showNames));
       const names: Names = { image: (id) => known?.images[id] ?? id, host: (peer) => known?.hosts[peer] || peer };
-      terminal.result(result, () => toText(result, names));
+      terminal.result(result, (shown) => toText(shown, names));
     },
     isRemote: isRemote(command),
     config: () => configOf(command),

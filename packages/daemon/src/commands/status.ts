@@ -1,5 +1,5 @@
 import type { HealthView } from '@quarry/console';
-import { counted, formatBytes, formatDuration, formatRate } from '@quarry/runtime';
+import { counted, formatBytes, formatDuration, formatRate, printableData } from '@quarry/runtime';
 import type { Cli, Session } from '../cli/feature-cli.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';
 import type { DaemonStatus } from '../common/call-types.ts';
@@ -25,8 +25,12 @@ export function addStatus(cli: Cli): void {
     .addHelpText('after', '\nExamples:\n  quarry status\n  quarry status --watch');
   cli.run(command, async (session, options: { watch?: boolean; verbose?: boolean; metrics?: boolean }) => {
     const { send, terminal, clock, signal } = session;
-    if (options.metrics) return terminal.result(await send(api.showMetrics), (text) => text.trimEnd());
-    const toText = (report: StatusReport): string => statusText(report, { isVerbose: options.verbose === true });
+    if (options.metrics) {
+      const text = await send(api.showMetrics);
+      return terminal.result(text, () => text.trimEnd());
+    }
+    const toText = (report: StatusReport): string =>
+      statusText(printableData(report), { isVerbose: options.verbose === true });
     if (!options.watch) {
       const report = await readStatus(session);
       return terminal.result(report.status, () => toText(report));
@@ -36,7 +40,7 @@ export function addStatus(cli: Cli): void {
         const report = await readStatus(session);
         const time = new Date(clock.wallMs()).toISOString().slice(0, 19);
         if (terminal.canRedraw) terminal.redraw(toText(report));
-        else terminal.result(report.status, () => `${time}Z ${statusLine(report)}`);
+        else terminal.result(report.status, () => `${time}Z ${statusLine(printableData(report))}`);
         await clock.sleep(terminal.canRedraw ? REDRAW_MS : LINE_MS, { signal });
       }
     } catch (error) {

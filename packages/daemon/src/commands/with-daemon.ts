@@ -1,4 +1,4 @@
-import { chown, stat } from 'node:fs/promises';
+import { chown, lstat, readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isCodedError } from '@quarry/runtime';
 import type { Command } from 'commander';
@@ -111,6 +111,18 @@ export async function refuseAsRoot(directory: string, uid: number | undefined = 
       `${directory} belongs to another user (${owner}). Its daemon could not read files that root creates there. Start the daemon, or run this command as that user, for example "runuser -u quarry -- quarry …"`,
       { details: { directory, owner } },
     );
+}
+
+/**
+ * Refuses to run a daemon as root in a directory where another user has left links, through which it would write.
+ * Rejects with DAEMON_DIRECTORY_UNUSABLE.
+ */
+export async function refusePlantedLinks(directory: string): Promise<void> {
+  if (process.getuid?.() !== 0 || (await stat(directory).catch(() => undefined))?.uid === 0) return;
+  for (const entry of await readdir(directory, { recursive: true, withFileTypes: true }).catch(() => [])) {
+    const path = join(entry.parentPath, entry.name);
+    if (entry.isSymbolicLink() && (await lstat(path)).uid !== 0) await refuseAsRoot(directory);
+  }
 }
 
 /**

@@ -81,6 +81,7 @@ export async function replaceFile(
   const beside = `${path}.new`;
   await rm(beside, { force: true });
   await using file = await open(beside, 'wx', mode);
+  if (mode !== 0o600) await file.chmod(mode); // whatever the umask is
   if (owner) await file.chown(owner.uid, owner.gid);
   await file.writeFile(content);
   await file.sync();

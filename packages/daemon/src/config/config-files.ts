@@ -51,6 +51,7 @@ export function readToml(path: string, what: string): Record<string, unknown> {
     return parse(text);
   } catch (cause) {
     const problem = text === undefined ? `cannot read ${what} ${path}` : `${path} is not TOML`;
-    throw new ConfigError('CONFIG_UNREADABLE', `${problem}: ${messageOf(cause)}`, { cause, details: { path } });
+    const [reason, ...lines] = messageOf(cause).split(/\n+/).filter(Boolean); // the parser quotes the wrong line
+    throw new ConfigError('CONFIG_UNREADABLE', `${problem}: ${reason}`, { cause, details: { path, lines } });
   }
 }

@@ -2,7 +2,7 @@ import { constants } from 'node:fs';
 import { open, readFile, rename, rm } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import type { AuditEntry, Caller } from '@quarry/console';
-import { errorCode, messageOf } from '@quarry/runtime';
+import { errorCode, messageOf, printable } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { codesOf } from '../common/daemon-error.ts';
 import { fits, parseJson } from '../common/json.ts';
@@ -82,7 +82,7 @@ export function createAuditLog(
   const append = async (entry: Omit<AuditEntry, 'at'>): Promise<void> => {
     const at = new Date(deps.clock.wallMs()).toISOString();
     try {
-      await file.append(`${JSON.stringify({ at, ...entry })}\n`);
+      await file.append(`${printable(JSON.stringify({ at, ...entry }))}\n`);
     } catch (error) {
       failures += 1;
       throw error;

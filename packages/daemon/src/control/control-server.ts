@@ -1,7 +1,8 @@
 import { chmod } from 'node:fs/promises';
-import type { IncomingMessage } from 'node:http';
+import type { IncomingMessage, ServerResponse } from 'node:http';
 import { join } from 'node:path';
 import process from 'node:process';
+import { createClientConnections, createSingleFlight, systemClock } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
@@ -130,18 +131,24 @@ export async function serveMetrics(
   lifecycle: Lifecycle,
 ): Promise<void> {
   const { host, port } = listenAddress(hostAndPort, 'control.metricsListen');
-  const server = http.createServer((request, response) => {
+  const scrapes = createSingleFlight<string>(); // a flood of requests costs one scrape at a time
+  const answer = (request: IncomingMessage, response: ServerResponse): void => {
     if (request.url === showMetrics.path && request.method === 'GET')
-      return void metrics.text().then(
-        (text) => response.writeHead(200, { 'content-type': 'text/plain; version=0.0.4' }).end(text),
-        () => response.writeHead(500).end(),
-      );
+      return void scrapes
+        .run('', () => metrics.text())
+        .then(
+          (text) => response.writeHead(200, { 'content-type': 'text/plain; version=0.0.4' }).end(text),
+          () => response.writeHead(500).end(),
+        );
     if (request.url === HEALTH_PATH && (request.method === 'GET' || request.method === 'HEAD')) {
       const { status, headers, body } = checkHealth();
       return void response.writeHead(status ?? 200, headers).end(body);
     }
     response.writeHead(404, { 'content-type': 'text/plain' }).end('only /metrics and /healthz are here\n');
-  });
+  };
+  const clients = createClientConnections(systemClock, { maxConnections: 256, fileShare: 1 / 8, requestMs: 250 });
+  const server = http.createServer((request, response) => clients.answer(response, () => answer(request, response)));
+  clients.guard(server);
   await listenOn(server, port, host);
-  lifecycle.onClose('the metrics server', () => closeServer(server));
+  lifecycle.onClose('the metrics server', () => closeServer(server, clients));
 }

@@ -2,7 +2,7 @@ import { readFile, stat } from 'node:fs/promises';
 import type { IncomingMessage } from 'node:http';
 import type * as NodeHttps from 'node:https';
 import process from 'node:process';
-import { errorCode, messageOf } from '@quarry/runtime';
+import { createClientConnections, errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { answerControl } from './answer-control.ts';
 import type { AccessControl, RouteTable } from './answer-control.ts';
@@ -27,7 +27,7 @@ const HEADERS_MS = 10_000;
 const REQUEST_MS = 30_000;
 const KEEP_ALIVE_MS = 10_000;
 const MAX_HEADER_BYTES = 16 << 10;
-const MAX_CONNECTIONS = 256;
+const CONNECTIONS = { maxConnections: 512, fileShare: 1 / 8, requestMs: 1000 };
 
 /** Serves the routes over TLS 1.3 to callers with a token. Resolves to the address. Rejects with ControlError. */
 export async function serveRemoteControl(
@@ -43,17 +43,25 @@ export async function serveRemoteControl(
 ): Promise<string> {
   const { host, port } = listenAddress(options.listen, 'control.listen');
   const access = createHttpsAccess(deps);
-  const answering = { routes: deps.routes, access, closing: lifecycle.signal };
   // not imported: see sockets.ts
   const https: typeof NodeHttps = process.getBuiltinModule('node:https');
   const server = createServer(https, {
     cert: await readPem(options.certFile, 'control.certFile', 0),
     key: await readPem(options.keyFile, 'control.keyFile', 0o077),
   });
-  server.maxConnections = MAX_CONNECTIONS;
-  server.on('request', (request, response) => void answerControl(answering, request, response));
+  const clients = createClientConnections(deps.clock, CONNECTIONS);
+  clients.guard(server);
+  server.on('request', (request, response) => {
+    const admit: AccessControl['admit'] = (_, route) => {
+      const caller = access.admit(request, route);
+      if (caller.via === 'https' && caller.role !== 'public') clients.accept(response, caller.token);
+      return caller;
+    };
+    const answering = { routes: deps.routes, access: { ...access, admit }, closing: lifecycle.signal };
+    clients.answer(response, () => void answerControl(answering, request, response));
+  });
   await listenOn(server, port, host);
-  lifecycle.onClose('the remote control interface', () => closeServer(server));
+  lifecycle.onClose('the remote control interface', () => closeServer(server, clients));
   const address = server.address();
   return typeof address === 'object' && address ? `${bracketed(host)}:${address.port}` : options.listen;
 }

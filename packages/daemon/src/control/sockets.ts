@@ -4,6 +4,7 @@ import type { Server } from 'node:http';
 import type * as NodeHttp from 'node:http';
 import { connect } from 'node:net';
 import process from 'node:process';
+import type { ClientConnections } from '@quarry/runtime';
 import { parseHostAndPort } from '../config/value-kind.ts';
 import { ControlError } from './control-error.ts';
 
@@ -68,9 +69,10 @@ export function listenOn(server: Server, ...where: [string] | [number, string]):
   });
 }
 
-export function closeServer(server: Server): Promise<void> {
+export function closeServer(server: Server, clients?: ClientConnections): Promise<void> {
   return new Promise((resolve) => {
     server.close(() => resolve());
     server.closeAllConnections();
+    clients?.close();
   });
 }

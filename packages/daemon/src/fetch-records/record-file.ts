@@ -1,5 +1,6 @@
 import { appendFile, readFile } from 'node:fs/promises';
 import type { FetchSummary } from '@quarry/console';
+import { printable } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { sumSources } from '../common/call-types.ts';
 import type { DownloadTotals } from '../common/call-types.ts';
@@ -70,7 +71,7 @@ export async function openFetchRecords(deps: { readonly logger: Logger }, path: 
 }
 
 function textOf(records: readonly FetchRecord[]): string {
-  return records.map((record) => `${JSON.stringify(record)}\n`).join('');
+  return records.map((record) => `${printable(JSON.stringify(record))}\n`).join('');
 }
 
 const recordShape: Shape = {

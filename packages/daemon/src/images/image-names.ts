@@ -3,8 +3,8 @@
  */
 import { join } from 'node:path';
 import { imageRef, publicDomain } from '@quarry/content';
-import type { ImageCatalog, ImageHash, ImageRef } from '@quarry/content';
-import { errorCode, formatBytes } from '@quarry/runtime';
+import type { ImageCatalog, ImageHash, ImageRef, Origin } from '@quarry/content';
+import { errorCode, formatBytes, isSameName } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Waiting } from '@quarry/runtime';
 import type { MemberViews } from '../cluster/member-views.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
@@ -34,8 +34,7 @@ const MAX_IMAGES = 65_536;
 export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange: () => void = () => {}): ImageLabels {
   const known = new Map<string, Labels>(earlier.map(([image, name, tags]) => [image, { name, tags }]));
   return {
-    note(ref, { name: given, tags }) {
-      const name = given.replaceAll(/\p{Cc}/gu, ' '); // a terminal obeys control characters
+    note(ref, { name, tags }) {
       const before = known.get(ref);
       known.delete(ref);
       known.set(ref, { name, tags });
@@ -104,15 +103,18 @@ export interface ImageNames {
   find(text: string, options: Waiting & { readonly isLocal?: boolean }): Promise<string>;
 }
 
-/** Selects the images with this id. If there are none, those with this name, else those whose id starts with it. */
+/**
+ * Selects the images with this id. If there are none, those with this name in any Unicode form, else those whose id
+ * starts with it.
+ */
 export function matchImages<Image extends Pick<NamedImage, 'image' | 'name'>>(
   text: string,
   images: readonly Image[],
 ): readonly Image[] {
   const ways = [
     images.filter(({ image }) => image === text),
-    images.filter(({ name }) => name === text),
-    images.filter(({ image }) => image.startsWith(text)),
+    images.filter(({ name }) => isSameName(name, text)),
+    images.filter(({ image }) => image.normalize('NFKC').startsWith(text.normalize('NFKC'))),
   ];
   return ways.find((found) => found.length > 0) ?? [];
 }
@@ -164,11 +166,11 @@ export function createImageNames(deps: {
   return {
     learn,
     async find(text, { signal, isLocal = false }) {
-      const ref = imageRef(text);
-      if (UUID.test(text) || (await catalog.findRecords(ref, { signal })).length > 0) return text;
+      const ref = asRef(text);
+      if (UUID.test(text) || (ref && (await catalog.findRecords(ref, { signal })).length > 0)) return text;
       const records = await Array.fromAsync(catalog.listRecords({ signal }));
       if (!isLocal) {
-        if ((await swarm.findRecords(ref, { signal })).length > 0) return text;
+        if (ref && (await swarm.findRecords(ref, { signal })).length > 0) return text;
         await learn({ signal });
         records.push(...(await swarm.listRecords({ signal })));
       }
@@ -182,12 +184,37 @@ export function createImageNames(deps: {
   };
 }
 
+/** Undefined for a name that cannot be an id, because it is long or has control characters. */
+function asRef(text: string): ImageRef | undefined {
+  try {
+    return imageRef(text);
+  } catch {
+    return undefined;
+  }
+}
+
+/** Returns the name of a file of a directory origin in the Unicode form that it has there. Otherwise `text`. */
+export async function nameInOrigin(origin: Origin | undefined, text: string, waiting: Waiting): Promise<string> {
+  if (origin?.kind !== 'directory' || /^\p{ASCII}*$/u.test(text)) return text;
+  const files = await Array.fromAsync(origin.list(waiting), ({ ref, name, imageBytes }) => ({
+    image: ref,
+    name,
+    imageBytes,
+  })).catch(() => []);
+  const found = matchImages(
+    text,
+    files.filter(({ name }) => isSameName(name, text)),
+  );
+  if (found.length > 1) throw ambiguous(text, found);
+  return found[0]?.image ?? text;
+}
+
 function ambiguous(text: string, images: readonly NamedImage[]): DaemonError {
-  const lines = images.map(({ image, name, imageBytes }) => `  ${image}  ${name}  ${formatBytes(imageBytes)}`);
+  const lines = images.map(({ image, name, imageBytes }) => `${image}  ${name}  ${formatBytes(imageBytes)}`);
   return new DaemonError(
     'DAEMON_IMAGE_AMBIGUOUS',
-    `${images.length} images fit ${JSON.stringify(text)}. Use the id of one:\n${lines.join('\n')}`,
-    { details: { images } },
+    `${images.length} images fit ${JSON.stringify(text)}. Use the id of one`,
+    { details: { images, lines } },
   );
 }
 

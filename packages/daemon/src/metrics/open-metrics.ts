@@ -1,7 +1,7 @@
-import { readdir, readFile, statfs } from 'node:fs/promises';
+import { readdir, statfs } from 'node:fs/promises';
 import { digestBackend } from '@quarry/content';
 import type { PeerId, StoreUsage } from '@quarry/content';
-import { systemClock } from '@quarry/runtime';
+import { openFileLimit, systemClock } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
 import type { SwarmFigures, SwarmRates } from '../common/swarm-figures.ts';
@@ -82,15 +82,8 @@ async function setProcessMetrics(metrics: Metrics): Promise<void> {
   metrics.set('quarry_event_loop_busy_seconds_total', performance.eventLoopUtilization().active / 1000);
   const open = await readdir('/proc/self/fd').catch(() => undefined);
   if (open) metrics.set('process_open_fds', open.length - 1); // without the directory that is being read
-  const maxFds = openFileLimit(await readFile('/proc/self/limits', 'utf8').catch(() => ''));
+  const maxFds = openFileLimit();
   if (maxFds !== undefined) metrics.set('process_max_fds', maxFds);
-}
-
-/** The soft limit in the text of /proc/<pid>/limits. */
-export function openFileLimit(text: string): number | undefined {
-  const [, soft] = /^Max open files\s+(\d+|unlimited)\s/m.exec(text) ?? [];
-  if (soft === undefined) return undefined;
-  return soft === 'unlimited' ? Infinity : Number(soft);
 }
 
 /** Counts streams in plain numbers, so that a host without Prometheus never loads prom-client for them. */

@@ -12,6 +12,7 @@ import { ControlError } from '../control/control-error.ts';
 import type { HealthCheck } from '../control/control-server.ts';
 import { downloadsToday } from '../fetch-records/record-file.ts';
 import { explained, fetchToFile } from '../images/fetch-to-file.ts';
+import { nameInOrigin } from '../images/image-names.ts';
 import { findLocalManifest, listImages } from '../images/list-images.ts';
 import { affectedImages, isGroup, previewPurge, purgeImages } from '../images/purge-images.ts';
 import { createSeeding } from '../images/seed-images.ts';
@@ -126,7 +127,8 @@ function imageRoutes(deps: CoreDeps): readonly ControlRoute[] {
   const { store, swarm, images, operator, logger } = deps;
   const seeding = createSeeding(deps);
   const findImage = async (text: string, waiting: Waiting): Promise<string> => {
-    const image = await deps.names.find(text, waiting);
+    const named = await deps.names.find(text, waiting);
+    const image = named === text ? await nameInOrigin(deps.origin, text, waiting) : named;
     deps.noteAsked(imageRef(image));
     return image;
   };

@@ -24,6 +24,7 @@ import type { Abortable, Lifecycle, Waiting } from '@quarry/runtime';
 import { DaemonError } from '../common/daemon-error.ts';
 import { ConfigError } from '../config/config.ts';
 import type { Config } from '../config/config.ts';
+import { nameInOrigin } from '../images/image-names.ts';
 import type { SeedSource } from '../images/seed-images.ts';
 import type { SkippedItems } from '../images/skipped-items.ts';
 import type { ScanDeps, ScanSource } from '../scan/scan-images.ts';
@@ -160,7 +161,11 @@ export async function seedSources(
   { lifecycle, signal, skipped, guard }: SourceOptions,
 ): Promise<readonly SeedSource[]> {
   if (origin) {
-    if (what.length > 0) return what.map((ref) => ({ origin, ref }));
+    if (what.length > 0)
+      return await Array.fromAsync(what, async (name) => ({
+        origin,
+        ref: await nameInOrigin(origin, name, { signal }),
+      }));
     const list = skipped.during(origin.kind, (onSkipped) => origin.list({ signal, onSkipped }));
     return await Array.fromAsync(list, (image) => ({ origin, ref: image.ref }));
   }

@@ -21,6 +21,12 @@ async function logged(format: 'json' | 'text', level: string, script: string, be
 }
 
 describe('the log', () => {
+  test.each(['json', 'text'] as const)('has one line for each entry, whatever a name contains (%s)', async (format) => {
+    const name = JSON.stringify('a\u001b[2J\r\n<3>forged\u007f\u009b\u202e');
+    const text = await logged(format, 'info', `log.info(${name}, { name: ${name}, [${name}]: [new Error(${name})] });`);
+    expect(text).toMatch(/^[ -~]*forged[ -~]*\n$/);
+  });
+
   test.each(['json', 'text'] as const)('holds no secret, wherever somebody puts one (%s)', async (format) => {
     const text = await logged(
       format,

@@ -32,7 +32,10 @@ test('the name of a daemon that shares its host with others fits, also without t
 });
 
 test('two hosts that fit are listed, also if one took the name of another', () => {
-  expect(() => findMember('compute-2', members)).toThrow(/2 hosts fit "compute-2".*bbbbbb.*cccccc/s);
+  const lines = [expect.stringContaining('bbbbbb'), expect.stringContaining('cccccc')];
+  expect(() => findMember('compute-2', members)).toThrow(
+    expect.objectContaining({ details: { host: 'compute-2', lines } }),
+  );
   expect(() => findMember('r2', members)).toThrow('2 hosts fit');
   expect(() => findMember('12D3Koo', members)).toThrow('3 hosts fit');
 });

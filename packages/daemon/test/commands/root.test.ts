@@ -1,15 +1,20 @@
 // Root often types what the daemon's own user will have to read: as root only can it be tested.
-import { chown, mkdtemp, readdir, rm, stat } from 'node:fs/promises';
+import { chown, lchown, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { systemClock } from '@quarry/runtime';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { createLifecycle, systemClock } from '@quarry/runtime';
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { describeIf } from '../../../../test/setup/describe-with.ts';
 import { createTerminal } from '../../src/cli/terminal.ts';
-import { withDaemon } from '../../src/commands/with-daemon.ts';
+import { openImageTarget } from '../../src/commands/image-target.ts';
+import { createProgram } from '../../src/commands/run-cli.ts';
+import { refusePlantedLinks, withDaemon } from '../../src/commands/with-daemon.ts';
 import { loadConfig } from '../../src/load-config.ts';
 import { makeCertificate } from '../../src/control/certificate.ts';
-import { createToken } from '../../src/control/control-api.ts';
+import { createRouteTable } from '../../src/control/answer-control.ts';
+import { createToken, fetchImage, showStatus } from '../../src/control/control-api.ts';
+import type { WorkOptions } from '../../src/control/control-call.ts';
+import { serveControl } from '../../src/control/control-server.ts';
 
 const USER = 65_534;
 let directory: string;
@@ -29,6 +34,38 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', (
     );
     await expect(making).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
     expect(await readdir(directory)).toEqual([]);
+  });
+
+  test.each(['file', 'directory/shadow', 'device'])('is not written through the link %s of another user', async (name) => {
+    await mkdir(join(directory, 'etc'));
+    await writeFile(join(directory, 'etc/shadow'), 'secret');
+    for (const [link, target] of Object.entries({ file: 'etc/shadow', directory: 'etc', device: '/dev/null' })) {
+      await symlink(target, join(directory, link));
+      await lchown(join(directory, link), USER, USER);
+    }
+    const opening = openImageTarget(join(directory, name), { mayOverwrite: true, writeOut: async () => {} });
+    await expect(opening).rejects.toMatchObject({ code: 'IMAGE_DESTINATION_UNUSABLE' });
+    await expect(refusePlantedLinks(directory)).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
+  });
+
+  test('is never a file that the daemon of another user names', async () => {
+    const [socket, file, out] = ['control.sock', 'of-root.taken', 'out'].map((name) => join(directory, name)) as [string, string, string];
+    await writeFile(file, 'other');
+    const run = async ({ onFound, onData }: WorkOptions) => {
+      await onFound?.({ imageBytes: 5, dataBytes: 5 });
+      await onData?.(Buffer.from('image'), 0);
+      return { file };
+    };
+    const lifecycle = createLifecycle();
+    onTestFinished(() => lifecycle.close());
+    const routes = [showStatus, fetchImage].map((call) => ({ ...call, handle: () => ({ kind: 'work', run }) as const }));
+    await serveControl(createRouteTable(routes), socket, lifecycle);
+    await chown(socket, USER, USER);
+    const silent = { write: () => {} };
+    const terminal = () => createTerminal({ out: silent, err: silent }, systemClock, { isJson: true });
+    const program = createProgram({ clock: systemClock, signal: lifecycle.signal, stopLater: () => {}, terminal });
+    await program.parseAsync(['fetch', 'image', out, '--data', directory, '--socket', socket], { from: 'user' });
+    expect([await readFile(out, 'utf8'), await readFile(file, 'utf8')]).toEqual(['image', 'other']);
   });
 
   test('a certificate and its key belong to whom their directory belongs to', async () => {

@@ -65,7 +65,9 @@ test('two images that fit are listed with id, name and size', async () => {
   for (const text of ['debian-12', '0a77']) {
     const error: unknown = await names.find(text, {}).catch((thrown: unknown) => thrown);
     expect(error).toMatchObject({ code: 'DAEMON_IMAGE_AMBIGUOUS' });
-    expect(String(error)).toMatch(new RegExp(`${DEBIAN}  debian-12  .* [KM]iB\n.*${OTHER_DEBIAN}`));
+    expect((error as { details: { lines: string[] } }).details.lines.join('\n')).toMatch(
+      new RegExp(`${DEBIAN}  debian-12  .* [KM]iB\n.*${OTHER_DEBIAN}`),
+    );
   }
   expect(await names.find('0a770', {})).toBe(DEBIAN);
 });

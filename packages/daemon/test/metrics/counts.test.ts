@@ -2,7 +2,7 @@ import { createVirtualClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import { createMetrics } from '../../src/metrics/metrics.ts';
-import { createLoopWatch, createStreamTally, openFileLimit } from '../../src/metrics/open-metrics.ts';
+import { createLoopWatch, createStreamTally } from '../../src/metrics/open-metrics.ts';
 import { createBoundedLabel } from '../../src/nova/open-gateway.ts';
 import { streamEvent } from '../support/stream-event.ts';
 
@@ -70,13 +70,5 @@ describe('metrics that are updated at each scrape', () => {
     peers = 5;
     expect(await metrics.text()).toContain('quarry_members 5\n');
     expect(errors).toHaveLength(2);
-  });
-
-  test('find the limit of open files in what Linux says', () => {
-    const text =
-      'Max processes             63432   63432   processes\nMax open files            1024    524288   files\n';
-    expect(openFileLimit(text)).toBe(1024);
-    expect(openFileLimit(text.replace('1024 ', 'unlimited'))).toBe(Infinity);
-    expect(openFileLimit('')).toBeUndefined();
   });
 });

@@ -47,7 +47,9 @@ export async function* limitedBytes(
     signal?.throwIfAborted();
     for await (const bytes of open(take)) {
       await take(bytes.length);
+      const endWait = read.awaitConsumer?.(bytes.length);
       yield bytes;
+      endWait?.();
     }
   } finally {
     read.release();

@@ -1,7 +1,7 @@
 import http from 'node:http';
 import https from 'node:https';
 import type { Readable } from 'node:stream';
-import { createSemaphore, createStallWatch, decompressed, isCompression, type Clock } from '@quarry/runtime';
+import { createStallWatch, decompressed, isCompression, type Clock } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
 import { gatewayDefaults, type GatewayNumbers } from '../options.ts';
@@ -65,8 +65,7 @@ export interface Upstream {
   close(): void;
 }
 
-export interface UpstreamOptions
-  extends Partial<Pick<GatewayNumbers, 'stallMs' | 'acceptMs' | 'answerMs' | 'maxUpstreamRequests'>> {
+export interface UpstreamOptions extends Partial<Pick<GatewayNumbers, 'stallMs' | 'acceptMs' | 'answerMs'>> {
   /** Base URL of the real Glance. It may have a path. */
   readonly url: string;
   /** Certificate authorities for Glance, as PEM; default: those that the host trusts. */
@@ -93,9 +92,6 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
   // reset that follows can overtake its answer.
   const fresh = new Agent({ ...common, keepAlive: true });
   fresh.maxFreeSockets = 0; // the constructor would replace 0 by its default
-  // Limits the requests that wait for the headers of their answer, so a long download does not count. Requests with a
-  // body do not count either: they also wait for their client, and each client connection has at most one.
-  const answering = createSemaphore(limits.maxUpstreamRequests);
 
   return {
     url: glance.address.origin + glance.pathOf('/').slice(0, -1),
@@ -103,17 +99,11 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
       closing.signal.throwIfAborted();
       request.signal.throwIfAborted();
       if (request.body !== undefined || !SAFE_METHODS.has(request.method)) return sendRequest(glance, request, fresh);
-      const answer = await answering.run(async () => {
-        closing.signal.throwIfAborted();
-        const data = request.isData ? await readData(glance, request) : undefined;
-        if (data) return data;
-        try {
-          return await sendRequest(glance, request, kept);
-        } catch (error) {
-          if (!(error instanceof StaleConnection)) throw error;
-          return await sendRequest(glance, request, fresh);
-        }
-      }, request);
+      const data = request.isData ? await readData(glance, request) : undefined;
+      const answer = data ?? (await sendRequest(glance, request, kept).catch((error: unknown) => {
+        if (!(error instanceof StaleConnection)) throw error;
+        return sendRequest(glance, request, fresh);
+      }));
       return asRequested(request, answer);
     },
     readAnswer: (answer, filter) => readSmall(answer, clock, limits, filter),

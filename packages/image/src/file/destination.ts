@@ -14,6 +14,7 @@ export async function findDestination(
 ): Promise<{ readonly path: string; readonly replaced: Stats | undefined }> {
   const failed = (cause: unknown): ImageError => destinationFailure(destination, 'checking it', cause);
   const because = (code: string, message: string): ImageError => failed(Object.assign(new Error(message), { code }));
+  await refuseForeignLinks(destination);
   let path = destination;
   let stats = await lstat(path).catch((cause: unknown) => {
     if (errorCode(cause) === 'ENOENT') return undefined;
@@ -27,14 +28,33 @@ export async function findDestination(
   }
   if (!mayOverwrite && !stats.isDirectory()) throw destinationExists(destination);
   if (stats.isSymbolicLink()) {
+    const link = stats;
     path = await realpath(path).catch((cause: unknown) => {
       throw errorCode(cause) === 'ENOENT' ? because('ELOOP', 'it is a link to a missing file') : failed(cause);
     });
     stats = await lstat(path);
+    refuseForeignLink(destination, link, stats); // the link may be newer than the first check
   }
   if (stats.isDirectory()) throw because('EISDIR', 'it is a directory');
   if (!stats.isFile()) throw because('EINVAL', 'it is a device, a pipe or a socket');
   return { path, replaced: stats };
+}
+
+/**
+ * Root does not follow a link of another user to a file that is not that user's: the daemon could point it anywhere.
+ * @throws ImageError IMAGE_DESTINATION_UNUSABLE
+ */
+export async function refuseForeignLinks(path: string): Promise<void> {
+  if (dirname(path) === path) return;
+  await refuseForeignLinks(dirname(path));
+  const [link, target] = await Promise.all([lstat(path), stat(path)]).catch(() => []);
+  if (link?.isSymbolicLink() && target) refuseForeignLink(path, link, target);
+}
+
+function refuseForeignLink(path: string, link: Stats, target: Stats): void {
+  if (process.getuid?.() !== 0 || link.uid === 0 || link.uid === target.uid) return;
+  const message = `${path} is a link that belongs to user ${link.uid}. Root does not write through it: name its target`;
+  throw new ImageError('IMAGE_DESTINATION_UNUSABLE', message, { details: { destination: path } });
 }
 
 /** Refuses before anything is written: a full disk also stops the guests and programs that write there. */

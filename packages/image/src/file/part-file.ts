@@ -15,6 +15,7 @@ export interface PartFile {
   /**
    * Replaces the part file by a whole file of the store. Returns false if that is impossible, for example because the
    * file is on another file system. Then the part file stays as it is.
+   * The path must come from a daemon of this user. Another user could swap the file, or write to it later.
    */
   adopt(path: string): Promise<boolean>;
   /** Syncs the file and gives it its name. */
@@ -139,15 +140,12 @@ export async function createPartFile(
   };
 }
 
-/**
- * Opens a file that a daemon hands over. A command of root must not trust the path: a hijacked daemon could name any
- * file of this host. Returns undefined if it is not a file of a store, or has another size.
- */
+/** Returns undefined if it is not a file in a store of this user, or has another size. */
 async function openTaken(path: string, fileBytes: number): Promise<FileHandle | undefined> {
   if (!path.endsWith('.taken')) return undefined;
   const file = await open(path, constants.O_RDWR | constants.O_NOFOLLOW).catch(() => undefined);
   const stats = await file?.stat();
-  if (stats?.isFile() && stats.size === fileBytes) return file;
+  if (stats?.isFile() && stats.size === fileBytes && stats.uid === process.getuid?.()) return file;
   await file?.close();
   return undefined;
 }

@@ -38,6 +38,10 @@ export interface QuotaStatus {
   readonly takenBytes: number;
 }
 
+/** A read loses its slot when its consumer is `MAX_LAG_MS` behind one that uses `MIN_BYTES_PER_MS`. */
+const MAX_LAG_MS = 3000;
+const MIN_BYTES_PER_MS = 2000;
+
 export function createQuotaClient(
   client: TrackerClient,
   deps: { readonly clock: Clock; readonly logger: Logger },
@@ -72,8 +76,13 @@ export function createQuotaClient(
 
   return {
     async openOriginRead(waiting): Promise<OriginRead> {
-      const read: Read = { id: (lastId += 1), hasSlot: false };
-      const release = (): void => void (demand.reads.delete(read) && requests.refresh());
+      let read: Read = { id: (lastId += 1), hasSlot: false };
+      let [lagMs, hasLostSlot] = [0, false];
+      let cancel = (): void => {};
+      const release = (): void => {
+        cancel();
+        if (demand.reads.delete(read)) requests.refresh();
+      };
       demand.reads.add(read);
       await take(read, 0, waiting).catch((error: unknown) => {
         release();
@@ -81,8 +90,23 @@ export function createQuotaClient(
       });
       return {
         async take(bytes, waiting) {
+          if (hasLostSlot) {
+            [read, lagMs, hasLostSlot] = [{ id: (lastId += 1), hasSlot: false }, 0, false];
+            demand.reads.add(read);
+          }
           await take(read, bytes, waiting);
           originBytes += bytes;
+        },
+        awaitConsumer(bytes) {
+          const dueMs = deps.clock.now() + bytes / MIN_BYTES_PER_MS - lagMs;
+          cancel = deps.clock.after(Math.max(0, dueMs + MAX_LAG_MS - deps.clock.now()), () => {
+            hasLostSlot = true;
+            release();
+          });
+          return () => {
+            cancel();
+            lagMs = Math.max(0, deps.clock.now() - dueMs);
+          };
         },
         release,
       };

@@ -92,3 +92,27 @@ test('an image keeps its only reader while both seeders die', async () => {
   }
   expect(turns.map((turn) => turn.isAwaited())).toEqual([true]);
 });
+
+test.each([
+  [0.001, true],
+  [0.2, true],
+  [1, true],
+  [4, false],
+  [100, false],
+])('a consumer of %d MB/s leaves the only slot to another read: %s', async (megabytes, isLeft) => {
+  const { clock, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: 1 }, ['S1', 'Na']);
+  const open = () => (nodes[0] as (typeof nodes)[number]).quota.openOriginRead();
+  void open().then(async (read) => {
+    for (;;) {
+      await read.take(MB);
+      const endWait = read.awaitConsumer?.(MB);
+      await clock.sleep(1000 / megabytes);
+      endWait?.();
+    }
+  });
+  await clock.advance(500);
+  let hasTurn = false;
+  void open().then(() => (hasTurn = true));
+  await clock.advance(10_000);
+  expect(hasTurn).toBe(isLeft);
+});

@@ -98,7 +98,9 @@ function addCommands(cli: Cli): void {
     if (name !== '') {
       const explanation = await send(explainFetch, { rest: name, host });
       const { image } = explanation;
-      return await print(explanation, (shown, names) => explanationText(shown).replaceAll(image, names.image(image)));
+      return await print(explanation, (shown, names) =>
+        explanationText(shown).replaceAll(image, () => names.image(image)),
+      );
     }
     const downloads = (await send(listFetches, { host })).toSorted((a, b) => b.durationMs - a.durationMs);
     await print(downloads, downloadsText);

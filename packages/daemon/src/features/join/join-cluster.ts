@@ -208,7 +208,7 @@ export function joinedSettings(
 
 /**
  * Writes the cluster key and `join.toml` beside the configuration file. Resolves to whether anything changed.
- * Both files belong to the owner of the data directory, which is the user of the daemon.
+ * The key belongs to the user of the daemon. The settings do not, because commands of root read paths from them.
  */
 async function writeNodeConfig(
   file: string,
@@ -221,7 +221,7 @@ async function writeNodeConfig(
   const { uid, gid } = await stat(node.dataDirectory);
   const owner = { uid, gid };
   const isNewKey = await changeFile(network.clusterKeyFile, `${clusterKey}\n`, { owner, mode: 0o600 });
-  return (await changeFile(path, text, { owner, mode: 0o644 })) || isNewKey;
+  return (await changeFile(path, text, { mode: 0o644 })) || isNewKey;
 }
 
 /** What the last `quarry join` wrote. Empty if there was none. */

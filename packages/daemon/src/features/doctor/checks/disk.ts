@@ -1,4 +1,5 @@
-import { mkdtemp, open, rm, stat, statfs, writeFile } from 'node:fs/promises';
+import { randomUUID } from 'node:crypto';
+import { open, stat, statfs, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { errorCode, formatBytes, formatRate, type Abortable } from '@quarry/runtime';
@@ -138,10 +139,10 @@ export async function checkFileSystem({ config }: ExaminedHost): Promise<readonl
   const findings = known
     ? [warning(`the store is on ${known.name}`, `Use a local file system (XFS, ext4, btrfs): ${known.why}.`)]
     : [];
-  let directory: string | undefined;
+  // No directory and no existing name: the owner of `parent` could turn either into a link while root runs this.
+  const probe = join(parent, `.doctor-${randomUUID()}`);
   try {
-    directory = await mkdtemp(join(parent, '.doctor-'));
-    await writeFile(join(directory, 'file'), Buffer.alloc(BLOCK_BYTES), { flush: true });
+    await writeFile(probe, Buffer.alloc(BLOCK_BYTES), { flag: 'wx', flush: true });
   } catch (cause) {
     const code = errorCode(cause) ?? String(cause);
     const advice: Readonly<Record<string, string>> = {
@@ -153,7 +154,7 @@ export async function checkFileSystem({ config }: ExaminedHost): Promise<readonl
     const remedy = advice[code] ?? 'Set node.dataDirectory to another directory.';
     findings.push(error(`cannot write to ${parent}: ${code}`, remedy));
   } finally {
-    if (directory !== undefined) await rm(directory, { recursive: true, force: true });
+    await rm(probe).catch(() => {});
   }
   return findings.length > 0 ? findings : [ok(`${parent} is writable`)];
 }

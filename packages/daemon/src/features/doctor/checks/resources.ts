@@ -5,12 +5,11 @@ import { join } from 'node:path';
 import process from 'node:process';
 import type { FindingView } from '@quarry/console';
 import { digestBackend } from '@quarry/content';
-import { errorCode, formatBytes, type Abortable } from '@quarry/runtime';
+import { errorCode, formatBytes, openFileLimit, type Abortable } from '@quarry/runtime';
 import { probePort, showTcp, tcpOf } from '../../../cluster/explain-connection.ts';
 import type { TcpAddress } from '../../../cluster/explain-connection.ts';
 import { findLinkSpeed } from '../../../cluster/open-network.ts';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
-import { openFileLimit } from '../../../metrics/open-metrics.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 import type { GlanceProbe } from './glance.ts';
@@ -54,7 +53,7 @@ export async function checkResources({ root, daemon }: ExaminedHost): Promise<re
       : hashing.ok(`hashes with ${digestBackend.name}`),
   );
   const fds = findingsOf('file-descriptors');
-  const limit = openFileLimit(await readFile(join(root, 'proc/self/limits'), 'utf8').catch(() => ''));
+  const limit = openFileLimit(root);
   if (limit !== undefined) {
     const whose = daemon ? 'the daemon' : 'this shell';
     const advice = 'Set LimitNOFILE=65536 in the unit. In a shell, run "ulimit -n 65536".';

@@ -1,0 +1,48 @@
+import { createVirtualClock } from '@quarry/runtime';
+import { globMatcher } from '@quarry/seeder';
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { createTerminal, textTable } from '../../src/cli/terminal.ts';
+import { matchImages } from '../../src/images/image-names.ts';
+
+const controls = fc.constantFrom(...'\0\u0007\b\t\n\r\u001b\u007f\u0085\u009b\u061c\u200f\u2028\u202e\u2066');
+const hostile = fc.string({ unit: fc.oneof(controls, fc.constantFrom(...'[2J"\\ a')) });
+
+function printed(name: string, isJson: boolean): string {
+  let text = '';
+  const screen = { write: (more: string) => (text += more) };
+  const clock = createVirtualClock();
+  const terminal = createTerminal({ out: screen, err: screen }, clock, { isJson });
+  terminal.result([{ name }], (images) => textTable(['name'], images.map((image) => [`(${image.name})`])));
+  terminal.note(`skipped ${name}`);
+  return text;
+}
+
+test('no name adds a line or a control character to the output, and JSON keeps its value', () => {
+  fc.assert(
+    fc.property(hostile, (name) => {
+      expect(printed(name, false)).toMatch(/^([ -~]+\n){3}$/);
+      expect(printed(name, true)).toMatch(/^[ -~]+\n$/);
+      expect(JSON.parse(printed(name, true))).toEqual([{ name }]);
+    }),
+  );
+});
+
+test('a name in one Unicode form finds the image in each other form, also as a pattern', () => {
+  const form = fc.constantFrom('NFC', 'NFD', 'NFKC', 'NFKD');
+  const text = fc.string({ unit: fc.constantFrom(...'üéÅ한がﬁ²ệa.'), minLength: 1 });
+  fc.assert(
+    fc.property(text, form, form, (name, stored, typed) => {
+      const image = { image: 'id', name: name.normalize(stored) };
+      expect(matchImages(name.normalize(typed), [image])).toEqual([image]);
+      expect(globMatcher(`${name.normalize(typed)}-*`)(`${image.name}-1`)).toBe(true);
+    }),
+  );
+});
+
+test('names that differ only in form both fit, but the exact name of a file selects that file', () => {
+  const names = ['grün', 'grün'.normalize('NFD')];
+  expect(matchImages('grün', names.map((name, n) => ({ image: `id-${n}`, name })))).toHaveLength(2);
+  const files = names.map((name) => ({ image: name, name }));
+  for (const file of files) expect(matchImages(file.name, files)).toEqual([file]);
+});

@@ -1,0 +1,44 @@
+import http, { type ServerResponse } from 'node:http';
+import type { Socket } from 'node:net';
+import { errorCode } from '@quarry/runtime';
+import type { GatewayNumbers } from './options.ts';
+
+export function createServer(numbers: GatewayNumbers, onRequest: http.RequestListener): http.Server {
+  const server = http.createServer({
+    maxHeaderSize: numbers.maxHeaderBytes,
+    highWaterMark: numbers.socketBufferBytes,
+    keepAliveTimeout: numbers.idleConnectionMs,
+    // On a slow link a snapshot takes hours. Without its own limit, Node would not limit the headers either.
+    requestTimeout: 0,
+    headersTimeout: numbers.idleConnectionMs,
+    connectionsCheckingInterval: numbers.idleConnectionMs,
+    noDelay: true,
+    // Detects clients that vanish without closing the connection.
+    keepAlive: true,
+    keepAliveInitialDelay: numbers.stallMs,
+    // Glance decides whether a request needs a Host header.
+    requireHostHeader: false,
+  });
+  server.on('request', onRequest);
+  // Glance answers `Expect: 100-continue`, not Node in its place.
+  server.on('checkContinue', onRequest);
+  server.on('checkExpectation', onRequest);
+  server.on('clientError', refuse);
+  return server;
+}
+
+const REFUSALS: Readonly<Record<string, string>> = {
+  HPE_HEADER_OVERFLOW: '431 Request Header Fields Too Large',
+  ERR_HTTP_REQUEST_TIMEOUT: '408 Request Timeout',
+};
+
+/**
+ * Refuses requests that are not HTTP, too slow or too large. The error contains the received bytes, maybe with a token,
+ * so nothing of it is logged.
+ */
+function refuse(error: Error, socket: Socket & { readonly _httpMessage?: ServerResponse | null }): void {
+  // During a response, a second response would look like a part of its body.
+  if (!socket.writable || socket._httpMessage) return void socket.destroy();
+  const status = REFUSALS[errorCode(error) ?? ''] ?? '400 Bad Request';
+  socket.end(`HTTP/1.1 ${status}\r\nContent-Type: text/plain\r\nContent-Length: 0\r\nConnection: close\r\n\r\n`);
+}
