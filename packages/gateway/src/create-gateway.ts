@@ -50,8 +50,12 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
     delete: (exchange) => forwardDeletion(parts, exchange),
     other: (exchange) => forward(parts, exchange),
   };
-  const clients = createClientConnections(clock, { ...numbers, fileShare: 1 / 2,
- onCrowded: (waiting) => logger.warn('the gateway has too many connections, so Nova waits. "ss -tnp" shows their processes', { waiting }) });
+  const clients = createClientConnections(clock, {
+    ...numbers,
+    fileShare: 1 / 2,
+    onCrowded: (waiting) =>
+      logger.warn('the gateway has too many connections, so Nova waits. "ss -tnp" shows their processes', { waiting }),
+  });
   /** The value is true if the socket comes from systemd. */
   const servers = new Map<Server, boolean>();
   const running = new Map<AbortController, Promise<void>>();

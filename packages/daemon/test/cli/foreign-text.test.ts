@@ -13,7 +13,12 @@ function printed(name: string, isJson: boolean): string {
   const screen = { write: (more: string) => (text += more) };
   const clock = createVirtualClock();
   const terminal = createTerminal({ out: screen, err: screen }, clock, { isJson });
-  terminal.result([{ name }], (images) => textTable(['name'], images.map((image) => [`(${image.name})`])));
+  terminal.result([{ name }], (images) =>
+    textTable(
+      ['name'],
+      images.map((image) => [`(${image.name})`]),
+    ),
+  );
   terminal.note(`skipped ${name}`);
   return text;
 }
@@ -42,7 +47,12 @@ test('a name in one Unicode form finds the image in each other form, also as a p
 
 test('names that differ only in form both fit, but the exact name of a file selects that file', () => {
   const names = ['grün', 'grün'.normalize('NFD')];
-  expect(matchImages('grün', names.map((name, n) => ({ image: `id-${n}`, name })))).toHaveLength(2);
+  expect(
+    matchImages(
+      'grün',
+      names.map((name, n) => ({ image: `id-${n}`, name })),
+    ),
+  ).toHaveLength(2);
   const files = names.map((name) => ({ image: name, name }));
   for (const file of files) expect(matchImages(file.name, files)).toEqual([file]);
 });

@@ -36,20 +36,27 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', (
     expect(await readdir(directory)).toEqual([]);
   });
 
-  test.each(['file', 'directory/shadow', 'device'])('is not written through the link %s of another user', async (name) => {
-    await mkdir(join(directory, 'etc'));
-    await writeFile(join(directory, 'etc/shadow'), 'secret');
-    for (const [link, target] of Object.entries({ file: 'etc/shadow', directory: 'etc', device: '/dev/null' })) {
-      await symlink(target, join(directory, link));
-      await lchown(join(directory, link), USER, USER);
-    }
-    const opening = openImageTarget(join(directory, name), { mayOverwrite: true, writeOut: async () => {} });
-    await expect(opening).rejects.toMatchObject({ code: 'IMAGE_DESTINATION_UNUSABLE' });
-    await expect(refusePlantedLinks(directory)).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
-  });
+  test.each(['file', 'directory/shadow', 'device'])(
+    'is not written through the link %s of another user',
+    async (name) => {
+      await mkdir(join(directory, 'etc'));
+      await writeFile(join(directory, 'etc/shadow'), 'secret');
+      for (const [link, target] of Object.entries({ file: 'etc/shadow', directory: 'etc', device: '/dev/null' })) {
+        await symlink(target, join(directory, link));
+        await lchown(join(directory, link), USER, USER);
+      }
+      const opening = openImageTarget(join(directory, name), { mayOverwrite: true, writeOut: async () => {} });
+      await expect(opening).rejects.toMatchObject({ code: 'IMAGE_DESTINATION_UNUSABLE' });
+      await expect(refusePlantedLinks(directory)).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
+    },
+  );
 
   test('is never a file that the daemon of another user names', async () => {
-    const [socket, file, out] = ['control.sock', 'of-root.taken', 'out'].map((name) => join(directory, name)) as [string, string, string];
+    const [socket, file, out] = ['control.sock', 'of-root.taken', 'out'].map((name) => join(directory, name)) as [
+      string,
+      string,
+      string,
+    ];
     await writeFile(file, 'other');
     const run = async ({ onFound, onData }: WorkOptions) => {
       await onFound?.({ imageBytes: 5, dataBytes: 5 });
@@ -58,7 +65,10 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', (
     };
     const lifecycle = createLifecycle();
     onTestFinished(() => lifecycle.close());
-    const routes = [showStatus, fetchImage].map((call) => ({ ...call, handle: () => ({ kind: 'work', run }) as const }));
+    const routes = [showStatus, fetchImage].map((call) => ({
+      ...call,
+      handle: () => ({ kind: 'work', run }) as const,
+    }));
     await serveControl(createRouteTable(routes), socket, lifecycle);
     await chown(socket, USER, USER);
     const silent = { write: () => {} };

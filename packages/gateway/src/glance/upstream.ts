@@ -100,10 +100,12 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
       request.signal.throwIfAborted();
       if (request.body !== undefined || !SAFE_METHODS.has(request.method)) return sendRequest(glance, request, fresh);
       const data = request.isData ? await readData(glance, request) : undefined;
-      const answer = data ?? (await sendRequest(glance, request, kept).catch((error: unknown) => {
-        if (!(error instanceof StaleConnection)) throw error;
-        return sendRequest(glance, request, fresh);
-      }));
+      const answer =
+        data ??
+        (await sendRequest(glance, request, kept).catch((error: unknown) => {
+          if (!(error instanceof StaleConnection)) throw error;
+          return sendRequest(glance, request, fresh);
+        }));
       return asRequested(request, answer);
     },
     readAnswer: (answer, filter) => readSmall(answer, clock, limits, filter),
