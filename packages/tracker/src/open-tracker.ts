@@ -2,6 +2,7 @@ import type { PeerId } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import { Client } from './client/tracker-client.ts';
+import { hasMoved } from './members/member.ts';
 import type { Member } from './members/member.ts';
 import { createRoster } from './members/roster.ts';
 import { Server } from './server/tracker-server.ts';
@@ -20,6 +21,8 @@ export interface TrackerDeps {
   readonly savedMembers: readonly Member[];
   /** Called when the member list has changed, at most every two seconds. Must not throw. */
   readonly saveMembers: (members: readonly Member[]) => void;
+  /** Closes the data connections with a peer, because one of the two hosts has a new address. */
+  readonly disconnectData?: (peer: PeerId) => void;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
@@ -40,18 +43,26 @@ export interface OpenedTracker {
 
 /** Every host has both halves: it uses a tracker, and it can be one. */
 export function openTracker(deps: TrackerDeps): OpenedTracker {
-  const { network, trusted, expectsPeers, clock, random, logger } = deps;
+  const { network, trusted, expectsPeers, clock, random, logger, disconnectData = () => {} } = deps;
+  const disconnect = (peer: PeerId, addresses: readonly string[]): void => {
+    disconnectData(peer);
+    if (!addresses.some((address) => address.includes(`/${network.hostOf(peer)}/`))) network.hangUp(peer);
+  };
   let last: Member | undefined;
   // Timers call this, and listing the addresses fails while the process has no free file descriptor.
   const self = (): Member => {
     try {
-      return (last = { ...deps.self(), seenAt: '', clockAheadMs: 0 });
+      const now = { ...deps.self(), seenAt: '', clockAheadMs: 0 };
+      if (hasMoved(last, now)) queueMicrotask(() => roster.members.forEach(({ peer }) => disconnect(peer, [])));
+      return (last = now);
     } catch (error) {
       if (!last) throw error;
       return last;
     }
   };
-  const roster = createRoster(clock, deps.savedMembers, deps.saveMembers);
+  const roster = createRoster(clock, deps.savedMembers, deps.saveMembers, (moved) =>
+    disconnect(moved.peer, moved.addresses),
+  );
   const server = new Server({
     self: network.peerId,
     roster: roster.members,

@@ -164,6 +164,7 @@ async function openParts(deps: SwarmDeps, handlers: OwnHandlers, lifecycle: Life
     ...(await openMemberFile(deps, lifecycle)),
     network,
     self: describe,
+    disconnectData: (peer) => transfer.disconnect(peer),
     trusted: config.trust.publishers.map(parsePeerId),
     expectsPeers: !deps.isOffline && config.network.bootstrap.length > 0,
   });

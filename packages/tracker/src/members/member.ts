@@ -26,6 +26,13 @@ export interface Member {
 
 export const MAX_ADDRESSES = 16;
 
+/** Whether a host has lost its first address, which is the one in use. Its connections are then dead without a sign. */
+export function hasMoved(before: Pick<Member, 'addresses'> | undefined, now: Pick<Member, 'addresses'>): boolean {
+  const hostOf = (address: string): string | undefined => address.split('/')[2];
+  const [first] = before?.addresses ?? [];
+  return first !== undefined && !now.addresses.some((address) => hostOf(address) === hostOf(first));
+}
+
 /** A signed number in zigzag form. */
 const signed = pb.mapped<number, number>(pb.uint(), {
   encode: (value) => (value < 0 ? -2 * Math.floor(value) - 1 : 2 * Math.floor(value)),

@@ -1,5 +1,6 @@
 import type { PeerId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
+import { hasMoved } from './member.ts';
 import type { Member } from './member.ts';
 
 /** A member that has vanished may be in the other half of a split cluster. It counts for this long. */
@@ -35,6 +36,7 @@ export function createRoster(
   clock: Clock,
   saved: readonly Member[],
   save: (members: readonly Member[]) => void,
+  onMoved: (member: Member) => void = () => {},
 ): Roster {
   const members = new Map(saved.slice(0, MAX_MEMBERS).map((member) => [member.peer, member]));
   const absentSinceMs = new Map<PeerId, number>();
@@ -52,6 +54,7 @@ export function createRoster(
   return {
     members,
     add(member) {
+      if (hasMoved(members.get(member.peer), member)) queueMicrotask(() => onMoved(member));
       members.delete(member.peer);
       absentSinceMs.delete(member.peer);
       const machine = machineOf(member);

@@ -1,0 +1,117 @@
+// Hosts on one switch, with default addresses and ports. One has only IPv4, one only IPv6, and the seeder has both.
+import { cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtime';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
+import { newNetworkPrefix, removeNetwork } from '../../packages/storm/src/network/namespaces.ts';
+import { nodeCommand, runToEnd, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
+import type { RunningProcess } from '../../packages/storm/src/toolkit/processes.ts';
+import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
+import { daemonScript } from './support/cluster.ts';
+import { until } from './support/until.ts';
+
+describeWithNetwork('a cluster in a real network', () => {
+  const lifecycle = createLifecycle();
+  const { signal } = lifecycle;
+  const daemons = new Map<string, RunningProcess>();
+  const images = [1, 2].map((seed) => createSeededRandom(seed).bytes(2e6));
+  let [root, net] = ['', ''];
+
+  const ip = (host: string, ...lines: string[]) =>
+    runToEnd(['ip', '-n', net + host, '-batch', '-'], { input: `${lines.join('\n')}\n` });
+  /** Each host has `virbr0` with the same address. `before` are commands that come before its real interface. */
+  const addHost = async (host: string, addresses: string[], before: string[] = []): Promise<void> => {
+    await runToEnd(['ip', 'netns', 'add', net + host]);
+    await ip(
+      host,
+      'link set lo up',
+      'link add virbr0 up type bridge',
+      'addr add 192.168.122.1/24 dev virbr0',
+      ...before,
+      `link add eth0 up type veth peer name to-${host} netns ${net}switch`,
+      ...addresses.map((address) => `addr add ${address} dev eth0 ${address.includes(':') ? 'nodad' : ''}`),
+    );
+    await ip('switch', `link set to-${host} master br0 up`);
+  };
+  const command = (host: string, ...words: string[]) => [
+    ...['ip', 'netns', 'exec', net + host],
+    ...nodeCommand(daemonScript, ...words, '--data', join(root, host)),
+  ];
+  const run = async (host: string, ...words: string[]) => (await runToEnd(command(host, ...words), { signal })).stdout;
+  const start = async (host: string, ...words: string[]): Promise<void> => {
+    const daemon = startProcess(host, command(host, ...words), { signal });
+    daemons.set(host, daemon);
+    await daemon.findLine((line) => line.startsWith(words[0] === 'seed' ? 'seeded' : 'ready'));
+  };
+  const status = async (host: string) => JSON.parse(await run(host, 'status', '--json')) as DaemonStatus;
+  const untilSeeder = (host: string, members: number) =>
+    until(async () => {
+      const now = await status(host);
+      return now.members === members && now.tracker?.isFallback === false;
+    });
+  const expectImage = async (host: string, index: number): Promise<void> => {
+    await run(host, 'fetch', `${index}.raw`, join(root, `${host}-${index}`));
+    expect((await readFile(join(root, `${host}-${index}`))).equals(images[index] as Uint8Array)).toBe(true);
+  };
+  const config = (host: string): string[] => ['--config', join(root, `${host}.toml`)];
+
+  beforeAll(async () => {
+    [root, net] = [await mkdtemp(join(tmpdir(), 'quarry-networks-')), await newNetworkPrefix()];
+    await mkdir(join(root, 'images'));
+    for (const [i, image] of images.entries()) await writeFile(join(root, 'images', `${i}.raw`), image);
+    await runToEnd(['ip', 'netns', 'add', `${net}switch`]);
+    await ip('switch', 'link add br0 up type bridge');
+    const many = Array.from({ length: 200 }, (_, i) => `addr add 10.99.0.${i + 1}/32 dev many`);
+    // The addresses are public ones, which libp2p does not announce by itself.
+    await addHost('seeder', ['11.0.0.1/24', '2a00:1::1/64'], ['link add many up type bridge', ...many]);
+    await addHost('four', ['11.0.0.2/24'], ['link add many up type bridge', ...many]);
+    await addHost('six', ['2a00:1::3/64']);
+    await addHost('clone', ['11.0.0.4/24']);
+    await start('seeder', 'seed', join(root, 'images'), '--drain', '0s');
+    await writeFile(join(root, 'token'), /qjoin\S+/.exec(await run('seeder', 'join', '--show'))?.[0] ?? '');
+    for (const host of ['four', 'six']) await writeFile(join(root, `${host}.toml`), '');
+    await Promise.all(
+      ['four', 'six'].map((host) => start(host, 'join', '--token-file', join(root, 'token'), ...config(host))),
+    );
+  });
+  afterAll(async () => {
+    await lifecycle.close();
+    await removeNetwork(net, { clock: systemClock });
+    await rm(root, { recursive: true, force: true });
+  });
+
+  test('hosts that share no IP version join with one token, and get the same image', async () => {
+    for (const host of ['four', 'six']) {
+      await untilSeeder(host, 3);
+      await expectImage(host, 0);
+    }
+    const { members } = (await status('seeder')).swarm;
+    const first = members.map(({ addresses }) => addresses[0]?.split('/')[2]);
+    expect(new Set(first)).toEqual(new Set(['11.0.0.2', '2a00:1::3']));
+  });
+
+  test('a clone takes a new identity, and the original keeps its own', async () => {
+    const { nodeId } = await status('four');
+    await mkdir(join(root, 'clone'), { mode: 0o700 });
+    await cp(join(root, 'four', 'identity.key'), join(root, 'clone', 'identity.key'));
+    await cp(join(root, 'four', 'cluster.key'), join(root, 'clone', 'cluster.key'));
+    await start('clone', 'node', ...config('four'));
+    await daemons.get('clone')?.findLine((line) => line.startsWith('ready') && !line.includes(nodeId));
+    await untilSeeder('clone', 4);
+    expect((await status('four')).nodeId).toBe(nodeId);
+    await daemons.get('clone')?.stop();
+  });
+
+  test('the hosts find a seeder that has new addresses', async () => {
+    await daemons.get('seeder')?.stop();
+    await ip('seeder', 'addr flush dev eth0 scope global', 'addr add 11.0.0.9/24 dev eth0');
+    await ip('seeder', 'addr add 2a00:1::9/64 dev eth0 nodad');
+    await start('seeder', 'seed', join(root, 'images'), '--drain', '0s');
+    for (const host of ['four', 'six']) {
+      await untilSeeder(host, 3);
+      await expectImage(host, 1);
+    }
+  });
+});
