@@ -2,7 +2,7 @@ import { packId } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
 import { expect, test } from 'vitest';
 import { createScheduler, segmentChannel } from '../src/decisions.ts';
-import { createFetchCluster, pack } from './support/fetch-cluster.ts';
+import { createFetchCluster, pack, wholePack } from './support/fetch-cluster.ts';
 import { chunksFrom, watch } from './support/watch-fetch.ts';
 
 test('a fetch from a seeder does not wait behind reads of the origin that wait for the limit', async () => {
@@ -37,21 +37,45 @@ test('a fetch with an origin does not make the tracker ask that origin for the c
   expect(messages).toBeLessThan(100);
 });
 
-test('a later download is served while a large one waits for a paused origin', () => {
-  const scheduler = createScheduler();
-  const [host, holder] = ['a', 'b'] as [PeerId, PeerId];
-  for (const peer of [host, holder]) scheduler.join({ peer, zone: '', machine: peer, isSeeder: false }, 0);
+test('a download is served at any place behind a large one that waits for a paused origin or seeder', () => {
+  const cases = [
+    { waitsFor: 'origin', holder: 'node' },
+    { waitsFor: 'origin', holder: 'seeder' },
+    { waitsFor: 'seeder', holder: 'node' },
+  ];
   const segments = Array.from({ length: 32 }, (_, segment) => segment);
-  const packs = Array.from({ length: 9 }, (_, at) => packId(String(at).repeat(64)));
-  const later = packs.at(-1) as PackId;
   const need = { segments, shares: segments.map(() => 255), segmentBytes: 2 ** 19, hasOrigin: true };
   const nothing = { ended: [], holdings: [], needs: [], progress: [] };
-  scheduler.update(holder, { ...nothing, holdings: [{ pack: later, whole: segments, partial: [] }] }, 0);
-  scheduler.update(host, { ...nothing, needs: packs.map((each) => ({ pack: each, ...need })) }, 0);
-  const assigned = [0, 250, 1250, 1500].flatMap(
-    (ms) => scheduler.decide(ms, { isSettling: false }).get(host)?.assigned ?? [],
-  );
-  expect(assigned.map(({ source }) => source)).toContain(holder);
+  const packs = Array.from({ length: 100 }, (_, at) => packId(String(at).padStart(64, '0')));
+  for (const { waitsFor, holder } of cases)
+    for (const later of [7, 8, 40, 99].map((at) => packs[at] as PackId)) {
+      const scheduler = createScheduler();
+      const hold = (peer: string, pack: PackId): void =>
+        scheduler.update(peer as PeerId, { ...nothing, holdings: [{ pack, whole: segments, partial: [] }] }, 0);
+      for (const peer of ['reader', 'node', 'seeder'] as PeerId[])
+        scheduler.join({ peer, zone: '', machine: peer, isSeeder: peer === 'seeder' }, 0);
+      for (const each of packs) hold(each === later ? holder : waitsFor, each);
+      scheduler.update('reader' as PeerId, { ...nothing, needs: packs.map((each) => ({ pack: each, ...need })) }, 0);
+      const { assigned } = scheduler.decide(0, { isSettling: false }).get('reader' as PeerId) ?? {};
+      expect(assigned).toContainEqual(expect.objectContaining({ pack: later, source: holder }));
+    }
+});
+
+test('a fetch that replaces another one does not blame the holder, and reads nothing from the origin', async () => {
+  for (let stopMs = 1; stopMs < 30; stopMs += 1) {
+    const { start, clock, origin, originSource } = createFetchCluster();
+    const [, , host] = [await start('s', { role: 'seeder' }), await start('a', { isFull: true }), await start('b')];
+    await clock.advance(4000);
+    const first = new AbortController();
+    watch(host.fetcher.fetch(wholePack, first));
+    await clock.advance(130);
+    host.stopMs = stopMs;
+    first.abort(new Error('the image was found'));
+    const second = host.fetcher.fetch(wholePack, { origin: originSource });
+    await clock.advance(10_000);
+    await second;
+    expect(origin.pieces).toBe(0);
+  }
 });
 
 test.each([

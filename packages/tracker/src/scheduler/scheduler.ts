@@ -63,7 +63,6 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
       }
     if (nowMs - spreadAtMs < SPREADING_MS) return notices;
     spreadAtMs = nowMs;
-    for (const host of table.blocked) table.overtake(host);
     for (const host of hosts.values())
       if (host.needs.values().some((need) => isSpreading(need, nowMs))) noticeOf(host).isSpreading = true;
     return notices;

@@ -10,7 +10,21 @@ export const MAX_PACKS = 8192;
 /** Packs leave the backlog until the host has this many needs. Unavailable ones count only for the maximum. */
 const ACTIVE_NEEDS = 192;
 const MAX_ACTIVE_NEEDS = 1024;
-const LATEST_PACKS = 4;
+
+/** Nodes are the best source, then seeders, then the origin: the later ones wait for the limit or can be paused. */
+const BEST_GRADE = 2;
+const gradeOf = (nodes: number, seeders: number): number => (nodes > 0 ? BEST_GRADE : Math.min(seeders, 1));
+
+/** The number of waiting needs that can be met, and the grade of the best source that one of them has. */
+function surveyQueue({ queue }: Host): { readonly count: number; readonly grade: number } {
+  let [count, grade] = [0, 0];
+  for (const { isUnavailable, segment } of queue) {
+    if (isUnavailable) continue;
+    count += 1;
+    grade = Math.max(grade, gradeOf(segment.all.sources.size, segment.seeders.size));
+  }
+  return { count, grade };
+}
 
 /** Hosts, their holdings and needs, and the streams between them. It keeps the indexes right and decides nothing. */
 export class StreamTable {
@@ -27,8 +41,8 @@ export class StreamTable {
   readonly broken: Set<Stream> = new Set();
   /** Needs whose stream has started or was cancelled since the last notice. */
   readonly unannounced: Set<Need> = new Set();
-  /** One string for each pack id that hosts have reported lately. Their holdings share it, which halves the memory. */
-  readonly packIds: Map<PackId, PackId> = new Map();
+  /** How many hosts have a part of each pack. Their holdings share the string `id`, which halves the memory. */
+  readonly held: Map<PackId, { readonly id: PackId; nodes: number; seeders: number }> = new Map();
   #nextRank = 0;
 
   remove(host: Host): void {
@@ -37,16 +51,17 @@ export class StreamTable {
     for (const need of host.needs.values()) this.removeNeed(need);
     for (const pack of host.holdings.keys()) this.setHolding(host, pack, 0n);
     for (const set of [this.roots, this.blocked, this.changed, this.freedRoots]) set.delete(host);
-    if (this.hosts.size === 0) this.packIds.clear();
   }
 
   setHolding(host: Host, id: PackId, mask: bigint): void {
     const difference = BigInt.asUintN(64, mask ^ (host.holdings.get(id) ?? 0n));
     const pack = this.packs.get(id);
-    if (this.packIds.size > 8 * MAX_PACKS) this.packIds.clear();
-    if (mask !== 0n && !this.packIds.has(id)) this.packIds.set(id, id);
+    const held = this.held.get(id) ?? { id, nodes: 0, seeders: 0 };
+    held[host.isRoot ? 'seeders' : 'nodes'] += Number(mask !== 0n) - Number(host.holdings.has(id));
+    if (held.nodes + held.seeders === 0) this.held.delete(id);
+    else this.held.set(held.id, held);
     if (mask === 0n) host.holdings.delete(id);
-    else host.holdings.set(this.packIds.get(id) ?? id, mask);
+    else host.holdings.set(held.id, mask);
     pack?.holders[mask === 0n ? 'delete' : 'add'](host);
     for (let rest = difference; pack !== undefined && rest !== 0n; rest &= rest - 1n) {
       const segment = pack.segments.get(Math.round(Math.log2(Number(rest & -rest))));
@@ -70,23 +85,28 @@ export class StreamTable {
     this.changed.add(host);
   }
 
-  /** Takes packs from the backlog: the given one, or as many as keep the host busy. */
-  refill(host: Host, pack?: PackId): void {
-    if (host.backlog.size === 0) return;
-    for (const wanted of pack === undefined ? host.backlog.values() : [host.backlog.get(pack)]) {
-      if (wanted === undefined || host.needs.size >= MAX_ACTIVE_NEEDS) return;
-      if (pack === undefined && host.queue.filter((need) => !need.isUnavailable).length >= ACTIVE_NEEDS) return;
-      this.#activate(host, wanted);
-    }
+  /** Takes this pack from the backlog, because the host reports on it. */
+  activate(host: Host, pack: PackId): void {
+    const wanted = host.backlog.get(pack);
+    if (wanted !== undefined && host.needs.size < MAX_ACTIVE_NEEDS) this.#activate(host, wanted);
   }
 
-  /** A host whose streams all wait for the origin may have a later download that other hosts can serve. */
-  overtake(host: Host): void {
-    if (host.receiving.size === 0 || host.receiving.values().some(({ from }) => from !== undefined)) return;
-    for (const pack of [...host.backlog.keys()].slice(-LATEST_PACKS)) {
-      if (!this.hosts.values().some((other) => other !== host && other.holdings.has(pack))) continue;
-      this.refill(host, pack);
-      this.changed.add(host);
+  /**
+   * Takes packs from the backlog until the host has enough to do. It also takes a later pack that has a better source
+   * than all waiting needs, so a download that waits for a paused seeder or for the origin does not block another one.
+   */
+  refill(host: Host): void {
+    let queue: { readonly count: number; readonly grade: number } | undefined;
+    for (const { pack } of host.backlog.values()) {
+      queue ??= surveyQueue(host);
+      const isBusy = queue.count >= ACTIVE_NEEDS;
+      if (host.needs.size >= MAX_ACTIVE_NEEDS || (isBusy && queue.grade === BEST_GRADE)) return;
+      const { nodes = 0, seeders = 0 } = this.held.get(pack) ?? {};
+      const own = host.holdings.has(pack) ? 1 : 0;
+      const grade = host.isRoot ? gradeOf(nodes, seeders - own) : gradeOf(nodes - own, seeders);
+      if (isBusy && grade <= queue.grade) continue;
+      this.activate(host, pack);
+      queue = undefined;
     }
   }
 

@@ -46,7 +46,7 @@ function needOf({ packs }: StreamTable, host: Host, { pack, segment }: SegmentId
 
 function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: StreamEnd, nowMs: number): void {
   const { pack, segment, outcome } = end;
-  table.refill(host, pack);
+  table.activate(host, pack);
   const need = needOf(table, host, end);
   const stream = need?.stream?.from === end.source ? need?.stream : undefined;
   if (outcome === 'whole' || outcome === 'partial' || outcome === 'dropped') {
@@ -78,7 +78,7 @@ function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: Stream
 
 function applyProgress({ table, monitor }: Parts, host: Host, progress: StreamProgress, nowMs: number): void {
   const mayAdopt = nowMs - host.joinedAtMs < ADOPT_MS && host.receiving.size < 2 * STREAMS;
-  if (mayAdopt) table.refill(host, progress.pack);
+  if (mayAdopt) table.activate(host, progress.pack);
   const need = needOf(table, host, progress);
   const { source, permille, isWhole } = progress;
   if (need === undefined) return;

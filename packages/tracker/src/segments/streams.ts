@@ -137,10 +137,14 @@ export class Streams {
     const { pack, segment } = slot;
     let assignment: Assignment;
     let result: SegmentResult['outcome'] | undefined;
+    // A stream that this host has stopped begins again if the segment is still needed. Its source is not to blame.
     do {
       assignment = slot.assignment as Assignment;
       result = await this.#receive(slot, assignment);
-    } while (slot.assignment && slot.assignment !== assignment);
+    } while (
+      slot.assignment &&
+      (slot.assignment !== assignment || (result === 'aborted' && slot.abort.signal.aborted))
+    );
     this.#slots.delete(keyOf(slot));
     const present = this.#deps.store.present(pack);
     const isWhole = present && segment < segmentCount(present.chunkCount) && isWholeIn(present, segment);

@@ -20,6 +20,8 @@ export interface FetchHost extends LocalHost {
   readonly fetcher: Fetcher;
   /** How this host answers requests. A number: milliseconds for each piece. */
   sends: number | 'corrupt';
+  /** Time that an aborted stream of this host takes to end. */
+  stopMs: number;
   sentPieces: number;
   abortedStreams: number;
   readonly banned: PeerId[];
@@ -55,9 +57,12 @@ export function createFetchCluster() {
       };
       const times = { firstByteMs: 0, limitMs: 0, verifyMs: 0, writeMs: 0 };
       const done = run()
-        .catch((error: unknown) =>
-          signal.aborted ? ((self().abortedStreams += 1), 'aborted' as const) : Promise.reject(error),
-        )
+        .catch(async (error: unknown) => {
+          if (!signal.aborted) throw error;
+          self().abortedStreams += 1;
+          if (self().stopMs > 0) await clock.sleep(self().stopMs);
+          return 'aborted' as const;
+        })
         .then((outcome) => ({ outcome, plainBytes, wireBytes: plainBytes, ...times }));
       return { receivedBytes: () => plainBytes, done };
     },
@@ -96,6 +101,7 @@ export function createFetchCluster() {
       fetcher,
       banned,
       sends: PIECE_MS,
+      stopMs: 0,
       sentPieces: 0,
       abortedStreams: 0,
     };
