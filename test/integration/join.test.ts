@@ -4,7 +4,7 @@ import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { createSeededRandom, systemRandom } from '@quarry/runtime';
-import { createIdentity, encodeJoinToken, generateClusterKey, parseJoinToken } from '@quarry/network';
+import { createIdentity, encodeJoinToken, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/control/control-api.ts';
 import type { ControlClient } from '../../packages/daemon/src/control/control-client.ts';
@@ -49,8 +49,8 @@ describe('quarry join', () => {
     });
     return { config, client: daemon.client, process: daemon };
   };
-  const showToken = async ({ config }: Host): Promise<string> =>
-    (await runQuarry(['join', '--show', '--config', config])).out.trim().replace('quarry join ', '');
+  const showToken = async ({ config }: Host, ...flags: readonly string[]): Promise<string> =>
+    (await runQuarry(['join', '--show', '--config', config, ...flags])).out.trim().replace('quarry join ', '');
   const findings = async ({ client }: Host, check: string): Promise<readonly FindingView[]> =>
     (await client.call(examineHost, { isThorough: false })).findings.filter((finding) => finding.check === check);
 
@@ -83,6 +83,7 @@ describe('quarry join', () => {
     const host = await start(config, 'join', token, '--zone', 'rack-07');
     const written = await readFile(at('again', 'quarry.d', 'join.toml'), 'utf8');
     expect(written).toContain('rack-07');
+    expect(await readFile(`/proc/${host.process.pid}/cmdline`, 'utf8')).toMatch(/^quarry join \* --zone rack-07 /);
     const { code, out } = await runQuarry(['join', token, '--config', config]);
     expect({ code, out }).toEqual({ code: 0, out: expect.stringContaining('This host has joined') });
     expect(await readFile(at('again', 'quarry.d', 'join.toml'), 'utf8')).toBe(written);
@@ -98,11 +99,12 @@ describe('quarry join', () => {
     expect(existsSync(at('foreign', 'quarry.d'))).toBe(false);
     const forced = await runQuarry(['join', token, '--config', config, '--force', '--no-start']);
     expect(forced.code).toBe(0);
-    expect(await readFile(at('foreign', 'data', 'cluster.key'), 'utf8')).toContain(parseJoinToken(token).clusterKey);
+    expect(await readFile(at('foreign', 'data', 'cluster.key'), 'utf8')).toBe(
+      await readFile(at('seeder', 'data', 'cluster.key'), 'utf8'),
+    );
   });
 
   test.for([
-    ['another cluster key', 'different cluster keys', { clusterKey: generateClusterKey(systemRandom) }],
     ['a closed port', 'the port is closed', { addresses: ['/ip4/127.0.0.1/tcp/1'] }],
     ['another seeder at the address', 'not the expected seeder', { seeder: undefined }],
   ] as const)('names %s, and changes nothing', async ([name, says, wrong]) => {
@@ -129,5 +131,21 @@ describe('quarry join', () => {
     ]);
     const download = host.client.call(fetchImage, { image: 'disk.raw', destination: at('other-key', 'copy') });
     await expect(download).rejects.toThrow('different cluster keys');
+  });
+
+  test('a token ends when it expires or is revoked, and hosts that have joined stay', async () => {
+    const [early, late] = [await configure('early'), await configure('late')];
+    const joinWith = (word: string, config: string) => runQuarry(['join', word, '--config', config, '--no-start']);
+    const refusal = (why: string) => ({ code: 2, err: expect.stringContaining(why) });
+    expect(await joinWith(await showToken(seeder, '--expires', '1ms'), late)).toMatchObject(refusal('has expired'));
+    expect(await joinWith(token, early)).toMatchObject({ code: 0 });
+    expect(await runQuarry(['join', '--revoke', '--config', seeder.config])).toMatchObject({ code: 0 });
+    expect(await joinWith(token, late)).toMatchObject(refusal('was revoked'));
+    expect(existsSync(at('late', 'data'))).toBe(false);
+
+    const { client } = await start(early, 'join', token);
+    await client.call(fetchImage, { image: 'disk.raw', destination: at('early', 'copy') });
+    token = await showToken(seeder);
+    expect(await joinWith(token, late)).toMatchObject({ code: 0 });
   });
 });

@@ -6,6 +6,11 @@ import { createCleanStop, runCli } from './commands/run-cli.ts';
 
 const END_WITHIN_MS = 2000;
 
+// Every user can read the arguments of a process. A new title overwrites them.
+const words = process.argv.slice(2);
+const shown = words.map((word) => word.replace(/qjoin\d_\S+|(?<=:\/\/).*(?=@)/gs, '*'));
+if (shown.join() !== words.join()) process.title = ['quarry', ...shown].join(' ');
+
 const stop = createCleanStop(systemClock, () => {
   process.stderr.write('quarry: stopped before everything was closed\n');
   process.exit(exitCodes.interrupted.code);
@@ -16,7 +21,7 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) =>
   process.exit(error.code === 'EPIPE' ? (process.exitCode ?? 0) : exitCodes.internal.code),
 );
 
-process.exitCode = await runCli(process.argv.slice(2), stop.signal, (ms) => stop.allow(ms));
+process.exitCode = await runCli(words, stop.signal, (ms) => stop.allow(ms));
 // an open handle of a library must not keep a finished command alive
 systemClock.after(END_WITHIN_MS, () => process.exit());
 // A daemon that has stopped would hold its process for another second, in which nothing listens for Nova.

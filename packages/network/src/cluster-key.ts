@@ -29,17 +29,7 @@ const RULES = { what: WHAT, forbiddenMode: 0o027, remedy: 'run "chmod 640" on it
  * except in tests.
  */
 export function generateClusterKey(random: Random): string {
-  return clusterKeyText(random.bytes(MIN_KEY_BYTES));
-}
-
-/** The text form of the key with these bytes. */
-export function clusterKeyText(key: Uint8Array): string {
-  return `${PREFIX}${Buffer.from(key).toString('base64url')}`;
-}
-
-/** The bytes of a key in its text form, which must be valid. */
-export function clusterKeyBytes(text: string): Uint8Array {
-  return Buffer.from(text.trim().slice(PREFIX.length), 'base64url');
+  return `${PREFIX}${Buffer.from(random.bytes(MIN_KEY_BYTES)).toString('base64url')}`;
 }
 
 /**

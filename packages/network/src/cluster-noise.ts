@@ -78,7 +78,7 @@ function isRefusal(error: unknown): boolean {
 }
 
 /** Resolves when the other side has closed the connection, or the signal aborts. */
-function closed(connection: MessageStream, signal: AbortSignal | undefined): Promise<void> {
+export function closed(connection: MessageStream, signal: AbortSignal | undefined): Promise<void> {
   return new Promise((resolve) => {
     if (connection.status !== 'open' || signal?.aborted) return resolve();
     connection.addEventListener('close', () => resolve(), { once: true });
@@ -86,7 +86,7 @@ function closed(connection: MessageStream, signal: AbortSignal | undefined): Pro
   });
 }
 
-function remoteHost(connection: object): string {
+export function remoteHost(connection: object): string {
   const address = 'remoteAddr' in connection ? connection.remoteAddr : undefined;
   return (isMultiaddr(address) && hostOfAddress(address)) || 'unknown';
 }

@@ -7,6 +7,8 @@ import { StreamState, YamuxStream } from '@libp2p/yamux/stream';
 import { clusterNoise } from './cluster-noise.ts';
 import type { ClusterKey } from './cluster-key.ts';
 import type { Identity } from './identity.ts';
+import { answerJoins } from './join-exchange.ts';
+import type { JoinHandler } from './join-exchange.ts';
 import type { NetworkOptions } from './network-options.ts';
 import { within } from './deadlines.ts';
 
@@ -16,6 +18,7 @@ interface NodeDeps {
   readonly gater: ConnectionGater;
   /** Called with the address of a host that tried to connect with another cluster key. */
   readonly onStranger: (host: string) => void;
+  readonly findJoinHandler: () => JoinHandler | undefined;
 }
 
 /**
@@ -31,7 +34,7 @@ export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions):
     addresses: { listen: [...options.listen], announce: [...options.announce] },
     // It sets TCP_NODELAY in both directions.
     transports: [tcp()],
-    connectionEncrypters: [clusterNoise(deps)],
+    connectionEncrypters: [clusterNoise(deps), answerJoins(deps.findJoinHandler)],
     streamMuxers: [
       yamux({
         // The connection monitor detects dead connections instead.

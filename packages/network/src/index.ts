@@ -16,6 +16,8 @@ export type { Traffic } from './frames.ts';
 export type { Clone } from './clones.ts';
 export { createIdentity, loadIdentity } from './identity.ts';
 export type { Identity } from './identity.ts';
+export { redeemTicket } from './join-exchange.ts';
+export { createJoinTickets } from './join-tickets.ts';
 export { encodeJoinToken, parseJoinToken } from './join-token.ts';
 export type { JoinToken } from './join-token.ts';
 export { createLibp2pNetwork } from './libp2p-network.ts';

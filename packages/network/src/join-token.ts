@@ -2,13 +2,13 @@ import { createHash } from 'node:crypto';
 import { multiaddr } from '@multiformats/multiaddr';
 import type { PeerId } from '@quarry/content';
 import { peerOfPublicKey, publicKeyOfPeer } from './addresses.ts';
-import { clusterKeyBytes, clusterKeyText, parseClusterKey } from './cluster-key.ts';
+import { ticketBytes } from './join-tickets.ts';
 import { SwarmError } from './swarm-error.ts';
 
-/** Everything that a new host needs to join a cluster. Secret, because it contains the cluster key. */
+/** Everything that a new host needs to join a cluster. Secret, because it contains the ticket. */
 export interface JoinToken {
-  /** The cluster key as text. */
-  readonly clusterKey: string;
+  /** The seeder gives the cluster key for it, until it expires or is revoked. */
+  readonly ticket: Uint8Array;
   /** The seeder that made the token. */
   readonly seeder: PeerId;
   /** Multiaddrs of the seeder that end in /p2p/<peer id>. */
@@ -20,12 +20,12 @@ const KEY_BYTES = 32;
 const CHECKSUM_BYTES = 4;
 
 /**
- * The text form has about 110 characters: `qjoin1_` and, as base64url, the cluster key (after its length), the seeder's
+ * The text form has about 100 characters: `qjoin1_` and, as base64url, the ticket (after its length), the seeder's
  * public key, its addresses (each after its length) and a checksum.
  */
-export function encodeJoinToken({ clusterKey, seeder, addresses }: JoinToken): string {
+export function encodeJoinToken({ ticket, seeder, addresses }: JoinToken): string {
   const parts = [
-    sized(clusterKeyBytes(clusterKey)),
+    sized(ticket),
     publicKeyOfPeer(seeder),
     ...addresses.map((address) => sized(multiaddr(address.replace(/\/p2p\/.*/, '')).bytes)),
   ];
@@ -50,12 +50,16 @@ export function parseJoinToken(text: string): JoinToken {
   let at = 0;
   const take = (length: number): Uint8Array => body.subarray(at, (at += length));
   const takeSized = (): Uint8Array => take(take(1)[0] ?? 0);
-  const clusterKey = clusterKeyText(takeSized());
-  parseClusterKey(clusterKey, 'the cluster key in the join token');
+  const ticket = Uint8Array.from(takeSized());
+  if (ticket.length !== ticketBytes)
+    throw new SwarmError(
+      'SWARM_BAD_IDENTITY',
+      'the join token is from another version of Quarry. Get a new one on the seeder, with "quarry join --show"',
+    );
   const seeder = peerOfPublicKey(take(KEY_BYTES));
   const addresses: string[] = [];
   while (at < body.length) addresses.push(`${multiaddr(takeSized()).toString()}/p2p/${seeder}`);
-  return { clusterKey, seeder, addresses };
+  return { ticket, seeder, addresses };
 }
 
 function sized(bytes: Uint8Array): Uint8Array {

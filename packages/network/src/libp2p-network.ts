@@ -22,6 +22,7 @@ import { withDeadline } from './deadlines.ts';
 import { bannedError, createDialler } from './dialler.ts';
 import type { Traffic } from './frames.ts';
 import type { Identity } from './identity.ts';
+import type { JoinHandler } from './join-exchange.ts';
 import { networkOptions } from './network-options.ts';
 import type { NetworkOptions } from './network-options.ts';
 import type { Network } from './network.ts';
@@ -57,6 +58,8 @@ export interface Libp2pNetwork extends Network {
   unreachable(): ReadonlyMap<string, SwarmError>;
   /** Hosts that tried to connect with another cluster key, the latest first. */
   strangers(): readonly Stranger[];
+  /** Answers hosts that have a join token instead of the cluster key. */
+  handleJoins(handler: JoinHandler): void;
 }
 
 /** Maximum number of incoming streams of one protocol on one connection. */
@@ -80,7 +83,8 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     if (strangers.add(host)) logger.warn('refused a host that has another cluster key', { host });
   };
   const gater = createConnectionGater({ ...options, isBanned });
-  const node = await createLibp2pNode({ identity, clusterKey: deps.clusterKey, gater, onStranger }, options);
+  let joinHandler: JoinHandler | undefined;
+  const node = await createLibp2pNode({ ...deps, gater, onStranger, findJoinHandler: () => joinHandler }, options);
   node.addEventListener('peer:connect', ({ detail }) => peers.add(peerIdOf(detail)));
   node.addEventListener('peer:disconnect', ({ detail }) => peers.remove(peerIdOf(detail)));
 
@@ -148,6 +152,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     bootstrapPeers: () => [...new Set(dialler.bootstrapPeers.values())],
     unreachable: () => dialler.unreachable,
     strangers: strangers.list,
+    handleJoins: (handler) => void (joinHandler = handler),
     traffic: () => ({ ...traffic }),
     close: () => (closed ??= close()),
   };

@@ -1,28 +1,28 @@
 import fc from 'fast-check';
 import { systemRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { generateClusterKey } from '../src/cluster-key.ts';
+import { ticketBytes } from '../src/join-tickets.ts';
 import { encodeJoinToken, parseJoinToken } from '../src/join-token.ts';
 import { createIdentity } from '../src/identity.ts';
 
 const { peerId: seeder } = await createIdentity(systemRandom);
-const clusterKey = generateClusterKey(systemRandom);
+const ticket = Uint8Array.from(systemRandom.bytes(ticketBytes));
 const addressOf = (host: string): string => `${host}/tcp/4747/p2p/${seeder}`;
 
-test('a join token holds the cluster key, the seeder and its addresses', () => {
+test('a join token holds the ticket, the seeder and its addresses', () => {
   const addresses = ['/ip4/192.0.2.5', '/ip6/2001:db8::5', '/dns4/seeder.example.net'].map(addressOf);
-  const token = encodeJoinToken({ clusterKey, seeder, addresses });
+  const token = encodeJoinToken({ ticket, seeder, addresses });
   expect(token).toMatch(/^qjoin1_[\w-]+$/);
-  expect(parseJoinToken(` ${token}\n`)).toEqual({ clusterKey, seeder, addresses });
+  expect(parseJoinToken(` ${token}\n`)).toEqual({ ticket, seeder, addresses });
 });
 
 test('it holds loopback addresses if the seeder has no others', () => {
   const addresses = [addressOf('/ip4/127.0.0.1')];
-  expect(parseJoinToken(encodeJoinToken({ clusterKey, seeder, addresses })).addresses).toEqual(addresses);
+  expect(parseJoinToken(encodeJoinToken({ ticket, seeder, addresses })).addresses).toEqual(addresses);
 });
 
 test('a token with a wrong or missing character is refused, and the message does not contain it', () => {
-  const token = encodeJoinToken({ clusterKey, seeder, addresses: [addressOf('/ip4/192.0.2.5')] });
+  const token = encodeJoinToken({ ticket, seeder, addresses: [addressOf('/ip4/192.0.2.5')] });
   const position = fc.integer({ min: 'qjoin1_'.length, max: token.length - 2 });
   fc.assert(
     fc.property(position, fc.boolean(), (at, isMissing) => {

@@ -48,7 +48,7 @@ export type OriginErrorCode =
   | 'ORIGIN_NO_LISTING'
   /** The origin cannot be reached, is overloaded or failed (5xx, 429). Try again later. */
   | 'ORIGIN_UNAVAILABLE'
-  /** The answer does not follow the protocol, or is a redirect. */
+  /** The answer does not follow the protocol, or is a redirect that Quarry cannot follow. */
   | 'ORIGIN_BAD_ANSWER'
   /** The URL of the origin cannot be used. */
   | 'ORIGIN_BAD_URL'

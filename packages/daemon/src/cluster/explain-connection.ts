@@ -16,7 +16,8 @@ interface ConnectionProblem {
 export function explainConnection(address: string, error: unknown): ConnectionProblem {
   const { host, port } = tcpOf(address) ?? { host: address, port: 4747 };
   const at = showTcp({ host, port });
-  const newToken = 'Run "quarry join --show" on the seeder. Then run the printed command on this host, with --force.';
+  const newToken =
+    'Run "quarry join --show" on the seeder. Then run "quarry join --force" on this host, with the new token.';
   if (errorCode(error) === 'SWARM_OTHER_CLUSTER')
     return { says: `the seeder at ${at} and this host have different cluster keys`, advice: newToken };
   if (errorCode(error) === 'SWARM_BAD_ADDRESS')

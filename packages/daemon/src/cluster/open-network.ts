@@ -13,9 +13,10 @@ import {
   parseClusterKey,
   parsePeerId,
   readClusterKey,
+  redeemTicket,
   saveClusterKey,
 } from '@quarry/network';
-import type { ClusterKey, Identity, Libp2pNetwork, NetworkDeps } from '@quarry/network';
+import type { ClusterKey, Identity, JoinToken, Libp2pNetwork, NetworkDeps } from '@quarry/network';
 import type { Config } from '../config/config.ts';
 
 export interface OpenNetworkDeps extends Pick<NetworkDeps, 'needsIdentity' | 'onClone'> {
@@ -50,23 +51,24 @@ export async function openClusterKey({ network }: Config, isOffline: boolean): P
   return isOffline ? parseClusterKey(generateClusterKey(systemRandom)) : await loadClusterKey(network.clusterKeyFile);
 }
 
-export { parseJoinToken, readClusterKey } from '@quarry/network';
+export { createJoinTickets, parseJoinToken, readClusterKey } from '@quarry/network';
 export type { JoinToken } from '@quarry/network';
 
-/** The token with which other hosts join the cluster of this seeder. Rejects if the cluster key cannot be read. */
-export async function createJoinToken(
-  config: Config,
-  { seeder, addresses }: { readonly seeder: string; readonly addresses: readonly string[] },
-): Promise<string> {
-  const clusterKey = await readClusterKey(config.network.clusterKeyFile);
+/** The token with which other hosts join the cluster of this seeder. */
+export async function createJoinToken(config: Config, { addresses, ...token }: JoinToken): Promise<string> {
   // Compute hosts reach Glance, so its network is likely theirs.
   const neighbours = [URL.parse(config.origin.url)?.hostname.replace(/^\[|\]$/g, '') ?? []].flat();
   const chosen = await addressesForNewHosts(addresses, { neighbours, clock: systemClock });
-  return encodeJoinToken({ clusterKey, seeder: parsePeerId(seeder), addresses: chosen });
+  return encodeJoinToken({ ...token, addresses: chosen });
 }
 
 /** A connection attempt that takes longer than this has failed. */
 const CONNECT_WITHIN_MS = 4000;
+
+/** Gets the cluster key from the seeder of a token. Rejects like `tryToConnect`, or because the token has ended. */
+export async function fetchClusterKey(token: JoinToken, waiting: Waiting & { readonly clock: Clock }): Promise<string> {
+  return await redeemTicket(token, { ...waiting, timeoutMs: CONNECT_WITHIN_MS });
+}
 
 /**
  * Connects to a seeder like a new host does, and disconnects. If no address works, rejects with

@@ -18,7 +18,7 @@ import type { ServiceManager } from '../common/systemd.ts';
 import type { RunningDaemon, StartOptions } from '../compose.ts';
 import type { Config, ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
-import { showJoinToken } from '../features/join/index.ts';
+import { joinAdvice, showJoinToken } from '../features/join/index.ts';
 import { addConfigFlags, configOf } from './flags.ts';
 import { leavingLine } from './status.ts';
 import { ownAsRoot, refusePlantedLinks, whileLocked } from './with-daemon.ts';
@@ -243,11 +243,9 @@ function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger:
 
 /** The token is a secret, so it is printed to a terminal only, never to the journal or a pipe. */
 async function announceJoin(daemon: RunningDaemon, terminal: Terminal): Promise<void> {
-  const command = process.stderr.isTTY ? (await daemon.call(showJoinToken)).command : undefined;
-  const text =
-    command === undefined
-      ? 'To add compute hosts, run on each the command that "quarry join --show" prints on this host.'
-      : `To add a compute host, run there:\n\n  ${command}\n\nThis command is a secret: every host that has it can join. "quarry join --show" prints it again.\n`;
+  // A seeder on a full disk cannot make a token, but must start.
+  const shown = process.stderr.isTTY ? await daemon.call(showJoinToken, {}).catch(() => undefined) : undefined;
+  const text = shown ? `${joinAdvice(shown)}\n` : 'To add compute hosts, run "quarry join --show" on this host.';
   terminal.note(...text.split('\n'));
 }
 

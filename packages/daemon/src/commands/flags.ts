@@ -47,9 +47,14 @@ export function addConfigFlags(
  * @throws ConfigError
  */
 export function configOf(command: Command): Config {
-  const { config, show, set } = command.opts<{ config?: string; show?: boolean; set?: readonly string[] }>();
+  const { config, show, revoke, set } = command.opts<{
+    config?: string;
+    show?: boolean;
+    revoke?: boolean;
+    set?: readonly string[];
+  }>();
   // `quarry join --show` talks to the seeder of this host, which may also have a node.
-  const role = command.name() === 'seed' || show === true ? 'seeder' : 'node';
+  const role = command.name() === 'seed' || show === true || revoke === true ? 'seeder' : 'node';
   // `quarry join` creates the file.
   const file = command.name() === 'join' && config !== undefined ? findConfig(config) : config;
   return loadConfig({ file: file ?? findPackagedConfig(role), flags: flagsOf(command), set });

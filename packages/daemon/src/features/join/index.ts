@@ -1,58 +1,122 @@
 /** `quarry join`: makes this host a node of a cluster with one token, which a seeder prints. */
+import { join as joinPath } from 'node:path';
+import { parseDuration } from '@quarry/runtime';
+import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
-import { view } from '../../control/control-call.ts';
+import { view, work } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
-import type { Feature } from '../../node/node.ts';
+import type { Feature, Node } from '../../node/node.ts';
 import type { JoinOptions } from './join-cluster.ts';
 
-/**
- * The token for new hosts, and the command that uses it. Only on the unix socket, because it contains the cluster key.
- */
-export const showJoinToken = view<{ readonly token: string; readonly command: string }>('/v1/join', {
+interface ShownToken {
+  readonly token: string;
+  readonly command: string;
+  /** Unix milliseconds. */
+  readonly expiresMs: number;
+}
+
+/** A token for new hosts. Only on the unix socket, because its holder gets the cluster key. */
+export const showJoinToken = view<ShownToken, { readonly expires?: string | undefined }>('/v1/join', {
   role: 'control',
   isLocalOnly: true,
 });
 
-export const join: Feature = {
-  name: 'join',
-  addCommands,
-  async open(node) {
-    const { config, self, network } = node;
-    node.serve(showJoinToken, async () => {
-      if (self.role !== 'seeder')
-        throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run "quarry join --show" on a seeder');
-      const { createJoinToken } = await import('../../cluster/open-network.ts');
-      const token = await createJoinToken(config, { seeder: self.peer, addresses: network.addresses() });
-      return { token, command: `quarry join ${token}` };
-    });
-  },
-};
+const revokeJoinTokens = work<{ readonly isRevoked: true }>('/v1/join/revoke');
+
+const DEFAULT_LIFE = '24h';
+const MAX_LIFE_MS = 365 * 86_400_000;
+
+export const join: Feature = { name: 'join', addCommands, open };
+
+async function open(node: Node): Promise<void> {
+  const { config, self, network, clock, logger } = node;
+  if (self.role !== 'seeder') {
+    const refuse = (): never => {
+      throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run this command on a seeder');
+    };
+    node.serve(showJoinToken, refuse);
+    return node.serve(revokeJoinTokens, refuse);
+  }
+  const { createJoinTickets, createJoinToken } = await import('../../cluster/open-network.ts');
+  const keyFile = joinPath(config.node.dataDirectory, 'join.key');
+  const tickets = createJoinTickets(node, { keyFile, clusterKeyFile: config.network.clusterKeyFile });
+  network.handleJoins(async (ticket, host) => {
+    const answer = await tickets.redeem(ticket);
+    if (answer !== 'expired' && answer !== 'revoked') logger.info('gave the cluster key for a join token', { host });
+    return answer;
+  });
+  node.serve(showJoinToken, async ({ args: { expires = DEFAULT_LIFE } }) => {
+    const lifeMs = parseDuration(String(expires)) ?? 0;
+    if (!(lifeMs > 0 && lifeMs <= MAX_LIFE_MS))
+      throw new ControlError('CONTROL_BAD_REQUEST', '--expires must be a time such as 10m or 7d, and at most 365d');
+    const expiresMs = Math.floor(clock.wallMs() + lifeMs);
+    const ticket = await tickets.issue(expiresMs);
+    const token = await createJoinToken(config, { ticket, seeder: network.peerId, addresses: network.addresses() });
+    return { token, command: `quarry join ${token}`, expiresMs };
+  });
+  node.serve(revokeJoinTokens, async () => {
+    await tickets.revoke();
+    return { isRevoked: true } as const;
+  });
+}
+
+/** Tells a person how to use the token without making it the argument of a command. */
+export function joinAdvice({ token, expiresMs }: ShownToken): string {
+  const until = `${new Date(expiresMs).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
+  return `On each compute host, run "quarry join --glance URL" and paste this token:\n\n  ${token}\n\nKeep it secret: every host that has it can join until ${until}. "quarry join --revoke" ends it earlier.`;
+}
+
+interface SeederOptions {
+  readonly show?: boolean;
+  readonly expires?: string;
+  readonly revoke?: boolean;
+}
 
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('join')
-    .argument('[token]', 'The token that a seeder prints')
+    .argument('[token]', 'The token of a seeder. Without it, Quarry asks for it')
     .description('Make this host a node of a cluster')
     .option('--token-file <file>', 'Read the token from a file; "-" reads standard input')
-    .option('--show', 'On a seeder: print the command with which other hosts join')
+    .option('--show', 'On a seeder: print a token with which other hosts join')
+    .addOption(
+      new Option('--expires <time>', `With --show: how long it works (default: ${DEFAULT_LIFE})`).implies({
+        show: true,
+      }),
+    )
+    .addOption(
+      new Option('--revoke', 'On a seeder: end all its tokens. Hosts that have joined stay').conflicts([
+        'show',
+        'expires',
+      ]),
+    )
     .option('--force', 'Leave the cluster to which this host belongs')
-    .option('--no-start', 'Only write the configuration, without a connection')
+    .option('--no-start', 'Only get the cluster key and write the configuration')
     .addHelpText(
       'after',
-      examples('quarry join qjoin1_…', 'quarry join --token-file token --glance http://controller:9292'),
+      examples('quarry join --show --expires 1h', 'quarry join --token-file token --glance http://controller:9292'),
     )
     .addHelpText(
       'after',
       `
-The token is a secret: it contains the cluster key. Other users of a host can see the arguments
-of its commands. If there are any, use --token-file or the environment variable QUARRY_JOIN_TOKEN.`,
+The token is a secret, and other users can see the arguments of a command while it starts.
+So paste it, or use --token-file or the environment variable QUARRY_JOIN_TOKEN.`,
     );
   cli.run(
     command,
-    async (session, options: JoinOptions & { readonly show?: boolean }, [token]) => {
-      if (options.show === true)
-        return session.terminal.result(await session.send(showJoinToken), (shown) => shown.command);
+    async (session, options: JoinOptions & SeederOptions, [token]) => {
+      const { terminal, send } = session;
+      const { show, expires = DEFAULT_LIFE, revoke } = options;
+      if (revoke === true)
+        return terminal.result(
+          await send(revokeJoinTokens),
+          () => 'Revoked all join tokens of this seeder. Hosts that have joined stay.',
+        );
+      if (show === true)
+        return terminal.result(await send(showJoinToken, { expires }), (shown) =>
+          process.stdout.isTTY ? joinAdvice(shown) : shown.command,
+        );
       const { joinCluster } = await import('./join-cluster.ts');
       await joinCluster(session, token, options);
     },

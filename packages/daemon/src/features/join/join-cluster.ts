@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { readFile, stat } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
+import { createInterface } from 'node:readline/promises';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { errorCode, makeDirectory } from '@quarry/runtime';
@@ -10,7 +11,7 @@ import { CliError } from '../../cli/cli-error.ts';
 import type { GivenSettings, Session } from '../../cli/feature-cli.ts';
 import { explainConnection } from '../../cluster/explain-connection.ts';
 import { hostOfAddress } from '../../cluster/member-names.ts';
-import { parseJoinToken, readClusterKey, tryToConnect } from '../../cluster/open-network.ts';
+import { fetchClusterKey, parseJoinToken, readClusterKey, tryToConnect } from '../../cluster/open-network.ts';
 import type { JoinToken } from '../../cluster/open-network.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import { codesOf } from '../../common/daemon-error.ts';
@@ -33,7 +34,7 @@ const CONNECTED_WITHIN_MS = 15_000;
 /** Checks that this host can join the cluster of the token, and changes nothing if it cannot. Rejects with CliError. */
 export async function joinCluster(session: Session, word: string | undefined, options: JoinOptions): Promise<void> {
   const { terminal, clock, signal } = session;
-  const token = parseJoinToken(await readToken(word, options.tokenFile));
+  const token = parseJoinToken((await readToken(word, options.tokenFile, signal)).replace(/^\s*quarry join /, ''));
   const file = options.config ?? packagedConfig.node;
   const before = session.config();
   if (options.start && (await findStatus(session))?.role === 'seeder')
@@ -43,18 +44,21 @@ export async function joinCluster(session: Session, word: string | undefined, op
     );
 
   const key = options.force === true ? undefined : await findClusterKey(before);
-  if (key !== undefined && key !== token.clusterKey)
+  const failed = (error: unknown): never => {
+    signal.throwIfAborted();
+    throw errorCode(error) === 'SWARM_BAD_IDENTITY' ? error : notConnected(token, error);
+  };
+  // A host that has joined this seeder may run the command again, also after the token has ended.
+  const ownKey = before.trust.publishers.includes(token.seeder) ? key : undefined;
+  if (options.start || ownKey === undefined)
+    terminal.note(`Connecting to ${token.addresses.map(hostOfAddress).join(', ')} ...`);
+  const clusterKey = ownKey ?? (await fetchClusterKey(token, { clock, signal }).catch(failed));
+  if (key !== undefined && key !== clusterKey)
     throw new CliError(
       'CLI_BAD_ARGUMENT',
-      `this host belongs to another cluster: its key in ${before.network.clusterKeyFile} is not the one in the token. --force replaces it`,
+      `this host belongs to another cluster: its key in ${before.network.clusterKeyFile} is not that of the seeder. --force replaces it`,
     );
-  if (options.start) {
-    terminal.note(`Connecting to ${token.addresses.map(hostOfAddress).join(', ')} ...`);
-    await tryToConnect(token, { clock, signal }).catch((error: unknown) => {
-      signal.throwIfAborted();
-      throw notConnected(token, error);
-    });
-  }
+  if (options.start) await tryToConnect({ ...token, clusterKey }, { clock, signal }).catch(failed);
 
   const { bootstrap } = before.network;
   const known = key === undefined ? { bootstrap: [], publishers: [] } : { bootstrap, ...before.trust };
@@ -64,7 +68,7 @@ export async function joinCluster(session: Session, word: string | undefined, op
     chosenSettings(session.flags(), before),
     await readJoinedSettings(file),
   );
-  const isChanged = await writeNodeConfig(file, before, { clusterKey: token.clusterKey, settings });
+  const isChanged = await writeNodeConfig(file, before, { clusterKey, settings });
   const written = joinFileOf(file);
   terminal.note(isChanged ? `The configuration is written to ${written}.` : `${written} was up to date.`);
   if (!options.start)
@@ -131,7 +135,7 @@ async function findStatus({ send }: Session): Promise<DaemonStatus | undefined> 
   });
 }
 
-async function readToken(word: string | undefined, file: string | undefined): Promise<string> {
+async function readToken(word: string | undefined, file: string | undefined, signal: AbortSignal): Promise<string> {
   if (file === '-') return await text(process.stdin);
   if (file !== undefined)
     return await readFile(file, 'utf8').catch((cause: unknown) => {
@@ -139,9 +143,13 @@ async function readToken(word: string | undefined, file: string | undefined): Pr
     });
   const token = word ?? process.env.QUARRY_JOIN_TOKEN;
   if (token !== undefined) return token;
+  if (process.stdin.isTTY) {
+    using lines = createInterface({ input: process.stdin, output: process.stderr, terminal: false });
+    return await lines.question('Paste the token that "quarry join --show" prints on the seeder: ', { signal });
+  }
   throw new CliError(
     'CLI_BAD_ARGUMENT',
-    'the join token is missing. Run "quarry join --show" on a seeder, and give the token as an argument or with --token-file',
+    'the join token is missing. Run "quarry join --show" on a seeder, and give the token with --token-file',
   );
 }
 

@@ -1,8 +1,14 @@
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
-import { createVirtualClock, systemRandom } from '@quarry/runtime';
-import { createIdentity, encodeJoinToken, generateClusterKey } from '@quarry/network';
+import { createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
+import {
+  createIdentity,
+  createLibp2pNetwork,
+  encodeJoinToken,
+  generateClusterKey,
+  parseClusterKey,
+} from '@quarry/network';
 import { expect, onTestFinished, test } from 'vitest';
 import { createTerminal } from '../../../src/cli/terminal.ts';
 import { createProgram } from '../../../src/commands/run-cli.ts';
@@ -16,9 +22,16 @@ async function createHost() {
   const screen = { write: (part: string) => void (text += part) };
   const terminal = createTerminal({ out: screen, err: screen }, clock, { isJson: false });
   const { signal } = new AbortController();
-  const { peerId: seeder } = await createIdentity(systemRandom);
-  const clusterKey = generateClusterKey(systemRandom);
-  const token = encodeJoinToken({ clusterKey, seeder, addresses: ['/ip4/10.0.0.1/tcp/4747'] });
+  const identity = await createIdentity(systemRandom);
+  const seeder = identity.peerId;
+  const key = generateClusterKey(systemRandom);
+  const network = await createLibp2pNetwork(
+    { identity, clusterKey: parseClusterKey(key), clock, random: systemRandom, logger: silentLogger },
+    { listen: ['/ip4/127.0.0.1/tcp/0'] },
+  );
+  onTestFinished(() => network.close());
+  network.handleJoins(async () => key);
+  const token = encodeJoinToken({ ticket: new Uint8Array(22), seeder, addresses: network.addresses() });
   const file = join(directory, 'node.toml');
 
   /** Resolves to the output. */

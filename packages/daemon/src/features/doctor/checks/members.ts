@@ -90,7 +90,7 @@ function connectionFindings({ members, unreachable, strangers }: DaemonFacts): r
     .map(({ host, agoMs }) =>
       warning(
         `${host} tried to connect with another cluster key ${formatDuration(agoMs)} ago`,
-        'If it belongs to this cluster, run "quarry join --show" on a seeder. Then run the printed command on that host, with --force.',
+        'If it belongs to this cluster, run "quarry join --show" on a seeder. Then run "quarry join --force" on that host, with the new token.',
       ),
     );
   return [...outgoing, ...incoming];
