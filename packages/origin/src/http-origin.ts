@@ -21,6 +21,8 @@ export interface HttpOriginOptions {
 
 /** Requests after which a version that no mirror has shown is taken to be gone. */
 const MAX_TRIES = 32;
+/** Answers to a range from servers that may still send the whole file. An empty file has no range either. */
+const REFUSES_RANGE: readonly number[] = [httpStatus.badRequest, httpStatus.rangeNotSatisfiable, 501];
 
 /** How to get one version of a file again. */
 interface Way {
@@ -28,7 +30,7 @@ interface Way {
   movedTo?: URL | undefined;
   /** Whether HEAD does not work. */
   needsGet?: boolean;
-  /** Of its blocks, if headers do not identify it. */
+  /** The digests of its blocks, if headers do not identify it. */
   digests?: readonly string[];
 }
 
@@ -96,7 +98,15 @@ export function createHttpOrigin({ clock }: { readonly clock: Clock }, options: 
           if (!response) throw changedError(image);
           return response;
         };
-        const source = { image, what: file.what, ranges, maxDiscardBytes, refusesRangeBy: [], request, onSkip };
+        const source = {
+          image,
+          what: file.what,
+          ranges,
+          maxDiscardBytes,
+          refusesRangeBy: REFUSES_RANGE,
+          request,
+          onSkip,
+        };
         const read = (part: ByteRange) =>
           readBody({ ...source, canRange: canRange(image), async check() {} }, rangeOf(image, part));
         if (digests) return yield* readChecked(read, { image, digests }, range);
@@ -143,8 +153,7 @@ function fileAt(client: HttpClient, ref: ImageRef, way: Way, call: Call) {
       way.needsGet = true;
     }
     const response = await ask({ method: 'GET', headers: { range: 'bytes=0-0' }, isLast });
-    const isEmpty = response.status === httpStatus.rangeNotSatisfiable;
-    if (!isSuccess(response) && !isEmpty) throw await failed(response, what, { ref });
+    if (!isSuccess(response) && !REFUSES_RANGE.includes(response.status)) throw await failed(response, what, { ref });
     await response.discard();
     return response;
   };

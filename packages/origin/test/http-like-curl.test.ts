@@ -62,6 +62,10 @@ const servers: Record<string, (content: () => readonly [Uint8Array, number]) => 
     response.write(content()[0]);
     response.end();
   },
+  'an error for each range': (content) => (request, response) => {
+    if (request.headers.range !== undefined) return void response.writeHead(501).end();
+    serveBytes(request, response, content()[0], { headers: { etag: `"${content()[1]}"` } });
+  },
   'a connection that ends at each HEAD': (content) => (request, response) => {
     if (request.method === 'HEAD') return void response.destroy();
     serveBytes(request, response, content()[0], { headers: { etag: `"${content()[1]}"` } });
