@@ -5,8 +5,8 @@ import type { ImageRef } from './ids.ts';
 import type { ByteReader } from './bytes.ts';
 
 /**
- * The origin returns these values only to callers that may read the image. A node that knows the key may read the image
- * too. Nodes refer to a private image by values derived from its key, which reveal nothing to nodes without the key.
+ * The origin returns these values only to callers that may see the image. A node that knows the key can read the image.
+ * Nodes refer to a private image by values derived from its key, which reveal nothing to nodes without the key.
  */
 export interface ImageKey {
   readonly ref: ImageRef;
@@ -18,7 +18,7 @@ declare const brand: unique symbol;
 /** Identifies a private image to nodes that know its key: 64 lower-case hex digits. Not a secret. */
 export type ImageLocator = string & { readonly [brand]: 'ImageLocator' };
 
-const LOCATOR = Buffer.from('quarry image locator v1\0', 'latin1');
+const LOCATOR = Buffer.from('quarry image locator v2\0', 'latin1');
 const SECRET = Buffer.from('quarry image secret v1\0', 'latin1');
 const PROOF = Buffer.from('quarry image proof v1\0', 'latin1');
 

@@ -31,7 +31,8 @@ export { decodeManifest, encodeManifest } from './manifest.ts';
 export type { ExtentTable, Manifest } from './manifest.ts';
 export { createPackDescriptor, decodePackDescriptor, encodePackDescriptor } from './pack-codec.ts';
 export * from './pack-descriptor.ts';
-export { checkPackProof, makePackProof, packLocator, packSalt } from './pack-secret.ts';
+export { checkPackProof, makePackProof, packLocator } from './pack-secret.ts';
+export { isSameOwnSalt, packSalt, provenSources, saltSeed } from './pack-salt.ts';
 export type { ProofPeers } from './pack-secret.ts';
 export {
   chooseEncoding,

@@ -8,7 +8,7 @@ export const limits = {
   /** Bytes of a digest, a pack id or a manifest id (BLAKE3-256). */
   digestBytes: 32,
   /** Bytes of the salt of a private pack. */
-  saltBytes: 32,
+  saltBytes: 256,
   /** Bytes of a `fixed-64k` chunk. The last chunk of an image may be shorter. */
   fixedChunkBytes: (64 * 1024) as number,
   /** Smallest, mean and largest `cdc-64k` chunk. The last chunk of an image may be smaller than the smallest. */
@@ -22,8 +22,8 @@ export const limits = {
   maxChunksPerPiece: 16,
   /** 16 chunks of 256 KiB. */
   maxPieceBytes: (16 * 256 * 1024) as number,
-  /** Header, domain, salt, 4,096 digests and lengths: 4,096 × (32 + 3) + 128. */
-  maxDescriptorBytes: (4096 * 35 + 128) as number,
+  /** Header, domain, salt, 4,096 digests and lengths: 4,096 × (32 + 3) + 352. */
+  maxDescriptorBytes: (4096 * 35 + 352) as number,
   maxManifestBytes: (64 * 1024 * 1024) as number,
   maxManifestPacks: (1 << 17) as number,
   maxManifestExtents: (1 << 22) as number,

@@ -14,8 +14,8 @@ import type { ImageHash } from './image-key.ts';
 // chunk used in this pack, the number of chunks minus one and, if the cutter does not fix it, the length. Most extents
 // need 3 bytes (FORMAT.md).
 const MAGIC = 'QMF1';
-/** A manifest with at least one private pack, which is listed with its secret. */
-const PRIVATE_MAGIC = 'QMF2';
+/** A manifest with at least one private pack, which is listed with its secret. `QMF2` is no longer read. */
+const PRIVATE_MAGIC = 'QMF3';
 const KIND_ID = 0;
 const KIND_SECRET = 1;
 const TAG_ZEROS = 0;

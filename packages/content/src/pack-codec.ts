@@ -10,7 +10,10 @@ import { packLocator } from './pack-secret.ts';
 /** A public pack, or a private one from an early version of Quarry, which nodes no longer announce or send. */
 const MAGIC = 'QPK1';
 /** A private pack with a salt. */
-const PRIVATE_MAGIC = 'QPK2';
+const PRIVATE_MAGIC = 'QPK3';
+/** A private pack from a version in which several images shared it. Nodes no longer announce or send it. */
+const SHARED_MAGIC = 'QPK2';
+const SHARED_SALT_BYTES = 32;
 /** Every chunk but the last has 64 KiB. Only the length of the last chunk follows. */
 const UNIFORM = 0;
 /** The length of each chunk follows. */
@@ -18,7 +21,7 @@ const TABLE = 1;
 
 /**
  * Creates the descriptor of a new pack. `digests` has 32 bytes for each of `lengths`, in the order of the chunks in the
- * pack. A private pack needs a salt of 32 bytes (`packSalt`), so that its id cannot be guessed from its content. A
+ * pack. A private pack needs a salt (`packSalt`), so that its id cannot be guessed from its content. A
  * public pack has no salt.
  * @throws TypeError if the lengths do not match, there are 0 or more than 4,096 chunks, a length is not 1 to 256 KiB,
  * or the salt does not match the domain
@@ -52,15 +55,15 @@ export function createPackDescriptor(parts: {
   if (hasRepeatedDigest(digests, count)) {
     throw new ContentError('CONTENT_MALFORMED', 'a pack holds each chunk once, and these digests name one twice');
   }
-  return { ...namesOf(encodePackDescriptor(unnamed), salt), ...unnamed };
+  return { ...namesOf(encodePackDescriptor(unnamed), magicOf(salt)), ...unnamed };
 }
 
 /** The canonical bytes, whose BLAKE3 digest identifies the pack. At most `limits.maxDescriptorBytes`. */
 export function encodePackDescriptor(descriptor: Omit<PackDescriptor, 'id' | 'secret'>): Uint8Array {
   const { chunkCount, digests, offsets, salt } = descriptor;
   const uniform = isUniform(offsets, chunkCount);
-  const writer = new ByteWriter(128 + digests.length + (uniform ? 0 : 3 * chunkCount));
-  writer.magic(salt ? PRIVATE_MAGIC : MAGIC);
+  const writer = new ByteWriter(352 + digests.length + (uniform ? 0 : 3 * chunkCount));
+  writer.magic(magicOf(salt));
   writer.text(descriptor.domain);
   if (salt) writer.raw(salt);
   writer.u16(chunkCount);
@@ -79,19 +82,20 @@ export function encodePackDescriptor(descriptor: Omit<PackDescriptor, 'id' | 'se
  */
 export function decodePackDescriptor(bytes: Uint8Array, expectedId?: PackId): PackDescriptor {
   checkEncodedBytes('pack descriptor', bytes, limits.maxDescriptorBytes);
-  const isPrivate = Buffer.from(bytes.subarray(0, PRIVATE_MAGIC.length)).toString('latin1') === PRIVATE_MAGIC;
-  const { id, secret } = namesOf(bytes, isPrivate);
+  const magic = Buffer.from(bytes.subarray(0, MAGIC.length)).toString('latin1');
+  const isPrivate = magic === PRIVATE_MAGIC || magic === SHARED_MAGIC;
+  const { id, secret } = namesOf(bytes, magic);
   if (expectedId !== undefined && id !== expectedId) {
     throw new ContentError('CONTENT_DIGEST_MISMATCH', `the data belongs to pack ${id}, not to ${expectedId}`, {
       details: { expected: expectedId, actual: id },
     });
   }
   const reader = new ByteReader(bytes, 'pack descriptor');
-  reader.magic(isPrivate ? PRIVATE_MAGIC : MAGIC);
+  reader.magic(isPrivate ? magic : MAGIC);
   const text = reader.text();
   const domain = reader.checked(() => checkedDomain(text));
   if (isPrivate && domain === publicDomain) throw reader.malformed('has a salt although it is public');
-  const salt = isPrivate ? reader.copy(limits.saltBytes) : undefined;
+  const salt = isPrivate ? reader.copy(magic === SHARED_MAGIC ? SHARED_SALT_BYTES : limits.saltBytes) : undefined;
   const count = reader.u16();
   if (count < 1 || count > limits.maxChunksPerPack) {
     throw reader.malformed(`declares ${count} chunks instead of 1 to ${limits.maxChunksPerPack}`);
@@ -108,9 +112,15 @@ export function decodePackDescriptor(bytes: Uint8Array, expectedId?: PackId): Pa
   return { id, secret, domain, salt, digests, offsets, ...shapeOf(count) };
 }
 
-function namesOf(encoded: Uint8Array, isPrivate: unknown): Pick<PackDescriptor, 'id' | 'secret'> {
+function magicOf(salt: Uint8Array | undefined): string {
+  if (!salt) return MAGIC;
+  return salt.length === SHARED_SALT_BYTES ? SHARED_MAGIC : PRIVATE_MAGIC;
+}
+
+function namesOf(encoded: Uint8Array, magic: string): Pick<PackDescriptor, 'id' | 'secret'> {
   const digest = new Uint8Array(digestOf(encoded));
-  return isPrivate ? { id: packLocator(digest), secret: digest } : { id: packIdFrom(digest), secret: undefined };
+  if (magic === PRIVATE_MAGIC) return { id: packLocator(digest), secret: digest };
+  return { id: magic === SHARED_MAGIC ? packLocator(digest) : packIdFrom(digest), secret: undefined };
 }
 
 function checkSalt(domain: Domain, salt: Uint8Array | undefined): void {

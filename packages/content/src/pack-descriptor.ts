@@ -13,13 +13,13 @@ export interface PackDescriptor {
   readonly id: PackId;
   readonly domain: Domain;
   /**
-   * 32 random-looking bytes that make the id of a private pack unguessable. Undefined for a public pack, and for a
+   * Random-looking bytes that make the id of a private pack unguessable. Undefined for a public pack, and for a
    * private pack from an early version of Quarry.
    */
   readonly salt: Uint8Array | undefined;
   /**
-   * A node that knows the secret may read the pack (FORMAT.md, "Private packs"). 32 bytes; undefined if `salt` is
-   * undefined.
+   * A node that knows the secret may read the pack (FORMAT.md, "Private packs"). 32 bytes; undefined for a public
+   * pack, and for a private pack from an earlier version.
    */
   readonly secret: Uint8Array | undefined;
   /** 1 to 4,096. */
@@ -36,7 +36,7 @@ export interface PackDescriptor {
 
 /**
  * Which nodes may read a pack from this node: all nodes, nodes that prove that they know its secret, or none. The last
- * is for private packs from early versions of Quarry: they have no secret, and their ids were announced publicly.
+ * is for private packs from earlier versions of Quarry: hosts that may not read them can know their id or secret.
  */
 export type PackAccess =
   | { readonly kind: 'open' }

@@ -56,7 +56,7 @@ export const anyDescriptor: fc.Arbitrary<PackDescriptor> = fc
   .map(({ domain: owner, lengths, seed, isOlder }) => packOf(owner, lengths, seed, isOlder));
 
 function packOf(owner: Domain, lengths: readonly number[], seed: number, isOlder: boolean): PackDescriptor {
-  const salt = owner === publicDomain ? undefined : digestOf(Buffer.from(`salt ${seed % 3}`));
+  const salt = owner === publicDomain ? undefined : Buffer.alloc(256, `salt ${seed % 3}`);
   const pack = createPackDescriptor({ domain: owner, lengths, digests: digests(lengths.length, seed), salt });
   return isOlder ? unsalted(pack) : pack;
 }

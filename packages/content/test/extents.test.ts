@@ -18,7 +18,7 @@ const pack = (lengths: number[], owner: Domain = publicDomain): PackDescriptor =
     domain: owner,
     lengths,
     digests: digests(lengths.length),
-    salt: owner === publicDomain ? undefined : new Uint8Array(32),
+    salt: owner === publicDomain ? undefined : new Uint8Array(256),
   });
 
 describe('the extents of any manifest', () => {

@@ -39,7 +39,7 @@ function packOf(owner: ReturnType<typeof domain>, chunks: readonly Uint8Array[])
     domain: owner,
     digests: Buffer.concat(chunks.map((chunk) => digestOf(chunk))),
     lengths: chunks.map((chunk) => chunk.length),
-    salt: owner === publicDomain ? undefined : new Uint8Array(32).fill(0x5a),
+    salt: owner === publicDomain ? undefined : new Uint8Array(256).fill(0x5a),
   });
 }
 

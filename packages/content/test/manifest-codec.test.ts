@@ -75,7 +75,7 @@ function forged(parts: {
 }): Uint8Array {
   const { cutter = fixed64k, packs = [], extents, kinds } = parts;
   const writer = new ByteWriter();
-  writer.magic(kinds ? 'QMF2' : 'QMF1');
+  writer.magic(kinds ? 'QMF3' : 'QMF1');
   writer.text(parts.owner ?? (kinds ? 'project:red' : 'public'));
   writer.u8(parts.code ?? (cutter.name === 'fixed-64k' ? 1 : 2));
   for (const bytes of [cutter.minBytes, cutter.meanBytes, cutter.maxBytes]) writer.varint(bytes);

@@ -16,7 +16,7 @@ const pack = (lengths: number[]): PackDescriptor =>
   createPackDescriptor({ domain: publicDomain, lengths, digests: digests(lengths.length) });
 
 const red = domain('project:red');
-const salt = (seed: number): Uint8Array => new Uint8Array(32).fill(seed);
+const salt = (seed: number): Uint8Array => new Uint8Array(256).fill(seed);
 const privatePack = (seed = 1): PackDescriptor =>
   createPackDescriptor({ domain: red, lengths: [65536, 3], digests: digests(2), salt: salt(seed) });
 

@@ -20,7 +20,7 @@ const nonce = new Uint8Array(12).fill(5);
 
 async function partsOf(name: string): Promise<ImageParts> {
   const digests = digestOf(Buffer.from(name));
-  const salt = new Uint8Array(32).fill(1);
+  const salt = new Uint8Array(256).fill(1);
   const descriptor = createPackDescriptor({ domain: project, digests, lengths: [65_536], salt });
   const builder = createManifestBuilder({ domain: project, cutter: fixed64k });
   builder.addSecret(descriptor.id, descriptor.secret ?? expect.fail('a private pack has a secret'));

@@ -20,7 +20,11 @@ async function planWith(shared: readonly number[]): Promise<{ readonly plan: Fet
   };
   const needs = new Map([[wanted.descriptor.id, fullChunkSet(wanted.descriptor.chunkCount)]]);
   const present: PackStore['present'] = (pack) => store.present(pack);
-  const plan = await planFetch({ store: { present, findChunks } }, needs, () => wanted.descriptor);
+  const plan = await planFetch(
+    { store: { present, findChunks, access: (pack) => store.access(pack) } },
+    needs,
+    () => wanted.descriptor,
+  );
   await store.close();
   return { plan, askedFor };
 }

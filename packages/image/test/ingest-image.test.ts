@@ -144,7 +144,7 @@ describe('an ingested image', () => {
     expect([...extentsOf(manifest)].map(({ length }) => length / CHUNK)).toEqual([1, 3]);
   });
 
-  test('of a project uses public chunks and its own, never those of another project', async () => {
+  test('of a project uses public chunks, never those of another project', async () => {
     const node = createTestNode();
     const [shared, secret] = [diskImage(4, 1), noise(4 * CHUNK, 2)];
     const source = { imageBytes: undefined, bytes: streamOf(Buffer.concat([shared])) };
@@ -154,7 +154,6 @@ describe('an ingested image', () => {
       ingestImage(node, { ref: imageRef(project), domain: domain(`project:${project}`), bytes: streamOf(image) });
     expect((await ingestFor('a')).report).toMatchObject({ knownBytes: 4 * CHUNK, newBytes: 4 * CHUNK });
     expect((await ingestFor('b')).report).toMatchObject({ knownBytes: 4 * CHUNK, newBytes: 4 * CHUNK });
-    expect((await ingestFor('a')).report).toMatchObject({ knownBytes: 8 * CHUNK, newBytes: 0 });
   });
 
   test('of a project makes the same private packs on the same node each time, and others on another', async () => {
@@ -171,19 +170,6 @@ describe('an ingested image', () => {
     const again = await ingestOn({ ...node, store: createMemoryPackStore() });
     expect(again.manifest).toEqual(manifest);
     expect((await ingestOn(other)).manifest.packs).not.toEqual(manifest.packs);
-  });
-
-  test('of a project tells the secrets of private packs that were here before, too', async () => {
-    const node = createTestNode();
-    const owner = { domain: domain('project:a') };
-    await ingestImage(node, { ref: imageRef('base'), domain: publicDomain, bytes: streamOf(diskImage(2, 3)) });
-    const before = await ingestImage(node, { ref: imageRef('a'), ...owner, bytes: streamOf(diskImage(4, 1)) });
-    const image = Buffer.concat([diskImage(4, 1), diskImage(2, 3), noise(CHUNK, 2)]);
-    const { manifest } = await ingestImage(node, { ref: imageRef('b'), ...owner, bytes: streamOf(image) });
-    expect(manifest.packs).toHaveLength(3);
-    expect(manifest.secrets.size).toBe(2);
-    for (const [pack, secret] of before.manifest.secrets) expect(manifest.secrets.get(pack)).toEqual(secret);
-    expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 
   test('of a project uses no chunk of a pack of an older build, which nobody would be given', async () => {

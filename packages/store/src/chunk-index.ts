@@ -27,6 +27,7 @@ export interface ChunkIndex {
     options: {
       readonly domains: readonly Domain[];
       readonly allowAbsent: boolean;
+      readonly where?: ((pack: PackId) => boolean) | undefined;
       readonly signal?: AbortSignal | undefined;
     },
   ): Promise<readonly (ChunkLocation | undefined)[]>;
@@ -100,6 +101,7 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
     digests: Uint8Array,
     asked: readonly number[],
     { present, absent }: Found,
+    where: (pack: PackId) => boolean,
   ): Promise<void> => {
     if (countIn(domain) === 0) return;
     const entries = await database.findMany(chunkKeys(domain, gather(digests, asked)));
@@ -112,7 +114,7 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
         const pack = findByNumber(location.number);
         if (!pack || pack.isGone || pack.isHidden || pack.domain !== domain || chunk >= pack.chunkCount) continue;
         const isPresent = hasChunk(pack.presence.present, chunk);
-        if ((!isPresent && absent[at]) || !isLocationOf(location, pack.id, digest)) continue;
+        if ((!isPresent && absent[at]) || !isLocationOf(location, pack.id, digest) || !where(pack.id)) continue;
         (isPresent ? present : absent)[at] = { pack: pack.id, chunk };
         if (isPresent) break;
       }
@@ -130,7 +132,7 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
       await update(pack, descriptor, false);
     },
     settled,
-    async find(digests, { domains, allowAbsent, signal }) {
+    async find(digests, { domains, allowAbsent, where = () => true, signal }) {
       await settled();
       const count = digests.length / limits.digestBytes;
       const found: Found = { present: Array.from({ length: count }), absent: Array.from({ length: count }) };
@@ -138,7 +140,7 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
         let asked = Array.from({ length: Math.min(BATCH, count - first) }, (_, i) => first + i);
         for (const domain of domains) {
           signal?.throwIfAborted();
-          if (asked.length > 0) await findInDomain(domain, digests, asked, found);
+          if (asked.length > 0) await findInDomain(domain, digests, asked, found, where);
           asked = asked.filter((at) => found.present[at] === undefined);
         }
       }

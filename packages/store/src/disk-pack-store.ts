@@ -81,10 +81,10 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
       const pack = known.find(id);
       return pack && packAccess(pack);
     },
-    findChunks: (digests, { domains, allowAbsent = false, signal }) =>
+    findChunks: (digests, { domains, allowAbsent = false, where, signal }) =>
       calls.run(signal, async () => {
         if (digests.length % limits.digestBytes !== 0) throw new TypeError('digests are 32 bytes each');
-        return await index.find(digests, { domains, allowAbsent, signal });
+        return await index.find(digests, { domains, allowAbsent, where, signal });
       }),
     writePiece: (piece, { signal } = {}) =>
       calls.run(signal, async () => {

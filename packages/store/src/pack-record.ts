@@ -38,7 +38,9 @@ export interface PackRecord {
 /** Version 1 has no frames. */
 const VERSION = 2;
 /** Version 2 with a secret. */
-const PRIVATE_VERSION = 3;
+const PRIVATE_VERSION = 6;
+/** The same layout, for a pack that several images shared. Its secret is ignored, so the pack is sent to no host. */
+const SHARED_VERSION = 3;
 /** Added to the version if the chunks are in another file. */
 const WITH_SOURCE = 2;
 const MAX_PATH_BYTES = 4096;
@@ -48,9 +50,9 @@ const FRAME_BYTES = 8;
 const NO_FRAMES = new Uint8Array(0);
 
 /**
- * Format of version 2, with little-endian integers: version u8; number varint; domain text; in version 3 the secret, 32
+ * Format of version 2, with little-endian integers: version u8; number varint; domain text; in version 6 the secret, 32
  * bytes; chunks u16; present bytes, stored bytes and data end varint; bits; number of frames u16; each frame, sorted by
- * piece: piece u8, size u24, checksum u32; in versions 4 and 5 (like 2 and 3) the source; 8 bytes of the BLAKE3 of
+ * piece: piece u8, size u24, checksum u32; in versions 4 and 8 (like 2 and 6) the source; 8 bytes of the BLAKE3 of
  * everything before.
  */
 export function encodePackRecord(record: PackRecord): Uint8Array {
@@ -99,11 +101,13 @@ export function decodePackRecord(bytes: Uint8Array): PackRecord {
   }
   const fields = new ByteReader(body, 'pack record');
   const written = fields.u8();
-  if (written < 1 || written > PRIVATE_VERSION + WITH_SOURCE) throw fields.malformed('has an unknown version');
-  const hasSource = written > PRIVATE_VERSION;
+  const hasSource = [VERSION, SHARED_VERSION, PRIVATE_VERSION].includes(written - WITH_SOURCE);
   const version = hasSource ? written - WITH_SOURCE : written;
+  if (![1, VERSION, SHARED_VERSION, PRIVATE_VERSION].includes(version))
+    throw fields.malformed('has an unknown version');
   const number = fields.varint();
   const domainText = fields.text();
+  if (version === SHARED_VERSION) fields.view(limits.digestBytes);
   const secret = version === PRIVATE_VERSION ? fields.copy(limits.digestBytes) : undefined;
   const chunkCount = fields.u16();
   if (chunkCount < 1 || chunkCount > limits.maxChunksPerPack) throw fields.malformed(`declares ${chunkCount} chunks`);

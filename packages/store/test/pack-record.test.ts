@@ -138,7 +138,7 @@ test.for([
     'a pack with a secret',
     domain('project:p'),
     new Uint8Array(32).fill(0xee),
-    `03 01 0970726f6a6563743a70 ${'ee'.repeat(32)}`,
+    `06 01 0970726f6a6563743a70 ${'ee'.repeat(32)}`,
   ],
 ] as const)('a record of %s is laid out as FORMAT.md says', ([, owner, secret, head]) => {
   const bytes = encodePackRecord({
@@ -159,4 +159,10 @@ test.for([
         .toString('hex')
         .slice(0, 16),
   );
+});
+
+test('the secret of a pack that several images shared is ignored, so no host gets the pack', () => {
+  const body = Buffer.from(`03010970726f6a6563743a70${'ee'.repeat(32)}0100050505010000`, 'hex');
+  const record = decodePackRecord(Buffer.concat([body, digestOf(body).subarray(0, 8)]));
+  expect(record).toMatchObject({ domain: 'project:p', secret: undefined, chunkCount: 1, presentBytes: 5 });
 });

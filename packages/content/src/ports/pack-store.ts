@@ -43,13 +43,15 @@ export interface PackStore {
   access(pack: PackId): PackAccess | undefined;
   /**
    * Returns for each digest (32 bytes each, concatenated) a present chunk in one of `domains`. If there is none and
-   * `allowAbsent` is set, returns a known absent chunk. Otherwise returns undefined.
+   * `allowAbsent` is set, returns a known absent chunk. Otherwise returns undefined. `where` is called for each pack
+   * that has a chunk, until it accepts one.
    */
   findChunks(
     digests: Uint8Array,
     options: {
       readonly domains: readonly Domain[];
       readonly allowAbsent?: boolean;
+      readonly where?: ((pack: PackId) => boolean) | undefined;
       readonly signal?: AbortSignal | undefined;
     },
   ): Promise<readonly (ChunkLocation | undefined)[]>;

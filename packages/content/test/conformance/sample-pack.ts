@@ -59,7 +59,7 @@ export function samplePack(options: SamplePackOptions): SamplePack {
   };
   const chunks = [...shared, ...Array.from({ length: chunkCount }, (_, i) => chunkOf(chunkBytes(shared.length + i)))];
   const digests = Buffer.concat(chunks.map((chunk) => digestOf(chunk)));
-  const salt = domain === publicDomain ? undefined : digestOf(Buffer.from(`sample salt of ${domain}`));
+  const salt = domain === publicDomain ? undefined : Buffer.alloc(256, `sample salt of ${domain}`);
   const descriptor = createPackDescriptor({ domain, digests, lengths: chunks.map((chunk) => chunk.length), salt });
   const bytes = Buffer.concat(chunks);
   const run = (firstChunk: number, count: number): Uint8Array =>

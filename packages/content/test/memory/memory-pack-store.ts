@@ -42,11 +42,16 @@ function findCalls(
       const known = state.packs.get(pack);
       return known && packAccess(known.descriptor);
     },
-    async findChunks(digests, { domains, allowAbsent = false, signal }) {
+    async findChunks(digests, { domains, allowAbsent = false, where = () => true, signal }) {
       state.enter(signal);
       if (digests.length % limits.digestBytes !== 0) throw new TypeError('digests are 32 bytes each');
       return Array.from({ length: digests.length / limits.digestBytes }, (_, i) =>
-        state.findChunk(digests.subarray(i * limits.digestBytes, (i + 1) * limits.digestBytes), domains, allowAbsent),
+        state.findChunk(
+          digests.subarray(i * limits.digestBytes, (i + 1) * limits.digestBytes),
+          domains,
+          allowAbsent,
+          where,
+        ),
       );
     },
     async writePiece(piece, { signal } = {}) {

@@ -91,13 +91,18 @@ export class MemoryPacks {
     for (const listener of this.absentListeners) listener(pack.descriptor.id);
   }
 
-  findChunk(digest: Uint8Array, domains: readonly Domain[], allowAbsent: boolean): ChunkLocation | undefined {
+  findChunk(
+    digest: Uint8Array,
+    domains: readonly Domain[],
+    allowAbsent: boolean,
+    where: (pack: PackId) => boolean,
+  ): ChunkLocation | undefined {
     const found = domains.flatMap((domain) => this.locations.get(locationKey(domain, digest)) ?? []);
     const present = found.find((location) => {
       const pack = this.packs.get(location.pack);
-      return pack !== undefined && hasChunk(pack.present, location.chunk);
+      return pack !== undefined && hasChunk(pack.present, location.chunk) && where(location.pack);
     });
-    return present ?? (allowAbsent ? found[0] : undefined);
+    return present ?? (allowAbsent ? found.find(({ pack }) => where(pack)) : undefined);
   }
 
   read(pack: MemoryPack, chunks: readonly number[], into: Uint8Array): Uint8Array {

@@ -2,6 +2,7 @@
  * Opens the parts in `images/`.
  *   seed-images       reads images from an origin into the store
  *   openstack-files   keeps the files of Glance and Nova out of the public domain
+ *   unsafe-images     deletes images that an earlier version offered to too many hosts
  *   fetch-to-file     downloads an image into a file
  *   image-lifecycle   gives copies to other nodes (`choose-holders`), and deletes images (`sweep-images`)
  *   held-for-peers    images that this node keeps because a peer asked for it. `limit-fetch-rate` slows their download
@@ -29,13 +30,14 @@ import { createHeldForPeers } from '../images/held-for-peers.ts';
 import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle, isOfImage } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
-import { forgetOpenStackFiles, withoutOpenStackFiles } from '../images/openstack-files.ts';
+import { withoutOpenStackFiles } from '../images/openstack-files.ts';
 import { openSealedFiles } from '../images/sealed-files.ts';
 import type { RunningOriginReads } from '../images/seed-images.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
 import { createWatchedGlance } from '../images/sweep-images.ts';
+import { forgetUnsafeImages } from '../images/unsafe-images.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { createGlanceCheck, openOrigin, seedSources } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
@@ -84,7 +86,7 @@ export async function openImages(
   const watchedGlance = self.role === 'seeder' && glance ? createWatchedGlance(glance) : undefined;
   const images = createImageLifecycle({ ...deps, held, glance: watchedGlance }, config.images);
   lifecycle.onClose('images that are spread', () => images.close());
-  if (!isOffline) await forgetOpenStackFiles({ ...deps, images });
+  if (!isOffline) await forgetUnsafeImages({ ...deps, images });
   const labels = await openImageLabels(deps, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);
   swarm.handle({

@@ -8,6 +8,7 @@ import {
   limits,
   minus,
   plainBytesOf,
+  provenSources,
   publicDomain,
   removeChunk,
 } from '@quarry/content';
@@ -41,11 +42,11 @@ export interface FetchPlan {
 
 /**
  * Decides for each chunk of an image whether it is here, can be copied from another pack of this host, or must be
- * fetched. Copies come only from the pack's own domain and from `public`. Changes nothing. Call it before the packs are
- * added to the store: a chunk that the index does not contain is cheaper to look up.
+ * fetched. Copies come only from public packs, and from private packs that the author of the pack may read too. Changes
+ * nothing. Call it before the packs are added to the store: a chunk that the index lacks is cheaper to look up.
  */
 export async function planFetch(
-  deps: { readonly store: Pick<PackStore, 'present' | 'findChunks'> },
+  deps: { readonly store: Pick<PackStore, 'present' | 'findChunks' | 'access'> },
   needs: ReadonlyMap<PackId, ChunkSet>,
   descriptorOf: (pack: PackId) => PackDescriptor,
   options: Waiting = {},
@@ -92,14 +93,21 @@ export function withWants(
  * al., Sparse Indexing, FAST 2009): a run as long as the sample's step is always found.
  */
 async function findElsewhere(
-  store: Pick<PackStore, 'findChunks'>,
+  store: Pick<PackStore, 'findChunks' | 'access'>,
   descriptor: PackDescriptor,
   missing: ChunkSet,
   signal: AbortSignal | undefined,
 ): Promise<readonly LocalCopy[]> {
   const domains = descriptor.domain === publicDomain ? [publicDomain] : [descriptor.domain, publicDomain];
+  const [isProven, verdicts] = [provenSources(descriptor), new Map<PackId, boolean>()];
+  const where = (pack: PackId): boolean => {
+    const access = store.access(pack);
+    if (access?.kind !== 'secret') return access?.kind === 'open';
+    if (!verdicts.has(pack)) verdicts.set(pack, isProven(access.secret));
+    return verdicts.get(pack) === true;
+  };
   const find = async (chunks: readonly number[]): Promise<readonly LocalCopy[]> => {
-    const found = await store.findChunks(digestsOf(descriptor, chunks), { domains, signal });
+    const found = await store.findChunks(digestsOf(descriptor, chunks), { domains, where, signal });
     return found.flatMap((from, i) =>
       from && from.pack !== descriptor.id ? [{ from, chunk: chunks[i] as number }] : [],
     );

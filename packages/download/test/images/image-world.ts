@@ -65,7 +65,7 @@ export function imageOf(
   const descriptors = Array.from({ length: packs }, (_, at) => {
     const digests = Array.from({ length: chunks }, (_, i) => digestOf(Buffer.from(`${name} ${content} ${at} ${i}`)));
     const parts = { domain: owner, digests: Buffer.concat(digests), lengths: digests.map(() => 65_536) };
-    const pack = createPackDescriptor({ ...parts, salt: isPrivate ? new Uint8Array(32) : undefined });
+    const pack = createPackDescriptor({ ...parts, salt: isPrivate ? new Uint8Array(256) : undefined });
     for (let chunk = 0; chunk < chunks; chunk += 1) builder.addChunk(pack.id, chunk, 65_536);
     if (pack.secret) builder.addSecret(pack.id, pack.secret);
     return pack;

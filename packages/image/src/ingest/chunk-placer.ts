@@ -50,13 +50,17 @@ export class ChunkPlacer implements ChunkSink {
 
   constructor(
     deps: { readonly store: PackStore; readonly compute: Compute },
-    options: Omit<PackWriterOptions, 'onPack' | 'maxChunksToCome'>,
+    options: Omit<PackWriterOptions, 'onPack' | 'maxChunksToCome'> & {
+      /** Packs of earlier manifests of the same image. */
+      readonly earlierPacks?: ReadonlySet<PackId> | undefined;
+    },
   ) {
-    const { domain, signal } = options;
+    const { domain, earlierPacks, signal } = options;
     this.#deps = deps;
     this.#signal = signal;
     const domains = domain === publicDomain ? [publicDomain] : [domain, publicDomain];
-    this.#known = createKnownChunks(deps, { domains, signal });
+    const isOwn = (pack: PackId): boolean => this.#ownPacks.has(pack) || earlierPacks?.has(pack) === true;
+    this.#known = createKnownChunks(deps, { domains, isOwn, signal });
     this.#writer = new PackWriter(deps, {
       ...options,
       onPack: (pack) => {

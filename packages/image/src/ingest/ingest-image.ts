@@ -1,4 +1,4 @@
-import { createManifestBuilder, packSalt, publicDomain, signImageRecord } from '@quarry/content';
+import { createManifestBuilder, publicDomain, saltSeed, signImageRecord } from '@quarry/content';
 import type {
   CutterSpec,
   Domain,
@@ -12,7 +12,7 @@ import type {
   PackStore,
   Signer,
 } from '@quarry/content';
-import { errorCode, messageOf, type BufferPool, type Clock, type Logger } from '@quarry/runtime';
+import { errorCode, messageOf, type BufferPool, type Clock, type Logger, type Waiting } from '@quarry/runtime';
 import { ImageError, storeFailure } from '../image-error.ts';
 import { withoutThoseInUse } from '../remove-image.ts';
 import { createCompute, threadsForIngest, type Compute } from '../threads/compute.ts';
@@ -138,11 +138,12 @@ export async function ingestImage(
   const reading = beginLater(source.bytes);
   checkHashes(source);
   const algorithm = source.expectedHash?.algorithm ?? source.hash;
-  const salt = source.domain === publicDomain ? undefined : await packSalt(signer, source.domain);
+  const seed = source.domain === publicDomain ? undefined : await saltSeed(signer, source);
+  const earlierPacks = seed && (await findEarlierPacks(catalog, source, { signal }));
   const compute = deps.compute ?? createCompute({ maxThreads: threadsForIngest(encoding) });
   const file = store.referPack && source.file;
-  const packOptions = { domain: source.domain, salt, encoding, file, beginsSmall: options.isAwaited, signal };
-  const placer = new ChunkPlacer({ store, compute }, packOptions);
+  const packOptions = { domain: source.domain, seed, encoding, file, beginsSmall: options.isAwaited, signal };
+  const placer = new ChunkPlacer({ store, compute }, { ...packOptions, earlierPacks });
   const onBatch = (readBytes: number): void =>
     onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: placer.newBytes, newPacks: placer.newPacks });
   const hasher = algorithm === undefined ? undefined : createImageHasher(algorithm);
@@ -200,6 +201,23 @@ export async function ingestImage(
     await hasher?.discard();
     if (!deps.compute) await compute.close();
   }
+}
+
+/**
+ * The packs that this host has for the same image, such as the copy of a snapshot on a seeder. Using them again keeps
+ * their other holders as sources. The hash must be equal, because a name can have belonged to another image.
+ */
+async function findEarlierPacks(catalog: ImageCatalog, source: ImageSource, waiting: Waiting): Promise<Set<PackId>> {
+  const { ref, domain, expectedHash } = source;
+  const packs = new Set<PackId>();
+  for (const record of expectedHash ? await catalog.findRecords(ref, waiting) : []) {
+    if (record.domain !== domain || record.hash?.value !== expectedHash?.value) continue;
+    const manifest = await catalog.findManifest(record.manifest, waiting);
+    // Any host can sign a record that names the manifest of another image.
+    if (manifest?.hash?.value === expectedHash?.value)
+      for (const pack of manifest?.secrets.keys() ?? []) packs.add(pack);
+  }
+  return packs;
 }
 
 /** A record that is more than a year in the future is forged or damaged, and must not block new records. */

@@ -11,7 +11,8 @@ export interface FoundChunks {
 
 /**
  * The chunks that this host has already, for an ingest. They stay present until `release`, because an ingest must be
- * able to serve the image that it publishes. Chunks of other hosts and of packs that may not be shared do not count.
+ * able to serve the image that it publishes. Chunks of other hosts do not count. Nor do the chunks of other
+ * private images, because a manifest gives its reader the secrets of whole packs.
  */
 export interface KnownChunks {
   /** `digests` are 32 bytes each, concatenated. */
@@ -25,10 +26,19 @@ export interface KnownChunks {
 
 export function createKnownChunks(
   deps: { readonly store: PackStore },
-  options: { readonly domains: readonly Domain[]; readonly signal?: AbortSignal | undefined },
+  options: {
+    readonly domains: readonly Domain[];
+    /** Whether a private pack belongs to this image. */
+    readonly isOwn: (pack: PackId) => boolean;
+    readonly signal?: AbortSignal | undefined;
+  },
 ): KnownChunks {
   const { store } = deps;
-  const { domains, signal } = options;
+  const { domains, isOwn, signal } = options;
+  const where = (pack: PackId): boolean => {
+    const kind = store.access(pack)?.kind;
+    return kind === 'open' || (kind === 'secret' && isOwn(pack));
+  };
   const leases = new Map<PackId, PackLease>();
   const presence = new Map<PackId, ChunkSet>();
   let lastDescriptors: ReadonlyMap<PackId, PackDescriptor> = new Map();
@@ -56,10 +66,8 @@ export function createKnownChunks(
   };
   return {
     async find(digests) {
-      const found = await store.findChunks(digests, { domains, signal });
-      const locations = found.map((location) =>
-        location && store.access(location.pack)?.kind !== 'closed' && isHere(location) ? location : undefined,
-      );
+      const found = await store.findChunks(digests, { domains, where, signal });
+      const locations = found.map((location) => (location && isHere(location) ? location : undefined));
       const descriptors = await load(new Set(locations.flatMap((location) => (location ? [location.pack] : []))));
       return { locations, descriptors };
     },

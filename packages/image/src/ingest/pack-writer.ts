@@ -1,8 +1,9 @@
-import { chunksPerPieceFor, createPackDescriptor, limits } from '@quarry/content';
-import type { Domain, ForeignFile, PackDescriptor, PackId, PackStage, PackStore } from '@quarry/content';
+import { chunksPerPieceFor, limits } from '@quarry/content';
+import type { Domain, ForeignFile, PackId, PackStage, PackStore } from '@quarry/content';
 import { storeFailure } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
+import { describePack } from './describe-pack.ts';
 import { appendView, createEncodedStage, createPieceEncoder } from './piece-encoder.ts';
 import type { PieceEncoder, StagedSums } from './piece-encoder.ts';
 
@@ -37,8 +38,8 @@ export interface PackWriterDeps {
 
 export interface PackWriterOptions {
   readonly domain: Domain;
-  /** The salt of the packs of a project. Undefined for public packs. */
-  readonly salt?: Uint8Array | undefined;
+  /** From `saltSeed`. Undefined for public packs. */
+  readonly seed?: Uint8Array | undefined;
   /** The image file, if the chunks stay in it. Then no data is written. */
   readonly file?: ForeignFile | undefined;
   readonly signal?: AbortSignal | undefined;
@@ -275,9 +276,9 @@ export class PackWriter {
   /** `stage`: undefined if the chunks stay in the file of the image. */
   async #finishPack(pack: NewPack, stage: PackStage | undefined): Promise<void> {
     const { store } = this.#deps;
-    const { domain, salt, file, signal, onPack } = this.#options;
+    const { domain, seed, file, signal, onPack } = this.#options;
     const digests = pack.digests.subarray(0, pack.lengths.length * limits.digestBytes);
-    const descriptor: PackDescriptor = createPackDescriptor({ domain, salt, digests, lengths: pack.lengths });
+    const descriptor = await describePack(store, { domain, digests, lengths: pack.lengths }, { seed, signal });
     this.#ids[pack.packNumber] = descriptor.id;
     const isNew = store.present(descriptor.id) === undefined;
     onPack(descriptor.id);

@@ -38,7 +38,7 @@ async function sample(
 ): Promise<Sample> {
   const digests = Buffer.concat(Array.from({ length: chunks }, (_, i) => digestOf(Buffer.from(`${name} ${i}`))));
   const lengths = Array.from({ length: chunks }, () => CHUNK);
-  const salt = whose === publicDomain ? undefined : new Uint8Array(32).fill(7);
+  const salt = whose === publicDomain ? undefined : new Uint8Array(256).fill(7);
   const descriptor = createPackDescriptor({ domain: whose, digests, lengths, salt });
   const builder = createManifestBuilder({ domain: whose, cutter: fixed64k });
   for (let chunk = 0; chunk < chunks; chunk += 1) builder.addChunk(descriptor.id, chunk, CHUNK);

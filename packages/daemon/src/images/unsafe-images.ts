@@ -1,0 +1,42 @@
+/** Deletes the images that an earlier version of Quarry offered to hosts that may not read them. */
+import { publicDomain } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, PackStore } from '@quarry/content';
+import { removeUnnamedPacks } from '@quarry/image';
+import type { Logger } from '@quarry/runtime';
+import { recogniseOpenStackFile } from '../common/openstack-file.ts';
+import type { ImageLifecycle } from './image-lifecycle.ts';
+import { pinReason } from './store-budget.ts';
+
+/** Each host does this for itself. Call it before the swarm starts. */
+export async function forgetUnsafeImages(deps: {
+  readonly store: PackStore;
+  readonly catalog: ImageCatalog;
+  readonly images: Pick<ImageLifecycle, 'forget'>;
+  readonly logger: Logger;
+}): Promise<void> {
+  const { store, catalog, images, logger } = deps;
+  let hasDeleted = false;
+  for (const record of await Array.fromAsync(catalog.listRecords())) {
+    const warning = await whyUnsafe(catalog, record);
+    if (warning === undefined) continue;
+    await store.unpin(pinReason(record.ref));
+    await images.forget(record.ref, 'purged', ({ manifest }) => manifest === record.manifest);
+    logger.warn(warning, { image: record.ref });
+    hasDeleted = true;
+  }
+  if (hasDeleted) await removeUnnamedPacks(deps);
+}
+
+async function whyUnsafe(
+  catalog: ImageCatalog,
+  { ref, domain, hash, manifest }: ImageRecord,
+): Promise<string | undefined> {
+  if (domain === publicDomain) {
+    // A record without a hash was made from a file, or from one of the few images for which Glance has no hash.
+    if (hash !== undefined || recogniseOpenStackFile(ref) === undefined) return undefined;
+    return 'deleted an image that was offered as public, but may be private. Read docs/security.md';
+  }
+  // The catalog cannot read a manifest `QMF2`, whose secrets also opened parts of other images of the project.
+  if (await catalog.findManifest(manifest)) return undefined;
+  return 'deleted a private image whose manifest is damaged or from an earlier version. Read docs/security.md';
+}

@@ -1,0 +1,120 @@
+// The manifest of a private image opens only that image, and a descriptor of guesses finds nothing.
+import { createHash } from 'node:crypto';
+import { chunkNeeds, countChunks, createPackDescriptor, digestOf, domain, fullChunkSet } from '@quarry/content';
+import { imageRef, packSalt, publicDomain, signImageRecord } from '@quarry/content';
+import type { Manifest, PackDescriptor } from '@quarry/content';
+import { ingestImage } from '@quarry/image';
+import type { ImageSource } from '@quarry/image';
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
+import { diskImage } from '../../image/test/support/any-image.ts';
+import { createFetchNode } from '../../image/test/support/fetch-node.ts';
+import { readImage } from '../../image/test/support/read-image.ts';
+import { streamOf } from '../../image/test/support/streams.ts';
+import { createTestNode } from '../../image/test/support/test-node.ts';
+import type { TestNode } from '../../image/test/support/test-node.ts';
+import { fetchImage } from '../src/index.ts';
+import { planFetch } from '../src/swarming/plan-fetch.ts';
+
+const CHUNK = 65536;
+const project = domain('project:a');
+const blocks = Array.from({ length: 12 }, (_, seed) => diskImage(1, seed));
+const diskOf = (numbers: readonly number[]): Buffer => Buffer.concat(numbers.map((at) => blocks[at] as Buffer));
+const hashOf = (numbers: readonly number[]) =>
+  ({ algorithm: 'sha512', value: createHash('sha512').update(diskOf(numbers)).digest('hex') }) as const;
+const anyDisk = fc.array(fc.nat(blocks.length - 1), { minLength: 1, maxLength: 6 });
+
+const ingest = (node: TestNode, name: string, numbers: readonly number[], more: Partial<ImageSource> = {}) =>
+  ingestImage(node, { ref: imageRef(name), domain: project, bytes: streamOf(diskOf(numbers)), ...more });
+
+async function descriptorsOf({ store }: TestNode, { packs }: Manifest): Promise<PackDescriptor[]> {
+  return (await Promise.all(packs.map((pack) => store.findPack(pack)))) as PackDescriptor[];
+}
+
+/** The number of chunks that the node would copy from its own disk. */
+async function copiedBy(node: TestNode, descriptor: PackDescriptor): Promise<number> {
+  const needs = new Map([[descriptor.id, fullChunkSet(descriptor.chunkCount)]]);
+  return (await planFetch(node, needs, () => descriptor)).copies.flatMap(({ copies }) => copies).length;
+}
+
+test('the secrets of a manifest open only chunks of its image, whatever the host has stored before', async () => {
+  const anyIngest = fc.record({ name: fc.constantFrom('a', 'b', 'c'), disk: anyDisk, isHashed: fc.boolean() });
+  const property = fc.asyncProperty(anyDisk, fc.array(anyIngest, { maxLength: 5 }), async (original, ingests) => {
+    const node = createTestNode();
+    await ingest(node, 'original', original, { domain: publicDomain });
+    for (const { name, disk, isHashed } of ingests) {
+      const { manifest } = await ingest(node, name, disk, { expectedHash: isHashed ? hashOf(disk) : undefined });
+      const descriptors = new Map((await descriptorsOf(node, manifest)).map((one) => [one.id, one]));
+      const needs = [...chunkNeeds(manifest, (pack) => descriptors.get(pack) as PackDescriptor)];
+      const opened = needs.filter(([pack]) => manifest.secrets.has(pack)).map(([, chunks]) => chunks);
+      for (const chunks of opened) expect(countChunks(chunks)).toBe(chunks.chunkCount);
+      // The chunks of the public original are not stored again.
+      expect(opened.reduce((sum, { chunkCount }) => sum + chunkCount, 0)).toBe(
+        new Set(disk).difference(new Set(original)).size,
+      );
+      expect((await readImage(node, manifest)).equals(diskOf(disk))).toBe(true);
+    }
+  });
+  await fc.assert(property, { numRuns: propertyRuns(20) });
+});
+
+test('a host copies from a private image only for an author that has this image', async () => {
+  const property = fc.asyncProperty(anyDisk, anyDisk, async (first, second) => {
+    const [victim, stranger] = [createTestNode(), createTestNode()];
+    await ingest(victim, 'first', first);
+    const [guessed] = await descriptorsOf(stranger, (await ingest(stranger, 'second', second)).manifest);
+    expect(await copiedBy(victim, guessed as PackDescriptor)).toBe(0);
+  });
+  await fc.assert(property, { numRuns: propertyRuns(10) });
+});
+
+test('the reader of an image cannot use its salt or its secret for guesses about a related image', async () => {
+  const victim = createTestNode();
+  await ingest(victim, 'secret', [0, 1, 2]);
+  const [shared] = (await descriptorsOf(victim, (await ingest(victim, 'shared', [0, 3])).manifest)) as [PackDescriptor];
+  const digests = Buffer.concat([1, 2, 3].map((at) => digestOf(diskOf([at]))));
+  const guess = (salt: Uint8Array | undefined) =>
+    copiedBy(victim, createPackDescriptor({ domain: project, digests, lengths: [CHUNK, CHUNK, CHUNK], salt }));
+  expect(await guess(shared.salt)).toBe(0);
+  // Only block 3, which the reader has anyway.
+  expect(await guess(packSalt(new Uint8Array(32), digests, [shared.secret as Uint8Array]))).toBe(1);
+});
+
+test('a snapshot of a private image is downloaded without the chunks that the host has of that image', async () => {
+  const shelver = createTestNode();
+  const other = createFetchNode(shelver);
+  const fetch = async (name: string, disk: readonly number[]) => {
+    await ingest(shelver, name, disk, { hash: 'sha512' });
+    const { report, manifest } = await fetchImage(other, imageRef(name), { expectedHash: hashOf(disk) });
+    expect((await readImage(other, manifest)).equals(diskOf(disk))).toBe(true);
+    return report.bytesBySource.local / CHUNK;
+  };
+  expect(await fetch('original', [0, 1, 2, 3])).toBe(0);
+  await ingest(shelver, 'backup', [0, 1, 2, 4, 5]); // the other host never gets it
+  expect(await fetch('snapshot', [0, 1, 2, 4, 5, 6])).toBe(3);
+});
+
+test('an image gets the same packs again, although related images have arrived since', async () => {
+  const node = createTestNode();
+  const { manifest } = await ingest(node, 'first', [0, 1, 2]);
+  for (const disk of [[0, 1, 2], [0, 1, 2, 3], [2]]) {
+    expect((await ingest(node, `other-${disk.length}`, disk)).manifest.packs).not.toEqual(manifest.packs);
+    expect((await ingest(node, 'first', [0, 1, 2])).manifest).toEqual(manifest);
+  }
+});
+
+test('a seeder that reads a snapshot uses the packs of its copy, but not those that a false record names', async () => {
+  const shelver = createTestNode();
+  const seeder = createFetchNode(shelver);
+  const [disk, other] = [[0, 1, 2] as const, [0, 3] as const];
+  const uploaded = await ingest(shelver, 'snapshot', disk, { hash: 'sha512' });
+  await fetchImage(seeder, uploaded.record, { expectedHash: hashOf(disk) });
+  const read = await ingest(seeder, 'snapshot', disk, { expectedHash: hashOf(disk) });
+  expect([read.manifest.id, read.report.newBytes]).toEqual([uploaded.manifest.id, 0]);
+
+  const claims = { ...uploaded.record, ref: imageRef('other'), hash: hashOf(other) };
+  await seeder.catalog.putRecord(await signImageRecord(claims, shelver.signer));
+  const { manifest } = await ingest(seeder, 'other', other, { expectedHash: hashOf(other) });
+  expect(manifest.packs).not.toContain(uploaded.manifest.packs[0]);
+});

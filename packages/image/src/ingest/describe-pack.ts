@@ -1,0 +1,38 @@
+import { chunkDigest, createPackDescriptor, isSameOwnSalt, packSalt } from '@quarry/content';
+import type { Domain, PackDescriptor, PackId, PackStore } from '@quarry/content';
+
+/** Maximum number of chunks of a pack that are looked up to find similar packs. */
+const MAX_SAMPLES = 512;
+
+/**
+ * Creates the descriptor of a new pack. A private pack names the packs of this host with the most chunks in common, so
+ * that other hosts may copy these chunks from their own disk. `seed` is undefined for a public pack.
+ */
+export async function describePack(
+  store: Pick<PackStore, 'findChunks' | 'findPack' | 'access'>,
+  parts: { readonly domain: Domain; readonly digests: Uint8Array; readonly lengths: readonly number[] },
+  { seed, signal }: { readonly seed?: Uint8Array | undefined; readonly signal?: AbortSignal | undefined },
+): Promise<PackDescriptor> {
+  if (!seed) return createPackDescriptor(parts);
+  const alone = createPackDescriptor({ ...parts, salt: packSalt(seed, parts.digests, []) });
+  const step = Math.ceil(alone.chunkCount / MAX_SAMPLES);
+  const sample = Array.from({ length: Math.ceil(alone.chunkCount / step) }, (_, i) => chunkDigest(alone, i * step));
+  const counts = new Map<PackId, number>();
+  const count = (pack: PackId): false => {
+    counts.set(pack, (counts.get(pack) ?? 0) + 1);
+    return false; // the search continues with the other packs that have the chunk
+  };
+  await store.findChunks(Buffer.concat(sample), { domains: [parts.domain], where: count, signal });
+  if (counts.size === 0) return alone;
+  const ranked = [...counts].sort((a, b) => b[1] - a[1]);
+  // The same image gets the same pack again, although the store has changed since.
+  for (const [pack, found] of ranked) {
+    const earlier = found === ranked[0]?.[1] ? await store.findPack(pack, { signal }) : undefined;
+    if (earlier?.salt && alone.salt && isSameOwnSalt(earlier.salt, alone.salt)) return earlier;
+  }
+  const sources = ranked.flatMap(([pack]) => {
+    const access = store.access(pack);
+    return access?.kind === 'secret' ? [access.secret] : [];
+  });
+  return createPackDescriptor({ ...parts, salt: packSalt(seed, parts.digests, sources) });
+}
