@@ -83,7 +83,7 @@ test('the reader of an image cannot use its salt or its secret for guesses about
 
 test('a snapshot of a private image is downloaded without the chunks that the host has of that image', async () => {
   const shelver = createTestNode();
-  const other = createFetchNode(shelver);
+  const other = createFetchNode(shelver, [shelver]);
   const fetch = async (name: string, disk: readonly number[]) => {
     await ingest(shelver, name, disk, { hash: 'sha512' });
     const { report, manifest } = await fetchImage(other, imageRef(name), { expectedHash: hashOf(disk) });
@@ -106,7 +106,7 @@ test('an image gets the same packs again, although related images have arrived s
 
 test('a seeder that reads a snapshot uses the packs of its copy, but not those that a false record names', async () => {
   const shelver = createTestNode();
-  const seeder = createFetchNode(shelver);
+  const seeder = createFetchNode(shelver, [shelver]);
   const [disk, other] = [[0, 1, 2] as const, [0, 3] as const];
   const uploaded = await ingest(shelver, 'snapshot', disk, { hash: 'sha512' });
   await fetchImage(seeder, uploaded.record, { expectedHash: hashOf(disk) });
