@@ -42,7 +42,7 @@ beforeEach(async () => {
     compute,
     metrics: createMetrics(),
     origin: createDirectoryOrigin(base, { directory: at('images') }),
-    domain: domain('project:alpha'),
+    domain: domain('public'),
     encoding: 'zstd',
     isInPlace: true,
     rate: createRateLimit(systemClock, Infinity),
