@@ -25,7 +25,7 @@ export interface DownloadDeps
   readonly reads?: ImageReads | undefined;
 }
 
-export interface OpenOptions extends Waiting, StoreOptions, Pick<DriverDeps, 'onTrouble'> {
+export interface OpenOptions extends Waiting, StoreOptions, Pick<DriverDeps, 'onTrouble' | 'storeLoss'> {
   /** The origin as the caller may read it. The download applies the limit. Default: only the cluster is used. */
   readonly origin?: OriginReader | undefined;
   /** The caller ingests the whole image into this domain if the download returns a claim. Default: it does not. */
@@ -68,7 +68,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
   return {
     async open(image, wanted, options = {}) {
       const range = rangeOf(image.imageBytes, wanted);
-      const { signal, into, ingestInto: domain, isHashedFirst } = options;
+      const { signal, into, ingestInto: domain, isHashedFirst, storeLoss } = options;
       if (options.origin && !reads) throw new TypeError('a download may read an origin only within the limit');
       const origin = options.origin && reads && limitedOrigin(options.origin, reads);
       const key = imageKeyOf(image);
@@ -78,6 +78,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
       const isWhole = range.from === 0 && range.to === image.imageBytes;
       const cluster: ClusterPort = {
         async findSource(at, waiting) {
+          storeLoss?.().throwIfAborted();
           const offered = await find(waiting);
           const found = offered && (into ? offered : await withEarlierProof(deps, offered));
           const unproven = into ? undefined : found?.mustMatch;
@@ -92,7 +93,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
             : undefined,
       };
       const onWrong = ({ manifest }: FoundManifest): void => noteWrong(deps, manifest.id);
-      const parts = { cluster, origin, image, clock, numbers, signal, originLimit, onWrong };
+      const parts = { cluster, origin, image, clock, numbers, signal, originLimit, onWrong, storeLoss };
       const driver = new Driver({ ...parts, onTrouble: options.onTrouble, isStoreOnly: into !== undefined }, range);
       const opened = await openDriver(driver);
       const { source } = driver;

@@ -1,6 +1,6 @@
 import type { BytesBySource, OriginImage, ReadTurn } from '@quarry/content';
 import { ImageError, imageDefaults, type ImageRange, type VerifiedStep } from '@quarry/image';
-import { errorCode, isCodedError, type Clock } from '@quarry/runtime';
+import { errorCode, isCodedError, unlessAborted, type Clock } from '@quarry/runtime';
 import { DirectRead } from './direct/direct-read.ts';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
 import { Meter } from './meter.ts';
@@ -21,6 +21,8 @@ export interface DriverDeps {
   readonly isStoreOnly?: boolean | undefined;
   /** The limit on reads from the origin in bytes per second, if it is known. */
   readonly originLimit?: (() => number) | undefined;
+  /** The result is aborted while the store cannot be used. A download then does not wait for the store. */
+  readonly storeLoss?: (() => AbortSignal) | undefined;
   /** Called with the reason why a source failed or was left: a code, or `unknown-image`. */
   readonly onTrouble?: ((reason: string) => void) | undefined;
   /** Called with an unproven manifest that the origin contradicts. */
@@ -94,6 +96,7 @@ export class Driver {
       const isEmpty = this.#range.from === this.#range.to;
       if (this.#at === this.#range.to && (!isEmpty || this.source || this.#resolver.offer() === 'none')) return;
       if (this.#deps.isStoreOnly) this.#checkStorable();
+      if (!this.source || this.#meter.silentMs >= numbers.trialMs) this.#leaveLostStore();
       const offer = this.#observe(waitedMs);
       const step = isEmpty ? undefined : (this.#fromStore() ?? this.#fromOrigin(offer));
       if (step) return this.#deliver(step);
@@ -116,7 +119,10 @@ export class Driver {
     this.#cancelTick?.();
     this.#closeDirect();
     if (this.#at === this.#range.from && this.#at < this.#range.to) this.#resolver.endClaim();
-    return (this.#closed = this.#resolver.close());
+    const signal = this.#deps.storeLoss?.();
+    return (this.#closed = unlessAborted(this.#resolver.close(), { signal }).catch((error: unknown) => {
+      if (!signal?.aborted) throw error;
+    }));
   }
 
   readonly #onAbort = (): void => void this.close();
@@ -145,6 +151,14 @@ export class Driver {
     this.#state = nextState(this.#state, { ...seen, ...known }, clock.wallMs(), numbers);
     if (this.#state.name !== 'direct') this.#closeDirect();
     return source;
+  }
+
+  #leaveLostStore(): void {
+    const loss = this.#deps.storeLoss?.();
+    if (!loss?.aborted) return;
+    if (this.source) this.#drop(loss.reason);
+    this.#resolver.hasMissed = true;
+    if (this.#resolver.offer() === 'reader') this.#resolver.readAlone();
   }
 
   #fromStore(): VerifiedStep | undefined {
@@ -209,6 +223,8 @@ export class Driver {
       onWrong?.(this.source.found);
       return this.#drop(error);
     }
+    // The origin can still be read without the manifest, whose parts are in the store.
+    if (this.source && !isStoreOnly && isOfStore(error)) return this.#drop(error);
     onTrouble?.(errorCode(error) ?? 'unknown');
     const sinceMs = this.#originFailure?.sinceMs ?? clock.now();
     // Before the first byte the caller can report the origin's error, and its client can try again.
@@ -264,6 +280,11 @@ export class Driver {
     this.#direct?.close();
     [this.#direct, this.#meter.originMs, this.#meter.queuedMs] = [undefined, 0, 0];
   }
+}
+
+function isOfStore(error: unknown): boolean {
+  const code = errorCode(error) ?? '';
+  return code.startsWith('STORE_') || (error instanceof ImageError && code !== 'IMAGE_ORIGIN_DIFFERS');
 }
 
 /** Errors of this host's store, and bytes that differ, are not the origin's to repair. */

@@ -11,8 +11,6 @@ export interface Spool {
    * @throws GatewayError GATEWAY_NO_SPOOL if there is no space for `expectedBytes`
    */
   create(expectedBytes: number | undefined): Promise<SpoolFile>;
-  /** Disk space of the files that are open now. */
-  readonly usedBytes: number;
 }
 
 /**
@@ -61,7 +59,7 @@ const FILE_NAME = /^upload-\d+-\d+\.spool$/;
 export async function openSpool(
   { logger }: { readonly logger: Logger },
   { directory, maxBytes, reserveBytes }: SpoolOptions,
-): Promise<Spool> {
+): Promise<Spool & { readonly usedBytes: number }> {
   let usedBytes = 0;
   let writtenBytes = 0;
   let made = 0;

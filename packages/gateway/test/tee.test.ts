@@ -4,13 +4,13 @@ import { join } from 'node:path';
 import { silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { openSpool, type Spool, type SpoolFile } from '../src/spool.ts';
+import { openSpool, type SpoolFile } from '../src/spool.ts';
 import { Tee } from '../src/tee.ts';
 
 const OPTIONS = { maxAheadBytes: 10_000 };
 const MIB = 2 ** 20;
 let directory: string;
-let spool: Spool;
+let spool: Awaited<ReturnType<typeof openSpool>>;
 
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), 'quarry-tee-'));

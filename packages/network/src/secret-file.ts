@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { link, mkdir, open, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, syncDirectory } from '@quarry/runtime';
 import { SwarmError } from './swarm-error.ts';
 
 /** Larger than any key. Larger files are not read. */
@@ -58,8 +58,7 @@ export async function createSecretFile(path: string, bytes: Uint8Array, what: st
     await mkdir(dirname(path), { recursive: true, mode: 0o700 });
     await writeSynced(beside, bytes);
     await link(beside, path);
-    await using folder = await open(dirname(path), 'r');
-    await folder.sync();
+    await syncDirectory(dirname(path));
     return true;
   } catch (cause) {
     if (errorCode(cause) === 'EEXIST') return false;

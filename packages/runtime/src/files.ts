@@ -75,10 +75,28 @@ export async function makeDirectory(path: string, options: { readonly mode?: num
   }
 }
 
-/** Makes new names in a directory durable. */
-export async function syncDirectory(path: string): Promise<void> {
+/** Errors of file systems that cannot sync a directory, such as CIFS and some of FUSE. */
+const NO_DIRECTORY_SYNC = new Set<string | undefined>(['EINVAL', 'ENOTSUP', 'ENOSYS']);
+
+/** Makes new names in a directory durable. Resolves to false if the file system cannot do that. */
+export async function syncDirectory(path: string): Promise<boolean> {
   await using handle = await open(path, 'r');
-  await handle.sync();
+  try {
+    await handle.sync();
+    return true;
+  } catch (error) {
+    if (NO_DIRECTORY_SYNC.has(errorCode(error))) return false;
+    throw error;
+  }
+}
+
+const DISK_FAULTS = new Set<string | undefined>(
+  'ENOSPC EDQUOT EFBIG EROFS EIO EMFILE ENFILE ESTALE ENOTCONN ENODEV ENXIO ENOTSUP LEVEL_IO_ERROR'.split(' '),
+);
+
+/** Whether an error or one of its causes comes from a disk that is full or fails, and not from a wrong setting. */
+export function isDiskFault(error: unknown): boolean {
+  return error instanceof Error && (DISK_FAULTS.has(errorCode(error)) || isDiskFault(error.cause));
 }
 
 /** Lets the disk write a file while more data arrives, so that the last sync is short. */

@@ -10,7 +10,15 @@ export { CodedError, errorCode, isCodedError, messageOf } from './coded-error.ts
 export type { CodedErrorOptions } from './coded-error.ts';
 export { createExpiringMap, setRecent } from './expiring-map.ts';
 export type { ExpiringMap } from './expiring-map.ts';
-export { createWriteBehind, fileState, findHoles, makeDirectory, openFileLimit, syncDirectory } from './files.ts';
+export {
+  createWriteBehind,
+  fileState,
+  findHoles,
+  isDiskFault,
+  makeDirectory,
+  openFileLimit,
+  syncDirectory,
+} from './files.ts';
 export type { FileHole } from './files.ts';
 export { trustHostAuthorities } from './host-authorities.ts';
 export { decompressed, isCompression, withShortStrings } from './http-bodies.ts';

@@ -1,5 +1,5 @@
 import { connect as connectTcp } from 'node:net';
-import type { OnReadOpts, Socket } from 'node:net';
+import type { LookupFunction, OnReadOpts, Socket } from 'node:net';
 import process from 'node:process';
 import { Readable } from 'node:stream';
 import type * as NodeTls from 'node:tls';
@@ -8,6 +8,7 @@ import { allocateBlock } from './buffer-pool.ts';
 export interface DataRequest {
   readonly host: string;
   readonly port: number;
+  readonly lookup?: LookupFunction | undefined;
   /** Undefined: without encryption. */
   readonly tls?: NodeTls.ConnectionOptions | undefined;
   /** Path and query. */
@@ -147,12 +148,12 @@ export function readOverHttp(request: DataRequest): Promise<DataAnswer | undefin
   });
 }
 
-function connect({ host, port, tls }: DataRequest, onread: OnReadOpts, onConnect: () => void): Socket {
-  if (!tls) return connectTcp({ host, port, onread, noDelay: true }, onConnect);
+function connect({ host, port, tls, lookup }: DataRequest, onread: OnReadOpts, onConnect: () => void): Socket {
+  if (!tls) return connectTcp({ host, port, lookup, onread, noDelay: true }, onConnect);
   // An import would load the module in all processes.
   const { connect: connectTls }: typeof NodeTls = process.getBuiltinModule('node:tls');
   // Node hands `onread` on to the socket beneath; its types leave that out.
-  const options: NodeTls.ConnectionOptions & { readonly onread: OnReadOpts } = { ...tls, host, port, onread };
+  const options: NodeTls.ConnectionOptions & { readonly onread: OnReadOpts } = { ...tls, host, port, lookup, onread };
   return connectTls(options, onConnect).setNoDelay(true);
 }
 

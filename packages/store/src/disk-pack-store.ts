@@ -20,7 +20,7 @@ import type { StrayFileUses } from './verify-packs.ts';
 import type { ChunkRun } from './present-chunks.ts';
 
 /** A PackStore on disk. Each pack has a sparse file, and a record in the index. */
-export interface DiskPackStore extends PackStore {
+export interface DiskPackStore extends Required<PackStore> {
   /** Whether the index was lost: there are pack files, but no records. */
   readonly hasLostIndex: boolean;
 }

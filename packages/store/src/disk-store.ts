@@ -1,13 +1,12 @@
 import { rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { ImageCatalog, PackStore } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { openDatabase, openFailure } from './database.ts';
 import type { Database, IndexDamage } from './database.ts';
 import { createDiskImageCatalog } from './disk-image-catalog.ts';
-import type { DiskImageCatalog } from './disk-image-catalog.ts';
 import { openDiskPackStore } from './disk-pack-store.ts';
-import type { DiskPackStore } from './disk-pack-store.ts';
 import { ioError, isDiskFull } from './errors.ts';
 import {
   listPackFiles,
@@ -26,8 +25,8 @@ const OPENING_BYTES = 64 * 2 ** 20;
 
 /** The packs and images of a directory. */
 export interface DiskStore {
-  readonly packs: DiskPackStore;
-  readonly images: DiskImageCatalog;
+  readonly packs: Required<PackStore>;
+  readonly images: ImageCatalog;
   /** Undefined if the index was never damaged. */
   readonly indexDamage: IndexDamage | undefined;
   /** Ends all calls, makes everything durable, and releases the directory. */
@@ -45,7 +44,11 @@ export async function createDiskStore(
   const settings = storeSettings(options);
   const { clock } = deps;
   const logger = deps.logger.child({ store: settings.directory });
-  const directory = await openStoreDirectory(settings.directory);
+  const directory = await openStoreDirectory(settings.directory, settings.spareIndex);
+  if (directory.index === settings.spareIndex) {
+    const message = 'this file system cannot sync a directory. The index is kept elsewhere, and a reboot removes pins';
+    logger.warn(message, { index: directory.index });
+  }
   const lifecycle = createLifecycle();
   try {
     const database = await openIndex(directory, settings, logger);
@@ -126,6 +129,8 @@ async function clearStages(directory: StoreDirectory): Promise<void> {
 export interface StoreOptions {
   /** Directory of the store, created if missing. Only one process can use it. */
   readonly directory: string;
+  /** Directory for the index, if it cannot be on the file system of the store. It may be lost at any restart. */
+  readonly spareIndex?: string;
   /** Data is synced after this number of bytes. */
   readonly syncBytes?: number;
   /** Data is synced after this time. After a crash, unsynced data is lost. */
@@ -153,6 +158,7 @@ export interface StoreOptions {
 export type StoreSettings = Required<StoreOptions>;
 
 export const storeDefaults: Readonly<Omit<StoreSettings, 'directory'>> = Object.freeze({
+  spareIndex: '',
   syncBytes: 2 ** 30,
   syncDelayMs: 500,
   busyBytes: 32 * 2 ** 20,
@@ -171,7 +177,7 @@ export const storeDefaults: Readonly<Omit<StoreSettings, 'directory'>> = Object.
  * @throws TypeError for an unknown name or an invalid number
  */
 export function storeSettings(options: StoreOptions): StoreSettings {
-  const { directory, ...numbers } = options;
+  const { directory, spareIndex: _, ...numbers } = options;
   if (typeof directory !== 'string' || directory === '') throw new TypeError('a store needs a directory');
   for (const [name, value] of Object.entries(numbers)) {
     if (!Object.hasOwn(storeDefaults, name)) throw new TypeError(`a store has no option ${name}`);

@@ -1,4 +1,4 @@
-import { CodedError, errorCode } from '@quarry/runtime';
+import { CodedError, errorCode, messageOf } from '@quarry/runtime';
 import type { CodedErrorOptions } from '@quarry/runtime';
 
 export type StoreErrorCode =
@@ -40,18 +40,11 @@ export function isDiskFull(error: unknown): boolean {
 /** Converts an error of a file or of the index. StoreErrors stay unchanged. */
 export function ioError(cause: unknown, doing: string, details: CodedErrorOptions['details'] = {}): StoreError {
   if (cause instanceof StoreError) return cause;
+  const reason = messageOf(cause instanceof Error && cause.cause instanceof Error ? cause.cause : cause);
   if (isDiskFull(cause)) {
-    return new StoreError(
-      'STORE_DISK_FULL',
-      `the disk is full: ${doing} failed. Free some space, or lower store.maxBytes`,
-      {
-        cause,
-        details,
-        canRetry: true,
-      },
-    );
+    const message = `the disk is full: ${doing} failed (${reason}). Free some space, or lower store.maxBytes`;
+    return new StoreError('STORE_DISK_FULL', message, { cause, details, canRetry: true });
   }
-  const reason = cause instanceof Error ? cause.message : String(cause);
   return new StoreError('STORE_IO', `${doing} failed (${reason}). Check the disk and the system log`, {
     cause,
     details,

@@ -4,6 +4,7 @@
  * The ports
  *   disk-pack-store     PackStore. `pack-store-parts` opens and connects the parts below
  *   disk-image-catalog  ImageCatalog
+ *   optional-store      both, for a daemon that continues if the disk fails. `disk-watch` notices that
  * What the store knows
  *   pack-table          all packs, in memory. `present-chunks`: which chunks of a pack are here
  *   pack-record         the saved state of a pack. `descriptor-files`: which chunks belong to it
@@ -28,5 +29,6 @@ export { createDiskStore, storeDefaults } from './disk-store.ts';
 export type { DiskStore, StoreOptions } from './disk-store.ts';
 export type { DiskImageCatalog } from './disk-image-catalog.ts';
 export type { DiskPackStore } from './disk-pack-store.ts';
+export { openOptionalStore } from './optional-store.ts';
 export { StoreError } from './errors.ts';
 export type { StoreErrorCode } from './errors.ts';

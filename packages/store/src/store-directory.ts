@@ -1,5 +1,5 @@
 import { chmod, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { errorCode, makeDirectory, syncDirectory } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { packId } from '@quarry/content';
@@ -10,6 +10,7 @@ import { StoreError, ioError, isDiskFull } from './errors.ts';
  * Files of a store:
  *   FORMAT          `quarry-store 2`
  *   holder          the process that uses the store, for an error message
+ *   probe           exists for a moment, while the disk is tested
  *   index/          LevelDB with packs and images. Its lock protects the whole store
  *   index.damaged/  the last index that could not be repaired
  *   packs/ab/       <id>.pack (sparse: each chunk or frame at its offset) and <id>.descriptor
@@ -27,12 +28,17 @@ export interface StoreDirectory {
 const FORMAT = /^quarry-store (\d{1,9})\n$/;
 /** Version 1 has no frames. This version reads it, and `markFormat` protects newer data from an older program. */
 const VERSION = 2;
-const OWN_NAMES = new Set('FORMAT FORMAT.new holder index index.damaged packs images stages lost+found'.split(' '));
-const PRIVATE_DIRECTORY = 0o700;
+const OWN_NAMES = new Set(
+  'FORMAT FORMAT.new holder probe index index.damaged packs images stages lost+found'.split(' '),
+);
+export const PRIVATE_DIRECTORY = 0o700;
 export const PRIVATE_FILE = 0o600;
 
-/** Creates the directory if needed, and checks its version. Does not change files of other programs. */
-export async function openStoreDirectory(path: string): Promise<StoreDirectory> {
+/**
+ * Creates the directory if needed, and checks its version. Does not change files of other programs. LevelDB fails on a
+ * file system that cannot sync a directory, so the index is in `spareIndex` then.
+ */
+export async function openStoreDirectory(path: string, spareIndex = ''): Promise<StoreDirectory> {
   const parts = {
     index: join(path, 'index'),
     packs: join(path, 'packs'),
@@ -44,7 +50,10 @@ export async function openStoreDirectory(path: string): Promise<StoreDirectory> 
     await checkFormat(path);
     await chmod(path, PRIVATE_DIRECTORY);
     for (const part of Object.values(parts)) await makeDirectory(part, { mode: PRIVATE_DIRECTORY });
-    await syncDirectory(path);
+    if (!(await syncDirectory(path)) && spareIndex !== '') {
+      await makeDirectory(dirname(spareIndex));
+      await makeDirectory((parts.index = spareIndex), { mode: PRIVATE_DIRECTORY });
+    }
   } catch (error) {
     throw directoryError(error, path);
   }

@@ -24,7 +24,10 @@ export function createLog(options: Config['log']): DaemonLog {
   const { isTTY } = process.stderr;
   const isText = options.format === 'text' || (options.format === 'auto' && isTTY);
   const isJournal = isLoggingToJournal();
-  const output = isText || isTTY ? process.stderr : destination({ dest: 2, sync: true });
+  // A log on a full disk loses lines. The failed destination would keep all of them in memory.
+  const open = (): { write(text: string): unknown } =>
+    destination({ dest: 2, sync: true }).on('error', () => (output = open()));
+  let output = isText || isTTY ? process.stderr : open();
   const stream = {
     write(line: string): void {
       const text = `${printable(isText ? asText(line) : line.trimEnd())}\n`;

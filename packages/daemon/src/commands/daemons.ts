@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
 import { basename, join, resolve } from 'node:path';
-import { formatBytes, formatDuration, systemClock, systemRandom, untilAborted } from '@quarry/runtime';
+import { formatBytes, formatDuration, isDiskFault, untilAborted } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { configKeys } from '../catalogue.ts';
 import { CliError } from '../cli/cli-error.ts';
@@ -14,14 +14,14 @@ import type { Terminal } from '../cli/terminal.ts';
 import type { SeedReport } from '../common/call-types.ts';
 import { refuseOpenStackFile } from '../common/openstack-file.ts';
 import { createServiceManager } from '../common/systemd.ts';
-import type { ServiceManager } from '../common/systemd.ts';
+import { createWarnings } from '../common/warnings.ts';
 import type { RunningDaemon, StartOptions } from '../compose.ts';
 import type { Config, ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
 import { joinAdvice, showJoinToken } from '../features/join/index.ts';
 import { addConfigFlags, configOf } from './flags.ts';
+import { startWithGateway } from './start-with-gateway.ts';
 import { leavingLine } from './status.ts';
-import { ownAsRoot, refusePlantedLinks, whileLocked } from './with-daemon.ts';
 
 /** Settings that `--help` lists for both daemons. */
 const daemonKeys: readonly ConfigKey[] = ['node.dataDirectory', 'network.clusterKeyFile', 'trust.publishers'];
@@ -53,10 +53,9 @@ export async function runNode(readConfig: () => Config, context: CliContext): Pr
   const logger = createLog(config.log);
   const renewed = new AbortController();
   const restart = (): void => renewed.abort();
-  const daemon = await startWithGateway(context, config, { role: 'node', logger, signal: context.signal, restart });
+  const { daemon, service } = await startService(context, config, { role: 'node', logger, restart });
   reloadOnHangup(daemon, readConfig, logger, renewed.signal);
   announceReady(daemon, config, context.terminal());
-  const service = serviceOf(daemon, config, logger, context);
   void service.ready('ready');
   await untilAborted(AbortSignal.any([context.signal, renewed.signal]));
   void service.stopping();
@@ -89,9 +88,7 @@ files of Glance and Nova. For the images of Glance, set [origin] in seeder.toml 
     if (config.origin.kind === 'none' && config.origin.domain === 'public') await refuseOpenStackPaths(paths);
     const logger = createLog(config.log);
     await createMissingKey(config, logger);
-    const options = { role: 'seeder', logger, signal: context.signal } as const;
-    const daemon = await startWithGateway(context, config, options);
-    const service = serviceOf(daemon, config, logger, context);
+    const { daemon, service } = await startService(context, config, { role: 'seeder', logger });
     try {
       const terminal = context.terminal();
       reloadOnHangup(daemon, () => configOf(command), logger);
@@ -186,29 +183,6 @@ async function drain(daemon: RunningDaemon, timeoutMs: number, logger: Logger, c
 /** Interval at which the log reports why a seeder has not stopped yet. */
 const LOG_LEAVING_MS = 5000;
 
-/** Opens the gateway before the rest of the daemon is loaded: Nova gives up when nothing listens for three seconds. */
-async function startWithGateway(
-  context: CliContext,
-  config: Config,
-  options: Omit<StartOptions, 'gateway'>,
-): Promise<RunningDaemon> {
-  await refusePlantedLinks(config.node.dataDirectory);
-  const { openGateway } = await import('../nova/open-gateway.ts');
-  const { credentialsFile } = config.origin;
-  // the credentials may name the certificate authorities of Glance
-  const named = credentialsFile === '' ? config : (await import('../node/image-sources.ts')).withAuthorities(config);
-  const gateway = await openGateway(named, { clock: systemClock, random: systemRandom, logger: options.logger });
-  try {
-    const { startDaemon } = await import('../compose.ts');
-    const daemon = await whileLocked(context, () => startDaemon(config, { ...options, gateway }));
-    await ownAsRoot(config.node.dataDirectory);
-    return daemon;
-  } catch (error) {
-    await gateway?.giveUp();
-    throw error;
-  }
-}
-
 function announceReady(daemon: RunningDaemon, config: Config, terminal: Terminal): void {
   terminal.result(
     { event: 'ready', nodeId: daemon.nodeId, addresses: daemon.addresses(), socket: config.control.socket },
@@ -257,13 +231,30 @@ async function createMissingKey({ network }: Config, logger: Logger): Promise<vo
   logger.info('created the key of a new cluster', { path: network.clusterKeyFile });
 }
 
-/** Reports the state to systemd, if it started this process. The daemon counts as alive if it and its disk respond. */
-function serviceOf(daemon: RunningDaemon, { node }: Config, logger: Logger, { clock }: CliContext): ServiceManager {
-  const isAlive = async (): Promise<void> => {
-    await daemon.call(api.showStatus);
-    await stat(node.dataDirectory);
-  };
-  return createServiceManager({ clock, logger, environment: process.env, isAlive });
+/**
+ * Starts a daemon that outlives errors which no caller handles, because its end would break the downloads of Nova. For
+ * systemd it counts as alive if it answers, whatever its disk does.
+ */
+async function startService(
+  context: CliContext,
+  config: Config,
+  options: Pick<StartOptions, 'role' | 'logger' | 'restart'>,
+) {
+  const { logger } = options;
+  const { clock, signal } = context;
+  let daemon: RunningDaemon | undefined;
+  const isAlive = async (): Promise<unknown> => await daemon?.call(api.showStatus);
+  const service = createServiceManager({ clock, logger, environment: process.env, isAlive });
+  const warnings = createWarnings({ logger });
+  // The output may be a file on the full disk.
+  for (const output of [process.stdout, process.stderr]) output.removeAllListeners('error').on('error', () => {});
+  process.removeAllListeners('uncaughtException').on('uncaughtException', (error) => {
+    if (!isDiskFault(error))
+      warnings.set('bug', 'a task of this daemon failed unexpectedly. Look at its log, and restart it');
+    logger.error('a task failed unexpectedly. The daemon continues', { error });
+  });
+  daemon = await startWithGateway(context, config, { ...options, signal, service, warnings });
+  return { daemon, service };
 }
 
 /**

@@ -53,7 +53,7 @@ async function read<T>(path: string, { absent, isValid, loss, warnings }: StateF
   const value = parseJson(text);
   if (isValid(value)) return value;
   const aside = `${path}.damaged`;
-  await rename(path, aside);
+  await rename(path, aside).catch(() => {}); // if this fails, the next write replaces the file
   warnings.set(path, `${path} was damaged, and was renamed to ${aside}: ${loss}`);
   return absent;
 }

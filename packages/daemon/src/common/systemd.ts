@@ -25,7 +25,7 @@ export type ServiceManager = ReturnType<typeof createServiceManager>;
 export function createServiceManager(deps: ServiceManagerDeps) {
   const { clock, logger, environment, isAlive, say = systemdNotify } = deps;
   const hasSystemd = (environment.NOTIFY_SOCKET ?? '') !== '';
-  let isStopping = false;
+  let [isStopping, isWatching] = [false, false];
   const notify = async (...words: readonly string[]): Promise<void> => {
     if (!hasSystemd) return;
     await say(words).catch((error: unknown) => {
@@ -38,7 +38,7 @@ export function createServiceManager(deps: ServiceManagerDeps) {
       await within(clock, everyMs, undefined, (waiting) => unlessAborted(isAlive(), waiting));
       if (!isStopping) await notify('WATCHDOG=1');
     } catch (error) {
-      logger.error('this daemon or its disk does not respond. If this continues, systemd restarts the daemon', {
+      logger.error('this daemon does not respond. If this continues, systemd restarts the daemon', {
         error,
       });
     }
@@ -51,7 +51,8 @@ export function createServiceManager(deps: ServiceManagerDeps) {
     /** Reports that the daemon answers requests, and starts the messages for the watchdog. */
     async ready(status: string): Promise<void> {
       await notify('--ready', `--status=${status}`);
-      if (hasSystemd && everyMs > 0) watch();
+      if (hasSystemd && everyMs > 0 && !isWatching) watch();
+      isWatching = true;
     },
     async stopping(): Promise<void> {
       isStopping = true;

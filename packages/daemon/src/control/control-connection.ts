@@ -5,6 +5,7 @@ import { userInfo } from 'node:os';
 import process from 'node:process';
 import type * as NodeTls from 'node:tls';
 import { errorCode, messageOf, trustHostAuthorities } from '@quarry/runtime';
+import { controlSockets } from '../common/spare-path.ts';
 import { ControlError } from './control-error.ts';
 
 /** A daemon on another machine, and how it is known. */
@@ -32,7 +33,17 @@ export function localConnection(socketPath: string): ControlConnection {
     name: socketPath,
     // as UTF-8: Node refuses headers with characters beyond Latin-1
     headers: { 'x-quarry-user': Buffer.from(userName()).toString('latin1') },
-    connect: (signal) => opened(connect(socketPath), 'connect', signal, (cause) => unreachable(socketPath, cause)),
+    async connect(signal) {
+      const errors: unknown[] = [];
+      for (const path of controlSockets(socketPath)) {
+        try {
+          return await opened(connect(path), 'connect', signal, (cause) => unreachable(socketPath, cause));
+        } catch (error) {
+          errors.push(error);
+        }
+      }
+      throw errors[0];
+    },
   };
 }
 

@@ -1,9 +1,10 @@
 import { chmod } from 'node:fs/promises';
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import process from 'node:process';
-import { createClientConnections, createSingleFlight, systemClock } from '@quarry/runtime';
+import { createClientConnections, createSingleFlight, isDiskFault, makeDirectory, systemClock } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import { controlSockets } from '../common/spare-path.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { answerControl, createRouteTable } from './answer-control.ts';
@@ -36,7 +37,13 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
   const { audit } = deps;
   const all = [...tokenRoutes(tokens), ...auditRoutes(audit), ...deps.routes];
   const routes = createRouteTable(all.map((route) => audited(route, audit)));
-  await serveControl(routes, socket, lifecycle);
+  await serveControl(routes, socket, lifecycle).catch(async (error: unknown) => {
+    if (!isDiskFault(error)) throw error;
+    const [, spare] = controlSockets(socket);
+    await makeDirectory(dirname(spare));
+    await serveControl(routes, spare, lifecycle);
+    deps.logger.warn('cannot create the control socket. Commands find the daemon at another path', { spare, error });
+  });
   if (listen === '' || deps.isOffline) return;
   const { serveRemoteControl } = await import('./remote-control.ts');
   const address = await serveRemoteControl({ ...deps, routes, tokens }, { listen, certFile, keyFile }, lifecycle);
@@ -111,8 +118,8 @@ export async function serveControl(routes: RouteTable, socketPath: string, lifec
   const deps = { routes, access: socketAccess, closing: lifecycle.signal };
   const server = http.createServer((request, response) => void answerControl(deps, request, response));
   await listenOn(server, socketPath);
-  await chmod(socketPath, 0o600);
   lifecycle.onClose('the control socket', () => closeServer(server));
+  await chmod(socketPath, 0o600);
 }
 
 const HEALTH_PATH = '/healthz';

@@ -2,7 +2,7 @@
 import { mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ImageLocator } from '@quarry/content';
-import { createSemaphore, errorCode } from '@quarry/runtime';
+import { createSemaphore, isDiskFault } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import type { SealedStore } from '@quarry/download';
 
@@ -28,15 +28,14 @@ const BLOCK_BYTES = 4096;
 const roomOf = (size: number): number => Math.ceil(size / BLOCK_BYTES) * BLOCK_BYTES;
 
 /**
- * Creates the directory if there is none. A file that a crash cut off does no harm: its reader notices, and passes it
- * over.
+ * Creates the directory with the first file. A file that a crash cut off does no harm: its reader notices, and passes
+ * it over.
  */
 export async function openSealedFiles(
   { clock }: { readonly clock: Clock },
   directory: string,
   options: SealedFilesOptions,
 ): Promise<SealedStore> {
-  await mkdir(directory, { recursive: true, mode: 0o700 });
   /** By file name, the oldest first. */
   const files = await listFiles(directory);
   /** Changes run one at a time, so that two versions of a file are not both counted. */
@@ -64,11 +63,12 @@ export async function openSealedFiles(
     await remove(name);
     await makeRoom(roomOf(sealed.length));
     try {
+      await mkdir(directory, { recursive: true, mode: 0o700 });
       await writeFile(join(directory, `${name}.new`), sealed, { mode: 0o600 });
       await rename(join(directory, `${name}.new`), join(directory, name));
     } catch (error) {
       await rm(join(directory, `${name}.new`), { force: true });
-      if (errorCode(error) === 'ENOSPC') return false;
+      if (isDiskFault(error)) return false;
       throw error;
     }
     files.set(name, { locator, author, bytes: roomOf(sealed.length), writtenAtMs: clock.wallMs() });
@@ -99,10 +99,11 @@ function largestAuthor(files: Iterable<KeptFile>): string | undefined {
 
 async function listFiles(directory: string): Promise<Map<string, KeptFile>> {
   const found: (readonly [string, KeptFile])[] = [];
-  for (const name of await readdir(directory)) {
+  for (const name of await readdir(directory).catch(() => [])) {
     const [locator = '', author = ''] = name.split('-');
     const { size, mtimeMs } = await stat(join(directory, name));
-    if (name.endsWith('.new')) await rm(join(directory, name), { force: true });
+    if (name.endsWith('.new'))
+      await rm(join(directory, name)).catch(() => {}); // the disk may be read-only
     else found.push([name, { locator, author, bytes: roomOf(size), writtenAtMs: mtimeMs }]);
   }
   return new Map(found.sort(([, a], [, b]) => a.writtenAtMs - b.writtenAtMs));

@@ -1,16 +1,17 @@
-import { readdir, rename } from 'node:fs/promises';
+import { access, readdir, rename } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { createCompute } from '@quarry/image';
-import { loadIdentity, SwarmError } from '@quarry/network';
+import { createIdentity, loadIdentity, SwarmError } from '@quarry/network';
 import type { Identity } from '@quarry/network';
-import { errorCode, makeDirectory, messageOf } from '@quarry/runtime';
+import { errorCode, isDiskFault, makeDirectory, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskStore, openOptionalStore } from '@quarry/store';
 import type { DiskStore } from '@quarry/store';
 import type { Role } from '@quarry/tracker';
 import { openClusterKey } from '../cluster/open-network.ts';
 import { DaemonError } from '../common/daemon-error.ts';
+import { sparePath } from '../common/spare-path.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 
@@ -28,17 +29,39 @@ export interface Base {
   readonly restart?: (() => void) | undefined;
 }
 
+const MIN_HANG_MS = 3000;
+const SAVE_AGAIN_MS = 5000;
+
 /** The keys and the store in the data directory, and the threads that hash and compress. */
 export type Disk = Awaited<ReturnType<typeof openDisk>>;
 
-export async function openDisk(base: Base, lifecycle: Lifecycle) {
+/** `isStoreOptional`: the daemon serves Nova, so it starts and continues if the disk is full or fails. */
+export async function openDisk(base: Base, { isStoreOptional = false }, lifecycle: Lifecycle) {
   const { config, role, isOffline, clock, warnings } = base;
   const { dataDirectory, zone } = config.node;
-  await openDirectory(dataDirectory);
-  const signer = await openIdentity(base);
+  const signer = await openDirectory(dataDirectory)
+    .then(() => openIdentity(base))
+    .catch(async (error: unknown) => {
+      if (!isStoreOptional || !isDiskFault(error) || !(await isMissing(join(dataDirectory, 'identity.key'))))
+        throw error;
+      return await createUnsavedIdentity(base, lifecycle);
+    });
   const clusterKey = await openClusterKey(config, isOffline);
   const storeDirectory = join(dataDirectory, 'store');
-  const store = await createDiskStore(base, { directory: storeDirectory, reservePart: config.store.minFree });
+  const options = {
+    directory: storeDirectory,
+    spareIndex: sparePath(storeDirectory),
+    reservePart: config.store.minFree,
+  };
+  const onFault = (fault: string | undefined): void =>
+    warnings.set(
+      'store',
+      fault && `the store does not work, so Nova gets its images from Glance until it does: ${fault}`,
+    );
+  // A download waits for the swarm for the same time.
+  const hangMs = Math.max(MIN_HANG_MS, config.gateway.stallMs / 3);
+  const optional = isStoreOptional ? await openOptionalStore({ ...base, onFault }, { ...options, hangMs }) : undefined;
+  const store = optional ?? (await createDiskStore(base, options));
   lifecycle.onClose('the store', () => store.close());
   if (store.indexDamage) warnings.set(storeDirectory, damageText(store.indexDamage, storeDirectory));
   const compute = createCompute({ clock });
@@ -51,7 +74,9 @@ export async function openDisk(base: Base, lifecycle: Lifecycle) {
     store: store.packs,
     catalog: store.images,
     /** Whether records of images were lost with the index of the store: some packs then belong to no known image. */
-    hasLostRecords: store.indexDamage !== undefined,
+    hasLostRecords: store.indexDamage !== undefined || optional?.loss().aborted === true,
+    storeLoss: optional?.loss,
+    isStoreFailing: (): boolean => optional?.isFailing() === true,
     compute,
   };
 }
@@ -78,6 +103,26 @@ async function openIdentity({ config, role, random, warnings }: Base): Promise<I
       `${lost}. This host has the new peer id ${identity.peerId}. Replace the old one in network.bootstrap and trust.publishers of other hosts`,
     );
   return identity;
+}
+
+/** The identity of a host whose disk is full or read-only at its first start. It is saved as soon as possible. */
+async function createUnsavedIdentity(base: Base, lifecycle: Lifecycle): Promise<Identity> {
+  const path = join(base.config.node.dataDirectory, 'identity.key');
+  const seed = base.random.bytes(32);
+  const random = { ...base.random, bytes: () => seed.slice() };
+  const save = (): void => {
+    if (!lifecycle.signal.aborted) loadIdentity(path, random).catch(() => base.clock.after(SAVE_AGAIN_MS, save));
+  };
+  base.logger.warn('cannot save the identity of this host yet. If the daemon stops now, it gets a new one', { path });
+  base.clock.after(SAVE_AGAIN_MS, save);
+  return await createIdentity(random);
+}
+
+function isMissing(path: string): Promise<boolean> {
+  return access(path).then(
+    () => false,
+    (error: unknown) => errorCode(error) === 'ENOENT',
+  );
 }
 
 function damageText(damage: NonNullable<DiskStore['indexDamage']>, directory: string): string {

@@ -150,7 +150,7 @@ export async function openImages(
     },
     reads: swarm,
     originLimit: () => swarm.originLimit(),
-    hasRoom: (imageBytes: number) => storeBudget.hasRoom(imageBytes),
+    hasRoom: async (imageBytes: number) => !deps.isStoreFailing() && storeBudget.hasRoom(imageBytes),
     peers: () => swarm.members().length,
     fetchLog: history,
   };

@@ -23,6 +23,8 @@ interface GatewayImagesDeps extends Omit<DownloadDeps, 'signer' | 'compute'>, In
   readonly onAsked: (image: GlanceImage) => void;
   /** Has the whole cluster forget an image. */
   readonly forget: (image: GlanceImage) => Promise<void>;
+  /** The result is aborted while the store cannot be used. */
+  readonly storeLoss?: (() => AbortSignal) | undefined;
   readonly stayWithinBudget: () => Promise<void>;
   /** Called every `GROW_EVERY_MS` while an image passes. */
   readonly growHeap: () => void;
@@ -61,6 +63,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         { offset, length },
         {
           ...options,
+          storeLoss: deps.storeLoss,
           ingestInto: willIngest ? image.domain : undefined,
           find: (waiting) => findManifest(parts, image, { ...waiting, searchMs: deps.isLonely() ? SEARCH_MS : 0 }),
           isHashedFirst: deps.trust.publishers.length === 0 || wrongManifests.size > 0,
@@ -77,6 +80,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
       };
       growHeap();
       try {
+        deps.storeLoss?.().throwIfAborted();
         // The original image must not be evicted while the chunks of its snapshot are looked up.
         const original = image.baseImage && (await findLocalManifest(catalog, image.baseImage));
         if (original) lease = store.lease(original.packs);
@@ -103,7 +107,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         cancelGrowth();
         claim?.end({ isPublished: false });
         lease?.release();
-        await deps.stayWithinBudget();
+        if (!deps.storeLoss?.().aborted) await deps.stayWithinBudget();
       }
     },
     forget: (image) => deps.forget(image),

@@ -1,9 +1,9 @@
 import { join } from 'node:path';
 import process from 'node:process';
 import { createGateway, openSpool } from '@quarry/gateway';
-import type { ServedDownload, GatewayObserver, ImageService, PreparedDisks } from '@quarry/gateway';
-import { errorCode } from '@quarry/runtime';
-import type { Abortable, Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import type { ServedDownload, GatewayObserver, ImageService, PreparedDisks, Spool } from '@quarry/gateway';
+import { createRateLimit, unlessAborted } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, Random, Waiting } from '@quarry/runtime';
 import { findInheritedSocket, parseListenFds } from '../common/systemd.ts';
 import type { Config } from '../config/config.ts';
 import { parseHostAndPort } from '../config/value-kind.ts';
@@ -20,11 +20,13 @@ interface GatewayParts {
 
 /**
  * A gateway that already answers. Until `begin` it passes requests on to Glance, and downloads wait for the node;
- * those that wait for longer than `START_MS` are read from Glance.
+ * after `START_MS` they are read from Glance.
  */
 export interface StartingGateway {
   /** The node is up. From now on the gateway closes with the node, after downloads and uploads under way have ended. */
   begin(parts: GatewayParts, lifecycle: Lifecycle): void;
+  /** The node will not be up soon, so downloads are read from Glance at once. */
+  stopWaiting(): void;
   /** Ends the gateway of a node that could not start. No effect after `begin`. */
   giveUp(): Promise<void>;
 }
@@ -33,7 +35,7 @@ export interface StartingGateway {
 const SOCKET_NAME = 'gateway';
 /** Disk space that saved uploads leave free for the host. */
 const SPOOL_RESERVE_BYTES = 2 ** 30;
-/** How long a download waits for a node that is starting before it is read from Glance. */
+/** Time after the start of the gateway for which downloads wait for the node. */
 const START_MS = 10_000;
 
 /**
@@ -57,40 +59,51 @@ export async function openGateway(
 
   const node = Promise.withResolvers<GatewayParts & { readonly observer: GatewayObserver }>();
   node.promise.catch(() => {}); // startDaemon reports why Quarry did not start
+  const late = Promise.withResolvers<never>();
+  late.promise.catch(() => {}); // no request may wait
   let [hasBegun, isLate] = [false, false];
-  const whenStarted = async (waiting: Abortable): Promise<GatewayParts> => {
+  const whenStarted = async (waiting: Waiting): Promise<GatewayParts> => {
     if (hasBegun) return await node.promise;
-    const timeout = clock.sleep(START_MS, waiting).then(() => {
-      isLate = !hasBegun;
-      throw new Error(`Quarry did not start within ${START_MS / 1000} s`);
-    });
-    return await Promise.race([node.promise, timeout]);
+    if (isLate) return await late.promise;
+    return await unlessAborted(Promise.race([node.promise, late.promise]), waiting);
   };
+  const stopWaiting = (): void => {
+    isLate = !hasBegun;
+    late.reject(new Error('Quarry has not started yet'));
+  };
+  const cancelWait = clock.after(START_MS, stopWaiting);
   const observe = (tell: (observer: GatewayObserver) => void): void =>
-    void node.promise.then(({ observer }) => tell(observer)).catch(() => {});
+    void (isLate || node.promise.then(({ observer }) => tell(observer)).catch(() => {}));
+  const ownLimit = createRateLimit(clock, config.limits.originBytesPerSecond);
   const spoolOptions = {
     directory: join(dataDirectory, 'spool'),
     maxBytes: spoolMaxBytes,
     reserveBytes: SPOOL_RESERVE_BYTES,
   };
-  const overflow = await openSpool(base, spoolOptions).catch((error: unknown) => {
-    logger.error('cannot use the directory for uploads. Uploads go directly to Glance, and fail if Glance fails', {
-      code: errorCode(error),
-      error,
-    });
-    return undefined;
-  });
+  // Opened with its first use, and again after a failure: the gateway must listen whatever the disk does.
+  let spoolOpening: Promise<Spool> | undefined;
+  const overflow: Spool = {
+    async create(expectedBytes) {
+      spoolOpening ??= openSpool(base, spoolOptions);
+      spoolOpening.catch(() => (spoolOpening = undefined));
+      return await (await spoolOpening).create(expectedBytes);
+    },
+  };
   const gateway = createGateway(
     {
       ...base,
       images: {
         open: async (image, options) => (await whenStarted(options)).images.open(image, options),
-        take: async (image, bytes, options) => (await node.promise).images.take(image, bytes, options),
-        forget: async (image) => (await node.promise).images.forget(image),
+        take: async (image, bytes, options) => (await whenStarted(options)).images.take(image, bytes, options),
+        forget: async (image) => (await whenStarted({})).images.forget(image),
         async *limit(bytes, waiting) {
-          // A node that does not start knows no limit, and Nova cannot wait for it.
-          const parts = isLate ? undefined : await whenStarted(waiting).catch(() => undefined);
-          yield* parts?.images.limit(bytes, waiting) ?? bytes;
+          const parts = await whenStarted(waiting).catch(() => undefined);
+          if (parts) return yield* parts.images.limit(bytes, waiting);
+          // A node that does not start cannot ask the tracker for its share, and Nova cannot wait for it.
+          for await (const block of bytes) {
+            await ownLimit.take(block.length, waiting);
+            yield block;
+          }
         },
       },
       observer: {
@@ -124,13 +137,16 @@ export async function openGateway(
         }),
     );
   return {
+    stopWaiting,
     begin(parts, lifecycle) {
+      cancelWait();
       [hasBegun, isLate] = [true, false];
       lifecycle.onClose('the gateway', () => gateway.close({ graceMs: drainMs }));
       node.resolve({ ...parts, observer: createGatewayObserver({ ...parts, logger }) });
     },
     async giveUp() {
       if (hasBegun) return;
+      cancelWait();
       node.reject(new Error('Quarry did not start'));
       await gateway.close({ graceMs: 0 });
     },

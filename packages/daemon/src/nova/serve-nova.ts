@@ -6,6 +6,7 @@
  * they start after all features, and stop before them.
  */
 import type { PreparedDisks } from '@quarry/gateway';
+import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { callersGlance } from '../node/image-sources.ts';
 import type { Core } from '../node/node.ts';
@@ -13,15 +14,21 @@ import { createGatewayImages } from './gateway-images.ts';
 import { openExports } from './open-exports.ts';
 import type { StartingGateway } from './open-gateway.ts';
 
+/** Resolves to a function that connects the gateway. Call it last: until then the gateway outlives a failed start. */
 export async function serveNova(
   core: Core & { readonly preparedDisks: PreparedDisks | undefined },
   gateway: StartingGateway | undefined,
   lifecycle: Lifecycle,
-): Promise<void> {
+): Promise<() => void> {
   // Nova reads Glance with its caller's tokens. The token of this node could show images that the caller may not read.
   const deps = { ...core, origin: undefined, glance: undefined };
   const { config, swarm, images, labels, noteAsked } = deps;
-  if (gateway) {
+  const connected = createLifecycle();
+  lifecycle.onClose('the gateway', () => connected.close());
+  if (config.exports.socket !== '')
+    await openExports({ ...deps, glanceFor: callersGlance(config, lifecycle) }, lifecycle);
+  return () => {
+    if (!gateway) return;
     const service = createGatewayImages(
       {
         ...deps,
@@ -35,8 +42,6 @@ export async function serveNova(
       },
       config.gateway,
     );
-    gateway.begin({ ...deps, images: service }, lifecycle);
-  }
-  if (config.exports.socket !== '')
-    await openExports({ ...deps, glanceFor: callersGlance(config, lifecycle) }, lifecycle);
+    gateway.begin({ ...deps, images: service }, connected);
+  };
 }

@@ -45,7 +45,7 @@ export async function awaitClaim(
       if (signal.aborted) return; // the image was found
       const fields = { image: image.ref, pack: pack.id, code: errorCode(error) };
       logger.info('cannot download a part of an image yet. Another node is reading the image from the origin', fields);
-      if (fields.code === 'STORE_DISK_FULL') full.abort(error);
+      if (fields.code === 'STORE_DISK_FULL' || fields.code === 'STORE_IO') full.abort(error);
     });
   };
   try {

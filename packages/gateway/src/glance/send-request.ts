@@ -1,12 +1,13 @@
 import { readFileSync } from 'node:fs';
 import http, { type ClientRequest, type IncomingMessage } from 'node:http';
 import https from 'node:https';
-import { isIP } from 'node:net';
+import { isIP, type LookupFunction } from 'node:net';
 import type { ConnectionOptions } from 'node:tls';
 import { createStallWatch, errorCode, readOverHttp, trustHostAuthorities, type Clock } from '@quarry/runtime';
 import { GatewayError, type GatewayErrorCode } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
 import type { GatewayNumbers } from '../options.ts';
+import { createLookup } from './lookup.ts';
 import { holdWriteErrors, sendBody } from './send-body.ts';
 import type { UpstreamAnswer, UpstreamRequest } from './upstream.ts';
 
@@ -15,6 +16,7 @@ export interface GlanceServer {
   readonly address: URL;
   readonly host: string;
   readonly port: number;
+  readonly lookup: LookupFunction;
   /** Undefined: without encryption. */
   readonly tls: ConnectionOptions | undefined;
   /** Adds the path of Glance's base URL to the path of a request. */
@@ -46,6 +48,7 @@ export function findGlance(
     ...deps,
     address,
     host,
+    lookup: createLookup(deps.clock, host),
     port: Number(address.port) || (isTls ? 443 : 80),
     // Named here: Node would take it from the Host header, which is the client's.
     tls: isTls ? { rejectUnauthorized: true, ...(ca && { ca }), servername: isIP(host) ? '' : host } : undefined,
@@ -69,6 +72,7 @@ export async function readData(
     const answer = await readOverHttp({
       host: glance.host,
       port: glance.port,
+      lookup: glance.lookup,
       tls: glance.tls,
       path: glance.pathOf(path),
       headers: messageHeaders(rawHeaders, method, false, glance.address.host),

@@ -81,7 +81,12 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
   const closing = new AbortController();
   const glance = findGlance(options, { clock, closing: closing.signal, limits });
   const Agent = glance.tls ? https.Agent : http.Agent;
-  const common = { ...glance.tls, noDelay: true, highWaterMark: gatewayDefaults.socketBufferBytes };
+  const common = {
+    ...glance.tls,
+    lookup: glance.lookup,
+    noDelay: true,
+    highWaterMark: gatewayDefaults.socketBufferBytes,
+  };
   // Firewalls forget idle connections and drop what is sent on them, so a connection is not kept for long.
   const timeout = gatewayDefaults.idleUpstreamMs;
   const maxFreeSockets = gatewayDefaults.maxIdleUpstreamConnections;

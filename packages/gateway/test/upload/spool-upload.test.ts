@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { openSpool, type Spool } from '../../src/index.ts';
+import { openSpool } from '../../src/index.ts';
 import { takes } from './support/upload-glance.ts';
 import { blocks, startUploadGateway, type UploadGateway } from './support/upload-gateway.ts';
 
@@ -13,7 +13,7 @@ const MIB = 2 ** 20;
 const NUMBERS = { spoolFirstDelayMs: 5, spoolMaxDelayMs: 20, spoolRetryMs: 5_000, holdAfterMs: 1_000 };
 
 let directory: string;
-let spool: Spool;
+let spool: Awaited<ReturnType<typeof openSpool>>;
 let running: UploadGateway;
 
 beforeEach(async () => {

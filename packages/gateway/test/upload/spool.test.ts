@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { openSpool, type Spool, type SpoolOptions } from '../../src/spool.ts';
+import { openSpool, type SpoolOptions } from '../../src/spool.ts';
 
 const MIB = 2 ** 20;
 let parent: string;
@@ -17,7 +17,7 @@ beforeEach(async () => {
 
 afterEach(() => rm(parent, { recursive: true, force: true }));
 
-function open(options: Partial<SpoolOptions> = {}): Promise<Spool> {
+function open(options: Partial<SpoolOptions> = {}): ReturnType<typeof openSpool> {
   return openSpool({ logger: silentLogger }, { directory, maxBytes: 64 * MIB, reserveBytes: 0, ...options });
 }
 

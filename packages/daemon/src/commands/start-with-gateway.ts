@@ -1,0 +1,82 @@
+import { dirname } from 'node:path';
+import { createLifecycle, isDiskFault, makeDirectory, messageOf, systemClock, systemRandom } from '@quarry/runtime';
+import type { Lifecycle } from '@quarry/runtime';
+import type { CliContext } from '../cli/feature-cli.ts';
+import { DaemonError } from '../common/daemon-error.ts';
+import { controlSockets } from '../common/spare-path.ts';
+import type { ServiceManager } from '../common/systemd.ts';
+import type { RunningDaemon, StartOptions } from '../compose.ts';
+import type { Config } from '../config/config.ts';
+import { showStatus } from '../control/control-api.ts';
+import { routeOf } from '../control/control-call.ts';
+import { ownAsRoot, refusePlantedLinks, whileLocked } from './with-daemon.ts';
+
+/** A start that takes longer is reported as waiting for the disk. */
+const SLOW_START_MS = 30_000;
+const MAX_PAUSE_MS = 5000;
+
+/**
+ * Opens the gateway before the rest of the daemon is loaded: Nova gives up when nothing listens for three seconds.
+ * A daemon must not join the cluster without its keys, bans and lock. While the disk cannot read them, the gateway
+ * passes requests on to Glance, and the start is repeated.
+ */
+export async function startWithGateway(
+  context: CliContext,
+  config: Config,
+  { service, ...options }: Omit<StartOptions, 'gateway'> & { readonly service: ServiceManager },
+): Promise<RunningDaemon> {
+  const { logger } = options;
+  await refusePlantedLinks(config.node.dataDirectory);
+  const { openGateway } = await import('../nova/open-gateway.ts');
+  const { credentialsFile } = config.origin;
+  // the credentials may name the certificate authorities of Glance
+  const named = credentialsFile === '' ? config : (await import('../node/image-sources.ts')).withAuthorities(config);
+  const gateway = await openGateway(named, { clock: systemClock, random: systemRandom, logger });
+  const waiting = createLifecycle();
+  let problem: string | undefined;
+  const report = (reason: string): void => {
+    if (!gateway) return;
+    const isFirst = problem === undefined;
+    problem = `Quarry waits for its disk, so Nova gets its images from Glance: ${reason}`;
+    if (!isFirst) return;
+    gateway.stopWaiting();
+    logger.warn(problem);
+    void service.ready('waiting for the disk'); // otherwise systemd would end the gateway
+    explainToCommands(config, () => problem ?? '', waiting).catch(() => {}); // the log has the reason too
+  };
+  const slow = `the start has taken more than ${SLOW_START_MS / 1000} s. Check ${config.node.dataDirectory}`;
+  const cancelSlow = context.clock.after(SLOW_START_MS, () => report(slow));
+  waiting.onClose('the timer of the start', cancelSlow);
+  try {
+    const { startDaemon } = await import('../compose.ts');
+    for (let pauseMs = 100; ; pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS)) {
+      try {
+        const daemon = await whileLocked(context, () => startDaemon(config, { ...options, gateway }));
+        await ownAsRoot(config.node.dataDirectory).catch((error: unknown) => logger.warn(messageOf(error)));
+        return daemon;
+      } catch (error) {
+        if (!gateway || !isDiskFault(error)) throw error;
+        cancelSlow();
+        report(messageOf(error));
+        await context.clock.sleep(pauseMs, context);
+      }
+    }
+  } catch (error) {
+    await gateway?.giveUp();
+    throw error;
+  } finally {
+    await waiting.close();
+  }
+}
+
+/** Answers `quarry status` with the problem. All other commands ask for the status first. */
+async function explainToCommands(config: Config, problem: () => string, lifecycle: Lifecycle): Promise<void> {
+  const { createRouteTable } = await import('../control/answer-control.ts');
+  const { serveControl } = await import('../control/control-server.ts');
+  const [, , path] = controlSockets(config.control.socket);
+  const status = routeOf(showStatus, () => {
+    throw new DaemonError('DAEMON_DIRECTORY_UNUSABLE', problem());
+  });
+  await makeDirectory(dirname(path));
+  await serveControl(createRouteTable([status]), path, lifecycle);
+}

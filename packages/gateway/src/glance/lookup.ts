@@ -1,0 +1,34 @@
+import { lookup } from 'node:dns';
+import type { LookupAddress } from 'node:dns';
+import type { LookupFunction } from 'node:net';
+import type { Clock } from '@quarry/runtime';
+
+/** Time for which a connection waits for a new answer if there is an earlier one. */
+const PATIENCE_MS = 500;
+
+/**
+ * Resolves one host name, and uses the last answer if a new one is late. Node resolves names on the threads that also
+ * read and write files, so a disk that hangs would otherwise cut the gateway off from Glance.
+ */
+export function createLookup(clock: Clock, host: string): LookupFunction {
+  let last: LookupAddress[] | undefined;
+  let running: { readonly answer: Promise<LookupAddress[]>; readonly sinceMs: number } | undefined;
+  const ask = (): NonNullable<typeof running> => {
+    const answer = new Promise<LookupAddress[]>((resolve, reject) =>
+      lookup(host, { all: true }, (error, found) => (error ? reject(error) : resolve((last = found)))),
+    );
+    void answer.catch(() => {}).then(() => (running = undefined));
+    return { answer, sinceMs: clock.now() };
+  };
+  running = ask();
+  return (_, { all }, done) => {
+    const { answer, sinceMs } = (running ??= ask());
+    new Promise<LookupAddress[]>((resolve, reject) => {
+      const cancel = clock.after(sinceMs + PATIENCE_MS - clock.now(), () => last && resolve(last));
+      void answer.then(resolve, reject).finally(cancel);
+    }).then(
+      (found) => (all ? done(null, found) : done(null, found[0]?.address ?? '', found[0]?.family)),
+      (error: NodeJS.ErrnoException) => done(error, []),
+    );
+  };
+}

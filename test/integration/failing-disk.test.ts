@@ -1,0 +1,146 @@
+// Whatever happens to the store of a node, Nova gets the right image and the daemon lives.
+import { createHash, randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { mkdir, readFile, writeFile } from 'node:fs/promises';
+import type { Server } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { createSeededRandom, systemClock } from '@quarry/runtime';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { createEmbeddedGlance } from '../../packages/storm/src/glance/embedded-glance.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
+import { createCluster, daemonScript } from './support/cluster.ts';
+import type { Cluster, Member } from './support/cluster.ts';
+
+const CODES = ['ENOSPC', 'EIO', 'EMFILE', 'EROFS'];
+const [FAULTS_AT_START, FAULTS_IN_DOWNLOADS] = [16, 284];
+const IMAGE_COUNT = 200;
+const FOREVER = 1e9;
+const random = createSeededRandom(Number(process.env.QUARRY_FAULT_SEED ?? 1));
+const below = (end: number): number => Math.floor(random.fraction() * end);
+const sha512 = (bytes: Uint8Array): string => createHash('sha512').update(bytes).digest('hex');
+
+let cluster: Cluster;
+let glance: Server;
+let flags: string[];
+let url: string;
+/** The seeder has those with an even index. */
+const images: { id: string; name: string; sizeBytes: number; sha512: string; visibility: 'public' }[] = [];
+const readFromGlance = new Set<string>();
+const at = (...path: string[]): string => join(cluster.root, ...path);
+
+beforeAll(async () => {
+  cluster = await createCluster();
+  await mkdir(at('glance'));
+  for (let i = 0; i < IMAGE_COUNT; i += 1) {
+    const id = randomUUID();
+    const bytes = Buffer.alloc(2 ** 20 + below(2 ** 20), random.bytes(4099));
+    images.push({ id, name: id, sizeBytes: bytes.length, sha512: sha512(bytes), visibility: 'public' });
+    await writeFile(at('glance', id), bytes);
+  }
+  const options = { token: 'token', storeDirectory: at('glance'), readDelayMs: 0, images };
+  glance = createEmbeddedGlance({ clock: systemClock }, options).server.listen(0, '127.0.0.1');
+  glance.on(
+    'request',
+    ({ url = '', headers }) => void (url.endsWith('/file') && !headers.range && readFromGlance.add(url)),
+  );
+  await once(glance, 'listening');
+  const glanceUrl = `http://127.0.0.1:${(glance.address() as AddressInfo).port}`;
+  await writeFile(at('token'), 'token', { mode: 0o600 });
+  const seeded = images.filter((_, i) => i % 2 === 0).map(({ id }) => id);
+  const origin = ['--origin', 'glance', '--origin-url', glanceUrl, '--origin-token-file', at('token')];
+  const seeder = await cluster.startSeeder(seeded, [...origin, '--drain', '0s']);
+  const address = `127.0.0.1:${await findFreePort()}`;
+  url = `http://${address}`;
+  flags = ['--gateway', address, '--glance', glanceUrl, '--bootstrap', seeder.address, '--trust', seeder.id];
+});
+afterAll(async () => {
+  await cluster.stop();
+  glance.closeAllConnections();
+  glance.close();
+});
+
+async function startNode(name: string, fault = 'EIO 0 0', more: readonly string[] = []): Promise<Member> {
+  const [script, planter] = [at('daemon.mjs'), fileURLToPath(new URL('support/failing-disk.ts', import.meta.url))];
+  const environment = { QUARRY_FAULT: fault, QUARRY_FAULT_LOG: at(`${name}.faults`) };
+  await writeFile(script, `Object.assign(process.env, ${JSON.stringify(environment)});`);
+  const node = await cluster.startNode(
+    name,
+    [...flags, ...more],
+    ['--import', script, '--import', planter, daemonScript],
+  );
+  onTestFinished(() => node.kill());
+  return node;
+}
+
+const faultsOf = async (name: string): Promise<string[]> =>
+  (await readFile(at(`${name}.faults`), 'utf8').catch(() => '')).split('\n').slice(0, -1);
+const warningsOf = async (node: Member): Promise<string> => (await node.client.call(showStatus, {})).warnings.join();
+
+/** Resolves to whether the gateway has read the whole image from Glance. */
+async function download(index: number, fault: string): Promise<boolean> {
+  const image = images[index % IMAGE_COUNT];
+  const path = `/v2/images/${image?.id}/file`;
+  readFromGlance.delete(path);
+  const headers = { 'x-auth-token': 'token', 'x-fault': fault, connection: 'close' };
+  const bytes = await fetch(url + path, { headers }).then((answer) => answer.bytes());
+  expect(sha512(bytes), `image ${index} with the fault ${fault}`).toBe(image?.sha512);
+  return readFromGlance.has(path);
+}
+
+test('an error at a random call of the store does not stop the start of a daemon', async () => {
+  for (let turn = 0, count = 0; count < FAULTS_AT_START; turn += 1) {
+    const node = await startNode('starting', `${CODES[count % 4]} ${below(20)} ${1 + below(3)}`);
+    count = (await faultsOf('starting')).length;
+    await download(below(4), 'EIO 0 0');
+    await node.kill(turn % 2 === 0 ? 'SIGKILL' : 'SIGTERM');
+  }
+});
+
+test('an error at a random call of the store does not harm a download from a seeder, Glance or the store', async () => {
+  const node = await startNode('running');
+  let next = 0;
+  for (let count = 0; count < FAULTS_IN_DOWNLOADS; count = (await faultsOf('running')).length) {
+    const isNew = below(2) === 0;
+    const fault = `${CODES[count % 4]} ${below(isNew ? 24 : 6)} ${[1, 3, FOREVER][below(3)]}`;
+    await download(isNew ? next++ : below(next), fault);
+  }
+  await download(0, 'EIO 0 0');
+  await expect.poll(() => warningsOf(node)).not.toContain('the store does not work');
+  if (process.env.DEV)
+    console.log(
+      next,
+      Object.entries(Object.groupBy(await faultsOf('running'), (x) => x.split(' ')[1] ?? ''))
+        .map(([k, v]) => `${k} ${v?.length}`)
+        .join(),
+    ); // DEV
+});
+
+test('a store that cannot be opened is reported, and returns with its images', async () => {
+  const first = await startNode('returning');
+  await expect.poll(() => download(0, 'EIO 0 0')).toBe(false);
+  await first.kill('SIGTERM');
+  const node = await startNode('returning', `EROFS 0 ${FOREVER}`);
+  await download(0, `EROFS 0 ${FOREVER}`);
+  expect(await warningsOf(node)).toMatch(/the store does not work.*read-only/i);
+  await download(0, 'EIO 0 0');
+  await expect.poll(() => warningsOf(node)).not.toContain('the store does not work');
+  expect((await node.client.call(showStatus, {})).store.presentBytes).toBeGreaterThan(0);
+  expect(await download(0, 'EIO 0 0')).toBe(false);
+});
+
+test('a disk that hangs at any call is reported and left out, and a timer that throws ends no daemon', async () => {
+  const node = await startNode('hanging', 'EIO 0 0', ['--gateway-stall', '9s']);
+  for (const [index, calls] of [2, 9].entries()) {
+    await download(0, 'EIO 0 0');
+    await expect.poll(() => warningsOf(node)).not.toContain('the store does not work');
+    await download(2 * index, `HANG ${calls} ${FOREVER}`);
+    await download(1, `HANG 0 ${FOREVER}`);
+    await expect.poll(() => warningsOf(node)).toContain('the disk has not answered');
+    expect(await download(0, `HANG 0 ${FOREVER}`)).toBe(true);
+  }
+  await download(0, 'THROW 0 0');
+  await expect.poll(() => warningsOf(node)).toContain('failed unexpectedly');
+});
