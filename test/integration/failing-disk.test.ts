@@ -19,7 +19,7 @@ const [FAULTS_AT_START, FAULTS_IN_DOWNLOADS] = [16, 284];
 const IMAGE_COUNT = 200;
 const FOREVER = 1e9;
 const random = createSeededRandom(Number(process.env.QUARRY_FAULT_SEED ?? 1));
-const below = (end: number): number => Math.floor(random.fraction() * end);
+const below = (end: number): number => Math.floor(random.next() * end);
 const sha512 = (bytes: Uint8Array): string => createHash('sha512').update(bytes).digest('hex');
 
 let cluster: Cluster;
@@ -109,13 +109,6 @@ test('an error at a random call of the store does not harm a download from a see
   }
   await download(0, 'EIO 0 0');
   await expect.poll(() => warningsOf(node)).not.toContain('the store does not work');
-  if (process.env.DEV)
-    console.log(
-      next,
-      Object.entries(Object.groupBy(await faultsOf('running'), (x) => x.split(' ')[1] ?? ''))
-        .map(([k, v]) => `${k} ${v?.length}`)
-        .join(),
-    ); // DEV
 });
 
 test('a store that cannot be opened is reported, and returns with its images', async () => {
