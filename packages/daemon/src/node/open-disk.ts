@@ -4,9 +4,9 @@ import { join } from 'node:path';
 import { createCompute } from '@quarry/image';
 import { createIdentity, loadIdentity, SwarmError } from '@quarry/network';
 import type { Identity } from '@quarry/network';
-import { errorCode, isDiskFault, makeDirectory, messageOf } from '@quarry/runtime';
+import { errorCode, isDiskFault, makeDirectory, messageOf, openFileLimit } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
-import { createDiskStore, openOptionalStore } from '@quarry/store';
+import { createDiskStore, openOptionalStore, storeDefaults } from '@quarry/store';
 import type { DiskStore } from '@quarry/store';
 import type { Role } from '@quarry/tracker';
 import { openClusterKey } from '../cluster/open-network.ts';
@@ -52,6 +52,8 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
     directory: storeDirectory,
     spareIndex: sparePath(storeDirectory),
     reservePart: config.store.minFree,
+    // Idle files of the store must not take the descriptors that connections to Nova and Glance need.
+    maxOpenFiles: Math.min(storeDefaults.maxOpenFiles, Math.floor((openFileLimit() ?? Infinity) / 16)),
   };
   const onFault = (fault: string | undefined): void =>
     warnings.set(
