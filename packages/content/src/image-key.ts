@@ -1,8 +1,7 @@
 import { timingSafeEqual } from 'node:crypto';
-import { ByteWriter } from './bytes.ts';
+import { ByteReader, ByteWriter } from './bytes.ts';
 import { digestHex, digestOf } from './digest.ts';
-import type { ImageRef } from './ids.ts';
-import type { ByteReader } from './bytes.ts';
+import { imageRef, type ImageRef } from './ids.ts';
 
 /**
  * The origin returns these values only to callers that may see the image. A node that knows the key can read the image.
@@ -32,6 +31,15 @@ export function encodeImageKey(key: ImageKey): Uint8Array {
   writer.varint(key.imageBytes);
   writeImageHash(writer, key.hash);
   return writer.finish();
+}
+
+/** @throws ContentError CONTENT_MALFORMED */
+export function decodeImageKey(bytes: Uint8Array): ImageKey {
+  const reader = new ByteReader(bytes, 'image key');
+  const [name, imageBytes, hash] = [reader.text(), reader.varint(), readImageHash(reader)];
+  reader.end();
+  if (!hash) throw reader.malformed('has no hash');
+  return { ref: reader.checked(() => imageRef(name)), imageBytes, hash };
 }
 
 export function imageLocator(key: ImageKey): ImageLocator {

@@ -1,9 +1,10 @@
 import type { ImageRef, ListOptions, Origin, OriginImage } from '@quarry/content';
-import type { Clock } from '@quarry/runtime';
+import type { Clock, Waiting } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
 import { listGlanceRecords } from './glance-list.ts';
 import { checksumIn, imageOf, isGlanceId, notARecord, parseGlanceRecord, type GlanceRecord } from './glance-record.ts';
 import { createHttpClient, httpStatus, type HttpResponse } from './http-client.ts';
+import { findPresence, type GlancePresence } from './glance-presence.ts';
 import { rangeOf } from './image-file.ts';
 import { changedError, originDefaults, OriginError } from './options.ts';
 import { createRangeMemory, failed, plain, readBody, readJson } from './read-body.ts';
@@ -25,6 +26,8 @@ export interface GlanceOrigin extends Origin {
    * @throws TypeError for an invalid header
    */
   askedWith(headers: Readonly<Record<string, string>>): Origin;
+  /** Finds out whether Glance has an image, even if the token may not see it. Rejects if no answer shows that. */
+  presenceOf(ref: ImageRef, waiting?: Waiting): Promise<GlancePresence>;
   /**
    * Lists all records that the token can see, including community, hidden and unreadable images. With `changedSinceMs`
    * (Unix milliseconds of Glance's clock) it lists only images that have changed. Images that are changed or deleted
@@ -68,7 +71,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
     const secret = token && (await call.wait(token(refused?.['x-auth-token']), 'getting a token'));
     return secret === undefined ? {} : tokenHeader(secret);
   };
-  const askedBy = (credentials: Credentials): Omit<Origin, 'close'> & Pick<GlanceOrigin, 'listRecords'> => {
+  const askedBy = (credentials: Credentials): Omit<GlanceOrigin, 'close' | 'askedWith'> => {
     const get = async (
       path: string,
       what: string,
@@ -114,6 +117,8 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
     return {
       kind,
       describe: (ref, { signal } = {}) => scope.run(signal, (call) => describe(ref, call)),
+      presenceOf: (ref, { signal } = {}) =>
+        scope.run(signal, (call) => findPresence(ref, (path, what) => get(path, what, {}, call))),
       list: ({ signal, onSkipped } = {}) =>
         scope.stream(signal, async function* list(call) {
           for await (const record of records({ status: 'active' }, call, onSkipped)) {

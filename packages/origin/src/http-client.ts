@@ -274,6 +274,8 @@ export const httpStatus = {
   partialContent: 206,
   badRequest: 400,
   unauthorized: 401,
+  forbidden: 403,
+  notFound: 404,
   rangeNotSatisfiable: 416,
 } as const;
 

@@ -6,6 +6,7 @@ export { createDirectoryOrigin, createGlanceStoreOrigin } from './file-origins.t
 export type { DirectoryOriginOptions, GlanceStoreOriginDeps } from './file-origins.ts';
 export { createGlanceOrigin } from './glance-origin.ts';
 export type { GlanceListing, GlanceOrigin, GlanceOriginDeps, GlanceOriginOptions } from './glance-origin.ts';
+export type { GlancePresence } from './glance-presence.ts';
 export { createHttpOrigin, type HttpOriginOptions } from './http-origin.ts';
 export { authorityFileOf, readCredentials, type KeystoneCredentials } from './keystone/keystone-credentials.ts';
 export { createKeystoneTokens, type KeystoneTokens } from './keystone/keystone-tokens.ts';

@@ -1,6 +1,6 @@
 /** The requests and answers of the calls between daemons. */
 import { limits } from '@quarry/content';
-import type { ManifestId } from '@quarry/content';
+import type { ImageLocator, ManifestId } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
 
@@ -64,6 +64,33 @@ export const steerRequest: Message<SteerRequest> = pb.message<SteerRequest>('Ste
   manifest: [1, pb.id()],
   isRelease: [2, pb.bool],
   bytesPerSecond: [3, pb.limit],
+});
+
+/** Maximum number of items in each list of the call `report-images`. */
+export const MAX_REPORTED = 1024;
+
+/** The call `report-images`. */
+interface ReportMessage {
+  /** Each key has the encoding of `@quarry/content`. */
+  readonly held: readonly Uint8Array[];
+  readonly deleted: readonly Uint8Array[];
+  readonly sealed: readonly ImageLocator[];
+}
+
+const keys = pb.repeated(pb.bytes(128), MAX_REPORTED);
+const locators = pb.repeated(pb.id<ImageLocator>(), MAX_REPORTED);
+
+export const reportMessage: Message<ReportMessage> = pb.message<ReportMessage>('ImageReport', {
+  held: [1, keys],
+  deleted: [2, keys],
+  sealed: [3, locators],
+});
+
+/** The answer to `report-images`: the sealed copies whose images were deleted. */
+type ReportAnswer = Pick<ReportMessage, 'sealed'>;
+
+export const reportAnswer: Message<ReportAnswer> = pb.message<ReportAnswer>('ImageReportAnswer', {
+  sealed: [1, locators],
 });
 
 /** The call `view`. The query and the answer are JSON. */

@@ -1,5 +1,6 @@
 /** The calls between daemons. Each one connects to the member if necessary, and rejects like `Network.call`. */
-import type { ImageRecord, PeerId } from '@quarry/content';
+import { decodeImageKey, encodeImageKey } from '@quarry/content';
+import type { ImageKey, ImageLocator, ImageRecord, PeerId } from '@quarry/content';
 import type { CallHandler, Network } from '@quarry/network';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
 import type { Abortable, Clock, Logger, Waiting } from '@quarry/runtime';
@@ -7,10 +8,22 @@ import type { TrackerClient } from '@quarry/tracker';
 import { createHoldCalls, serveHoldCalls } from './hold-calls.ts';
 import type { HoldCalls, HoldHandlers } from './hold-calls.ts';
 import { MAX_QUERY_BYTES, MAX_VIEW_BYTES, MAX_VIEW_NAME_BYTES, viewRequest } from './peer-call-messages.ts';
+import { reportAnswer, reportMessage } from './peer-call-messages.ts';
 
 export type { HoldAnswer, HoldRequest, HoldState, SteerMessage } from './hold-calls.ts';
 
+/** What a host has of the images of Glance. Each list has at most `MAX_REPORTED` items. */
+export interface ImageReport {
+  readonly held: readonly ImageKey[];
+  /** Images that were deleted through the gateway of the host. */
+  readonly deleted: readonly ImageKey[];
+  /** Copies that the host keeps for others. It does not know their keys. */
+  readonly sealed: readonly ImageLocator[];
+}
+
 export interface PeerCalls extends HoldCalls {
+  /** The seeder withdraws the images that Glance has deleted. Resolves to the sealed copies of such images. */
+  reportImages(seeder: PeerId, report: ImageReport, waiting?: Waiting): Promise<readonly ImageLocator[]>;
   /** Sets or replaces handlers. Until then this host refuses the calls. */
   handle(handlers: Partial<PeerHandlers>): void;
   /**
@@ -23,6 +36,8 @@ export interface PeerCalls extends HoldCalls {
 }
 
 export interface PeerHandlers extends HoldHandlers {
+  /** Answers `reportImages`. Undefined: this host cannot ask Glance, or not yet. */
+  readonly onReport: (report: ImageReport, from: PeerId) => readonly ImageLocator[] | undefined;
   /**
    * Answers a request for information about this host with JSON. Undefined: there is no such view, or the peer may not
    * see it. If it rejects, the peer does not learn the reason.
@@ -46,7 +61,12 @@ const MAX_CONTROL_BYTES = 65_536;
 /** Limit on requests of the operator of one peer. It is more than a person can type. */
 const CONTROL_LIMIT = { burst: 32, perSecond: 4 };
 
+const MAX_REPORT_BYTES = 512 * 1024;
+/** Limit on the reports of one peer. A host with 65,536 images sends 64 at once, every minute. */
+const REPORT_LIMIT = { burst: 128, perSecond: 2 };
+
 const noHandlers: PeerHandlers = {
+  onReport: () => undefined,
   onHold: () => ({ kind: 'refused', reason: 'this host stores no images for others' }),
   holdState: () => undefined,
   onSteer: () => false,
@@ -74,8 +94,21 @@ export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
     if (!admits(request.peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
     return await handlers.onMemberRequest(request);
   });
+  const admitsReport = createRequestLimit(deps.clock, REPORT_LIMIT);
+  network.handle('report-images', { maxRequestBytes: MAX_REPORT_BYTES }, async ({ peer, bytes }) => {
+    if (!admitsReport(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
+    const { held, deleted, sealed } = reportMessage.decode(bytes);
+    const report = { held: held.map(decodeImageKey), deleted: deleted.map(decodeImageKey), sealed };
+    const gone = handlers.onReport(report, peer);
+    if (!gone) throw new SwarmError('SWARM_REFUSED', 'this host cannot ask Glance now');
+    return reportAnswer.encode({ sealed: gone });
+  });
 
   return {
+    async reportImages(seeder, { held, deleted, sealed }, { signal } = {}) {
+      const bytes = reportMessage.encode({ held: held.map(encodeImageKey), deleted: deleted.map(encodeImageKey), sealed });
+      return reportAnswer.decode(await call(seeder, 'report-images', bytes, { signal, maxBytes: MAX_REPORT_BYTES })).sealed;
+    },
     handle: (chosen) => void Object.assign(handlers, chosen),
     ...createHoldCalls(call),
     async askView(peer, view, query, { signal } = {}) {

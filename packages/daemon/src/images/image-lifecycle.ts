@@ -1,15 +1,16 @@
 /** Finds images, gives copies of them to other nodes, and deletes them. */
-import { imageKeyOf, imageRef } from '@quarry/content';
+import { imageKeyOf, imageRef, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore, Signer } from '@quarry/content';
 import { removeImage, removeUnnamedPacks } from '@quarry/image';
+import { createSemaphore, setRecent } from '@quarry/runtime';
 import type { Abortable, Clock, Logger, Waiting } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { askSeeder, rankSeeders } from './choose-holders.ts';
+import type { DeletionCheck } from './deletion-check.ts';
 import type { HeldForPeers } from './held-for-peers.ts';
-import { rulePinReason } from './store-budget.ts';
-import { sweepImages } from './sweep-images.ts';
+import { pinReason, rulePinReason } from './store-budget.ts';
 
 interface ImageLifecycleDeps {
   readonly store: PackStore;
@@ -24,6 +25,7 @@ interface ImageLifecycleDeps {
   readonly held: HeldForPeers;
   /** Glance with a token of this node's own. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
+  readonly deletionCheck: Pick<DeletionCheck, 'isInGlance' | 'withdraw'> | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly metrics: Metrics;
@@ -41,8 +43,8 @@ export interface ImageLifecycle {
     which?: (record: ImageRecord) => boolean,
   ): Promise<{ readonly packs: number; readonly bytes: number }>;
   /**
-   * Handles a deletion that an untrusted node reports. Checks it with Glance soon, if possible. A private image is
-   * deleted here if it is not requested within an hour.
+   * Handles a deletion that another node reports, in a cluster without seeders. No host can ask Glance there, so a
+   * private image is deleted here if it is not requested within an hour.
    */
   doubt(ref: ImageRef): void;
   /** Makes every member forget an image. An image without a hash has no key, so no member can be asked. */
@@ -55,7 +57,7 @@ export interface ImageLifecycle {
   /** Finds the manifest of an image on this node, otherwise on members. */
   find(image: string, waiting: Waiting): Promise<{ readonly record: ImageRecord; readonly manifest: Manifest }>;
   noteAsked(ref: ImageRef): void;
-  /** Starts the search for images that were deleted without notice. */
+  /** Starts to delete private images that are not requested, and chunks that belong to no image. */
   start(): void;
   close(): Promise<void>;
 }
@@ -66,8 +68,6 @@ export function isOfImage(image: Pick<ImageRecord, 'imageBytes' | 'hash'>): (rec
 }
 
 const SWEEP_EVERY_MS = 600_000;
-/** A node that reports deletions cannot make this one ask Glance more often. */
-const DOUBTED_SWEEP_MS = 60_000;
 const DOUBTED_TTL_MS = 3_600_000;
 const MAX_ASKED = 65_536;
 
@@ -82,7 +82,10 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
   const closing = new AbortController();
   const running = new Set<Promise<void>>();
 
-  const forget: ImageLifecycle['forget'] = async (ref, why, which = () => true) => {
+  /** Two deletions at once would each keep the packs that their images share. */
+  const deleting = createSemaphore(1);
+  const forget: ImageLifecycle['forget'] = (...image) => deleting.run(() => forgetNow(...image));
+  const forgetNow: ImageLifecycle['forget'] = async (ref, why, which = () => true) => {
     const records = await catalog.findRecords(ref);
     const gone = records.filter(which);
     if (gone.length === 0) return { packs: 0, bytes: 0 };
@@ -90,6 +93,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
     if (gone.length === records.length) {
       sweeps.forget(ref);
       await store.unpin(rulePinReason(ref)); // a rule keeps nothing that is gone
+      if (why !== 'expired') await store.unpin(pinReason(ref));
     }
     const { packs, bytes } = await removeImage({ store, catalog }, ref, { which });
     metrics.count('quarry_images_forgotten_total', 1, { why });
@@ -98,7 +102,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
   };
   const withdraw: ImageLifecycle['withdraw'] = async (image) => {
     const key = imageKeyOf(image);
-    if (key) await swarm.withdraw(key);
+    if (key) await (deps.deletionCheck ?? swarm).withdraw(key);
   };
   const background = (work: Promise<void>): void => {
     const done = work.finally(() => running.delete(done));
@@ -118,7 +122,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
     if (missing > 0) logger.warn('too few seeders have a copy of an image', { image: record.ref, missing });
   };
 
-  const sweeps = createSweeps(deps, { ...options, forget, withdraw, signal: closing.signal });
+  const sweeps = createSweeps(deps, { ...options, forget, signal: closing.signal });
 
   return {
     forget,
@@ -159,78 +163,58 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
   };
 }
 
-/** Regularly deletes images that Glance has deleted without notice, and private images without requests. */
+/** Regularly deletes private images without requests, and chunks that belong to no image. */
 function createSweeps(
   deps: ImageLifecycleDeps,
   {
     forget,
-    withdraw,
     signal,
     privateTtlMs,
-  }: Pick<ImageLifecycle, 'forget' | 'withdraw'> & Pick<ImageLifecycleOptions, 'privateTtlMs'> & Abortable,
+  }: Pick<ImageLifecycle, 'forget'> & Pick<ImageLifecycleOptions, 'privateTtlMs'> & Abortable,
 ) {
-  const { catalog, clock, logger } = deps;
+  const { catalog, signer, clock, logger } = deps;
   const askedAtMs = new Map<ImageRef, number>();
-  const seen = new Set<ImageRef>();
   /** Private images that were perhaps deleted. */
   const doubted = new Set<ImageRef>();
   const startedWallMs = clock.wallMs();
   let cancel = (): void => {};
-  let nextAtMs = Infinity;
   let running: Promise<void> = Promise.resolve();
 
+  const hasExpired = (record: ImageRecord): boolean => {
+    const { ref, domain, publisher, publishedAtMs } = record;
+    const unusedMs = clock.wallMs() - Math.max(publishedAtMs, askedAtMs.get(ref) ?? startedWallMs);
+    const ttlMs = doubted.has(ref) ? Math.min(DOUBTED_TTL_MS, privateTtlMs) : privateTtlMs;
+    if (domain === publicDomain || unusedMs <= ttlMs) return false;
+    const key = Buffer.compare(publisher, signer.publicKey) === 0 && imageKeyOf(record);
+    return !(key && deps.deletionCheck?.isInGlance(key));
+  };
   const sweep = async (): Promise<void> => {
     try {
-      await sweepImages(
-        {
-          catalog,
-          glance: deps.glance,
-          publisher: deps.signer.publicKey,
-          seen,
-          askedAtMs: (ref) => askedAtMs.get(ref),
-          withdraw,
-          forget: async (ref, verdict) => void (await forget(ref, verdict === 'withdraw' ? 'swept' : 'expired')),
-          clock,
-          logger,
-        },
-        {
-          ttlMsOf: (ref) => (doubted.has(ref) ? Math.min(DOUBTED_TTL_MS, privateTtlMs) : privateTtlMs),
-          startedWallMs,
-          signal,
-        },
-      );
+      for (const record of await Array.fromAsync(catalog.listRecords({ signal }))) {
+        signal.throwIfAborted();
+        if (hasExpired(record)) await forget(record.ref, 'expired');
+      }
       if (deps.hasLostRecords) return;
       const { evictedPacks: packs, evictedBytes: bytes } = await removeUnnamedPacks(deps, { signal });
       if (packs > 0) logger.info('deleted chunks that belong to no image', { packs, bytes });
     } catch (error) {
       if (!signal.aborted) logger.error('the regular check of images failed', { error });
     } finally {
-      sweepLater(SWEEP_EVERY_MS);
+      sweepLater();
     }
   };
-  const sweepLater = (ms: number): void => {
+  const sweepLater = (): void => {
     if (signal.aborted) return;
-    cancel();
-    nextAtMs = clock.now() + ms;
-    cancel = clock.after(ms, () => {
-      nextAtMs = Infinity;
+    cancel = clock.after(SWEEP_EVERY_MS, () => {
       running = sweep();
     });
   };
 
   return {
-    start: () => sweepLater(SWEEP_EVERY_MS),
-    doubt(ref: ImageRef): void {
-      doubted.add(ref);
-      if (deps.glance && nextAtMs < Infinity && nextAtMs - clock.now() > DOUBTED_SWEEP_MS) sweepLater(DOUBTED_SWEEP_MS);
-    },
+    start: sweepLater,
+    doubt: (ref: ImageRef): void => void doubted.add(ref),
     noteAsked(ref: ImageRef): void {
-      askedAtMs.delete(ref);
-      askedAtMs.set(ref, clock.wallMs());
-      for (const oldest of askedAtMs.keys()) {
-        if (askedAtMs.size <= MAX_ASKED) break;
-        askedAtMs.delete(oldest);
-      }
+      setRecent(askedAtMs, ref, clock.wallMs(), MAX_ASKED);
     },
     forget(ref: ImageRef): void {
       askedAtMs.delete(ref);

@@ -119,7 +119,7 @@ export function matchImages<Image extends Pick<NamedImage, 'image' | 'name'>>(
   return ways.find((found) => found.length > 0) ?? [];
 }
 
-const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
+export const UUID: RegExp = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
 /** Maximum number of names in one answer. A name has at most 255 characters. */
 const MAX_NAMES = 2000;
 /** Maximum age of what the seeders answered. */

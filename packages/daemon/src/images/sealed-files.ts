@@ -23,6 +23,11 @@ interface SealedFilesOptions {
   readonly keepMs: number;
 }
 
+export interface SealedFiles extends SealedStore {
+  /** Deletes the copies of these images, and all copies that have expired. */
+  forget(locators: readonly string[]): Promise<void>;
+}
+
 /** A small file takes a block too: else a peer could bring any number of them. */
 const BLOCK_BYTES = 4096;
 const roomOf = (size: number): number => Math.ceil(size / BLOCK_BYTES) * BLOCK_BYTES;
@@ -35,7 +40,7 @@ export async function openSealedFiles(
   { clock }: { readonly clock: Clock },
   directory: string,
   options: SealedFilesOptions,
-): Promise<SealedStore> {
+): Promise<SealedFiles> {
   /** By file name, the oldest first. */
   const files = await listFiles(directory);
   /** Changes run one at a time, so that two versions of a file are not both counted. */
@@ -88,6 +93,12 @@ export async function openSealedFiles(
       return await readFile(join(directory, name)).catch(() => undefined);
     },
     list: () => files.values(),
+    forget: (locators) =>
+      changing.run(async () => {
+        const gone = new Set(locators);
+        for (const [name, { locator }] of files) if (gone.has(locator)) await remove(name);
+        await makeRoom(0);
+      }),
   };
 }
 

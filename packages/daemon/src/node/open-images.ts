@@ -4,7 +4,8 @@
  *   openstack-files   keeps the files of Glance and Nova out of the public domain
  *   unsafe-images     deletes images that an earlier version offered to too many hosts
  *   fetch-to-file     downloads an image into a file
- *   image-lifecycle   gives copies to other nodes (`choose-holders`), and deletes images (`sweep-images`)
+ *   image-lifecycle   gives copies to other nodes (`choose-holders`), and deletes images
+ *   image-reports     reports the images of this host to the seeders, whose `deletion-check` compares them with Glance
  *   held-for-peers    images that this node keeps because a peer asked for it. `limit-fetch-rate` slows their download
  *   sealed-files      manifests of private images that this node keeps for peers, and cannot read
  *   store-budget      evicts images when the store is too large
@@ -26,17 +27,18 @@ import { limitedOrigin } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
 import type { Lifecycle, Waiting } from '@quarry/runtime';
 import { explainConnection } from '../cluster/explain-connection.ts';
+import { openDeletionCheck } from '../images/deletion-check.ts';
 import { createHeldForPeers } from '../images/held-for-peers.ts';
 import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle, isOfImage } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
+import { createImageReports } from '../images/image-reports.ts';
 import { withoutOpenStackFiles } from '../images/openstack-files.ts';
 import { openSealedFiles } from '../images/sealed-files.ts';
 import type { RunningOriginReads } from '../images/seed-images.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
-import { createWatchedGlance } from '../images/sweep-images.ts';
 import { forgetUnsafeImages } from '../images/unsafe-images.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { createGlanceCheck, openOrigin, seedSources } from './image-sources.ts';
@@ -83,12 +85,20 @@ export async function openImages(
     { maxBytes: config.images.heldMaxBytes },
   );
   lifecycle.onClose('images that are held for others', () => held.close());
-  const watchedGlance = self.role === 'seeder' && glance ? createWatchedGlance(glance) : undefined;
-  const images = createImageLifecycle({ ...deps, held, glance: watchedGlance }, config.images);
+  const deletionCheck =
+    self.role === 'seeder' && glance
+      ? await openDeletionCheck({ ...deps, glance }, join(config.node.dataDirectory, 'deleted.json'), lifecycle)
+      : undefined;
+  const images = createImageLifecycle({ ...deps, held, glance: deletionCheck && glance, deletionCheck }, config.images);
   lifecycle.onClose('images that are spread', () => images.close());
   if (!isOffline) await forgetUnsafeImages({ ...deps, images });
   const labels = await openImageLabels(deps, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);
+  const sealed = await openSealedFiles(deps, join(config.node.dataDirectory, 'sealed'), {
+    maxBytes: MAX_SEALED_BYTES,
+    keepMs: config.images.privateTtlMs,
+  });
+  const imageReports = createImageReports({ ...deps, sealed, deletionCheck }, lifecycle);
   swarm.handle({
     mayServe: self.role === 'seeder' && origin?.kind === 'glance' ? createGlanceCheck(origin) : async () => true,
     onHold: (request) =>
@@ -98,16 +108,13 @@ export async function openImages(
       message.kind === 'pace'
         ? held.pace(message.manifest, from, message.bytesPerSecond)
         : held.release(message.manifest, from),
-    sealed: await openSealedFiles(deps, join(config.node.dataDirectory, 'sealed'), {
-      maxBytes: MAX_SEALED_BYTES,
-      keepMs: config.images.privateTtlMs,
-    }),
+    sealed,
+    onReport: (report, from) => deletionCheck?.take(report, from),
     onDoubted(ref) {
-      watchedGlance?.checkDeleted(ref);
-      images.doubt(ref);
+      if (config.trust.publishers.length === 0) images.doubt(ref);
     },
     onWithdrawn(ref, key, publishers) {
-      watchedGlance?.noteDeleted(key);
+      deletionCheck?.noteWithdrawn(key);
       const isMeant = (record: ImageRecord): boolean =>
         isOfImage(key)(record) && publishers.some((other) => Buffer.compare(other, record.publisher) === 0);
       images
@@ -120,7 +127,8 @@ export async function openImages(
     origin,
     originReads: new Set() as RunningOriginReads,
     glance,
-    watchedGlance,
+    deletionCheck,
+    imageReports,
     skipped,
     encoding,
     storeBudget,

@@ -38,7 +38,10 @@ export async function serveNova(
           noteAsked(ref);
         },
         isLonely: () => deps.expectsPeers && deps.peers() === 0,
-        forget: (image) => swarm.withdraw(image), // on this node, too: the swarm calls `onWithdrawn`
+        async forget(image) {
+          deps.imageReports.noteDeleted(image);
+          await swarm.withdraw(image); // on this node, too: the swarm calls `onWithdrawn`
+        },
       },
       config.gateway,
     );

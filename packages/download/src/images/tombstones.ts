@@ -58,7 +58,7 @@ export function createTombstones(
       if (kind !== 'other' || [...live, ...found].some(({ publisher }) => hexOf(publisher) === author)) {
         setRecent(tables[kind], name, { ...tombstone, locator }, MAX[kind]);
         if (live.some(covers)) logger.info('an image was withdrawn from the cluster', { image: key.ref, peer });
-        apply(live);
+        apply(local.recordsOf(locator)); // also those that an earlier tombstone could not delete
       } else if (live.length > 0) {
         logger.info('an untrusted host has withdrawn an image. This host keeps it', { image: key.ref, peer });
         local.onDoubted(key.ref, key);

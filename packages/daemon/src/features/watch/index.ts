@@ -28,7 +28,7 @@ export const watch: Feature<{}, typeof metrics> = {
       const { openWatcher } = await import('./open-watcher.ts');
       const watcher = await openWatcher({ ...node, origin, isPaused: () => operator.view().isPaused }, config);
       opened = watcher;
-      node.watchedGlance?.watchWith(watcher);
+      node.deletionCheck?.watchWith(watcher);
       let isClosing = false;
       node.onStart(() => void watcher.start().then(() => isClosing || node.storeBudget.start()));
       node.onClose(() => {

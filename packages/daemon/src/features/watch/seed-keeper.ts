@@ -1,5 +1,5 @@
 /** Ingests images for the watcher, finds those that are here already, and drops those that are gone. */
-import { countChunks } from '@quarry/content';
+import { countChunks, publicDomain } from '@quarry/content';
 import type {
   ChunkSet,
   ImageRecord,
@@ -11,6 +11,7 @@ import type {
   PackId,
   PackLease,
 } from '@quarry/content';
+import type { GlanceOrigin } from '@quarry/origin';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable, RateLimit } from '@quarry/runtime';
 import type { WatchedImage } from '@quarry/seeder';
@@ -22,6 +23,7 @@ import type { ReadImageDeps } from '../../images/seed-images.ts';
 
 export interface SeedKeeperDeps extends ReadImageDeps {
   readonly origin: Origin;
+  readonly glance?: Pick<GlanceOrigin, 'presenceOf'> | undefined;
   readonly images: Pick<ImageLifecycle, 'forget' | 'withdraw'>;
   /** Shared by all reads. */
   readonly rate: RateLimit;
@@ -48,7 +50,7 @@ export interface SeedKeeper {
   ): Promise<void>;
   describe(ref: ImageRef, options: Abortable): Promise<OriginImage>;
   /** Whether the origin does not have the image. Rejects if the origin does not answer. */
-  isGone(ref: ImageRef, options: Abortable): Promise<boolean>;
+  isGone(image: Pick<WatchedImage, 'ref' | 'domain'>, options: Abortable): Promise<boolean>;
   /**
    * Tells every member that the image was deleted, and forgets it on this node. Without a hash only this node forgets
    * it.
@@ -148,7 +150,10 @@ export function createSeedKeeper(deps: SeedKeeperDeps): SeedKeeper {
       hold(image.ref, manifest);
     },
     describe: (ref, options) => origin.describe(ref, options),
-    async isGone(ref, options) {
+    async isGone({ ref, domain }, options) {
+      const presence = await deps.glance?.presenceOf(ref, options);
+      // An image that became private must not stay public in the cluster.
+      if (presence) return presence.kind === 'hidden' ? domain === publicDomain : presence.kind !== 'present';
       try {
         await origin.describe(ref, options);
         return false;

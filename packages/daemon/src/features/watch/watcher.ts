@@ -4,11 +4,11 @@
  * again by the next list, without reading an image twice.
  */
 import type { ImageRef, OriginImage } from '@quarry/content';
-import { createSemaphore, messageOf } from '@quarry/runtime';
+import { messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { HeldBack, HourSpan, WatchBook, WatchedImage, WatchStage } from '@quarry/seeder';
 import type { ImageLabels } from '../../images/image-names.ts';
-import type { GlanceWatch } from '../../images/sweep-images.ts';
+import type { GlanceWatch } from '../../images/deletion-check.ts';
 import type { MetricName } from '../../metrics/core-metrics.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import type { metrics, PassView, WatchView } from './api.ts';
@@ -49,8 +49,6 @@ export interface Watcher extends GlanceWatch {
 
 /** Each short list starts this much earlier, because of late clocks and long transactions of Glance. */
 const OVERLAP_MS = 60_000;
-/** Other hosts can report deletions as often as they like. */
-const CHECK_AGAIN_MS = 60_000;
 /** Minimum time between two lists, however soon a file may be complete. */
 const MIN_PAUSE_MS = 1000;
 /** Minimum and maximum time between two whole lists of a store that can also list what has changed. */
@@ -103,9 +101,6 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     cancelPass() {},
     passing: Promise.resolve(),
   };
-  /** Images that were reported as deleted, and when the store was last asked for each. */
-  const checkedAtMs = new Map<ImageRef, number>();
-  const checking = createSemaphore(1);
   metrics.onScrape(() => {
     for (const [stage, images] of Object.entries(book.counts())) metrics.set('quarry_watch_images', images, { stage });
     metrics.set('quarry_watch_reads', watch.queue.reads().length);
@@ -127,16 +122,12 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
       await pass(watch, true, isGoneConfirmed);
     },
     findListed: (ref) => listed.get(ref),
+    hasListed: () => watch.lastPass !== undefined,
+    isHeld: () => watch.held !== undefined,
     noteDeleted({ ref, hash }) {
-      if (book.find(ref)?.hash?.value === hash.value) book.dropped(ref);
-    },
-    checkDeleted(ref) {
-      const image = book.find(ref);
-      const nowMs = clock.now();
-      if (!image || signal.aborted || nowMs - (checkedAtMs.get(ref) ?? -Infinity) < CHECK_AGAIN_MS) return;
-      for (const [other, atMs] of checkedAtMs) if (nowMs - atMs >= CHECK_AGAIN_MS) checkedAtMs.delete(other);
-      checkedAtMs.set(ref, nowMs);
-      background(watch, checking.run(() => drop(watch, [image])).then(save));
+      if (book.find(ref)?.hash?.value !== hash.value) return;
+      book.dropped(ref);
+      listed.delete(ref);
     },
     view: (what) => viewOf(watch, what),
     async close() {
@@ -250,7 +241,7 @@ async function drop({ deps, closing: { signal }, queue }: Watch, gone: readonly 
     signal.throwIfAborted();
     if (queue.isReading(ref)) continue; // the next list finds it gone again
     try {
-      if (!(await keeper.isGone(ref, { signal }))) {
+      if (!(await keeper.isGone(image, { signal }))) {
         logger.warn('an image that was missing in a list still exists in Glance, so it is kept', { image: ref, name });
         continue;
       }

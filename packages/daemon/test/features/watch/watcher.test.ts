@@ -197,18 +197,3 @@ test('outside of its hours it lists and reads nothing, and it begins with them b
   expect(watcher.view().counts.seeded).toBe(1);
   await watcher.close();
 });
-
-test('an image that another host reports as deleted is withdrawn only if the store has it no more', async () => {
-  const { clock, watcher, put, origin, withdrawn } = seeder(9);
-  for (const [seed, name] of ['deleted', 'there'].entries()) put(name, seed);
-  await pass(watcher);
-  origin.remove(imageRef('deleted'));
-  for (const name of ['there', 'deleted', 'deleted']) watcher.checkDeleted(imageRef(name));
-  await expect.poll(() => withdrawn).toEqual(['deleted']);
-  origin.remove(imageRef('there'));
-  watcher.checkDeleted(imageRef('there')); // asked a moment ago
-  await clock.advance(60_000);
-  watcher.checkDeleted(imageRef('there'));
-  await expect.poll(() => withdrawn).toEqual(['deleted', 'there']);
-  await watcher.close();
-});

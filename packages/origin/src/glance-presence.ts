@@ -1,0 +1,53 @@
+/**
+ * Glance answers 404 both for a deleted image and for one that the token may not see. A list that starts after the
+ * image (`marker`) shows the difference, because Glance looks for the marker in its database (`image_get_all`):
+ *
+ *   the image         administrator   other user
+ *   may not be seen   does not occur  403
+ *   was deleted       200             400
+ *   never existed     400             400
+ */
+import type { ImageHash, ImageRef } from '@quarry/content';
+import { isGlanceId, notARecord, parseGlanceRecord } from './glance-record.ts';
+import { httpStatus, type HttpResponse } from './http-client.ts';
+import { failed, readJson } from './read-body.ts';
+
+export type GlancePresence =
+  /** In any status. An image without data has no hash. */
+  | { readonly kind: 'present'; readonly hash: ImageHash | undefined }
+  /**
+   * `hidden`: the token may not see it. `deleted`: Glance remembers the deletion. `absent`: Glance has no such image,
+   * which is also true of all images if its database was lost.
+   */
+  | { readonly kind: 'hidden' | 'deleted' | 'absent' };
+
+const UNUSED_ID = '00000000-0000-0000-0000-000000000000';
+
+/** `get` requests a path below `/v2/images`. */
+export async function findPresence(
+  ref: ImageRef,
+  get: (path: string, what: string) => Promise<HttpResponse>,
+): Promise<GlancePresence> {
+  if (!isGlanceId(ref)) throw new TypeError('only a UUID can be an image of Glance');
+  const what = `image ${ref} of Glance`;
+  const statusOf = async (response: HttpResponse, expected: readonly number[]): Promise<number> => {
+    if (!expected.includes(response.status)) throw await failed(response, what, { ref });
+    await response.discard();
+    return response.status;
+  };
+  const { ok, badRequest, forbidden, notFound } = httpStatus;
+  const listAfter = async (id: string): Promise<number> =>
+    await statusOf(await get(`?limit=1&marker=${id}`, what), [ok, badRequest, forbidden]);
+
+  const shown = await get(`/${ref}`, what);
+  if (shown.status === ok) {
+    const { ref: id, status, hash } = parseGlanceRecord(await readJson(shown, what, 'Glance'));
+    if (id !== ref) throw notARecord(`asked for ${ref}, it is that of ${id}`);
+    return status === 'deleted' || status === 'pending_delete' ? { kind: 'deleted' } : { kind: 'present', hash };
+  }
+  await statusOf(shown, [notFound]);
+  const status = await listAfter(ref);
+  if (status === forbidden) return { kind: 'hidden' };
+  // A server that ignores the marker answers 200 for every id.
+  return { kind: status === ok && (await listAfter(UNUSED_ID)) === badRequest ? 'deleted' : 'absent' };
+}
