@@ -90,7 +90,7 @@ describeWithGlance('a seeder that watches a real Glance', () => {
       .slice(from)
       .filter(({ method, path }) => ['GET', 'HEAD'].includes(method) && !path.startsWith('/healthcheck'));
     const isOfChanges = (path: string): boolean => path.startsWith('/v2/images?updated_at=');
-    const isList = (path: string): boolean => path.startsWith('/v2/images?') && !isOfChanges(path);
+    const isList = (path: string): boolean => path.includes('sort_key=') && !isOfChanges(path);
     const data = requests.flatMap(({ path }) => /^\/v2\/images\/([^/]+)\/file$/.exec(path)?.[1] ?? []);
     return {
       lists: requests.filter(({ path }) => isList(path)).length,
@@ -98,7 +98,7 @@ describeWithGlance('a seeder that watches a real Glance', () => {
       data,
       others: requests
         .map(({ path }) => path)
-        .filter((path) => !isList(path) && !isOfChanges(path) && !path.endsWith('/file')),
+        .filter((path) => !path.startsWith('/v2/images?') && !path.endsWith('/file')),
     };
   };
   const logLength = async (): Promise<number> => (await readAccessLog(glance)).length;

@@ -3,7 +3,7 @@
  * only chooses what Glance is asked, so a false report deletes nothing.
  */
 import { imageLocator } from '@quarry/content';
-import type { ImageKey, ImageLocator, ImageRef, OriginImage } from '@quarry/content';
+import type { ImageHash, ImageKey, ImageLocator, ImageRef } from '@quarry/content';
 import type { GlanceOrigin, GlancePresence } from '@quarry/origin';
 import { setRecent } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
@@ -18,8 +18,8 @@ export interface GlanceWatch {
   hasListed(): boolean;
   /** Whether so many images are missing that an operator must confirm it. */
   isHeld(): boolean;
-  /** The image as Glance last listed it. */
-  findListed(ref: ImageRef): Pick<OriginImage, 'hash'> | undefined;
+  /** An image whose deletion the watch itself will notice. */
+  findKnown(ref: ImageRef): { readonly hash?: ImageHash | undefined } | undefined;
   /** The next list will lack this image, and nothing follows from that. */
   noteDeleted(image: ImageKey): void;
 }
@@ -77,7 +77,7 @@ export async function openDeletionCheck(
   let asking: Promise<void> | undefined;
   lifecycle.onClose('questions to Glance', () => asking);
 
-  const isListed = ({ ref, hash }: ImageKey): boolean => watch?.findListed(ref)?.hash?.value === hash.value;
+  const isListed = ({ ref, hash }: ImageKey): boolean => watch?.findKnown(ref)?.hash?.value === hash.value;
   const isOpen = (locator: ImageLocator, { wasSeen }: Question): boolean =>
     wasSeen || clock.now() - (answers.get(locator)?.atMs ?? -Infinity) >= ANSWER_MS;
   const withdraw = async (key: ImageKey): Promise<void> => {

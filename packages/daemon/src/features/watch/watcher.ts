@@ -121,7 +121,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
       if (retriesFailed) book.retryFailed(clock.wallMs());
       await pass(watch, true, isGoneConfirmed);
     },
-    findListed: (ref) => listed.get(ref),
+    findKnown: (ref) => (watch.held ? listed.get(ref) : book.find(ref)),
     hasListed: () => watch.lastPass !== undefined,
     isHeld: () => watch.held !== undefined,
     noteDeleted({ ref, hash }) {
