@@ -97,10 +97,8 @@ describeWithOpenStack('deletions in a real Glance', () => {
     await until(() => isGone(uploader, missed));
 
     // A host that could not read the snapshots only has their sealed copies.
-    const before = await sealedOn(other);
     other = await startHost('other', seeder);
     await until(async () => (await sealedOn(other)).length <= 1);
     expect([await idsOn(uploader), await isOnDisk(uploader, kept.bytes)]).toEqual([[kept.id], true]);
-    console.log(before);
   });
 });
