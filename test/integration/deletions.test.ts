@@ -69,9 +69,8 @@ describeWithOpenStack('deletions in a real Glance', () => {
       startGatewayNode(cluster, name, cloud.glance.url, ['--bootstrap', address, '--trust', id]);
     let seeder = await startSeeder();
     let [uploader, other] = await Promise.all([startHost('uploader', seeder), startHost('other', seeder)]);
-    const common = randomBytes(MIB);
     const shelve = async () => {
-      const bytes = Buffer.concat([common, randomBytes(MIB)]);
+      const bytes = randomBytes(2 * MIB);
       const gateway = createGlanceClient(uploader.url, cloud.alice.token);
       const { id } = await gateway.createImage({ name: 'shelved', diskFormat: 'raw', bytes });
       await knows(uploader, [id]);

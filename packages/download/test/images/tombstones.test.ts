@@ -35,9 +35,9 @@ describe.each([true, false])('a withdrawn image (private: %s)', (isPrivate) => {
       await hosts[who].images.withdraw(key);
       await world.settle();
     }
-    // These hosts fail to delete the record, so each new tombstone of a seeder makes them try again.
+    // These hosts fail to delete the record, so a new tombstone of a seeder or their own makes them try again.
     const reports = who === 'seeder' ? [report, report] : [report];
-    expect([publisher.withdrawn, holder.withdrawn, asker.withdrawn]).toEqual([reports, reports, []]);
+    expect([publisher.withdrawn, holder.withdrawn, asker.withdrawn]).toEqual([[report, report], reports, []]);
     expect([hostile.notices, asker.images.figures().tombstones]).toEqual([[], 0]);
     expect([holder.images.isWithdrawn(record), holder.images.isWithdrawn(key)]).toEqual([true, who === 'seeder']);
     expect(await world.run(resolve(asker, image))).toEqual(NOT_FOUND);
