@@ -106,8 +106,13 @@ export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
 
   return {
     async reportImages(seeder, { held, deleted, sealed }, { signal } = {}) {
-      const bytes = reportMessage.encode({ held: held.map(encodeImageKey), deleted: deleted.map(encodeImageKey), sealed });
-      return reportAnswer.decode(await call(seeder, 'report-images', bytes, { signal, maxBytes: MAX_REPORT_BYTES })).sealed;
+      const bytes = reportMessage.encode({
+        held: held.map(encodeImageKey),
+        deleted: deleted.map(encodeImageKey),
+        sealed,
+      });
+      return reportAnswer.decode(await call(seeder, 'report-images', bytes, { signal, maxBytes: MAX_REPORT_BYTES }))
+        .sealed;
     },
     handle: (chosen) => void Object.assign(handlers, chosen),
     ...createHoldCalls(call),

@@ -73,7 +73,9 @@ test('a thousand hosts cause one question for each image, and none for an image 
 });
 
 test('a host that invents images causes at most four questions per second, and does not delay others', async () => {
-  const { check, clock, asked, withdrawn } = await seeder((ref) => (ref === keyOf(0).ref ? { kind: 'absent' } : present));
+  const { check, clock, asked, withdrawn } = await seeder((ref) =>
+    ref === keyOf(0).ref ? { kind: 'absent' } : present,
+  );
   check.take({ ...nothing, held: keysOf(1, 1000), deleted: keysOf(2000, 1000) }, 'liar');
   check.take({ ...nothing, held: [keyOf(0)] }, 'honest');
   await clock.advance(1000);
