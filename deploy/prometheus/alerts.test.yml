@@ -255,6 +255,30 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryBulkPortClosed"}', value: 1 }
 
+  - name: a switch loses the large packets of one host
+    interval: 1m
+    input_series:
+      - { series: 'quarry_data_problem{job="quarry",instance="a",problem="receives-nothing"}', values: "1x20" }
+      - { series: 'quarry_data_problem{job="quarry",instance="b",problem="receives-nothing"}', values: "0x18 1 1" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="QuarryDataDoesNotMove",instance="a"}', value: 1 }
+
+  - name: one seeder holds its watch, one cannot list, and one fails now and then
+    interval: 1m
+    input_series:
+      - { series: 'quarry_watch_held_images{job="quarry",instance="a"}', values: "9x40" }
+      - { series: 'quarry_watch_passes_total{job="quarry",instance="b",result="failed"}', values: "0+1x40" }
+      - { series: 'quarry_watch_passes_total{job="quarry",instance="c",result="failed"}', values: "0+1x40" }
+      - { series: 'quarry_watch_passes_total{job="quarry",instance="c",result="ok"}', values: "0+1x40" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - { labels: '{alertname="QuarryWatchStands"}', value: 2 }
+
   - name: a peer sends wrong bytes
     interval: 1m
     input_series:

@@ -185,6 +185,32 @@ groups:
 
   - name: quarry-health
     rules:
+      - alert: QuarryDataDoesNotMove
+        expr: quarry_data_problem > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Data does not move between {{ $labels.instance }} and other hosts: {{ $labels.problem }}"
+          description: The host is in the cluster, but its test blocks fail with every host that it tries.
+          runbook: |
+            1. `quarry doctor` on the host names the reason.
+            2. receives-nothing, sends-nothing: large packets are lost. Compare the MTU of the hosts and the switches.
+            3. Otherwise open TCP 4747 and 4748 between all hosts, in both directions.
+
+      - alert: QuarryWatchStands
+        expr: |
+          quarry_watch_held_images > 0
+            or (increase(quarry_watch_passes_total{result="failed"}[15m]) > 0
+              unless on (job, instance) increase(quarry_watch_passes_total{result="ok"}[15m]) > 0)
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: The seeder {{ $labels.instance }} does not follow Glance
+          description: It cannot list the images, or it keeps many images that Glance no longer lists.
+          runbook: |
+            1. `quarry watch` on the seeder shows the error, or the number of images that are held.
+            2. If these images were really deleted, run `quarry watch confirm`.
+
       - alert: QuarryWrongBytes
         expr: increase(quarry_bad_pieces_total[1h]) > 0
         labels: { severity: page }

@@ -178,6 +178,8 @@ export interface FetchSummary {
    * What took most of the time, in a few words, such as `waiting for the seeder`. Of a failed download: why it failed.
    */
   readonly cause: string;
+  /** Why all data came from the origin or a seeder, such as `no other host had the image`. */
+  readonly whyNotShared?: string | undefined;
 }
 
 /** A download with its explanation. */

@@ -1,4 +1,4 @@
-export type { Member, Role } from './members/member.ts';
+export type { DataProblem, Member, Role } from './members/member.ts';
 export { channelNumbers } from './service.ts';
 export type * from './service.ts';
 export type * from './segments/fetcher-port.ts';
@@ -17,7 +17,7 @@ export type { ClusterSetting, SettingChange } from './settings/cluster-setting.t
 export { createSettingsClient } from './settings/settings-client.ts';
 export type { IssueReport, SettingsClient, SettingsClientDeps } from './settings/settings-client.ts';
 export { serveSettings } from './settings/settings-service.ts';
-export { memberMessage } from './members/member.ts';
+export { dataProblems, memberMessage } from './members/member.ts';
 export { machineOf } from './members/roster.ts';
 export { openTracker } from './open-tracker.ts';
 export type { OpenedTracker, TrackerDeps } from './open-tracker.ts';

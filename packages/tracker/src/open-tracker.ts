@@ -33,6 +33,8 @@ export interface OpenedTracker {
   readonly tracker: Tracker;
   /** The connection to the tracker that this host uses, which may be its own. */
   readonly client: TrackerClient;
+  /** The other trusted hosts that this one has heard of, also while it cannot get the member list. */
+  knownSeeders(): readonly Member[];
   /** `Member.clockAheadMs` of this host. */
   clockAheadMs(): number;
   /** Call it after all services were added to `tracker` and `client`. */
@@ -75,6 +77,7 @@ export function openTracker(deps: TrackerDeps): OpenedTracker {
   return {
     tracker: server,
     client,
+    knownSeeders: () => client.knownSeeders(),
     clockAheadMs: () => client.clockAheadMs(),
     start() {
       network.handleMessages(TRACKER_PROTOCOL, streamLimits, (peer, stream) =>

@@ -70,6 +70,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   return {
     addresses: () => addresses,
     receive: (request, waiting) => client.receive(request, waiting),
+    probe: (source, waiting) => client.probe(source, waiting),
     setRates(next) {
       rates = checkRates(next);
       thread.send({ kind: 'rates', rates });

@@ -8,7 +8,7 @@
  *   segment-server      checks the access of a request, and lends the file. `arrivals` lets it wait for a stream
  *   transfer-thread     starts the thread. `thread-protocol` has their messages, `port-stream` carries libp2p streams
  * The transfer thread (`transfer-worker.ts`)
- *   receiving           dialer, connection, receiver, answer-reader, room-writer
+ *   receiving           dialer, connection, receiver, answer-reader, room-writer, probe
  *   sending             data-port, connection-table, sender, send-answer, read-record
  */
 export { createTransfer } from './create-transfer.ts';

@@ -19,6 +19,14 @@ export const BLOCK_BYTES: number = 256 * 1024;
 /** The size of the largest piece. */
 export const MAX_BODY_BYTES: number = 16 * BLOCK_BYTES;
 
+/** A request of one byte is a probe, and its value is a size in KiB. This size fills several of the largest packets. */
+export const PROBE_KIB = 64;
+
+/** The answer to a probe has this number of zeros, and no records. */
+export function probeAnswerBytes(kib: number): number {
+  return 1 + 1024 * Math.min(kib, PROBE_KIB);
+}
+
 export function withLength(request: Uint8Array): Uint8Array {
   return Uint8Array.of(request.length >> 8, request.length & 0xff, ...request);
 }

@@ -1,6 +1,6 @@
 import type { MessagePort } from 'node:worker_threads';
 import { makePackProof, segmentChunks } from '@quarry/content';
-import type { ChunkFiles, ChunkRoom, PeerId, SegmentRequest, SegmentResult, Transfer } from '@quarry/content';
+import type { ChunkFiles, ChunkRoom, PeerId, SegmentRequest, SegmentResult, SegmentSource } from '@quarry/content';
 import { messageOf, setRecent } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { Arrival, Arrivals } from './arrivals.ts';
@@ -12,12 +12,12 @@ import { layoutOf, segmentKey } from './segment-layout.ts';
 import { chunkRequest, maskOf, SEGMENT_PROTOCOL } from './segment-messages.ts';
 import type { JobResult, ReceiveJob } from './thread-protocol.ts';
 import type { TrafficTable } from './traffic.ts';
-import type { TransferDeps, TransferFigures } from './transfer-service.ts';
+import type { ProbeResult, TransferDeps, TransferFigures, TransferService } from './transfer-service.ts';
 import type { TransferThread } from './transfer-thread.ts';
 import { MAX_PEERS } from './thread-protocol.ts';
 
 /** The main thread's part of receiving: it borrows the file, chooses the route, and repeats a request if needed. */
-export interface SegmentClient extends Pick<Transfer, 'receive'> {
+export interface SegmentClient extends Pick<TransferService, 'receive' | 'probe'> {
   handleResult(id: number, result: JobResult): void;
   handleThreadExit(): void;
   /** Ends the streams from a peer as `failed`. */
@@ -64,17 +64,19 @@ interface ClientState {
 
 /** The reason with which `disconnect` stops a stream. */
 const DISCONNECTED = Symbol('disconnected');
+/** Time that a probe waits for a libp2p stream. */
+const PROBE_OPEN_MS = 3000;
 
 export function createSegmentClient(deps: ClientDeps): SegmentClient {
   const { arrivals, clock } = deps;
   const state: ClientState = { jobs: new Map(), suspects: new Map(), lastId: 0, badPieces: 0, fallbacks: 0 };
   const running = new Map<Stream, Promise<unknown>>();
-  let isClosed = false;
+  const closing = new AbortController();
 
   return {
     receive(request, waiting) {
       const stop = new AbortController();
-      if (isClosed) stop.abort();
+      if (closing.signal.aborted) stop.abort();
       const key = segmentKey(request.descriptor.id, request.segment);
       const signal = AbortSignal.any([waiting.signal, stop.signal]);
       const unknown = { isWanted: undefined, firstByteMs: undefined };
@@ -112,6 +114,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
       );
       return { receivedBytes: () => sum(PLAIN_BYTES), done };
     },
+    probe: (source, { signal }) => probe(deps, state, source, AbortSignal.any([signal, closing.signal])),
     handleResult: (id, result) => state.jobs.get(id)?.(result),
     handleThreadExit() {
       for (const finish of state.jobs.values()) finish({ outcome: 'failed' });
@@ -121,7 +124,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
     },
     figures: () => ({ badPieces: state.badPieces, fallbacks: state.fallbacks, receivedStreams: running.size }),
     async close() {
-      isClosed = true;
+      closing.abort();
       for (const { stop } of running.keys()) stop.abort();
       await Promise.all(running.values());
     },
@@ -140,7 +143,7 @@ async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): 
     let writtenAtMs: number | undefined;
     const write = async (room: ChunkRoom, recall: { readonly signal: AbortSignal }): Promise<void> => {
       const either = AbortSignal.any([signal, recall.signal]);
-      const route = isLibp2p ? await openLibp2p(deps, request, either) : endpoints;
+      const route = isLibp2p ? await openLibp2p(deps, source, either) : endpoints;
       outcome = route ? await runJob(deps, state, stream, { route, room, isChecked, signal: either }) : 'failed';
       if (either.aborted && (outcome === 'aborted' || !route)) outcome = 'recalled';
       writtenAtMs = deps.clock.now();
@@ -166,9 +169,38 @@ async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): 
   return 'aborted';
 }
 
+async function probe(
+  deps: ClientDeps,
+  state: ClientState,
+  source: SegmentSource,
+  signal: AbortSignal,
+): Promise<ProbeResult> {
+  const { peer } = source;
+  const run = (route: ReceiveJob['route'], port?: MessagePort): Promise<JobResult['outcome']> => {
+    const id = (state.lastId += 1);
+    return new Promise<JobResult['outcome']>((resolve) => {
+      state.jobs.set(id, ({ outcome }) => resolve(outcome));
+      deps.thread.begin({ kind: 'probe', job: { id, peer, route } }, port);
+    }).finally(() => state.jobs.delete(id));
+  };
+  if (signal.aborted) return 'unknown';
+  const endpoints = deps.dials ? endpointsOf(source, deps.network.hostOf(peer)) : [];
+  let outcome = endpoints.length > 0 ? await run(endpoints) : 'unreachable';
+  if (outcome === 'complete') return 'ok';
+  if (outcome === 'unreachable') {
+    const late = new AbortController();
+    const cancel = deps.clock.after(PROBE_OPEN_MS, () => late.abort());
+    const port = await openLibp2p(deps, source, AbortSignal.any([signal, late.signal])).finally(cancel);
+    if (signal.aborted) port?.close();
+    else if (port) outcome = await run(port, port);
+  }
+  if (outcome === 'complete') return endpoints.length > 0 ? 'fallback' : 'ok';
+  return outcome === 'absent' ? 'stalled' : outcome === 'unreachable' ? outcome : 'unknown';
+}
+
 async function openLibp2p(
   { network, logger }: ClientDeps,
-  { source }: SegmentRequest,
+  source: SegmentSource,
   signal: AbortSignal,
 ): Promise<MessagePort | undefined> {
   try {

@@ -37,6 +37,9 @@ export interface ReceiveJob {
   readonly counters: Counters;
 }
 
+/** A probe ends as `absent` if its small answer arrives, and nothing of the large one. */
+export type ProbeJob = Pick<ReceiveJob, 'id' | 'peer' | 'route'>;
+
 export interface JobResult {
   /**
    * - `mismatch`: a chunk has the wrong digest.
@@ -70,6 +73,7 @@ export interface GrantedSegment {
 
 export type ToThread =
   | { readonly kind: 'receive'; readonly job: ReceiveJob }
+  | { readonly kind: 'probe'; readonly job: ProbeJob }
   | { readonly kind: 'abort'; readonly id: number }
   /** A peer has opened a libp2p stream. */
   | { readonly kind: 'accept'; readonly peer: PeerId; readonly host: string; readonly port: MessagePort }

@@ -1,17 +1,27 @@
-import type { Encoding, PackStore, PeerId, SendQuota, Transfer } from '@quarry/content';
+import type { Encoding, PackStore, PeerId, SegmentSource, SendQuota, Transfer } from '@quarry/content';
 import type { Network } from '@quarry/network';
-import type { Clock, Logger } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
 
 /** The port `Transfer`, and what the daemon needs to operate it. */
 export interface TransferService extends Transfer {
   /** The new limits also apply to running streams. */
   setRates(rates: TransferRates): void;
   figures(): TransferFigures;
+  /** Requests a block of zeros on the route that a stream would take. Takes at most a few seconds, and never rejects. */
+  probe(source: SegmentSource, waiting: Abortable): Promise<ProbeResult>;
   /** Closes all connections and streams of a peer now. Call it when `admits` has become false for the peer. */
   disconnect(peer: PeerId): void;
   /** Running streams end as `aborted`. Call it before the store and the network are closed. */
   close(): Promise<void>;
 }
+
+/**
+ * - `fallback`: the block arrived over libp2p, because the data port could not be reached.
+ * - `stalled`: a small answer arrived, but nothing of the block.
+ * - `unreachable`: the source did not answer on any port.
+ * - `unknown`: the source refused the probe, or only a part of the block arrived in time.
+ */
+export type ProbeResult = 'unknown' | 'ok' | 'fallback' | 'stalled' | 'unreachable';
 
 export interface TransferDeps {
   readonly store: PackStore;

@@ -7,6 +7,7 @@ import type { FromThread, ThreadStart, ToThread } from './thread-protocol.ts';
 import { listenForData } from './thread/data-port.ts';
 import { createDialer } from './thread/dialer.ts';
 import { createPairKeys } from './thread/pair-keys.ts';
+import { probe } from './thread/probe.ts';
 import { createReceiver } from './thread/receiver.ts';
 import { createSender } from './thread/sender.ts';
 
@@ -25,6 +26,10 @@ main.on('message', (message: ToThread) => {
   switch (message.kind) {
     case 'receive':
       return receiver.receive(message.job);
+    case 'probe':
+      return void probe({ dialer, clock }, message.job).then((outcome) =>
+        post({ kind: 'received', id: message.job.id, result: { outcome } }),
+      );
     case 'abort':
       return receiver.abort(message.id);
     case 'accept':

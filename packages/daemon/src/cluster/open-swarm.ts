@@ -19,10 +19,14 @@ import {
 import type { ClusterSetting, Member, StreamEvent } from '@quarry/tracker';
 import { createTransfer } from '@quarry/transfer';
 import type { TransferOptions } from '@quarry/transfer';
+import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { version } from '../version.ts';
 import { admittedTransfer } from './admitted-transfer.ts';
 import { tcpOf } from './explain-connection.ts';
+import { createDataProbes } from './data-probes.ts';
+import type { DataProbes } from './data-probes.ts';
+import { explainDataFinding } from './data-problems.ts';
 import { findSole } from './find-sole.ts';
 import { openMemberFile } from './member-file.ts';
 import { createPeerCalls } from './peer-calls.ts';
@@ -48,6 +52,7 @@ export interface SwarmDeps {
   readonly trustsKey: (publicKey: Uint8Array) => boolean;
   readonly savedSettings: readonly ClusterSetting[];
   readonly observe: (stream: StreamEvent) => void;
+  readonly warnings: Warnings;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
@@ -68,7 +73,8 @@ const noHandlers: OwnHandlers = {
 export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<QuarrySwarm> {
   const { self, network, store, clock } = deps;
   const handlers = { ...noHandlers };
-  const parts = await openParts(deps, handlers, lifecycle);
+  let probes: DataProbes | undefined;
+  const parts = await openParts(deps, handlers, () => probes?.finding()?.problem, lifecycle);
   const { client, quota, transfer, fetcher, images, calls } = parts;
   const closing = new AbortController();
   lifecycle.onClose('calls to the tracker', () => closing.abort(new SwarmError('SWARM_CLOSED', 'Quarry is stopping')));
@@ -91,6 +97,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     async start() {
       await images.start(handlers);
       parts.opened.start();
+      if (!deps.isOffline) probes = startProbes(deps, { ...parts, members }, lifecycle);
     },
     findRecords: (ref, options) => images.findRecords(ref, options),
     findManifest: (id, waiting) => images.findManifest(id, waiting),
@@ -108,6 +115,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     tracker: () => client.current(),
     clockAheadMs: () => parts.opened.clockAheadMs(),
     dataAddresses: () => transfer.addresses(),
+    dataFinding: () => probes?.finding(),
     holdings: (packs, waiting) => fetcher.holdings(packs, untilClosed(waiting)),
     findSole(waiting) {
       const trusted = client.current()?.isTrusted ? members().filter(({ role }) => role === 'seeder') : [];
@@ -150,14 +158,19 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
 }
 
 /** Every host runs a tracker with all services, and the client of each service. */
-async function openParts(deps: SwarmDeps, handlers: OwnHandlers, lifecycle: Lifecycle) {
+async function openParts(
+  deps: SwarmDeps,
+  handlers: OwnHandlers,
+  dataProblem: () => Member['dataProblem'],
+  lifecycle: Lifecycle,
+) {
   const { config, self, network, signer, store, catalog, admits, clock, random, logger } = deps;
   const base = { clock, random, logger };
   let rates = deps.rates;
   const limitOf = () => ({ bytesPerSecond: rates.originBytesPerSecond, reads: rates.originReads });
   const describe = () => {
     const addresses = { addresses: network.addresses().slice(0, 16), dataAddresses: transfer.addresses().slice(0, 4) };
-    return { ...self, ...addresses, version };
+    return { ...self, ...addresses, version, dataProblem: dataProblem() };
   };
   const opened = openTracker({
     ...base,
@@ -222,6 +235,29 @@ async function openParts(deps: SwarmDeps, handlers: OwnHandlers, lifecycle: Life
   };
   const clients = { client, quota, transfer, sources, fetcher, images, claims, settings, calls };
   return { ...clients, opened, scheduler, granting, ban, rates: (): SwarmRates => rates, setRates };
+}
+
+function startProbes(
+  deps: SwarmDeps,
+  { transfer, opened, members }: Awaited<ReturnType<typeof openParts>> & { readonly members: () => Member[] },
+  lifecycle: Lifecycle,
+): DataProbes {
+  const probes = createDataProbes({
+    ...deps,
+    transfer,
+    hosts() {
+      // A long member list needs large packets too. Without it, a host must still find out what is wrong.
+      const hosts = members();
+      return (hosts.length > 0 ? hosts : opened.knownSeeders()).filter(({ peer }) => deps.admits(peer));
+    },
+    onFinding(finding) {
+      const text = finding && explainDataFinding(finding);
+      deps.warnings.set('data', text && `${text.says}. ${text.advice}`);
+    },
+  });
+  lifecycle.onClose('the probes', () => probes.close());
+  probes.start();
+  return probes;
 }
 
 function transferOptions(network: Config['network'], isOffline: boolean): TransferOptions {

@@ -3,6 +3,7 @@ import { limits } from '@quarry/content';
 import type { ImageLocator, ManifestId } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
+import type { ProbeResult } from '@quarry/transfer';
 
 /** A record and a manifest. Enough for an image of 100 GB in any layout. */
 export const MAX_HOLD_BYTES: number = 8 * 1024 * 1024;
@@ -102,4 +103,13 @@ interface ViewRequest {
 export const viewRequest: Message<ViewRequest> = pb.message<ViewRequest>('ViewRequest', {
   view: [1, pb.text(MAX_VIEW_NAME_BYTES)],
   query: [2, pb.bytes(MAX_QUERY_BYTES)],
+});
+
+/** The answer to the call `probe`, whose request is empty. */
+interface ProbeAnswer {
+  readonly result: ProbeResult;
+}
+
+export const probeAnswer: Message<ProbeAnswer> = pb.message<ProbeAnswer>('ProbeAnswer', {
+  result: [1, pb.oneOf(['unknown', 'ok', 'fallback', 'stalled', 'unreachable'])],
 });

@@ -2,6 +2,7 @@ import type { ImageReads, PeerId, Swarm } from '@quarry/content';
 import type { ClusterImages, ImageHandlers } from '@quarry/download';
 import type { Waiting } from '@quarry/runtime';
 import type { ClusterSetting, CurrentTracker, Fetcher, Member, SettingsClient } from '@quarry/tracker';
+import type { DataFinding } from './data-problems.ts';
 import type { SolePack } from './find-sole.ts';
 import type { PeerCalls, PeerHandlers } from './peer-calls.ts';
 import type { DrainOptions } from './seeder-drain.ts';
@@ -26,6 +27,8 @@ export interface QuarrySwarm
   clockAheadMs(): number;
   /** See `Transfer.addresses`. */
   dataAddresses(): readonly string[];
+  /** See `DataProbes.finding`. */
+  dataFinding(): DataFinding | undefined;
   /** See `Fetcher.holdings`. */
   holdings(packs: Parameters<Fetcher['holdings']>[0], waiting: Waiting): ReturnType<Fetcher['holdings']>;
   /** Finds chunks that no other trusted seeder is known to have. A node skips public images: Glance has them. */

@@ -2,6 +2,7 @@ import type { HealthView } from '@quarry/console';
 import { counted, formatBytes, formatDuration, formatRate, printableData } from '@quarry/runtime';
 import type { Cli, Session } from '../cli/feature-cli.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';
+import { brokenHostLines } from '../cluster/data-problems.ts';
 import type { DaemonStatus } from '../common/call-types.ts';
 import { codesOf } from '../common/daemon-error.ts';
 import { isTimeout, within } from '../common/waiting.ts';
@@ -91,6 +92,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...(status.role === 'seeder' ? section('Sent', [sentText(status)]) : section('Today', savedLines(status))),
     ...section('Tracker', [trackerText(status)]),
     ...section('Problems', problemLines(problems, isVerbose)),
+    ...section('Cluster', brokenHostLines(status.swarm.members)),
     ...section('Console', [
       status.console ?? 'off. To open it in a browser, set control.listen ("quarry console --help")',
     ]),
@@ -179,7 +181,7 @@ function savedLines({ today, ...status }: DaemonStatus): string[] {
       .join(', ')}`,
     saved > 0
       ? `saved ${formatBytes(saved)} (${Math.floor((100 * saved) / total)} %) of reads from the image store`
-      : 'nothing saved yet, because no other host had these images',
+      : `nothing saved yet${today.whyNotShared ? `, because ${today.whyNotShared}` : ''}`,
     ...failed,
   ];
 }

@@ -199,6 +199,8 @@ export interface DownloadTotals {
   readonly images: number;
   readonly failed: number;
   readonly bytesBySource: BytesBySource;
+  /** `FetchSummary.whyNotShared` of the latest download that has one. */
+  readonly whyNotShared?: string | undefined;
 }
 
 /** An image that this host reads from the origin to serve it to other hosts. */

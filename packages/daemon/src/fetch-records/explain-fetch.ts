@@ -29,7 +29,29 @@ export function summarizeFetch(record: FetchRecord, place: FetchPlace): FetchSum
     imageBytes: bytesOf(record),
     bytesBySource: record.bytesBySource,
     cause: record.isOk ? mainCause(record) : (failureText(record).split('. ')[0] ?? ''),
+    whyNotShared: whyNotShared(record),
   };
+}
+
+const LOST_PACKETS = 'this host got no data from other hosts: large packets were lost';
+const TROUBLE_TEXTS: ReadonlyMap<string, string> = new Map([
+  ['unknown-image', 'no other host had the image'],
+  ['alone', 'no other host was connected'],
+  ['receives-nothing', LOST_PACKETS],
+  ['SWARM_CUT_OFF', LOST_PACKETS],
+  ['reaches-no-node', 'this host could not connect to other nodes'],
+  ['IMAGE_STALLED', 'other hosts sent the image too slowly, or not at all'],
+  ['no-hash', 'Glance has no hash of the image'],
+]);
+
+function whyNotShared({ isOk, bytesBySource, trouble, peers }: FetchRecord): string | undefined {
+  const { local, peer, seeder, origin } = bytesBySource;
+  if (!isOk || local + peer > 0 || seeder + origin === 0) return undefined;
+  // A seeder can finish the image while this host waits for it.
+  if (trouble !== undefined && (trouble !== 'unknown-image' || origin > 0))
+    return TROUBLE_TEXTS.get(trouble) ?? `Quarry could not use its cache or other hosts (${trouble})`;
+  if (peers.some(({ bytes }) => bytes === 0)) return 'the other hosts that were asked sent nothing';
+  return origin > 0 ? 'no other host had the image' : 'no other node had the image';
 }
 
 export function explainFetch(record: FetchRecord, place: FetchPlace): FetchExplanation {
@@ -149,7 +171,7 @@ function wordsFor(record: FetchRecord, { node }: FetchPlace): string[] {
     .filter(([, ms]) => ms >= durationMs / 20)
     .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))} % ${causeText(record, name as Cause)}`);
   const { local, peer, seeder, origin } = record.bytesBySource;
-  const liar = liarOf(record);
+  const [liar, why] = [liarOf(record), whyNotShared(record)];
   return [
     isOk
       ? `${image} (${formatBytes(bytesOf(record))}) was downloaded to ${node} in ${time}. Main reason for the time: ${mainCause(record)}.`
@@ -167,6 +189,7 @@ function wordsFor(record: FetchRecord, { node }: FetchPlace): string[] {
     ...(isOk && streams === 0 && peer + seeder === 0
       ? [origin > 0 ? 'The whole image was read from Glance.' : 'This host already had the whole image.']
       : []),
+    ...(why ? [`Nothing was saved, because ${why}.`] : []),
     ...(beside > 0
       ? [`${counted(beside, 'other download')} ended on this host in this time. The reasons include theirs.`]
       : []),

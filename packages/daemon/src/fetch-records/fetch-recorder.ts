@@ -22,7 +22,7 @@ export interface FetchEnd {
   readonly via: FetchVia;
   readonly durationMs: number;
   readonly isOk: boolean;
-  /** Code of the error. */
+  /** Code of the error, or of the trouble that a successful download had. */
   readonly reason?: string | undefined;
   /** Message of the error. */
   readonly message?: string | undefined;
@@ -41,9 +41,20 @@ interface FetchRecorder extends FetchLog {
 const MAX_STREAMS = 4096;
 const MAX_ENDS = 256;
 const KEPT_PEERS = 6;
+/** Reasons that only describe an effect. The state of this host may name the cause. */
+const VAGUE = new Set([undefined, 'unknown-image', 'IMAGE_STALLED', 'IMAGE_UNKNOWN_PARTS', 'SWARM_CUT_OFF']);
 
 export function createFetchRecorder(
-  { clock, linkBytesPerSecond }: { readonly clock: Clock; readonly linkBytesPerSecond: number | undefined },
+  {
+    clock,
+    linkBytesPerSecond,
+    trouble,
+  }: {
+    readonly clock: Clock;
+    readonly linkBytesPerSecond: number | undefined;
+    /** Why this host cannot use other hosts now. */
+    readonly trouble?: (() => string | undefined) | undefined;
+  },
   onRecord: (record: FetchRecord, end: FetchEnd) => void,
 ): FetchRecorder {
   const recent: StreamEvent[] = [];
@@ -76,6 +87,7 @@ export function createFetchRecorder(
         isOk: end.isOk,
         error: end.isOk ? null : (end.reason ?? 'failed'),
         ...(end.message !== undefined && { message: end.message }),
+        trouble: VAGUE.has(end.reason) ? (trouble?.() ?? end.reason) : end.reason,
         bytesBySource: end.bytesBySource ?? { local: 0, peer: 0, seeder: 0, origin: 0 },
         waits,
         parts,

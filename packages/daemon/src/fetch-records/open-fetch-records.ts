@@ -35,14 +35,14 @@ export async function openFetchHistory(
     readonly directory: string;
     readonly linkBytesPerSecond: number | undefined;
     readonly traces: TraceExport | undefined;
+    readonly trouble?: () => string | undefined;
   },
   lifecycle: Lifecycle,
 ): Promise<FetchHistory> {
   const place: FetchPlace = { node: deps.self.peer, zone: deps.self.zone };
   const records = await openFetchRecords(deps, join(options.directory, 'fetches.jsonl'));
   lifecycle.onClose('the list of downloads', () => records.close());
-  const { linkBytesPerSecond } = options;
-  const recorder = createFetchRecorder({ clock: deps.clock, linkBytesPerSecond }, (record, { traceparent }) => {
+  const recorder = createFetchRecorder({ ...options, clock: deps.clock }, (record, { traceparent }) => {
     records.add(record);
     options.traces?.add(record, traceparent);
   });

@@ -93,6 +93,8 @@ export interface FetchRecord
   > {
   /** Message of the error, if it is known. */
   readonly message?: string | undefined;
+  /** Why the download could not use other hosts, if that is known: an error code, or a word such as `no-hash`. */
+  readonly trouble?: string | undefined;
   /** The sum is the duration; causes without any are left out. */
   readonly waits: Readonly<Partial<TimeByCause>>;
   /** Periods of the download with their main cause. Neighbours with the same cause are merged. */
@@ -128,5 +130,6 @@ export function downloadsToday(ended: readonly FetchSummary[], wallMs: number): 
     images: today.filter(({ isOk }) => isOk).length,
     failed: today.filter(({ isOk }) => !isOk).length,
     bytesBySource: sumSources(today.map(({ bytesBySource }) => bytesBySource)),
+    whyNotShared: today.find(({ whyNotShared }) => whyNotShared)?.whyNotShared,
   };
 }

@@ -114,6 +114,10 @@ export const coreMetrics = {
     'carrier',
   ),
   quarry_network_received_bytes_total: counter('Received image data, by connection: bulk, libp2p.', 'carrier'),
+  quarry_data_problem: gauge(
+    '1 for the problem that probes with other hosts show: receives-nothing, sends-nothing, reaches-no-node, reaches-no-port, port-closed.',
+    'problem',
+  ),
   quarry_bulk_connections: gauge('Open connections of the data port, in both directions.'),
   quarry_bulk_fallbacks_total: counter(
     'Streams that used the slower control port because the data port was not reachable.',

@@ -2,6 +2,7 @@
 import { digestBackend, imageRef } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import type { Waiting } from '@quarry/runtime';
+import { dataProblems } from '@quarry/tracker';
 import { consoleAddress, limitsOf, originBudgetOf } from '../common/call-types.ts';
 import type { ActivityView, DaemonStatus } from '../common/call-types.ts';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -40,6 +41,8 @@ function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
     metrics.set('quarry_paused', Number(isPaused));
     metrics.set('quarry_draining', Number(isDraining));
     metrics.set('quarry_audit_failures_total', operator.audit.failures);
+    for (const problem of dataProblems)
+      metrics.set('quarry_data_problem', Number(problem === swarm.dataFinding()?.problem), { problem });
     setFigures(metrics, {
       ...self,
       members: [self, ...swarm.members()],
@@ -270,7 +273,9 @@ export function createHealthCheck({ operator, expectsPeers, swarm }: Core): Heal
       ? 'this host is being drained'
       : expectsPeers && swarm.members().length === 0
         ? 'no other host of the cluster is connected'
-        : undefined;
+        : swarm.dataFinding()?.problem === 'receives-nothing'
+          ? 'this host gets no data from other hosts'
+          : undefined;
     return {
       kind: 'bytes',
       status: problem === undefined ? 200 : 503,

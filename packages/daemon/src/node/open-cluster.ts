@@ -4,6 +4,7 @@ import { findLinkSpeed, openNetwork } from '../cluster/open-network.ts';
 import { hostNames } from '../cluster/member-names.ts';
 import { createMemberFigures, createMemberViews } from '../cluster/member-views.ts';
 import { openSwarm } from '../cluster/open-swarm.ts';
+import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { createRateRing, createTransferViews } from '../cluster/transfer-rates.ts';
 import type { TrackerView } from '../common/call-types.ts';
 import { openFetchHistory, openTraceExport } from '../fetch-records/open-fetch-records.ts';
@@ -29,7 +30,12 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const linkBytesPerSecond = configured < Infinity ? configured : await findLinkSpeed();
   const { metrics, observe } = openMetrics({ ...deps, directory: deps.storeDirectory }, lifecycle);
   const traces = isOffline ? undefined : await openTraceExport(config, { ...deps, metrics }, lifecycle);
-  const options = { directory: config.node.dataDirectory, linkBytesPerSecond, traces };
+  const trouble = (): string | undefined => {
+    const problem = swarm.dataFinding()?.problem;
+    if (problem === 'receives-nothing' || problem === 'reaches-no-node') return problem;
+    return swarm.members().length > 0 ? undefined : 'alone';
+  };
+  const options = { directory: config.node.dataDirectory, linkBytesPerSecond, traces, trouble };
   const history = await openFetchHistory(deps, options, lifecycle);
   const publishers = config.trust.publishers.map((peer) => publicKeyOfPeer(parsePeerId(peer)));
   const trustsPeer = (peer: string): boolean => config.trust.publishers.includes(peer);
@@ -44,7 +50,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   );
   const { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads } = operator.limits;
   const growHeap = createHeapRoom({ clock }, process);
-  const swarm = await openSwarm(
+  const swarm: QuarrySwarm = await openSwarm(
     {
       ...deps,
       network,

@@ -8,6 +8,7 @@
 import type { PreparedDisks } from '@quarry/gateway';
 import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
+import { unlessCutOff } from '../cluster/unless-cut-off.ts';
 import { callersGlance } from '../node/image-sources.ts';
 import type { Core } from '../node/node.ts';
 import { createGatewayImages } from './gateway-images.ts';
@@ -21,7 +22,7 @@ export async function serveNova(
   lifecycle: Lifecycle,
 ): Promise<() => void> {
   // Nova reads Glance with its caller's tokens. The token of this node could show images that the caller may not read.
-  const deps = { ...core, origin: undefined, glance: undefined };
+  const deps = { ...core, ...unlessCutOff(core.swarm), origin: undefined, glance: undefined };
   const { config, swarm, images, labels, noteAsked } = deps;
   const connected = createLifecycle();
   lifecycle.onClose('the gateway', () => connected.close());

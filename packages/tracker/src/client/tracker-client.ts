@@ -90,6 +90,13 @@ export class Client implements TrackerClient {
     return member?.role === 'seeder' && this.#deps.trusted.includes(peer);
   }
 
+  knownSeeders(): Member[] {
+    const known = new Map(
+      [...this.#deps.roster.members.values(), ...this.#discovery.found()].map((one) => [one.peer, one]),
+    );
+    return this.#deps.trusted.flatMap((peer) => (peer !== this.self && known.get(peer)) || []);
+  }
+
   clockAheadMs(): number {
     return this.#current?.connection.clockAheadMs() ?? 0;
   }

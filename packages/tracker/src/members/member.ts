@@ -4,6 +4,16 @@ import type { Message } from '@quarry/network/messages';
 
 export type Role = 'node' | 'seeder';
 
+/** Why data does not move to or from a host as it should. The order is part of the protocol. */
+export const dataProblems = [
+  'receives-nothing',
+  'sends-nothing',
+  'reaches-no-node',
+  'reaches-no-port',
+  'port-closed',
+] as const;
+export type DataProblem = (typeof dataProblems)[number];
+
 /** A host of the cluster, as it describes itself. Only `peer` and `seenAt` are verified. */
 export interface Member {
   readonly peer: PeerId;
@@ -22,6 +32,8 @@ export interface Member {
   readonly seenAt: string;
   /** By how many milliseconds the host's clock is ahead of the tracker's. */
   readonly clockAheadMs: number;
+  /** The result of the host's last probes, for operators. */
+  readonly dataProblem?: DataProblem | undefined;
 }
 
 export const MAX_ADDRESSES = 16;
@@ -39,6 +51,12 @@ const signed = pb.mapped<number, number>(pb.uint(), {
   decode: (value) => (value % 2 === 1 ? -(value + 1) / 2 : value / 2),
 });
 
+/** 0 means none. Unknown values of a later version do too. */
+const dataProblem = pb.mapped<DataProblem | undefined, number>(pb.uint(), {
+  encode: (problem) => (problem ? dataProblems.indexOf(problem) + 1 : 0),
+  decode: (value) => dataProblems[value - 1],
+});
+
 export const memberMessage: Message<Member> = pb.message<Member>('Member', {
   peer: [1, pb.peerId],
   role: [2, pb.oneOf(['node', 'seeder'])],
@@ -49,4 +67,5 @@ export const memberMessage: Message<Member> = pb.message<Member>('Member', {
   dataAddresses: [7, pb.repeated(pb.text(255), 4)],
   seenAt: [8, pb.text(255)],
   clockAheadMs: [9, { ...signed, proto: 'sint64' }],
+  dataProblem: [12, dataProblem],
 });

@@ -12,8 +12,8 @@ import { MAX_PEERS } from '../thread-protocol.ts';
 /** Opens data connections, and keeps idle ones. */
 export interface Dialer {
   takeIdle(peer: PeerId): Connection | undefined;
-  /** Resolves to undefined if no endpoint answers in time, or if none did recently. */
-  dial(peer: PeerId, endpoints: readonly Endpoint[]): Promise<Connection | undefined>;
+  /** Resolves to undefined if no endpoint answers in time, or if none did recently and `probeMs` is not set. */
+  dial(peer: PeerId, endpoints: readonly Endpoint[], probeMs?: number): Promise<Connection | undefined>;
   /** Keeps a connection for the next request. */
   release(peer: PeerId, connection: Connection): void;
   /** Closes the idle connections to a peer. */
@@ -73,13 +73,13 @@ export function createDialer(deps: DialerDeps): Dialer {
     idle.set(connection, { peer, cancelTimer: clock.after(IDLE_MS, connection.onClose) });
   };
 
-  const dial: Dialer['dial'] = (peer, endpoints) => {
+  const dial: Dialer['dial'] = (peer, endpoints, probeMs) => {
     const names = endpoints
       .map(({ host, port }) => `${host}/${port}`)
       .sort()
       .join();
     const last = histories.get(peer)?.endpoints === names ? histories.get(peer) : undefined;
-    const psk = last && clock.now() < last.pausedUntilMs ? undefined : keys.forServer(peer);
+    const psk = !probeMs && last && clock.now() < last.pausedUntilMs ? undefined : keys.forServer(peer);
     if (!psk) return Promise.resolve(undefined);
     const ordered = endpoints.toSorted((a, b) => Number(b.host === last?.host) - Number(a.host === last?.host));
     return new Promise((resolve) => {
@@ -90,7 +90,7 @@ export function createDialer(deps: DialerDeps): Dialer {
         isLate = true;
         resolve(undefined);
       };
-      const cancelWait = clock.after(MAX_WAIT_MS, giveUp);
+      const cancelWait = clock.after(probeMs ?? MAX_WAIT_MS, giveUp);
       connectToAny(clock, ordered, { identity: self, psk }, (winner) => {
         cancelWait();
         if (!winner) return isLate ? undefined : giveUp();

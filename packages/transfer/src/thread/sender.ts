@@ -1,8 +1,9 @@
 import type { Duplex } from 'node:stream';
 import type { PeerId } from '@quarry/content';
+import { createRequestLimit } from '@quarry/network/messages';
 import type { Clock } from '@quarry/runtime';
 import { increase, REFUSED } from '../counters.ts';
-import { LENGTH_BYTES, MAX_REQUEST_BYTES } from '../records.ts';
+import { LENGTH_BYTES, MAX_REQUEST_BYTES, probeAnswerBytes } from '../records.ts';
 import type { ToThread } from '../thread-protocol.ts';
 import { addWithin } from './connection-table.ts';
 import { sendAnswer } from './send-answer.ts';
@@ -25,11 +26,14 @@ interface Client {
 const CLIENTS = { maxPerPeer: 32, maxPerHost: 128, maxTotal: 2048 };
 /** Longer than the time for which a client keeps an idle connection. */
 const IDLE_MS = 60_000;
+/** Probes do not wait for the limits on sending, so their number is limited for each address. */
+const PROBES = { burst: 64, perSecond: 2 };
 
 export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Sender {
   const { clock, post } = deps;
   const connections = new Set<Client & { isBusy: boolean; close(): void }>();
   const answers = new Map<number, Answer>();
+  const admitsProbe = createRequestLimit(clock, PROBES);
   let lastId = 0;
 
   const serve: Sender['serve'] = (client, stream) => {
@@ -49,6 +53,11 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
         const bytes = new Uint8Array(unread.subarray(LENGTH_BYTES, end));
         const request = { kind: 'request', id, peer: client.peer, isLibp2p: client.isLibp2p, request: bytes } as const;
         unread = unread.subarray(end);
+        if (bytes.length === 1) {
+          if (stream.writableNeedDrain || !admitsProbe(client.host as PeerId)) return connection.close();
+          stream.write(Buffer.alloc(probeAnswerBytes(bytes[0] ?? 0)));
+          continue;
+        }
         answer = { request, stream, signal, grant: undefined, isGrantRequested: false, quotaBytes: 0, wake: () => {} };
         answers.set(id, answer);
         connection.isBusy = true;

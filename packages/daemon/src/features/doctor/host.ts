@@ -1,6 +1,7 @@
 import type { FindingLevel, FindingView, HealthView, LimitsView } from '@quarry/console';
 import type { Abortable, Clock, Random } from '@quarry/runtime';
-import type { Role } from '@quarry/tracker';
+import type { DataProblem, Role } from '@quarry/tracker';
+import type { DataFinding } from '../../cluster/data-problems.ts';
 import type { KeyReader } from '../../cluster/open-network.ts';
 import type { OriginBudgetView, TrackerView } from '../../common/call-types.ts';
 import type { Config } from '../../config/config.ts';
@@ -34,8 +35,7 @@ export interface DaemonFacts {
   /** Bootstrap addresses that the daemon could not connect to at its last attempt, with the error. */
   readonly unreachable: ReadonlyMap<string, unknown>;
   readonly banned: readonly { readonly peer: string; readonly reason: string }[];
-  readonly bulkConnections: number;
-  readonly bulkFallbacks: number;
+  readonly dataFinding: DataFinding | undefined;
   /** Current limits. `quarry limits` may have changed the configured ones. */
   readonly limits: Pick<LimitsView, 'originBytesPerSecond' | 'originReads'>;
   readonly originBudget: OriginBudgetView | undefined;
@@ -48,6 +48,8 @@ export interface DaemonFacts {
 
 export interface MemberFacts {
   readonly peer: string;
+  readonly host?: string;
+  readonly dataProblem?: DataProblem | undefined;
   readonly role: Role;
   readonly zone: string;
   readonly version: string;

@@ -49,7 +49,7 @@ export const doctor: Feature = {
 };
 
 function factsOf({ config, store, swarm, network, operator, trackerView, hostNames }: Core) {
-  const { transfer, scheduler, quota } = swarm.figures();
+  const { scheduler, quota } = swarm.figures();
   const { storedBytes, pinnedPacks } = store.usage();
   const [ownAheadMs, names] = [swarm.clockAheadMs(), hostNames()];
   return {
@@ -61,8 +61,7 @@ function factsOf({ config, store, swarm, network, operator, trackerView, hostNam
     strangers: network.strangers(),
     unreachable: network.unreachable(),
     banned: operator.banned.all,
-    bulkConnections: transfer.connections,
-    bulkFallbacks: transfer.fallbacks,
+    dataFinding: swarm.dataFinding(),
     limits: limitsOf(swarm.rates()),
     originBudget: originBudgetOf(quota),
     storedBytes,
@@ -153,7 +152,7 @@ const MARKS: Readonly<Record<FindingView['level'], string>> = { ok: 'ok     ', w
 
 function toText({ findings }: HealthView, isVerbose: boolean): string {
   const count = (level: FindingView['level']): number => findings.filter((finding) => finding.level === level).length;
-  const shown = findings.filter(({ level }) => isVerbose || level !== 'ok');
+  const shown = findings.filter(({ level, advice }) => isVerbose || level !== 'ok' || advice !== '');
   const lines = shown.flatMap(({ check, level, says, advice }) => [
     `${MARKS[level]} ${check}: ${says}`,
     ...(advice === '' ? [] : [`        ${advice}`]),

@@ -51,6 +51,7 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
       const { refuseStaleDisk } = await import('./refuse-stale-disk.ts');
       return node.prepareDisks({ plan: (image) => refuseStaleDisk(image, instancesPath) });
     }
+    const { unlessCutOff } = await import('../../cluster/unless-cut-off.ts');
     const { createBaseDigests } = await import('./base-digests.ts');
     const { checkPlacer } = await import('./check-placer.ts');
     const { createNovaApi } = await import('./nova-api.ts');
@@ -62,7 +63,7 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
     node.addCheck('unshelve', (waiting) => checkPlacer({ placer, nova, instancesPath }, waiting));
     const baseDigests = createBaseDigests(node, { directory: join(node.config.node.dataDirectory, 'base-digests') });
     node.onClose(() => baseDigests.close());
-    node.prepareDisks(createPreparer({ ...node, baseDigests, placer, nova, instancesPath }));
+    node.prepareDisks(createPreparer({ ...node, ...unlessCutOff(node.swarm), baseDigests, placer, nova, instancesPath }));
   },
 };
 

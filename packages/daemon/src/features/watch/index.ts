@@ -2,6 +2,7 @@
  * `quarry watch`: a seeder that follows the image store, and reads and drops images as it changes. Documentation:
  * docs/planning.md.
  */
+import type { FindingView } from '@quarry/console';
 import { formatBytes, formatDuration } from '@quarry/runtime';
 import { Argument } from 'commander';
 import { CliError } from '../../cli/cli-error.ts';
@@ -29,6 +30,7 @@ export const watch: Feature<{}, typeof metrics> = {
       const watcher = await openWatcher({ ...node, origin, isPaused: () => operator.view().isPaused }, config);
       opened = watcher;
       node.deletionCheck?.watchWith(watcher);
+      node.addCheck('watch', async () => watchFindings(watcher.view()));
       let isClosing = false;
       node.onStart(() => void watcher.start().then(() => isClosing || node.storeBudget.start()));
       node.onClose(() => {
@@ -63,6 +65,22 @@ export const watch: Feature<{}, typeof metrics> = {
     });
   },
 };
+
+/** A seeder that does not follow its origin is not healthy. */
+export function watchFindings({ held, lastPass }: Pick<WatchView, 'held' | 'lastPass'>): FindingView[] {
+  const problems: (readonly [says: string, advice: string])[] = [];
+  if (lastPass?.error !== undefined)
+    problems.push([
+      `cannot list the images of the origin, so this seeder sees no new or deleted image: ${lastPass.error}`,
+      'Check the origin and the credentials of this seeder. Then run "quarry watch now".',
+    ]);
+  if (held)
+    problems.push([
+      `the watch is held: ${held.images} of ${held.ofKnown} images are missing in the origin, and this seeder keeps them`,
+      'If they were deleted, run "quarry watch confirm". Otherwise check what the account of this seeder may see.',
+    ]);
+  return problems.map(([says, advice]) => ({ check: 'watch', level: 'warning', says, advice }));
+}
 
 function addCommands(cli: Cli): void {
   const command = cli.program

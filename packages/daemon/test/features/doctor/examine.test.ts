@@ -263,14 +263,9 @@ describe('the doctor', () => {
     );
     const daemon = healthyDaemon({
       members,
-      bulkConnections: 0,
-      bulkFallbacks: 4,
     });
     const says = (await findingsFor(ward.patient({}, { daemon }), 'reachability', true)).map((finding) => finding.says);
-    expect(says).toEqual([
-      expect.stringContaining('cannot connect to 6 of 6 other hosts'),
-      expect.stringContaining('slower port'),
-    ]);
+    expect(says).toEqual([expect.stringContaining('cannot connect to 6 of 6 other hosts')]);
     const bootstrap = { 'network.bootstrap': `/ip4/127.0.0.1/tcp/9/p2p/${PEER}` };
     expect(await findingsFor(ward.patient(bootstrap), 'bootstrap', true)).toMatchObject([{ level: 'error' }]);
   });

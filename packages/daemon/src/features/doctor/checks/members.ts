@@ -1,6 +1,7 @@
 import type { FindingView } from '@quarry/console';
 import { groupByPeer } from '@quarry/network';
 import { counted, formatDuration, shuffled, type Abortable } from '@quarry/runtime';
+import { brokenHostLines, explainDataFinding } from '../../../cluster/data-problems.ts';
 import { explainConnection, probePort, tcpOf } from '../../../cluster/explain-connection.ts';
 import { version as ownVersion } from '../../../version.ts';
 import { findingsOf } from '../host.ts';
@@ -22,7 +23,7 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
       ),
     ];
   const { members, banned, uptimeMs } = daemon;
-  const findings: FindingView[] = [...connectionFindings(daemon)];
+  const findings: FindingView[] = [...dataFindings(daemon), ...connectionFindings(daemon)];
   const expects = config.network.bootstrap.length > 0;
   if (members.length === 0 && uptimeMs > YOUNG_MS && expects && daemon.unreachable.size === 0)
     findings.push(
@@ -58,6 +59,15 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
       ),
     );
   return findings;
+}
+
+/** Other hosts are named with their problem, but they do not make this host unhealthy. */
+function dataFindings({ dataFinding, members }: DaemonFacts): readonly FindingView[] {
+  const { ok, warning, error } = findingsOf('data');
+  const others = brokenHostLines(members).map((line) => ({ ...ok(line), advice: 'Run "quarry doctor" on that host.' }));
+  if (!dataFinding) return others;
+  const { says, advice } = explainDataFinding(dataFinding);
+  return [(dataFinding.problem === 'receives-nothing' ? error : warning)(says, advice), ...others];
 }
 
 function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts): readonly FindingView[] {
@@ -174,22 +184,13 @@ export async function checkReachability(host: ExaminedHost, { signal }: Abortabl
     }),
   );
   const failures = silent.filter((trouble) => trouble !== undefined);
-  const findings: FindingView[] = [];
   if (failures.length > 0)
-    findings.push(
+    return [
       warning(
         `this host cannot connect to ${failures.length} of ${counted(asked.length, 'other host')}, such as ${failures[0]}`,
         ports,
       ),
-    );
-  if (daemon.bulkFallbacks > 0 && daemon.bulkConnections === 0)
-    findings.push(
-      warning(
-        `data uses the slower port 4747, because port 4748 of other hosts is not reachable (${daemon.bulkFallbacks} streams)`,
-        ports,
-      ),
-    );
-  if (findings.length > 0) return findings;
+    ];
   return [
     ok(
       asked.length === 0

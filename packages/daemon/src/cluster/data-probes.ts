@@ -1,0 +1,118 @@
+/** Exchanges a block with a few hosts now and then, to find out whether data moves. */
+import type { PeerId } from '@quarry/content';
+import type { Network } from '@quarry/network';
+import { createRequestLimit, SwarmError } from '@quarry/network/messages';
+import type { Abortable, Clock, Logger, Random } from '@quarry/runtime';
+import type { Member } from '@quarry/tracker';
+import type { ProbeResult, TransferFigures, TransferService } from '@quarry/transfer';
+import { within } from '../common/waiting.ts';
+import { judgeProbes, probeGroups } from './data-problems.ts';
+import type { DataFinding, Exchange } from './data-problems.ts';
+import { probeAnswer } from './peer-call-messages.ts';
+
+export interface DataProbes {
+  /** The result of the last round. Undefined: it found no problem, or there is no other host. */
+  finding(): DataFinding | undefined;
+  start(): void;
+  close(): void;
+}
+
+export interface DataProbesDeps {
+  readonly network: Pick<Network, 'dial' | 'call' | 'handle'>;
+  readonly transfer: Pick<TransferService, 'probe'> & {
+    figures(): Pick<TransferFigures, 'receivedPlainBytes' | 'receivedStreams' | 'fallbacks'>;
+  };
+  /** The other hosts with which this one may exchange data. */
+  readonly hosts: () => readonly Member[];
+  /** Called after each round. */
+  readonly onFinding: (finding: DataFinding | undefined) => void;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+}
+
+const TICK_MS = 1000;
+/** Mean pause after a round in which data moved in both directions. */
+const PAUSE_MS = 60_000;
+/** The pause after other rounds doubles from `firstMs` to `maxMs`. */
+const RETRY = { firstMs: 2000, maxMs: 30_000 };
+/** Minimum pause before a round that begins early, because streams bring nothing or avoid the data port. */
+const EARLY_MS = 5000;
+/** Enough for a probe that waits for the data port in vain, and then uses libp2p. */
+const CALL_MS = 8000;
+
+export function createDataProbes(deps: DataProbesDeps): DataProbes {
+  const { transfer, clock, random, logger } = deps;
+  const closing = new AbortController();
+  const { signal } = closing;
+  let finding: DataFinding | undefined;
+  let lastGood: PeerId | undefined;
+
+  /** Resolves to whether data moved in both directions. */
+  const runRound = async (): Promise<boolean> => {
+    const exchanges: Exchange[] = [];
+    const passes = (side: 'received' | 'sent'): boolean => exchanges.some((each) => each[side] === 'ok');
+    const before = transfer.figures().receivedPlainBytes;
+    for (const group of probeGroups(deps.hosts(), lastGood, random)) {
+      if (passes('received') && passes('sent')) break;
+      // Data moves, so the closed port is no reason to load the link of a seeder.
+      if (exchanges.filter(({ received, sent }) => received === 'fallback' || sent === 'fallback').length > 2) break;
+      exchanges.push(...(await Promise.all(group.map((member) => exchange(deps, member, { signal })))));
+    }
+    signal.throwIfAborted();
+    lastGood = exchanges.find(({ received }) => received === 'ok')?.member.peer ?? lastGood;
+    finding = judgeProbes(exchanges);
+    // A full link can lose a probe. Chunks that arrive are the better evidence.
+    if (finding?.problem === 'receives-nothing' && transfer.figures().receivedPlainBytes > before) finding = undefined;
+    deps.onFinding(finding);
+    return passes('received') && passes('sent');
+  };
+  const run = async (): Promise<void> => {
+    let [endedAtMs, pauseMs, retryMs] = [-Infinity, 0, RETRY.firstMs];
+    for (let last = transfer.figures(), { fallbacks } = last; ; ) {
+      await clock.sleep(TICK_MS, { signal });
+      const now = transfer.figures();
+      const isStuck =
+        Math.min(last.receivedStreams, now.receivedStreams) > 0 && now.receivedPlainBytes === last.receivedPlainBytes;
+      const isEarly = !finding && (isStuck || now.fallbacks > fallbacks);
+      last = now;
+      if (clock.now() - endedAtMs < Math.min(pauseMs, isEarly ? EARLY_MS : Infinity)) continue;
+      if (!finding && deps.hosts().length === 0) continue;
+      const isGood = await runRound();
+      [endedAtMs, fallbacks] = [clock.now(), now.fallbacks];
+      pauseMs = isGood ? PAUSE_MS * (0.5 + random.next()) : retryMs;
+      retryMs = isGood ? RETRY.firstMs : Math.min(RETRY.maxMs, 2 * retryMs);
+    }
+  };
+  return {
+    finding: () => finding,
+    start() {
+      serveProbes(deps);
+      run().catch((error: unknown) => signal.aborted || logger.error('cannot test whether data moves', { error }));
+    },
+    close: () => closing.abort(new SwarmError('SWARM_CLOSED', 'Quarry is stopping')),
+  };
+}
+
+async function exchange(deps: DataProbesDeps, member: Member, { signal }: Abortable): Promise<Exchange> {
+  const { network, transfer, clock } = deps;
+  const askBack = async (waiting: Abortable): Promise<ProbeResult> => {
+    await network.dial(member.peer, member.addresses, waiting);
+    const answer = await network.call(member.peer, 'probe', new Uint8Array(), { ...waiting, maxBytes: 64 });
+    return probeAnswer.decode(answer).result;
+  };
+  const [received, sent] = await Promise.all([
+    transfer.probe(member, { signal }),
+    within(clock, CALL_MS, signal, askBack).catch(() => 'unknown' as const),
+  ]);
+  return { member, received, sent };
+}
+
+/** The call `probe` makes this host request a block from the caller. */
+function serveProbes({ network, transfer, hosts, clock }: DataProbesDeps): void {
+  const admits = createRequestLimit(clock, { burst: 4, perSecond: 1 });
+  network.handle('probe', { maxRequestBytes: 64 }, async ({ peer, signal }) => {
+    const member = admits(peer) ? hosts().find((each) => each.peer === peer) : undefined;
+    return probeAnswer.encode({ result: member ? await transfer.probe(member, { signal }) : 'unknown' });
+  });
+}

@@ -1,0 +1,96 @@
+/** Decides which hosts to probe, and what the results say about this host. */
+import type { PeerId } from '@quarry/content';
+import { shuffled } from '@quarry/runtime';
+import type { Random } from '@quarry/runtime';
+import type { DataProblem, Member } from '@quarry/tracker';
+import type { ProbeResult } from '@quarry/transfer';
+
+/** The probes between this host and one other. */
+export interface Exchange {
+  readonly member: Pick<Member, 'peer' | 'role' | 'host'>;
+  /** The block that this host has requested. */
+  readonly received: ProbeResult;
+  /** The block that the other host has requested, as that host reports it. */
+  readonly sent: ProbeResult;
+}
+
+/** A problem of this host, and the hosts with which it appeared. */
+export interface DataFinding {
+  readonly problem: DataProblem;
+  readonly hosts: readonly string[];
+}
+
+/** Number of hosts that give a second opinion. */
+const WITNESSES = 3;
+
+/**
+ * The groups of hosts to probe, one after the other. Seeders come last, because all hosts share their link. A seeder
+ * and the last good host are always included, so broken or hostile hosts cannot make this host look broken.
+ */
+export function probeGroups<T extends Exchange['member']>(
+  members: readonly T[],
+  lastGood: PeerId | undefined,
+  random: Random,
+): T[][] {
+  const rank = ({ peer, role }: T): number => (role === 'seeder' ? 2 : peer === lastGood ? 0 : 1);
+  const mixed = shuffled(members, random);
+  const first = mixed.find(({ role }) => role === 'node') ?? mixed[0];
+  const others = mixed.filter((member) => member !== first).sort((a, b) => rank(a) - rank(b));
+  const seeders = others.splice(WITNESSES).filter(({ role }) => role === 'seeder');
+  return [first ? [first] : [], others, seeders.slice(0, 1)].filter((group) => group.length > 0);
+}
+
+/** The worst problem that all probes of one direction show. A single good host proves that this host works. */
+export function judgeProbes(exchanges: readonly Exchange[]): DataFinding | undefined {
+  const showing = (problem: DataProblem, side: 'received' | 'sent', result: ProbeResult, unless: ProbeResult[]) => {
+    const hosts = exchanges.filter((each) => each[side] === result).map(({ member }) => member.host || member.peer);
+    return hosts.length > 0 && !exchanges.some((each) => unless.includes(each[side])) ? { problem, hosts } : undefined;
+  };
+  const nodes = exchanges.filter(({ member }) => member.role === 'node');
+  const hasNoNode = nodes.length >= WITNESSES && nodes.every(({ received }) => received === 'unreachable');
+  return (
+    showing('receives-nothing', 'received', 'stalled', ['ok', 'fallback']) ??
+    showing('sends-nothing', 'sent', 'stalled', ['ok', 'fallback']) ??
+    (hasNoNode ? showing('reaches-no-node', 'received', 'unreachable', []) : undefined) ??
+    showing('reaches-no-port', 'received', 'fallback', ['ok']) ??
+    showing('port-closed', 'sent', 'fallback', ['ok'])
+  );
+}
+
+const MTU = 'Compare the MTU of the hosts and of the switches between them ("ping -M do -s 8972 HOST" tests 9000).';
+const PORT = 'Open TCP 4748 (network.bulkListen) between all hosts, in both directions.';
+
+/** For each problem: a sentence without its subject, and the next step for the operator. */
+const dataProblemTexts: Readonly<Record<DataProblem, readonly [says: string, advice: string]>> = {
+  'receives-nothing': [
+    'gets no data from other hosts: small packets arrive, but large packets are lost',
+    `${MTU} Until then, Nova gets new images from Glance.`,
+  ],
+  'sends-nothing': ['cannot send data to other hosts: small packets arrive, but large packets are lost', MTU],
+  'reaches-no-node': [
+    'gets no data from other nodes: it cannot connect to them',
+    'Open TCP 4747 and 4748 in the firewalls between all hosts, in both directions.',
+  ],
+  'reaches-no-port': ['cannot connect to the data port of other hosts, so data uses the slower control port', PORT],
+  'port-closed': ['has a data port that other hosts cannot connect to, so data uses the slower control port', PORT],
+};
+
+export function explainDataFinding({ problem, hosts }: DataFinding): { says: string; advice: string } {
+  const [says, advice] = dataProblemTexts[problem];
+  const doubt = hosts.length === 1 ? ` The fault can also be on ${hosts[0]}.` : '';
+  return { says: `this host ${says} (tested with ${hosts.join(', ')})`, advice: `${advice}${doubt}` };
+}
+
+const MAX_NAMED = 5;
+
+/** One sentence for each problem that other hosts report about themselves. */
+export function brokenHostLines(
+  members: readonly (Pick<Member, 'dataProblem'> & { peer: string; host?: string })[],
+): string[] {
+  return [...Map.groupBy(members, ({ dataProblem }) => dataProblem)].flatMap(([problem, hosts]) => {
+    const names = hosts.slice(0, MAX_NAMED).map(({ host, peer }) => host || peer);
+    const more = hosts.length > MAX_NAMED ? ` and ${hosts.length - MAX_NAMED} more` : '';
+    const subject = hosts.length > 1 ? `each of ${names.join(', ')}${more}` : names.join();
+    return problem ? `${subject} ${dataProblemTexts[problem][0]}` : [];
+  });
+}

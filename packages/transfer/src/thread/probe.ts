@@ -1,0 +1,35 @@
+import { PROBE_KIB, probeAnswerBytes, withLength } from '../records.ts';
+import type { JobResult, ProbeJob } from '../thread-protocol.ts';
+import { connectPort } from './connection.ts';
+import type { ReceiverDeps } from './receiver.ts';
+
+/** Time that a probe waits for its connection, and for each answer. */
+const TIMEOUT_MS = 3000;
+
+/**
+ * Requests one byte and then a block, on a new connection. A peer that is stopped sends neither of them, and a link
+ * that loses large packets passes only the byte.
+ */
+export async function probe(
+  { dialer, clock }: Pick<ReceiverDeps, 'dialer' | 'clock'>,
+  { peer, route }: ProbeJob,
+): Promise<JobResult['outcome']> {
+  const connection = 'postMessage' in route ? connectPort(route) : await dialer.dial(peer, route, TIMEOUT_MS);
+  if (!connection) return 'unreachable';
+  const ask = (kib: number): Promise<'complete' | 'absent' | 'failed'> =>
+    new Promise((resolve) => {
+      let bytes = 0;
+      const cancel = clock.after(TIMEOUT_MS, () => resolve(bytes === 0 ? 'absent' : 'failed'));
+      const end = (outcome: 'complete' | 'failed'): void => {
+        cancel();
+        resolve(outcome);
+      };
+      connection.onBytes = (_, length) => void ((bytes += length) >= probeAnswerBytes(kib) && end('complete'));
+      connection.onClose = () => end('failed');
+      connection.stream.write(withLength(Uint8Array.of(kib)));
+    });
+  const small = await ask(0);
+  const outcome = small === 'complete' ? await ask(PROBE_KIB) : small === 'absent' ? 'unreachable' : small;
+  connection.stream.destroy();
+  return outcome;
+}
