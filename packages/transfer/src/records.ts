@@ -19,12 +19,15 @@ export const BLOCK_BYTES: number = 256 * 1024;
 /** The size of the largest piece. */
 export const MAX_BODY_BYTES: number = 16 * BLOCK_BYTES;
 
-/** A request of one byte is a probe, and its value is a size in KiB. This size fills several of the largest packets. */
-export const PROBE_KIB = 64;
+/** A request of one byte is a probe. Its value is the size of the answer, in units that nearly fill a usual packet. */
+const PROBE_UNIT_BYTES = 1400;
+const MAX_PROBE_UNITS = 47;
+/** One usual packet, one jumbo frame, and 64 KiB. Virtual switches can pass a block and still lose single packets. */
+export const PROBE_UNITS: readonly number[] = [1, 6, MAX_PROBE_UNITS];
 
 /** The answer to a probe has this number of zeros, and no records. */
-export function probeAnswerBytes(kib: number): number {
-  return 1 + 1024 * Math.min(kib, PROBE_KIB);
+export function probeAnswerBytes(units: number): number {
+  return 1 + PROBE_UNIT_BYTES * Math.min(units, MAX_PROBE_UNITS);
 }
 
 export function withLength(request: Uint8Array): Uint8Array {

@@ -37,7 +37,7 @@ export interface ReceiveJob {
   readonly counters: Counters;
 }
 
-/** A probe ends as `absent` if its small answer arrives, and nothing of the large one. */
+/** A probe ends as `absent` if its small answer arrives, and nothing of a larger one. */
 export type ProbeJob = Pick<ReceiveJob, 'id' | 'peer' | 'route'>;
 
 export interface JobResult {

@@ -576,3 +576,38 @@ describe('routes', () => {
     expect(await (await c.receive(b, pack, { chunks: [0, 1, 2] })).done).toMatchObject({ outcome: 'complete' });
   });
 });
+
+describe('a probe', () => {
+  const waiting = { signal: new AbortController().signal };
+
+  test('passes on the data port, also while the quota has no bytes, and counts as no image data', async () => {
+    const before = b.transfer.figures().receivedBytes;
+    [budget.isLimited, budget.bytes] = [true, 0];
+    budget.onChange();
+    onTestFinished(() => ((budget.isLimited = false), budget.onChange()));
+    expect(await b.transfer.probe(a.source, waiting)).toBe('ok');
+    expect(b.transfer.figures().receivedBytes).toBe(before);
+  });
+
+  test('tells a closed data port from none, and finds the port again at once', async () => {
+    expect(await b.transfer.probe({ ...c.source, dataAddresses: ['127.0.0.1:1'] }, waiting)).toBe('fallback');
+    expect(await b.transfer.probe({ ...c.source, dataAddresses: [] }, waiting)).toBe('ok');
+    expect(await b.transfer.probe(c.source, waiting)).toBe('ok');
+  });
+
+  test('finds a link that loses large packets', async () => {
+    const relay = createServer((near) => {
+      const far = connect(c.port, '127.0.0.1').on('error', () => {});
+      near
+        .on('error', () => {})
+        .on('close', () => far.destroy())
+        .pipe(far);
+      // The handshake and the two small answers fit into this size together.
+      far.on('data', (bytes) => far.bytesRead < 4000 && near.write(bytes));
+    });
+    onTestFinished(() => void relay.close());
+    await once(relay.listen(0, '127.0.0.1'), 'listening');
+    const dataAddresses = [`127.0.0.1:${(relay.address() as AddressInfo).port}`];
+    expect(await b.transfer.probe({ ...c.source, dataAddresses }, waiting)).toBe('stalled');
+  });
+});

@@ -1,7 +1,7 @@
 import { MAX_MEMBERS_PER_MACHINE } from '../members/roster.ts';
 import { REPORT_MS } from '../segments/segment-messages.ts';
 import { freeSeeder, lastHolder, otherSource, takesWhole } from './choose.ts';
-import { STREAMS, holds } from './model.ts';
+import { STREAMS, canFeed, holds } from './model.ts';
 import type { Host, Need, Segment, Stream } from './model.ts';
 import type { StreamTable } from './stream-table.ts';
 import { AVOID_MS } from './reputation.ts';
@@ -25,7 +25,7 @@ const LEAF_MS = 3000;
 /** The first readers of a segment are replaced on trial if they gain less than this part in `STALL.ms`. */
 const TRIAL = { part: 0.3, everyMs: 60_000 };
 /** When a seeder is compared with a node, how much faster it must be, and the gap until the next comparison. */
-const PROBE = { afterMs: 2500, minRemainingMs: 5000, factor: 2, gapSegments: 64, maxGapMs: 600_000 };
+const PROBE = { afterMs: 2500, minRemainingMs: 5000, factor: 2, gapSegments: 64, maxGapMs: 600_000, everyMs: 3000 };
 /** One small segment measures mostly the latency of a busy seeder, so the first comparisons follow each other. */
 const MIN_PROBE_BYTES = 4 * 2 ** 20;
 
@@ -56,6 +56,8 @@ export class Monitor {
   /** Streams from a seeder, with the node that they have replaced and its speed. */
   readonly #probes = new WeakMap<Stream, { readonly node: Host; readonly rate: number }>();
   #trialAtMs = -Infinity;
+  /** The earliest time for the next comparison of a segment that many nodes have. */
+  #widerProbeAtMs = -Infinity;
 
   constructor(table: StreamTable, reputation: Reputation) {
     [this.#table, this.#reputation] = [table, reputation];
@@ -90,8 +92,20 @@ export class Monitor {
       source.lastSent = { machine: host.machine, rate: rateOf(total), atMs: nowMs };
     const probe = this.#probes.get(stream);
     if (probe === undefined || rateOf(total) <= PROBE.factor * probe.rate || !this.#probes.delete(stream)) return;
-    this.#giveUp(probe.node, host, nowMs);
-    probe.node.nextProbeAtMs = nowMs;
+    // The comparison was with all streams of the reader together, so its other sources are as slow.
+    const others = [...host.receiving].filter((each) => each.total.ms >= PROBE.afterMs && !each.parent);
+    for (const node of new Set([probe.node, ...others.map((each) => each.source)]))
+      if (node?.isRoot === false) this.#giveUp(node, host, nowMs);
+    probe.node.nextProbeAtMs = this.#widerProbeAtMs = nowMs;
+    // Other readers of this segment get no comparison of their own, because it leaves the seeder only once.
+    for (const other of [...need.segment.streams.values().take(STREAMS + 1)])
+      if (
+        other !== stream &&
+        !other.parent &&
+        rateOf(other.total) <= PROBE.factor * probe.rate &&
+        canFeed(host, other.need)
+      )
+        this.#move(other.need, host, nowMs);
   }
 
   /** Call it every `REPORT_MS`. */
@@ -206,13 +220,21 @@ export class Monitor {
     return source && this.#table.start(need, source.peer, takesWhole({ need, source }), nowMs);
   }
 
-  /** If one or two nodes feed all others, no measurement shows that they are slow. So a seeder sends one segment. */
+  /**
+   * If all nodes that feed the others are slow, no measurement shows that. So a seeder sends one segment. With many
+   * such nodes, the whole cluster makes only one comparison in `PROBE.everyMs`.
+   */
   #probe({ need, source: node, parent }: Stream, nowMs: number): void {
     const { host, segment } = need;
     if (!node || nowMs < node.nextProbeAtMs || host.busyMs < PROBE.afterMs || segment.rootStreams > 0) return;
-    if ((parent && parent.source?.machine !== node.machine) || !hasFewHolders(segment)) return;
-    const sent = node.sending.values().reduce((sum, { total }) => sum + rateOf(total), 0);
-    const rate = Math.max(sent, host.receiveRate);
+    // The small rest of a segment would measure only the latency of the seeder.
+    if (need.permille > 500 || (parent && parent.source?.machine !== node.machine)) return;
+    const isWider = !hasFewHolders(segment);
+    if (isWider && nowMs < this.#widerProbeAtMs) return;
+    // Two comparisons at once would halve the speed of each.
+    if (host.receiving.values().some((each) => this.#probes.has(each))) return;
+    const sumOf = (streams: Set<Stream>): number => streams.values().reduce((sum, { total }) => sum + rateOf(total), 0);
+    const rate = Math.max(sumOf(node.sending), host.receiveRate);
     const bytes = host.needs
       .values()
       .reduce((sum, each) => sum + each.bytes * each.share * (1 - each.permille / 1000), 0);
@@ -220,6 +242,7 @@ export class Monitor {
     if (seeder === undefined || bytes * 1000 < rate * PROBE.minRemainingMs) return;
     const stream = this.#move(need, seeder, nowMs);
     if (stream !== undefined) this.#probes.set(stream, { node, rate });
+    if (isWider) return void (this.#widerProbeAtMs = nowMs + PROBE.everyMs);
     node.probedBytes += need.bytes;
     const gapSegments = node.probedBytes < MIN_PROBE_BYTES ? 1 : PROBE.gapSegments;
     node.nextProbeAtMs = nowMs + Math.min(PROBE.maxGapMs, (gapSegments * need.bytes * 1000) / rate);

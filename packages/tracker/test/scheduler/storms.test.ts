@@ -158,6 +158,26 @@ describe('a slow source', () => {
     expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 10_000);
   });
 
+  it.each([1, 3, 6].flatMap((slow) => [1, 5].map((readers) => ({ slow, readers }))))(
+    'costs at most 12 s at any speed, with $slow slow hosts and $readers readers',
+    ({ slow, readers }) => {
+      for (const [segmentBytes, segments] of [
+        [2 * MIB, 4],
+        [2 * MIB, 48],
+        [16 * MIB, 32],
+      ] as const)
+        for (const up of [0, 3e3, 30e3, 150e3, 600e3, 2e6, 5e6, 12e6, 50e6]) {
+          const cluster = new ModelCluster(segmentBytes);
+          cluster.add({ isSeeder: true, has: range(segments) });
+          cluster.addMany(slow, () => ({ has: range(segments), up }));
+          // In the model a slow stream keeps its share of the reader's link. So that link is wider here.
+          const hosts = cluster.addMany(readers, () => ({ needs: range(segments), down: 4 * GBIT }));
+          const lateMs = cluster.run(hosts) - (1000 * segments * segmentBytes) / GBIT;
+          expect(lateMs, `${segments} segments of ${segmentBytes} bytes at ${up} B/s`).toBeLessThan(12_000);
+        }
+    },
+  );
+
   it('is kept if there is no other', () => {
     const cluster = new ModelCluster();
     cluster.add({ has: range(4), up: 200e3 * 4 });

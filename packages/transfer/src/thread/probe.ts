@@ -1,4 +1,4 @@
-import { PROBE_KIB, probeAnswerBytes, withLength } from '../records.ts';
+import { PROBE_UNITS, probeAnswerBytes, withLength } from '../records.ts';
 import type { JobResult, ProbeJob } from '../thread-protocol.ts';
 import { connectPort } from './connection.ts';
 import type { ReceiverDeps } from './receiver.ts';
@@ -7,7 +7,7 @@ import type { ReceiverDeps } from './receiver.ts';
 const TIMEOUT_MS = 3000;
 
 /**
- * Requests one byte and then a block, on a new connection. A peer that is stopped sends neither of them, and a link
+ * Requests one byte and then ever larger blocks, on a new connection. A peer that is stopped sends none of them, and a link
  * that loses large packets passes only the byte.
  */
 export async function probe(
@@ -16,7 +16,7 @@ export async function probe(
 ): Promise<JobResult['outcome']> {
   const connection = 'postMessage' in route ? connectPort(route) : await dialer.dial(peer, route, TIMEOUT_MS);
   if (!connection) return 'unreachable';
-  const ask = (kib: number): Promise<'complete' | 'absent' | 'failed'> =>
+  const ask = (units: number): Promise<'complete' | 'absent' | 'failed'> =>
     new Promise((resolve) => {
       let bytes = 0;
       const cancel = clock.after(TIMEOUT_MS, () => resolve(bytes === 0 ? 'absent' : 'failed'));
@@ -24,12 +24,13 @@ export async function probe(
         cancel();
         resolve(outcome);
       };
-      connection.onBytes = (_, length) => void ((bytes += length) >= probeAnswerBytes(kib) && end('complete'));
+      connection.onBytes = (_, length) => void ((bytes += length) >= probeAnswerBytes(units) && end('complete'));
       connection.onClose = () => end('failed');
-      connection.stream.write(withLength(Uint8Array.of(kib)));
+      connection.stream.write(withLength(Uint8Array.of(units)));
     });
   const small = await ask(0);
-  const outcome = small === 'complete' ? await ask(PROBE_KIB) : small === 'absent' ? 'unreachable' : small;
+  let outcome: JobResult['outcome'] = small === 'absent' ? 'unreachable' : small;
+  for (const units of PROBE_UNITS) if (outcome === 'complete') outcome = await ask(units);
   connection.stream.destroy();
   return outcome;
 }

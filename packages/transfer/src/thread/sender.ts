@@ -27,7 +27,7 @@ const CLIENTS = { maxPerPeer: 32, maxPerHost: 128, maxTotal: 2048 };
 /** Longer than the time for which a client keeps an idle connection. */
 const IDLE_MS = 60_000;
 /** Probes do not wait for the limits on sending, so their number is limited for each address. */
-const PROBES = { burst: 64, perSecond: 2 };
+const PROBES = { burst: 128, perSecond: 4 };
 
 export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Sender {
   const { clock, post } = deps;

@@ -63,7 +63,9 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
     node.addCheck('unshelve', (waiting) => checkPlacer({ placer, nova, instancesPath }, waiting));
     const baseDigests = createBaseDigests(node, { directory: join(node.config.node.dataDirectory, 'base-digests') });
     node.onClose(() => baseDigests.close());
-    node.prepareDisks(createPreparer({ ...node, ...unlessCutOff(node.swarm), baseDigests, placer, nova, instancesPath }));
+    node.prepareDisks(
+      createPreparer({ ...node, ...unlessCutOff(node.swarm), baseDigests, placer, nova, instancesPath }),
+    );
   },
 };
 

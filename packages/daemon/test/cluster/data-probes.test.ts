@@ -1,0 +1,133 @@
+import type { PeerId } from '@quarry/content';
+import type { CallHandler } from '@quarry/network';
+import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import type { Member } from '@quarry/tracker';
+import type { ProbeResult } from '@quarry/transfer';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { createDataProbes } from '../../src/cluster/data-probes.ts';
+import { brokenHostLines } from '../../src/cluster/data-problems.ts';
+import type { QuarrySwarm } from '../../src/cluster/quarry-swarm.ts';
+import { unlessCutOff } from '../../src/cluster/unless-cut-off.ts';
+
+/** The result when `reader` requests a block from `source`. */
+type Links = (reader: string, source: string) => ProbeResult;
+
+/** `h0` is the seeder. */
+function startCluster(count: number, links: Links) {
+  const clock = createVirtualClock();
+  const state = { links, probes: 0, seederProbes: 0, plainBytes: () => 0, streams: 0 };
+  const members = Array.from({ length: count }, (_, at): Member => {
+    const unknown = { zone: '', version: '', addresses: [], dataAddresses: [], seenAt: '', clockAheadMs: 0 };
+    return { ...unknown, peer: `h${at}` as PeerId, host: `h${at}`, role: at === 0 ? 'seeder' : 'node' };
+  });
+  const handlers = new Map<PeerId, CallHandler>();
+  const hosts = members.map(({ peer: self }, at) => {
+    const others = members.toSpliced(at, 1);
+    const probes = createDataProbes({
+      network: {
+        dial: async () => {},
+        handle: (_name, _limits, handler) => (handlers.set(self, handler), () => {}),
+        call: async (peer, _name, bytes) =>
+          await (handlers.get(peer) as CallHandler)({ peer: self, bytes, signal: new AbortController().signal }),
+      },
+      transfer: {
+        async probe({ peer }) {
+          state.probes += 1;
+          state.seederProbes += Number(peer === 'h0');
+          return state.links(self, peer);
+        },
+        figures: () => ({ receivedPlainBytes: state.plainBytes(), receivedStreams: state.streams, fallbacks: 0 }),
+      },
+      hosts: () => others,
+      onFinding() {},
+      clock,
+      random: createSeededRandom(at + 1),
+      logger: silentLogger,
+    });
+    probes.start();
+    onTestFinished(() => probes.close());
+    return [self, probes] as const;
+  });
+  const problemsAfter = async (ms: number) => {
+    await clock.advance(ms);
+    return Object.fromEntries(
+      hosts.flatMap(([peer, probes]) => (probes.finding() ? [[peer, probes.finding()?.problem]] : [])),
+    );
+  };
+  return { state, problemsAfter };
+}
+
+const faults: Readonly<Record<string, Links>> = {
+  'receives-nothing': (reader) => (reader === 'h1' ? 'stalled' : 'ok'),
+  'sends-nothing': (_, source) => (source === 'h1' ? 'stalled' : 'ok'),
+  'reaches-no-port': (reader) => (reader === 'h1' ? 'fallback' : 'ok'),
+  'port-closed': (_, source) => (source === 'h1' ? 'fallback' : 'ok'),
+};
+
+describe('probes', () => {
+  test.each(Object.entries(faults))('name only the host that %s, until it is repaired', async (problem, links) => {
+    for (const count of [3, 4, 9]) {
+      const { state, problemsAfter } = startCluster(count, links);
+      for (let step = 0; step < 20; step += 1) expect(await problemsAfter(7000)).toEqual({ h1: problem });
+      state.links = () => 'ok';
+      expect(await problemsAfter(31_000)).toEqual({});
+    }
+  });
+
+  test('do not blame a good node among many broken ones', async () => {
+    const isGood = (host: string): boolean => host === 'h0' || host === 'h1';
+    const { problemsAfter } = startCluster(12, (a, b) => (isGood(a) && isGood(b) ? 'ok' : 'stalled'));
+    expect(await problemsAfter(2000)).not.toHaveProperty('h1');
+  });
+
+  test('name a node that reaches only the seeder', async () => {
+    const { problemsAfter } = startCluster(6, (reader, source) =>
+      reader === 'h1' && source !== 'h0' ? 'unreachable' : 'ok',
+    );
+    expect(await problemsAfter(2000)).toEqual({ h1: 'reaches-no-node' });
+  });
+
+  test('find nothing on a host alone, if the others do not answer, or while chunks arrive', async () => {
+    expect(await startCluster(1, () => 'stalled').problemsAfter(5000)).toEqual({});
+    expect(await startCluster(2, () => 'unreachable').problemsAfter(5000)).toEqual({});
+    const { state, problemsAfter } = startCluster(3, faults['receives-nothing'] as Links);
+    state.plainBytes = () => state.probes;
+    expect(await problemsAfter(5000)).toEqual({});
+  });
+
+  test('begin early if streams bring nothing', async () => {
+    const { state, problemsAfter } = startCluster(3, () => 'ok');
+    await problemsAfter(6000);
+    Object.assign(state, { links: faults['receives-nothing'], streams: 1 });
+    expect(await problemsAfter(2000)).toEqual({ h1: 'receives-nothing' });
+  });
+
+  test.each([
+    ['ok', 2],
+    ['fallback', 8],
+  ] as const)(
+    'that are %s cost each of many hosts %i blocks in a round, and the seeder little',
+    async (result, blocks) => {
+      const { state, problemsAfter } = startCluster(200, () => result);
+      await problemsAfter(1500);
+      expect(state.probes).toBeLessThanOrEqual(blocks * 200);
+      expect(state.seederProbes).toBeLessThanOrEqual(4);
+    },
+  );
+});
+
+test('the list of broken hosts stays short', () => {
+  const members = Array.from({ length: 900 }, (_, at) => ({ peer: `h${at}`, dataProblem: 'sends-nothing' as const }));
+  expect(brokenHostLines([{ peer: 'good' }, ...members])).toEqual([
+    expect.stringContaining('each of h0, h1, h2, h3, h4 and 895 more cannot send data'),
+  ]);
+});
+
+test('a download does not wait for other hosts while this host gets nothing from them', async () => {
+  let problem = 'receives-nothing';
+  const inner = { dataFinding: () => ({ problem, hosts: ['h0'] }), fetch: async () => 'fetched' };
+  const { swarm } = unlessCutOff(inner as unknown as QuarrySwarm);
+  await expect(swarm.fetch([])).rejects.toMatchObject({ code: 'SWARM_CUT_OFF' });
+  problem = 'sends-nothing';
+  expect(await swarm.fetch([])).toBe('fetched');
+});
