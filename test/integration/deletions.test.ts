@@ -56,7 +56,7 @@ describeWithOpenStack('deletions in a real Glance', () => {
       const ask = async (id: string) => (await glance.presenceOf(imageRef(id))).kind;
       return await Promise.all([kept, deactivated, deleted, randomUUID()].map(ask)).finally(() => glance.close());
     };
-    expect(await kindsFor(cloud.nova.token)).toEqual(['present', 'present', 'deleted', 'absent']);
+    expect(await kindsFor(cloud.nova.token)).toEqual(['present', 'locked', 'deleted', 'absent']);
     expect(await kindsFor(cloud.bob.token)).toEqual(['hidden', 'hidden', 'absent', 'absent']);
     await expect(kindsFor('expired')).rejects.toMatchObject({ code: 'ORIGIN_UNAUTHORIZED' });
   });

@@ -13,8 +13,16 @@ import { recordsAnswer } from '../../packages/download/src/images/blob-messages.
 import { manifestName } from '../../packages/download/src/images/records.ts';
 import { digestOf as hashOf } from '../../packages/origin/test/support/serve-bytes.ts';
 import { chunksOfMask } from '../../packages/transfer/src/segment-messages.ts';
-import { boots, createAttackedCluster, newImage, noUpdate, originBytesOf } from './support/attacked-cluster.ts';
+import {
+  boots,
+  createAttackedCluster,
+  newImage,
+  noUpdate,
+  originBytesOf,
+  statusOf,
+} from './support/attacked-cluster.ts';
 import type { AttackedCluster, GlanceImage } from './support/attacked-cluster.ts';
+import { imageIdsOf } from './support/forgeries.ts';
 import type { HostileHost } from './support/hostile-host.ts';
 import { until } from './support/until.ts';
 
@@ -32,10 +40,11 @@ function newDisk(common: Uint8Array): GlanceImage {
 
 const common = randomBytes(16 * CHUNK);
 const [secret, shared] = [newDisk(common), newDisk(common)];
+const locked = newImage(2, 'private');
 
 let world: AttackedCluster;
 beforeAll(async () => {
-  world = await createAttackedCluster([secret, shared]);
+  world = await createAttackedCluster([secret, shared, locked], { seeded: [secret, shared] });
 });
 afterAll(() => world?.[Symbol.asyncDispose]());
 
@@ -87,4 +96,15 @@ test('a seeder that keeps an image of guessed blocks asks for the right guess as
   await until(async () => host.dataRequests.length > 0);
   // The seeder copies only the third block, from the image that the host may read.
   expect(host.dataRequests.slice(0, 1).map(({ mask }) => chunksOfMask(mask))).toEqual([[0, 1]]);
+});
+
+test('no host keeps a deactivated image, because Glance shows its key to callers that may not read it', async () => {
+  const before = await world.startNode('holder');
+  expect(await boots(before, locked)).toBe(true);
+  await until(async () => (await imageIdsOf(before)).includes(locked.id));
+  await before.kill('SIGTERM');
+  world.deactivate(locked);
+  // A host reports its images at its start, and otherwise only once a minute.
+  const after = await world.startNode('holder');
+  await until(async () => (await statusOf(after)).store.presentBytes === 0);
 });

@@ -7,19 +7,20 @@
  *   was deleted       200             400
  *   never existed     400             400
  */
+import { publicDomain } from '@quarry/content';
 import type { ImageHash, ImageRef } from '@quarry/content';
 import { isGlanceId, notARecord, parseGlanceRecord } from './glance-record.ts';
 import { httpStatus, type HttpResponse } from './http-client.ts';
 import { failed, readJson } from './read-body.ts';
 
 export type GlancePresence =
-  /** In any status. An image without data has no hash. */
+  /** An image without data has no hash. */
   | { readonly kind: 'present'; readonly hash: ImageHash | undefined }
   /**
    * `hidden`: the token may not see it. `deleted`: Glance remembers the deletion. `absent`: Glance has no such image,
-   * which is also true of all images if its database was lost.
+   * which is also true of all images if its database was lost. `locked`: it is private and deactivated.
    */
-  | { readonly kind: 'hidden' | 'deleted' | 'absent' };
+  | { readonly kind: 'hidden' | 'deleted' | 'absent' | 'locked' };
 
 const UNUSED_ID = '00000000-0000-0000-0000-000000000000';
 
@@ -41,8 +42,9 @@ export async function findPresence(
 
   const shown = await get(`/${ref}`, what);
   if (shown.status === ok) {
-    const { ref: id, status, hash } = parseGlanceRecord(await readJson(shown, what, 'Glance'));
+    const { ref: id, status, hash, domain } = parseGlanceRecord(await readJson(shown, what, 'Glance'));
     if (id !== ref) throw notARecord(`asked for ${ref}, it is that of ${id}`);
+    if (status === 'deactivated' && domain !== publicDomain) return { kind: 'locked' };
     return status === 'deleted' || status === 'pending_delete' ? { kind: 'deleted' } : { kind: 'present', hash };
   }
   await statusOf(shown, [notFound]);

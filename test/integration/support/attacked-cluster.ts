@@ -81,6 +81,8 @@ export async function createAttackedCluster(
     seeder,
     hostile,
     launchNode,
+    deactivate: ({ id }: GlanceImage): void =>
+      void Object.assign(records[images.findIndex((image) => image.id === id)] ?? {}, { status: 'deactivated' }),
     [Symbol.asyncDispose]: stop,
     /** Starts a seeder that was killed again, at its address. */
     restartSeeder: startSeeder,

@@ -104,6 +104,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     findDescriptor: (id, options) => images.findDescriptor(id, options),
     listRecords: (waiting) => images.listRecords(waiting),
     withdraw: (key) => images.withdraw(key),
+    isWithdrawn: (image) => images.isWithdrawn(image),
     shareSealed: (image, waiting) => images.shareSealed(image, waiting),
     fetch: (wants, options) => fetcher.fetch(wants, options),
     fetches: () => fetcher.fetches(),

@@ -13,7 +13,7 @@ export interface QuarrySwarm
   extends Swarm,
     ImageReads,
     Omit<PeerCalls, 'handle'>,
-    Pick<ClusterImages, 'listRecords' | 'withdraw' | 'shareSealed'>,
+    Pick<ClusterImages, 'listRecords' | 'withdraw' | 'isWithdrawn' | 'shareSealed'>,
     Pick<Fetcher, 'fetches'> {
   /** Registers what this host does when another one calls it or reports something. Only before `start`. */
   handle(handlers: Partial<SwarmHandlers>): void;

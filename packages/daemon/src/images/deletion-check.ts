@@ -147,6 +147,8 @@ export async function openDeletionCheck(
 
 /** While the watch is held, Glance may have lost its database. Then only a deletion that it remembers counts. */
 function isDeleted({ hash }: ImageKey, presence: GlancePresence, { isHeld }: { readonly isHeld: boolean }): boolean {
+  // Glance shows the key of a deactivated image to callers that may not read it, so no host may keep the image.
+  if (presence.kind === 'locked') return true;
   if (presence.kind !== 'present') return presence.kind === 'deleted' || (presence.kind === 'absent' && !isHeld);
   // After an operator has purged the database, another image can get the same id.
   return presence.hash?.algorithm === hash.algorithm && presence.hash.value !== hash.value;

@@ -47,6 +47,7 @@ test.for([
   ['hides it', { kind: 'hidden' }, false, false],
   ['fails', undefined, false, false],
   ['has other content under its id', { kind: 'present', hash: keyOf(0, 'b').hash }, true, true],
+  ['has deactivated it', { kind: 'locked' }, true, true],
   ['remembers its deletion', { kind: 'deleted' }, true, true],
   ['does not know it', { kind: 'absent' }, true, false],
 ] as const)('only the answer counts, whatever a host reports: Glance %s', async ([, presence, goes, goesIfHeld]) => {

@@ -1,5 +1,5 @@
 /** Ingests images for the watcher, finds those that are here already, and drops those that are gone. */
-import { countChunks, publicDomain } from '@quarry/content';
+import { countChunks, imageKeyOf, publicDomain } from '@quarry/content';
 import type {
   ChunkSet,
   ImageRecord,
@@ -15,6 +15,7 @@ import type { GlanceOrigin } from '@quarry/origin';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable, RateLimit } from '@quarry/runtime';
 import type { WatchedImage } from '@quarry/seeder';
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { isOfImage } from '../../images/image-lifecycle.ts';
 import type { ImageLifecycle } from '../../images/image-lifecycle.ts';
@@ -25,6 +26,7 @@ export interface SeedKeeperDeps extends ReadImageDeps {
   readonly origin: Origin;
   readonly glance?: Pick<GlanceOrigin, 'presenceOf'> | undefined;
   readonly images: Pick<ImageLifecycle, 'forget' | 'withdraw'>;
+  readonly swarm: Pick<QuarrySwarm, 'isWithdrawn'>;
   /** Shared by all reads. */
   readonly rate: RateLimit;
   readonly storeMaxBytes: number;
@@ -138,6 +140,7 @@ export function createSeedKeeper(deps: SeedKeeperDeps): SeedKeeper {
     },
     letGo: release,
     async seed(image, { signal, onRead }) {
+      refuseWithdrawn(deps, image);
       await dropOther(image);
       if (!deps.isInPlace || !origin.fileOf?.(image)) await makeRoom(deps, image);
       const { manifest } = await readImage(deps, origin, image, {
@@ -179,6 +182,14 @@ export function createSeedKeeper(deps: SeedKeeperDeps): SeedKeeper {
       for (const ref of kept.keys()) release(ref);
     },
   };
+}
+
+/** The tombstone of a private image would delete it again after each read, also if Glance has reactivated it. */
+function refuseWithdrawn({ swarm, domain }: SeedKeeperDeps, image: OriginImage): void {
+  const key = imageKeyOf(image);
+  if ((image.domain ?? domain) === publicDomain || !key || !swarm.isWithdrawn(key)) return;
+  const message = 'the image was deactivated or withdrawn. The seeder reads it again within a day';
+  throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', message, { details: { image: image.ref } });
 }
 
 /** Evicts data until the image fits. Rejects with DAEMON_NO_ROOM if too little can be evicted. */

@@ -27,8 +27,8 @@ interface Read {
   doneBytes: number;
 }
 
-/** Errors of the store or of this host, not of a single image. */
-const NOT_ITS_OWN = /^(ORIGIN_(UNAVAILABLE|UNAUTHORIZED|STALLED|CLOSED|BAD_CREDENTIALS)|STORE_)/;
+/** Errors of the store, of this host or of the cluster, not of a single image. */
+const NOT_ITS_OWN = /^(ORIGIN_(UNAVAILABLE|UNAUTHORIZED|STALLED|CLOSED|BAD_CREDENTIALS)|STORE_|DAEMON_IMAGE_NOT_FOUND)/;
 /** A large book is not saved after each read. After a crash, the seeder finds such images in its store. */
 const IMAGES_PER_UNSAVED_READ = 200;
 /** Minimum time between two warnings about a full store. */

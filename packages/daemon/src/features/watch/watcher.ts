@@ -121,7 +121,8 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
       if (retriesFailed) book.retryFailed(clock.wallMs());
       await pass(watch, true, isGoneConfirmed);
     },
-    findKnown: (ref) => (watch.held ? listed.get(ref) : book.find(ref)),
+    // An image that is listed without content may be deactivated.
+    findKnown: (ref) => (watch.held || !book.find(ref)?.content ? listed.get(ref) : book.find(ref)),
     hasListed: () => watch.lastPass !== undefined,
     isHeld: () => watch.held !== undefined,
     noteDeleted({ ref, hash }) {

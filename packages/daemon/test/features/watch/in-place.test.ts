@@ -47,6 +47,7 @@ beforeEach(async () => {
     isInPlace: true,
     rate: createRateLimit(systemClock, Infinity),
     storeMaxBytes: 1,
+    swarm: { isWithdrawn: () => false },
     images: {
       withdraw: async () => {},
       async forget(ref) {

@@ -1,5 +1,5 @@
 // How a watching seeder updates its store when the list or the policy changes. Runs in memory with a virtual clock.
-import { imageRef, publicDomain } from '@quarry/content';
+import { domain, imageRef, publicDomain } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryOrigin, createMemoryPackStore } from '@quarry/content/memory';
 import { createCompute, removeImage } from '@quarry/image';
 import { createRateLimit, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
@@ -20,7 +20,11 @@ const DAY_MS = 86_400_000;
 const MONTH = parsePolicy({ rule: [{ name: 'young', maxAge: '30d' }] }, 'policy.toml');
 
 /** A store with images of several days, and a seeder that watches it and has room for `roomForImages`. */
-function seeder(roomForImages: number, hoursOf: (minuteOfDay: number) => readonly HourSpan[] = () => []) {
+function seeder(
+  roomForImages: number,
+  hoursOf: (minuteOfDay: number) => readonly HourSpan[] = () => [],
+  whose = publicDomain,
+) {
   const clock = createVirtualClock();
   const [store, catalog, origin] = [createMemoryPackStore(), createMemoryImageCatalog(), createMemoryOrigin()];
   const [metrics, labels, signer] = [createMetrics(), createImageLabels(), createSigner()];
@@ -34,11 +38,12 @@ function seeder(roomForImages: number, hoursOf: (minuteOfDay: number) => readonl
     originReads: new Set(),
     ...base,
     origin,
-    domain: publicDomain,
+    domain: whose,
     encoding: 'off',
     isInPlace: false,
     rate: createRateLimit(clock, Infinity),
     storeMaxBytes: roomForImages * IMAGE_BYTES,
+    swarm: { isWithdrawn: ({ ref }) => withdrawn.includes(ref) },
     images: {
       withdraw: async ({ ref }) => void withdrawn.push(ref),
       async forget(ref) {
@@ -120,6 +125,21 @@ test('an image that no rule takes any more makes room for one that a rule takes'
   await clock.advance(11 * DAY_MS);
   expect(await pass(watcher)).toEqual({ old: 'skipped', middle: 'seeded', young: 'seeded' });
   expect(store.usage().presentBytes).toBe(2 * IMAGE_BYTES);
+  await watcher.close();
+});
+
+test('a private image is not read while its tombstone is valid, and is read afterwards', async () => {
+  const { clock, watcher, put, store, withdrawn } = seeder(2, undefined, domain('project:a'));
+  put('reactivated', 1);
+  withdrawn.push('reactivated');
+  for (let hour = 0; hour < 24; hour += 1) {
+    expect(await pass(watcher)).toEqual({ reactivated: 'queued' });
+    await clock.advance(DAY_MS / 24);
+  }
+  expect(store.usage().presentBytes).toBe(0);
+  withdrawn.pop();
+  await clock.advance(DAY_MS / 24);
+  expect(await pass(watcher)).toEqual({ reactivated: 'seeded' });
   await watcher.close();
 });
 
