@@ -75,7 +75,7 @@ export async function redeemTicket(
 }
 
 async function askAt(address: string, ticket: Uint8Array, signal: AbortSignal): Promise<string> {
-  const answer = Promise.withResolvers<string>();
+  let answer: string | undefined;
   const ask: Encrypter = (components) => ({
     protocol: PROTOCOL,
     secureInbound: fail,
@@ -83,7 +83,7 @@ async function askAt(address: string, ticket: Uint8Array, signal: AbortSignal): 
       if (!options?.remotePeer) return await fail();
       const { connection } = await joinNoise(components).secureOutbound(socket, options);
       connection.send(Buffer.from(`${Buffer.from(ticket).toString('base64url')}\n`));
-      answer.resolve(await readLine(connection, options.signal));
+      answer = await readLine(connection, options.signal);
       return await fail();
     },
   });
@@ -92,9 +92,11 @@ async function askAt(address: string, ticket: Uint8Array, signal: AbortSignal): 
   try {
     await node.dial(parseAddress(address), { signal });
   } catch (error) {
-    answer.reject(error); // without effect after an answer
+    if (answer === undefined) throw error;
+  } finally {
+    await node.stop();
   }
-  return await answer.promise.finally(() => node.stop());
+  return answer ?? '';
 }
 
 function readLine(connection: MessageStream, signal: AbortSignal | undefined): Promise<string> {

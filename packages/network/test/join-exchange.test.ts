@@ -92,7 +92,7 @@ test('the handshake for joining gives changed code no connection', async () => {
       await new Promise((resolve) => secured.connection.addEventListener('message', resolve, { once: true }));
       return secured;
     };
-    return { protocol, secureOutbound, secureInbound: plain.secureInbound };
+    return { protocol, secureOutbound, secureInbound: plain.secureInbound.bind(plain) };
   };
   const stranger = await createLibp2p({
     transports: [tcp()],

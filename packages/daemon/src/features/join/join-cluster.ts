@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { readFile, stat } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
-import { createInterface } from 'node:readline/promises';
+import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { errorCode, makeDirectory } from '@quarry/runtime';
@@ -144,8 +144,10 @@ async function readToken(word: string | undefined, file: string | undefined, sig
   const token = word ?? process.env.QUARRY_JOIN_TOKEN;
   if (token !== undefined) return token;
   if (process.stdin.isTTY) {
-    using lines = createInterface({ input: process.stdin, output: process.stderr, terminal: false });
-    return await lines.question('Paste the token that "quarry join --show" prints on the seeder: ', { signal });
+    process.stderr.write('Paste the token that "quarry join --show" prints on the seeder: ');
+    using lines = createInterface({ input: process.stdin, signal });
+    for await (const line of lines) return line;
+    signal.throwIfAborted();
   }
   throw new CliError(
     'CLI_BAD_ARGUMENT',
