@@ -111,8 +111,8 @@ describe('a stranger without any key', () => {
       ];
       socket.on('data', (data: Buffer) => {
         got.push(data);
-        // One answer for the multistream header and one for each thing asked.
-        if (Buffer.concat(got).toString().split('\n').length > asks.length + 1) socket.destroy();
+        // One answer for the multistream header and one for each thing asked. That to `ls` has two lines.
+        if (Buffer.concat(got).toString().split('\n').length > asks.length + 2) socket.destroy();
       });
       socket.on('close', () => resolve(Buffer.concat(got).toString()));
       socket.on('error', reject);
@@ -131,8 +131,9 @@ describe('a stranger without any key', () => {
       'na',
       'na',
       expect.stringContaining('/noise'),
+      '/quarry/join/1',
     ]);
-    expect(answers.at(-1)?.match(/\/[a-z]+/g)).toEqual(['/noise']);
+    expect(answers.at(-2)?.match(/\/[a-z]+/g)).toEqual(['/noise']);
   });
 });
 
