@@ -7,7 +7,7 @@ import { imageRef } from '@quarry/content';
 import { createGlanceOrigin } from '@quarry/origin';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { listImages } from '../../packages/daemon/src/control/control-api.ts';
+import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { createGlanceClient } from '../glance/glance-client.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startCloud } from '../openstack/start-cloud.ts';
@@ -21,7 +21,7 @@ const MIB = 2 ** 20;
 
 const idsOn = async ({ client }: Member): Promise<string[]> =>
   (await client.call(listImages)).map(({ image }) => image);
-const sealedOn = ({ directory }: Member): Promise<string[]> => readdir(join(directory, 'sealed'));
+const sealedOn = ({ directory }: Member): Promise<string[]> => readdir(join(directory, 'sealed')).catch(() => []);
 
 /** Whether any file of the host has the end of these bytes. */
 async function isOnDisk({ directory }: Member, bytes: Buffer): Promise<boolean> {
@@ -69,8 +69,10 @@ describeWithOpenStack('deletions in a real Glance', () => {
       startGatewayNode(cluster, name, cloud.glance.url, ['--bootstrap', address, '--trust', id]);
     let seeder = await startSeeder();
     let [uploader, other] = await Promise.all([startHost('uploader', seeder), startHost('other', seeder)]);
+    await until(async () => (await uploader.client.call(showStatus)).members >= 3);
+    const common = randomBytes(MIB);
     const shelve = async () => {
-      const bytes = randomBytes(2 * MIB);
+      const bytes = Buffer.concat([common, randomBytes(MIB)]);
       const gateway = createGlanceClient(uploader.url, cloud.alice.token);
       const { id } = await gateway.createImage({ name: 'shelved', diskFormat: 'raw', bytes });
       await knows(uploader, [id]);
@@ -78,6 +80,7 @@ describeWithOpenStack('deletions in a real Glance', () => {
       return { id, bytes };
     };
     const [unshelved, missed, kept] = [await shelve(), await shelve(), await shelve()];
+    await until(async () => (await sealedOn(other)).filter((name) => !name.endsWith('.new')).length === 3);
     const isGone = async (host: Member, { id, bytes }: typeof kept): Promise<boolean> =>
       !(await idsOn(host)).includes(id) && !(await isOnDisk(host, bytes));
     const download = async (url: string, id: string): Promise<Buffer> => {
@@ -97,7 +100,7 @@ describeWithOpenStack('deletions in a real Glance', () => {
 
     // A host that could not read the snapshots only has their sealed copies.
     other = await startHost('other', seeder);
-    await until(async () => (await sealedOn(other)).length <= 1);
+    await until(async () => (await sealedOn(other)).length === 1);
     expect([await idsOn(uploader), await isOnDisk(uploader, kept.bytes)]).toEqual([[kept.id], true]);
   });
 });

@@ -9,7 +9,7 @@ import { createUpstream, type UpstreamOptions } from './glance/upstream.ts';
 import { withDefaults, type GatewayNumbers } from './options.ts';
 import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
-import { createHostLoad } from './tee.ts';
+import { createHostLoad } from './host-load.ts';
 import { createTakeUpload } from './upload/take-upload.ts';
 import { createUploadPermits } from './upload/upload-permits.ts';
 

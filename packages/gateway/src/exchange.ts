@@ -9,7 +9,7 @@ import { endToEndHeaders } from './headers.ts';
 import type { GatewayNumbers } from './options.ts';
 import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks } from './ports.ts';
 import type { Spool } from './spool.ts';
-import type { HostLoad } from './tee.ts';
+import type { HostLoad } from './host-load.ts';
 
 /** One request and its answer. */
 export interface Exchange {

@@ -33,6 +33,8 @@ export const gatewayDefaults = {
    * file.
    */
   teeBytes: 16_777_216,
+  /** How long an upload waits for the writes to that file. Then it continues, and is not stored on this host. */
+  diskWaitMs: 5_000,
   /** How long an upload or a deletion waits for the metadata of its image. Then it continues without. */
   showMs: 10_000,
   /**

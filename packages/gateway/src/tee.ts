@@ -1,24 +1,27 @@
 /**
  * One stream for two readers. The first gets every byte as fast as it asks, and never waits for the second. What the
- * second has not taken yet waits in memory, and beyond `maxAheadBytes` in a file.
+ * second has not taken yet waits in memory, and beyond `maxAheadBytes` in a file. With `diskWaitMs`, the first reader
+ * waits for that file when the memory is full.
  *
  * The source is read only while `first` is read. Both get the same buffers: neither may write into them.
  * `second` ends without an error only if `first` was read to the end of a source that ended without an error.
  */
-import { readFile } from 'node:fs/promises';
-import { availableParallelism } from 'node:os';
 import { BLOCK_OFFSET_BYTES, createBufferStock, type Clock } from '@quarry/runtime';
 import { GatewayError } from './gateway-error.ts';
+import type { HostLoad } from './host-load.ts';
 import { READ_BYTES, type SpoolFile } from './spool.ts';
 
 export interface TeeDeps {
   readonly openFile?: (() => Promise<SpoolFile>) | undefined;
   readonly load?: HostLoad;
+  readonly clock?: Clock;
 }
 
 export interface TeeOptions {
   /** Bytes in memory that the second reader may be behind, before the file is begun. */
   readonly maxAheadBytes: number;
+  /** Timeout for each wait for the file. Needs the clock. */
+  readonly diskWaitMs?: number;
   /** Whether the second reader must continue although the host is busy. */
   readonly isUrgent?: (() => boolean) | undefined;
   /** Called with each buffer of the source that both readers have released. */
@@ -51,7 +54,8 @@ export class Tee {
   #saving: Promise<void> | undefined;
   #isEnded = false;
   #dropped: { readonly reason: unknown } | undefined;
-  // At most one reader and one writer wait.
+  // Each reader and the writer wait for one thing at a time.
+  #wakeFirst = (): void => {};
   #wakeSecond = (): void => {};
   #wakeFile = (): void => {};
   /** How many readers have not released a buffer yet. */
@@ -93,6 +97,7 @@ export class Tee {
         yield bytes;
         // A fast source delivers megabytes in one turn of the event loop, but the file gets only one write per turn.
         if (this.#nextWriteCount() > 0) await nextTurn();
+        if (this.#isNearlyFull()) await this.#awaitDisk();
       }
       this.#isEnded = true;
       this.#wakeSecond();
@@ -141,6 +146,21 @@ export class Tee {
     }
   }
 
+  #isNearlyFull(): boolean {
+    return (
+      !this.#dropped && this.#file !== undefined && this.#aheadBytes > (MAX_UNSAVED - 1) * this.#options.maxAheadBytes
+    );
+  }
+
+  /** On a busy host, a write can wait for a core or for the disk while the source delivers many megabytes. */
+  async #awaitDisk(): Promise<void> {
+    const [{ clock }, { diskWaitMs }] = [this.#deps, this.#options];
+    if (!clock || diskWaitMs === undefined) return;
+    const cancel = clock.after(diskWaitMs, () => this.#fail(tooSlow()));
+    while (this.#isNearlyFull()) await new Promise<void>((resolve) => (this.#wakeFirst = resolve));
+    cancel();
+  }
+
   #keep(bytes: Uint8Array): void {
     const { openFile } = this.#deps;
     const { maxAheadBytes } = this.#options;
@@ -152,9 +172,7 @@ export class Tee {
     (this.#file ? this.#unsaved : this.#queue).push(bytes);
     this.#wakeFile();
     this.#wakeSecond();
-    if (this.#aheadBytes <= (this.#file ? MAX_UNSAVED : 1) * maxAheadBytes) return;
-    const message = 'the disk of the store is too slow for this stream, so the image was not stored. Check the disk';
-    this.#fail(new GatewayError('GATEWAY_TEE_DROPPED', message));
+    if (this.#aheadBytes > (this.#file ? MAX_UNSAVED : 1) * maxAheadBytes) this.#fail(tooSlow());
   }
 
   async #save(opening: Promise<SpoolFile>): Promise<void> {
@@ -167,6 +185,7 @@ export class Tee {
           this.#aheadBytes -= bytes.length + BUFFER_COST_BYTES;
           this.done(bytes);
         }
+        this.#wakeFirst();
       } else if (this.#isEnded) return opened.end();
       else await new Promise<void>((resolve) => (this.#wakeFile = resolve));
     }
@@ -174,6 +193,8 @@ export class Tee {
 
   /** The number of unsaved buffers that make the next write. 0 while more buffers can come and would fit into it. */
   #nextWriteCount(): number {
+    // Many small writes would not catch up, because each of them waits its turn.
+    if (this.#aheadBytes > (MAX_UNSAVED - 2) * this.#options.maxAheadBytes) return this.#unsaved.length;
     let room = Math.min(WRITE_BYTES, this.#options.maxAheadBytes);
     const count = this.#unsaved.findIndex(({ length }) => (room -= length + BUFFER_COST_BYTES) < 0);
     if (count >= 0) return Math.max(1, count);
@@ -185,6 +206,7 @@ export class Tee {
     this.#dropped = { reason };
     for (const bytes of [...this.#queue, ...this.#unsaved]) this.done(bytes);
     [this.#queue, this.#unsaved] = [[], []];
+    this.#wakeFirst();
     this.#wakeSecond();
     this.#wakeFile();
     const release = async (opened: SpoolFile): Promise<void> => {
@@ -194,6 +216,11 @@ export class Tee {
     };
     this.#file?.then(release).catch(() => {}); // a file that could not be opened
   }
+}
+
+function tooSlow(): GatewayError {
+  const message = 'the disk of the store is too slow for this stream, so the image was not stored. Check the disk';
+  return new GatewayError('GATEWAY_TEE_DROPPED', message);
 }
 
 function nextTurn(): Promise<void> {
@@ -210,41 +237,4 @@ export function freeBuffer({ buffer, byteOffset, byteLength }: Uint8Array): void
   // A buffer of allocateBlock begins at an offset, but shares its memory with no other.
   const isBlock = byteOffset === BLOCK_OFFSET_BYTES && byteOffset + byteLength === buffer.byteLength;
   if (isBlock || buffer.byteLength === byteLength) buffer.transfer(0);
-}
-
-/** Reports whether this host has CPU time for background work. */
-export interface HostLoad {
-  /** Resolves at once if the host was not busy lately, else after the next measurement. */
-  isBusy(): Promise<boolean>;
-}
-
-const EVERY_MS = 250;
-/** A host with less idle CPU time is busy. In cores. */
-const MIN_IDLE_CORES = 0.5;
-
-/** The idle part of the CPU time between two contents of /proc/stat, from 0 to 1. */
-export function idleShare(before: string, after: string): number {
-  const [then, now] = [before, after].map((stat) => /^cpu +([\d ]+)/.exec(stat)?.[1]?.split(' ').map(Number) ?? []);
-  const spent = (now ?? []).slice(0, 8).map((ticks, i) => ticks - (then?.[i] ?? 0)); // later columns repeat these
-  const total = spent.reduce((sum, ticks) => sum + ticks, 0);
-  return total > 0 ? ((spent[3] ?? 0) + (spent[4] ?? 0)) / total : 1;
-}
-
-export function createHostLoad({ clock }: { readonly clock: Clock }): HostLoad {
-  let last = { stat: '', atMs: -Infinity, isBusy: false };
-  let measuring: Promise<void> | undefined;
-  const measure = async (): Promise<void> => {
-    if (last.isBusy) await clock.sleep(EVERY_MS);
-    const stat = await readFile('/proc/stat', 'utf8').catch(() => '');
-    const isRecent = clock.now() - last.atMs < 4 * EVERY_MS;
-    const isBusy = isRecent && idleShare(last.stat, stat) * availableParallelism() < MIN_IDLE_CORES;
-    last = { stat, atMs: clock.now(), isBusy };
-    measuring = undefined;
-  };
-  return {
-    async isBusy() {
-      if (last.isBusy || clock.now() - last.atMs >= EVERY_MS) await (measuring ??= measure());
-      return last.isBusy;
-    },
-  };
 }

@@ -1,6 +1,6 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createHostLoad, idleShare } from '../src/tee.ts';
+import { createHostLoad, idleShare } from '../src/host-load.ts';
 
 test('the idle share counts the time between two measurements, without that of guests', () => {
   const before = 'cpu  100 0 50 800 50 0 0 0 90 0\ncpu0 1 2 3';

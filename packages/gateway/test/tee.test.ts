@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { silentLogger } from '@quarry/runtime';
+import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { openSpool, type SpoolFile } from '../src/spool.ts';
@@ -108,6 +108,38 @@ describe('a tee', () => {
       await second;
       expect(seen).toBe(3);
     }
+  });
+
+  test.for([
+    [1, true],
+    [50, true],
+    [2000, true],
+    [60_000, false],
+  ] as const)('with writes of %d ms, a busy host stores all of a fast upload: %s', async ([writeMs, isStored]) => {
+    const clock = createVirtualClock();
+    const saved: Uint8Array[] = [];
+    const ended = Promise.withResolvers<void>();
+    const openFile = async (): Promise<SpoolFile> => ({
+      writtenBytes: 0,
+      append: (buffers) => clock.sleep(writeMs).then(() => void saved.push(...buffers)),
+      end: ended.resolve,
+      fail() {},
+      async *read() {
+        yield* await ended.promise.then(() => saved);
+      },
+      async release() {},
+    });
+    const tee = new Tee(chunksOf(100), { openFile, clock }, { ...OPTIONS, diskWaitMs: 5000 });
+    let isDone = false;
+    const reading = (async () => [await drain(tee.first), await drain(tee.second).catch(() => undefined)])();
+    void reading.finally(() => (isDone = true));
+    while (!isDone) {
+      for (let i = 0; i < 120; i += 1) await turn();
+      await clock.advance(Math.min(writeMs, 1000));
+    }
+    const all = await drain(chunksOf(100));
+    expect(await reading).toEqual([all, isStored ? all : undefined]);
+    expect(clock.now()).toBeLessThan(isStored ? 50 * writeMs : 10_000);
   });
 
   test('without a file leaves a second reader behind that does not read', async () => {

@@ -29,11 +29,11 @@ export interface Upload {
 /** Passes the data on as it comes. */
 export async function streamUpload(deps: HandlerDeps, upload: Upload, source: UploadSource): Promise<PutAnswer> {
   const { exchange, client, shown, seed } = upload;
-  const { overflow, load, numbers } = deps;
+  const { overflow, load, clock, numbers } = deps;
   if (client.isEmpty) return await putImage(deps, exchange, undefined);
   const openFile = overflow && (() => overflow.create(undefined));
-  const teeOptions = { maxAheadBytes: numbers.teeBytes, onDone: freeBuffer };
-  const tee = shown?.record && new Tee(source.read(), { openFile, load }, teeOptions);
+  const teeOptions = { maxAheadBytes: numbers.teeBytes, diskWaitMs: numbers.diskWaitMs, onDone: freeBuffer };
+  const tee = shown?.record && new Tee(source.read(), { openFile, load, clock }, teeOptions);
   if (tee && shown?.record) void seed(shown.record, tee.second, tee.done).ended.then(() => tee.close());
   try {
     return await putImage(deps, exchange, {

@@ -90,9 +90,10 @@ export async function beginImageFile(
   descriptorOf: (pack: PackId) => PackDescriptor,
   { signal }: Waiting,
 ): Promise<void> {
-  // A pack can only lie in the file if the image has all of its chunks.
+  // A pack can only lie in the file if the image has all of its chunks. A public pack would keep the file of a private
+  // image on the disk after that image is deleted.
   const places = [...chunkPlaces(manifest, descriptorOf).values()].filter(
-    ({ positions }) => !positions.includes(NOWHERE),
+    ({ descriptor, positions }) => descriptor.domain === manifest.domain && !positions.includes(NOWHERE),
   );
   await store.beginImage?.(extentOf(manifest), places, { signal }).catch((error: unknown) => {
     throw storeFailure(`the file of image ${manifest.id} was begun`, error, signal);
