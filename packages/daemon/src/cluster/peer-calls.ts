@@ -12,7 +12,7 @@ import { reportAnswer, reportMessage } from './peer-call-messages.ts';
 
 export type { HoldAnswer, HoldRequest, HoldState, SteerMessage } from './hold-calls.ts';
 
-/** What a host has of the images of Glance. Each list has at most `MAX_REPORTED` items. */
+/** The Glance images on a host. Each list has at most `MAX_REPORTED` items. */
 export interface ImageReport {
   readonly held: readonly ImageKey[];
   /** Images that were deleted through the gateway of the host. */

@@ -16,7 +16,7 @@ import { UUID } from './image-names.ts';
 export interface GlanceWatch {
   /** Whether the first list has ended. */
   hasListed(): boolean;
-  /** Whether so many images are missing that an operator must confirm it. */
+  /** Whether the watch waits for an operator to confirm missing images. */
   isHeld(): boolean;
   /** An image whose deletion the watch itself will notice. */
   findKnown(ref: ImageRef): { readonly hash?: ImageHash | undefined } | undefined;
