@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { createGlanceOrigin } from '@quarry/origin';
 import { systemClock } from '@quarry/runtime';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { createGlanceClient } from '../glance/glance-client.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
@@ -54,7 +54,8 @@ describeWithOpenStack('deletions in a real Glance', () => {
     const kindsFor = async (token: string): Promise<string[]> => {
       const glance = createGlanceOrigin({ clock: systemClock, token: async () => token }, { url: cloud.glance.url });
       const ask = async (id: string) => (await glance.presenceOf(imageRef(id))).kind;
-      return await Promise.all([kept, deactivated, deleted, randomUUID()].map(ask)).finally(() => glance.close());
+      onTestFinished(() => glance.close());
+      return await Promise.all([kept, deactivated, deleted, randomUUID()].map(ask));
     };
     expect(await kindsFor(cloud.nova.token)).toEqual(['present', 'locked', 'deleted', 'absent']);
     expect(await kindsFor(cloud.bob.token)).toEqual(['hidden', 'hidden', 'absent', 'absent']);

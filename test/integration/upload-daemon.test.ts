@@ -7,6 +7,7 @@ import { blocks } from '../../packages/gateway/test/upload/support/upload-gatewa
 import { uploadLikeNova, type RawAnswer } from '../../packages/gateway/test/upload/support/upload-like-nova.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { createCluster, type Cluster, type Member } from './support/cluster.ts';
+import { knows } from './support/gateway-node.ts';
 
 const MIB = 2 ** 20;
 const DATA = Buffer.concat([Buffer.from('QFI\xfb', 'latin1'), ...blocks(8 * MIB)]);
@@ -45,12 +46,11 @@ describe('an upload through a daemon', () => {
     });
 
   test.for([['false'], ['true']] as const)('is in its chunks and with Glance; with a spool: %s', async ([spool]) => {
-    const { directory } = await start('--spool', spool);
+    const host = await start('--spool', spool);
     const { id } = glance.add();
     expect((await put(id, 'req-1')).status).toBe(204);
     expect(glance.data.get(id)?.equals(DATA)).toBe(true);
-    const { out } = await cluster.run('images', '--json', '--data', directory);
-    expect(out).toContain(id);
+    await knows(host, [id]); // a busy host stores the image after its answer
   });
 
   test('that was cut off when the daemon was killed is not taken for a whole one by the next daemon', async () => {
