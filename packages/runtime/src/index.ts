@@ -21,7 +21,8 @@ export {
 } from './files.ts';
 export type { FileHole } from './files.ts';
 export { trustHostAuthorities } from './host-authorities.ts';
-export { decompressed, isCompression, withShortStrings } from './http-bodies.ts';
+export { decompressed, isCompression } from './decompressed.ts';
+export { withShortStrings } from './short-strings.ts';
 export { createAlarm, systemClock } from './clock.ts';
 export type { Clock } from './clock.ts';
 export { createSingleFlight, abortable, createSemaphore, unlessAborted, untilAborted } from './concurrency.ts';

@@ -1,6 +1,3 @@
-import process from 'node:process';
-import { pipeline, Readable } from 'node:stream';
-
 /** Maximum size of a string in `withShortStrings`. A name in Glance has at most 255 characters of 6 bytes. */
 const MAX_STRING_BYTES = 2048;
 const [QUOTE, BACKSLASH, LETTER_U] = [0x22, 0x5c, 0x75];
@@ -33,18 +30,4 @@ export async function* withShortStrings(json: AsyncIterable<Uint8Array>): AsyncG
     for (let i = 0; i < part.length; i++) if (isKept(part[i] as number)) kept[length++] = part[i] as number;
     if (length > 0) yield kept.slice(0, length);
   }
-}
-
-/** Whether `decompressed` knows this value of `Content-Encoding`. */
-export function isCompression(encoding: string | undefined): encoding is string {
-  return /^(gzip|x-gzip|deflate|br)$/i.test(encoding ?? '');
-}
-
-/** Decompresses a body. The stream fails if the body breaks off. Destroying the stream also ends the body. */
-export function decompressed(body: AsyncIterable<Uint8Array>, encoding: string): Readable {
-  const zlib = process.getBuiltinModule('node:zlib'); // an import would load the module in all processes
-  const options = { chunkSize: 128 * 1024 };
-  const decoder = encoding.toLowerCase() === 'br' ? zlib.createBrotliDecompress(options) : zlib.createUnzip(options);
-  // The reader of the decoder gets each error.
-  return pipeline(body instanceof Readable ? body : Readable.from(body), decoder, () => {});
 }
