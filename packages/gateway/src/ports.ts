@@ -85,7 +85,10 @@ export interface ImageService {
     },
   ): Promise<void>;
   forget(image: GlanceImage): Promise<void>;
-  limit(bytes: AsyncIterable<Uint8Array>, waiting: { readonly signal: AbortSignal }): AsyncIterable<Uint8Array>;
+  limit(
+    bytes: AsyncIterable<Uint8Array>,
+    options: { readonly signal: AbortSignal; readonly caller?: GlanceCaller },
+  ): AsyncIterable<Uint8Array>;
 }
 
 /** Prepares the disks of unshelved instances, so that Nova need not download their snapshots. */

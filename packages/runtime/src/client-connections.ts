@@ -1,6 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import type { Server, Socket } from 'node:net';
 import type { Clock } from './clock.ts';
+import { createSemaphore } from './concurrency.ts';
 import { openFileLimit } from './files.ts';
 import { createWaitingRoom } from './waiting-room.ts';
 
@@ -46,7 +47,7 @@ interface Connection {
   readonly requests: { readonly response: ServerResponse; readonly begin: () => void; readonly isKept: boolean }[];
   /** Undefined until a token was accepted. */
   caller?: string;
-  /** When the connection got its place, or a request of it was last accepted. */
+  /** When the connection got its place, or its request began or was accepted. Infinity while it waits for its turn. */
   sinceMs: number;
   bytesBefore: number;
 }
@@ -90,11 +91,26 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
     for (const { socket } of overdue.slice(0, waiting.size)) socket.destroy();
     admit();
   };
-  const beginNext = ({ requests: [next], caller, socket }: Connection): void => {
+  // Node accepts one connection in each turn of the event loop. If strangers could fill a turn with their requests, new
+  // connections would stay in the kernel's queue. So one request of a stranger begins in each turn.
+  const turns = createSemaphore(1);
+  const beginNext = (connection: Connection): void => {
+    const {
+      requests: [next],
+      caller,
+      socket,
+    } = connection;
     if (!next || socket.destroyed) return;
-    // The client leaves its place after this answer, unless its token is accepted.
-    if (waiting.size > 0 && caller === undefined) next.response.shouldKeepAlive = false;
-    next.begin();
+    if (caller !== undefined) return next.begin();
+    connection.sinceMs = Infinity;
+    void turns.run(async () => {
+      if (socket.destroyed) return;
+      connection.sinceMs = clock.now();
+      // The client leaves its place after this answer, unless its token is accepted.
+      if (waiting.size > 0) next.response.shouldKeepAlive = false;
+      next.begin();
+      await new Promise(setImmediate);
+    });
   };
   return {
     guard(server) {

@@ -93,9 +93,9 @@ export interface ImageReads {
   ): Promise<ReadTurn>;
   /**
    * Resolves when the origin budget of the cluster allows this node one more read: immediately if there is no budget.
-   * Rejects with the signal's reason.
+   * Reads for different values of `caller` take turns. Rejects with the signal's reason.
    */
-  openOriginRead(options?: Waiting): Promise<OriginRead>;
+  openOriginRead(options?: Waiting & { readonly caller?: string | undefined }): Promise<OriginRead>;
 }
 
 /** A read of the origin within the budget of the cluster. It counts until `release`, even if the origin stalls. */

@@ -70,7 +70,8 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         },
       );
     },
-    limit: (bytes, { signal }) => limitedBytes(reads, { signal }, () => bytes),
+    limit: (bytes, { signal, caller }) =>
+      limitedBytes(reads, { signal, caller: caller?.headers['x-auth-token'] }, () => bytes),
     async take(image, bytes, { claim, algorithm, confirm, signal, onDone }) {
       let lease: PackLease | undefined;
       let cancelGrowth = (): void => {};

@@ -2,9 +2,11 @@ import type { ImageReads, Origin, OriginImage } from '@quarry/content';
 import type { Waiting } from '@quarry/runtime';
 
 /** The part of an origin that a download uses. */
-export type OriginReader = Pick<Origin, 'kind' | 'open' | 'canRange'>;
+export type OriginReader = Pick<Origin, 'kind' | 'open' | 'canRange'> & Pick<LimitOptions, 'caller'>;
 
 interface LimitOptions extends Waiting {
+  /** Identifies the client for which the origin is read. Clients take turns. */
+  readonly caller?: string | undefined;
   /** Called when the read begins to wait for the limit, and when it stops waiting. */
   readonly onQueued?: ((isQueued: boolean) => void) | undefined;
 }
@@ -24,7 +26,7 @@ export function limitedOrigin<Opened extends OriginReader>(
 ): LimitedOrigin & Opened {
   if ('isLimited' in origin) return origin as LimitedOrigin & Opened;
   const open: LimitedOrigin['open'] = (image, options = {}) =>
-    limitedBytes(reads, options, (take) => {
+    limitedBytes(reads, { ...options, caller: origin.caller }, (take) => {
       const onSkip = (bytes: number): Promise<void> => take(bytes).then(() => options.onSkip?.(bytes));
       return origin.open(image, { ...options, onSkip });
     });
@@ -34,14 +36,14 @@ export function limitedOrigin<Opened extends OriginReader>(
 /** Opens a stream from an origin when the limit allows one more read, and passes it on as fast as the limit allows. */
 export async function* limitedBytes(
   reads: Pick<ImageReads, 'openOriginRead'>,
-  { signal, onQueued }: LimitOptions,
+  { signal, onQueued, caller }: LimitOptions,
   open: (take: (bytes: number) => Promise<void>) => AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const queued = <T>(waiting: () => Promise<T>): Promise<T> => {
     onQueued?.(true);
     return waiting().finally(() => onQueued?.(false));
   };
-  const read = await queued(() => reads.openOriginRead({ signal }));
+  const read = await queued(() => reads.openOriginRead({ signal, caller }));
   const take = (bytes: number): Promise<void> => queued(() => read.take(bytes, { signal }));
   try {
     signal?.throwIfAborted();

@@ -13,6 +13,8 @@ import { isEncoded, isExpected, type AllowedRead } from './decide-read.ts';
 
 /** One image in Glance, read with the headers of the client that asked for it. */
 export interface CallersOrigin extends GlanceOrigin {
+  /** The client's token. Clients take turns within the limit on reads. */
+  readonly caller: string | undefined;
   /** Glance's answer to the client's own request, if that was sent. */
   firstAnswer(): UpstreamAnswer | undefined;
   /** Reuses or frees a buffer that came from Glance. Ignores other buffers. */
@@ -66,6 +68,7 @@ export function createCallersOrigin(
 
   return {
     kind: 'glance',
+    caller: exchange.caller.headers['x-auth-token'],
     canRange: () => canRange,
     firstAnswer: () => firstAnswer,
     recycle(bytes) {

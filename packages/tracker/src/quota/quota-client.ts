@@ -1,7 +1,7 @@
 import type { ImageReads, OriginRead, PeerId, SendQuota } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
-import { abortable } from '@quarry/runtime';
-import type { Clock, Logger, Waiting } from '@quarry/runtime';
+import { abortable, createSemaphore } from '@quarry/runtime';
+import type { Clock, Logger, Semaphore, Waiting } from '@quarry/runtime';
 import type { Role } from '../members/member.ts';
 import type { TrackerClient } from '../service.ts';
 import { createLimitChoice } from './limit-choice.ts';
@@ -74,27 +74,44 @@ export function createQuotaClient(
     return taken;
   };
 
+  const askForSlot = async (waiting: Waiting): Promise<Read> => {
+    const read: Read = { id: (lastId += 1), hasSlot: false };
+    demand.reads.add(read);
+    await take(read, 0, waiting).catch((error: unknown) => {
+      if (demand.reads.delete(read)) requests.refresh();
+      throw error;
+    });
+    return read;
+  };
+  const callers = new Map<string, Semaphore>();
+  /** Each caller has one read in the queue of the tracker, so callers take turns. */
+  const acquire: (waiting: Parameters<ImageReads['openOriginRead']>[0]) => Promise<Read> = async ({
+    caller,
+    signal,
+  } = {}) => {
+    if (caller === undefined) return await askForSlot({ signal });
+    const queue = callers.get(caller) ?? createSemaphore(1);
+    callers.set(caller, queue);
+    try {
+      return await queue.run(() => askForSlot({ signal }), { signal });
+    } finally {
+      if (queue.active === 0 && callers.get(caller) === queue) callers.delete(caller);
+    }
+  };
+
   return {
     async openOriginRead(waiting): Promise<OriginRead> {
-      let read: Read = { id: (lastId += 1), hasSlot: false };
+      let read = await acquire(waiting);
       let [lagMs, hasLostSlot] = [0, false];
       let cancel = (): void => {};
       const release = (): void => {
         cancel();
         if (demand.reads.delete(read)) requests.refresh();
       };
-      demand.reads.add(read);
-      await take(read, 0, waiting).catch((error: unknown) => {
-        release();
-        throw error;
-      });
       return {
-        async take(bytes, waiting) {
-          if (hasLostSlot) {
-            [read, lagMs, hasLostSlot] = [{ id: (lastId += 1), hasSlot: false }, 0, false];
-            demand.reads.add(read);
-          }
-          await take(read, bytes, waiting);
+        async take(bytes, { signal } = {}) {
+          if (hasLostSlot) [read, lagMs, hasLostSlot] = [await acquire({ ...waiting, signal }), 0, false];
+          await take(read, bytes, { signal });
           originBytes += bytes;
         },
         awaitConsumer(bytes) {

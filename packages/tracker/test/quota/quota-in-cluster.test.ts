@@ -116,3 +116,14 @@ test.each([
   await clock.advance(10_000);
   expect(hasTurn).toBe(isLeft);
 });
+
+test('a caller with many stalled reads delays another caller by one of them', async () => {
+  const { clock, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: 1 }, ['S1', 'Na']);
+  const open = (caller: string) => (nodes[0] as (typeof nodes)[number]).quota.openOriginRead({ caller });
+  for (let n = 0; n < 100; n += 1) void open('greedy').then((read) => read.awaitConsumer?.(1));
+  await clock.advance(500);
+  let hasTurn = false;
+  void open('nova').then(() => (hasTurn = true));
+  await clock.advance(8000);
+  expect(hasTurn).toBe(true);
+});
