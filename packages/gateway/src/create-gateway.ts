@@ -97,7 +97,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   const listenOn = (at: ListenAt): Promise<Server> =>
     new Promise((resolve, reject) => {
       const server = createServer(numbers, (request, response) =>
-        clients.answer(response, () => void handle(request, response)),
+        clients.answer(response, () => void handle(request, response), request.headers['x-auth-token']?.toString()),
       );
       clients.guard(server);
       server.once('error', (cause) => {

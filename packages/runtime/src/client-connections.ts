@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import type { Server, Socket } from 'node:net';
 import type { Clock } from './clock.ts';
-import { createSemaphore } from './concurrency.ts';
+import { createKeyedSemaphore, createSemaphore, untilAborted } from './concurrency.ts';
 import { openFileLimit } from './files.ts';
 import { createWaitingRoom } from './waiting-room.ts';
 
@@ -14,7 +14,7 @@ export interface ClientConnections {
   /** Call this before the server listens. It may use TLS. */
   guard(server: Server): void;
   /** Calls `begin` when all earlier requests of the connection are answered. */
-  answer(response: ServerResponse, begin: () => void): void;
+  answer(response: ServerResponse, begin: () => void, token?: string): void;
   /** The token of this request is valid. Call this before the headers of the answer are written. */
   accept(response: ServerResponse, caller: string): void;
   /** Closes all connections, also those that wait. */
@@ -38,16 +38,31 @@ const MAX_PIPELINED = 16;
 const CHECK_MS = 5000;
 /** The speed of an accepted request is not judged before it is this many milliseconds old. */
 const MEASURE_MS = 1000;
+/** Maximum number of requests whose check runs with the same token. Nova opens up to 64 connections. */
+const MAX_CHECKS_PER_TOKEN = 64;
 const SWEEP_MS = 50;
 const REPORT_MS = 60_000;
+
+interface Request {
+  readonly response: ServerResponse;
+  readonly begin: () => void;
+  readonly token: string | undefined;
+  /** Whether the client wants to use the connection again. */
+  readonly isKept: boolean;
+  /** Aborts when the request is accepted or has ended. */
+  readonly checked: AbortController;
+}
 
 interface Connection {
   readonly socket: Socket;
   /** The request that is being answered, then those that wait for it. */
-  readonly requests: { readonly response: ServerResponse; readonly begin: () => void; readonly isKept: boolean }[];
+  readonly requests: Request[];
   /** Undefined until a token was accepted. */
   caller?: string;
-  /** When the connection got its place, or its request began or was accepted. Infinity while it waits for its turn. */
+  /**
+   * When the connection got its place, or its request began or was accepted. Infinity while the request waits for its
+   * turn, and -Infinity while it waits behind too many with the same token.
+   */
   sinceMs: number;
   bytesBefore: number;
 }
@@ -70,10 +85,11 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
         socket.destroy(); // the client has reset it
         continue;
       }
-      const connection = { socket, requests: [], sinceMs: clock.now(), bytesBefore: 0 };
+      const connection: Connection = { socket, requests: [], sinceMs: clock.now(), bytesBefore: 0 };
       served.get(name)?.socket.destroy(); // the client has reset it, and uses its port again
       served.set(name, connection);
       socket.once('close', () => {
+        for (const { checked } of connection.requests) checked.abort(null);
         if (served.get(name) === connection) served.delete(name);
         admit();
       });
@@ -91,27 +107,7 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
     for (const { socket } of overdue.slice(0, waiting.size)) socket.destroy();
     admit();
   };
-  // Node accepts one connection in each turn of the event loop. If strangers could fill a turn with their requests, new
-  // connections would stay in the kernel's queue. So one request of a stranger begins in each turn.
-  const turns = createSemaphore(1);
-  const beginNext = (connection: Connection): void => {
-    const {
-      requests: [next],
-      caller,
-      socket,
-    } = connection;
-    if (!next || socket.destroyed) return;
-    if (caller !== undefined) return next.begin();
-    connection.sinceMs = Infinity;
-    void turns.run(async () => {
-      if (socket.destroyed) return;
-      connection.sinceMs = clock.now();
-      // The client leaves its place after this answer, unless its token is accepted.
-      if (waiting.size > 0) next.response.shouldKeepAlive = false;
-      next.begin();
-      await new Promise(setImmediate);
-    });
-  };
+  const beginNext = createBeginner(clock, () => waiting.size > 0);
   return {
     guard(server) {
       const listeners = server.listeners('connection');
@@ -127,19 +123,22 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
         admit();
       });
     },
-    answer(response, begin) {
+    answer(response, begin, token) {
       const connection = served.get(nameOf(response.req.socket));
       if (!connection || connection.requests.length >= MAX_PIPELINED) return void response.req.socket.destroy();
+      const request = { response, begin, token, isKept: response.shouldKeepAlive, checked: new AbortController() };
       response.once('close', () => {
+        request.checked.abort(null);
         connection.requests.shift();
         if (response.shouldKeepAlive) beginNext(connection);
       });
-      if (connection.requests.push({ response, begin, isKept: response.shouldKeepAlive }) === 1) beginNext(connection);
+      if (connection.requests.push(request) === 1) beginNext(connection);
     },
     accept(response, caller) {
       const connection = served.get(nameOf(response.req.socket));
       const current = connection?.requests[0];
       if (!connection || current?.response !== response) return;
+      current.checked.abort(null);
       if (!response.headersSent) response.shouldKeepAlive = current.isKept;
       Object.assign(connection, { caller, sinceMs: clock.now(), bytesBefore: bytesOf(connection.socket) });
     },
@@ -148,6 +147,40 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
       while (waiting.size > 0) waiting.take()?.[0].destroy();
       for (const { socket } of served.values()) socket.destroy();
     },
+  };
+}
+
+/**
+ * Returns a function that begins the next request of a connection. Node accepts one connection in each turn of the
+ * event loop. If strangers could fill a turn with their requests, new connections would stay in the kernel's queue. So
+ * only one request of a stranger begins in each turn.
+ */
+function createBeginner(clock: Clock, isCrowded: () => boolean): (connection: Connection) => void {
+  const turns = createSemaphore(1);
+  const perToken = createKeyedSemaphore(MAX_CHECKS_PER_TOKEN);
+  return (connection) => {
+    const {
+      requests: [next],
+      caller,
+      socket,
+    } = connection;
+    if (!next || socket.destroyed) return;
+    if (caller !== undefined) return next.begin();
+    const takeTurn = async (): Promise<void> => {
+      if (socket.destroyed) return;
+      connection.sinceMs = clock.now();
+      // The client leaves its place after this answer, unless its token is accepted.
+      if (isCrowded()) next.response.shouldKeepAlive = false;
+      next.begin();
+      await new Promise(setImmediate);
+    };
+    const check = async (): Promise<void> => {
+      connection.sinceMs = Infinity;
+      await turns.run(takeTurn);
+      await untilAborted(next.checked.signal);
+    };
+    connection.sinceMs = -Infinity;
+    perToken(next.token ?? next, check, next.checked).catch(() => {}); // the connection has closed
   };
 }
 

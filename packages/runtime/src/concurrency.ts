@@ -154,3 +154,19 @@ export function createSingleFlight<T>(): SingleFlight<T> {
     },
   };
 }
+
+/** Returns a function that runs at most `limit` functions with the same key at the same time. */
+export function createKeyedSemaphore(
+  limit: number,
+): <T>(key: unknown, work: () => Promise<T>, options?: Waiting) => Promise<T> {
+  const semaphores = new Map<unknown, Semaphore>();
+  return async (key, work, options) => {
+    const semaphore = semaphores.get(key) ?? createSemaphore(limit);
+    semaphores.set(key, semaphore);
+    try {
+      return await semaphore.run(work, options);
+    } finally {
+      if (semaphore.active === 0 && semaphores.get(key) === semaphore) semaphores.delete(key);
+    }
+  };
+}

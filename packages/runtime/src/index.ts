@@ -25,7 +25,14 @@ export { decompressed, isCompression } from './decompressed.ts';
 export { withShortStrings } from './short-strings.ts';
 export { createAlarm, systemClock } from './clock.ts';
 export type { Clock } from './clock.ts';
-export { createSingleFlight, abortable, createSemaphore, unlessAborted, untilAborted } from './concurrency.ts';
+export {
+  createSingleFlight,
+  abortable,
+  createKeyedSemaphore,
+  createSemaphore,
+  unlessAborted,
+  untilAborted,
+} from './concurrency.ts';
 export type { Abortable, Waiting, SingleFlight, Semaphore } from './concurrency.ts';
 export { createVirtualClock } from './virtual-clock.ts';
 export type { VirtualClock } from './virtual-clock.ts';

@@ -1,7 +1,7 @@
 import type { ImageReads, OriginRead, PeerId, SendQuota } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
-import { abortable, createSemaphore } from '@quarry/runtime';
-import type { Clock, Logger, Semaphore, Waiting } from '@quarry/runtime';
+import { abortable, createKeyedSemaphore } from '@quarry/runtime';
+import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import type { Role } from '../members/member.ts';
 import type { TrackerClient } from '../service.ts';
 import { createLimitChoice } from './limit-choice.ts';
@@ -83,25 +83,14 @@ export function createQuotaClient(
     });
     return read;
   };
-  const callers = new Map<string, Semaphore>();
-  /** Each caller has one read in the queue of the tracker, so callers take turns. */
-  const acquire: (waiting: Parameters<ImageReads['openOriginRead']>[0]) => Promise<Read> = async ({
-    caller,
-    signal,
-  } = {}) => {
-    if (caller === undefined) return await askForSlot({ signal });
-    const queue = callers.get(caller) ?? createSemaphore(1);
-    callers.set(caller, queue);
-    try {
-      return await queue.run(() => askForSlot({ signal }), { signal });
-    } finally {
-      if (queue.active === 0 && callers.get(caller) === queue) callers.delete(caller);
-    }
-  };
+  // Each caller has one read in the queue of the tracker, so callers take turns.
+  const perCaller = createKeyedSemaphore(1);
+  const acquire = (caller: string | undefined, waiting: Waiting = {}): Promise<Read> =>
+    caller === undefined ? askForSlot(waiting) : perCaller(caller, () => askForSlot(waiting), waiting);
 
   return {
     async openOriginRead(waiting): Promise<OriginRead> {
-      let read = await acquire(waiting);
+      let read = await acquire(waiting?.caller, waiting);
       let [lagMs, hasLostSlot] = [0, false];
       let cancel = (): void => {};
       const release = (): void => {
@@ -110,7 +99,7 @@ export function createQuotaClient(
       };
       return {
         async take(bytes, { signal } = {}) {
-          if (hasLostSlot) [read, lagMs, hasLostSlot] = [await acquire({ ...waiting, signal }), 0, false];
+          if (hasLostSlot) [read, lagMs, hasLostSlot] = [await acquire(waiting?.caller, { signal }), 0, false];
           await take(read, bytes, { signal });
           originBytes += bytes;
         },
