@@ -1,10 +1,18 @@
-import { chmod } from 'node:fs/promises';
+import { chmod, unlink } from 'node:fs/promises';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { dirname, join } from 'node:path';
 import process from 'node:process';
-import { createClientConnections, createSingleFlight, isDiskFault, makeDirectory, systemClock } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import {
+  createClientConnections,
+  createSingleFlight,
+  isDiskFault,
+  makeDirectory,
+  systemClock,
+  unlessAborted,
+} from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, Random, Waiting } from '@quarry/runtime';
 import { controlSockets } from '../common/spare-path.ts';
+import { isTimeout, within } from '../common/waiting.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { answerControl, createRouteTable } from './answer-control.ts';
@@ -28,7 +36,11 @@ interface ControlDeps {
   readonly random: Random;
   readonly logger: Logger;
   readonly warnings: Warnings;
+  /** The result is aborted while the store cannot be used. */
+  readonly storeLoss?: (() => AbortSignal) | undefined;
 }
+
+const DISK_ANSWER_MS = 1000;
 
 /** The same routes on the unix socket and, where it is configured, over HTTPS. */
 export async function openControl(config: Config, deps: ControlDeps, lifecycle: Lifecycle): Promise<void> {
@@ -37,13 +49,22 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
   const { audit } = deps;
   const all = [...tokenRoutes(tokens), ...auditRoutes(audit), ...deps.routes];
   const routes = createRouteTable(all.map((route) => audited(route, audit)));
-  await serveControl(routes, socket, lifecycle).catch(async (error: unknown) => {
-    if (!isDiskFault(error)) throw error;
+  try {
+    // The main thread creates the socket, and would stop on a disk that hangs. Another thread tries the disk first.
+    const tryDisk = (waiting: Waiting) =>
+      unlessAborted(
+        unlink(`${socket}.probe`).catch(() => {}),
+        waiting,
+      );
+    if (deps.storeLoss?.().aborted) await within(deps.clock, DISK_ANSWER_MS, undefined, tryDisk);
+    await serveControl(routes, socket, lifecycle);
+  } catch (error) {
+    if (!isDiskFault(error) && !isTimeout(error)) throw error;
     const [, spare] = controlSockets(socket);
     await makeDirectory(dirname(spare));
     await serveControl(routes, spare, lifecycle);
     deps.logger.warn('cannot create the control socket. Commands find the daemon at another path', { spare, error });
-  });
+  }
   if (listen === '' || deps.isOffline) return;
   const { serveRemoteControl } = await import('./remote-control.ts');
   const address = await serveRemoteControl({ ...deps, routes, tokens }, { listen, certFile, keyFile }, lifecycle);

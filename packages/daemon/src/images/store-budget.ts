@@ -35,6 +35,7 @@ export function createStoreBudget(
     readonly clock: Clock;
     readonly logger: Logger;
     readonly readRoom: () => Promise<DiskRoom>;
+    readonly storeLoss?: (() => AbortSignal) | undefined;
   },
   limits: StoreLimits,
 ) {
@@ -44,6 +45,7 @@ export function createStoreBudget(
   let checking: Promise<void> | undefined;
 
   const keep = async (): Promise<void> => {
+    if (deps.storeLoss?.().aborted) return;
     const room = await deps.readRoom();
     const { storedBytes } = store.usage();
     const allowed = allowedBytes(storedBytes, room, limits);

@@ -108,7 +108,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         cancelGrowth();
         claim?.end({ isPublished: false });
         lease?.release();
-        if (!deps.storeLoss?.().aborted) await deps.stayWithinBudget();
+        await deps.stayWithinBudget();
       }
     },
     forget: (image) => deps.forget(image),

@@ -89,3 +89,12 @@ test('the gateway of a node that does not start is closed', async () => {
   await expect(download).rejects.toThrow();
   await expect(fetch(url)).rejects.toThrow();
 });
+
+test('downloads do not wait for a node that waits for its disk', async () => {
+  const { gateway, url, probed } = await starting();
+  onTestFinished(() => gateway.giveUp());
+  const download = fetch(`${url}/file`).then((response) => response.bytes());
+  await probed;
+  gateway.stopWaiting();
+  expect(Buffer.from(await download).equals(BYTES)).toBe(true);
+});

@@ -10,8 +10,13 @@ const MIN_FREE_BYTES = 2 ** 30;
 const MIN_FREE_PART = 0.03;
 const MIN_FREE_INODES = 10_000;
 
+/** A running node with a gateway still gets Nova its images if the disk fails. */
+function levelOfFault({ config, role }: Pick<ExaminedHost, 'config' | 'role'>): 'warning' | 'error' {
+  return role === 'node' && config.gateway.listen !== '' ? 'warning' : 'error';
+}
+
 /** Compares the free space of the file system with what the store may take. */
-export async function checkDisk({ config, daemon }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise<readonly FindingView[]> {
   const space = findingsOf('disk-space');
   const directory = await existing(config.node.dataDirectory);
   const { bavail, blocks, bsize, files, ffree } = await statfs(directory);
@@ -22,7 +27,7 @@ export async function checkDisk({ config, daemon }: ExaminedHost): Promise<reado
   const left = `${formatBytes(freeBytes)} of ${formatBytes(allBytes)} are free at ${directory}`;
   if (freeBytes < MIN_FREE_BYTES || freeBytes < MIN_FREE_PART * allBytes) {
     findings.push(
-      space.error(
+      space[levelOfFault({ config, role })](
         `the disk is full: ${left}`,
         'Run "quarry gc --max SIZE" to delete the images that were not used for longest. Then lower store.maxBytes, or use a larger disk.',
       ),
@@ -131,8 +136,8 @@ const TYPES: ReadonlyMap<number, { readonly name: string; readonly why: string }
 ]);
 
 /** Checks whether this user can write to the data directory, and whether its file system suits a store. */
-export async function checkFileSystem({ config }: ExaminedHost): Promise<readonly FindingView[]> {
-  const { ok, warning, error } = findingsOf('file-system');
+export async function checkFileSystem({ config, role }: ExaminedHost): Promise<readonly FindingView[]> {
+  const { ok, warning, [levelOfFault({ config, role })]: fault } = findingsOf('file-system');
   const parent = await existing(config.node.dataDirectory);
   const { type } = await statfs(parent);
   const known = TYPES.get(type);
@@ -152,7 +157,7 @@ export async function checkFileSystem({ config }: ExaminedHost): Promise<readonl
       ENOSPC: 'The disk is full. Run "quarry gc --max SIZE", or free some space.',
     };
     const remedy = advice[code] ?? 'Set node.dataDirectory to another directory.';
-    findings.push(error(`cannot write to ${parent}: ${code}`, remedy));
+    findings.push(fault(`cannot write to ${parent}: ${code}`, remedy));
   } finally {
     await rm(probe).catch(() => {});
   }
