@@ -14,6 +14,7 @@ import { ownAsRoot, refusePlantedLinks, whileLocked } from './with-daemon.ts';
 /** A start that takes longer is reported as waiting for the disk. */
 const SLOW_START_MS = 30_000;
 const MAX_PAUSE_MS = 5000;
+const WAITING = 'Quarry waits for its disk, so Nova gets its images from Glance';
 
 /**
  * Opens the gateway before the rest of the daemon is loaded: Nova gives up when nothing listens for three seconds.
@@ -37,10 +38,10 @@ export async function startWithGateway(
   const report = (reason: string): void => {
     if (!gateway) return;
     const isFirst = problem === undefined;
-    problem = `Quarry waits for its disk, so Nova gets its images from Glance: ${reason}`;
+    problem = `${WAITING}: ${reason}`;
     if (!isFirst) return;
     gateway.stopWaiting();
-    logger.warn(problem);
+    logger.warn(WAITING, { reason });
     void service.ready('waiting for the disk'); // otherwise systemd would end the gateway
     explainToCommands(config, () => problem ?? '', waiting).catch(() => {}); // the log has the reason too
   };
@@ -52,7 +53,9 @@ export async function startWithGateway(
     for (let pauseMs = 100; ; pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS)) {
       try {
         const daemon = await whileLocked(context, () => startDaemon(config, { ...options, gateway }));
-        await ownAsRoot(config.node.dataDirectory).catch((error: unknown) => logger.warn(messageOf(error)));
+        await ownAsRoot(config.node.dataDirectory).catch((error: unknown) =>
+          logger.warn('cannot change the owner of the data directory', { error }),
+        );
         return daemon;
       } catch (error) {
         if (!gateway || !isDiskFault(error)) throw error;

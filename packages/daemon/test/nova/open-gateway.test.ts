@@ -33,7 +33,8 @@ async function starting(): Promise<{
     os_hash_value,
   };
   const glance = http.createServer((request, response) => {
-    if (request.headers.range === undefined) return void response.end(JSON.stringify(record));
+    if (request.headers.range === undefined)
+      return void response.end(request.url?.endsWith('/file') ? BYTES : JSON.stringify(record));
     response.writeHead(416).end();
     probed.resolve();
   });
