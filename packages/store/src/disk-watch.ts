@@ -8,12 +8,12 @@ import { PRIVATE_DIRECTORY, PRIVATE_FILE } from './store-directory.ts';
 /** Finds out from the calls of a store whether its disk fails or hangs, and when it works again. */
 export interface DiskWatch {
   /** Notes a failure of a call that may take any time. */
-  observe<T>(call: Promise<T>): Promise<T>;
+  readonly observe: <T>(call: Promise<T>) => Promise<T>;
   /**
    * Like `observe` for a short call, but rejects with STORE_IO if the call hangs. The call then continues, so it must
    * not use a buffer or a file of its caller.
    */
-  limit<T>(call: Promise<T>): Promise<T>;
+  readonly limit: <T>(call: Promise<T>) => Promise<T>;
   /** Undefined if the disk works. */
   readonly fault: string | undefined;
   readonly isHanging: boolean;

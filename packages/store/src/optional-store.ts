@@ -12,7 +12,7 @@ import { StoreError } from './errors.ts';
  */
 export interface OptionalStore extends DiskStore {
   /** The result is aborted while the store is not open or its disk hangs. Call it again for each use. */
-  loss(): AbortSignal;
+  readonly loss: () => AbortSignal;
   /** Whether the store is lost or has failed within the last seconds. It may still be able to read. */
   isFailing(): boolean;
 }
