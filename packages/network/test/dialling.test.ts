@@ -56,6 +56,22 @@ describe('a dial', () => {
     expect([booted.peers(), booted.bootstrapPeers()]).toEqual([[other.peerId], [other.peerId]]);
     await expect(node.dial(booted.peerId, [])).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
   });
+
+  test('passes addresses that are closed or lead to another host, and resolves a name', async () => {
+    const [node, other, wrong] = [await startNode({ dialTimeoutMs: 600_000 }), await startNode(), await startNode()];
+    const named = bareAddress(other).replace('/ip4/127.0.0.1', '/dns/localhost');
+    await node.dial(other.peerId, ['/ip6/::1/tcp/1', bareAddress(node), bareAddress(wrong), named]);
+    expect([node.peers(), node.hostOf(other.peerId)]).toEqual([[other.peerId], '127.0.0.1']);
+  });
+});
+
+test('a bootstrap peer counts as unreachable only if none of its addresses works', async () => {
+  const [other, gone] = [await startNode(), await createIdentity(systemRandom)];
+  const closed = (peer: string): string[] => [1, 2].map((port) => `/ip4/127.0.0.1/tcp/${port}/p2p/${peer}`);
+  const node = await startNode({ bootstrap: [...closed(other.peerId), ...other.addresses(), ...closed(gone.peerId)] });
+  await until(() => node.bootstrapPeers().length === 1 && node.unreachable().size === 1);
+  await roundTrip(node, other);
+  expect([...node.unreachable().keys()]).toEqual(closed(gone.peerId).slice(0, 1));
 });
 
 test('a bootstrap peer that was away for long is connected within three seconds', async () => {

@@ -13,3 +13,18 @@ test('a host keeps its tracker while it cannot list its addresses', async () => 
   await clock.advance(20_000);
   expect(hosts.map(({ client }) => client.current()?.peer)).toEqual(['s', 's']);
 });
+
+test('hosts close their connections to a host that has a new address, and no others', async () => {
+  const { clock, add } = createLocalCluster();
+  const [s, a, b] = [add('s', { role: 'seeder' }), add('a'), add('b')];
+  let addresses = ['/ip4/10.0.0.2/tcp/1', '/ip6/fd00::2/tcp/1'];
+  a.network.addresses = () => addresses;
+  for (const host of [s, a, b]) host.start();
+  await Promise.all([b.network.dial(a.peer, []), clock.advance(1000)]);
+  addresses = ['/ip6/fd00::2/tcp/1', '/ip4/10.0.0.2/tcp/2'];
+  await clock.advance(10_000);
+  expect(b.network.peers()).toContain('a');
+  addresses = ['/ip4/10.0.0.3/tcp/1'];
+  await clock.advance(10_000);
+  expect([b.network.peers(), a.client.current()?.peer]).toEqual([['s'], 's']);
+});

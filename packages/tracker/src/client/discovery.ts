@@ -104,7 +104,10 @@ export function createMissingCaller(deps: {
     if (clock.now() < (dueAtMs ??= clock.now() + CALL_EVERY_MS)) return;
     dueAtMs = undefined;
     waiting = (waiting.length > 0 ? waiting : [...roster.members.values()]).filter(({ peer }) => !present.has(peer));
-    for (const { peer, addresses } of waiting.splice(0, MAX_CALLED))
-      network.dial(peer, addresses, { signal }).catch(() => {}); // the host is down or banned
+    for (const { peer, addresses } of waiting.splice(0, MAX_CALLED)) {
+      // A hostile member could list names whose lookups hang, and so delay those of Glance.
+      const numeric = addresses.filter((address) => address.startsWith('/ip'));
+      network.dial(peer, numeric, { signal }).catch(() => {}); // the host is down or banned
+    }
   };
 }
