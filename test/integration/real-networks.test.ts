@@ -92,17 +92,21 @@ describeWithNetwork('a cluster in a real network', () => {
     expect(new Set(first)).toEqual(new Set(['11.0.0.2', '2a00:1::3']));
   });
 
-  test('a clone takes a new identity, and the original keeps its own', async () => {
-    const { nodeId } = await status('four');
-    await mkdir(join(root, 'clone'), { mode: 0o700 });
-    await cp(join(root, 'four', 'identity.key'), join(root, 'clone', 'identity.key'));
-    await cp(join(root, 'four', 'cluster.key'), join(root, 'clone', 'cluster.key'));
-    await start('clone', 'node', ...config('four'));
-    await daemons.get('clone')?.findLine((line) => line.startsWith('ready') && !line.includes(nodeId));
-    await untilSeeder('clone', 4);
-    expect((await status('four')).nodeId).toBe(nodeId);
-    await daemons.get('clone')?.stop();
-  });
+  test.for(['four', 'seeder'])(
+    'a clone of %s takes a new identity, and the original keeps its own',
+    async (original) => {
+      const { nodeId } = await status(original);
+      await mkdir(join(root, 'clone'), { mode: 0o700 });
+      for (const file of ['identity.key', 'cluster.key'])
+        await cp(join(root, original, file), join(root, 'clone', file));
+      await start('clone', 'node', ...config('four'));
+      await daemons.get('clone')?.findLine((line) => line.startsWith('ready') && !line.includes(nodeId));
+      await untilSeeder('clone', 4);
+      expect((await status(original)).nodeId).toBe(nodeId);
+      await daemons.get('clone')?.stop();
+      await rm(join(root, 'clone'), { recursive: true });
+    },
+  );
 
   test('the hosts find a seeder that has new addresses', async () => {
     await daemons.get('seeder')?.stop();

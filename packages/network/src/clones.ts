@@ -18,14 +18,14 @@ export const CLONE_PROTOCOL = '/quarry/clone/1';
 export interface Clone {
   /** Whether this host must give way. That is true for exactly one of the two. */
   readonly isThisHost: boolean;
-  /** Whether the other host needs the identity, and so keeps it in any case. */
-  readonly isOtherKeeping: boolean;
+  /** The `identityRank` of the other host. */
+  readonly otherRank: number;
 }
 
 interface CloneDeps {
   readonly node: Libp2p;
   readonly identity: Identity;
-  readonly needsIdentity?: boolean | undefined;
+  readonly identityRank?: number | undefined;
   readonly onClone?: ((clone: Clone) => void) | undefined;
   readonly clock: Clock;
   readonly random: Random;
@@ -52,8 +52,8 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
       void introduce(deps, older, newer);
     });
 
-  // The lower greeting keeps the identity: that of a host that needs it, and then that of the older process.
-  const rank = Buffer.alloc(7, Number(!deps.needsIdentity));
+  // The lower greeting keeps the identity: first by rank, then by the start of the process.
+  const rank = Buffer.alloc(7, deps.identityRank ?? 0);
   rank.writeUIntBE(Math.floor(clock.wallMs()), 1, 6);
   /** The greetings of all running checks, which a host in the middle could send back. */
   const greetings = new Set<string>();
@@ -69,7 +69,7 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
       stream.close();
       if (!(await identity.privateKey.publicKey.verify(Buffer.concat([CONTEXT, greeting, own]), signature))) return;
       const isThisHost = own.compare(greeting) > 0;
-      deps.onClone?.({ isThisHost, isOtherKeeping: greeting[0] === 0 });
+      deps.onClone?.({ isThisHost, otherRank: greeting.readUInt8(0) });
       if (isThisHost) await connection.close();
     };
     const onMessage = (message: Uint8Array): void => {

@@ -38,8 +38,8 @@ export interface NetworkDeps {
   readonly logger: Logger;
   /** Whether a peer that is not banned may connect. Called for each connection and stream. Default: yes. */
   readonly admits?: ((peer: PeerId) => boolean) | undefined;
-  /** Whether other hosts know this one by its peer id, so that a clone without that need must give way. */
-  readonly needsIdentity?: boolean | undefined;
+  /** Of two hosts with one identity, the one with the higher rank gives way. From 0, the default, to 255. */
+  readonly identityRank?: number | undefined;
   /** Called each time that another running process proves that it has the identity of this host. */
   readonly onClone?: ((clone: Clone) => void) | undefined;
 }

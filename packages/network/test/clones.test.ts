@@ -5,26 +5,26 @@ import { createIdentity } from '../src/index.ts';
 import type { Clone, Identity, Libp2pNetwork } from '../src/index.ts';
 import { connected, roundTrip, startNode, until } from './nodes.ts';
 
-async function startHost(identity: Identity, startedAtMs: number, needsIdentity = false) {
+async function startHost(identity: Identity, startedAtMs: number, identityRank = 0) {
   const found: Clone[] = [];
   const clock = Object.assign(createVirtualClock(), { wallMs: () => startedAtMs });
-  const network = await startNode({}, { identity, needsIdentity, clock, onClone: (clone) => found.push(clone) });
+  const network = await startNode({}, { identity, identityRank, clock, onClone: (clone) => found.push(clone) });
   return { network, found };
 }
 
 test.for([
-  { name: 'the one that started later', first: [2000, false], second: [1000, false], yields: [true, false] },
-  { name: 'the one that does not need it', first: [1000, false], second: [2000, true], yields: [true, false] },
-  { name: 'one of two that started together', first: [1000, true], second: [1000, true], yields: undefined },
+  { name: 'the one that started later', first: [2000, 2], second: [1000, 2], yields: [true, false] },
+  { name: 'the one with the higher rank', first: [1000, 2], second: [2000, 0], yields: [true, false] },
+  { name: 'one of two that started together', first: [1000, 0], second: [1000, 0], yields: undefined },
 ] as const)('of two hosts with one identity, $name gives way', async ({ first, second, yields }) => {
   const identity = await createIdentity(systemRandom);
   const witness = await startNode({}, { clock: createVirtualClock() });
   const hosts = [await startHost(identity, first[0], first[1]), await startHost(identity, second[0], second[1])];
-  for (const { network } of hosts) await network.dial(witness.peerId, witness.addresses());
+  for (const { network } of hosts) await network.dial(witness.peerId, witness.addresses()).catch(() => {});
   await until(() => hosts.every(({ found }) => found.length > 0));
   const answers = hosts.map(({ found }) => found[0]?.isThisHost);
   expect(yields ? answers : answers.toSorted()).toEqual(yields ?? [false, true]);
-  expect(hosts.map(({ found }) => found[0]?.isOtherKeeping)).toEqual([second[1], first[1]]);
+  expect(hosts.map(({ found }) => found[0]?.otherRank)).toEqual([second[1], first[1]]);
 });
 
 test('of many clones only the oldest stays connected', async () => {

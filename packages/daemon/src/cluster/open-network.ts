@@ -19,7 +19,7 @@ import {
 import type { ClusterKey, Identity, JoinToken, Libp2pNetwork, NetworkDeps } from '@quarry/network';
 import type { Config } from '../config/config.ts';
 
-export interface OpenNetworkDeps extends Pick<NetworkDeps, 'needsIdentity' | 'onClone'> {
+export interface OpenNetworkDeps extends Pick<NetworkDeps, 'identityRank' | 'onClone'> {
   readonly identity: Identity;
   readonly clusterKey: ClusterKey;
   readonly banned: readonly { readonly peer: string }[];
@@ -30,6 +30,8 @@ export interface OpenNetworkDeps extends Pick<NetworkDeps, 'needsIdentity' | 'on
   readonly logger: Logger;
   readonly isOffline: boolean;
 }
+
+const GUEST_MS = 60_000;
 
 /** Opens the network. The lifecycle closes it, also after an error. Rejects with a coded error if it cannot listen. */
 export async function openNetwork(
@@ -43,6 +45,18 @@ export async function openNetwork(
     { ...(!isOffline && { listen, announce, bootstrap }), banned: banned.map(({ peer }) => parsePeerId(peer)) },
   );
   lifecycle.onClose('the network', () => network.close());
+  // A host does not dial its own peer id, so a clone of its bootstrap peer would stay alone. A guest connects to both.
+  const own = network.addresses();
+  const namesakes = bootstrap.filter((address) => address.endsWith(`/p2p/${identity.peerId}`));
+  if (own.length > 0 && namesakes.length > 0 && !namesakes.some((address) => own.includes(address))) {
+    const { clock, random } = base;
+    const guest = await createLibp2pNetwork(
+      { identity: await createIdentity(random), clusterKey, clock, random, logger: silentLogger },
+      { bootstrap: [...own.slice(0, 1), ...namesakes].map((address) => address.replace(/\/p2p\/.*/, '')) },
+    );
+    const cancel = clock.after(GUEST_MS, () => void guest.close());
+    lifecycle.onClose('the search for a clone', () => (cancel(), guest.close()));
+  }
   return network;
 }
 

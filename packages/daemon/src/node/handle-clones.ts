@@ -6,21 +6,22 @@ import { messageOf } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import type { Base, Disk } from './open-disk.ts';
 
+const RANKS = { seeder: 0, named: 1, node: 2 };
 const TOPIC = 'clone';
 /** The warning ends after this time without a sign of the other host. */
 const WARNING_MS = 600_000;
 
 /**
  * What this host does when another one runs with its identity. The node that started later makes a new identity and
- * restarts. A host that others know by its peer id only warns, because the operator must say which one is the copy.
+ * restarts. If others know both hosts by their peer id, they only warn: the operator must say which one is the copy.
  */
 export function handleClones(
   { config, role, self, restart, warnings, clock, random, logger }: Base & Disk,
   lifecycle: Lifecycle,
-): Pick<NetworkDeps, 'needsIdentity' | 'onClone'> {
+): Pick<NetworkDeps, 'identityRank' | 'onClone'> {
   const path = join(config.node.dataDirectory, 'identity.key');
   const isNamed = [...config.trust.publishers, ...config.network.bootstrap].some((text) => text.endsWith(self.peer));
-  const needsIdentity = role === 'seeder' || isNamed || !restart;
+  const identityRank = role === 'seeder' || !restart ? RANKS.seeder : isNamed ? RANKS.named : RANKS.node;
   const problem = `another running host has the same identity as this one (${self.peer}), so one of them is a clone`;
   let cancelEnd = (): void => {};
   let renewing: Promise<void> | undefined;
@@ -34,18 +35,18 @@ export function handleClones(
   const renew = async (): Promise<void> => {
     await rm(path, { force: true });
     const { peerId } = await loadIdentity(path, random);
-    logger.warn(`${problem}. This host started later, and restarts with a new identity`, { peerId });
+    logger.warn(`${problem}. This host restarts with a new identity`, { peerId });
     restart?.();
   };
   return {
-    needsIdentity,
-    onClone({ isThisHost, isOtherKeeping }) {
-      if (isThisHost && !needsIdentity)
+    identityRank,
+    onClone({ isThisHost, otherRank }) {
+      if (otherRank === identityRank && identityRank !== RANKS.node) warn('');
+      else if (isThisHost)
         renewing ??= renew().catch((error: unknown) => {
           renewing = undefined;
           warn(`. This host cannot make a new identity: ${messageOf(error)}`);
         });
-      else if (isOtherKeeping) warn('');
       else logger.info(`${problem}. The other host makes a new identity`);
     },
   };
