@@ -65,8 +65,16 @@ test('a private image expires without requests, unless this seeder has read it a
   await catalog.putRecord(await recordOf(open, publicDomain));
   const images = createImageLifecycle(
     {
-      ...{ clock, catalog, signer, store: createMemoryPackStore(), metrics: createMetrics(), logger: silentLogger },
-      ...{ hasLostRecords: false, glance: undefined, swarm: {} as never, held: { forget() {} } as never },
+      clock,
+      catalog,
+      signer,
+      store: createMemoryPackStore(),
+      metrics: createMetrics(),
+      logger: silentLogger,
+      hasLostRecords: false,
+      glance: undefined,
+      swarm: {} as never,
+      held: { forget() {} } as never,
       deletionCheck: { isInGlance: ({ ref }) => ref === listed.ref, async withdraw() {} },
     },
     { replicas: 0, privateTtlMs: 3 * HOUR_MS },

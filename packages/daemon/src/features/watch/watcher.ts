@@ -121,8 +121,12 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
       if (retriesFailed) book.retryFailed(clock.wallMs());
       await pass(watch, true, isGoneConfirmed);
     },
-    // An image that is listed without content may be deactivated.
-    findKnown: (ref) => (watch.held || !book.find(ref)?.content ? listed.get(ref) : book.find(ref)),
+    findKnown(ref) {
+      // Deletions must not wait for a list that fails, or that runs only rarely.
+      if (deps.clock.now() - watch.wholeAtMs > 2 * MAX_WHOLE_MS) return undefined;
+      // An image that is listed without content may be deactivated.
+      return watch.held || !book.find(ref)?.content ? listed.get(ref) : book.find(ref);
+    },
     hasListed: () => watch.lastPass !== undefined,
     isHeld: () => watch.held !== undefined,
     noteDeleted({ ref, hash }) {

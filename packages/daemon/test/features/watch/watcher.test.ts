@@ -217,3 +217,13 @@ test('outside of its hours it lists and reads nothing, and it begins with them b
   expect(watcher.view().counts.seeded).toBe(1);
   await watcher.close();
 });
+
+test('a watch without a recent list leaves deletions to the questions about single images', async () => {
+  const { clock, watcher, put } = seeder(9);
+  put('image', 1);
+  await pass(watcher);
+  expect(watcher.findKnown(imageRef('image'))).toBeDefined();
+  await clock.advance(30 * 60_000);
+  expect(watcher.findKnown(imageRef('image'))).toBeUndefined();
+  await watcher.close();
+});
