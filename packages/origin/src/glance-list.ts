@@ -45,9 +45,10 @@ async function* listPages(
   let marker: string | undefined;
   let limit = originDefaults.pageImages;
   for (;;) {
+    const parameters = new URLSearchParams({ ...query, limit: `${limit}`, ...(marker && { marker }) });
     let json: unknown;
     try {
-      json = await getPage(`?${new URLSearchParams({ ...query, limit: `${limit}`, ...(marker && { marker }) })}`);
+      json = await getPage(`?${parameters.toString()}`);
     } catch (error) {
       if (!(error instanceof OriginError)) throw error;
       if (marker !== undefined && BAD_MARKER.includes(error.details.status)) marker = spare.pop();

@@ -26,7 +26,8 @@ async function listed(images: Image[], send: Send = (response, json) => response
       .filter(({ visibility }) => visibility !== 'community' || query.get('visibility') === 'all')
       .filter(({ visibility }) => visibility !== 'shared' || query.get('member_status') === 'all')
       .slice(0, Number(query.get('limit')));
-    const next = page.length === Number(query.get('limit')) ? `/v2/images?marker=${page.at(-1)?.id}` : undefined;
+    const next =
+      page.length === Number(query.get('limit')) ? `/v2/images?marker=${String(page.at(-1)?.id)}` : undefined;
     send(response, JSON.stringify({ images: page, next }), page);
   });
   return await Array.fromAsync(originAt(server).origin.listRecords(), ({ record }) => record);

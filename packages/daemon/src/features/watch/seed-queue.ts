@@ -1,4 +1,3 @@
-import { setImmediate } from 'node:timers/promises';
 import type { ImageRef, OriginImage } from '@quarry/content';
 import { isCodedError, messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
@@ -51,14 +50,13 @@ export function createSeedQueue(
   };
   const mayRead = (): boolean => mayReadAt(hours, minuteOfDay());
 
-  const postpone = async ({ ref, name }: WatchedImage, error: unknown): Promise<void> => {
+  const postpone = ({ ref, name }: WatchedImage, error: unknown): void => {
     const missingBytes = isCodedError(error) ? Number(error.details.missingBytes ?? 0) : 0;
     for (const displaced of book.postponed(ref, messageOf(error), missingBytes)) keeper.letGo(displaced);
     if (clock.now() - warnedAtMs >= FULL_WARNING_MS) {
       warnedAtMs = clock.now();
       logger.warn('image not seeded', { image: ref, name, error });
     }
-    await setImmediate(); // thousands of images may follow, and none of them waits for the disk
   };
   const readOne = async (read: Read): Promise<void> => {
     const { image } = read;
@@ -79,7 +77,7 @@ export function createSeedQueue(
       if (signal.aborted) return;
       const codes = codesOf(error);
       const message = messageOf(error);
-      if (codes.includes('DAEMON_NO_ROOM')) return await postpone(image, error);
+      if (codes.includes('DAEMON_NO_ROOM')) return postpone(image, error);
       metrics.count('quarry_ingested_images_total', 1, { result: 'failed' });
       const isItsOwn = !codes.some((code) => NOT_ITS_OWN.test(code));
       book.failed(image, { message, isItsOwn, wallMs: clock.wallMs() });
