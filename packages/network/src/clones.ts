@@ -107,7 +107,12 @@ async function introduce(deps: CloneDeps, older: Connection, newer: Connection):
   }
   for (const [i, stream] of streams.entries()) {
     const other = streams[1 - i] as MessageStream;
-    listenBriefly(clock, stream, other.send, other.close);
+    listenBriefly(
+      clock,
+      stream,
+      (message) => other.send(message),
+      () => other.close(),
+    );
   }
 }
 

@@ -72,7 +72,8 @@ export function watchOwnAddresses(node: Libp2p, announce: readonly string[]): ()
       setRecent(used, remoteAddress, localAddress, MAX_REMOTE_HOSTS);
   });
   return () => {
-    const all = listeners.flatMap((listener) => listener.getAddrs()).map((address) => `${address}/p2p/${node.peerId}`);
+    const bound = listeners.flatMap((listener) => listener.getAddrs()).map(String);
+    const all = bound.map((address) => `${address}/p2p/${node.peerId.toString()}`);
     return mostUseful(all, networkInterfaces(), new Set(used.values()));
   };
 }
