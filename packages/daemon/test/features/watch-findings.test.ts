@@ -1,15 +1,18 @@
+import type { WatchedImage } from '@quarry/seeder';
 import { expect, test } from 'vitest';
 import { watchFindings } from '../../src/features/watch/index.ts';
 
 const pass = { isWhole: true, atMs: 0, tookMs: 1, listed: 0, added: 0, changed: 0, dropped: 0, error: undefined };
+const queued = (attempts: number) => ({ ref: 'one', attempts, reason: 'reading failed: HTTP 503' }) as WatchedImage;
 
 test('a seeder is healthy only while it follows its origin', () => {
-  expect(watchFindings({ held: undefined, lastPass: undefined })).toEqual([]);
-  expect(watchFindings({ held: undefined, lastPass: pass })).toEqual([]);
-  expect(
-    watchFindings({ held: { images: 9, ofKnown: 10, reason: '' }, lastPass: { ...pass, error: 'HTTP 401' } }),
-  ).toMatchObject([
-    { level: 'warning', says: expect.stringContaining('HTTP 401') },
-    { level: 'warning', says: expect.stringContaining('held: 9 of 10') },
-  ]);
+  expect(watchFindings({ held: undefined, lastPass: undefined, images: [] })).toEqual([]);
+  expect(watchFindings({ held: undefined, lastPass: pass, images: [queued(0), queued(1)] })).toEqual([]);
+  const held = { images: 9, ofKnown: 10, reason: '' };
+  expect(watchFindings({ held, lastPass: { ...pass, error: 'HTTP 401' }, images: [queued(2)] })).toMatchObject(
+    ['HTTP 401', 'HTTP 503', 'held: 9 of 10'].map((text) => ({
+      level: 'warning',
+      says: expect.stringContaining(text),
+    })),
+  );
 });

@@ -55,7 +55,11 @@ function factsOf({ config, store, swarm, network, operator, trackerView, hostNam
   return {
     version,
     addresses: network.addresses(),
-    members: swarm.members().map((member) => ({ ...member, clockAheadMs: ownAheadMs - member.clockAheadMs })),
+    members: swarm.members().map((member) => ({
+      ...member,
+      host: names.get(member.peer) ?? '',
+      clockAheadMs: ownAheadMs - member.clockAheadMs,
+    })),
     tracker: trackerView(),
     setAside: scheduler.setAside.map(({ peer, reason }) => ({ host: names.get(peer) || peer, reason })),
     strangers: network.strangers(),

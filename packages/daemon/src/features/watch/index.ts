@@ -3,7 +3,7 @@
  * docs/planning.md.
  */
 import type { FindingView } from '@quarry/console';
-import { formatBytes, formatDuration } from '@quarry/runtime';
+import { counted, formatBytes, formatDuration } from '@quarry/runtime';
 import { Argument } from 'commander';
 import { CliError } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
@@ -17,6 +17,8 @@ import type { Watcher } from './watcher.ts';
 
 const STAGES = ['queued', 'seeded', 'skipped'] as const;
 const MAX_IMAGES = 10_000;
+/** Number of failed reads of one image after which the seeder reports a problem. */
+const FAILING_ATTEMPTS = 2;
 
 /** The section `[watch]` is among the settings of the core, because `quarry seed` reads it, too. */
 export const watch: Feature<{}, typeof metrics> = {
@@ -30,7 +32,7 @@ export const watch: Feature<{}, typeof metrics> = {
       const watcher = await openWatcher({ ...node, origin, isPaused: () => operator.view().isPaused }, config);
       opened = watcher;
       node.deletionCheck?.watchWith(watcher);
-      node.addCheck('watch', async () => watchFindings(watcher.view()));
+      node.addCheck('watch', async () => watchFindings(watcher.view({ stage: 'queued', limit: MAX_IMAGES })));
       let isClosing = false;
       node.onStart(() => void watcher.start().then(() => isClosing || node.storeBudget.start()));
       node.onClose(() => {
@@ -67,12 +69,22 @@ export const watch: Feature<{}, typeof metrics> = {
 };
 
 /** A seeder that does not follow its origin is not healthy. */
-export function watchFindings({ held, lastPass }: Pick<WatchView, 'held' | 'lastPass'>): FindingView[] {
+export function watchFindings({
+  held,
+  lastPass,
+  images,
+}: Pick<WatchView, 'held' | 'lastPass' | 'images'>): FindingView[] {
   const problems: (readonly [says: string, advice: string])[] = [];
   if (lastPass?.error !== undefined)
     problems.push([
       `cannot list the images of the origin, so this seeder sees no new or deleted image: ${lastPass.error}`,
       'Check the origin and the credentials of this seeder. Then run "quarry watch now".',
+    ]);
+  const failing = images.filter(({ attempts }) => attempts >= FAILING_ATTEMPTS);
+  if (failing[0])
+    problems.push([
+      `this seeder keeps failing to read ${counted(failing.length, 'image')}, such as ${failing[0].ref}: ${failing[0].reason}`,
+      '"quarry watch --stage queued" lists them. After a repair, run "quarry watch now".',
     ]);
   if (held)
     problems.push([
