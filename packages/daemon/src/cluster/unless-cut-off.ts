@@ -7,20 +7,18 @@ import type { QuarrySwarm } from './quarry-swarm.ts';
  * needs them rejects at once with SWARM_CUT_OFF. The download then reads the origin, within the limit.
  */
 export function unlessCutOff(swarm: QuarrySwarm): { readonly swarm: QuarrySwarm; readonly reads: QuarrySwarm } {
-  const guard =
-    <Args extends unknown[], Result>(work: (...args: Args) => Promise<Result>) =>
-    async (...args: Args): Promise<Result> => {
-      const finding = swarm.dataFinding();
-      if (finding?.problem !== 'receives-nothing') return await work(...args);
-      throw new CodedError('SWARM_CUT_OFF', explainDataFinding(finding).says, { canRetry: true });
-    };
+  const guard = async <T>(work: () => Promise<T>): Promise<T> => {
+    const finding = swarm.dataFinding();
+    if (finding?.problem !== 'receives-nothing') return await work();
+    throw new CodedError('SWARM_CUT_OFF', explainDataFinding(finding).says, { canRetry: true });
+  };
   const guarded: QuarrySwarm = {
     ...swarm,
-    findRecords: guard(swarm.findRecords),
-    findManifest: guard(swarm.findManifest),
-    findDescriptor: guard(swarm.findDescriptor),
-    fetch: guard(swarm.fetch),
-    awaitTurn: guard(swarm.awaitTurn),
+    findRecords: (ref, options) => guard(() => swarm.findRecords(ref, options)),
+    findManifest: (id, waiting) => guard(() => swarm.findManifest(id, waiting)),
+    findDescriptor: (id, options) => guard(() => swarm.findDescriptor(id, options)),
+    fetch: (wants, options) => guard(() => swarm.fetch(wants, options)),
+    awaitTurn: (image, options) => guard(() => swarm.awaitTurn(image, options)),
   };
   return { swarm: guarded, reads: guarded };
 }

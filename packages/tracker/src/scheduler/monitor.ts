@@ -98,7 +98,7 @@ export class Monitor {
       if (node?.isRoot === false) this.#giveUp(node, host, nowMs);
     probe.node.nextProbeAtMs = this.#widerProbeAtMs = nowMs;
     // Other readers of this segment get no comparison of their own, because it leaves the seeder only once.
-    for (const other of [...need.segment.streams.values().take(STREAMS + 1)])
+    for (const other of need.segment.streams.values().take(STREAMS + 1))
       if (
         other !== stream &&
         !other.parent &&
