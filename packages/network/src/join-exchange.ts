@@ -25,6 +25,8 @@ type Encrypter = (components: NoiseComponents) => ConnectionEncrypter;
 
 const PROTOCOL = '/quarry/join/1';
 const MAX_LINE_BYTES = 256;
+/** The handshake and the ticket take less than 400 bytes. */
+const MAX_RECEIVED_BYTES = 2048;
 const joinNoise = noise({ prologueBytes: Buffer.from(PROTOCOL) });
 const fail = (): Promise<never> => Promise.reject(new Error('this connection is only for joining'));
 
@@ -38,6 +40,7 @@ export function answerJoins(findHandler: () => JoinHandler | undefined): Encrypt
       async secureInbound(socket, options) {
         const handler = findHandler();
         if (!handler) return await fail();
+        limitBytes(socket);
         const { connection } = await plain.secureInbound(socket, options);
         const ticket = Buffer.from(await readLine(connection, options?.signal), 'base64url');
         connection.send(Buffer.from(`${await handler(ticket, remoteHost(socket))}\n`));
@@ -97,6 +100,17 @@ async function askAt(address: string, ticket: Uint8Array, signal: AbortSignal): 
     await node.stop();
   }
   return answer ?? '';
+}
+
+/** Call it before Noise listens. Noise needs half a second of CPU time for a megabyte of empty messages. */
+function limitBytes(socket: MessageStream): void {
+  let bytes = 0;
+  socket.addEventListener('message', (event) => {
+    bytes += event.data.byteLength;
+    if (bytes <= MAX_RECEIVED_BYTES) return;
+    event.stopImmediatePropagation();
+    socket.abort(new Error('the host sends more than it needs to join'));
+  });
 }
 
 function readLine(connection: MessageStream, signal: AbortSignal | undefined): Promise<string> {

@@ -1,3 +1,4 @@
+import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -79,17 +80,16 @@ test('another host at the address of the seeder does not see the ticket', async 
   expect(other.seen).toEqual([]);
 });
 
-test('the handshake for joining gives changed code no connection', async () => {
-  const { address, network, seen } = await startSeeder();
-  const connected: string[] = [];
-  network.listen({ peerConnected: (peer) => void connected.push(peer) });
+/** Tries to open a stream after the handshake for joining. `before` is sent unencrypted before a wrong ticket. */
+async function dialAsStranger(address: string, before: Uint8Array): Promise<void> {
   const protocol = '/quarry/join/1';
   const encrypter = (components: NoiseComponents) => {
     const plain = noise({ prologueBytes: Buffer.from(protocol) })(components);
     const secureOutbound: typeof plain.secureOutbound = async (socket, options) => {
       const secured = await plain.secureOutbound(socket, options);
+      socket.send(before);
       secured.connection.send(Buffer.from('AAAA\n'));
-      await new Promise((resolve) => secured.connection.addEventListener('message', resolve, { once: true }));
+      await Promise.race([once(secured.connection, 'message'), once(socket, 'close')]);
       return secured;
     };
     return { protocol, secureOutbound, secureInbound: plain.secureInbound.bind(plain) };
@@ -100,6 +100,22 @@ test('the handshake for joining gives changed code no connection', async () => {
     streamMuxers: [yamux()],
   });
   onTestFinished(async () => await stranger.stop());
-  await expect(stranger.dialProtocol(multiaddr(address), CALL_PROTOCOL)).rejects.toThrow();
+  await stranger.dialProtocol(multiaddr(address), CALL_PROTOCOL);
+}
+
+/** Two zeros are an empty message of Noise. */
+const emptyMessages = (count: number): Uint8Array => new Uint8Array(2 * count);
+
+test('the handshake for joining gives changed code no connection', async () => {
+  const { address, network, seen } = await startSeeder();
+  const connected: string[] = [];
+  network.listen({ peerConnected: (peer) => void connected.push(peer) });
+  await expect(dialAsStranger(address, emptyMessages(1))).rejects.toThrow();
   expect({ asked: seen.length, connected }).toEqual({ asked: 1, connected: [] });
+});
+
+test('the seeder stops listening to a stranger that sends more than a host needs to join', async () => {
+  const { address, seen } = await startSeeder();
+  await expect(dialAsStranger(address, emptyMessages(2000))).rejects.toThrow();
+  expect(seen).toEqual([]);
 });
