@@ -99,9 +99,12 @@ describe('quarry join', () => {
     expect(existsSync(at('foreign', 'quarry.d'))).toBe(false);
     const forced = await runQuarry(['join', token, '--config', config, '--force', '--no-start']);
     expect(forced.code).toBe(0);
-    expect(await readFile(at('foreign', 'data', 'cluster.key'), 'utf8')).toBe(
-      await readFile(at('seeder', 'data', 'cluster.key'), 'utf8'),
-    );
+    // as if the seeder had got a new cluster key since
+    const keyFile = at('foreign', 'data', 'cluster.key');
+    await copyFile(cluster.keyFile, keyFile);
+    expect(await runQuarry(['join', token, '--config', config, '--no-start'])).toMatchObject({ code: 2 });
+    await runQuarry(['join', token, '--config', config, '--force', '--no-start']);
+    expect(await readFile(keyFile, 'utf8')).toBe(await readFile(at('seeder', 'data', 'cluster.key'), 'utf8'));
   });
 
   test.for([

@@ -50,9 +50,9 @@ export async function joinCluster(session: Session, word: string | undefined, op
   };
   // A host that has joined this seeder may run the command again, also after the token has ended.
   const ownKey = before.trust.publishers.includes(token.seeder) ? key : undefined;
-  if (options.start || ownKey === undefined)
-    terminal.note(`Connecting to ${token.addresses.map(hostOfAddress).join(', ')} ...`);
-  const clusterKey = ownKey ?? (await fetchClusterKey(token, { clock, signal }).catch(failed));
+  terminal.note(`Connecting to ${token.addresses.map(hostOfAddress).join(', ')} ...`);
+  const clusterKey = await fetchClusterKey(token, { clock, signal }).catch((error: unknown) => ownKey ?? failed(error));
+  signal.throwIfAborted();
   if (key !== undefined && key !== clusterKey)
     throw new CliError(
       'CLI_BAD_ARGUMENT',
