@@ -1,7 +1,8 @@
 /** For servers whose headers do not tell one version of a file from another: the content itself does. */
 import { hash } from 'node:crypto';
-import type { ByteRange, OriginImage } from '@quarry/content';
+import type { ByteRange } from '@quarry/content';
 import { changedError } from './options.ts';
+import type { BodySource } from './read-body.ts';
 
 const BLOCK_BYTES = 4 * 2 ** 20;
 
@@ -23,14 +24,16 @@ export async function digestBlocks(
  */
 export async function* readChecked(
   read: (range: ByteRange) => AsyncIterable<Uint8Array>,
-  { image, digests }: { readonly image: OriginImage; readonly digests: readonly string[] },
+  { image, digests, onSkip }: Pick<BodySource, 'image' | 'onSkip'> & { readonly digests: readonly string[] },
   { offset, length }: ByteRange,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   let at = offset - (offset % BLOCK_BYTES);
   const end = Math.min(Math.ceil((offset + length) / BLOCK_BYTES) * BLOCK_BYTES, image.imageBytes);
   for await (const block of blocksOf(read({ offset: at, length: end - at }))) {
     if (hash('sha256', block) !== digests[at / BLOCK_BYTES]) throw changedError(image);
-    yield block.subarray(Math.max(0, offset - at), offset + length - at);
+    const wanted = block.subarray(Math.max(0, offset - at), offset + length - at);
+    if (wanted.length < block.length) await onSkip?.(block.length - wanted.length);
+    yield wanted;
     at += block.length;
   }
 }

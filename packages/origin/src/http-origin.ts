@@ -1,5 +1,5 @@
 import { hash } from 'node:crypto';
-import type { ByteRange, ImageRef, Origin, OriginImage } from '@quarry/content';
+import type { ByteRange, DescribeOptions, ImageRef, Origin, OriginImage } from '@quarry/content';
 import { setRecent, type Clock } from '@quarry/runtime';
 import { digestBlocks, readChecked } from './block-digests.ts';
 import { createCallScope, type Call } from './call-scope.ts';
@@ -50,7 +50,7 @@ export function createHttpOrigin({ clock }: { readonly clock: Clock }, options: 
   const ranges = createRangeMemory();
   const ways = new Map<string, Way>();
 
-  const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => {
+  const describe = async (ref: ImageRef, call: Call, limit: DescribeOptions['limit']): Promise<OriginImage> => {
     const way: Way = {};
     const file = fileAt(client, ref, way, call);
     const described = (imageBytes: number, version: string): OriginImage => {
@@ -66,9 +66,7 @@ export function createHttpOrigin({ clock }: { readonly clock: Clock }, options: 
       else if (ranges.find(ref) === false && accepts === 'bytes') ranges.learn(ref, true);
       return described(size, version);
     }
-    const whole = await file.ask({ method: 'GET' });
-    if (whole.status !== httpStatus.ok) throw await failed(whole, file.what, { ref });
-    const { imageBytes, digests } = await digestBlocks(whole.read());
+    const { imageBytes, digests } = await digestBlocks(limit?.(file.readWhole) ?? file.readWhole());
     way.digests = digests;
     ranges.learn(ref, false);
     return described(imageBytes, `content=${hash('sha256', digests.join())}`);
@@ -78,7 +76,7 @@ export function createHttpOrigin({ clock }: { readonly clock: Clock }, options: 
 
   return {
     kind,
-    describe: (ref, { signal } = {}) => scope.run(signal, (call) => describe(ref, call)),
+    describe: (ref, { signal, limit } = {}) => scope.run(signal, (call) => describe(ref, call, limit)),
     list: ({ signal } = {}) =>
       scope.stream(signal, async function* list() {
         yield* []; // this generator ends immediately
@@ -109,7 +107,7 @@ export function createHttpOrigin({ clock }: { readonly clock: Clock }, options: 
         };
         const read = (part: ByteRange) =>
           readBody({ ...source, canRange: canRange(image), async check() {} }, rangeOf(image, part));
-        if (digests) return yield* readChecked(read, { image, digests }, range);
+        if (digests) return yield* readChecked(read, { image, digests, onSkip }, range);
         yield* read(range);
         if (!(await file.stillHas(image))) throw changedError(image);
       });
@@ -180,6 +178,11 @@ function fileAt(client: HttpClient, ref: ImageRef, way: Way, call: Call) {
       const response = await look();
       movedTo = response.movedTo;
       return response;
+    },
+    async *readWhole() {
+      const response = await ask({ method: 'GET' });
+      if (response.status !== httpStatus.ok) throw await failed(response, what, { ref });
+      yield* response.read();
     },
     async stillHas(version: Version) {
       const response = await find(version, look);

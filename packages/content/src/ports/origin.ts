@@ -44,6 +44,11 @@ export interface SkippedItem {
   readonly reason: string;
 }
 
+export interface DescribeOptions extends Waiting {
+  /** If the origin must read the image to describe it, it reads through this. `read` sends the request. */
+  readonly limit?: ((read: () => AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>) | undefined;
+}
+
 export interface ListOptions extends Waiting {
   readonly onSkipped?: ((item: SkippedItem) => void) | undefined;
 }
@@ -66,7 +71,7 @@ export interface ListOptions extends Waiting {
 export interface Origin {
   /** For messages, logs and reports: `directory`, `glance`, `glance-store` or `http`. */
   readonly kind: string;
-  describe(ref: ImageRef, waiting?: Waiting): Promise<OriginImage>;
+  describe(ref: ImageRef, options?: DescribeOptions): Promise<OriginImage>;
   /** Rejects with ORIGIN_NO_LISTING if the origin cannot list images. */
   list(options?: ListOptions): AsyncIterable<OriginImage>;
   open(
