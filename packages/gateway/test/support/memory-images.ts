@@ -82,7 +82,7 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
       const numbers = { ...downloadDefaults, ...chosen };
       return openDriver(new Driver({ ...deps, numbers, image: described }, { from: offset, to: offset + length }));
     },
-    limit: (bytes, waiting) => limitedBytes(reads, waiting, () => bytes),
+    limit: (bytes, { signal }) => limitedBytes(reads, { signal }, () => bytes),
     async take(image, bytes, { algorithm, confirm, signal }) {
       let ended: () => void = () => {};
       const entry: Taken = {
