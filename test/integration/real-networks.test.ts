@@ -36,7 +36,10 @@ describeWithNetwork('a cluster in a real network', () => {
     await ip('switch', `link set to-${host} master br0 up`);
   };
   const command = (host: string, ...words: string[]) => [
-    ...['ip', 'netns', 'exec', net + host],
+    'ip',
+    'netns',
+    'exec',
+    net + host,
     ...nodeCommand(daemonScript, ...words, '--data', join(root, host)),
   ];
   const run = async (host: string, ...words: string[]) => (await runToEnd(command(host, ...words), { signal })).stdout;

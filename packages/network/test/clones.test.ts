@@ -23,7 +23,7 @@ test.for([
   for (const { network } of hosts) await network.dial(witness.peerId, witness.addresses()).catch(() => {});
   await until(() => hosts.every(({ found }) => found.length > 0));
   const answers = hosts.map(({ found }) => found[0]?.isThisHost);
-  expect(yields ? answers : answers.toSorted()).toEqual(yields ?? [false, true]);
+  expect(yields ? answers : answers.toSorted((a, b) => Number(a) - Number(b))).toEqual(yields ?? [false, true]);
   expect(hosts.map(({ found }) => found[0]?.otherRank)).toEqual([second[1], first[1]]);
 });
 
@@ -45,7 +45,7 @@ async function openCheck(hostile: Libp2pNetwork, victim: Libp2pNetwork) {
     maxMessageBytes: 64,
     maxQueuedBytes: 999,
   });
-  const check = { send: stream.send, got: [] as Uint8Array[], isClosed: false };
+  const check = { send: stream.send.bind(stream), got: [] as Uint8Array[], isClosed: false };
   stream.listen({ onMessage: (message) => check.got.push(message), onClose: () => (check.isClosed = true) });
   await until(() => check.got.length === 1);
   return check;
