@@ -170,7 +170,7 @@ export function addBan(cli: Cli): void {
       const report = await send(api.lock, { isLocked: lock === true, node });
       return await print(
         report,
-        (_, names) => `The cluster is ${lock ? 'locked' : 'unlocked'}. ${clusterLine(report, names)}`,
+        (shown, names) => `The cluster is ${lock ? 'locked' : 'unlocked'}. ${clusterLine(shown, names)}`,
       );
     }
     if (peer === undefined) return await print(await send(api.listBans), bansText);
@@ -180,11 +180,11 @@ export function addBan(cli: Cli): void {
     const done = await (remove ? send(api.unban, request) : send(api.ban, { ...request, reason }));
     const state = remove ? (done.wasBanned === false ? 'was not banned' : 'is no longer banned') : 'is banned';
     const others = done.others ?? [];
-    await print(done, (_, known) =>
+    await print(done, (shown, known) =>
       [
-        `${known.host(done.peer)} ${state}.`,
+        `${known.host(shown.peer)} ${state}.`,
         ...(others.length > 0 ? [`So are the other peer ids at its address: ${others.join(', ')}.`] : []),
-        ...(done.cluster ? [clusterLine(done.cluster, known)] : []),
+        ...(shown.cluster ? [clusterLine(shown.cluster, known)] : []),
       ].join(' '),
     );
   });

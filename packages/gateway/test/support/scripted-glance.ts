@@ -41,7 +41,7 @@ export async function startScriptedGlance(
   const server: Server = createServer((socket) => {
     sockets.add(socket);
     socket.on('close', () => sockets.delete(socket));
-    socket.on('error', () => {});
+    socket.setMaxListeners(0).on('error', () => {}); // each request on a connection adds listeners
     const connection = connections++;
     let head = Buffer.alloc(0);
     let bodyLeft = 0;
