@@ -5,8 +5,10 @@ import { expect, test } from 'vitest';
 import { createTerminal, textTable } from '../../src/cli/terminal.ts';
 import { matchImages } from '../../src/images/image-names.ts';
 
-const controls = fc.constantFrom(...'\0\u0007\b\t\n\r\u001b\u007f\u0085\u009b\u061c\u200f\u2028\u202e\u2066');
-const hostile = fc.string({ unit: fc.oneof(controls, fc.constantFrom(...'[2J"\\ a')) });
+const controls = fc.constantFrom(
+  ...Array.from('\0\u0007\b\t\n\r\u001b\u007f\u0085\u009b\u061c\u200f\u2028\u202e\u2066'),
+);
+const hostile = fc.string({ unit: fc.oneof(controls, fc.constantFrom(...Array.from('[2J"\\ a'))) });
 
 function printed(name: string, isJson: boolean): string {
   let text = '';
@@ -35,7 +37,7 @@ test('no name adds a line or a control character to the output, and JSON keeps i
 
 test('a name in one Unicode form finds the image in each other form, also as a pattern', () => {
   const form = fc.constantFrom('NFC', 'NFD', 'NFKC', 'NFKD');
-  const text = fc.string({ unit: fc.constantFrom(...'üéÅ한がﬁ²ệa.'), minLength: 1 });
+  const text = fc.string({ unit: fc.constantFrom(...Array.from('üéÅ한がﬁ²ệa.')), minLength: 1 });
   fc.assert(
     fc.property(text, form, form, (name, stored, typed) => {
       const image = { image: 'id', name: name.normalize(stored) };
