@@ -15,7 +15,7 @@ import { createCluster, daemonScript } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
 const CODES = ['ENOSPC', 'EIO', 'EMFILE', 'EROFS'];
-const [FAULTS_AT_START, FAULTS_IN_DOWNLOADS] = [16, 284];
+const [FAULTS_AT_START, FAULTS_IN_DOWNLOADS] = [12, 288];
 const IMAGE_COUNT = 200;
 const FOREVER = 1e9;
 const random = createSeededRandom(Number(process.env.QUARRY_FAULT_SEED ?? 1));

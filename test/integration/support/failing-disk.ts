@@ -69,7 +69,7 @@ patch(fs, 'readSync writeSync', 'sync');
 syncBuiltinESMExports();
 
 if (isMainThread) {
-  const { dlopen } = process;
+  const dlopen = process.dlopen.bind(process);
   process.dlopen = (...args) => {
     dlopen(...args);
     const { exports } = args[0] as { exports: object };

@@ -1,6 +1,7 @@
 import { lookup } from 'node:dns';
 import type { LookupAddress } from 'node:dns';
 import type { LookupFunction } from 'node:net';
+import { callbackify } from 'node:util';
 import type { Clock } from '@quarry/runtime';
 
 /** Time for which a connection waits for a new answer if there is an earlier one. */
@@ -21,14 +22,13 @@ export function createLookup(clock: Clock, host: string): LookupFunction {
     return { answer, sinceMs: clock.now() };
   };
   running = ask();
-  return (_, { all }, done) => {
+  const find = callbackify(async (): Promise<LookupAddress[]> => {
     const { answer, sinceMs } = (running ??= ask());
-    new Promise<LookupAddress[]>((resolve, reject) => {
+    return await new Promise((resolve, reject) => {
       const cancel = clock.after(sinceMs + PATIENCE_MS - clock.now(), () => last && resolve(last));
       void answer.then(resolve, reject).finally(cancel);
-    }).then(
-      (found) => (all ? done(null, found) : done(null, found[0]?.address ?? '', found[0]?.family)),
-      (error: NodeJS.ErrnoException) => done(error, []),
-    );
-  };
+    });
+  });
+  return (_, { all }, done) =>
+    find((error, found) => (error || all ? done(error, found) : done(null, found[0]?.address ?? '', found[0]?.family)));
 }
