@@ -16,15 +16,26 @@ export async function forgetUnsafeImages(deps: {
 }): Promise<void> {
   const { store, catalog, images, logger } = deps;
   let hasDeleted = false;
-  for (const record of await Array.fromAsync(catalog.listRecords())) {
+  const check = async (record: ImageRecord): Promise<void> => {
     const warning = await whyUnsafe(catalog, record);
-    if (warning === undefined) continue;
+    if (warning === undefined) return;
     await store.unpin(pinReason(record.ref));
     await images.forget(record.ref, 'purged', ({ manifest }) => manifest === record.manifest);
     logger.warn(warning, { image: record.ref });
     hasDeleted = true;
+  };
+  const onError = (error: unknown): void =>
+    logger.warn('cannot delete the images of an earlier version. The next start tries again', { error });
+  for (const record of await Array.fromAsync(catalog.listRecords())) {
+    try {
+      await check(record);
+    } catch (error) {
+      // The store sends an old private pack to no host, so a failing disk need not stop the daemon.
+      if (record.domain === publicDomain) throw error;
+      onError(error);
+    }
   }
-  if (hasDeleted) await removeUnnamedPacks(deps);
+  if (hasDeleted) await removeUnnamedPacks(deps).catch(onError);
 }
 
 async function whyUnsafe(
