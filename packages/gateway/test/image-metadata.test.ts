@@ -27,6 +27,7 @@ describe("Glance's record of an image", () => {
       imageBytes: undefined,
       hash: undefined,
       isSigned: false,
+      isOfUser: true,
     });
   });
 

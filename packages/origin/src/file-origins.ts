@@ -1,7 +1,8 @@
 import type { Dirent } from 'node:fs';
 import { readdir } from 'node:fs/promises';
 import { extname } from 'node:path';
-import { imageRef, type ImageRef, type ListOptions, type Origin, type OriginImage } from '@quarry/content';
+import { imageRef } from '@quarry/content';
+import type { ImageRef, ListOptions, Origin, OriginImage, SkippedItem } from '@quarry/content';
 import { errorCode, findHoles, isCodedError, type Clock } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
 import { isGlanceId } from './glance-record.ts';
@@ -50,13 +51,13 @@ export interface GlanceStoreOriginDeps {
    * Glance, for names, hashes, sizes and permissions. Without it only the file is known, and an unfinished upload looks
    * like an image.
    */
-  readonly records?: Pick<Origin, 'describe' | 'open' | 'canRange'> | undefined;
+  readonly records?: Pick<Origin, 'describe' | 'list' | 'open' | 'canRange'> | undefined;
 }
 
 /**
  * Reads images directly from the file store of Glance (`filesystem_store_datadir`), on the same host or over a shared
  * file system. The name of each file is the id of its image. Glance can have more directories and other stores, so an
- * image without a file here is read through `records`.
+ * image without a file here is listed and read through `records`.
  */
 export function createGlanceStoreOrigin(
   { clock, records }: GlanceStoreOriginDeps,
@@ -85,6 +86,18 @@ export function createGlanceStoreOrigin(
     records && !version.includes(' ') ? records : files;
   return {
     ...files,
+    async *list({ signal, onSkipped } = {}) {
+      const here = new Set<string>();
+      const onSkippedFile = (item: SkippedItem): void => {
+        here.add(item.name);
+        onSkipped?.(item);
+      };
+      for await (const image of files.list({ signal, onSkipped: onSkippedFile })) {
+        here.add(image.ref);
+        yield image;
+      }
+      for await (const image of records?.list({ signal, onSkipped }) ?? []) if (!here.has(image.ref)) yield image;
+    },
     open: (image, reading) => sourceOf(image).open(image, reading),
     canRange: (image) => sourceOf(image).canRange(image),
     holesOf: async (image, waiting) => (await sourceOf(image).holesOf?.(image, waiting)) ?? [],

@@ -24,13 +24,28 @@ export async function* listGlanceRecords(
 ): AsyncGenerator<GlanceRecord, void, undefined> {
   const seen = new Set<string>();
   // The time of creation never changes, so changes during the list do not move images between pages.
-  const all = { ...filter, visibility: 'all', member_status: 'all', sort_key: 'created_at', sort_dir: 'asc' };
+  const all = { ...filter, member_status: 'all', sort_key: 'created_at', sort_dir: 'asc' };
   for (const query of [all, { ...all, os_hidden: 'true' }]) {
-    for await (const record of listPages(getPage, query, onSkipped)) {
+    for await (const record of listVisibilities(getPage, query, onSkipped)) {
       if (seen.has(record.ref)) continue;
       seen.add(record.ref);
       yield record;
     }
+  }
+}
+
+/** Before the Stein release, Glance answers `visibility=all` with 400. Then community images need their own list. */
+async function* listVisibilities(
+  getPage: GetPage,
+  query: Readonly<Record<string, string>>,
+  onSkipped: ListOptions['onSkipped'],
+): AsyncGenerator<GlanceRecord, void, undefined> {
+  try {
+    yield* listPages(getPage, { ...query, visibility: 'all' }, onSkipped);
+  } catch (error) {
+    if (!(error instanceof OriginError) || error.details.status !== 400) throw error;
+    yield* listPages(getPage, query, onSkipped);
+    yield* listPages(getPage, { ...query, visibility: 'community' }, onSkipped);
   }
 }
 

@@ -21,6 +21,8 @@ export interface GlanceRecord {
   readonly tags: readonly string[];
   readonly createdAt: string;
   readonly visibility: string | undefined;
+  /** As in OriginImage. */
+  readonly isOfUser: boolean;
   /** Id of the project. */
   readonly owner: string | undefined;
   /** The text fields of the record, including those that users have added. Very long ones may be cut or missing. */
@@ -73,6 +75,7 @@ export function parseGlanceRecord(json: unknown): GlanceRecord {
     tags: shortest(tags, (tag) => tag.length, MAX_TAG_CHARACTERS),
     createdAt: text('created_at') ?? '',
     visibility: text('visibility'),
+    isOfUser: text('visibility') !== 'public',
     owner: text('owner'),
     properties: Object.fromEntries(shortest(texts, ([key, value]) => key.length + value.length, MAX_TEXT_CHARACTERS)),
     createdAtMs: timeOf(text('created_at')),
@@ -113,14 +116,24 @@ function domainOf(visibility: string | undefined, owner: string | undefined): Do
  * @throws OriginError if its data cannot be read in this status
  */
 export function imageOf(record: GlanceRecord): OriginImage {
-  const { ref, name, status, imageBytes, hash, format, tags, domain: whose, problem } = record;
+  const { ref, name, status, imageBytes, hash, format, tags, isOfUser, domain: whose, problem } = record;
   const details = { ref, status };
   if (problem !== undefined && (status === 'active' || status === 'unknown'))
     throw new OriginError('ORIGIN_BAD_ANSWER', `image ${ref} cannot be used: ${problem}`, { details });
   switch (status) {
     case 'active':
       if (imageBytes === undefined) throw notARecord(`image ${ref} is active, but has no size`);
-      return { ref, name, tags, imageBytes, hash, domain: whose, format, version: versionOf(record, imageBytes) };
+      return {
+        ref,
+        name,
+        tags,
+        isOfUser,
+        imageBytes,
+        hash,
+        domain: whose,
+        format,
+        version: versionOf(record, imageBytes),
+      };
     case 'deactivated':
       throw new OriginError('ORIGIN_FORBIDDEN', `image ${ref} is deactivated. An administrator can reactivate it`, {
         details,

@@ -14,16 +14,18 @@ const usual = glanceRecord('', BYTES);
 const imagesOf = (count: number, facts: (i: number) => Image = () => ({})): Image[] =>
   Array.from({ length: count }, (_, i) => ({ ...usual, id: glanceId(i), ...facts(i) }));
 
-/** Lists as Glance 25.1 does for an account that is no administrator. */
-async function listed(images: Image[], send: Send = (response, json) => response.end(json)) {
+/** Lists as Glance does for an account that is no administrator. `isOld`: as before the Stein release. */
+async function listed(images: Image[], send: Send = (response, json) => response.end(json), isOld = false) {
   const server = await startHttpServer(({ url = '' }, response) => {
     const query = new URL(url, 'http://glance').searchParams;
+    const wanted = query.get('visibility');
+    if (isOld && wanted === 'all') return void response.writeHead(400).end();
     const after = images.findIndex(({ id }) => id === query.get('marker'));
     if (query.has('marker') && after < 0) return void response.writeHead(400).end();
     const page = images
       .slice(after + 1)
       .filter(({ os_hidden }) => (os_hidden === true) === (query.get('os_hidden') === 'true'))
-      .filter(({ visibility }) => visibility !== 'community' || query.get('visibility') === 'all')
+      .filter(({ visibility }) => (wanted ? [visibility, 'all'].includes(wanted) : visibility !== 'community'))
       .filter(({ visibility }) => visibility !== 'shared' || query.get('member_status') === 'all')
       .slice(0, Number(query.get('limit')));
     const next =
@@ -33,14 +35,19 @@ async function listed(images: Image[], send: Send = (response, json) => response
   return await Array.fromAsync(originAt(server).origin.listRecords(), ({ record }) => record);
 }
 
-test('has each image once, in any visibility and status, hidden or not', async () => {
-  const images = imagesOf(1200, (i) => ({
-    visibility: ['public', 'community', 'shared', 'private'][i % 4],
-    os_hidden: i % 3 === 0,
-    status: i % 5 === 0 ? 'deactivated' : 'active',
-  }));
-  expect((await listed(images)).map(({ ref }) => ref).sort()).toEqual(images.map(({ id }) => id));
-});
+test.for(['Rocky', 'Stein'])(
+  'has each image of %s once, in any visibility and status, hidden or not',
+  async (release) => {
+    const images = imagesOf(1200, (i) => ({
+      visibility: ['public', 'community', 'shared', 'private'][i % 4],
+      os_hidden: i % 3 === 0,
+      status: i % 5 === 0 ? 'deactivated' : 'active',
+    }));
+    const records = await listed(images, undefined, release === 'Rocky');
+    expect(records.map(({ ref }) => ref).sort()).toEqual(images.map(({ id }) => id));
+    for (const { isOfUser, visibility } of records) expect(isOfUser).toBe(visibility !== 'public');
+  },
+);
 
 test.for([1, 5, 40, 250])('continues if the last %i images of each page are deleted', async (count) => {
   const images = imagesOf(800);

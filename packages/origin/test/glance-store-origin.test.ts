@@ -65,7 +65,7 @@ describe("Glance's file store", () => {
     await expectCode(origin.describe(imageRef(await put(1, undefined, BYTES))), 'ORIGIN_NOT_FOUND');
   });
 
-  test('lists what is whole and known, and only files that are called by an id', async () => {
+  test('lists what is whole and known, also in other stores, and only files that are called by an id', async () => {
     await put(1, BYTES, BYTES);
     await put(2, BYTES, BYTES.subarray(1));
     await put(3, BYTES.subarray(1), BYTES);
@@ -75,7 +75,7 @@ describe("Glance's file store", () => {
     await mkdir(join(scratch.path, glanceId(6)));
     const refs: string[] = [];
     for await (const { ref } of origin.list()) refs.push(ref);
-    expect(refs).toEqual([glanceId(1)]);
+    expect(refs).toEqual([glanceId(1), glanceId(4)]);
   });
 
   test('hands out nothing that is not called by an id, whatever lies there', async () => {

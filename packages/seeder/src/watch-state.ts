@@ -20,6 +20,8 @@ export interface ListedImage {
   /** Id of the project. */
   readonly owner: string | undefined;
   readonly tags: readonly string[];
+  /** As in OriginImage. */
+  readonly isOfUser?: boolean | undefined;
   readonly properties: Readonly<Record<string, string>>;
   /** Unix milliseconds of the store's clock. */
   readonly createdAtMs: number | undefined;

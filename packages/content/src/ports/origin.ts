@@ -12,6 +12,8 @@ export interface OriginImage {
   readonly hash: ImageHash | undefined;
   /** Tags of the image, if the origin supports tags. */
   readonly tags?: readonly string[] | undefined;
+  /** Any user of the cloud may have chosen its name, tags and id, because it is not public in Glance. */
+  readonly isOfUser?: boolean | undefined;
   /** The domain of the image, if the origin states it. */
   readonly domain?: Domain | undefined;
   /** `raw`, `qcow2` and so on, as the origin states it. Never used to choose the cutter. */

@@ -3,7 +3,7 @@ import { CodedError, errorCode, isCodedError } from '@quarry/runtime';
 type DaemonErrorCode =
   /** This host does not know the image. */
   | 'DAEMON_IMAGE_NOT_FOUND'
-  /** Several images have this name, or an id that begins like this. */
+  /** Several images have this name or this start of an id, or the name is not that of a public image. */
   | 'DAEMON_IMAGE_AMBIGUOUS'
   /** The file, directory or image to seed does not exist, or the origin cannot list its images. */
   | 'DAEMON_SEED_NOT_FOUND'

@@ -18,34 +18,42 @@ export interface ImageLabels {
   note(ref: ImageRef, labels: Labels): void;
   /** Without a known name, the name is the reference. */
   of(ref: ImageRef): Labels;
-  /** The latest last. */
+  /** Those of operators first. In each group the latest is last. */
   all(): readonly ImageLabel[];
 }
 
 interface Labels {
   readonly name: string;
   readonly tags: readonly string[];
+  /** As in OriginImage. The name of such an image is only shown and selects nothing. Its tags are not kept. */
+  readonly isOfUser?: boolean | undefined;
 }
 
-type ImageLabel = readonly [image: string, name: string, tags: readonly string[]];
+type ImageLabel = readonly [image: string, name: string, tags: readonly string[], isOfUser?: boolean];
 
+/** For the images of operators, and again for those of users, so that users cannot displace the others. */
 const MAX_IMAGES = 65_536;
 
 export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange: () => void = () => {}): ImageLabels {
-  const known = new Map<string, Labels>(earlier.map(([image, name, tags]) => [image, { name, tags }]));
+  const [ofOperators, ofUsers] = [new Map<string, Labels>(), new Map<string, Labels>()];
+  const find = (ref: string): Labels | undefined => ofOperators.get(ref) ?? ofUsers.get(ref);
+  const put = (ref: string, { name, tags, isOfUser }: Labels): void => {
+    ofOperators.delete(ref);
+    ofUsers.delete(ref);
+    const known = isOfUser ? ofUsers : ofOperators;
+    known.set(ref, isOfUser ? { name, tags: [], isOfUser } : { name, tags });
+    if (known.size > MAX_IMAGES) for (const oldest of known.keys().take(1)) known.delete(oldest);
+  };
+  for (const [image, name, tags, isOfUser] of earlier) put(image, { name, tags, isOfUser });
   return {
-    note(ref, { name, tags }) {
-      const before = known.get(ref);
-      known.delete(ref);
-      known.set(ref, { name, tags });
-      for (const oldest of known.keys()) {
-        if (known.size <= MAX_IMAGES) break;
-        known.delete(oldest);
-      }
-      if (before?.name !== name || before.tags.join('\0') !== tags.join('\0')) onChange();
+    note(ref, labels) {
+      const before = JSON.stringify(find(ref));
+      put(ref, labels);
+      if (JSON.stringify(find(ref)) !== before) onChange();
     },
-    of: (ref) => known.get(ref) ?? { name: ref, tags: [] },
-    all: () => [...known].map(([image, { name, tags }]) => [image, name, tags]),
+    of: (ref) => find(ref) ?? { name: ref, tags: [] },
+    all: () =>
+      [...ofOperators, ...ofUsers].map(([image, { name, tags, isOfUser = false }]) => [image, name, tags, isOfUser]),
   };
 }
 
@@ -98,7 +106,7 @@ export interface ImageNames {
   /**
    * Returns the id of the image that an operator means: by its name, its id, or the first characters of the id.
    * Returns `text` if no image fits, because Glance may know more. `isLocal`: looks only at images of this node.
-   * Rejects with DAEMON_IMAGE_AMBIGUOUS if several images fit.
+   * Rejects with DAEMON_IMAGE_AMBIGUOUS if several images fit, or if only images of users have the name.
    */
   find(text: string, options: Waiting & { readonly isLocal?: boolean }): Promise<string>;
 }
@@ -137,14 +145,11 @@ export function createImageNames(deps: {
   const { catalog, labels, swarm, clock, logger } = deps;
   let learnedAtMs = -Infinity;
 
-  const publicNames = async (): Promise<readonly (readonly [string, string])[]> => {
-    const names = new Map<string, string>();
-    for await (const { ref, domain } of catalog.listRecords()) {
-      const { name } = labels.of(ref);
-      if (domain === publicDomain && name !== ref) names.set(ref, name);
-      if (names.size === MAX_NAMES) break;
-    }
-    return [...names];
+  const publicNames = async (): Promise<readonly SentName[]> => {
+    const refs = new Set<string>();
+    for await (const { ref, domain } of catalog.listRecords()) if (domain === publicDomain) refs.add(ref);
+    const named = labels.all().filter(([ref, name]) => refs.has(ref) && name !== ref);
+    return named.slice(0, MAX_NAMES).map(([ref, name, , isOfUser = false]) => [imageRef(ref), name, isOfUser]);
   };
   deps.memberViews.provide('names', publicNames, { isForAll: true });
 
@@ -157,7 +162,7 @@ export function createImageNames(deps: {
       { clock, signal },
       async ({ peer }, waiting) => {
         const answer = await swarm.askView(peer, 'names', {}, waiting);
-        for (const [ref, name] of namesIn(answer)) labels.note(ref, { name, tags: labels.of(ref).tags });
+        for (const [ref, name, isOfUser] of namesIn(answer)) labels.note(ref, { ...labels.of(ref), name, isOfUser });
       },
       ({ peer }, error) => logger.debug('a seeder did not send names of images', { peer, code: errorCode(error) }),
     );
@@ -174,11 +179,17 @@ export function createImageNames(deps: {
         await learn({ signal });
         records.push(...(await swarm.listRecords({ signal })));
       }
-      const images = new Map(
-        records.map(({ ref: image, imageBytes }) => [image, { image, name: labels.of(image).name, imageBytes }]),
+      const sizes = new Map(records.map(({ ref: image, imageBytes }) => [image, imageBytes]));
+      const images = [...sizes].map(([image, imageBytes]) => ({ image, name: labels.of(image).name, imageBytes }));
+      const isOfUser = ({ image }: { readonly image: ImageRef }): boolean => labels.of(image).isOfUser === true;
+      const found = matchImages(
+        text,
+        images.map((one) => (isOfUser(one) && isSameName(one.name, text) ? { ...one, name: one.image } : one)),
       );
-      const found = matchImages(text, [...images.values()]);
       if (found.length > 1) throw ambiguous(text, found);
+      // The operator's image of this name may be missing here, so a user's image is not taken even if it is alone.
+      const namesakes = found.length > 0 ? [] : images.filter(({ name }) => isSameName(name, text));
+      if (namesakes.length > 0) throw ambiguous(text, namesakes, 'only images that are not public are called');
       return found[0]?.image ?? text;
     },
   };
@@ -209,21 +220,22 @@ export async function nameInOrigin(origin: Origin | undefined, text: string, wai
   return found[0]?.image ?? text;
 }
 
-function ambiguous(text: string, images: readonly NamedImage[]): DaemonError {
+function ambiguous(text: string, images: readonly NamedImage[], what = `${images.length} images fit`): DaemonError {
   const lines = images.map(({ image, name, imageBytes }) => `${image}  ${name}  ${formatBytes(imageBytes)}`);
-  return new DaemonError(
-    'DAEMON_IMAGE_AMBIGUOUS',
-    `${images.length} images fit ${JSON.stringify(text)}. Use the id of one`,
-    { details: { images, lines } },
-  );
+  return new DaemonError('DAEMON_IMAGE_AMBIGUOUS', `${what} ${JSON.stringify(text)}. Use the id of one`, {
+    details: { images, lines },
+  });
 }
 
+type SentName = readonly [image: ImageRef, name: string, isOfUser: boolean];
+
 /** Parses an answer and skips invalid entries. */
-function namesIn(answer: unknown): readonly (readonly [ImageRef, string])[] {
+function namesIn(answer: unknown): readonly SentName[] {
   if (!Array.isArray(answer)) return [];
   return answer.slice(0, MAX_NAMES).flatMap((entry: unknown) => {
-    const [ref, name]: readonly unknown[] = Array.isArray(entry) ? entry : [];
-    return typeof ref === 'string' && UUID.test(ref) && typeof name === 'string' ? [[imageRef(ref), name]] : [];
+    const [ref, name, isOfUser]: readonly unknown[] = Array.isArray(entry) ? entry : [];
+    const isValid = typeof ref === 'string' && UUID.test(ref) && typeof name === 'string';
+    return isValid ? [[imageRef(ref), name, isOfUser === true]] : [];
   });
 }
 

@@ -64,7 +64,7 @@ export function createSeeding(deps: SeedDeps) {
   ): Promise<SeedReport['images'][number]> => {
     const { origin, ref } = source;
     const image = await origin.describe(imageRef(ref), { signal });
-    deps.labels.note(image.ref, { name: image.name, tags: image.tags ?? [] });
+    deps.labels.note(image.ref, { ...image, tags: image.tags ?? [] });
     const { manifest, report } = await readImage(deps, origin, image, {
       signal,
       discardOnFailure: again !== undefined,

@@ -34,9 +34,9 @@ export async function serveNova(
       {
         ...deps,
         onTaken: (record, manifest, way) => images.spread(record, manifest, way),
-        onAsked({ ref, name, tags }) {
-          labels.note(ref, { name, tags });
-          noteAsked(ref);
+        onAsked(image) {
+          labels.note(image.ref, image);
+          noteAsked(image.ref);
         },
         isLonely: () => deps.expectsPeers && deps.peers() === 0,
         async forget(image) {

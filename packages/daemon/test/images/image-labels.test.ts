@@ -26,6 +26,11 @@ test('names and tags are known after a restart, so pin rules that use them relea
   await during((labels) => expect(labels.of(imageRef('base'))).toEqual({ name: 'Base', tags: ['golden'] }));
 });
 
+test("a user's image is still a user's after a restart", async () => {
+  await during((labels) => labels.note(imageRef('base'), { name: 'Base', tags: [], isOfUser: true }));
+  await during((labels) => expect(labels.of(imageRef('base')).isOfUser).toBe(true));
+});
+
 test('a damaged file is renamed, and names are learnt again', async () => {
   const path = join(directory, 'image-names.json');
   await writeFile(path, '[["base",7]]');

@@ -80,6 +80,24 @@ test('a node learns the names of public images from a seeder that it trusts', as
   expect(node.labels.of(imageRef(DEBIAN)).name).toBe('debian-12');
 });
 
+test("the name of a user's image selects nothing, on a seeder and on a node", async () => {
+  const seeder = await host({ [DEBIAN]: 'debian-12', [OTHER_DEBIAN]: '', [UBUNTU]: '' });
+  seeder.labels.note(imageRef(OTHER_DEBIAN), { name: 'debian-12', tags: [], isOfUser: true });
+  seeder.labels.note(imageRef(UBUNTU), { name: 'ubuntu', tags: [], isOfUser: true });
+  for (const { names } of [seeder, await host({}, seeder)]) {
+    expect(await names.find('debian-12', {})).toBe(DEBIAN);
+    await expect(names.find('ubuntu', {})).rejects.toMatchObject({ details: { images: [{ image: UBUNTU }] } });
+    expect(await names.find('6f1c', {})).toBe(UBUNTU);
+  }
+});
+
+test('images of users do not displace the labels of other images', () => {
+  const labels = createImageLabels([[DEBIAN, 'debian-12', ['golden']]]);
+  for (let i = 0; i < 66_000; i++) labels.note(imageRef(`${i}`), { name: 'x', tags: [], isOfUser: true });
+  expect(labels.all()).toHaveLength(65_537);
+  expect(labels.all()[0]).toEqual([DEBIAN, 'debian-12', ['golden'], false]);
+});
+
 test('an unknown name is returned as it is, because Glance may know it', async () => {
   const { names } = await host({ [DEBIAN]: 'debian-12' });
   expect(await names.find('windows', {})).toBe('windows');

@@ -78,6 +78,7 @@ export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
     status,
     name: text('name') ?? ref,
     tags: Array.isArray(record.tags) ? record.tags.filter((tag) => typeof tag === 'string') : [],
+    isOfUser: text('visibility') !== 'public',
     imageBytes: typeof size === 'number' && Number.isSafeInteger(size) && size >= 0 ? size : undefined,
     hash: parseGlanceHash(text('os_hash_algo'), text('os_hash_value')),
     diskFormat: text('disk_format'),
