@@ -66,6 +66,7 @@ describe('an image that Quarry knows', () => {
       hash: { algorithm: 'sha512', value: image.record['os_hash_value'] },
       diskFormat: 'raw',
       isSigned: false,
+      isOfUser: true,
     });
   });
 
