@@ -38,7 +38,10 @@ describeWithOpenStack('deletions in a real Glance', () => {
   let cluster: Cluster;
   beforeAll(async () => {
     dir = await mkdtemp(join(tmpdir(), 'quarry-deletions-'));
-    [cloud, cluster] = await Promise.all([startCloud({ dir }), createCluster()]);
+    const policy = join(dir, 'policy.yaml');
+    await writeFile(policy, `"get_image": "not 'embargoed':%(name)s"\n`);
+    const glanceConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;
+    [cloud, cluster] = await Promise.all([startCloud({ dir, glanceConfig }), createCluster()]);
   });
   afterAll(async () => {
     await Promise.all([cluster?.stop(), cloud?.stop()]);
@@ -48,6 +51,13 @@ describeWithOpenStack('deletions in a real Glance', () => {
   test('every account can tell a deleted image from one that it may not see', async () => {
     const alice = cloud.as(cloud.alice);
     const create = async () => (await alice.createImage({ name: 'a', diskFormat: 'raw', bytes: randomBytes(9) })).id;
+    const embargoed = await create();
+    const renamed = await fetch(`${cloud.glance.url}/v2/images/${embargoed}`, {
+      method: 'PATCH',
+      headers: { 'x-auth-token': cloud.alice.token, 'content-type': 'application/openstack-images-v2.1-json-patch' },
+      body: JSON.stringify([{ op: 'replace', path: '/name', value: 'embargoed' }]),
+    });
+    expect(await renamed.json()).toMatchObject({ name: 'embargoed' });
     const [kept, deactivated, deleted] = [await create(), await create(), await create()];
     await cloud.as(cloud.nova).deactivate(deactivated);
     await alice.delete(deleted);
@@ -55,10 +65,10 @@ describeWithOpenStack('deletions in a real Glance', () => {
       const glance = createGlanceOrigin({ clock: systemClock, token: async () => token }, { url: cloud.glance.url });
       const ask = async (id: string) => (await glance.presenceOf(imageRef(id))).kind;
       onTestFinished(() => glance.close());
-      return await Promise.all([kept, deactivated, deleted, randomUUID()].map(ask));
+      return await Promise.all([kept, deactivated, deleted, randomUUID(), embargoed].map(ask));
     };
-    expect(await kindsFor(cloud.nova.token)).toEqual(['present', 'locked', 'deleted', 'absent']);
-    expect(await kindsFor(cloud.bob.token)).toEqual(['hidden', 'hidden', 'absent', 'absent']);
+    expect(await kindsFor(cloud.nova.token)).toEqual(['present', 'locked', 'deleted', 'absent', 'hidden']);
+    expect(await kindsFor(cloud.bob.token)).toEqual(['hidden', 'hidden', 'absent', 'absent', 'hidden']);
     await expect(kindsFor('expired')).rejects.toMatchObject({ code: 'ORIGIN_UNAUTHORIZED' });
   });
 

@@ -6,6 +6,8 @@
  *   may not be seen   does not occur  403
  *   was deleted       200             400
  *   never existed     400             400
+ *
+ * An image that only the policy `get_image` hides is a valid marker too. Its 404 has another text.
  */
 import { publicDomain } from '@quarry/content';
 import type { ImageHash, ImageRef } from '@quarry/content';
@@ -23,6 +25,9 @@ export type GlancePresence =
   | { readonly kind: 'hidden' | 'deleted' | 'absent' | 'locked' };
 
 const UNUSED_ID = '00000000-0000-0000-0000-000000000000';
+/** The text of a 404 by the policy. If the database has no image, the text is "No image found with ID". */
+const POLICY_TEXT = 'The resource could not be found';
+const MAX_TEXT_LENGTH = 4096;
 
 /** `get` requests a path below `/v2/images`. */
 export async function findPresence(
@@ -31,14 +36,14 @@ export async function findPresence(
 ): Promise<GlancePresence> {
   if (!isGlanceId(ref)) throw new TypeError('only a UUID can be an image of Glance');
   const what = `image ${ref} of Glance`;
-  const statusOf = async (response: HttpResponse, expected: readonly number[]): Promise<number> => {
+  const { ok, badRequest, forbidden, notFound } = httpStatus;
+  const expected: readonly number[] = [ok, badRequest, forbidden];
+  const listAfter = async (id: string): Promise<number> => {
+    const response = await get(`?limit=1&marker=${id}`, what);
     if (!expected.includes(response.status)) throw await failed(response, what, { ref });
     await response.discard();
     return response.status;
   };
-  const { ok, badRequest, forbidden, notFound } = httpStatus;
-  const listAfter = async (id: string): Promise<number> =>
-    await statusOf(await get(`?limit=1&marker=${id}`, what), [ok, badRequest, forbidden]);
 
   const shown = await get(`/${ref}`, what);
   if (shown.status === ok) {
@@ -47,9 +52,14 @@ export async function findPresence(
     if (status === 'deactivated' && domain !== publicDomain) return { kind: 'locked' };
     return status === 'deleted' || status === 'pending_delete' ? { kind: 'deleted' } : { kind: 'present', hash };
   }
-  await statusOf(shown, [notFound]);
+  if (shown.status !== notFound) throw await failed(shown, what, { ref });
+  let text = '';
+  for await (const part of shown.read()) {
+    text += Buffer.from(part).toString('latin1');
+    if (text.length > MAX_TEXT_LENGTH) break;
+  }
   const status = await listAfter(ref);
-  if (status === forbidden) return { kind: 'hidden' };
+  if (status === forbidden || (status === ok && text.includes(POLICY_TEXT))) return { kind: 'hidden' };
   // A server that ignores the marker answers 200 for every id.
   return { kind: status === ok && (await listAfter(UNUSED_ID)) === badRequest ? 'deleted' : 'absent' };
 }

@@ -4,6 +4,7 @@ import type { ImageKey, ImageLocator, ImageRecord, PeerId } from '@quarry/conten
 import type { CallHandler, Network } from '@quarry/network';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
 import type { Abortable, Clock, Logger, Waiting } from '@quarry/runtime';
+import { machineOf } from '@quarry/tracker';
 import type { TrackerClient } from '@quarry/tracker';
 import { createHoldCalls, serveHoldCalls } from './hold-calls.ts';
 import type { HoldCalls, HoldHandlers } from './hold-calls.ts';
@@ -37,7 +38,7 @@ export interface PeerCalls extends HoldCalls {
 
 export interface PeerHandlers extends HoldHandlers {
   /** Answers `reportImages`. Undefined: this host cannot ask Glance, or not yet. */
-  readonly onReport: (report: ImageReport, from: PeerId) => readonly ImageLocator[] | undefined;
+  readonly onReport: (report: ImageReport, machine: string) => readonly ImageLocator[] | undefined;
   /**
    * Answers a request for information about this host with JSON. Undefined: there is no such view, or the peer may not
    * see it. If it rejects, the peer does not learn the reason.
@@ -96,10 +97,12 @@ export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
   });
   const admitsReport = createRequestLimit(deps.clock, REPORT_LIMIT);
   network.handle('report-images', { maxRequestBytes: MAX_REPORT_BYTES }, async ({ peer, bytes }) => {
+    const member = client.members().get(peer);
+    if (!member) throw new SwarmError('SWARM_REFUSED', 'only members can report images. Try again later');
     if (!admitsReport(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
     const { held, deleted, sealed } = reportMessage.decode(bytes);
     const report = { held: held.map(decodeImageKey), deleted: deleted.map(decodeImageKey), sealed };
-    const gone = handlers.onReport(report, peer);
+    const gone = handlers.onReport(report, machineOf(member)); // a host can make any number of identities
     if (!gone) throw new SwarmError('SWARM_REFUSED', 'this host cannot ask Glance now');
     return reportAnswer.encode({ sealed: gone });
   });

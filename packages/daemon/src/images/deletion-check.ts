@@ -50,6 +50,9 @@ interface Question {
   readonly wasSeen: boolean;
 }
 
+/** The questions of each host. The hosts take turns, so that one host cannot delay the questions of others. */
+type Line = Map<string, Map<ImageLocator, Question>>;
+
 /** Pause after each question to Glance. */
 const PAUSE_MS = 250;
 /** Time for which an answer is used for all hosts that have the image. */
@@ -70,8 +73,8 @@ export async function openDeletionCheck(
   const deleted = (await readSaved(path, parse, onDamaged)) ?? new Map<string, boolean>();
   const save = createSaver(deps, lifecycle, { path, what: 'deleted images', content: () => [...deleted.keys()] });
   const answers = new Map<ImageLocator, { readonly atMs: number; readonly isPresent: boolean }>();
-  /** The hosts take turns, so that one host cannot delay the questions of others. */
-  const queues = new Map<string, Map<ImageLocator, Question>>();
+  /** Reported deletions get every second question, because the images of all hosts can be a long line. */
+  const [seen, held]: [Line, Line] = [new Map(), new Map()];
   let watch: GlanceWatch | undefined;
   let isFailing = false;
   let asking: Promise<void> | undefined;
@@ -94,7 +97,7 @@ export async function openDeletionCheck(
       await withdraw(key);
     } else if (deleted.delete(locator)) save();
   };
-  const askAll = async (): Promise<void> => {
+  const askNext = async (queues: Line): Promise<void> => {
     for (const [host, queue] of queues) {
       const next = queue.entries().find(([locator, question]) => queue.delete(locator) && isOpen(locator, question));
       queues.delete(host);
@@ -108,10 +111,11 @@ export async function openDeletionCheck(
         if (!isFailing && !signal.aborted) logger.warn(message, { image: next[1].key.ref, error });
         isFailing = true;
       }
-      await clock.sleep(isFailing ? 4 * PAUSE_MS : PAUSE_MS, { signal }).catch(() => {});
+      return await clock.sleep(isFailing ? 4 * PAUSE_MS : PAUSE_MS, { signal }).catch(() => {});
     }
   };
   const enqueue = (host: string, keys: readonly ImageKey[], wasSeen: boolean): void => {
+    const queues = wasSeen ? seen : held;
     const queue = queues.get(host) ?? new Map<ImageLocator, Question>();
     for (const key of keys) {
       if (queue.size >= MAX.questions) break;
@@ -121,8 +125,9 @@ export async function openDeletionCheck(
     }
   };
   const startAsking = (): void => {
-    if (queues.size === 0) return;
-    asking ??= askAll().then(() => {
+    if (seen.size + held.size === 0) return;
+    asking ??= askNext(seen).then(async () => {
+      await askNext(held);
       asking = undefined;
       startAsking();
     });
@@ -133,7 +138,7 @@ export async function openDeletionCheck(
       watch = registered;
     },
     take(report, from) {
-      enqueue(`${from} deleted`, report.deleted, true);
+      enqueue(from, report.deleted, true);
       const isReady = watch?.hasListed() !== false;
       if (isReady) enqueue(from, report.held, false);
       startAsking();

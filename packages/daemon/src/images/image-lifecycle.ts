@@ -93,7 +93,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
     if (gone.length === records.length) {
       sweeps.forget(ref);
       await store.unpin(rulePinReason(ref)); // a rule keeps nothing that is gone
-      if (why !== 'expired') await store.unpin(pinReason(ref));
+      await store.unpin(pinReason(ref));
     }
     const { packs, bytes } = await removeImage({ store, catalog }, ref, { which });
     metrics.count('quarry_images_forgotten_total', 1, { why });
@@ -172,7 +172,7 @@ function createSweeps(
     privateTtlMs,
   }: Pick<ImageLifecycle, 'forget'> & Pick<ImageLifecycleOptions, 'privateTtlMs'> & Abortable,
 ) {
-  const { catalog, signer, clock, logger } = deps;
+  const { store, catalog, signer, clock, logger } = deps;
   const askedAtMs = new Map<ImageRef, number>();
   /** Private images that were perhaps deleted. */
   const doubted = new Set<ImageRef>();
@@ -192,7 +192,8 @@ function createSweeps(
     try {
       for (const record of await Array.fromAsync(catalog.listRecords({ signal }))) {
         signal.throwIfAborted();
-        if (hasExpired(record)) await forget(record.ref, 'expired');
+        // Without its record, no deletion in Glance could reach the pinned chunks.
+        if (hasExpired(record) && !(await store.pins()).has(pinReason(record.ref))) await forget(record.ref, 'expired');
       }
       if (deps.hasLostRecords) return;
       const { evictedPacks: packs, evictedBytes: bytes } = await removeUnnamedPacks(deps, { signal });

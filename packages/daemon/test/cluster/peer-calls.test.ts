@@ -56,8 +56,21 @@ async function start(handlers: Partial<PeerHandlers>) {
   };
   const [caller, target, curious] = [await add(), await add(), await add()];
   target.handle(handlers);
-  return { clock, caller, target, curious };
+  return { clock, members, caller, target, curious };
 }
+
+test('reports of images count for the machine, because a host can make any number of identities', async () => {
+  const senders: string[] = [];
+  const { members, caller, target, curious } = await start({ onReport: (_, from) => (senders.push(from), []) });
+  const report = { held: [], deleted: [], sealed: [] };
+  for (const { peer, reportImages } of [caller, curious]) {
+    members.set(peer, { peer, seenAt: '192.0.2.1' } as Member);
+    await reportImages(target.peer, report);
+  }
+  members.delete(curious.peer);
+  await expect(curious.reportImages(target.peer, report)).rejects.toMatchObject(code('REFUSED'));
+  expect(senders).toEqual(['192.0.2.1', '192.0.2.1']);
+});
 
 describe('a member that is asked to hold an image', () => {
   test('receives the record and the manifest, and reports its progress only to that caller', async () => {

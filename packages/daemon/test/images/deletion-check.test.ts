@@ -85,6 +85,18 @@ test('a host that invents images causes at most four questions per second, and d
   expect(asked.length).toBeLessThanOrEqual(41);
 });
 
+test('a deletion through a gateway does not wait for the images of a thousand hosts, nor they for a liar', async () => {
+  const { check, clock, asked, withdrawn } = await seeder((ref) =>
+    ref === keyOf(0).ref ? { kind: 'absent' } : present,
+  );
+  for (let host = 1; host <= 1000; host += 1) check.take({ ...nothing, held: keysOf(10 * host, 10) }, `host ${host}`);
+  check.take({ ...nothing, deleted: keysOf(20_000, 1000) }, 'liar');
+  check.take({ ...nothing, deleted: [keyOf(0)] }, 'honest');
+  await clock.advance(2000);
+  expect(withdrawn).toEqual([keyOf(0)]);
+  expect(asked).toContain(keyOf(30).ref);
+});
+
 test('a deletion is noticed although Glance had the image before, and sealed copies go also after a restart', async () => {
   let presence: GlancePresence = present;
   const { check, clock, lifecycle, start } = await seeder(() => presence);

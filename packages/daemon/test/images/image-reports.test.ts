@@ -1,5 +1,5 @@
 // When a host reports its images to the seeders, and when it deletes images by itself. Runs with a virtual clock.
-import { domain, imageRef, manifestId, publicDomain, signImageRecord } from '@quarry/content';
+import { domain, imageRef, manifestId, packId, publicDomain, signImageRecord } from '@quarry/content';
 import type { ImageKey, ImageRecord } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
@@ -7,6 +7,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import type { ImageReport } from '../../src/cluster/peer-calls.ts';
 import { createImageLifecycle } from '../../src/images/image-lifecycle.ts';
 import { createImageReports } from '../../src/images/image-reports.ts';
+import { pinReason } from '../../src/images/store-budget.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 import { createSigner } from '../support/signer.ts';
 
@@ -58,17 +59,20 @@ test('a host reports all images of Glance every minute, and a deletion until a s
   expect(await during(60_000)).toEqual([1500, [keyOf(9001)]]);
 });
 
-test('a private image expires without requests, unless this seeder has read it and Glance has it', async () => {
+test('a private image expires without requests, unless it is pinned, or this seeder has it from Glance', async () => {
   const [clock, catalog] = [createVirtualClock(), createMemoryImageCatalog()];
   const [unused, doubted, requested, listed, open] = [keyOf(1), keyOf(2), keyOf(3), keyOf(4), keyOf(5)];
   for (const key of [unused, doubted, requested, listed]) await catalog.putRecord(await recordOf(key));
   await catalog.putRecord(await recordOf(open, publicDomain));
+  const [store, pinned] = [createMemoryPackStore(), keyOf(6)];
+  await catalog.putRecord(await recordOf(pinned));
+  await store.pin([packId('cd'.repeat(32))], pinReason(pinned.ref));
   const images = createImageLifecycle(
     {
       clock,
       catalog,
       signer,
-      store: createMemoryPackStore(),
+      store,
       metrics: createMetrics(),
       logger: silentLogger,
       hasLostRecords: false,
@@ -86,7 +90,9 @@ test('a private image expires without requests, unless this seeder has read it a
   };
   images.start();
   images.doubt(doubted.ref);
-  expect(await afterTwoHours()).toEqual([unused, requested, listed, open].map(({ ref }) => ref));
+  expect(await afterTwoHours()).toEqual([unused, requested, listed, open, pinned].map(({ ref }) => ref));
   images.noteAsked(requested.ref);
-  expect(await afterTwoHours()).toEqual([requested, listed, open].map(({ ref }) => ref));
+  expect(await afterTwoHours()).toEqual([requested, listed, open, pinned].map(({ ref }) => ref));
+  await images.forget(pinned.ref, 'deleted');
+  expect((await store.pins()).size).toBe(0);
 });
