@@ -66,7 +66,7 @@ export function createHttpOrigin({ clock }: { readonly clock: Clock }, options: 
       else if (ranges.find(ref) === false && accepts === 'bytes') ranges.learn(ref, true);
       return described(size, version);
     }
-    const { imageBytes, digests } = await digestBlocks(limit?.(file.readWhole) ?? file.readWhole());
+    const { imageBytes, digests } = await digestBlocks(limit?.(() => file.readWhole()) ?? file.readWhole());
     way.digests = digests;
     ranges.learn(ref, false);
     return described(imageBytes, `content=${hash('sha256', digests.join())}`);
