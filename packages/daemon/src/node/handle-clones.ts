@@ -35,7 +35,9 @@ export function handleClones(
   const renew = async (): Promise<void> => {
     await rm(path, { force: true });
     const { peerId } = await loadIdentity(path, random);
-    logger.warn(`${problem}. This host restarts with a new identity`, { peerId });
+    logger.warn('another running host has the same identity. This host is a clone, and restarts with a new one', {
+      peerId,
+    });
     restart?.();
   };
   return {
@@ -47,7 +49,7 @@ export function handleClones(
           renewing = undefined;
           warn(`. This host cannot make a new identity: ${messageOf(error)}`);
         });
-      else logger.info(`${problem}. The other host makes a new identity`);
+      else logger.info('another running host has the same identity. It is a clone, and makes a new one');
     },
   };
 }
