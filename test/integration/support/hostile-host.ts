@@ -67,7 +67,11 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
   const data = await serveRaw(keys, onRequest);
   // A host uses libp2p if the data port answers late, as on a busy machine.
   network.handleBytes(SEGMENT_PROTOCOL, (_, stream) =>
-    stream.on('data', (bytes: Buffer) => onRequest(chunkRequest.decode(bytes.subarray(LENGTH_BYTES)), stream)),
+    stream.on('data', (bytes: Buffer) => {
+      if (bytes.length === LENGTH_BYTES + 1)
+        stream.destroy(); // a probe
+      else onRequest(chunkRequest.decode(bytes.subarray(LENGTH_BYTES)), stream);
+    }),
   );
   onClose(() => Promise.all([network.close(), data.close()]));
   const member = memberOf(peer, { role, addresses: network.addresses(), dataAddresses: data.source.dataAddresses });

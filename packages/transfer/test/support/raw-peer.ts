@@ -104,6 +104,7 @@ export async function serveRaw(
     // A request is one small TLS record, so it arrives in one piece.
     socket.on('error', () => {});
     socket.on('data', (bytes: Buffer) => {
+      if (bytes.readUInt16BE() === 1) return void socket.destroy(); // a probe
       const request = chunkRequest.decode(bytes.subarray(2));
       requests.push(request);
       answer(request, socket);
