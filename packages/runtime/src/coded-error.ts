@@ -40,8 +40,17 @@ export function isCodedError(error: unknown): error is CodedError {
 /** Returns the code of an error of Quarry or of the system (`ENOSPC`). */
 export function errorCode(error: unknown): string | undefined {
   if (typeof error !== 'object' || error === null || !('code' in error)) return undefined;
-  return typeof error.code === 'string' ? error.code : undefined;
+  if (typeof error.code !== 'string') return undefined;
+  return ('errno' in error && UNNAMED.get(error.errno)) || error.code;
 }
+
+/** Errors of Linux file systems that Node.js reports as unknown. */
+const UNNAMED = new Map<unknown, string>([
+  [-74, 'EBADMSG'],
+  [-116, 'ESTALE'],
+  [-117, 'EUCLEAN'],
+  [-122, 'EDQUOT'],
+]);
 
 /** The message of an error, or the text of another value that was thrown. */
 export function messageOf(error: unknown): string {

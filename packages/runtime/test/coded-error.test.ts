@@ -1,3 +1,5 @@
+import { constants } from 'node:os';
+import { getSystemErrorName } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import { CodedError, errorCode, isCodedError } from '../src/coded-error.ts';
 
@@ -52,4 +54,9 @@ describe('the code of an error', () => {
   ] as const)('of %s is %s', ([error, code]) => {
     expect(errorCode(error)).toBe(code);
   });
+});
+
+test.each(['EDQUOT', 'ESTALE', 'EBADMSG', 'ENOSPC'] as const)('the system error %s has its name', (name) => {
+  const errno = -constants.errno[name];
+  expect(errorCode({ errno, code: getSystemErrorName(errno) })).toBe(name);
 });

@@ -214,7 +214,9 @@ export function openFailure(error: unknown): { readonly isLocked: boolean; reado
   let isDamaged = false;
   for (let each = error; each instanceof Error; each = each.cause) {
     const code = errorCode(each);
-    isLocked ||= code === 'LEVEL_LOCKED';
+    // LevelDB uses this code for each failure of the lock, also on a file system without locks.
+    isLocked ||=
+      code === 'LEVEL_LOCKED' && /: (resource temporarily|already held|permission denied)/i.test(each.message);
     // LevelDB reports a missing or truncated file as an I/O error.
     isDamaged ||= code === 'LEVEL_CORRUPTION' || /create_if_missing is false/.test(each.message);
     isDamaged ||= code === 'LEVEL_IO_ERROR' && /no such file|invalid argument/i.test(each.message);

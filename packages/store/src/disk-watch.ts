@@ -98,7 +98,7 @@ export function createDiskWatch(
 
 /** Whether an error comes from the disk, and not from the caller or from the content of the directory. */
 export function isStoreFault(error: unknown): boolean {
-  return error instanceof StoreError && (['STORE_IO', 'STORE_DISK_FULL'].includes(error.code) || isDiskFault(error));
+  return error instanceof StoreError && isDiskFault(error);
 }
 
 /** Writes a small file. After a failure it also syncs the file, and tests the size of files if that was the reason. */

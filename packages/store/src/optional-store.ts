@@ -170,7 +170,7 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
   };
 }
 
-function optionalImages(slot: Slot, opened: () => DiskStore, { limit }: DiskWatch): DiskStore['images'] {
+function optionalImages(slot: Slot, opened: () => DiskStore, { observe, limit }: DiskWatch): DiskStore['images'] {
   const images = () => opened().images;
   return {
     onChange: (listener) => listen(slot.onChange, listener),
@@ -180,9 +180,10 @@ function optionalImages(slot: Slot, opened: () => DiskStore, { limit }: DiskWatc
     findRecords: async (...args) => (slot.store ? limit(images().findRecords(...args)) : []),
     findManifest: async (...args) => slot.store && limit(images().findManifest(...args)),
     findVerified: async (...args) => slot.store && limit(images().findVerified(...args)),
-    putManifest: async (...args) => limit(images().putManifest(...args)),
-    putRecord: async (...args) => limit(images().putRecord(...args)),
     markVerified: async (...args) => limit(images().markVerified(...args)),
-    removeRecords: async (...args) => limit(images().removeRecords(...args)),
+    // These may sync, which takes long on a busy disk. An upload would be discarded if they gave up.
+    putManifest: async (...args) => observe(images().putManifest(...args)),
+    putRecord: async (...args) => observe(images().putRecord(...args)),
+    removeRecords: async (...args) => observe(images().removeRecords(...args)),
   };
 }

@@ -51,13 +51,21 @@ export async function openStoreDirectory(path: string, spareIndex = ''): Promise
     await chmod(path, PRIVATE_DIRECTORY);
     for (const part of Object.values(parts)) await makeDirectory(part, { mode: PRIVATE_DIRECTORY });
     if (!(await syncDirectory(path)) && spareIndex !== '') {
-      await makeDirectory(dirname(spareIndex));
-      await makeDirectory((parts.index = spareIndex), { mode: PRIVATE_DIRECTORY });
+      await makeSpareIndex((parts.index = spareIndex));
     }
   } catch (error) {
     throw directoryError(error, path);
   }
   return { path, ...parts };
+}
+
+async function makeSpareIndex(path: string): Promise<void> {
+  try {
+    await makeDirectory(dirname(path), { mode: 0o755 });
+    await makeDirectory(path, { mode: PRIVATE_DIRECTORY });
+  } catch (error) {
+    throw ioError(error, `the file system of the store cannot sync a directory, and creating ${path}`);
+  }
 }
 
 async function checkFormat(path: string): Promise<void> {

@@ -1,9 +1,8 @@
-import { dirname } from 'node:path';
-import { createLifecycle, isDiskFault, makeDirectory, messageOf, systemClock, systemRandom } from '@quarry/runtime';
+import { createLifecycle, isDiskFault, messageOf, systemClock, systemRandom } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import type { CliContext } from '../cli/feature-cli.ts';
 import { DaemonError } from '../common/daemon-error.ts';
-import { controlSockets } from '../common/spare-path.ts';
+import { controlSockets, makeSpareDirectory } from '../common/spare-path.ts';
 import type { ServiceManager } from '../common/systemd.ts';
 import type { RunningDaemon, StartOptions } from '../compose.ts';
 import type { Config } from '../config/config.ts';
@@ -80,6 +79,6 @@ async function explainToCommands(config: Config, problem: () => string, lifecycl
   const status = routeOf(showStatus, () => {
     throw new DaemonError('DAEMON_DIRECTORY_UNUSABLE', problem());
   });
-  await makeDirectory(dirname(path));
+  await makeSpareDirectory();
   await serveControl(createRouteTable([status]), path, lifecycle);
 }

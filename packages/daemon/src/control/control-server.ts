@@ -1,17 +1,11 @@
 import { chmod, unlink } from 'node:fs/promises';
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import process from 'node:process';
-import {
-  createClientConnections,
-  createSingleFlight,
-  isDiskFault,
-  makeDirectory,
-  systemClock,
-  unlessAborted,
-} from '@quarry/runtime';
+import { createClientConnections, createSingleFlight, isDiskFault, systemClock, unlessAborted } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, Waiting } from '@quarry/runtime';
-import { controlSockets } from '../common/spare-path.ts';
+import { controlSockets, makeSpareDirectory } from '../common/spare-path.ts';
+import { codesOf } from '../common/daemon-error.ts';
 import { isTimeout, within } from '../common/waiting.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
@@ -61,8 +55,12 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
   } catch (error) {
     if (!isDiskFault(error) && !isTimeout(error)) throw error;
     const [, spare] = controlSockets(socket);
-    await makeDirectory(dirname(spare));
-    await serveControl(routes, spare, lifecycle);
+    await makeSpareDirectory()
+      .then(() => serveControl(routes, spare, lifecycle))
+      .catch((failure: unknown) => {
+        // Not every user may write to /run. The error of the disk lets the gateway wait for it.
+        throw codesOf(failure).includes('EACCES') ? error : failure;
+      });
     deps.logger.warn('cannot create the control socket. Commands find the daemon at another path', { spare, error });
   }
   if (listen === '' || deps.isOffline) return;

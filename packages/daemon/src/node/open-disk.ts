@@ -1,4 +1,4 @@
-import { access, readdir, rename } from 'node:fs/promises';
+import { access, readdir, realpath, rename } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { createCompute } from '@quarry/image';
@@ -50,7 +50,8 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
   const storeDirectory = join(dataDirectory, 'store');
   const options = {
     directory: storeDirectory,
-    spareIndex: sparePath(storeDirectory),
+    // The index has the lock, so each name of the directory must lead to the same index.
+    spareIndex: sparePath(join(await realpath(dataDirectory).catch(() => dataDirectory), 'store')),
     reservePart: config.store.minFree,
     // Idle files of the store must not take the descriptors that connections to Nova and Glance need.
     maxOpenFiles: Math.min(storeDefaults.maxOpenFiles, Math.floor((openFileLimit() ?? Infinity) / 16)),

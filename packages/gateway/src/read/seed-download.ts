@@ -68,6 +68,10 @@ export interface SlowClientOptions {
    * Whether other hosts wait for the image that is being read. While none does, the read goes at the client's speed.
    */
   readonly isAwaited: () => boolean;
+  /** Resolves when this host has the image, or the ingest has failed. */
+  readonly stored: Promise<void>;
+  /** How long the client waits for `stored` after the end of the read. The disk may hang. */
+  readonly storeMs: number;
   /** The bytes from `at` on, for a client that was left behind; called when it wants them. */
   readonly rest: (at: number) => AsyncIterable<Uint8Array>;
 }
@@ -79,13 +83,14 @@ export interface SlowClientOptions {
 export async function* withoutSlowClient(
   bytes: AsyncIterable<Uint8Array>,
   { clock }: { readonly clock: Clock },
-  { graceMs, maxHeldShare, isAwaited, rest }: SlowClientOptions,
+  { graceMs, maxHeldShare, isAwaited, stored, storeMs, rest }: SlowClientOptions,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const source = bytes[Symbol.asyncIterator]();
   const beganMs = clock.now();
   let heldMs = 0;
   let at = 0;
-  let isLeft = false;
+  /** The read without the client. */
+  let alone: Promise<void> | undefined;
   const readOn = async (): Promise<void> => {
     while ((await source.next()).done !== true);
   };
@@ -97,14 +102,13 @@ export async function* withoutSlowClient(
         cancel = clock.after(graceMs, look);
         return;
       }
-      isLeft = true;
-      readOn().catch(() => {}); // after a failure, `rest` finds another source
+      alone = readOn().catch(() => {}); // after a failure, `rest` finds another source
     };
     let cancel = clock.after(Math.max(0, leftMs), look);
     return () => cancel();
   };
   try {
-    while (!isLeft) {
+    while (!alone) {
       const { done, value } = await source.next();
       if (done === true) return;
       at += value.length;
@@ -118,7 +122,10 @@ export async function* withoutSlowClient(
       heldMs += clock.now() - startMs;
     }
   } finally {
-    if (!isLeft) await source.return?.();
+    if (!alone) await source.return?.();
   }
+  const waited = new AbortController();
+  await Promise.race([stored, alone.then(() => clock.sleep(storeMs, { signal: waited.signal }))]);
+  waited.abort();
   yield* rest(at);
 }

@@ -123,13 +123,13 @@ export class FileRequest {
     if (answer?.header('content-length') !== undefined) writeHeadOf(response, answer);
     else this.#writeHead(allowed);
     if (!seeded) return await this.#writeBody(bytes, recycle);
-    // By the time a slow client wants the rest, this host has the image, or the ingest has failed.
-    const open = (at: number): Promise<OpenedImage> => seeded.ended.then(() => this.#open(allowed, origin, { at }));
+    const open = (at: number): Promise<OpenedImage> => this.#open(allowed, origin, { at });
     const rest = async function* (at: number): AsyncGenerator<Uint8Array, void, undefined> {
       if (at < allowed.range.length) yield* (await open(at)).bytes;
     };
-    const { clientGraceMs: graceMs, clientShare: maxHeldShare } = this.#deps.numbers;
-    const slowClient = { graceMs, maxHeldShare, isAwaited: () => claim.isAwaited(), rest };
+    const { clientGraceMs: graceMs, clientShare: maxHeldShare, stallMs } = this.#deps.numbers;
+    const ingest = { stored: seeded.ended, storeMs: stallMs };
+    const slowClient = { graceMs, maxHeldShare, ...ingest, isAwaited: () => claim.isAwaited(), rest };
     await this.#writeBody(withoutSlowClient(seeded.bytes, this.#deps, slowClient), seeded.done);
   }
 

@@ -3,6 +3,7 @@ import { Readable } from 'node:stream';
 import type { ImageHash } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { HandlerDeps } from '../exchange.ts';
+import { GatewayError } from '../gateway-error.ts';
 import type { Spool, SpoolFile } from '../spool.ts';
 import { tokenExpires } from '../token-expiry.ts';
 import { putImage, streamUpload, type PutAnswer, type Upload, type UploadSource } from './put-image.ts';
@@ -25,7 +26,7 @@ const BROKEN_OFF = new Set([
  * will refuse it, or if the spool runs out of space.
  */
 export async function spoolUpload(deps: SpoolUploadDeps, upload: Upload): Promise<PutAnswer> {
-  const { spool, logger } = deps;
+  const { logger } = deps;
   const { client, shown, exchange } = upload;
   const { request, signal } = exchange;
   const length = request.headers['content-length'];
@@ -41,7 +42,7 @@ export async function spoolUpload(deps: SpoolUploadDeps, upload: Upload): Promis
   };
   let file: SpoolFile;
   try {
-    file = await spool.create(length === undefined ? undefined : Number(length));
+    file = await createInTime(deps, length === undefined ? undefined : Number(length));
   } catch (error) {
     tooLittle(error);
     return await streamUpload(deps, upload, client);
@@ -88,6 +89,18 @@ export async function spoolUpload(deps: SpoolUploadDeps, upload: Upload): Promis
     signal.removeEventListener('abort', onAbort);
     spooling.abort(new Error('the upload has ended'));
   }
+}
+
+/** @throws GatewayError GATEWAY_NO_SPOOL, also if the disk hangs */
+function createInTime({ spool, clock, numbers }: SpoolUploadDeps, bytes: number | undefined): Promise<SpoolFile> {
+  return new Promise((resolve, reject) => {
+    const creating = spool.create(bytes);
+    const cancel = clock.after(numbers.diskWaitMs, () => {
+      reject(new GatewayError('GATEWAY_NO_SPOOL', `the disk has not answered for ${numbers.diskWaitMs / 1000} s`));
+      creating.then((file) => file.release()).catch(() => {}); // the upload does not need it any more
+    });
+    void creating.then(resolve, reject).finally(cancel);
+  });
 }
 
 /** Joins the spooled data, the block that did not fit, and the rest of the client's body. Can be read once. */

@@ -7,7 +7,7 @@ const BLOCKS = 100;
 const blockOf = (i: number): Uint8Array => Uint8Array.of(i);
 
 /** An image of a hundred bytes that is read for a client and, if they wait, for other hosts. */
-function read(clock: VirtualClock, isAwaited: boolean) {
+function read(clock: VirtualClock, isAwaited: boolean, stored = Promise.resolve()) {
   const seen = { blocks: 0, restFrom: -1, isLeft: false };
   const source = (async function* () {
     try {
@@ -20,7 +20,7 @@ function read(clock: VirtualClock, isAwaited: boolean) {
     seen.restFrom = at;
     for (let i = at; i < BLOCKS; i += 1) yield blockOf(i);
   };
-  const options = { graceMs: 1000, maxHeldShare: 0.2, isAwaited: () => isAwaited, rest };
+  const options = { graceMs: 1000, maxHeldShare: 0.2, isAwaited: () => isAwaited, stored, storeMs: 5000, rest };
   return { seen, bytes: withoutSlowClient(source, { clock }, options) };
 }
 
@@ -72,4 +72,16 @@ test('a client that leaves ends the read', async () => {
   await bytes.return();
   expect(seen.isLeft).toBe(true);
   expect(clock.pending).toBe(0);
+});
+
+test('a client that was left behind waits for the ingest, but not for a disk that hangs', async () => {
+  const clock = createVirtualClock();
+  const { seen, bytes } = read(clock, true, new Promise(() => {}));
+  await bytes.next();
+  await clock.advance(2000);
+  const rest = collect(bytes, async () => {});
+  await clock.advance(4000);
+  expect(seen.restFrom).toBe(-1);
+  await clock.advance(2000);
+  expect(await rest).toEqual(everything.slice(1));
 });

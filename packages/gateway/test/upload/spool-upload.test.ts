@@ -47,6 +47,14 @@ describe('a spooled upload', () => {
     expect(await uploaded()).toMatchObject({ status: 204, seeded: 'seeded' });
   });
 
+  test('goes directly to Glance if the disk hangs', async () => {
+    spool = await openSpool({ logger: silentLogger }, { directory, maxBytes: MIB, reserveBytes: 0 });
+    running = await startUploadGateway({ diskWaitMs: 1, spool: { create: () => new Promise(() => {}) } });
+    const { id } = running.glance.add();
+    expect((await running.put(id, MIB)).status).toBe(204);
+    expect(running.glance.data.get(id)?.equals(Buffer.concat([...blocks(MIB)]))).toBe(true);
+  });
+
   test.for([
     ['answers 503', (scene) => scene.answer(503)],
     [

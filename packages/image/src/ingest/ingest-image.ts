@@ -179,7 +179,8 @@ export async function ingestImage(
     try {
       await syncing;
       await catalog.putManifest(manifest, { signal });
-      if (hash) await catalog.markVerified(manifest.id, hash, { signal, isDurable: false });
+      // The mark only saves hashing. It may give up on a busy disk, where the record still succeeds.
+      if (hash) await catalog.markVerified(manifest.id, hash, { signal, isDurable: false }).catch(() => {});
       await catalog.putRecord(record, { signal });
       await keepShared(store, manifest);
     } catch (error) {

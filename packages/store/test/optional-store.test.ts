@@ -1,0 +1,45 @@
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { sampleManifest } from '@quarry/content/conformance';
+import { createVirtualClock, isDiskFault, silentLogger } from '@quarry/runtime';
+import { Level } from 'level';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { openOptionalStore } from '../src/index.ts';
+
+async function openStore(directory?: string) {
+  const root = directory ?? (await mkdtemp(join(tmpdir(), 'quarry-optional-')));
+  onTestFinished(() => rm(root, { recursive: true, force: true }));
+  const clock = createVirtualClock();
+  const deps = { clock, logger: silentLogger, onFault() {} };
+  const store = await openOptionalStore(deps, { directory: root, hangMs: 3000 });
+  onTestFinished(() => store.close());
+  return { store, clock, root };
+}
+
+test('a second user of the directory is refused', async () => {
+  const { root } = await openStore();
+  await expect(openStore(root)).rejects.toMatchObject({ code: 'STORE_LOCKED' });
+});
+
+test('a file system without locks is a fault of the disk', async () => {
+  const error = Object.assign(new Error('IO error: lock /index/LOCK: No locks available'), { code: 'LEVEL_LOCKED' });
+  const spy = vi.spyOn(Level.prototype, 'open').mockRejectedValue(error);
+  onTestFinished(() => spy.mockRestore());
+  const { store } = await openStore();
+  expect(isDiskFault(store.loss().reason)).toBe(true);
+});
+
+test('a slow sync neither fails the publication of an image nor sends downloads to the origin', async () => {
+  const { store, clock } = await openStore();
+  const synced = Promise.withResolvers<void>();
+  const batch = { put() {}, write: () => synced.promise };
+  const spy = vi.spyOn(Level.prototype, 'batch').mockReturnValueOnce(batch as never);
+  onTestFinished(() => spy.mockRestore());
+  const putting = store.images.putManifest(sampleManifest(1));
+  await clock.advance(4000);
+  const isFailing = store.isFailing();
+  synced.resolve();
+  await putting;
+  expect(isFailing).toBe(false);
+});
