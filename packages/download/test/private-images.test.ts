@@ -1,7 +1,7 @@
 // The manifest of a private image opens only that image, and a descriptor of guesses finds nothing.
 import { createHash } from 'node:crypto';
 import { chunkNeeds, countChunks, createPackDescriptor, digestOf, domain, fullChunkSet } from '@quarry/content';
-import { imageRef, packSalt, publicDomain, signImageRecord } from '@quarry/content';
+import { imageRef, packSalt, publicDomain, signImageRecord, verifyPiece } from '@quarry/content';
 import type { Manifest, PackDescriptor } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import type { ImageSource } from '@quarry/image';
@@ -15,7 +15,8 @@ import { streamOf } from '../../image/test/support/streams.ts';
 import { createTestNode } from '../../image/test/support/test-node.ts';
 import type { TestNode } from '../../image/test/support/test-node.ts';
 import { fetchImage } from '../src/index.ts';
-import { planFetch } from '../src/swarming/plan-fetch.ts';
+import { copyLocal } from '../src/swarming/copy-local.ts';
+import { planFetch, type PackCopies } from '../src/swarming/plan-fetch.ts';
 
 const CHUNK = 65536;
 const project = domain('project:a');
@@ -117,4 +118,44 @@ test('a seeder that reads a snapshot uses the packs of its copy, but not those t
   await seeder.catalog.putRecord(await signImageRecord(claims, shelver.signer));
   const { manifest } = await ingest(seeder, 'other', other, { expectedHash: hashOf(other) });
   expect(manifest.packs).not.toContain(uploaded.manifest.packs[0]);
+});
+
+test('a descriptor with a false length does not make a host delete the chunk that it names', async () => {
+  const node = createTestNode();
+  const { manifest } = await ingest(node, 'original', [0, 1], { domain: publicDomain });
+  const digests = Buffer.concat([0, 1].map((at) => digestOf(diskOf([at]))));
+  for (const lengths of [
+    [CHUNK - 1, CHUNK],
+    [CHUNK + 1, CHUNK - 1],
+  ]) {
+    const forged = createPackDescriptor({ domain: project, digests, lengths, salt: packSalt(digests, digests, []) });
+    const { copies } = await planFetch(node, new Map([[forged.id, fullChunkSet(2)]]), () => forged);
+    await node.store.addPack(forged);
+    expect(await copyLocal(node, forged, copies[0] as PackCopies)).toContain(1);
+    expect((await readImage(node, manifest)).equals(diskOf([0, 1]))).toBe(true);
+    await node.store.discard([forged.id]);
+  }
+});
+
+test('a host that reads an image again does not take a pack with a copied salt for its own', async () => {
+  const node = createTestNode();
+  const { manifest } = await ingest(node, 'image', [0, 1]);
+  const [{ salt }] = (await descriptorsOf(node, manifest)) as [PackDescriptor];
+  await node.store.discard(manifest.packs);
+  const digests = Buffer.concat([1, 0].map((at) => digestOf(diskOf([at]))));
+  const forged = createPackDescriptor({ domain: project, digests, lengths: [CHUNK, CHUNK], salt });
+  await node.store.addPack(forged);
+  await node.store.writePiece(verifyPiece(forged, 0, 0b11, diskOf([1, 0])));
+  const again = await ingest(node, 'image', [0, 1]);
+  expect((await readImage(node, again.manifest)).equals(diskOf([0, 1]))).toBe(true);
+});
+
+test('a host copies from the private original, however many similar snapshots the seeder has', async () => {
+  const seeder = createTestNode();
+  const host = createFetchNode(seeder, [seeder]);
+  const { record } = await ingest(seeder, 'original', [0, 1, 2], { hash: 'sha512' });
+  await fetchImage(host, record, { expectedHash: hashOf([0, 1, 2]) });
+  for (let i = 0; i < 30; i += 1) await ingest(seeder, `sibling-${i}`, [0, 1, 2, 3]);
+  const [pack] = await descriptorsOf(seeder, (await ingest(seeder, 'snapshot', [0, 1, 2, 3, 4])).manifest);
+  expect(await copiedBy(host, pack as PackDescriptor)).toBe(3);
 });

@@ -1,4 +1,12 @@
-import { addChunk, ContentError, createChunkSet, verifyPiece } from '@quarry/content';
+import {
+  addChunk,
+  chunkDigest,
+  ContentError,
+  createChunkSet,
+  digestEquals,
+  digestOf,
+  verifyPiece,
+} from '@quarry/content';
 import type { ChunkLocation, PackDescriptor, PackStore, VerifiedPiece } from '@quarry/content';
 import { errorCode, type Logger } from '@quarry/runtime';
 import { storeFailure } from '@quarry/image';
@@ -84,18 +92,22 @@ async function verifyCopies(
       const bad =
         error instanceof ContentError ? left.find(({ chunk }) => chunk === error.details['chunk']) : undefined;
       if (!bad) throw error;
-      await dropBad(deps, bad.from, signal);
+      await dropIfDamaged(deps, bad.from, chunkDigest(descriptor, bad.chunk), signal);
       left = left.filter((copy) => copy !== bad);
     }
   }
   return undefined;
 }
 
-async function dropBad(
+/** Reads the chunk again by itself, because another host wrote the descriptor, and its lengths may be false. */
+async function dropIfDamaged(
   { store, logger }: CopyDeps,
   { pack, chunk }: ChunkLocation,
+  digest: Uint8Array,
   signal: AbortSignal | undefined,
 ): Promise<void> {
+  const bytes = await store.readChunks(pack, chunk, 1, { signal }).catch(() => undefined);
+  if (!bytes || digestEquals(digestOf(bytes), digest)) return;
   logger.warn('a chunk in the store is damaged', { pack, chunk });
   const present = store.present(pack);
   if (!present) return;

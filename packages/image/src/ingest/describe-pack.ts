@@ -22,14 +22,20 @@ export async function describePack(
     counts.set(pack, (counts.get(pack) ?? 0) + 1);
     return false; // the search continues with the other packs that have the chunk
   };
-  await store.findChunks(Buffer.concat(sample), { domains: [parts.domain], where: count, signal });
+  const [digests, domains] = [Buffer.concat(sample), [parts.domain]];
+  await store.findChunks(digests, { domains, where: count, signal });
   if (counts.size === 0) return alone;
   const ranked = [...counts].sort((a, b) => b[1] - a[1]);
   // The same image gets the same pack again, although the store has changed since.
   for (const [pack, found] of ranked) {
     const earlier = found === ranked[0]?.[1] ? await store.findPack(pack, { signal }) : undefined;
-    if (earlier?.salt && alone.salt && isSameOwnSalt(earlier.salt, alone.salt)) return earlier;
+    if (!earlier?.salt || !alone.salt || !isSameOwnSalt(earlier.salt, alone.salt)) continue;
+    // A reader of that pack can copy its salt into a pack with other chunks.
+    if (createPackDescriptor({ ...parts, salt: earlier.salt }).id === pack) return earlier;
   }
+  // The oldest pack with a chunk is usually that of the original image, which more hosts have than any snapshot.
+  const oldest = new Set((await store.findChunks(digests, { domains, signal })).map((location) => location?.pack));
+  ranked.sort(([a], [b]) => Number(oldest.has(b)) - Number(oldest.has(a)));
   const sources = ranked.flatMap(([pack]) => {
     const access = store.access(pack);
     return access?.kind === 'secret' ? [access.secret] : [];
