@@ -121,12 +121,12 @@ describeWithGlance('quarry scan of Glance', () => {
     const [base, red, ...blue] = images.map((image) => image.path) as [string, string, ...string[]];
     const countUnique = async (paths: readonly string[]): Promise<number> =>
       (await uniqueBytes([], paths, 'fixed-64k')).bytes;
-    const within = await Promise.all([[base], [base, red], [base, ...blue]].map(countUnique));
-    const [publicBytes = 0, withRed = 0, withBlue = 0] = within;
+    const within = await Promise.all([[base], ...[red, ...blue].map((path) => [base, path])].map(countUnique));
+    const [publicBytes = 0, withRed = 0, ...withBlue] = within;
     expect(Object.fromEntries(report.domains.map((found) => [found.domain, found.uniqueBytes]))).toEqual({
       public: publicBytes,
       'project:red': withRed - publicBytes,
-      'project:blue': withBlue - publicBytes,
+      'project:blue': withBlue.reduce((sum, bytes) => sum + bytes - publicBytes, 0),
     });
     const all = await countUnique(images.map((image) => image.path));
     expect(report.uniqueBytes - report.behindBordersBytes).toBe(all);

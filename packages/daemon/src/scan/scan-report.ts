@@ -25,7 +25,7 @@ export interface StormEstimate extends StormPlan {
   readonly today: StormCase;
   /** With Quarry, if no host has any data. */
   readonly cold: StormCase;
-  /** With Quarry, if all hosts have the data that images share. */
+  /** With Quarry, if all hosts have the public data that images share. */
   readonly baseCached: StormCase;
 }
 
@@ -104,9 +104,9 @@ function dedupText({ domains, uniqueBytes, readBytes, zeroBytes, ...report }: Sc
   const lines = [textTable(['domain', 'images', 'size', 'zeros', 'unique', 'dedup'], rows)];
   if (report.images.read < report.images.found)
     lines.push(`all ${report.images.found} images: ${between(report.allUniqueBytes)} unique`);
-  if (domains.length > 1)
+  if (report.behindBordersBytes > 0)
     lines.push(
-      `${formatBytes(report.behindBordersBytes)} are stored more than once, because projects never share data`,
+      `${formatBytes(report.behindBordersBytes)} are stored more than once, because private images share only public data`,
     );
   return lines.join('\n');
 }

@@ -19,7 +19,7 @@ export interface ScanReport {
   readonly ownBytes: number;
   /** The same as `uniqueBytes` for all images. A range if not all were read. */
   readonly allUniqueBytes: { readonly least: number; readonly most: number };
-  /** Content that several projects have but may not share. */
+  /** Content that several private images have but may not share. */
   readonly behindBordersBytes: number;
   /** Sampling interval: one in n chunks is counted, chosen by its digest. */
   readonly keptOneIn: number;
@@ -33,7 +33,7 @@ interface DomainReport {
   readonly images: number;
   readonly imageBytes: number;
   readonly zeroBytes: number;
-  /** Chunks that were new in this domain, and not public. */
+  /** Chunks of the images of this domain. Public chunks count only in the public domain. */
   readonly uniqueBytes: number;
 }
 
@@ -147,11 +147,11 @@ function domainReports(
 
 interface TableEntry {
   readonly bytes: number;
-  /** The first image that had it. */
+  /** The first image of the domain that had it. */
   readonly image: number;
-  /** Images of the domain that have it, or all images if it is public. */
+  /** Images that use this copy: one, unless it is public. */
   readonly images: number;
-  /** Another project has the same chunk, and this one may not use it. */
+  /** Another private image has the same chunk, and this one may not use it. */
   readonly isBehindBorder: boolean;
 }
 
@@ -172,7 +172,7 @@ export type DigestTable = ReturnType<typeof createDigestTable>;
 /**
  * The chunks that a scan has seen. When there are too many, the table keeps only half of the digests, chosen by their
  * last bits, then a quarter, and so on. Every occurrence of a kept chunk is counted, so figures times 2^level are
- * unbiased. A chunk counts once in each domain that has it, as in the store. Public chunks belong to all domains.
+ * unbiased. A chunk counts once for each private image that has it, as in the store, unless it is public.
  * `domainOf` returns a small number for the domain of an image. 0 is the public domain. A chunk counts once towards
  * `maxChunks` for each domain that has it.
  */
@@ -215,7 +215,7 @@ export function createDigestTable(maxChunks: number, domainOf: (image: number) =
     get level(): number {
       return level;
     },
-    /** Every chunk that Quarry would store, once in each domain. */
+    /** Every chunk that Quarry would store, once if it is public, and otherwise once for each image. */
     *entries(): IterableIterator<TableEntry> {
       for (const first of chunks.values()) {
         const holders: Holder[] = [];
@@ -223,7 +223,10 @@ export function createDigestTable(maxChunks: number, domainOf: (image: number) =
         const shared = holders.find(({ domain }) => domain === PUBLIC);
         const images = holders.reduce((sum, holder) => sum + holder.images, 0);
         if (shared) yield { bytes: first.bytes, image: shared.image, images, isBehindBorder: false };
-        else for (const each of holders) yield { ...each, bytes: first.bytes, isBehindBorder: each !== first };
+        for (const each of shared ? [] : holders) {
+          for (let copy = 0; copy < each.images; copy += 1)
+            yield { bytes: first.bytes, image: each.image, images: 1, isBehindBorder: each !== first || copy > 0 };
+        }
       }
     },
   };

@@ -19,14 +19,14 @@ function addAll(table: DigestTable, store: readonly Image[]): void {
 }
 
 /**
- * The rule, computed slowly: content of a public image may be shared with all, other content only within its project.
+ * The rule, computed slowly: content of a public image may be shared with all, other content with no image.
  */
 function storedBy(store: readonly Image[]): string[] {
   const publicChunks = new Set(store.flatMap(({ domain, chunks }) => (domain === 0 ? chunks : [])));
   const holders = new Map<string, Set<number>>();
-  for (const [number, { domain, chunks }] of store.entries()) {
+  for (const [number, { chunks }] of store.entries()) {
     for (const chunk of chunks) {
-      const key = `${chunk} in ${publicChunks.has(chunk) ? 0 : domain}`;
+      const key = `${chunk} in ${publicChunks.has(chunk) ? 'public' : number}`;
       holders.set(key, (holders.get(key) ?? new Set()).add(number));
     }
   }
@@ -34,7 +34,7 @@ function storedBy(store: readonly Image[]): string[] {
 }
 
 describe('the table of digests', () => {
-  test('has each chunk once in each domain, whatever the order of images, and counts who has it', () => {
+  test('has a public chunk once and any other once for each image, whatever the order of images, and counts who has it', () => {
     fc.assert(
       fc.property(images, (store) => {
         const table = createDigestTable(1000, (i) => store[i]?.domain ?? 0);
