@@ -1,16 +1,21 @@
 // Hosts on one switch, with default addresses and ports. One has only IPv4, one only IPv6, and the seeder has both.
+import { spawnSync } from 'node:child_process';
 import { cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
-import { newNetworkPrefix, removeNetwork } from '../../packages/storm/src/network/namespaces.ts';
+import { netOption, newNetworkPrefix, removeNetwork } from '../../packages/storm/src/network/namespaces.ts';
 import { nodeCommand, runToEnd, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import type { RunningProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { daemonScript } from './support/cluster.ts';
 import { until } from './support/until.ts';
+
+/** A kernel or a container may have no IPv6. Then all hosts use IPv4. */
+const hasIPv6 = spawnSync('unshare', ['--net', 'ip', 'addr', 'add', '2a00:1::1/64', 'dev', 'lo']).status === 0;
+const SIX = hasIPv6 ? '2a00:1::3/64' : '11.0.0.3/24';
 
 describeWithNetwork('a cluster in a real network', () => {
   const lifecycle = createLifecycle();
@@ -20,7 +25,7 @@ describeWithNetwork('a cluster in a real network', () => {
   let [root, net] = ['', ''];
 
   const ip = (host: string, ...lines: string[]) =>
-    runToEnd(['ip', '-n', net + host, '-batch', '-'], { input: `${lines.join('\n')}\n` });
+    runToEnd(['nsenter', netOption(net + host), 'ip', '-batch', '-'], { input: `${lines.join('\n')}\n` });
   /** Each host has `virbr0` with the same address. `before` are commands that come before its real interface. */
   const addHost = async (host: string, addresses: string[], before: string[] = []): Promise<void> => {
     await runToEnd(['ip', 'netns', 'add', net + host]);
@@ -36,15 +41,15 @@ describeWithNetwork('a cluster in a real network', () => {
     await ip('switch', `link set to-${host} master br0 up`);
   };
   const command = (host: string, ...words: string[]) => [
-    'ip',
-    'netns',
-    'exec',
-    net + host,
+    'nsenter',
+    netOption(net + host),
     ...nodeCommand(daemonScript, ...words, '--data', join(root, host)),
   ];
   const run = async (host: string, ...words: string[]) => (await runToEnd(command(host, ...words), { signal })).stdout;
   const start = async (host: string, ...words: string[]): Promise<void> => {
-    const daemon = startProcess(host, command(host, ...words), { signal });
+    // A clone under systemd does not restart by itself.
+    const env = { ...process.env, NOTIFY_SOCKET: undefined };
+    const daemon = startProcess(host, command(host, ...words), { signal, env });
     daemons.set(host, daemon);
     await daemon.findLine((line) => line.startsWith(words[0] === 'seed' ? 'seeded' : 'ready'));
   };
@@ -68,16 +73,20 @@ describeWithNetwork('a cluster in a real network', () => {
     await ip('switch', 'link add br0 up type bridge');
     const many = Array.from({ length: 200 }, (_, i) => `addr add 10.99.0.${i + 1}/32 dev many`);
     // The addresses are public ones, which libp2p does not announce by itself.
-    await addHost('seeder', ['11.0.0.1/24', '2a00:1::1/64'], ['link add many up type bridge', ...many]);
+    await addHost(
+      'seeder',
+      ['11.0.0.1/24', ...(hasIPv6 ? ['2a00:1::1/64'] : [])],
+      ['link add many up type bridge', ...many],
+    );
     await addHost('four', ['11.0.0.2/24'], ['link add many up type bridge', ...many]);
-    await addHost('six', ['2a00:1::3/64']);
-    await addHost('clone', ['11.0.0.4/24']);
+    await addHost('six', [SIX]);
+    await addHost('clone', ['11.0.0.4/24'], ['link add many up type bridge', ...many]);
     await start('seeder', 'seed', join(root, 'images'), '--drain', '0s');
     await writeFile(join(root, 'token'), /qjoin\S+/.exec(await run('seeder', 'join', '--show'))?.[0] ?? '');
     for (const host of ['four', 'six']) await writeFile(join(root, `${host}.toml`), '');
-    await Promise.all(
-      ['four', 'six'].map((host) => start(host, 'join', '--token-file', join(root, 'token'), ...config(host))),
-    );
+    // `quarry join` gives up after seconds, and a busy machine may need longer.
+    const joins = (host: string) => start(host, 'join', '--token-file', join(root, 'token'), ...config(host));
+    await Promise.all(['four', 'six'].map((host) => until(() => joins(host).then(() => true))));
   });
   afterAll(async () => {
     await lifecycle.close();
@@ -92,7 +101,7 @@ describeWithNetwork('a cluster in a real network', () => {
     }
     const { members } = (await status('seeder')).swarm;
     const first = members.map(({ addresses }) => addresses[0]?.split('/')[2]);
-    expect(new Set(first)).toEqual(new Set(['11.0.0.2', '2a00:1::3']));
+    expect(new Set(first)).toEqual(new Set(['11.0.0.2', SIX.split('/')[0]]));
   });
 
   test.for(['four', 'seeder'])(
@@ -112,9 +121,12 @@ describeWithNetwork('a cluster in a real network', () => {
   );
 
   test('the hosts find a seeder that has new addresses', async () => {
+    // The seeder calls the members that it has saved, and a clone has had the place of one.
+    await untilSeeder('four', 3);
+    await until(async () => (await readFile(join(root, 'seeder', 'members.json'), 'utf8')).includes('/11.0.0.2/'));
     await daemons.get('seeder')?.stop();
     await ip('seeder', 'addr flush dev eth0 scope global', 'addr add 11.0.0.9/24 dev eth0');
-    await ip('seeder', 'addr add 2a00:1::9/64 dev eth0 nodad');
+    if (hasIPv6) await ip('seeder', 'addr add 2a00:1::9/64 dev eth0 nodad');
     await start('seeder', 'seed', join(root, 'images'), '--drain', '0s');
     for (const host of ['four', 'six']) {
       await untilSeeder(host, 3);

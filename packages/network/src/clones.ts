@@ -37,11 +37,20 @@ const CONTEXT = Buffer.from('quarry clone check v1\0');
 const NONCE_BYTES = 16;
 const LIMITS = { maxMessageBytes: 64, maxQueuedBytes: 1024 };
 const TIMEOUT_MS = 10_000;
+/** A comparison can time out while many clones start at once, and the host in the middle does not see the result. */
+const ROUNDS = 3;
+const PAUSE_MS = 15_000;
 
 /** Compares the connections of other hosts from now on. Returns the handler of `CLONE_PROTOCOL`. */
 export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, connection: Connection) => void {
   const { node, identity, clock, random } = deps;
   const compared = new WeakMap<Connection, Connection>();
+  const compare = async (older: Connection, newer: Connection): Promise<void> => {
+    for (let round = 0; round < ROUNDS && older.status === 'open' && newer.status === 'open'; round += 1) {
+      await introduce(deps, older, newer);
+      await clock.sleep(PAUSE_MS, { signal: deps.closing });
+    }
+  };
   // Of many clones, one leaves after each comparison. Then the next two are compared.
   for (const event of ['connection:open', 'connection:close'] as const)
     node.addEventListener(event, ({ detail }) => {
@@ -49,7 +58,7 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
       const [older, newer] = open.slice(-2);
       if (!older || !newer || compared.get(newer) === older || deps.closing.aborted) return;
       compared.set(newer, older);
-      void introduce(deps, older, newer);
+      compare(older, newer).catch(() => {}); // the network has closed
     });
 
   // The lower greeting keeps the identity: first by rank, then by the start of the process.

@@ -1,30 +1,31 @@
-import type { LookupAddress } from 'node:dns';
-import { lookup } from 'node:dns/promises';
 import { once } from 'node:events';
 import { connect, isIP } from 'node:net';
 import { multiaddr } from '@multiformats/multiaddr';
 import type { Multiaddr } from '@multiformats/multiaddr';
-import { createSemaphore, unlessAborted } from '@quarry/runtime';
+import { createSemaphore } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { hostOfAddress } from './addresses.ts';
+import { resolveName } from './names.ts';
 
 /** Delay before the next address is tried too (RFC 8305). */
 const STAGGER_MS = 100;
 /** Maximum number of addresses that are tried for one peer, and for one name. */
 const MAX_TRIED = 32;
 
-/** A lookup cannot be cancelled and occupies a thread of Node's pool, so attempts share the running one. */
-const lookups = new Map<string, Promise<LookupAddress[]>>();
-
 /**
  * Calls `dial` with one address after the other until it succeeds, in the order in which they accept a TCP connection.
  * So addresses that drop packets do not delay the others, and only one handshake runs at a time. A name stands for all
  * IP addresses that it has now. Rejects with the error, or with nested AggregateErrors.
+ * `configured` has the hosts that the configuration names.
  */
 export async function dialFirst<T>(
   addresses: readonly Multiaddr[],
   dial: (address: Multiaddr) => Promise<T>,
-  { clock, signal: outer }: Abortable & { readonly clock: Clock },
+  {
+    clock,
+    configured,
+    signal: outer,
+  }: Abortable & { readonly clock: Clock; readonly configured: ReadonlySet<unknown> },
 ): Promise<T> {
   const done = new AbortController();
   const signal = AbortSignal.any([outer, done.signal]);
@@ -43,7 +44,7 @@ export async function dialFirst<T>(
     const host = hostOfAddress(address) ?? '';
     const rest = address.getComponents().slice(1);
     if (!isIP(host)) {
-      const found = await unlessAborted(resolve(host), { signal });
+      const found = await resolveName(host, { isConfigured: configured.has(host), signal });
       const numeric = found.map((one) => multiaddr(`/ip${one.family}/${one.address}`).encapsulate(multiaddr(rest)));
       return await tryAll(numeric, hasOthers);
     }
@@ -56,12 +57,6 @@ export async function dialFirst<T>(
     return await handshakes.run(shakeHands, { signal });
   };
   return await tryAll(addresses, false);
-}
-
-function resolve(name: string): Promise<LookupAddress[]> {
-  const running = lookups.get(name) ?? lookup(name, { all: true }).finally(() => lookups.delete(name));
-  lookups.set(name, running);
-  return running;
 }
 
 async function probe(host: string, port: number, signal: AbortSignal): Promise<void> {

@@ -3,7 +3,7 @@ import type { Multiaddr } from '@multiformats/multiaddr';
 import type { PeerId } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
-import { groupByPeer, parseAddress, peerIdOf, peerOfAddress, toLibp2pPeerId } from './addresses.ts';
+import { groupByPeer, hostOfAddress, parseAddress, peerIdOf, peerOfAddress, toLibp2pPeerId } from './addresses.ts';
 import { otherClusterMessage } from './cluster-noise.ts';
 import type { ConnectedPeers } from './connected-peers.ts';
 import { withDeadline } from './deadlines.ts';
@@ -41,6 +41,7 @@ export function createDialler(deps: DiallerDeps, options: NetworkOptions): Diall
   const { node, clock, peers, closing } = deps;
   const unreachable = new Map<string, SwarmError>();
   const bootstrapPeers = new Map<string, PeerId>();
+  const configured = new Set(options.bootstrap.map(parseAddress).map(hostOfAddress));
   const usedAtMs = new WeakMap<Connection, number>();
   const markUsed = (connection: Connection): void => void usedAtMs.set(connection, clock.now());
 
@@ -63,7 +64,11 @@ export function createDialler(deps: DiallerDeps, options: NetworkOptions): Diall
         signal: signal ? AbortSignal.any([closing, signal]) : closing,
       };
       const connection = await withDeadline(clock, deadline, (ending) =>
-        dialFirst(addresses, (address) => node.dial(address, { signal: ending }), { clock, signal: ending }),
+        dialFirst(addresses, (address) => node.dial(address, { signal: ending }), {
+          clock,
+          configured,
+          signal: ending,
+        }),
       );
       markUsed(connection);
       return peerIdOf(connection.remotePeer);

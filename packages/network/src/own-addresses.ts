@@ -26,7 +26,7 @@ const hostOf = (multiaddr: string): string => multiaddr.split('/')[2] ?? '';
 
 /**
  * The multiaddrs that other hosts can most likely use, the best first. `proven` are IP addresses that are known to
- * work. The others take turns by interface and IP version, so that one interface with many addresses hides no other.
+ * work. The IP versions take turns, and so do the interfaces, so that one with many addresses hides no other.
  * Addresses of virtual interfaces count only if there are no better ones, and after them loopback addresses. Pure.
  */
 export function mostUseful(
@@ -37,20 +37,22 @@ export function mostUseful(
   const names = new Map(
     Object.entries(interfaces).flatMap(([name, own = []]) => own.map(({ address }) => [address, name] as const)),
   );
+  const working = new Set([...proven].map((host) => names.get(host)));
   const counts = new Map<string, number>();
+  const nextTurn = (group: string): number => counts.set(group, (counts.get(group) ?? 0) + 1).get(group) ?? 0;
   const ranked = addresses.map((address) => {
     const host = hostOf(address);
     const name = names.get(host) ?? host;
     if (LOCAL.test(host)) return { address, kind: 2, turn: 0 };
     if (proven.has(host)) return { address, kind: 0, turn: -1 };
-    const group = `${name} ${isIP(host)}`;
-    const turn = counts.get(group) ?? 0;
-    counts.set(group, turn + 1);
+    const turn = nextTurn(`${name} ${isIP(host)}`) - (working.has(name) ? 0.5 : 0);
     return { address, kind: Number(VIRTUAL.test(name)), turn };
   });
   const best = ranked.reduce((least, { kind }) => Math.min(least, kind), Infinity);
   return ranked
     .filter(({ kind }) => kind === best)
+    .sort((a, b) => a.turn - b.turn)
+    .map(({ address }) => ({ address, turn: nextTurn(`${isIP(hostOf(address))}`) }))
     .sort((a, b) => a.turn - b.turn)
     .map(({ address }) => address);
 }

@@ -26,9 +26,17 @@ test('an interface with many addresses hides neither another interface nor an IP
   fc.assert(
     fc.property(fc.integer({ min: 1, max: 500 }), (count) => {
       const chosen = choose({ lo, vips: many(count), eth0: ['10.0.0.7', '10.0.0.8', 'fd00::7'] });
-      expect(chosen.slice(0, 3)).toEqual(['10.99.0.0', '10.0.0.7', 'fd00::7']);
+      expect(chosen.slice(0, 3)).toEqual(['10.99.0.0', 'fd00::7', '10.0.0.7']);
     }),
   );
+});
+
+test('many interfaces hide neither an IP version nor the other address of an interface that works', () => {
+  const eth0 = ['10.0.0.7', 'fd00::7'];
+  const vlans = (more: (i: number) => string[]) =>
+    Object.fromEntries(many(40).map((host, i) => [`vlan${i}`, [host, ...more(i)]]));
+  expect(choose({ lo, ...vlans(() => []), eth0 }).slice(0, 2)).toContain('fd00::7');
+  expect(choose({ lo, ...vlans((i) => [`fd01::${i}`]), eth0 }, ['10.0.0.7']).slice(0, 2)).toEqual(eth0);
 });
 
 test('an address that is known to work comes first, whatever its interface is', () => {

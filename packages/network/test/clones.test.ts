@@ -37,6 +37,19 @@ test('of many clones only the oldest stays connected', async () => {
   expect(yielded()).toEqual([true, false, true, true, true]);
 });
 
+test('a comparison that has timed out is repeated', async () => {
+  const identity = await createIdentity(systemRandom);
+  const clock = createVirtualClock();
+  const witness = await startNode({}, { clock });
+  let signatures = 0;
+  const sign: Identity['sign'] = (bytes) => ((signatures += 1) <= 2 ? new Promise(() => {}) : identity.sign(bytes));
+  const hosts = [await startHost({ ...identity, sign }, 1000), await startHost({ ...identity, sign }, 2000)];
+  for (const { network } of hosts) await network.dial(witness.peerId, witness.addresses());
+  await until(() => signatures === 2);
+  await clock.advance(15_000);
+  await until(() => hosts[1]?.found[0]?.isThisHost === true);
+});
+
 /** One check of a host, in which a hostile peer plays the other end. */
 async function openCheck(hostile: Libp2pNetwork, victim: Libp2pNetwork) {
   await hostile.dial(victim.peerId, victim.addresses());

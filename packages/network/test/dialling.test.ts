@@ -1,8 +1,9 @@
+import dns from 'node:dns/promises';
 import { once } from 'node:events';
 import { createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
 import { createVirtualClock, systemRandom } from '@quarry/runtime';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { createIdentity } from '../src/index.ts';
 import type { Libp2pNetwork } from '../src/index.ts';
 import { connected, disconnected, roundTrip, startNode, startPair, until } from './nodes.ts';
@@ -63,6 +64,28 @@ describe('a dial', () => {
     await node.dial(other.peerId, ['/ip6/::1/tcp/1', bareAddress(node), bareAddress(wrong), named]);
     expect([node.peers(), node.hostOf(other.peerId)]).toEqual([[other.peerId], '127.0.0.1']);
   });
+});
+
+test('the names that a hostile host lists cause one lookup at a time, and do not delay a bootstrap name', async () => {
+  const hanging = Promise.withResolvers<[]>();
+  const asked: string[] = [];
+  const lookup = async (name: string) =>
+    name === 'seeder.test' ? [{ address: '127.0.0.1', family: 4 }] : (asked.push(name), await hanging.promise);
+  const spy = vi.spyOn(dns, 'lookup').mockImplementation(lookup as never);
+  onTestFinished(() => (hanging.resolve([]), spy.mockRestore()));
+  const [clock, seeder, hostile] = [createVirtualClock(), await startNode(), await createIdentity(systemRandom)];
+  const node = await startNode(
+    { bootstrap: [bareAddress(seeder).replace('ip4/127.0.0.1', 'dns/seeder.test')] },
+    { clock },
+  );
+  await until(() => node.bootstrapPeers().length === 1);
+  const names = Array.from({ length: 16 }, (_, i) => `/dns/${i}.hostile.test/tcp/1`);
+  const failed = expect(node.dial(hostile.peerId, names)).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
+  await clock.advance(8000);
+  await failed;
+  node.hangUp(seeder.peerId);
+  await node.dial(seeder.peerId, []);
+  expect(asked).toHaveLength(1);
 });
 
 test('a bootstrap peer counts as unreachable only if none of its addresses works', async () => {

@@ -523,6 +523,15 @@ describe('routes', () => {
     expect(b.transfer.figures().fallbacks).toBe(before);
   });
 
+  test('the name of a data port is resolved', async () => {
+    const pack = newPack();
+    await c.put(pack);
+    b.transfer.disconnect(c.peer);
+    const before = b.transfer.figures().fallbacks;
+    expect(await fetchFrom(withAddresses(c, `localhost:${c.port}`), pack)).toMatchObject({ outcome: 'complete' });
+    expect(b.transfer.figures().fallbacks).toBe(before);
+  });
+
   test('a silent data port is tried once, and libp2p carries the data', async () => {
     const sockets: Socket[] = [];
     const silent = createServer((socket) => sockets.push(socket));

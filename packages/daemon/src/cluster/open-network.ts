@@ -47,8 +47,10 @@ export async function openNetwork(
   lifecycle.onClose('the network', () => network.close());
   // A host does not dial its own peer id, so a clone of its bootstrap peer would stay alone. A guest connects to both.
   const own = network.addresses();
-  const namesakes = bootstrap.filter((address) => address.endsWith(`/p2p/${identity.peerId}`));
-  if (own.length > 0 && namesakes.length > 0 && !namesakes.some((address) => own.includes(address))) {
+  const namesakes = bootstrap.filter(
+    (address) => address.endsWith(`/p2p/${identity.peerId}`) && !own.includes(address),
+  );
+  if (own.length > 0 && namesakes.length > 0) {
     const { clock, random } = base;
     const guest = await createLibp2pNetwork(
       { identity: await createIdentity(random), clusterKey, clock, random, logger: silentLogger },

@@ -4,6 +4,7 @@ import { connect, createSecureContext } from 'node:tls';
 import type { ConnectionOptions, SecureContext } from 'node:tls';
 import type { MessagePort } from 'node:worker_threads';
 import type { PeerId } from '@quarry/content';
+import { resolveName } from '@quarry/network/messages';
 import type { Endpoint } from '../data-addresses.ts';
 import { portStream } from '../port-stream.ts';
 import { KEEP_ALIVE_MS } from './data-port.ts';
@@ -29,8 +30,17 @@ export function connectTls(
   onReady: () => void,
 ): Connection {
   // Node passes `onread` to the socket, although its types do not declare that.
-  const options: ConnectionOptions & { readonly onread: OnReadOpts } = {
+  const options: ConnectionOptions & { readonly onread: OnReadOpts; readonly autoSelectFamily: true } = {
     ...endpoint,
+    lookup(name, _options, done) {
+      const closed = new AbortController();
+      queueMicrotask(() => socket.once('close', () => closed.abort()));
+      resolveName(name, closed).then(
+        (found) => done(null, found),
+        (error: Error) => done(error, []),
+      );
+    },
+    autoSelectFamily: true,
     secureContext: (secureContext ??= createSecureContext({ ...tlsOptions, ca: [] })),
     pskCallback: () => key,
     rejectUnauthorized: true,
