@@ -2,6 +2,7 @@ import type { OnReadOpts } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { connect, createSecureContext } from 'node:tls';
 import type { ConnectionOptions, SecureContext } from 'node:tls';
+import { callbackify } from 'node:util';
 import type { MessagePort } from 'node:worker_threads';
 import type { PeerId } from '@quarry/content';
 import { resolveName } from '@quarry/network/messages';
@@ -35,10 +36,7 @@ export function connectTls(
     lookup(name, _options, done) {
       const closed = new AbortController();
       queueMicrotask(() => socket.once('close', () => closed.abort()));
-      resolveName(name, closed).then(
-        (found) => done(null, found),
-        (error: Error) => done(error, []),
-      );
+      callbackify(() => resolveName(name, closed))(done);
     },
     autoSelectFamily: true,
     secureContext: (secureContext ??= createSecureContext({ ...tlsOptions, ca: [] })),
