@@ -16,7 +16,7 @@ interface ImageLifecycleDeps {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   /** Packs are then kept although they belong to no known image: downloads find them again. */
-  readonly hasLostRecords: boolean;
+  readonly hasLostRecords: () => boolean;
   readonly signer: Signer;
   readonly swarm: Pick<
     QuarrySwarm,
@@ -195,7 +195,7 @@ function createSweeps(
         // Without its record, no deletion in Glance could reach the pinned chunks.
         if (hasExpired(record) && !(await store.pins()).has(pinReason(record.ref))) await forget(record.ref, 'expired');
       }
-      if (deps.hasLostRecords) return;
+      if (deps.hasLostRecords()) return;
       const { evictedPacks: packs, evictedBytes: bytes } = await removeUnnamedPacks(deps, { signal });
       if (packs > 0) logger.info('deleted chunks that belong to no image', { packs, bytes });
     } catch (error) {

@@ -13,6 +13,8 @@ export async function forgetUnsafeImages(deps: {
   readonly catalog: ImageCatalog;
   readonly images: Pick<ImageLifecycle, 'forget'>;
   readonly logger: Logger;
+  /** The result is aborted while the store cannot be used. */
+  readonly storeLoss?: (() => AbortSignal) | undefined;
 }): Promise<void> {
   const { store, catalog, images, logger } = deps;
   let hasDeleted = false;
@@ -26,6 +28,14 @@ export async function forgetUnsafeImages(deps: {
   };
   const onError = (error: unknown): void =>
     logger.warn('cannot delete the images of an earlier version. The next start tries again', { error });
+  if (deps.storeLoss?.().aborted) {
+    // A store that opens late reports all its records.
+    const stop = catalog.onChange(() => {
+      stop();
+      forgetUnsafeImages({ ...deps, storeLoss: undefined }).catch(onError);
+    });
+    return;
+  }
   for (const record of await Array.fromAsync(catalog.listRecords())) {
     try {
       await check(record);

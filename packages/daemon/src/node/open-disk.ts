@@ -77,7 +77,7 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
     store: store.packs,
     catalog: store.images,
     /** Whether records of images were lost with the index of the store: some packs then belong to no known image. */
-    hasLostRecords: store.indexDamage !== undefined || optional?.loss().aborted === true,
+    hasLostRecords: (): boolean => store.indexDamage !== undefined || optional?.loss().aborted === true,
     storeLoss: optional?.loss,
     isStoreFailing: (): boolean => optional?.isFailing() === true,
     compute,

@@ -75,7 +75,7 @@ test('a private image expires without requests, unless it is pinned, or this see
       store,
       metrics: createMetrics(),
       logger: silentLogger,
-      hasLostRecords: false,
+      hasLostRecords: () => false,
       glance: undefined,
       swarm: {} as never,
       held: { forget() {} } as never,
