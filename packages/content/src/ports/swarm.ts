@@ -104,7 +104,7 @@ export interface OriginRead {
   take(bytes: number, waiting?: Waiting): Promise<void>;
   /**
    * The read waits until its consumer has used these bytes. Call the result at the end of the wait. A consumer that is
-   * very slow loses its turn to other reads, and the next `take` waits for a new one.
+   * very slow loses its turn to another caller of this host, and `take` is slow until it has a new one.
    */
   awaitConsumer?(bytes: number): () => void;
   /** Ends the read. Further calls do nothing. */

@@ -1,10 +1,11 @@
-import type { ImageReads, OriginRead, PeerId, SendQuota } from '@quarry/content';
+import type { ImageReads, PeerId, SendQuota } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
-import { abortable, createKeyedSemaphore } from '@quarry/runtime';
+import { abortable } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
 import type { Role } from '../members/member.ts';
 import type { TrackerClient } from '../service.ts';
 import { createLimitChoice } from './limit-choice.ts';
+import { createReadOpener } from './origin-reads.ts';
 import { createQuotaRequests } from './quota-requests.ts';
 import type { Demand, Read } from './quota-requests.ts';
 import { isLimit } from './quota-messages.ts';
@@ -38,10 +39,6 @@ export interface QuotaStatus {
   readonly takenBytes: number;
 }
 
-/** A read loses its slot when its consumer is `MAX_LAG_MS` behind one that uses `MIN_BYTES_PER_MS`. */
-const MAX_LAG_MS = 3000;
-const MIN_BYTES_PER_MS = 2000;
-
 export function createQuotaClient(
   client: TrackerClient,
   deps: { readonly clock: Clock; readonly logger: Logger },
@@ -50,7 +47,7 @@ export function createQuotaClient(
   const demand: Demand = { isPaused: false, reads: new Set(), takers: new Set() };
   const limits = createLimitChoice(client, options.role, options.limit);
   const listeners = new Set<() => void>();
-  let [lastId, originBytes, isSendLimited, isClosed] = [0, 0, false, false];
+  let [originBytes, isSendLimited, isClosed] = [0, false, false];
   const limitsSending = (): boolean =>
     options.role === 'seeder' && (demand.isPaused || limits.current().bytesPerSecond < Infinity);
   const onRefresh = (): void => {
@@ -74,49 +71,14 @@ export function createQuotaClient(
     return taken;
   };
 
-  const askForSlot = async (waiting: Waiting): Promise<Read> => {
-    const read: Read = { id: (lastId += 1), hasSlot: false };
-    demand.reads.add(read);
-    await take(read, 0, waiting).catch((error: unknown) => {
-      if (demand.reads.delete(read)) requests.refresh();
-      throw error;
-    });
-    return read;
-  };
-  // Each caller has one read in the queue of the tracker, so callers take turns.
-  const perCaller = createKeyedSemaphore(1);
-  const acquire = (caller: string | undefined, waiting: Waiting = {}): Promise<Read> =>
-    caller === undefined ? askForSlot(waiting) : perCaller(caller, () => askForSlot(waiting), waiting);
-
   return {
-    async openOriginRead(waiting): Promise<OriginRead> {
-      let read = await acquire(waiting?.caller, waiting);
-      let [lagMs, hasLostSlot] = [0, false];
-      let cancel = (): void => {};
-      const release = (): void => {
-        cancel();
-        if (demand.reads.delete(read)) requests.refresh();
-      };
-      return {
-        async take(bytes, { signal } = {}) {
-          if (hasLostSlot) [read, lagMs, hasLostSlot] = [await acquire(waiting?.caller, { signal }), 0, false];
-          await take(read, bytes, { signal });
-          originBytes += bytes;
-        },
-        awaitConsumer(bytes) {
-          const dueMs = deps.clock.now() + bytes / MIN_BYTES_PER_MS - lagMs;
-          cancel = deps.clock.after(Math.max(0, dueMs + MAX_LAG_MS - deps.clock.now()), () => {
-            hasLostSlot = true;
-            release();
-          });
-          return () => {
-            cancel();
-            lagMs = Math.max(0, deps.clock.now() - dueMs);
-          };
-        },
-        release,
-      };
-    },
+    openOriginRead: createReadOpener(deps.clock, demand, {
+      refresh: requests.refresh,
+      async take(read, bytes, waiting) {
+        await take(read, bytes, waiting);
+        originBytes += bytes;
+      },
+    }),
     sendQuota: {
       isLimited: limitsSending,
       take: (maxBytes, waiting) => take(undefined, maxBytes, waiting),

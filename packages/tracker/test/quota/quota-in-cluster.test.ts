@@ -99,10 +99,10 @@ test.each([
   [1, true],
   [4, false],
   [100, false],
-])('a consumer of %d MB/s leaves the only slot to another read: %s', async (megabytes, isLeft) => {
+])('a consumer of %d MB/s leaves the only slot to another caller: %s', async (megabytes, isLeft) => {
   const { clock, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: 1 }, ['S1', 'Na']);
-  const open = () => (nodes[0] as (typeof nodes)[number]).quota.openOriginRead();
-  void open().then(async (read) => {
+  const open = (caller: string) => (nodes[0] as (typeof nodes)[number]).quota.openOriginRead({ caller });
+  void open('user').then(async (read) => {
     for (;;) {
       await read.take(MB);
       const endWait = read.awaitConsumer?.(MB);
@@ -112,7 +112,7 @@ test.each([
   });
   await clock.advance(500);
   let hasTurn = false;
-  void open().then(() => (hasTurn = true));
+  void open('nova').then(() => (hasTurn = true));
   await clock.advance(10_000);
   expect(hasTurn).toBe(isLeft);
 });
@@ -126,4 +126,39 @@ test('a caller with many stalled reads delays another caller by one of them', as
   void open('nova').then(() => (hasTurn = true));
   await clock.advance(8000);
   expect(hasTurn).toBe(true);
+});
+
+test('downloads of a Nova that has stopped reading do not exceed the limit on reads', async () => {
+  const { clock, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: 2 }, ['S1', 'Na', 'Nb', 'Nc']);
+  let opened = 0;
+  for (const { quota } of [...nodes, ...nodes, ...nodes])
+    void quota.openOriginRead({ caller: 'nova' }).then((read) => {
+      opened += 1;
+      read.awaitConsumer?.(MB);
+    });
+  await clock.advance(60_000);
+  expect(opened).toBe(2);
+});
+
+test('a download that has lost its slot still moves, and gets the next slot before most new reads', async () => {
+  const { clock, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: 1 }, ['S1', 'Na']);
+  const open = (caller: string) => (nodes[0] as (typeof nodes)[number]).quota.openOriginRead({ caller });
+  const opening = open('nova');
+  await clock.advance(500);
+  const paused = await opening;
+  const endWait = paused.awaitConsumer?.(MB);
+  const other = open('user');
+  await clock.advance(5000);
+  for (let n = 0; n < 63; n += 1) void open('nova').then((read) => clock.after(1000, read.release));
+  endWait?.();
+  let blocks = 0;
+  void (async () => {
+    for (; blocks < 1000; blocks += 1) await paused.take(MB);
+    paused.release();
+  })();
+  await clock.advance(35_000);
+  expect(blocks).toBe(3);
+  (await other).release();
+  await clock.advance(3000);
+  expect(blocks).toBe(1000);
 });

@@ -1,0 +1,85 @@
+/** Shares this host's slots among its callers. */
+import type { ImageReads } from '@quarry/content';
+import { abortable, createKeyedSemaphore } from '@quarry/runtime';
+import type { Clock, Waiting } from '@quarry/runtime';
+import type { Demand, Read } from './quota-requests.ts';
+
+/**
+ * A read loses its slot when its consumer is `MAX_LAG_MS` behind one that uses `MIN_BYTES_PER_MS`, but only while
+ * another caller of this host waits: the read stays open at the origin. The tracker shares the slots among hosts.
+ */
+const MAX_LAG_MS = 3000;
+const MIN_BYTES_PER_MS = 2000;
+const LOOK_MS = 500;
+/** The speed of such a read until it has a slot again. Glance and its proxies close a connection that is not read. */
+const TRICKLE_BYTES_PER_MS = 100;
+
+interface Requests {
+  readonly take: (read: Read, bytes: number, waiting: Waiting) => Promise<void>;
+  readonly refresh: () => void;
+}
+
+export function createReadOpener(clock: Clock, demand: Demand, requests: Requests): ImageReads['openOriginRead'] {
+  const callers = new WeakMap<Read, string | undefined>();
+  // Each caller has one new read and one that continues in the queue of the tracker, so callers take turns.
+  const [newReads, continuing] = [createKeyedSemaphore(1), createKeyedSemaphore(1)];
+  let lastId = 0;
+  const leave = (read: Read): void => void (demand.reads.delete(read) && requests.refresh());
+  const askForSlot = async (caller: string | undefined, waiting: Waiting): Promise<Read> => {
+    const read: Read = { id: (lastId += 1), hasSlot: false };
+    callers.set(read, caller);
+    demand.reads.add(read);
+    await requests.take(read, 0, waiting).catch((error: unknown) => {
+      leave(read);
+      throw error;
+    });
+    return read;
+  };
+
+  return async ({ caller, signal } = {}) => {
+    const ask = (): Promise<Read> => askForSlot(caller, { signal });
+    let read = await (caller === undefined ? ask() : newReads(caller, ask, { signal }));
+    const released = new AbortController();
+    let [lagMs, isAsking] = [0, false];
+    let [cancel, wake] = [(): void => {}, (): void => {}];
+    const askAgain = async (): Promise<void> => {
+      isAsking = true;
+      read = await continuing(caller, () => askForSlot(caller, released), released);
+      [lagMs, isAsking] = [0, false];
+      if (released.signal.aborted) leave(read);
+      wake();
+    };
+    const look = (): void => {
+      const isWanted = demand.reads.values().some((other) => !other.hasSlot && callers.get(other) !== caller);
+      if (isWanted && read.hasSlot) leave(read);
+      cancel = clock.after(LOOK_MS, look);
+    };
+    return {
+      async take(bytes, waiting = {}) {
+        if (!demand.reads.has(read)) {
+          if (!isAsking) askAgain().catch(() => wake()); // the read has ended, or `take` rejects too
+          let stop = (): void => {};
+          await abortable(waiting.signal, (resolve) => {
+            wake = resolve;
+            return (stop = clock.after(bytes / TRICKLE_BYTES_PER_MS, resolve));
+          });
+          stop();
+        }
+        await requests.take(read, bytes, waiting);
+      },
+      awaitConsumer(bytes) {
+        const dueMs = clock.now() + bytes / MIN_BYTES_PER_MS - lagMs;
+        cancel = clock.after(Math.max(0, dueMs + MAX_LAG_MS - clock.now()), look);
+        return () => {
+          cancel();
+          lagMs = Math.min(MAX_LAG_MS, Math.max(0, clock.now() - dueMs));
+        };
+      },
+      release() {
+        cancel();
+        released.abort(null);
+        leave(read);
+      },
+    };
+  };
+}
