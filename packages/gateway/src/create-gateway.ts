@@ -53,6 +53,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   const clients = createClientConnections(clock, {
     ...numbers,
     fileShare: 1 / 2,
+    keptRequests: Math.floor(numbers.maxConnections / 16), // Nova's 64
     onCrowded: (waiting) =>
       logger.warn('the gateway has too many connections, so Nova waits. "ss -tnp" shows their processes', { waiting }),
   });

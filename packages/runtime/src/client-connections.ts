@@ -28,6 +28,8 @@ interface ConnectionLimits {
   readonly fileShare: number;
   /** Milliseconds that a client has for its request while others wait. */
   readonly requestMs: number;
+  /** This many accepted requests run to their end, however few file descriptors there are. */
+  readonly keptRequests?: number;
   /** Called at most once a minute while connections wait. */
   readonly onCrowded?: (waiting: number) => void;
 }
@@ -103,7 +105,7 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
       reportedAtMs = clock.now();
       limits.onCrowded?.(waiting.size);
     }
-    const overdue = findOverdue([...served.values()], clock.now(), limits.requestMs);
+    const overdue = findOverdue([...served.values()], clock.now(), limits);
     for (const { socket } of overdue.slice(0, waiting.size)) socket.destroy();
     admit();
   };
@@ -188,7 +190,8 @@ function createBeginner(clock: Clock, isCrowded: () => boolean): (connection: Co
  * Returns the connections that may be closed, the least useful first. Accepted ones are among them only as far as they
  * have more than half of all places: first those of a caller with very many, then the slowest.
  */
-function findOverdue(all: readonly Connection[], nowMs: number, requestMs: number): readonly Connection[] {
+function findOverdue(all: readonly Connection[], nowMs: number, limits: ConnectionLimits): readonly Connection[] {
+  const { requestMs, keptRequests = 0 } = limits;
   const strangers = all.filter(({ caller }) => caller === undefined);
   const late = strangers.filter((one) => nowMs - one.sinceMs >= (isAsking(one) ? CHECK_MS : requestMs));
   const accepted = all.filter(({ caller }) => caller !== undefined);
@@ -202,6 +205,7 @@ function findOverdue(all: readonly Connection[], nowMs: number, requestMs: numbe
     }))
     .sort((a, b) => b.isGreedy - a.isGreedy || b.isStalled - a.isStalled || a.speed - b.speed)
     .slice(0, Math.max(0, accepted.length - Math.ceil(all.length / 2)))
+    .filter(({ one }, rank) => one.requests.length === 0 || rank < accepted.length - keptRequests)
     .filter(({ one, isGreedy }) => isGreedy || nowMs - one.sinceMs >= MEASURE_MS);
   return [...late.sort((a, b) => Number(isAsking(a)) - Number(isAsking(b))), ...slow.map(({ one }) => one)];
 }

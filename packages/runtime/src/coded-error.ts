@@ -54,7 +54,7 @@ const UNNAMED = new Map<unknown, string>([
 
 /** The message of an error, or the text of another value that was thrown. */
 export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
+  return String(error instanceof Error ? error.message : error).trimEnd(); // OpenSSL ends with a line break
 }
 
 function causesOf(error: Error, depth: number): string[] {

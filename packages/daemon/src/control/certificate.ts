@@ -105,12 +105,13 @@ async function openssl(words: readonly string[]): Promise<string> {
     return stdout;
   } catch (cause) {
     const isAbsent = errorCode(cause) === 'ENOENT';
+    const [reason, ...lines] = messageOf(cause).split('\n');
     throw new ControlError(
       'CONTROL_FILE_UNUSABLE',
       isAbsent
         ? 'openssl is not installed, and Quarry needs it to create a certificate. Install it, or set control.certFile and control.keyFile to your own certificate'
-        : `openssl could not create a certificate: ${messageOf(cause)}`,
-      { cause },
+        : `openssl could not create a certificate: ${reason}`,
+      { cause, details: { lines } },
     );
   }
 }
