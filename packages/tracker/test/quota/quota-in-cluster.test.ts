@@ -149,7 +149,7 @@ test('a download that has lost its slot still moves, and gets the next slot befo
   const endWait = paused.awaitConsumer?.(MB);
   const other = open('user');
   await clock.advance(5000);
-  for (let n = 0; n < 63; n += 1) void open('nova').then((read) => clock.after(1000, read.release));
+  for (let n = 0; n < 63; n += 1) void open('nova').then((read) => clock.after(1000, () => read.release()));
   endWait?.();
   let blocks = 0;
   void (async () => {
