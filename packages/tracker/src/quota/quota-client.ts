@@ -73,7 +73,7 @@ export function createQuotaClient(
 
   return {
     openOriginRead: createReadOpener(deps.clock, demand, {
-      refresh: requests.refresh,
+      refresh: () => requests.refresh(),
       async take(read, bytes, waiting) {
         await take(read, bytes, waiting);
         originBytes += bytes;
