@@ -8,6 +8,7 @@ import type { ProbeResult, TransferFigures, TransferService } from '@quarry/tran
 import { within } from '../common/waiting.ts';
 import { judgeProbes, probeGroups } from './data-problems.ts';
 import type { DataFinding, Exchange } from './data-problems.ts';
+import { hostNames } from './member-names.ts';
 import { probeAnswer } from './peer-call-messages.ts';
 
 export interface DataProbes {
@@ -22,7 +23,8 @@ export interface DataProbesDeps {
   readonly transfer: Pick<TransferService, 'probe'> & {
     figures(): Pick<TransferFigures, 'receivedPlainBytes' | 'receivedStreams' | 'fallbacks'>;
   };
-  /** The other hosts with which this one may exchange data. */
+  readonly self: Pick<Member, 'peer' | 'host' | 'zone'>;
+  /** The other hosts with which this one may exchange data. Each call of another host calls this. */
   readonly hosts: () => readonly Member[];
   /** Called after each round. */
   readonly onFinding: (finding: DataFinding | undefined) => void;
@@ -42,7 +44,7 @@ const EARLY_MS = 5000;
 const CALL_MS = 8000;
 
 export function createDataProbes(deps: DataProbesDeps): DataProbes {
-  const { transfer, clock, random, logger } = deps;
+  const { self, transfer, clock, random, logger } = deps;
   const closing = new AbortController();
   const { signal } = closing;
   let finding: DataFinding | undefined;
@@ -53,15 +55,16 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     const exchanges: Exchange[] = [];
     const passes = (side: 'received' | 'sent'): boolean => exchanges.some((each) => each[side] === 'ok');
     const before = transfer.figures().receivedPlainBytes;
-    for (const group of probeGroups(deps.hosts(), lastGood, random)) {
+    const hosts = deps.hosts();
+    for (const group of probeGroups(hosts, { zone: self.zone, lastGood }, random)) {
       if (passes('received') && passes('sent')) break;
       // Data moves, so the closed port is no reason to load the link of a seeder.
-      if (exchanges.filter(({ received, sent }) => received === 'fallback' || sent === 'fallback').length > 2) break;
+      if (exchanges.filter(usesControlPort).length > 2) break;
       exchanges.push(...(await Promise.all(group.map((member) => exchange(deps, member, { signal })))));
     }
     signal.throwIfAborted();
     lastGood = exchanges.find(({ received }) => received === 'ok')?.member.peer ?? lastGood;
-    finding = judgeProbes(exchanges);
+    finding = judgeProbes(exchanges, () => hostNames([{ ...self, addresses: [] }, ...hosts]));
     // A full link can lose a probe. Chunks that arrive are the better evidence.
     if (finding?.problem === 'receives-nothing' && transfer.figures().receivedPlainBytes > before) finding = undefined;
     deps.onFinding(finding);
@@ -92,6 +95,11 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     },
     close: () => closing.abort(new SwarmError('SWARM_CLOSED', 'Quarry is stopping')),
   };
+}
+
+/** What the other host says about this one's port counts only if that host has sent its block. */
+function usesControlPort({ received, sent }: Exchange): boolean {
+  return received === 'fallback' || (received === 'ok' && sent === 'fallback');
 }
 
 async function exchange(deps: DataProbesDeps, member: Member, { signal }: Abortable): Promise<Exchange> {

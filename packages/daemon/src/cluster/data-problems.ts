@@ -7,7 +7,7 @@ import type { ProbeResult } from '@quarry/transfer';
 
 /** The probes between this host and one other. */
 export interface Exchange {
-  readonly member: Pick<Member, 'peer' | 'role' | 'host'>;
+  readonly member: Pick<Member, 'peer' | 'role' | 'zone'>;
   /** The block that this host has requested. */
   readonly received: ProbeResult;
   /** The block that the other host has requested, as that host reports it. */
@@ -24,27 +24,40 @@ export interface DataFinding {
 const WITNESSES = 3;
 
 /**
- * The groups of hosts to probe, one after the other. Seeders come last, because all hosts share their link. A seeder
- * and the last good host are always included, so broken or hostile hosts cannot make this host look broken.
+ * The groups of hosts to probe, one after the other. A node of this zone comes first, because a fault between zones is
+ * not this host's. Seeders come last, because all hosts share their link. A seeder and the last good host are always
+ * included, so broken or hostile hosts cannot make this host look broken.
  */
 export function probeGroups<T extends Exchange['member']>(
   members: readonly T[],
-  lastGood: PeerId | undefined,
+  { zone, lastGood }: { readonly zone: string; readonly lastGood: PeerId | undefined },
   random: Random,
 ): T[][] {
   const rank = ({ peer, role }: T): number => (role === 'seeder' ? 2 : peer === lastGood ? 0 : 1);
   const mixed = shuffled(members, random);
-  const first = mixed.find(({ role }) => role === 'node') ?? mixed[0];
+  const nodes = mixed.filter(({ role }) => role === 'node');
+  const first = nodes.find((node) => node.zone === zone) ?? nodes[0] ?? mixed[0];
   const others = mixed.filter((member) => member !== first).sort((a, b) => rank(a) - rank(b));
   const seeders = others.splice(WITNESSES).filter(({ role }) => role === 'seeder');
   return [first ? [first] : [], others, seeders.slice(0, 1)].filter((group) => group.length > 0);
 }
 
-/** The worst problem that all probes of one direction show. A single good host proves that this host works. */
-export function judgeProbes(exchanges: readonly Exchange[]): DataFinding | undefined {
+/**
+ * The worst problem that the probes of one direction show. A single good host proves that this host works. Hosts that
+ * are down or busy prove nothing, so three hosts must show the problem, or all but one, or a seeder. A seeder is not
+ * enough for `receives-nothing`: its link may be full, and all hosts would then read from Glance.
+ */
+export function judgeProbes(
+  exchanges: readonly Exchange[],
+  findNames: () => ReadonlyMap<string, string>,
+): DataFinding | undefined {
   const showing = (problem: DataProblem, side: 'received' | 'sent', result: ProbeResult, unless: ProbeResult[]) => {
-    const hosts = exchanges.filter((each) => each[side] === result).map(({ member }) => member.host || member.peer);
-    return hosts.length > 0 && !exchanges.some((each) => unless.includes(each[side])) ? { problem, hosts } : undefined;
+    const witnesses = exchanges.filter((each) => each[side] === result).map(({ member }) => member);
+    const hasSeeder = problem !== 'receives-nothing' && witnesses.some(({ role }) => role === 'seeder');
+    const isShown = hasSeeder || witnesses.length >= Math.max(1, Math.min(WITNESSES, exchanges.length - 1));
+    if (!isShown || exchanges.some((each) => unless.includes(each[side]))) return undefined;
+    const names = findNames();
+    return { problem, hosts: witnesses.map(({ peer }) => names.get(peer) || peer) };
   };
   const nodes = exchanges.filter(({ member }) => member.role === 'node');
   const hasNoNode = nodes.length >= WITNESSES && nodes.every(({ received }) => received === 'unreachable');

@@ -29,7 +29,6 @@ import type { DataProbes } from './data-probes.ts';
 import { explainDataFinding } from './data-problems.ts';
 import { findSole } from './find-sole.ts';
 import { openMemberFile } from './member-file.ts';
-import { hostNames } from './member-names.ts';
 import { createPeerCalls } from './peer-calls.ts';
 import type { PeerHandlers } from './peer-calls.ts';
 import type { QuarrySwarm, SwarmHandlers } from './quarry-swarm.ts';
@@ -249,9 +248,8 @@ function startProbes(
     transfer,
     hosts() {
       // A long member list needs large packets too. Without it, a host must still find out what is wrong.
-      const hosts = members().length > 0 ? members() : opened.knownSeeders();
-      const names = hostNames([{ ...deps.self, addresses: [] }, ...hosts]);
-      return hosts.flatMap((one) => (deps.admits(one.peer) ? { ...one, host: names.get(one.peer) ?? '' } : []));
+      const known = members();
+      return (known.length > 0 ? known : opened.knownSeeders()).filter(({ peer }) => deps.admits(peer));
     },
     onFinding(finding) {
       const text = finding && explainDataFinding(finding);

@@ -13,15 +13,22 @@ import { unlessCutOff } from '../../src/cluster/unless-cut-off.ts';
 type Links = (reader: string, source: string) => ProbeResult;
 
 /** `h0` is the seeder. */
-function startCluster(count: number, links: Links) {
+function startCluster(count: number, links: Links, zoneOf = (_host: string) => '') {
   const clock = createVirtualClock();
   const state = { links, probes: 0, seederProbes: 0, plainBytes: () => 0, streams: 0 };
   const members = Array.from({ length: count }, (_, at): Member => {
-    const unknown = { zone: '', version: '', addresses: [], dataAddresses: [], seenAt: '', clockAheadMs: 0 };
+    const unknown = {
+      zone: zoneOf(`h${at}`),
+      version: '',
+      addresses: [],
+      dataAddresses: [],
+      seenAt: '',
+      clockAheadMs: 0,
+    };
     return { ...unknown, peer: `h${at}` as PeerId, host: `h${at}`, role: at === 0 ? 'seeder' : 'node' };
   });
   const handlers = new Map<PeerId, CallHandler>();
-  const hosts = members.map(({ peer: self }, at) => {
+  const hosts = members.map(({ peer: self, zone }, at) => {
     const others = members.toSpliced(at, 1);
     const probes = createDataProbes({
       network: {
@@ -38,6 +45,7 @@ function startCluster(count: number, links: Links) {
         },
         figures: () => ({ receivedPlainBytes: state.plainBytes(), receivedStreams: state.streams, fallbacks: 0 }),
       },
+      self: { peer: self, host: self, zone },
       hosts: () => others,
       onFinding() {},
       clock,
@@ -78,6 +86,37 @@ describe('probes', () => {
     const isGood = (host: string): boolean => host === 'h0' || host === 'h1';
     const { problemsAfter } = startCluster(12, (a, b) => (isGood(a) && isGood(b) ? 'ok' : 'stalled'));
     expect(await problemsAfter(2000)).not.toHaveProperty('h1');
+  });
+
+  test.each(['unreachable', 'unknown'] as const)(
+    'do not believe two hostile hosts while all others are %s',
+    async (others) => {
+      const isHostile = (host: string): boolean => host === 'h1' || host === 'h2';
+      const { problemsAfter } = startCluster(8, (a, b) => (isHostile(a) || isHostile(b) ? 'stalled' : others));
+      for (let step = 0; step < 20; step += 1) {
+        const { h1, h2, ...honest } = await problemsAfter(7000);
+        expect([h1, h2]).toEqual(['receives-nothing', 'receives-nothing']);
+        expect(Object.values(honest).filter((problem) => problem !== 'reaches-no-node')).toEqual([]);
+      }
+    },
+  );
+
+  test('ask the seeder, although hostile hosts claim that the data port is closed', async () => {
+    const { problemsAfter } = startCluster(6, (reader, source) =>
+      reader === 'h0' || source === 'h0' ? 'ok' : reader === 'h1' ? 'stalled' : 'fallback',
+    );
+    expect((await problemsAfter(2000)).h1).not.toBe('receives-nothing');
+  });
+
+  test('do not cut off nodes that reach only a seeder with a full link', async () => {
+    const { problemsAfter } = startCluster(8, (_, source) => (source === 'h0' ? 'stalled' : 'unreachable'));
+    expect(Object.values(await problemsAfter(2000))).not.toContain('receives-nothing');
+  });
+
+  test.each(['stalled', 'unreachable'] as const)('blame no host if only other zones are %s', async (far) => {
+    const zoneOf = (host: string): string => `z${Number(host.slice(1)) % 10}`;
+    const { problemsAfter } = startCluster(40, (a, b) => (zoneOf(a) === zoneOf(b) ? 'ok' : far), zoneOf);
+    expect(await problemsAfter(2000)).toEqual({});
   });
 
   test('name a node that reaches only the seeder', async () => {

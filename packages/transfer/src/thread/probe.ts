@@ -19,7 +19,10 @@ export async function probe(
   const ask = (units: number): Promise<'complete' | 'absent' | 'failed'> =>
     new Promise((resolve) => {
       let bytes = 0;
-      const cancel = clock.after(TIMEOUT_MS, () => resolve(bytes === 0 ? 'absent' : 'failed'));
+      // Two timers, so that a process that stood still reads its sockets before it gives up.
+      let cancel = clock.after(TIMEOUT_MS / 2, () => {
+        cancel = clock.after(TIMEOUT_MS / 2, () => resolve(bytes === 0 ? 'absent' : 'failed'));
+      });
       const end = (outcome: 'complete' | 'failed'): void => {
         cancel();
         resolve(outcome);
