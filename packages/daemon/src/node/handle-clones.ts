@@ -36,7 +36,7 @@ export function handleClones(
     await rm(path, { force: true });
     const { peerId } = await loadIdentity(path, random);
     logger.warn('another running host has the same identity. This host is a clone, and restarts with a new one', {
-      peerId,
+      peer: peerId,
     });
     restart?.();
   };

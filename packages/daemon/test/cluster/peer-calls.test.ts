@@ -63,9 +63,10 @@ test('reports of images count for the machine, because a host can make any numbe
   const senders: string[] = [];
   const { members, caller, target, curious } = await start({ onReport: (_, from) => (senders.push(from), []) });
   const report = { held: [], deleted: [], sealed: [] };
-  for (const { peer, reportImages } of [caller, curious]) {
+  for (const host of [caller, curious]) {
+    const { peer } = host;
     members.set(peer, { peer, seenAt: '192.0.2.1' } as Member);
-    await reportImages(target.peer, report);
+    await host.reportImages(target.peer, report);
   }
   members.delete(curious.peer);
   await expect(curious.reportImages(target.peer, report)).rejects.toMatchObject(code('REFUSED'));
