@@ -97,7 +97,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
   };
 }
 
-/** What the other host says about this one's port counts only if that host has sent its block. */
+/** The other host's claim about this host's port counts only if its own block has arrived. */
 function usesControlPort({ received, sent }: Exchange): boolean {
   return received === 'fallback' || (received === 'ok' && sent === 'fallback');
 }
