@@ -17,7 +17,7 @@ test('a probe reads the answer that arrived while its process stood still', asyn
   for (const units of [0, ...PROBE_UNITS]) {
     await new Promise(setImmediate);
     // After a pause, Node runs all timers that are due before it reads from sockets.
-    if (units > 0) for (const ring of [...timers]) if (timers.delete(ring)) ring();
+    if (units > 0) for (const ring of new Set(timers)) if (timers.delete(ring)) ring();
     connection.onBytes(new Uint8Array(), probeAnswerBytes(units));
   }
   expect(await outcome).toBe('complete');
