@@ -96,9 +96,11 @@ export function createDiskWatch(
   };
 }
 
-/** Whether an error comes from the disk, and not from the caller or from the content of the directory. */
+/** Whether an error comes from the disk or the directory, and not from the caller or from a second daemon. */
 export function isStoreFault(error: unknown): boolean {
-  return error instanceof StoreError && isDiskFault(error);
+  return (
+    error instanceof StoreError && (isDiskFault(error) || ['STORE_UNUSABLE', 'STORE_VERSION'].includes(error.code))
+  );
 }
 
 /** Writes a small file. After a failure it also syncs the file, and tests the size of files if that was the reason. */

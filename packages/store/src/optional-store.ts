@@ -35,7 +35,7 @@ interface Slot {
 
 /**
  * Resolves when the store is open, has failed to open, or has not opened within `hangMs`.
- * @throws StoreError if the disk works, but the directory is locked or cannot contain this store
+ * @throws StoreError STORE_LOCKED
  */
 export async function openOptionalStore(
   deps: OptionalStoreDeps,

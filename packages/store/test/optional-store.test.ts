@@ -1,4 +1,4 @@
-import { mkdtemp, rm } from 'node:fs/promises';
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { sampleManifest } from '@quarry/content/conformance';
@@ -21,6 +21,19 @@ test('a second user of the directory is refused', async () => {
   const { root } = await openStore();
   await expect(openStore(root)).rejects.toMatchObject({ code: 'STORE_LOCKED' });
 });
+
+test.each(['garbage', 'quarry-store 99\n'])(
+  'a store whose format is %j stays as it is, and is used once it is repaired',
+  async (text) => {
+    const root = await mkdtemp(join(tmpdir(), 'quarry-optional-'));
+    await writeFile(join(root, 'FORMAT'), text);
+    const { store, clock } = await openStore(root);
+    expect([store.loss().aborted, await readFile(join(root, 'FORMAT'), 'utf8')]).toEqual([true, text]);
+    await rm(join(root, 'FORMAT'));
+    await clock.advance(5000);
+    await vi.waitFor(() => expect(store.loss().aborted).toBe(false), { timeout: 60_000 });
+  },
+);
 
 test('a file system without locks is a fault of the disk', async () => {
   const error = Object.assign(new Error('IO error: lock /index/LOCK: No locks available'), { code: 'LEVEL_LOCKED' });
