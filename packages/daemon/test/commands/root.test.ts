@@ -36,7 +36,7 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', (
     expect(await readdir(directory)).toEqual([]);
   });
 
-  test.each(['file', 'directory/shadow', 'device'])(
+  test.each(['file', 'directory/shadow', 'device', 'own/shadow', 'own-file'])(
     'is not written through the link %s of another user',
     async (name) => {
       await mkdir(join(directory, 'etc'));
@@ -45,6 +45,8 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', (
         await symlink(target, join(directory, link));
         await lchown(join(directory, link), USER, USER);
       }
+      await symlink(join(directory, 'directory'), join(directory, 'own'));
+      await symlink('directory/shadow', join(directory, 'own-file'));
       const opening = openImageTarget(join(directory, name), { mayOverwrite: true, writeOut: async () => {} });
       await expect(opening).rejects.toMatchObject({ code: 'IMAGE_DESTINATION_UNUSABLE' });
       await expect(refusePlantedLinks(directory)).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });

@@ -1,6 +1,6 @@
 import type { Stats } from 'node:fs';
-import { lstat, realpath, stat, statfs } from 'node:fs/promises';
-import { dirname } from 'node:path';
+import { lstat, readlink, realpath, stat, statfs } from 'node:fs/promises';
+import { dirname, isAbsolute } from 'node:path';
 import { errorCode, formatBytes, messageOf } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
 
@@ -48,7 +48,11 @@ export async function refuseForeignLinks(path: string): Promise<void> {
   if (dirname(path) === path) return;
   await refuseForeignLinks(dirname(path));
   const [link, target] = await Promise.all([lstat(path), stat(path)]).catch(() => []);
-  if (link?.isSymbolicLink() && target) refuseForeignLink(path, link, target);
+  if (!link?.isSymbolicLink() || !target) return;
+  refuseForeignLink(path, link, target);
+  // The target may lead through further links. They form no loop, because `stat` has succeeded.
+  const next = (await readlink(path)).replace(/(?<=.)\/+$/, '');
+  await refuseForeignLinks(isAbsolute(next) ? next : `${dirname(path)}/${next}`);
 }
 
 function refuseForeignLink(path: string, link: Stats, target: Stats): void {
