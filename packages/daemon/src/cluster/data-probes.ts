@@ -81,7 +81,11 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
       last = now;
       if (clock.now() - endedAtMs < Math.min(pauseMs, isEarly ? EARLY_MS : Infinity)) continue;
       if (!finding && deps.hosts().length === 0) continue;
-      const isGood = await runRound();
+      const isGood = await runRound().catch((error: unknown) => {
+        signal.throwIfAborted();
+        logger.warn('cannot test whether data moves. Quarry tries again later', { error });
+        return false;
+      });
       [endedAtMs, fallbacks] = [clock.now(), now.fallbacks];
       pauseMs = isGood ? PAUSE_MS * (0.5 + random.next()) : retryMs;
       retryMs = isGood ? RETRY.firstMs : Math.min(RETRY.maxMs, 2 * retryMs);
@@ -91,7 +95,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     finding: () => finding,
     start() {
       serveProbes(deps);
-      run().catch((error: unknown) => signal.aborted || logger.error('cannot test whether data moves', { error }));
+      run().catch(() => {}); // rejects only when it closes
     },
     close: () => closing.abort(new SwarmError('SWARM_CLOSED', 'Quarry is stopping')),
   };
