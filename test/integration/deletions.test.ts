@@ -8,6 +8,7 @@ import { createGlanceOrigin } from '@quarry/origin';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
 import { createGlanceClient } from '../glance/glance-client.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startCloud } from '../openstack/start-cloud.ts';
@@ -70,6 +71,28 @@ describeWithOpenStack('deletions in a real Glance', () => {
     expect(await kindsFor(cloud.nova.token)).toEqual(['present', 'locked', 'deleted', 'absent', 'hidden']);
     expect(await kindsFor(cloud.bob.token)).toEqual(['hidden', 'hidden', 'absent', 'absent', 'hidden']);
     await expect(kindsFor('expired')).rejects.toMatchObject({ code: 'ORIGIN_UNAUTHORIZED' });
+  });
+
+  test('a user who deletes all her images does not hold the watch, but a seeder that loses its role does', async () => {
+    const [own, tokenFile] = [await createCluster(), join(dir, 'admin-token')];
+    onTestFinished(() => own.stop());
+    const alice = cloud.as(cloud.alice);
+    const create = async () => (await alice.createImage({ name: 'a', diskFormat: 'raw', bytes: randomBytes(9) })).id;
+    const origin = ['--origin', 'glance', '--origin-url', cloud.glance.url, '--origin-token-file', tokenFile];
+    await writeFile(tokenFile, cloud.nova.token, { mode: 0o600 });
+    const ids: string[] = [];
+    for (let count = 0; count < 16; count += 1) ids.push(await create());
+    const seeder = await own.startSeeder([], [...origin, '--watch', '1h']);
+    const { skipped } = (await seeder.client.call(listNow)).counts;
+
+    for (const id of ids.slice(0, 12)) await alice.delete(id);
+    const view = await seeder.client.call(listNow);
+    expect([view.held, view.counts.skipped]).toEqual([undefined, skipped - 12]);
+    await writeFile(tokenFile, cloud.bob.token);
+    await seeder.kill('SIGTERM');
+    const demoted = await own.startSeeder([], [...origin, '--watch', '1h']);
+    const { held, counts } = await demoted.client.call(listNow);
+    expect([held?.reason, counts.skipped]).toEqual([expect.stringContaining('lost its role'), skipped - 12]);
   });
 
   test('snapshots that no seeder has seen go from the uploader, also if it and the tracker were down', async () => {

@@ -18,12 +18,12 @@ export interface ListOutcome {
   readonly changed: number;
   /**
    * Images that were deleted from the store, but are seeded here or may be on other nodes. The caller deletes them and
-   * calls `dropped` for each.
+   * calls `dropped` for each, unless `held` is set.
    */
   readonly gone: readonly WatchedImage[];
   /**
-   * Set if a suspicious number of images is missing: the seeder may have lost its permissions. Nothing is deleted until
-   * an operator confirms it.
+   * Set if a suspicious number of images is missing: the seeder may have lost its permissions. The caller then
+   * deletes only images whose deletion the store remembers, until an operator confirms the others.
    */
   readonly held: HeldBack | undefined;
 }
@@ -124,7 +124,7 @@ export function createWatchBook(initial: WatchState, policy: WatchPolicy): Watch
       for (const image of gone)
         if (image.stage === 'queued')
           put({ ...image, stage: 'skipped', reason: 'it is missing in the list of images' });
-      return { listed: refs.size, added, changed, gone: held ? [] : gone, held };
+      return { listed: refs.size, added, changed, gone, held };
     },
     next(wallMs, busy, maxReads) {
       let best: WatchedImage | undefined;

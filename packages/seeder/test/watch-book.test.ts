@@ -66,9 +66,9 @@ describe('a book of a watched store', () => {
     readAll(book);
     const listed = left(all);
     const outcome = book.list(listed, { isWhole: true, wallMs: 1 });
-    expect(outcome.gone).toEqual([]);
     expect(outcome.held?.reason).toContain(reason);
     const confirmed = book.list(listed, { isWhole: true, wallMs: 2, isGoneConfirmed: true });
+    expect(confirmed.held).toBeUndefined();
     expect(confirmed.gone).toHaveLength(count - listed.length);
   });
 

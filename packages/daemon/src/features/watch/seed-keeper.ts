@@ -51,8 +51,14 @@ export interface SeedKeeper {
     options: { readonly signal: AbortSignal; readonly onRead: (bytes: number) => void },
   ): Promise<void>;
   describe(ref: ImageRef, options: Abortable): Promise<OriginImage>;
-  /** Whether the origin does not have the image. Rejects if the origin does not answer. */
-  isGone(image: Pick<WatchedImage, 'ref' | 'domain'>, options: Abortable): Promise<boolean>;
+  /**
+   * Whether the origin does not have the image. With `needsProof`, Glance must also remember the deletion. Rejects if
+   * the origin does not answer.
+   */
+  isGone(
+    image: Pick<WatchedImage, 'ref' | 'domain'>,
+    options: Abortable & { readonly needsProof: boolean },
+  ): Promise<boolean>;
   /**
    * Tells every member that the image was deleted, and forgets it on this node. Without a hash only this node forgets
    * it.
@@ -153,8 +159,9 @@ export function createSeedKeeper(deps: SeedKeeperDeps): SeedKeeper {
       hold(image.ref, manifest);
     },
     describe: (ref, options) => origin.describe(ref, options),
-    async isGone({ ref, domain }, options) {
+    async isGone({ ref, domain }, { needsProof, ...options }) {
       const presence = await deps.glance?.presenceOf(ref, options);
+      if (needsProof) return presence?.kind === 'deleted';
       // An image that became private must not stay public in the cluster.
       if (presence) return presence.kind === 'hidden' ? domain === publicDomain : presence.kind !== 'present';
       try {

@@ -211,17 +211,20 @@ async function passOnce(watch: Watch, isForced: boolean, isGoneConfirmed: boolea
     labels.note(entry.ref, entry);
   }
   const all = entries.map(({ listed }) => listed);
-  const { gone, held, listed, added, changed } = book.list(all, { isWhole, wallMs: atMs, isGoneConfirmed });
+  const { gone, held: suspicion, listed, added, changed } = book.list(all, { isWhole, wallMs: atMs, isGoneConfirmed });
+  if (isWhole || added + changed > 0) await file.save(() => book.state());
+  const before = watch.held;
+  if (isWhole) watch.held = suspicion;
+  const dropped = await drop(watch, gone);
   if (isWhole) {
-    if (held && !watch.held)
+    const held = gone.some(({ ref }) => book.find(ref)) ? suspicion : undefined;
+    if (held && !before)
       logger.error(
         'many images are missing in Glance, so this seeder keeps them. To delete them, run "quarry watch confirm"',
         { ...held },
       );
     watch.held = held;
   }
-  if (isWhole || added + changed > 0) await file.save(() => book.state());
-  const dropped = await drop(watch, gone);
   await holdTaken(watch);
   if (dropped > 0) await file.save(() => book.state());
   finish({ listed, added, changed, dropped });
@@ -237,8 +240,11 @@ async function holdTaken({ deps: { book, keeper, clock }, closing }: Watch): Pro
   }
 }
 
-/** Deletes images that the store no longer has. Resolves to their number. */
-async function drop({ deps, closing: { signal }, queue }: Watch, gone: readonly WatchedImage[]): Promise<number> {
+/**
+ * Deletes images that the store no longer has. Resolves to their number. While the watch is held, it stops at the first
+ * one whose deletion Glance does not remember. So a mass unshelve, or a user who deletes much, needs no operator.
+ */
+async function drop({ deps, closing: { signal }, queue, held }: Watch, gone: readonly WatchedImage[]): Promise<number> {
   const { book, keeper, metrics, logger } = deps;
   let dropped = 0;
   for (const image of gone) {
@@ -246,7 +252,8 @@ async function drop({ deps, closing: { signal }, queue }: Watch, gone: readonly 
     signal.throwIfAborted();
     if (queue.isReading(ref)) continue; // the next list finds it gone again
     try {
-      if (!(await keeper.isGone(image, { signal }))) {
+      if (!(await keeper.isGone(image, { signal, needsProof: held !== undefined }))) {
+        if (held) break;
         logger.warn('an image that was missing in a list still exists in Glance, so it is kept', { image: ref, name });
         continue;
       }
