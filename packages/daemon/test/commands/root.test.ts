@@ -36,7 +36,7 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', (
     expect(await readdir(directory)).toEqual([]);
   });
 
-  test.each(['file', 'directory/shadow', 'device', 'own/shadow', 'own-file'])(
+  test.each(['file', 'directory/shadow', 'device', 'own/shadow', 'own-file', 'own-slashes'])(
     'is not written through the link %s of another user',
     async (name) => {
       await mkdir(join(directory, 'etc'));
@@ -47,6 +47,7 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', (
       }
       await symlink(join(directory, 'directory'), join(directory, 'own'));
       await symlink('directory/shadow', join(directory, 'own-file'));
+      await symlink('directory//shadow', join(directory, 'own-slashes'));
       const opening = openImageTarget(join(directory, name), { mayOverwrite: true, writeOut: async () => {} });
       await expect(opening).rejects.toMatchObject({ code: 'IMAGE_DESTINATION_UNUSABLE' });
       await expect(refusePlantedLinks(directory)).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });

@@ -44,14 +44,15 @@ export async function findDestination(
  * Root does not follow a link of another user to a file that is not that user's: the daemon could point it anywhere.
  * @throws ImageError IMAGE_DESTINATION_UNUSABLE
  */
-export async function refuseForeignLinks(path: string): Promise<void> {
+export async function refuseForeignLinks(given: string): Promise<void> {
+  const path = given.replace(/(?<=.)\/+$/, ''); // with a slash at the end, `lstat` would follow the link
   if (dirname(path) === path) return;
   await refuseForeignLinks(dirname(path));
   const [link, target] = await Promise.all([lstat(path), stat(path)]).catch(() => []);
   if (!link?.isSymbolicLink() || !target) return;
   refuseForeignLink(path, link, target);
   // The target may lead through further links. They form no loop, because `stat` has succeeded.
-  const next = (await readlink(path)).replace(/(?<=.)\/+$/, '');
+  const next = await readlink(path);
   await refuseForeignLinks(isAbsolute(next) ? next : `${dirname(path)}/${next}`);
 }
 
