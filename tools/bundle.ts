@@ -29,7 +29,7 @@ const ENTRIES: Readonly<Record<string, string>> = {
   'snapshot-worker': 'packages/daemon/src/features/unshelve/placer/snapshot-worker.ts',
 };
 
-const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level'];
+const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level', 'koffi'];
 
 /** Replaces the call of `loadPage` in packages/daemon/src/features/console/views.ts that builds the page from its sources. */
 const FROM_SOURCE_ONLY = ['@quarry/console/build-page'];

@@ -1,0 +1,2 @@
+/** linux: interfaces of Linux that Node lacks. They load their native part with the first call. */
+export {};
