@@ -1,0 +1,47 @@
+/**
+ * What the daemon and the servers of lazy files (`quarry files`, `quarry mount`) agree on. A server has no state of its
+ * own. It reads these files in the directory of lazy files:
+ *
+ * - `NAME.json` is a `LazyFileInfo`. The daemon writes it atomically. The lazy file exists as long as this file does.
+ * - `NAME.raw` is a hard link to the complete file. A server reads it without the daemon.
+ *
+ * For an incomplete file, a server sends `GET /NAME?offset=O&length=L` to the daemon's socket. The range is inside the
+ * file. The daemon answers with status 200 and exactly these bytes, and waits for them as long as the client stays.
+ * After any other answer, the server looks for `NAME.raw` and repeats the request until the file's timeout.
+ */
+import { dirname, join } from 'node:path';
+
+export interface LazyFileInfo {
+  readonly bytes: number;
+  /** A read fails with EIO if its bytes do not arrive within this time. */
+  readonly timeoutMs: number;
+}
+
+export interface LazyRange {
+  readonly name: string;
+  readonly offset: number;
+  readonly length: number;
+}
+
+export const maxLazyRangeBytes: number = 2 ** 20;
+
+/** A name is the id of a manifest: 32 bytes in hexadecimal. */
+export const isLazyName = (name: string): boolean => /^[0-9a-f]{64}$/.test(name);
+
+/** The directory of lazy files for Nova's directory of instances. */
+export const novaLazyDirectory = (instancesPath: string): string => join(instancesPath, '_base', 'quarry');
+export const lazyInfoPath = (directory: string, name: string): string => join(directory, `${name}.json`);
+export const lazyRawPath = (directory: string, name: string): string => join(directory, `${name}.raw`);
+/** Where `quarry files` mounts its file system. Each lazy file appears there under its name. */
+export const lazyMountPath = (directory: string): string => join(directory, 'lazy');
+export const lazySocketPath = (controlSocket: string): string => join(dirname(controlSocket), 'lazy.sock');
+
+export const formatLazyRange = ({ name, offset, length }: LazyRange): string =>
+  `/${name}?offset=${offset}&length=${length}`;
+
+/** Returns undefined if `url` is no valid request. The caller compares the range with the size of the file. */
+export function parseLazyRange(url: string): LazyRange | undefined {
+  const [, name = '', offset, length] = /^\/(\w+)\?offset=(\d{1,15})&length=([1-9]\d{0,6})$/.exec(url) ?? [];
+  if (!isLazyName(name) || Number(length) > maxLazyRangeBytes) return undefined;
+  return { name, offset: Number(offset), length: Number(length) };
+}
