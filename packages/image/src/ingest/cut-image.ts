@@ -1,4 +1,4 @@
-import { chooseCutter, createCutter, limits, type Cutter, type CutterSpec } from '@quarry/content';
+import { chooseCutter, createCutter, fixed64k, limits, type Cutter, type CutterSpec } from '@quarry/content';
 import type { Waiting } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
@@ -34,7 +34,7 @@ export async function cutImage(
   const skipped = [...(source.skipped ?? [])];
   const begin = (head: Uint8Array): Cutter => {
     // If the size is unknown, assume whole sectors, as in a disk image.
-    cutter = chooseCutter(head, source.imageBytes ?? limits.maxImageBytes);
+    cutter = source.viewOf ? fixed64k : chooseCutter(head, source.imageBytes ?? limits.maxImageBytes);
     if (source.imageBytes !== undefined) sink.expect?.(source.imageBytes, cutter.minBytes);
     return createCutter(cutter);
   };

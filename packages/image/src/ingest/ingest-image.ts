@@ -1,10 +1,11 @@
-import { createManifestBuilder, publicDomain, saltSeed, signImageRecord } from '@quarry/content';
+import { createManifestBuilder, guestViewRef, publicDomain, saltSeed, signImageRecord } from '@quarry/content';
 import type {
   CutterSpec,
   Domain,
   ForeignFile,
   ImageCatalog,
   ImageHash,
+  ImageKey,
   ImageRecord,
   ImageRef,
   Manifest,
@@ -52,6 +53,11 @@ export interface ImageSource {
   readonly expectedHash?: ImageHash | undefined;
   /** Algorithm of the hash to compute and publish if there is no expected hash. */
   readonly hash?: ImageHash['algorithm'] | undefined;
+  /**
+   * The bytes are the raw form of this image, and are published as its guest view. `ref` must be `guestViewRef` of the
+   * image, and no hash may be asked for.
+   */
+  readonly viewOf?: ImageKey | undefined;
 }
 
 export interface IngestOptions {
@@ -161,8 +167,8 @@ export async function ingestImage(
       {
         ref: source.ref,
         domain: source.domain,
-        imageBytes,
-        hash,
+        imageBytes: source.viewOf?.imageBytes ?? imageBytes,
+        hash: source.viewOf?.hash ?? hash,
         manifest: manifest.id,
         publishedAtMs: await nextPublishTime(catalog, source.ref, clock),
       },
@@ -206,10 +212,12 @@ export async function ingestImage(
 
 /**
  * The packs that this host has for the same image, such as the copy of a snapshot on a seeder. Using them again keeps
- * their other holders as sources. The hash must be equal, because a name can have belonged to another image.
+ * their other holders as sources. The hash must be equal, because a name can have belonged to another image. A
+ * guest view uses the packs of its image, because the same key opens both.
  */
 async function findEarlierPacks(catalog: ImageCatalog, source: ImageSource, waiting: Waiting): Promise<Set<PackId>> {
-  const { ref, domain, expectedHash } = source;
+  const { domain, viewOf } = source;
+  const [ref, expectedHash] = viewOf ? [viewOf.ref, viewOf.hash] : [source.ref, source.expectedHash];
   const packs = new Set<PackId>();
   for (const record of expectedHash ? await catalog.findRecords(ref, waiting) : []) {
     if (record.domain !== domain || record.hash?.value !== expectedHash?.value) continue;
@@ -254,7 +262,9 @@ async function discardNew({ store, catalog, logger }: IngestDeps, packs: readonl
   }
 }
 
-function checkHashes({ expectedHash, hash }: ImageSource): void {
+function checkHashes({ ref, expectedHash, hash, viewOf }: ImageSource): void {
+  if (viewOf && (ref !== guestViewRef(viewOf.ref) || expectedHash || hash))
+    throw new TypeError(`the guest view of ${viewOf.ref} has the reference ${guestViewRef(viewOf.ref)} and no hash`);
   if (expectedHash && hash && expectedHash.algorithm !== hash) {
     throw new TypeError(`the expected hash is ${expectedHash.algorithm}, so ${hash} cannot be calculated as well`);
   }

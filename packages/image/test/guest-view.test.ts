@@ -1,0 +1,40 @@
+import { createHash, randomBytes } from 'node:crypto';
+import { domain, guestViewKey, guestViewRef, imageKeyOf, publicDomain } from '@quarry/content';
+import type { ImageKey } from '@quarry/content';
+import { describe, expect, it } from 'vitest';
+import { ingestImage } from '../src/index.ts';
+import { streamOf } from './support/streams.ts';
+import { anyRef, createTestNode } from './support/test-node.ts';
+
+function keyOf(bytes: Uint8Array): ImageKey {
+  const value = createHash('sha512').update(bytes).digest('hex');
+  return { ref: anyRef, imageBytes: bytes.length, hash: { algorithm: 'sha512', value } };
+}
+
+describe('the ingest of a guest view', () => {
+  const ref = guestViewRef(anyRef);
+
+  it('signs the size and the hash of the image, and cuts any raw form every 64 KiB', async () => {
+    const [viewOf, raw] = [keyOf(randomBytes(1000)), randomBytes(200_001)];
+    const source = { ref, viewOf, domain: publicDomain, bytes: streamOf(raw) };
+    const { record, manifest } = await ingestImage(createTestNode(), source);
+    expect(imageKeyOf(record)).toEqual(guestViewKey(viewOf));
+    expect(manifest).toMatchObject({ imageBytes: raw.length, hash: undefined, cutter: { name: 'fixed-64k' } });
+  });
+
+  it.each([publicDomain, domain('project:a')])('stores nothing for a raw image of the domain %s', async (owner) => {
+    const raw = randomBytes(3 * 65_536);
+    raw.writeUInt16BE(0x55aa, 510);
+    const [node, viewOf] = [createTestNode(), keyOf(raw)];
+    const image = await ingestImage(node, { ...viewOf, hash: 'sha512', domain: owner, bytes: streamOf(raw) });
+    const view = await ingestImage(node, { ref, viewOf, domain: owner, bytes: streamOf(raw) });
+    expect(view.manifest.packs).toEqual(image.manifest.packs);
+    expect(view.manifest.secrets).toEqual(image.manifest.secrets);
+  });
+
+  it('refuses to publish it under the name of the image', async () => {
+    const raw = randomBytes(512);
+    const source = { ref: anyRef, viewOf: keyOf(raw), domain: publicDomain, bytes: streamOf(raw) };
+    await expect(ingestImage(createTestNode(), source)).rejects.toThrow(TypeError);
+  });
+});
