@@ -17,6 +17,16 @@ export function guestViewKey({ ref, imageBytes, hash }: ImageKey): ImageKey {
   return { ref: guestViewRef(ref), imageBytes, hash };
 }
 
+/** Whether the reference is reserved for guest views. No origin or user may give it to an image. */
+export function isGuestView(ref: string): boolean {
+  return ref.startsWith(PREFIX);
+}
+
+/** The key of the guest view, if the image can have one: it is no view itself, and its reference is short enough. */
+export function possibleViewKey(image: ImageKey): ImageKey | undefined {
+  return isGuestView(image.ref) || Buffer.byteLength(PREFIX + image.ref) > 255 ? undefined : guestViewKey(image);
+}
+
 /** The image whose guest view has this reference. Undefined for any other reference. */
 export function imageOfGuestView(ref: ImageRef): ImageRef | undefined {
   return ref.startsWith(PREFIX) && ref !== PREFIX ? imageRef(ref.slice(PREFIX.length)) : undefined;

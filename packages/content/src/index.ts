@@ -59,4 +59,4 @@ export type * from './ports/swarm.ts';
 export type * from './ports/transfer.ts';
 
 export type { Waiting } from '@quarry/runtime';
-export { guestViewKey, guestViewRef, imageOfGuestView } from './guest-view.ts';
+export * from './guest-view.ts';

@@ -1,4 +1,4 @@
-import { imageKeyOf } from '@quarry/content';
+import { imageKeyOf, possibleViewKey } from '@quarry/content';
 import type { Domain, ImageKey, ImageReads, OpenedImage, OriginImage, Signer } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
 import type { Abortable, Waiting } from '@quarry/runtime';
@@ -6,13 +6,13 @@ import { limitedOrigin, type OriginReader } from './direct/limited-origin.ts';
 import { Driver, type DriverDeps } from './driver.ts';
 import { downloadDefaults, type DownloadNumbers } from './options.ts';
 import { awaitClaim, OWN_CLAIM, type ClaimDeps } from './resolving/await-claim.ts';
-import { findImage, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
+import { findImage, withOwnTrust, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 import { noteWrong, provenFirst, provenLast, withEarlierProof, type ProofDeps } from './swarming/hash-proof.ts';
 import type { ClusterPort } from './resolver.ts';
 import { openSwarmSource, type StoreOptions, type SwarmSourceDeps } from './swarming/swarm-source.ts';
 
 export interface ManifestDeps extends Omit<FindImageDeps, 'origin'>, Pick<ProofDeps, 'wrongManifests'> {
-  /** This node's own records are always trusted. */
+  /** This node's own records are trusted: see `withOwnTrust`. */
   readonly signer: Pick<Signer, 'publicKey'>;
 }
 
@@ -154,7 +154,26 @@ export async function findManifest(
   { searchMs, signal }: Waiting & { readonly searchMs: number },
 ): Promise<FoundManifest | undefined> {
   const described: OriginImage = { ref, name: ref, imageBytes, hash, format: undefined, version: hash.value };
-  const trust = { publishers: [...deps.trust.publishers, deps.signer.publicKey] };
+  const trust = withOwnTrust(deps, ref);
   const options = { signal, searchMs, exceptManifests: deps.wrongManifests, described, domain };
   return (await findImage({ ...deps, trust }, ref, options)).found;
+}
+
+/**
+ * Finds the guest view that a trusted seeder has signed for exactly this reference, size and hash. With `searchMs: 0`
+ * an image without a view costs one request to the tracker. The size of the view is `manifest.imageBytes`.
+ */
+export async function findGuestView(
+  deps: ManifestDeps,
+  image: ImageKey & { readonly domain: Domain | undefined },
+  options: Waiting & { readonly searchMs: number },
+): Promise<FoundManifest | undefined> {
+  const key = possibleViewKey(image);
+  return key && (await findManifest(deps, { ...key, domain: image.domain }, options));
+}
+
+/** Describes a guest view for `Download.open`, which also needs `find: async () => view`. */
+export function describeGuestView({ record, manifest }: Pick<FoundManifest, 'record' | 'manifest'>): OriginImage {
+  const { ref, domain } = record;
+  return { ref, name: ref, domain, imageBytes: manifest.imageBytes, hash: undefined, format: undefined, version: '' };
 }

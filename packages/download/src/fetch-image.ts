@@ -1,10 +1,11 @@
+import { isGuestView } from '@quarry/content';
 import type { Domain, ImageHash, ImageRecord, ImageRef, Manifest, ManifestId, OriginImage } from '@quarry/content';
 import { ingestImage, type IngestDeps } from '@quarry/image';
 import { errorCode, type Abortable } from '@quarry/runtime';
 import { createDownload, type DownloadDeps, type OpenedDownload } from './download.ts';
 import { downloadDefaults } from './options.ts';
 import { OWN_CLAIM } from './resolving/await-claim.ts';
-import { findImage, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
+import { findImage, withOwnTrust, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 import { NO_BYTES, totalOf, type ChunkCounts } from './swarming/fetch-chunks.ts';
 
 /** The signer signs an image that is ingested from the origin because no host had it. */
@@ -68,7 +69,7 @@ export async function fetchImage(
 ): Promise<FetchedImage> {
   const { signal, expectedHash, onProgress, searchMs = downloadDefaults.searchMs } = options;
   const [ref, record] = typeof target === 'string' ? [target] : [target.ref, target];
-  const finder = { ...deps, trust: { publishers: [...deps.trust.publishers, deps.signer.publicKey] } };
+  const finder = { ...deps, trust: withOwnTrust(deps, ref), origin: isGuestView(ref) ? undefined : deps.origin };
   const search = { signal, expectedHash, exceptManifests: options.exceptManifests, searchMs, record };
   const { found: first, described, reason, rivals } = await findImage(finder, ref, search);
   const origin = described && deps.origin;
@@ -85,7 +86,7 @@ export async function fetchImage(
       if (next) await options.onFound?.(next.manifest);
       return next;
     };
-    const imageBytes = found?.record.imageBytes ?? 0;
+    const imageBytes = found?.manifest.imageBytes ?? 0;
     const image = described ?? { ref, name: ref, imageBytes, hash: undefined, format: undefined, version: '' };
     let counts: ChunkCounts | undefined;
     const onCounts = (latest: ChunkCounts): void => {

@@ -9,8 +9,10 @@
  */
 export { openChunkedImage } from './chunked-image.ts';
 export { limitedBytes, limitedOrigin, type LimitedOrigin } from './direct/limited-origin.ts';
-export { createDownload, findManifest, type DownloadDeps, type ManifestDeps } from './download.ts';
+export { createDownload, describeGuestView, findGuestView, findManifest } from './download.ts';
+export type { DownloadDeps, ManifestDeps } from './download.ts';
 export { fetchImage, type FetchImageDeps } from './fetch-image.ts';
 export { createClusterImages } from './images/cluster-images.ts';
 export type * from './images/images-port.ts';
+export type { FoundManifest } from './resolving/find-image.ts';
 export type { Trust } from './resolving/choose-record.ts';

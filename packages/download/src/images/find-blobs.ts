@@ -1,4 +1,11 @@
-import { decodeManifest, decodePackDescriptor, imageSecret, limits, makeImageProof } from '@quarry/content';
+import {
+  decodeManifest,
+  decodePackDescriptor,
+  imageSecret,
+  isGuestView,
+  limits,
+  makeImageProof,
+} from '@quarry/content';
 import { makePackProof, openParts } from '@quarry/content';
 import type { ImageKey, ImageRecord, Manifest, PackDescriptor, PackId, PeerId, Swarm } from '@quarry/content';
 import { createSingleFlight, shuffled } from '@quarry/runtime';
@@ -91,7 +98,8 @@ export function createBlobFinder(context: ImagesContext): Pick<Swarm, 'findManif
     const key = record && !isPublic(record) ? (record as ImageKey) : undefined;
     const name = record ? manifestName(record) : id;
     // A chunk has at least 16 KiB, and needs less than 128 bytes of the manifest.
-    const maxBytes = Math.min(limits.maxManifestBytes, (record?.imageBytes ?? Infinity) / 128) + 65_536;
+    const imageBytes = record && !isGuestView(record.ref) ? record.imageBytes : Infinity;
+    const maxBytes = Math.min(limits.maxManifestBytes, imageBytes / 128) + 65_536;
     return {
       name: 'manifest',
       cached: record ? cachedName(record) : id,

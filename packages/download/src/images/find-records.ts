@@ -1,4 +1,4 @@
-import { imageKeyOf, imageLocator, imageSecret, limits, makeImageProof } from '@quarry/content';
+import { imageKeyOf, imageLocator, imageSecret, isGuestView, limits, makeImageProof } from '@quarry/content';
 import type { ImageKey, ImageRecord, PeerId, Swarm } from '@quarry/content';
 import { within } from '@quarry/network/messages';
 import { createSingleFlight, shuffled } from '@quarry/runtime';
@@ -42,7 +42,7 @@ export function createRecordFinder(context: ImagesContext): Swarm['findRecords']
     const wanted = recent.wanted.get(topic) ?? 1;
     const found = await find(topic, key, wanted, { signal });
     const records = found.filter((record) => isPublic(record) === (isOfPublic ?? isPublic(record)));
-    if (records.some(isTrusted)) return latestFirst(records);
+    if (records.some(isTrusted) || isGuestView(ref)) return latestFirst(records);
     if (found.length > 0) recent.wanted.set(topic, Math.min(3 * wanted, 256));
     // Only the reference finds a record without a hash. If no tracker has answered, the caller has waited enough.
     if (key && (isOfPublic ?? records.every(isPublic)) && recent.searches.get(topic)?.hosts) {
@@ -108,6 +108,8 @@ async function collect(
   if (hosts.isIncomplete) hosts = await channel.lookUp({ topic, wants: 'few' }, { signal });
   // A peer that announces a trusted record and sends another one does not end the search.
   if (hosts.trusted.length > 0) await waves.ask([parent], ask).then(() => askAll('trusted', ask));
+  // Other records of a guest view are of no use, and Nova waits for the answer.
+  if (key && isGuestView(key.ref)) return await waves.linger(hosts.trusted.length > 0 ? TIMEOUTS.peer : 0);
   isDone = () => hasTrusted() || new Set(found.values()).size >= wanted;
   await waves.ask([parent, ...hosts.seeders], ask);
   await askAll('record', ask);

@@ -1,5 +1,5 @@
 import { checkPackProof, encodeManifest, encodePackDescriptor, imageKeyOf, imageSecret } from '@quarry/content';
-import { isImageProof, SEAL_NONCE_BYTES, sealParts } from '@quarry/content';
+import { isGuestView, isImageProof, SEAL_NONCE_BYTES, sealParts } from '@quarry/content';
 import type { ImageLocator, ImageRecord, PackId, PeerId } from '@quarry/content';
 import { createRequestLimit } from '@quarry/network/messages';
 import { createExpiringMap, createSingleFlight, createTokenBucket, unlessAborted } from '@quarry/runtime';
@@ -117,8 +117,9 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages, han
   const load = async (record: ImageRecord, signal: AbortSignal): Promise<Uint8Array | undefined> => {
     const manifest = await catalog.findManifest(record.manifest, { signal });
     // Any host can sign a record that names the private manifest of another image.
-    const isOfImage =
-      manifest?.imageBytes === record.imageBytes && (manifest.hash ?? record.hash)?.value === record.hash?.value;
+    const isOfImage = isGuestView(record.ref)
+      ? rank(record) > 0
+      : manifest?.imageBytes === record.imageBytes && manifest.hash?.value === record.hash?.value;
     if (manifest?.domain !== record.domain || !(isOfImage || isPublic(record))) return undefined;
     const bytes = isPublic(record)
       ? encodeManifest(manifest)

@@ -1,4 +1,4 @@
-import { verifyImageRecord } from '@quarry/content';
+import { isGuestView, verifyImageRecord } from '@quarry/content';
 import type { ImageHash, ImageRecord, ImageRef, ManifestId, OriginImage } from '@quarry/content';
 
 /** The publishers whose manifests need no check against the hash of the image. */
@@ -67,6 +67,11 @@ function judge(record: ImageRecord, isTrusted: boolean, expectation: Expectation
   if (described && described.imageBytes !== record.imageBytes) return 'stale';
   if (contradict(described?.hash, record.hash) || contradict(expectedHash, record.hash)) return 'stale';
   const reference = expectedHash ?? described?.hash;
+  if (isGuestView(record.ref)) {
+    // The hash is that of the image in the origin. It cannot verify the view, so only the signature counts.
+    if (!record.hash || (reference && record.hash.algorithm !== reference.algorithm)) return 'stale';
+    return isTrusted ? { record, mustMatch: undefined } : 'untrusted';
+  }
   if (!isTrusted) return reference ? { record, mustMatch: reference } : 'untrusted';
   const isBound =
     reference === undefined || (record.hash?.algorithm === reference.algorithm && expectedHash === undefined);

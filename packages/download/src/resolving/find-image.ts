@@ -1,3 +1,4 @@
+import { fixed64k, isGuestView } from '@quarry/content';
 import type {
   Domain,
   ImageCatalog,
@@ -25,6 +26,14 @@ export interface FindImageDeps {
   readonly trust: Trust;
   /** This node. It also signs records of images that peers ask it to keep, and has not checked those. */
   readonly signer?: Pick<Signer, 'publicKey'> | undefined;
+  /** Only a seeder trusts its own signature on a guest view. Default: node. */
+  readonly role?: 'node' | 'seeder' | undefined;
+}
+
+/** The configured publishers, and this host if its own signature counts for the image. */
+export function withOwnTrust({ trust, signer, role }: FindImageDeps, ref: ImageRef): Trust {
+  const counts = signer && (role === 'seeder' || !isGuestView(ref));
+  return counts ? { publishers: [...trust.publishers, signer.publicKey] } : trust;
 }
 
 export interface FindImageOptions {
@@ -152,12 +161,14 @@ async function mustMatch(
   { record, mustMatch: expected }: Candidate,
 ): Promise<ImageHash | undefined> {
   const isOwn = signer !== undefined && Buffer.compare(signer.publicKey, record.publisher) === 0;
-  if (expected || !record.hash || !isOwn) return expected;
+  if (expected || !record.hash || !isOwn || isGuestView(record.ref)) return expected;
   const verified = await catalog.findVerified(record.manifest);
   return verified?.value === record.hash.value ? undefined : record.hash;
 }
 
 export function fits(record: ImageRecord, manifest: Manifest): boolean {
+  if (isGuestView(record.ref))
+    return record.domain === manifest.domain && manifest.cutter.name === fixed64k.name && !manifest.hash;
   const sameHash =
     record.hash === undefined || manifest.hash === undefined || record.hash.value === manifest.hash.value;
   return record.imageBytes === manifest.imageBytes && record.domain === manifest.domain && sameHash;
