@@ -5,6 +5,10 @@
  * - `NAME.json` is a `LazyFileInfo`. The daemon writes it atomically. The lazy file exists as long as this file does.
  * - `NAME.raw` is a hard link to the complete file. A server reads it without the daemon.
  *
+ * The daemon releases a file by removing `NAME.json`. It must leave `NAME.raw` in a directory of `quarry files`, because
+ * a running QEMU keeps its handle. That service removes `NAME.raw` after the last handle is closed. Every user must be
+ * able to pass through the directory (mode 2771), because QEMU opens files in the mount below it.
+ *
  * For an incomplete file, a server sends `GET /NAME?offset=O&length=L` to the daemon's socket. The range is inside the
  * file. The daemon answers with status 200 and exactly these bytes, and waits for them as long as the client stays.
  * After any other answer, the server looks for `NAME.raw` and repeats the request until the file's timeout.
