@@ -263,6 +263,21 @@ export interface ControlView {
 }
 
 /** Progress of a node that is being drained. */
+/** A file that guests read while its chunks still arrive. Bytes do not include zeros. */
+export interface LazyFileView {
+  /** The id of the file's manifest. */
+  readonly file: string;
+  readonly image: string;
+  readonly name: string;
+  readonly directory: string;
+  readonly doneBytes: number;
+  readonly totalBytes: number;
+  /** Ids of the instances that depend on the cluster until the file is complete. */
+  readonly instances: readonly string[];
+  /** Why the download does not continue. Null: no error. */
+  readonly problem: string | null;
+}
+
 export interface DrainView {
   /** Whether another node has each chunk of this one, as far as known. */
   readonly isSafe: boolean;

@@ -1,0 +1,54 @@
+import type { ImageRecord, Manifest } from '@quarry/content';
+import type { Abortable, Waiting } from '@quarry/runtime';
+import type { LazyFileView } from '../common/call-types.ts';
+
+/** A guest view that a trusted seeder has signed. */
+export interface GuestView {
+  readonly record: ImageRecord;
+  readonly manifest: Manifest;
+}
+
+/** A user of a lazy file. One file can have several owners, such as two images with equal content. */
+export interface LazyOwner {
+  /** Where `NAME.json` and `NAME.raw` are written. The directory must exist. */
+  readonly directory: string;
+  /** Identifies the owner within the directory, for example by the id of an image. */
+  readonly label: string;
+}
+
+export interface CompleteFile extends LazyOwner {
+  readonly name: string;
+  /** A hard link to the complete file, for this owner only. */
+  readonly path: string;
+}
+
+/** Acts for all owners in one directory, and knows their symbolic links. */
+export interface LinkKeeper {
+  /**
+   * Renames `path` over the owner's symbolic link. Resolves to false if there is no such link. The call is repeated,
+   * also after a restart: after an error until it succeeds, and after false until ten minutes after `open`.
+   */
+  replaceLink(file: CompleteFile, waiting: Abortable): Promise<boolean>;
+  /** Returns the ids of the instances that read the file through this owner's link. */
+  findInstances?(file: LazyOwner & { readonly name: string }, waiting: Waiting): Promise<readonly string[]>;
+}
+
+/**
+ * Files that can be read before their chunks are on this host. Laws:
+ * - A read returns verified bytes of the view, or nothing.
+ * - A file becomes complete by itself, also after a restart and after its image was deleted.
+ * - A file remains while it has an owner, or a hard link outside of its directory. An owner ends with `release`, or
+ *   when its link was replaced.
+ */
+export interface LazyFiles {
+  /**
+   * Resolves when the file can be read, and will survive a crash. `timeoutMs` goes into `NAME.json`. Idempotent.
+   * @throws DaemonError DAEMON_DRAINING, DAEMON_NO_ROOM, DAEMON_FILE_UNUSABLE; the errors of `RawFiles.begin`
+   */
+  open(view: GuestView, options: LazyOwner & Waiting & { readonly timeoutMs: number }): Promise<{ name: string }>;
+  /** Registers the keeper of a directory. Without one, an owner remains until `release`. */
+  onComplete(directory: string, keeper: LinkKeeper): void;
+  release(name: string, owner: LazyOwner): Promise<void>;
+  /** The files that are not complete. */
+  list(waiting?: Waiting): Promise<readonly LazyFileView[]>;
+}
