@@ -1,0 +1,115 @@
+/**
+ * A mount that outlives its server. systemd keeps the descriptor of /dev/fuse and the journal in the descriptor store
+ * of the service, and passes both to the next process. Meanwhile readers wait. Without systemd, the mount dies with the
+ * process, and readers get an error.
+ */
+import { closeSync } from 'node:fs';
+import process from 'node:process';
+import { createFuseJournal, mountFuse, notifySystemd, openFuseJournal, serveFuse } from '@quarry/linux';
+import type { FuseJournal } from '@quarry/linux';
+import { CodedError, errorCode, messageOf } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { parseListenFds } from '../../common/systemd.ts';
+import { openLazyDirectory } from './lazy-directory.ts';
+import { createRangeClient } from './range-client.ts';
+
+const SWEEP_EVERY_MS = 5000;
+
+type MountErrorCode =
+  /** Mounting needs Linux, root and /dev/fuse. */
+  | 'MOUNT_UNUSABLE'
+  /** The path has data, or another process serves it. */
+  | 'MOUNT_EXISTS';
+
+export class MountError extends CodedError<MountErrorCode> {}
+
+/** What a mount shows. A successor reads it from the journal, so it needs neither the settings nor the daemon. */
+export interface MountSource {
+  /** The directory of lazy files. */
+  readonly directory: string;
+  /** The daemon's socket for ranges. */
+  readonly socket: string;
+  /** The one file that is mounted. Undefined: all files. */
+  readonly name?: string;
+  /** The user that serves. Undefined: root. */
+  readonly user?: { readonly uid: number; readonly gid: number };
+}
+
+export interface KeptMount {
+  readonly source: MountSource;
+  readonly device: number;
+  readonly journal: FuseJournal;
+}
+
+export const isUnderSystemd = (): boolean => (process.env.NOTIFY_SOCKET ?? '') !== '';
+
+function notify(message: string, fd?: number): void {
+  if (isUnderSystemd()) notifySystemd(process.env.NOTIFY_SOCKET ?? '', message, fd);
+}
+
+/** @throws MountError MOUNT_UNUSABLE */
+export function refuseWithoutRoot(): void {
+  if (process.platform !== 'linux') throw new MountError('MOUNT_UNUSABLE', 'lazy files need Linux');
+  if (process.getuid?.() !== 0) throw new MountError('MOUNT_UNUSABLE', 'only root can mount: run this with sudo');
+}
+
+/** The mount of the previous process of this service. systemd drops the descriptor of a mount that has ended. */
+export function inheritMount(): KeptMount | undefined {
+  const inherited = parseListenFds(process.env, process.pid);
+  const [device, journalFd] = ['fuse', 'journal'].map((wanted) => inherited.find(({ name }) => name === wanted)?.fd);
+  if (device !== undefined && journalFd !== undefined) {
+    const journal = openFuseJournal(journalFd);
+    return { source: JSON.parse(journal.note) as MountSource, device, journal };
+  }
+  for (const { fd } of inherited) closeSync(fd);
+  forgetMount();
+  return undefined;
+}
+
+export function forgetMount(): void {
+  for (const name of ['fuse', 'journal']) notify(`FDSTOREREMOVE=1\nFDNAME=${name}`);
+}
+
+/** @throws MountError MOUNT_UNUSABLE */
+export function createMount(path: string, source: MountSource): KeptMount {
+  const journalFd = createFuseJournal(JSON.stringify(source));
+  let device: number;
+  try {
+    device = mountFuse(path, 'quarry');
+  } catch (cause) {
+    const advice = errorCode(cause) === 'EPERM' ? 'It needs CAP_SYS_ADMIN' : 'It needs /dev/fuse ("modprobe fuse")';
+    throw new MountError('MOUNT_UNUSABLE', `cannot mount ${path}: ${messageOf(cause)}. ${advice}`, { cause });
+  }
+  notify('FDSTORE=1\nFDNAME=journal', journalFd);
+  notify('FDSTORE=1\nFDNAME=fuse', device);
+  return { source, device, journal: openFuseJournal(journalFd) };
+}
+
+/** Serves the files in `directory` until the file system is unmounted or the signal aborts. */
+export async function serveMount(
+  { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
+  { source, device, journal }: KeptMount,
+  { directory, signal }: Abortable & { readonly directory: string },
+): Promise<void> {
+  const daemon = createRangeClient(source.socket);
+  const files = openLazyDirectory({ clock, logger, daemon, directory, salt: journal.salt, only: source.name });
+  const sweep = (): void => {
+    cancelSweep = clock.after(SWEEP_EVERY_MS, sweep);
+    try {
+      notify('WATCHDOG=1');
+      files.sweep(new Set(journal.handles.rows().map(([, [node]]) => node)));
+    } catch (error) {
+      logger.warn('cannot clean up the directory of lazy files', { error });
+    }
+  };
+  let cancelSweep = clock.after(0, sweep);
+  notify('READY=1');
+  try {
+    await serveFuse({ device, journal, files, logger }, { signal });
+    forgetMount();
+  } catch (error) {
+    if (!signal.aborted) throw error;
+  } finally {
+    cancelSweep();
+  }
+}

@@ -1,0 +1,168 @@
+/** The files of a directory of lazy files (`lazy-protocol.ts`), as a FUSE server shows them. */
+import { createHash } from 'node:crypto';
+import * as fs from 'node:fs';
+import { promisify } from 'node:util';
+import type { FuseFiles, FuseRead } from '@quarry/linux';
+import { errorCode, messageOf, unlessAborted } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { within } from '../../common/waiting.ts';
+import { isLazyName, lazyInfoPath, lazyRawPath, maxLazyRangeBytes } from '../../lazy/lazy-protocol.ts';
+import type { LazyFileInfo } from '../../lazy/lazy-protocol.ts';
+import type { RangeClient } from './range-client.ts';
+
+const ROOT_NODE = 1;
+const RETRY_MS = 100;
+const readFile = promisify(fs.read);
+
+interface LazyDirectoryDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly daemon: RangeClient;
+  readonly directory: string;
+  /** A node is a hash of this and of the name. So it needs no table, and a user cannot make two images share one. */
+  readonly salt: Uint8Array;
+  /** The root of the mount is this file, and no directory. */
+  readonly only?: string | undefined;
+}
+
+export interface LazyDirectory extends FuseFiles {
+  /**
+   * Forgets the files that have no handle. Removes a complete file that was released and had no handle in this and in
+   * the previous call: a reader may have followed its link just before the link was replaced.
+   */
+  sweep(openNodes: ReadonlySet<number>): void;
+}
+
+interface LazyFile extends LazyFileInfo {
+  readonly name: string;
+  /** The descriptor of the complete file. */
+  raw?: number | undefined;
+  /** Whether a failed read was logged since the last sweep. */
+  isLogged?: boolean;
+}
+
+export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
+  const { clock, logger, directory, salt, only } = deps;
+  const files = new Map<number, LazyFile>();
+  const scratch = Buffer.allocUnsafe(maxLazyRangeBytes);
+  let unused = new Set<string>();
+  const nodeOf = (name: string): number =>
+    name === only ? ROOT_NODE : createHash('sha256').update(salt).update(name).digest().readUIntLE(0, 6) * 32 + 2;
+  const listNames = (): readonly string[] =>
+    [...new Set(fs.readdirSync(directory).map((file) => file.replace(/[.](json|raw)$/, '')))].filter(isLazyName);
+  const find = (node: number): LazyFile | undefined => {
+    if (files.has(node)) return files.get(node);
+    const name = only ?? listNames().find((other) => nodeOf(other) === node);
+    const info = name === undefined ? undefined : readInfo(directory, name);
+    if (name !== undefined && info) files.set(node, { ...info, name });
+    return files.get(node);
+  };
+  const statOf = (name: string): fs.Stats | undefined =>
+    fs.lstatSync(lazyInfoPath(directory, name), { throwIfNoEntry: false }) ??
+    fs.lstatSync(lazyRawPath(directory, name), { throwIfNoEntry: false });
+
+  return {
+    lookup: (name) => (isLazyName(name) && statOf(name) ? nodeOf(name) : undefined),
+    attributes(node) {
+      if (node === ROOT_NODE && only === undefined) return { bytes: undefined, modifiedMs: 0 };
+      const file = find(node);
+      return file && { bytes: file.bytes, modifiedMs: statOf(file.name)?.mtimeMs ?? 0 };
+    },
+    touch(node) {
+      // Nova removes a base file that it has not touched for a day.
+      const file = find(node);
+      const [path, seconds] = [file && lazyInfoPath(directory, file.name), clock.wallMs() / 1000];
+      if (path !== undefined && fs.existsSync(path)) fs.lutimesSync(path, seconds, seconds);
+    },
+    read(node, request) {
+      const file = find(node);
+      if (!file) throw new Error('an open lazy file was released before it was complete');
+      const length = Math.min(request.length, file.bytes - request.offset);
+      if (length <= 0) return scratch.subarray(0, 0);
+      // The thread pool would double the latency of a single read.
+      if (request.isAlone && file.raw !== undefined && fs.readSync(file.raw, scratch, 0, length, request.offset) === length)
+        return scratch.subarray(0, length);
+      return readPatiently(deps, file, { ...request, length });
+    },
+    sweep(openNodes) {
+      for (const [node, file] of files) {
+        file.isLogged = false;
+        if (openNodes.has(node)) continue;
+        files.delete(node);
+        deps.daemon.forget(file.name);
+        if (file.raw !== undefined) fs.closeSync(file.raw);
+      }
+      if (only !== undefined) return;
+      const released = listNames().filter((name) => !fs.existsSync(lazyInfoPath(directory, name)));
+      const previous = unused;
+      unused = new Set(released.filter((name) => !openNodes.has(nodeOf(name))));
+      for (const name of unused.intersection(previous)) {
+        fs.rmSync(lazyRawPath(directory, name), { force: true });
+        logger.info('a lazy file is no longer in use', { name });
+      }
+    },
+  };
+}
+
+/** Tries the complete file and the daemon until the file's timeout. */
+async function readPatiently(
+  { clock, logger, daemon, directory }: LazyDirectoryDeps,
+  file: LazyFile,
+  { offset, length, waitedMs }: FuseRead,
+): Promise<Uint8Array> {
+  const { name } = file;
+  let reason = 'no host has sent these bytes';
+  const askUntilComplete = async (waiting: Abortable): Promise<Uint8Array> => {
+    for (;;) {
+      try {
+        return await unlessAborted(daemon.read({ name, offset, length }, file.bytes, waiting), waiting);
+      } catch (error) {
+        waiting.signal.throwIfAborted();
+        reason = messageOf(error);
+      }
+      await clock.sleep(RETRY_MS, waiting);
+      if (openRaw() !== undefined) return await readRaw();
+    }
+  };
+  const openRaw = (): number | undefined => (file.raw ??= openIfThere(lazyRawPath(directory, name)));
+  const readRaw = async (): Promise<Uint8Array> => {
+    const { buffer, bytesRead } = await readFile(file.raw ?? -1, Buffer.allocUnsafe(length), 0, length, offset);
+    if (bytesRead !== length) throw new Error('the complete file is too short');
+    return buffer;
+  };
+  try {
+    if (openRaw() !== undefined) return await readRaw();
+    return await within(clock, file.timeoutMs - waitedMs, undefined, askUntilComplete);
+  } catch (error) {
+    if (file.isLogged !== true) logger.error('a read fails with an I/O error', { name, offset, length, reason, error });
+    file.isLogged = true;
+    throw error;
+  }
+}
+
+/** Follows no link, and does not wait for a pipe. */
+function openIfThere(path: string): number | undefined {
+  if (fs.lstatSync(path, { throwIfNoEntry: false })?.isFile() !== true) return undefined;
+  try {
+    return fs.openSync(path, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW | fs.constants.O_NONBLOCK);
+  } catch (error) {
+    if (errorCode(error) === 'ENOENT') return undefined;
+    throw error;
+  }
+}
+
+/** A file that was released has only its complete form. Undefined if the file does not exist. */
+function readInfo(directory: string, name: string): LazyFileInfo | undefined {
+  const fd = openIfThere(lazyInfoPath(directory, name));
+  if (fd === undefined) {
+    const raw = fs.lstatSync(lazyRawPath(directory, name), { throwIfNoEntry: false });
+    return raw?.isFile() === true ? { bytes: raw.size, timeoutMs: 0 } : undefined;
+  }
+  try {
+    const { bytes, timeoutMs } = JSON.parse(fs.readFileSync(fd, 'utf8')) as LazyFileInfo;
+    if (Number.isSafeInteger(bytes) && bytes >= 0 && timeoutMs > 0) return { bytes, timeoutMs };
+    throw new Error(`${name}.json has no valid size or timeout`);
+  } finally {
+    fs.closeSync(fd);
+  }
+}

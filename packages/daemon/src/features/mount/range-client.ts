@@ -1,0 +1,63 @@
+/** Asks the daemon for ranges of lazy files. */
+import type { Agent } from 'node:http';
+import { setRecent } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import { http } from '../../control/sockets.ts';
+import { formatLazyRange } from '../../lazy/lazy-protocol.ts';
+import type { LazyRange } from '../../lazy/lazy-protocol.ts';
+
+/** The size of a chunk of a guest view. The daemon needs the whole chunk for a read of any part of it. */
+const BLOCK_BYTES = 65_536;
+const MAX_CACHED_BLOCKS = 128;
+/** For each file, so that the waiting reads of one file do not hold up the others. */
+const MAX_CONNECTIONS = 64;
+
+export interface RangeClient {
+  /** Makes one attempt. Resolves to exactly the bytes of the range. `fileBytes` is the size of the file. */
+  read(range: LazyRange, fileBytes: number, waiting: Abortable): Promise<Uint8Array>;
+  /** Closes the connections for a file. */
+  forget(name: string): void;
+}
+
+/** Keeps the last blocks, because QEMU bypasses the page cache, and a guest reads a block in small parts. */
+export function createRangeClient(socketPath: string): RangeClient {
+  const agents = new Map<string, Agent>();
+  const blocks = new Map<string, Buffer>();
+  const ask = (range: LazyRange, { signal }: Abortable): Promise<Buffer> => {
+    const agent = agents.get(range.name) ?? new http.Agent({ keepAlive: true, maxSockets: MAX_CONNECTIONS });
+    agents.set(range.name, agent);
+    return new Promise((resolve, reject) => {
+      const request = http.get({ socketPath, agent, signal, path: formatLazyRange(range) }, (response) => {
+        const parts: Buffer[] = [];
+        let bytes = 0;
+        response.on('error', reject).on('data', (part: Buffer) => {
+          bytes += part.length;
+          if (bytes <= Math.max(range.length, 1024)) parts.push(part);
+        });
+        response.on('end', () => {
+          const body = Buffer.concat(parts);
+          if (response.statusCode !== 200) reject(new Error(`the daemon answered: ${body.toString('utf8', 0, 300)}`));
+          else if (bytes !== range.length) reject(new Error(`the daemon sent ${bytes} of ${range.length} bytes`));
+          else resolve(body);
+        });
+      });
+      request.on('error', reject);
+    });
+  };
+  return {
+    async read(range, fileBytes, waiting) {
+      const skip = range.offset % BLOCK_BYTES;
+      if (skip + range.length > BLOCK_BYTES) return await ask(range, waiting);
+      const offset = range.offset - skip;
+      const key = `${range.name}/${offset}`;
+      const length = Math.min(BLOCK_BYTES, fileBytes - offset);
+      const block = blocks.get(key) ?? (await ask({ name: range.name, offset, length }, waiting));
+      setRecent(blocks, key, block, MAX_CACHED_BLOCKS);
+      return block.subarray(skip, skip + range.length);
+    },
+    forget(name) {
+      agents.get(name)?.destroy();
+      agents.delete(name);
+    },
+  };
+}

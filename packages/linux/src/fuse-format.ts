@@ -1,0 +1,78 @@
+/** The messages of FUSE 7.31, as in linux/fuse.h, for little-endian machines. */
+import { constants } from 'node:fs';
+
+export const opcodes = {
+  lookup: 1,
+  forget: 2,
+  getattr: 3,
+  setattr: 4,
+  open: 14,
+  read: 15,
+  statfs: 17,
+  release: 18,
+  init: 26,
+  opendir: 27,
+  access: 34,
+  batchForget: 42,
+} as const;
+
+/** Where the arguments of a request begin. */
+export const BODY_AT = 40;
+
+export interface FuseAttributes {
+  /** Undefined for a directory. */
+  readonly bytes: number | undefined;
+  readonly modifiedMs: number;
+}
+
+/** Reads a number of 8 bytes. It is exact below 2 ** 53. */
+export function readNumber(message: Buffer, at: number): number {
+  return message.readUInt32LE(at) + message.readUInt32LE(at + 4) * 2 ** 32;
+}
+
+/** A message of `bytes` bytes. `long` and `short` are its fields of 8 and 4 bytes by offset. All others are 0. */
+function encode(bytes: number, long: Record<number, number>, short: Record<number, number> = {}): Buffer {
+  const message = Buffer.allocUnsafe(bytes).fill(0);
+  for (const [at, value] of Object.entries(long)) message.writeBigUInt64LE(BigInt(Math.floor(value)), Number(at));
+  for (const [at, value] of Object.entries(short)) message.writeUInt32LE(value, Number(at));
+  return message;
+}
+
+/** Files belong to root, and all their blocks count as allocated: a program must not take them for sparse. */
+function encodeAttributes(node: number, { bytes, modifiedMs }: FuseAttributes): Buffer {
+  const [size, seconds] = [bytes ?? 0, Math.max(0, modifiedMs / 1000)];
+  const mode = bytes === undefined ? constants.S_IFDIR | 0o711 : constants.S_IFREG | 0o644;
+  const long = { 0: node, 8: size, 16: Math.ceil(size / 512), 24: seconds, 32: seconds, 40: seconds };
+  return encode(88, long, { 60: mode, 64: 1, 80: 4096 });
+}
+
+/** The kernel may keep names and attributes for one second. */
+export const encodeEntry = (node: number, attributes: FuseAttributes): Buffer =>
+  Buffer.concat([encode(40, { 0: node, 16: 1, 24: 1 }), encodeAttributes(node, attributes)]);
+
+export const encodeAttributesAnswer = (node: number, attributes: FuseAttributes): Buffer =>
+  Buffer.concat([encode(16, { 0: 1 }), encodeAttributes(node, attributes)]);
+
+export const encodeStatfs = (): Buffer => encode(80, {}, { 40: 4096, 44: 255, 48: 4096 });
+
+export function encodeOpen(handle: bigint): Buffer {
+  const KEEP_CACHE = 2;
+  const message = encode(16, {}, { 8: KEEP_CACHE });
+  message.writeBigUInt64LE(handle);
+  return message;
+}
+
+/**
+ * The server asks for no support of locks, so the kernel keeps them itself. It allows very many reads in the
+ * background, because the limit is for all files together: reads that wait for one file must not hold up the others.
+ */
+export function encodeInit(request: Buffer): Buffer {
+  const [ASYNC_READ, ASYNC_DIO, PARALLEL_DIROPS, MAX_PAGES] = [1, 1 << 15, 1 << 18, 1 << 22];
+  const flags = request.readUInt32LE(BODY_AT + 12) & (ASYNC_READ | ASYNC_DIO | PARALLEL_DIROPS | MAX_PAGES);
+  const readAheadBytes = request.readUInt32LE(BODY_AT + 8);
+  const message = encode(64, {}, { 0: 7, 4: 31, 8: readAheadBytes, 12: flags, 20: 4096, 24: 1 });
+  message.writeUInt16LE(32_768, 16);
+  message.writeUInt16LE(32_768, 18);
+  message.writeUInt16LE(256, 28); // pages in one read
+  return message;
+}

@@ -1,0 +1,104 @@
+/**
+ * What a FUSE server must know to continue the work of a killed one. It is a shared mapping of an anonymous file, so
+ * each change survives the process without a system call. The layout must stay the same in later versions, because an
+ * upgrade passes the journal to the new server.
+ */
+import { randomBytes } from 'node:crypto';
+import { ftruncateSync, writeSync } from 'node:fs';
+import { callLibc, native } from './libc.ts';
+
+const SALT_BYTES = 16;
+const INBOX_AT = 16_384;
+/** The kernel demands room for its largest request. */
+const INBOX_BYTES = 16_384;
+const MAX_ROWS = 65_536;
+/** A row has a key of 8 bytes and four numbers. */
+const ROW_BYTES = 40;
+const TABLE_BYTES = MAX_ROWS * ROW_BYTES;
+const JOURNAL_BYTES = INBOX_AT + INBOX_BYTES + 2 * TABLE_BYTES;
+const PROT_READ_WRITE = 3;
+const MAP_SHARED = 1;
+
+type Row = readonly [number, number, number, number];
+
+/** Rows by key. A key is never 0. A change is complete or absent, whenever the process is killed. */
+export interface JournalTable {
+  rows(): readonly (readonly [bigint, Row])[];
+  /** Does nothing if the key has a row. Returns false if the table is full. */
+  add(key: bigint, row: Row): boolean;
+  delete(key: bigint): void;
+}
+
+export interface FuseJournal {
+  /** Random bytes that stay the same for the life of the mount. */
+  readonly salt: Buffer;
+  /** The text that the first server left for its successors. */
+  readonly note: string;
+  /** The kernel writes each request here. Its first field, the length, is set to 0 when the request is dealt with. */
+  readonly inbox: Buffer;
+  /** Reads that wait for their bytes: node, offset, length, and the time of arrival. */
+  readonly reads: JournalTable;
+  /** Open handles: their node. */
+  readonly handles: JournalTable;
+}
+
+/** Returns the descriptor of an empty journal. */
+export function createFuseJournal(note: string): number {
+  const fd = callLibc('int memfd_create(str, unsigned int)', 'fuse-journal', 0);
+  writeSync(fd, Buffer.concat([randomBytes(SALT_BYTES), Buffer.from(note)]).subarray(0, INBOX_AT - 1));
+  ftruncateSync(fd, JOURNAL_BYTES);
+  return fd;
+}
+
+export function openFuseJournal(fd: number): FuseJournal {
+  const prototype = 'intptr_t mmap(void *, size_t, int, int, int, long)';
+  const address = callLibc(prototype, null, JOURNAL_BYTES, PROT_READ_WRITE, MAP_SHARED, fd, 0);
+  const memory = native().koffi.view(BigInt(address), JOURNAL_BYTES);
+  const head = Buffer.from(memory, 0, INBOX_AT);
+  return {
+    salt: head.subarray(0, SALT_BYTES),
+    note: head.toString('utf8', SALT_BYTES, head.indexOf(0, SALT_BYTES)),
+    inbox: Buffer.from(memory, INBOX_AT, INBOX_BYTES),
+    reads: openTable(memory, INBOX_AT + INBOX_BYTES),
+    handles: openTable(memory, INBOX_AT + INBOX_BYTES + TABLE_BYTES),
+  };
+}
+
+/** The first row holds the number of rows that were ever used, so that the memory of the others is never touched. */
+function openTable(memory: ArrayBuffer, at: number): JournalTable {
+  const WORDS = ROW_BYTES / 8;
+  const keys = new BigUint64Array(memory, at, MAX_ROWS * WORDS);
+  const numbers = new Float64Array(memory, at, MAX_ROWS * WORDS);
+  const places = new Map<bigint, number>();
+  const free: number[] = [];
+  let usedRows = numbers[0] ?? 0;
+  for (let place = WORDS; place <= usedRows * WORDS; place += WORDS) {
+    const key = keys[place] ?? 0n;
+    if (key === 0n) free.push(place);
+    else places.set(key, place);
+  }
+  return {
+    rows: () => [...places].map(([key, place]) => [key, [...numbers.subarray(place + 1, place + WORDS)] as never]),
+    add(key, row) {
+      if (places.has(key)) return true;
+      if (free.length === 0 && usedRows + 1 < MAX_ROWS) {
+        usedRows += 1;
+        numbers[0] = usedRows;
+        free.push(usedRows * WORDS);
+      }
+      const place = free.pop();
+      if (place === undefined) return false;
+      numbers.set(row, place + 1);
+      Atomics.store(keys, place, key); // last, and in one piece
+      places.set(key, place);
+      return true;
+    },
+    delete(key) {
+      const place = places.get(key);
+      if (place === undefined) return;
+      Atomics.store(keys, place, 0n);
+      places.delete(key);
+      free.push(place);
+    },
+  };
+}

@@ -1,0 +1,64 @@
+/** Mounts and unmounts FUSE file systems. All of this needs root. */
+import { closeSync, constants, fstatSync, openSync, statfsSync } from 'node:fs';
+import { errorCode } from '@quarry/runtime';
+import { callLibc } from './libc.ts';
+
+const O_PATH = 0o10000000;
+const MS_NOSUID_NODEV_NOEXEC = 2 | 4 | 8;
+const MNT_DETACH = 2;
+const UMOUNT_NOFOLLOW = 8;
+const FUSE_SUPER_MAGIC = 0x65735546;
+
+/**
+ * Mounts a file system of the type `fuse.SUBTYPE` that all users can read, and returns its descriptor of /dev/fuse. Its
+ * root is a directory if `path` is one, and otherwise a regular file. A symbolic link at `path` is not followed. No read
+ * is larger than 1 MiB.
+ */
+export function mountFuse(path: string, subtype: string): number {
+  const target = openSync(path, O_PATH | constants.O_NOFOLLOW);
+  let device: number | undefined;
+  try {
+    device = openSync('/dev/fuse', constants.O_RDWR);
+    const mode = fstatSync(target).isDirectory() ? constants.S_IFDIR : constants.S_IFREG;
+    callLibc(
+      'int mount(str, str, str, unsigned long, str)',
+      subtype,
+      `/proc/self/fd/${target}`,
+      `fuse.${subtype}`,
+      MS_NOSUID_NODEV_NOEXEC,
+      `fd=${device},rootmode=${mode.toString(8)},user_id=0,group_id=0,allow_other,max_read=${2 ** 20}`,
+    );
+    return device;
+  } catch (error) {
+    if (device !== undefined) closeSync(device);
+    throw error;
+  } finally {
+    closeSync(target);
+  }
+}
+
+/** Without `evenIfBusy`, throws EBUSY if a file is open. */
+export function unmount(path: string, { evenIfBusy }: { readonly evenIfBusy: boolean }): void {
+  callLibc('int umount2(str, int)', path, UMOUNT_NOFOLLOW | (evenIfBusy ? MNT_DETACH : 0));
+}
+
+/** Removes the mounts at `path` whose servers have ended. Returns whether `path` is in a live FUSE file system. */
+export function removeDeadMounts(path: string): boolean {
+  for (;;) {
+    try {
+      // The kernel answers `stat` from its cache, but never `statfs`.
+      return statfsSync(path).type === FUSE_SUPER_MAGIC;
+    } catch (error) {
+      if (errorCode(error) !== 'ENOTCONN') return false;
+      unmount(path, { evenIfBusy: true });
+    }
+  }
+}
+
+/** Creates a place to mount a file on. Unlike an empty file, it cannot be opened: it is a socket with the mode 0. */
+export function createPlaceholder(path: string): void {
+  // Before version 2.33, the C library has no function `mknod`.
+  const SYS_mknodat = process.arch === 'x64' ? 259 : 33;
+  const AT_FDCWD = -100;
+  callLibc('long syscall(long, long, str, long, long)', SYS_mknodat, AT_FDCWD, path, constants.S_IFSOCK, 0);
+}

@@ -1,0 +1,28 @@
+/** Calls functions of the C library. */
+import { createRequire } from 'node:module';
+import { getSystemErrorMessage, getSystemErrorName } from 'node:util';
+import type * as Koffi from 'koffi';
+
+let loaded: { readonly koffi: typeof Koffi; readonly libc: Koffi.LibraryHandle } | undefined;
+
+/** Loads the native module with the first call. */
+export function native(): NonNullable<typeof loaded> {
+  if (loaded) return loaded;
+  const koffi = createRequire(import.meta.url)('koffi') as typeof Koffi;
+  loaded = { koffi, libc: koffi.load('libc.so.6') };
+  return loaded;
+}
+
+/**
+ * Calls a function that returns -1 after an error. `prototype` is its declaration in C.
+ * @throws Error with the `code` of the system, as Node's own functions do
+ */
+export function callLibc(prototype: string, ...args: readonly unknown[]): number {
+  const { koffi, libc } = native();
+  const result = Number(libc.func(prototype)(...args));
+  if (result !== -1) return result;
+  const errno = -koffi.errno();
+  const code = getSystemErrorName(errno);
+  const syscall = /(\w+)\(/.exec(prototype)?.[1];
+  throw Object.assign(new Error(`${code}: ${getSystemErrorMessage(errno)}, ${syscall}`), { code, errno, syscall });
+}
