@@ -1,6 +1,6 @@
 /** The requests and answers of the calls between daemons. */
-import { limits } from '@quarry/content';
-import type { ImageLocator, ManifestId } from '@quarry/content';
+import { imageRef, limits } from '@quarry/content';
+import type { ImageLocator, ImageRef, ManifestId } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
 import type { ProbeResult } from '@quarry/transfer';
@@ -92,6 +92,58 @@ type ReportAnswer = Pick<ReportMessage, 'sealed'>;
 
 export const reportAnswer: Message<ReportAnswer> = pb.message<ReportAnswer>('ImageReportAnswer', {
   sealed: [1, locators],
+});
+
+/** Names a guest view in the calls `keep-view` and `boot-profile`. */
+export interface ViewClaim {
+  readonly ref: ImageRef;
+  /** Proves that the caller has read the record: see `claimOf`. */
+  readonly token: string;
+}
+
+const viewRef = pb.mapped<ImageRef, string>(pb.text(255), { encode: (ref) => ref, decode: imageRef });
+
+/** The call `keep-view`. Its answer is a `HoldDecision`. */
+export interface KeepViewRequest extends ViewClaim {
+  readonly isRelease: boolean;
+}
+
+export const keepViewRequest: Message<KeepViewRequest> = pb.message<KeepViewRequest>('KeepViewRequest', {
+  ref: [1, viewRef],
+  token: [2, pb.id()],
+  isRelease: [3, pb.bool],
+});
+
+/** Maximum number of chunks in a boot profile: 4 GiB. */
+export const MAX_PROFILE_CHUNKS = 65_536;
+
+/** The answer to `boot-profile`. */
+interface BootProfile {
+  /** Four bytes for each number, little-endian. Empty: no profile. */
+  readonly chunks: Uint32Array;
+}
+
+const chunkNumbers = pb.mapped<Uint32Array, Uint8Array>(pb.bytes(4 * MAX_PROFILE_CHUNKS), {
+  encode(chunks) {
+    const bytes = Buffer.alloc(4 * chunks.length);
+    for (const [at, chunk] of chunks.entries()) bytes.writeUInt32LE(chunk, 4 * at);
+    return bytes;
+  },
+  decode(bytes) {
+    const words = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+    return Uint32Array.from({ length: bytes.length >>> 2 }, (_, at) => words.getUint32(4 * at, true));
+  },
+});
+
+export const bootProfile: Message<BootProfile> = pb.message<BootProfile>('BootProfile', { chunks: [1, chunkNumbers] });
+
+/** The call `boot-profile`. Without chunks it only asks for the profile. */
+export interface ProfileRequest extends ViewClaim, BootProfile {}
+
+export const profileRequest: Message<ProfileRequest> = pb.message<ProfileRequest>('BootProfileRequest', {
+  ref: [1, viewRef],
+  token: [2, pb.id()],
+  chunks: [3, chunkNumbers],
 });
 
 /** The call `view`. The query and the answer are JSON. */

@@ -6,6 +6,8 @@ import { createRequestLimit, SwarmError } from '@quarry/network/messages';
 import type { Abortable, Clock, Logger, Waiting } from '@quarry/runtime';
 import { machineOf } from '@quarry/tracker';
 import type { TrackerClient } from '@quarry/tracker';
+import { createGuestViewCalls } from './guest-view-calls.ts';
+import type { GuestViewCalls, GuestViewHandlers } from './guest-view-calls.ts';
 import { createHoldCalls, serveHoldCalls } from './hold-calls.ts';
 import type { HoldCalls, HoldHandlers } from './hold-calls.ts';
 import { MAX_QUERY_BYTES, MAX_VIEW_BYTES, MAX_VIEW_NAME_BYTES, viewRequest } from './peer-call-messages.ts';
@@ -22,7 +24,7 @@ export interface ImageReport {
   readonly sealed: readonly ImageLocator[];
 }
 
-export interface PeerCalls extends HoldCalls {
+export interface PeerCalls extends HoldCalls, GuestViewCalls {
   /** The seeder withdraws the images that Glance has deleted. Resolves to the sealed copies of such images. */
   reportImages(seeder: PeerId, report: ImageReport, waiting?: Waiting): Promise<readonly ImageLocator[]>;
   /** Sets or replaces handlers. Until then this host refuses the calls. */
@@ -36,7 +38,7 @@ export interface PeerCalls extends HoldCalls {
   askMember(peer: PeerId, bytes: Uint8Array, waiting?: Waiting): Promise<Uint8Array>;
 }
 
-export interface PeerHandlers extends HoldHandlers {
+export interface PeerHandlers extends HoldHandlers, GuestViewHandlers {
   /** Answers `reportImages`. Undefined: this host cannot ask Glance, or not yet. */
   readonly onReport: (report: ImageReport, machine: string) => readonly ImageLocator[] | undefined;
   /**
@@ -71,6 +73,8 @@ const noHandlers: PeerHandlers = {
   onHold: () => ({ kind: 'refused', reason: 'this host stores no images for others' }),
   holdState: () => undefined,
   onSteer: () => false,
+  onKeepView: async () => false,
+  onBootProfile: async () => new Uint32Array(),
   onView: async () => undefined,
   onMemberRequest: () => Promise.reject(new SwarmError('SWARM_REFUSED', 'this host takes no commands')),
 };
@@ -119,6 +123,7 @@ export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
     },
     handle: (chosen) => void Object.assign(handlers, chosen),
     ...createHoldCalls(call),
+    ...createGuestViewCalls(deps, call, handlers),
     async askView(peer, view, query, { signal } = {}) {
       if (view === '' || Buffer.byteLength(view) > MAX_VIEW_NAME_BYTES)
         throw new TypeError(`the name of a view must have 1 to ${MAX_VIEW_NAME_BYTES} bytes`);

@@ -8,6 +8,7 @@
  *   image-reports     reports the images of this host to the seeders, whose `deletion-check` compares them with Glance
  *   held-for-peers    images that this node keeps because a peer asked for it. `limit-fetch-rate` slows their download
  *   sealed-files      manifests of private images that this node keeps for peers, and cannot read
+ *   seeder-refs       asks the seeders to keep guest views for lazy files (`kept-views`). See also `boot-profiles`
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */
@@ -44,6 +45,7 @@ import type { OperatorState } from '../operator/operator-state.ts';
 import { createGlanceCheck, openOrigin, seedSources } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base, Disk } from './open-disk.ts';
+import { openGuestViews } from './open-guest-views.ts';
 
 /** Maximum size of the sealed parts that this node keeps for others: about a thousandth of the images. */
 const MAX_SEALED_BYTES = 2 ** 30;
@@ -124,6 +126,7 @@ export async function openImages(
   });
 
   return {
+    ...(await openGuestViews(deps, lifecycle)),
     origin,
     originReads: new Set() as RunningOriginReads,
     glance,

@@ -1,0 +1,120 @@
+/** Asks the trusted seeders to keep the guest views that this host still needs. Their half is `kept-views.ts`. */
+import type { ImageRecord, PeerId } from '@quarry/content';
+import { errorCode, unlessAborted } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, Waiting } from '@quarry/runtime';
+import { claimOf } from '../cluster/guest-view-calls.ts';
+import type { GuestViewCalls } from '../cluster/guest-view-calls.ts';
+import type { ViewClaim } from '../cluster/peer-call-messages.ts';
+import { askEach } from '../common/waiting.ts';
+
+export interface SeederRefs {
+  /**
+   * Makes the seeders keep the chunks of the view and serve them, also after its image is deleted. Call it again after
+   * each start of the daemon: a seeder keeps a reference for a week without renewal.
+   */
+  keep(view: { readonly record: ImageRecord }): SeederRef;
+}
+
+export interface SeederRef {
+  /** Resolves to true as soon as a seeder keeps the whole view, and to false if none did at the first request. */
+  isKept(waiting?: Waiting): Promise<boolean>;
+  /** This host needs no more chunks. Has no effect while the daemon stops. */
+  release(): void;
+}
+
+export interface SeederRefsDeps extends Pick<GuestViewCalls, 'keepView'> {
+  /** The trusted seeders that are connected now. */
+  readonly seeders: () => readonly PeerId[];
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+interface Wanted {
+  users: number;
+  /** Seeders that have confirmed the reference, or may have received it. */
+  readonly asked: Map<PeerId, boolean>;
+  firstAnswer: PromiseWithResolvers<void>;
+  waking: AbortController;
+}
+
+const RENEW_MS = 600_000;
+/** Pause after a request that failed. It doubles up to `RENEW_MS`. */
+const MIN_PAUSE_MS = 500;
+
+export function createSeederRefs(deps: SeederRefsDeps, lifecycle: Lifecycle): SeederRefs {
+  const { clock, logger } = deps;
+  const { signal } = lifecycle;
+  const byToken = new Map<string, Wanted>();
+
+  /** Resolves to whether all seeders have answered. */
+  const send = async (claim: ViewClaim, { asked, firstAnswer }: Wanted, isRelease: boolean): Promise<boolean> => {
+    const seeders = deps.seeders();
+    let isAnswered = seeders.length > 0;
+    await askEach(
+      seeders,
+      { clock, signal },
+      async (seeder, waiting) => {
+        if (!isRelease && !asked.has(seeder)) asked.set(seeder, false);
+        const isKept = await deps.keepView(seeder, { ...claim, isRelease }, waiting);
+        if (!isKept) return void asked.delete(seeder);
+        asked.set(seeder, true);
+        firstAnswer.resolve();
+      },
+      (peer, error) => {
+        isAnswered = false;
+        logger.debug('a seeder did not answer a request to keep a guest view', { peer, code: errorCode(error) });
+      },
+    );
+    return isAnswered;
+  };
+  /** One loop for each view, so that a release never overtakes a later request. */
+  const run = async (claim: ViewClaim, wanted: Wanted): Promise<void> => {
+    for (let pauseMs = MIN_PAUSE_MS; ; ) {
+      wanted.waking = new AbortController();
+      const isRelease = wanted.users === 0;
+      const isDone = (await send(claim, wanted, isRelease)) && wanted.asked.size > 0 !== isRelease;
+      if (!wanted.waking.signal.aborted) wanted.firstAnswer.resolve();
+      // The reference expires on a seeder that stays away.
+      if (isRelease && wanted.users === 0 && (isDone || pauseMs === RENEW_MS)) return void byToken.delete(claim.token);
+      const waking = { signal: AbortSignal.any([signal, wanted.waking.signal]) };
+      await clock.sleep(isDone ? RENEW_MS : pauseMs, waking).catch(() => signal.throwIfAborted());
+      pauseMs = isDone || wanted.waking.signal.aborted ? MIN_PAUSE_MS : Math.min(RENEW_MS, 2 * pauseMs);
+    }
+  };
+
+  return {
+    keep({ record }) {
+      const claim = claimOf(record);
+      const known = byToken.get(claim.token);
+      const wanted: Wanted = known ?? {
+        users: 0,
+        asked: new Map(),
+        firstAnswer: Promise.withResolvers(),
+        waking: new AbortController(),
+      };
+      byToken.set(claim.token, wanted);
+      wanted.users += 1;
+      if (known && wanted.users === 1) {
+        // The release may be on its way, so earlier answers do not count.
+        for (const seeder of wanted.asked.keys()) wanted.asked.set(seeder, false);
+        wanted.firstAnswer.resolve();
+        wanted.firstAnswer = Promise.withResolvers();
+        wanted.waking.abort();
+      }
+      if (!known) run(claim, wanted).catch(() => wanted.firstAnswer.resolve()); // rejects when the daemon stops
+      let isReleased = false;
+      return {
+        async isKept(waiting = {}) {
+          await unlessAborted(wanted.firstAnswer.promise, waiting);
+          return wanted.asked.values().some(Boolean);
+        },
+        release() {
+          if (isReleased) return;
+          isReleased = true;
+          wanted.users -= 1;
+          if (wanted.users === 0) wanted.waking.abort();
+        },
+      };
+    },
+  };
+}
