@@ -41,9 +41,12 @@ export async function openChunkedImage(
   await rangeNeeds(manifest, descriptorOf, { from: 0, to: manifest.imageBytes }); // checks that they fit together
   await noteParts(deps, { record, manifest }, descriptors, { signal });
   const fetched = { peer: 0, seeder: 0 };
+  let digests: Uint8Array | undefined;
   return {
     fetched,
-    digests: digestsOf(manifest, descriptorOf),
+    get digests() {
+      return (digests ??= digestsOf(manifest, descriptorOf));
+    },
     async *read(chunks) {
       if (chunks.length === 0) return;
       const selection = selectChunks(manifest, chunks);

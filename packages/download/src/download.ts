@@ -1,5 +1,5 @@
-import { imageKeyOf, possibleViewKey } from '@quarry/content';
-import type { Domain, ImageKey, ImageReads, OpenedImage, OriginImage, Signer } from '@quarry/content';
+import { guestViewRef, imageKeyOf, possibleViewKey, publicDomain } from '@quarry/content';
+import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage, Signer } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
 import type { Abortable, Waiting } from '@quarry/runtime';
 import { limitedOrigin, type OriginReader } from './direct/limited-origin.ts';
@@ -170,6 +170,18 @@ export async function findGuestView(
 ): Promise<FoundManifest | undefined> {
   const key = possibleViewKey(image);
   return key && (await findManifest(deps, { ...key, domain: image.domain }, options));
+}
+
+/** Like `findGuestView`, for a public image of which the caller knows only the reference. Asks the tracker once. */
+export async function findPublicView(
+  deps: ManifestDeps,
+  image: ImageRef,
+  { signal }: Waiting,
+): Promise<FoundManifest | undefined> {
+  const ref = guestViewRef(image);
+  const finder = { ...deps, origin: undefined, trust: withOwnTrust(deps, ref) };
+  const { found } = await findImage(finder, ref, { signal, searchMs: 0, domain: publicDomain });
+  return found?.manifest.domain === publicDomain ? found : undefined;
 }
 
 /** Describes a guest view for `Download.open`, which also needs `find: async () => view`. */

@@ -104,8 +104,11 @@ export interface PreparedDisks {
     image: GlanceImage,
     options: {
       readonly caller: GlanceCaller;
-      /** Asks Glance whether the same caller may read another image. */
-      readonly mayRead: (ref: ImageRef, waiting: { readonly signal: AbortSignal }) => Promise<boolean>;
+      /** Asks Glance for another image. Undefined if the same caller may not read it. */
+      readonly findAllowed: (
+        ref: ImageRef,
+        waiting: { readonly signal: AbortSignal },
+      ) => Promise<GlanceImage | undefined>;
       readonly signal: AbortSignal;
     },
   ): Promise<Preparation | 'placed' | undefined>;

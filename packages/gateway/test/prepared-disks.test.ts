@@ -110,8 +110,8 @@ test('Glance is asked with the token of the same caller whether it may read the 
   const allowed: boolean[] = [];
   const { gateway, glance } = await start(asGlance, {
     preparedDisks: {
-      async plan({ ref, baseImage = ref }, { mayRead, signal }) {
-        allowed.push(await mayRead(ref, { signal }), await mayRead(baseImage, { signal }));
+      async plan({ ref, baseImage = ref }, { findAllowed, signal }) {
+        for (const id of [ref, baseImage]) allowed.push((await findAllowed(id, { signal }))?.ref === id);
         return undefined;
       },
     },

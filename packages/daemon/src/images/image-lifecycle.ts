@@ -1,7 +1,7 @@
 /** Finds images, gives copies of them to other nodes, and deletes them. */
 import { imageKeyOf, imageRef, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore, Signer } from '@quarry/content';
-import { removeImage, removeUnnamedPacks } from '@quarry/image';
+import { isAllPresent, removeImage, removeUnnamedPacks } from '@quarry/image';
 import { createSemaphore, setRecent } from '@quarry/runtime';
 import type { Abortable, Clock, Logger, Waiting } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
@@ -23,6 +23,8 @@ interface ImageLifecycleDeps {
     'findRecords' | 'findManifest' | 'withdraw' | 'shareSealed' | 'members' | 'askToHold'
   >;
   readonly held: HeldForPeers;
+  /** Gets the chunks of an image that this host lacks from its peers. */
+  readonly fetchMissing: (record: ImageRecord, waiting: Waiting) => Promise<unknown>;
   /** Glance with a token of this node's own. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
   readonly deletionCheck: Pick<DeletionCheck, 'isInGlance' | 'withdraw'> | undefined;
@@ -52,6 +54,8 @@ export interface ImageLifecycle {
   /**
    * Makes sure that the chunks of an image are still of use when this host dies: a few nodes keep its manifest, sealed.
    * Of an uploaded image, `replicas` seeders also keep the chunks. A downloaded image is on other hosts already.
+   * If this host lacks chunks that an upload shares with a guest view, they must outlive that view: at least one seeder
+   * keeps the image, or this host fetches them.
    */
   spread(record: ImageRecord, manifest: Manifest, way: 'upload' | 'download'): void;
   /** Finds the manifest of an image on this node, otherwise on members. */
@@ -114,12 +118,16 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
     const descriptors = await Promise.all([...manifest.secrets.keys()].map((pack) => store.findPack(pack, { signal })));
     const known = descriptors.filter((descriptor) => descriptor !== undefined);
     await swarm.shareSealed({ record, manifest, descriptors: known }, { signal });
-    let missing = replicas;
+    const isWhole = isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes });
+    const wanted = Math.max(replicas, isWhole ? 0 : 1);
+    let missing = wanted;
     for (const peer of rankSeeders(swarm.members(), record.ref)) {
       if (missing === 0 || signal.aborted) return;
       if (await askSeeder(deps, peer, { record, manifest }, { signal })) missing -= 1;
     }
-    if (missing > 0) logger.warn('too few seeders have a copy of an image', { image: record.ref, missing });
+    if (!isWhole && missing === wanted) await deps.fetchMissing(record, { signal });
+    if (missing > wanted - replicas)
+      logger.warn('too few seeders have a copy of an image', { image: record.ref, missing });
   };
 
   const sweeps = createSweeps(deps, { ...options, forget, signal: closing.signal });

@@ -24,7 +24,7 @@ import {
 } from '@quarry/content';
 import type { EncodingChoice, ImageRecord, ImageRef, Origin } from '@quarry/content';
 import { formatRate } from '@quarry/runtime';
-import { limitedOrigin } from '@quarry/download';
+import { fetchImage, limitedOrigin } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
 import type { Lifecycle, Waiting } from '@quarry/runtime';
 import { explainConnection } from '../cluster/explain-connection.ts';
@@ -91,7 +91,12 @@ export async function openImages(
     self.role === 'seeder' && glance
       ? await openDeletionCheck({ ...deps, glance }, join(config.node.dataDirectory, 'deleted.json'), lifecycle)
       : undefined;
-  const images = createImageLifecycle({ ...deps, held, glance: deletionCheck && glance, deletionCheck }, config.images);
+  const fetchMissing = (record: ImageRecord, waiting: Waiting): Promise<unknown> =>
+    fetchImage(deps, record, waiting).finally(stayWithinBudget);
+  const images = createImageLifecycle(
+    { ...deps, held, fetchMissing, glance: deletionCheck && glance, deletionCheck },
+    config.images,
+  );
   lifecycle.onClose('images that are spread', () => images.close());
   if (!isOffline) await forgetUnsafeImages({ ...deps, images });
   const labels = await openImageLabels(deps, lifecycle);

@@ -113,14 +113,11 @@ export async function createExports(deps: ExportsDeps, { directory, groupId }: E
     headers: CallerHeaders,
     { signal, report }: Abortable & { readonly report: () => void },
   ): Promise<boolean> => {
-    const mayRead = (ref: ImageRef, waiting: Abortable): Promise<boolean> =>
-      deps.authorise(ref, headers, waiting).then(
-        () => true,
-        () => false,
-      );
+    const findAllowed = (ref: ImageRef, waiting: Abortable): Promise<GlanceImage | undefined> =>
+      deps.authorise(ref, headers, waiting).catch(() => undefined);
     const stopReports = repeat(clock, REPORT_EVERY_MS, report);
     try {
-      const preparation = await deps.preparedDisks?.plan(image, { caller: { headers }, mayRead, signal });
+      const preparation = await deps.preparedDisks?.plan(image, { caller: { headers }, findAllowed, signal });
       return typeof preparation === 'object' && (await preparation.run({ signal }));
     } finally {
       stopReports();

@@ -3,15 +3,19 @@ import type {
   EncodingChoice,
   ImageReads,
   ImageRecord,
+  ImageRef,
   Manifest,
   ManifestId,
   OriginImage,
+  PackId,
   PackLease,
 } from '@quarry/content';
-import { createDownload, findManifest, limitedBytes, type DownloadDeps } from '@quarry/download';
+import { createDownload, findManifest, findPublicView, limitedBytes, openChunkedImage } from '@quarry/download';
+import type { DownloadDeps } from '@quarry/download';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { ingestImage, type IngestDeps } from '@quarry/image';
-import { errorCode, messageOf, type BufferPool, type Logger } from '@quarry/runtime';
+import { errorCode, messageOf, type Abortable, type BufferPool, type Logger } from '@quarry/runtime';
+import { within } from '../common/waiting.ts';
 import { findLocalManifest } from '../images/list-images.ts';
 
 interface GatewayImagesDeps extends Omit<DownloadDeps, 'signer' | 'compute'>, IngestDeps {
@@ -30,6 +34,8 @@ interface GatewayImagesDeps extends Omit<DownloadDeps, 'signer' | 'compute'>, In
   readonly growHeap: () => void;
   /** Whether this node should have peers, and is not connected to any. */
   readonly isLonely: () => boolean;
+  /** Whether a seeder is a member of the cluster now. */
+  readonly hasSeeder: () => boolean;
 }
 
 /** The swarm gets a third of the gateway's stall time, so that there is time left to read from Glance. */
@@ -85,13 +91,20 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         // The original image must not be evicted while the chunks of its snapshot are looked up.
         const original = image.baseImage && (await findLocalManifest(catalog, image.baseImage));
         if (original) lease = store.lease(original.packs);
-        const { ref, domain } = image;
+        const { ref, domain, baseImage } = image;
+        const remotePacks =
+          baseImage && !claim && deps.hasSeeder()
+            ? await within(deps.clock, numbers.stallMs, signal, (waiting) =>
+                findViewPacks(parts, baseImage, waiting),
+              ).catch(() => undefined) // the snapshot then has its own copy of these chunks
+            : undefined;
         const { record, manifest } = await ingestImage(
           deps,
           { ref, domain, bytes, hash: algorithm, ...(onDone && { pool: givingTo(onDone) }) },
           {
             signal,
             encoding: deps.encoding,
+            remotePacks,
             discardOnFailure: true,
             // Glance keeps the image. After a crash it is read from Glance again, so Nova need not wait for this disk.
             isDurable: false,
@@ -113,6 +126,16 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
     },
     forget: (image) => deps.forget(image),
   };
+}
+
+/** Adds the descriptors of an image's public guest view to the store, and returns these packs. */
+async function findViewPacks(
+  deps: DownloadDeps,
+  image: ImageRef,
+  waiting: Abortable,
+): Promise<ReadonlySet<PackId> | undefined> {
+  const view = await findPublicView(deps, image, waiting);
+  return view && (await openChunkedImage(deps, view, waiting)) && new Set(view.manifest.packs);
 }
 
 /** Glance's metadata as the description of an origin. */

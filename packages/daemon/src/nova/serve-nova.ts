@@ -39,6 +39,7 @@ export async function serveNova(
           noteAsked(image.ref);
         },
         isLonely: () => deps.expectsPeers && deps.peers() === 0,
+        hasSeeder: () => swarm.members().some(({ role }) => role === 'seeder'),
         async forget(image) {
           deps.imageReports.noteDeleted(image);
           await swarm.withdraw(image); // on this node, too: the swarm calls `onWithdrawn`

@@ -69,6 +69,7 @@ test('a private image expires without requests, unless it is pinned, or this see
   await store.pin([packId('cd'.repeat(32))], pinReason(pinned.ref));
   const images = createImageLifecycle(
     {
+      fetchMissing: async () => {},
       clock,
       catalog,
       signer,

@@ -94,9 +94,9 @@ describe('exports', () => {
     let isPrepared = true;
     const exports = await make({
       preparedDisks: {
-        async plan(planned, { mayRead, caller }) {
+        async plan(planned, { findAllowed, caller }) {
           expect([planned.ref, caller.headers]).toEqual([image, tokens]);
-          expect(await mayRead(original, { signal })).toBe(true);
+          expect(await findAllowed(original, { signal })).toBeDefined();
           const run = async (): Promise<boolean> => {
             await clock.advance(95_000);
             return isPrepared;

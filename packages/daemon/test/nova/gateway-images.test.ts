@@ -69,6 +69,7 @@ function service(
       forget: async () => {},
       stayWithinBudget: async () => {},
       isLonely: () => false,
+      hasSeeder: () => false,
       growHeap: () => {},
     },
     { stallMs: 30_000 },

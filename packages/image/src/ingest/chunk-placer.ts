@@ -53,14 +53,16 @@ export class ChunkPlacer implements ChunkSink {
     options: Omit<PackWriterOptions, 'onPack' | 'maxChunksToCome'> & {
       /** Packs of earlier manifests of the same image. */
       readonly earlierPacks?: ReadonlySet<PackId> | undefined;
+      /** As in IngestOptions. */
+      readonly remotePacks?: ReadonlySet<PackId> | undefined;
     },
   ) {
-    const { domain, earlierPacks, signal } = options;
+    const { domain, earlierPacks, remotePacks, signal } = options;
     this.#deps = deps;
     this.#signal = signal;
     const domains = domain === publicDomain ? [publicDomain] : [domain, publicDomain];
     const isOwn = (pack: PackId): boolean => this.#ownPacks.has(pack) || earlierPacks?.has(pack) === true;
-    this.#known = createKnownChunks(deps, { domains, isOwn, signal });
+    this.#known = createKnownChunks(deps, { domains, isOwn, remotePacks, signal });
     this.#writer = new PackWriter(deps, {
       ...options,
       onPack: (pack) => {
@@ -200,7 +202,7 @@ export class ChunkPlacer implements ChunkSink {
     const chunk = location.chunk + 1;
     if (chunk >= descriptor.chunkCount || !digestEquals(chunkDigest(descriptor, chunk), digest)) return undefined;
     const next = { pack: location.pack, chunk };
-    return this.#known.isHere(next) ? next : undefined;
+    return this.#known.isKnown(next) ? next : undefined;
   }
 }
 

@@ -83,6 +83,11 @@ export interface IngestOptions {
    * read. Default false: a second try finds them.
    */
   readonly discardOnFailure?: boolean | undefined;
+  /**
+   * Public packs whose descriptors are in the store, and whose chunks another host has. The image refers to these
+   * chunks although this host may lack them, so the caller must make sure that a host keeps them.
+   */
+  readonly remotePacks?: ReadonlySet<PackId> | undefined;
 }
 
 /** Size and hash of the data that was ingested. */
@@ -139,7 +144,7 @@ export async function ingestImage(
   options: IngestOptions = {},
 ): Promise<IngestResult> {
   const { store, catalog, signer, clock, logger } = deps;
-  const { signal, onProgress, encoding = 'off' } = options;
+  const { signal, onProgress, remotePacks, encoding = 'off' } = options;
   const startedAtMs = clock.now();
   const reading = beginLater(source.bytes);
   checkHashes(source);
@@ -149,7 +154,7 @@ export async function ingestImage(
   const compute = deps.compute ?? createCompute({ maxThreads: threadsForIngest(encoding) });
   const file = store.referPack && source.file;
   const packOptions = { domain: source.domain, seed, encoding, file, beginsSmall: options.isAwaited, signal };
-  const placer = new ChunkPlacer({ store, compute }, { ...packOptions, earlierPacks });
+  const placer = new ChunkPlacer({ store, compute }, { ...packOptions, earlierPacks, remotePacks });
   const onBatch = (readBytes: number): void =>
     onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: placer.newBytes, newPacks: placer.newPacks });
   const hasher = algorithm === undefined ? undefined : createImageHasher(algorithm);

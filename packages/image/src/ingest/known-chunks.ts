@@ -11,14 +11,14 @@ export interface FoundChunks {
 
 /**
  * The chunks that this host has already, for an ingest. They stay present until `release`, because an ingest must be
- * able to serve the image that it publishes. Chunks of other hosts do not count. Nor do the chunks of other
- * private images, because a manifest gives its reader the secrets of whole packs.
+ * able to serve the image that it publishes. Chunks of other hosts count only in `remotePacks`. The chunks of other
+ * private images never count, because a manifest gives its reader the secrets of whole packs.
  */
 export interface KnownChunks {
   /** `digests` are 32 bytes each, concatenated. */
   find(digests: Uint8Array): Promise<FoundChunks>;
-  /** Whether the chunk is present. If so, it stays until `release`. */
-  isHere(location: ChunkLocation): boolean;
+  /** Whether the chunk is present or in a remote pack. A present chunk stays until `release`. */
+  isKnown(location: ChunkLocation): boolean;
   /** Protects a new pack of this ingest from eviction. */
   hold(pack: PackId): void;
   release(): void;
@@ -30,15 +30,17 @@ export function createKnownChunks(
     readonly domains: readonly Domain[];
     /** Whether a private pack belongs to this image. */
     readonly isOwn: (pack: PackId) => boolean;
+    readonly remotePacks?: ReadonlySet<PackId> | undefined;
     readonly signal?: AbortSignal | undefined;
   },
 ): KnownChunks {
   const { store } = deps;
-  const { domains, isOwn, signal } = options;
+  const { domains, isOwn, remotePacks, signal } = options;
   const where = (pack: PackId): boolean => {
     const kind = store.access(pack)?.kind;
     return kind === 'open' || (kind === 'secret' && isOwn(pack));
   };
+  const isRemote = (pack: PackId): boolean => remotePacks?.has(pack) === true && where(pack);
   const leases = new Map<PackId, PackLease>();
   const presence = new Map<PackId, ChunkSet>();
   let lastDescriptors: ReadonlyMap<PackId, PackDescriptor> = new Map();
@@ -46,8 +48,9 @@ export function createKnownChunks(
     if (!leases.has(pack)) leases.set(pack, store.lease([pack]));
   };
   /** Takes the lease before it checks, because the pack may have been evicted since the lookup. */
-  const isHere = ({ pack, chunk }: ChunkLocation): boolean => {
+  const isKnown = ({ pack, chunk }: ChunkLocation): boolean => {
     hold(pack);
+    if (isRemote(pack)) return true;
     let present = presence.get(pack);
     if (!present || !hasChunk(present, chunk)) {
       present = store.present(pack); // maybe more has arrived since
@@ -67,11 +70,15 @@ export function createKnownChunks(
   return {
     async find(digests) {
       const found = await store.findChunks(digests, { domains, where, signal });
-      const locations = found.map((location) => (location && isHere(location) ? location : undefined));
+      const remote =
+        remotePacks && found.includes(undefined)
+          ? await store.findChunks(digests, { domains, where: isRemote, allowAbsent: true, signal })
+          : [];
+      const locations = found.map((local, i) => [local, remote[i]].find((location) => location && isKnown(location)));
       const descriptors = await load(new Set(locations.flatMap((location) => (location ? [location.pack] : []))));
       return { locations, descriptors };
     },
-    isHere,
+    isKnown,
     hold,
     release() {
       for (const lease of leases.values()) lease.release();

@@ -1,6 +1,6 @@
 /**
- * Knows the digests of the original images that Nova keeps in `_base`. They are only hints for which chunks need not be
- * fetched: the placer compares the hash of the whole snapshot.
+ * Knows the digests of the original images in Nova's `_base` that have no guest view. They are only hints for which
+ * chunks need not be fetched: the placer compares the hash of the whole snapshot.
  */
 import type { BigIntStats } from 'node:fs';
 import { mkdir, open, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
@@ -10,11 +10,10 @@ import { digestEquals, digestOf, limits } from '@quarry/content';
 import type { Compute } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
 import { createSingleFlight, findHoles } from '@quarry/runtime';
-import type { Abortable, Clock, FileHole, Logger, Waiting } from '@quarry/runtime';
+import type { Abortable, FileHole, Logger, Waiting } from '@quarry/runtime';
 
 export interface BaseDigestsDeps {
   readonly compute: Pick<Compute, 'blocks' | 'digests'>;
-  readonly clock: Clock;
   readonly logger: Logger;
 }
 
@@ -24,21 +23,12 @@ export interface BaseDigests {
    * the file if there is no list of it yet.
    */
   find(path: string, waiting: Waiting): Promise<Uint8Array>;
-  /** Makes the list in the background if the file appears soon. The file is still in the page cache then. */
-  expect(path: string): void;
-  /** Ends the work in the background. */
-  close(): Promise<void>;
   /** Deletes the list of a file. Never rejects. */
   forget(path: string): Promise<void>;
 }
 
 /** Only this part of an image is listed, which takes 32 MiB. Users can put sparse files of any size into `_base`. */
-const MAX_LISTED_BYTES = 64 * 2 ** 30;
-/** How long, and how often, `expect` looks for a file that Nova downloads and converts. */
-const EXPECT_MS = 10 * 60_000;
-const POLL_MS = 5000;
-/** Maximum number of files that are expected at the same time. */
-const MAX_EXPECTED = 64;
+export const MAX_LISTED_BYTES: number = 64 * 2 ** 30;
 /** Smaller holes are read. */
 const MIN_HOLE_BYTES = 2 ** 20;
 const DIGEST_BYTES = limits.digestBytes;
@@ -46,8 +36,6 @@ const DIGEST_BYTES = limits.digestBytes;
 /** Keeps each list in `directory`, in a file that is named after the identity of the image file. */
 export function createBaseDigests(deps: BaseDigestsDeps, { directory }: { readonly directory: string }): BaseDigests {
   const making = createSingleFlight<Uint8Array>();
-  const closing = new AbortController();
-  const expected = new Map<string, Promise<unknown>>();
 
   const findOrMake = async (path: string, signal: AbortSignal): Promise<Uint8Array> => {
     await using file = await open(path, 'r');
@@ -72,30 +60,8 @@ export function createBaseDigests(deps: BaseDigestsDeps, { directory }: { readon
     for (const list of lists) if (!current.includes(list)) await rm(join(directory, list), { force: true });
   };
 
-  const find: BaseDigests['find'] = (path, waiting) => making.run(path, (signal) => findOrMake(path, signal), waiting);
-
-  const findWhenThere = async (path: string): Promise<unknown> => {
-    for (let waitedMs = 0; waitedMs < EXPECT_MS; waitedMs += POLL_MS) {
-      await deps.clock.sleep(POLL_MS, closing);
-      if ((await findIdentity(path)) !== undefined) return await find(path, closing);
-    }
-    return undefined;
-  };
-
   return {
-    find,
-    expect(path) {
-      if (expected.has(path) || expected.size >= MAX_EXPECTED) return;
-      const finding = findWhenThere(path).catch(() => {}); // `find` reports the error when the list is needed
-      expected.set(
-        path,
-        finding.finally(() => expected.delete(path)),
-      );
-    },
-    async close() {
-      closing.abort(new Error('the daemon stops'));
-      await Promise.all(expected.values());
-    },
+    find: (path, waiting) => making.run(path, (signal) => findOrMake(path, signal), waiting),
     async forget(path) {
       const identity = await findIdentity(path);
       if (identity !== undefined) await rm(join(directory, identity)).catch(() => {});

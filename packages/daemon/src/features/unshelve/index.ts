@@ -62,7 +62,6 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
     const placer = createPlacerClient({ socketPath });
     node.addCheck('unshelve', (waiting) => checkPlacer({ placer, nova, instancesPath }, waiting));
     const baseDigests = createBaseDigests(node, { directory: join(node.config.node.dataDirectory, 'base-digests') });
-    node.onClose(() => baseDigests.close());
     node.prepareDisks(
       createPreparer({ ...node, ...unlessCutOff(node.swarm), baseDigests, placer, nova, instancesPath }),
     );

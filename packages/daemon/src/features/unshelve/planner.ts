@@ -1,7 +1,7 @@
 import { fixed64k } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
-import { findManifest, type ManifestDeps } from '@quarry/download';
+import { findGuestView, findManifest, type FoundManifest, type ManifestDeps } from '@quarry/download';
 import type { Abortable } from '@quarry/runtime';
 import { downloadOf, findObstacle, isStale, maxDiskBytesOf } from './decide.ts';
 import type { NovaApi } from './nova-api.ts';
@@ -19,9 +19,11 @@ export interface Plan {
   readonly image: GlanceImage;
   readonly placement: Omit<Placement, 'waitsForNova'>;
   /** Says which chunks the snapshot is made of. It may be false; the placer compares the hash. */
-  readonly found: NonNullable<Awaited<ReturnType<typeof findManifest>>>;
+  readonly found: FoundManifest;
   /** The original image in Nova's `_base`, if it is there and Glance lets the caller read it. */
   readonly originalPath: string | undefined;
+  /** The guest view of the original image, if it has one and Glance lets the caller read the image. */
+  readonly view?: FoundManifest | undefined;
 }
 
 /** How long peers are asked for the manifest. A daemon that has just started has no peers yet. */
@@ -62,24 +64,25 @@ export async function findPlan(
   deps: PlannerDeps,
   image: GlanceImage,
   { obstacle, originalPath }: Outlook,
-  { caller, mayRead }: Asker,
+  { caller, findAllowed }: Asker,
   waiting: Abortable,
 ): Promise<Plan> {
   const { snapshot, instance = '', original } = downloadOf(image);
   if (obstacle !== undefined) throw new Error(obstacle);
-  const [shown, found, isAllowed] = await Promise.all([
+  const [shown, found, allowed] = await Promise.all([
     deps.nova.show(instance, caller, waiting),
     findManifest(deps, image, { searchMs: SEARCH_MS, ...waiting }),
-    original !== undefined && mayRead(original as ImageRef, waiting),
+    original === undefined ? undefined : findAllowed(original as ImageRef, waiting),
   ]);
   const reason = findObstacle(image, shown);
   if (reason !== undefined || !shown) throw new Error(reason);
   if (!found) throw new Error('no seeder has it, and Nova did not upload it through Quarry');
   if (found.manifest.cutter.name !== fixed64k.name) throw new Error('it is compressed');
-  if (!isAllowed && originalPath === undefined)
+  if (!allowed && originalPath === undefined)
     throw new Error('its original image is gone, so Nova copies all its data into the disk');
   const { imageBytes, hash } = image;
   const placement = { snapshot, instance, imageBytes, hash, maxDiskBytes: maxDiskBytesOf(shown) };
-  if (!isAllowed || originalPath === undefined) return { image, found, placement, originalPath: undefined };
-  return { image, found, placement: { ...placement, original }, originalPath };
+  if (!allowed) return { image, found, placement, originalPath: undefined };
+  const view = await findGuestView(deps, allowed, { searchMs: 0, ...waiting }).catch(() => undefined);
+  return { image, found, placement: { ...placement, original }, originalPath, view };
 }

@@ -1,19 +1,15 @@
-import type { BytesBySource, ImageRef } from '@quarry/content';
+import type { ImageRef } from '@quarry/content';
 import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
-import { openChunkedImage, type DownloadDeps } from '@quarry/download';
 import { errorCode, messageOf } from '@quarry/runtime';
-import type { Abortable } from '@quarry/runtime';
 import { within } from '../../common/waiting.ts';
 import type { FetchLog } from '../../fetch-records/fetch-recorder.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
-import type { BaseDigests } from './base-digests.ts';
-import { chooseSources } from './decide.ts';
 import type { metrics } from './index.ts';
-import { FROM_DAEMON } from './placer/placer.ts';
-import type { Outlook, Placer } from './placer/placer.ts';
+import type { Outlook } from './placer/placer.ts';
 import { clearStaleDisks, findPlan } from './planner.ts';
 import type { Plan, PlannerDeps } from './planner.ts';
 import { refuseStaleDisk } from './refuse-stale-disk.ts';
+import { sendSnapshot, type SenderDeps } from './send-snapshot.ts';
 
 export interface PreparerDeps extends Omit<PlannerDeps, 'swarm'>, SenderDeps {
   readonly instancesPath: string;
@@ -95,7 +91,6 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
         );
         return image.instance === undefined ? undefined : skip(image, error);
       }
-      if (outlook.expectedPath !== undefined) deps.baseDigests.expect(outlook.expectedPath);
       if (outlook.isPlaced) return 'placed';
       if (!outlook.isSpawning || skipped.has(image.ref)) return undefined;
       try {
@@ -108,45 +103,4 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
       }
     },
   };
-}
-
-interface SenderDeps extends DownloadDeps {
-  readonly placer: Placer;
-  readonly baseDigests: BaseDigests;
-}
-
-/**
- * Sends the placer all chunks of a snapshot that the original image does not have, and fetches them if necessary.
- * Resolves when the disk is in place. Without `onBuilt`, the placer does not wait for Nova to open its download.
- * @throws as `openChunkedImage` and `Placer.place`, and the system's error if the original image cannot be read
- */
-export async function sendSnapshot(
-  deps: SenderDeps,
-  { found, placement, originalPath }: Omit<Plan, 'image'>,
-  { signal, onBuilt }: Abortable & { readonly onBuilt?: (() => void) | undefined },
-): Promise<BytesBySource> {
-  const { placer, baseDigests } = deps;
-  const ending = new AbortController();
-  const reading = { signal: AbortSignal.any([signal, ending.signal]) };
-  try {
-    const [snapshot, original] = await Promise.all([
-      openChunkedImage(deps, found, reading),
-      originalPath === undefined ? new Uint8Array() : baseDigests.find(originalPath, reading),
-    ]);
-    if (!snapshot) throw new Error('it is compressed');
-    const sources = chooseSources(snapshot.digests, original);
-    const bytes = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
-      yield new Uint8Array(sources.buffer);
-      yield* snapshot.read(sources.map((_, chunk) => chunk).filter((chunk) => sources[chunk] === FROM_DAEMON));
-    };
-    await placer.place({ ...placement, waitsForNova: onBuilt !== undefined }, bytes(), { signal, onBuilt });
-    const { peer, seeder } = snapshot.fetched;
-    return { local: Math.max(0, placement.imageBytes - peer - seeder), peer, seeder, origin: 0 };
-  } catch (error) {
-    // The file may have changed since its digests were computed.
-    if (errorCode(error) === 'PLACER_WRONG_HASH' && originalPath !== undefined) await baseDigests.forget(originalPath);
-    throw error;
-  } finally {
-    ending.abort(new Error('the placer needs no more chunks'));
-  }
 }

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { digestOf } from '@quarry/content';
 import { createCompute } from '@quarry/image';
-import { createVirtualClock, silentLogger } from '@quarry/runtime';
+import { silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { noise } from '../../../../image/test/support/any-image.ts';
 import { createBaseDigests } from '../../../src/features/unshelve/base-digests.ts';
@@ -26,10 +26,9 @@ beforeEach(async () => {
 });
 afterEach(() => rm(directory, { recursive: true }));
 
-const clock = createVirtualClock();
 /** As after a start of the daemon. */
 const started = (): BaseDigests =>
-  createBaseDigests({ compute: createCompute({ maxThreads: 0 }), clock, logger: silentLogger }, { directory: lists });
+  createBaseDigests({ compute: createCompute({ maxThreads: 0 }), logger: silentLogger }, { directory: lists });
 const hex = (digests: Uint8Array): string => Buffer.from(digests).toString('hex');
 
 function digestsOf(image: Uint8Array): string {
@@ -106,14 +105,4 @@ test('lists go with their images', async () => {
   await rm(path);
   await started().find(other, { signal });
   expect(await readdir(lists)).toHaveLength(1);
-});
-
-test('the list of an image that Nova downloads is made before an unshelve needs it', async () => {
-  const digests = started();
-  digests.expect(path);
-  await writeFile(path, noise(MIB, 1));
-  await expect.poll(() => clock.advance(5000).then(() => readdir(lists).catch(() => []))).toHaveLength(1);
-  digests.expect(`${path}-never`);
-  await digests.close();
-  expect(clock.pending).toBe(0);
 });

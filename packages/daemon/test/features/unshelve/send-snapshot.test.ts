@@ -1,19 +1,22 @@
 // Prepares the disks of random guests, and compares them with the disks that Nova alone makes with qemu-img.
 import { execFileSync } from 'node:child_process';
-import { readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
+import { readFileSync, renameSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createCompute } from '@quarry/image';
+import { domain, guestViewRef, imageRef } from '@quarry/content';
+import { createCompute, ingestImage } from '@quarry/image';
 import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { describeWith } from '../../../../../test/setup/describe-with.ts';
 import { noise } from '../../../../image/test/support/any-image.ts';
 import { createFetchNode } from '../../../../image/test/support/fetch-node.ts';
+import { streamOf } from '../../../../image/test/support/streams.ts';
 import { createTestNode, ingestBytes } from '../../../../image/test/support/test-node.ts';
 import { createBaseDigests } from '../../../src/features/unshelve/base-digests.ts';
 import type { BaseDigests } from '../../../src/features/unshelve/base-digests.ts';
 import { openPlacer } from '../../../src/features/unshelve/placer/open-placer.ts';
 import type { PlacerProcess } from '../../../src/features/unshelve/placer/open-placer.ts';
-import { sendSnapshot } from '../../../src/features/unshelve/preparer.ts';
+import { sendSnapshot } from '../../../src/features/unshelve/send-snapshot.ts';
+import { presentBytes } from '../../../src/images/list-images.ts';
 import { createNovaHost, original as originalId, placementOf, snapshot } from './nova-host.ts';
 import type { NovaHost } from './nova-host.ts';
 
@@ -55,10 +58,7 @@ describeWith(['qemu-utils'], 'a prepared disk', () => {
   beforeEach(async () => {
     host = await createNovaHost();
     placer = openPlacer(host.nova, { clock: systemClock, logger: silentLogger });
-    baseDigests = createBaseDigests(
-      { compute, clock: systemClock, logger: silentLogger },
-      { directory: pathOf('digests') },
-    );
+    baseDigests = createBaseDigests({ compute, logger: silentLogger }, { directory: pathOf('digests') });
     await host.spawn();
   });
   afterEach(async () => {
@@ -111,6 +111,35 @@ describeWith(['qemu-utils'], 'a prepared disk', () => {
     const { fetchedBytes } = await prepare(shelve(disk));
     expectAsNova(disk);
     expect(fetchedBytes).toBeLessThanOrEqual(statSync(pathOf('of-nova')).size + CLUSTER);
+  });
+
+  test.for(
+    (['a file', 'a lazy link', 'missing'] as const).flatMap((kind) => [0, 1536].map((tail) => [kind, tail] as const)),
+  )('uses the guest view if the original image is %s, with a tail of %i bytes', async ([kind, tail]) => {
+    const original = originalOf(3 * MIB + tail, 10 + tail);
+    const disk = usedDisk(original, 4 * MIB, 10 + tail);
+    const file = shelve(disk);
+    const [seeder, shelving, ref] = [createTestNode(), createTestNode(), imageRef(originalId)];
+    const viewOf = { ref, imageBytes: 1, hash: placementOf(original).hash };
+    const source = { ref: guestViewRef(ref), domain: domain('project:p1'), bytes: streamOf(original), viewOf };
+    const view = { ...(await ingestImage(seeder, source)), mustMatch: undefined };
+    const found = { ...(await ingestBytes(shelving, file)), mustMatch: undefined };
+    const node = createFetchNode(seeder, [seeder, shelving]);
+    if (kind === 'a file') writeFileSync(host.base(originalId), original);
+    if (kind === 'a lazy link') symlinkSync('must-not-be-read', host.base(originalId));
+    const placement = { ...placementOf(file), original: originalId };
+    const plan = { found, placement, originalPath: kind === 'missing' ? undefined : host.base(originalId), view };
+    const noLists = { ...baseDigests, find: () => Promise.reject(new Error('the file was read')) };
+
+    const { peer } = await sendSnapshot({ ...node, baseDigests: noLists, placer }, plan, { signal });
+
+    rmSync(host.base(originalId), { force: true });
+    writeFileSync(host.base(originalId), original);
+    expectAsNova(disk);
+    expect(peer).toBe(node.store.usage().presentBytes);
+    const ofView = (await presentBytes(node.store, view.manifest)) ?? 0;
+    expect(peer - ofView).toBeLessThanOrEqual(statSync(pathOf('of-nova')).size + CLUSTER);
+    expect(ofView === 0).toBe(kind === 'a file');
   });
 
   test('needs only the tables of a guest that has moved its data', async () => {

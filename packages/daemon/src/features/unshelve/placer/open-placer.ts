@@ -89,7 +89,7 @@ export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; read
       const disks: FoundDisk[] = [];
       for (const disk of await findDisks(nova, instance))
         if ((await unused.snapshotOf(disk.instance)) !== snapshot) disks.push(disk);
-      if (instance === undefined) return { isSpawning: false, disks, expectedPath: base };
+      if (instance === undefined) return { isSpawning: false, disks };
       const files = instanceFilesOf(nova, instance);
       const originalPath = original === undefined ? undefined : baseFilesOf(nova, original).base;
       return {

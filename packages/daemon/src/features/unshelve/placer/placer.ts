@@ -42,8 +42,6 @@ export interface Outlook {
   readonly obstacle?: string | undefined;
   /** The original image in `_base`. Undefined if Nova has not downloaded it. */
   readonly originalPath?: string | undefined;
-  /** The path that the image will have in `_base`, if Nova lacks it and it names no instance. */
-  readonly expectedPath?: string;
   /** Disks that a failed unshelve may have left: that of the instance, and those that Nova has never started. */
   readonly disks: readonly FoundDisk[];
 }

@@ -1,0 +1,121 @@
+import { lstat } from 'node:fs/promises';
+import type { BytesBySource } from '@quarry/content';
+import { openChunkedImage, type DownloadDeps } from '@quarry/download';
+import { isAllPresent } from '@quarry/image';
+import { CLUSTER_BYTES } from '@quarry/qcow2';
+import { errorCode, type Abortable } from '@quarry/runtime';
+import { MAX_LISTED_BYTES, type BaseDigests } from './base-digests.ts';
+import { chooseSources } from './decide.ts';
+import { FROM_DAEMON, FROM_ORIGINAL, ZEROS, type ChunkSources, type Placer } from './placer/placer.ts';
+import type { Plan } from './planner.ts';
+
+export interface SenderDeps extends DownloadDeps {
+  readonly placer: Placer;
+  readonly baseDigests: BaseDigests;
+}
+
+type ChunkedImage = NonNullable<Awaited<ReturnType<typeof openChunkedImage>>>;
+
+/** The original image as a source of the snapshot's chunks. Without `path` and `view` it has no digests. */
+interface Original {
+  readonly digests: Uint8Array;
+  /** The placer reads the chunks from this file. */
+  readonly path?: string;
+  /** The daemon reads the chunks from this guest view. */
+  readonly view?: ChunkedImage;
+}
+
+/**
+ * Sends the placer all chunks of a snapshot that it cannot read from the original image, and fetches them if necessary.
+ * Resolves when the disk is in place. Without `onBuilt`, the placer does not wait for Nova to open its download.
+ * @throws as `openChunkedImage` and `Placer.place`, and the system's error if the original image cannot be read
+ */
+export async function sendSnapshot(
+  deps: SenderDeps,
+  plan: Omit<Plan, 'image'>,
+  { signal, onBuilt }: Abortable & { readonly onBuilt?: (() => void) | undefined },
+): Promise<BytesBySource> {
+  const ending = new AbortController();
+  const reading = { signal: AbortSignal.any([signal, ending.signal]) };
+  try {
+    const [snapshot, { digests, path, view }] = await Promise.all([
+      openChunkedImage(deps, plan.found, reading),
+      openOriginal(deps, plan, reading),
+    ]);
+    if (!snapshot) throw new Error('it is compressed');
+    const sources = chooseSources(snapshot.digests, digests);
+    const bytes = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
+      yield new Uint8Array(sources.map((source) => (view && source !== ZEROS ? FROM_DAEMON : source)).buffer);
+      const own = snapshot.read(sources.map((_, chunk) => chunk).filter((chunk) => sources[chunk] === FROM_DAEMON));
+      if (!view) return yield* own;
+      const shared = sources.filter((source) => source >= FROM_ORIGINAL).map((source) => source - FROM_ORIGINAL);
+      yield* interleave(sources, own, view.read(shared));
+    };
+    const original = path === undefined ? undefined : plan.placement.original;
+    const placement = { ...plan.placement, original, waitsForNova: onBuilt !== undefined };
+    await deps.placer.place(placement, bytes(), { signal, onBuilt });
+    const peer = snapshot.fetched.peer + (view?.fetched.peer ?? 0);
+    const seeder = snapshot.fetched.seeder + (view?.fetched.seeder ?? 0);
+    return { local: Math.max(0, placement.imageBytes - peer - seeder), peer, seeder, origin: 0 };
+  } catch (error) {
+    // The file may have changed since its digests were computed.
+    if (errorCode(error) === 'PLACER_WRONG_HASH' && plan.originalPath !== undefined)
+      await deps.baseDigests.forget(plan.originalPath);
+    throw error;
+  } finally {
+    ending.abort(new Error('the placer needs no more chunks'));
+  }
+}
+
+/**
+ * A file in `_base` is the best source. If it is missing or a lazy link, the chunks come from the guest view: the base
+ * file needs them next, so they cross the network only once.
+ */
+async function openOriginal(
+  deps: SenderDeps,
+  { found: { manifest }, originalPath: path, view: found }: Omit<Plan, 'image'>,
+  waiting: Abortable,
+): Promise<Original> {
+  const [file, view] = await Promise.all([
+    path === undefined ? undefined : lstat(path),
+    found && found.manifest.imageBytes <= MAX_LISTED_BYTES
+      ? openChunkedImage(deps, found, waiting).catch(() => undefined) // the snapshot lists all chunks, too
+      : undefined,
+  ]);
+  if (path !== undefined && file?.isFile()) {
+    // Nova may have cached the image in another format.
+    const isRaw = view && file.size === found?.manifest.imageBytes;
+    return { path, digests: isRaw ? view.digests : await deps.baseDigests.find(path, waiting) };
+  }
+  const isHere = isAllPresent(deps.store, manifest, { from: 0, to: manifest.imageBytes });
+  return view && !isHere ? { view, digests: view.digests } : { digests: new Uint8Array() };
+}
+
+/** Merges the chunks FROM_DAEMON and the chunks FROM_ORIGINAL into the order of the snapshot. */
+async function* interleave(
+  sources: ChunkSources,
+  ...streams: [own: AsyncGenerator<Uint8Array, void>, shared: AsyncGenerator<Uint8Array, void>]
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const rests: [Uint8Array, Uint8Array] = [new Uint8Array(), new Uint8Array()];
+  try {
+    for (const source of sources) {
+      if (source === ZEROS) continue;
+      const side = source === FROM_DAEMON ? 0 : 1;
+      for (let wanted = CLUSTER_BYTES; wanted > 0; ) {
+        if (rests[side].length === 0) {
+          const next = await streams[side].next();
+          if (next.done) break; // the last chunk may be short
+          rests[side] = next.value;
+        }
+        const part = rests[side].subarray(0, wanted);
+        rests[side] = rests[side].subarray(part.length);
+        wanted -= part.length;
+        yield part;
+      }
+    }
+    // A stream counts its fetched bytes when it ends.
+    for (const stream of streams) yield* stream;
+  } finally {
+    await Promise.all(streams.map((stream) => stream.return()));
+  }
+}
