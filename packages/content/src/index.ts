@@ -54,7 +54,7 @@ export type * from './ports/chunk-file.ts';
 export type * from './ports/image-catalog.ts';
 export type * from './ports/opened-image.ts';
 export type * from './ports/origin.ts';
-export type * from './ports/pack-store.ts';
+export * from './ports/pack-store.ts';
 export type * from './ports/swarm.ts';
 export type * from './ports/transfer.ts';
 

@@ -34,12 +34,8 @@ export async function openChunkedImage(
   { record, manifest }: Pick<FoundManifest, 'record' | 'manifest'>,
   { signal, ...numbers }: { readonly signal?: AbortSignal | undefined } & Partial<DownloadNumbers> = {},
 ): Promise<ChunkedImage | undefined> {
-  const { searchMs = downloadDefaults.searchMs } = numbers;
   if (manifest.cutter.name !== fixed64k.name) return undefined;
-  const descriptors = await getDescriptors(deps, manifest, { searchMs, signal });
-  const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
-  await rangeNeeds(manifest, descriptorOf, { from: 0, to: manifest.imageBytes }); // checks that they fit together
-  await noteParts(deps, { record, manifest }, descriptors, { signal });
+  const descriptorOf = await openDescriptors(deps, { record, manifest }, { ...numbers, signal });
   const fetched = { peer: 0, seeder: 0 };
   let digests: Uint8Array | undefined;
   return {
@@ -67,6 +63,22 @@ export async function openChunkedImage(
       fetched.seeder += seeder;
     },
   };
+}
+
+/**
+ * Gets the descriptors of an image, checks them against its manifest, and stores them with the record and the manifest.
+ * @throws as `openChunkedImage`
+ */
+export async function openDescriptors(
+  deps: DownloadDeps,
+  { record, manifest }: Pick<FoundManifest, 'record' | 'manifest'>,
+  { signal, searchMs = downloadDefaults.searchMs }: { readonly signal?: AbortSignal | undefined; searchMs?: number },
+): Promise<(pack: PackId) => PackDescriptor> {
+  const descriptors = await getDescriptors(deps, manifest, { searchMs, signal });
+  const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
+  await rangeNeeds(manifest, descriptorOf, { from: 0, to: manifest.imageBytes });
+  await noteParts(deps, { record, manifest }, descriptors, { signal });
+  return descriptorOf;
 }
 
 function digestsOf(

@@ -7,7 +7,7 @@
  * - images/ exchanges records, manifests and descriptors with other hosts.
  * - fetch-image.ts and chunked-image.ts open downloads for files and for prepared disks.
  */
-export { openChunkedImage } from './chunked-image.ts';
+export { openChunkedImage, openDescriptors } from './chunked-image.ts';
 export { limitedBytes, limitedOrigin, type LimitedOrigin } from './direct/limited-origin.ts';
 export { createDownload, describeGuestView, findGuestView, findManifest, findPublicView } from './download.ts';
 export type { DownloadDeps, ManifestDeps } from './download.ts';
@@ -15,4 +15,5 @@ export { fetchImage, type FetchImageDeps } from './fetch-image.ts';
 export { createClusterImages } from './images/cluster-images.ts';
 export type * from './images/images-port.ts';
 export type { FoundManifest } from './resolving/find-image.ts';
+export type { ChunkCounts } from './swarming/fetch-chunks.ts';
 export type { Trust } from './resolving/choose-record.ts';

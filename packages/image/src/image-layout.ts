@@ -1,5 +1,5 @@
 // Finds which packs and chunks a range needs, and where each chunk lies in the image.
-import { addRun, chunkNeeds, createChunkSet, hasChunk } from '@quarry/content';
+import { addRun, chunkNeeds, createChunkSet, hasChunk, NOWHERE } from '@quarry/content';
 import type { ChunkSet, Manifest, PackDescriptor, PackId, PackPlaces, PackStore } from '@quarry/content';
 import { ImageError } from './image-error.ts';
 import { checkUse, extentAtOffset, imageSteps, type ImageRange, type ImageStep } from './image-steps.ts';
@@ -73,9 +73,6 @@ export function dataBytesOf({ imageBytes, extents }: Manifest): number {
     if (extents.packs[i] !== -1) bytes += (extents.offsets[i + 1] ?? imageBytes) - (extents.offsets[i] ?? 0);
   return bytes;
 }
-
-/** The position of a chunk that the image does not contain. */
-export const NOWHERE = -1;
 
 /** The manifest read backwards: for each chunk of each pack, the first byte of the image at which it occurs. */
 export function chunkPlaces(

@@ -8,10 +8,10 @@
 export type { ChunkReaderDeps } from './chunk-reader.ts';
 export { checkRoom, findDestination, refuseForeignLinks } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
-export { beginImageFile, handOverImage, rebuildImage, sendImage } from './file/rebuild-image.ts';
+export { beginImageFile, handOverImage, readOnlyImage, rebuildImage, sendImage } from './file/rebuild-image.ts';
 export type { RebuildDeps, RebuildOptions, RebuildProgress, RebuildReport } from './file/rebuild-image.ts';
 export { ImageError, storeFailure, type ImageErrorCode } from './image-error.ts';
-export { chunkPlaces, dataBytesOf, hasRun, isAllPresent, NOWHERE, packsIn, rangeNeeds } from './image-layout.ts';
+export { chunkPlaces, dataBytesOf, hasRun, isAllPresent, packsIn, rangeNeeds } from './image-layout.ts';
 export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './image-steps.ts';
 export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-steps.ts';
 export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/cut-image.ts';

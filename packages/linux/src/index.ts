@@ -5,3 +5,4 @@ export { createPlaceholder, mountFuse, removeDeadMounts, unmount } from './fuse-
 export { notifySystemd } from './notify-systemd.ts';
 export { serveFuse } from './serve-fuse.ts';
 export type { FuseFiles, FuseRead } from './serve-fuse.ts';
+export { shareBlocks } from './share-blocks.ts';

@@ -7,10 +7,10 @@ import type { Calls } from './calls.ts';
 import { ioError, StoreError } from './errors.ts';
 import { frameBytes } from './frame-table.ts';
 import type { PackStoreParts } from './pack-store-parts.ts';
-import { unknownPackError } from './pack-table.ts';
+import { asWriter, unknownPackError } from './pack-table.ts';
 import type { KnownPack, Loan } from './pack-table.ts';
 import { addFrame, addPresent } from './present-chunks.ts';
-import { isFilling, placesOf } from './source-files.ts';
+import { FILLING, isFilling, isReadOnly, placesOf } from './source-files.ts';
 import { packFile } from './store-directory.ts';
 
 type Parts = Pick<
@@ -52,7 +52,11 @@ export function createChunkFiles(parts: Parts, calls: Calls): ChunkFiles {
 }
 
 /** Registers a loan of the pack's file while `work` runs. */
-async function asLoan<T>(pack: KnownPack, room: Loan['room'], work: (recall: Abortable) => Promise<T>): Promise<T> {
+async function asLoan<T>(
+  pack: KnownPack,
+  room: Loan['room'],
+  work: (recall: Abortable, end: () => void) => Promise<T>,
+): Promise<T> {
   const recalled = new AbortController();
   const ended = Promise.withResolvers<void>();
   const recall = (): Promise<void> => {
@@ -62,7 +66,7 @@ async function asLoan<T>(pack: KnownPack, room: Loan['room'], work: (recall: Abo
   const loan = { room, recall };
   (pack.loans ??= new Set()).add(loan);
   try {
-    return await work({ signal: recalled.signal });
+    return await work({ signal: recalled.signal }, () => recalled.abort());
   } finally {
     pack.loans?.delete(loan);
     if (pack.loans?.size === 0) pack.loans = undefined;
@@ -78,12 +82,12 @@ function lend(parts: Parts, target: Target, read: Parameters<ChunkFiles['lend']>
     positions: positionsOf(target),
     isWritten: new Uint8Array(count).map((_, i) => Number(hasChunk(present, first + i))),
     frameBytes: new Int32Array(pieceCountOf(target)).map((_, i) => frameBytes(frames, firstPiece + i)),
-    state: source?.state || undefined,
+    state: (!isReadOnly(source) && source?.state) || undefined,
   };
   return asLoan(pack, undefined, async (recall) => {
     const use = ({ fd }: { readonly fd: number }): Promise<true> => read({ ...file, fd }, recall).then(() => true);
     try {
-      if (source && file.state) return (await parts.sources.use(source, use)) ?? false;
+      if (source && source.state !== FILLING) return (await parts.sources.use(source, use)) ?? false;
       return await parts.files.use(source?.path ?? packFile(parts.directory.packs, pack.id), { create: false }, use);
     } catch (error) {
       if (errorCode(error) === 'ENOENT') return false;
@@ -120,9 +124,7 @@ async function fill(
       await Atomics.waitAsync(reports.frameBytes, at, FRAME_PENDING).value;
     if (Atomics.load(reports.frameBytes, at) > 0) collect(piece);
   };
-  await asLoan(pack, { firstPiece, pieceCount, keepPlain }, async (recall) => {
-    await writer.idle(pack, firstPiece, pieceCount);
-    for (let waiting; (waiting = writer.unwritable(pack)); ) await waiting;
+  const lendRoom = async (recall: Abortable): Promise<void> => {
     const isWanted = new Uint8Array(count).map((_, i) => Number(isMissing(i)));
     if (!isWanted.includes(1)) return;
     const { source } = pack.presence;
@@ -162,6 +164,12 @@ async function fill(
       const options = { details: { pack: pack.id }, canRetry: true };
       throw new StoreError('STORE_IO', `pack ${pack.id} could not be synced while it was written`, options);
     }
+  };
+  await asLoan(pack, { firstPiece, pieceCount, keepPlain }, async (recall, end) => {
+    await writer.idle(pack, firstPiece, pieceCount);
+    const wanted = Array.from({ length: count }, (_, i) => first + i).filter((chunk) => hasChunk(chunks, chunk));
+    for (let waiting; (waiting = writer.unwritable(pack, descriptor, wanted)); ) await waiting;
+    await asWriter(pack, lendRoom(recall), end);
   });
 }
 

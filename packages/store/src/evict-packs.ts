@@ -1,4 +1,3 @@
-import { dirname } from 'node:path';
 import type { EvictionReport, PackId, DiscardReport, PackStore } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
@@ -43,7 +42,8 @@ export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCall
         pinnedPacks,
       };
     },
-    discard: (packs, { signal } = {}) => calls.run(signal, () => discardPacks(parts, packs, () => calls.check(signal))),
+    discard: (packs, { images = [], signal } = {}) =>
+      calls.run(signal, () => discardPacks(parts, { packs, names: [...images] }, () => calls.check(signal))),
   };
 }
 
@@ -59,6 +59,7 @@ export async function evictPacks(
   const { known, holds, lifecycle, images } = parts;
   let evictedPacks = 0;
   let evictedBytes = 0;
+  if (known.linked.size > 0) await images.sweep(); // a file may have lost its other name
   for (let hasProgress = true; hasProgress; ) {
     hasProgress = false;
     for (const pack of findVictims(parts, maxBytes, only)) {
@@ -72,7 +73,8 @@ export async function evictPacks(
   }
   await images.sweep();
   let heldBytes = 0;
-  for (const pack of known.all()) if (holds.isHeld(pack.id)) heldBytes += pack.presence.storedBytes;
+  for (const { id, presence } of known.all())
+    if (holds.isHeld(id) && !known.linked.has(presence.source?.path ?? '')) heldBytes += presence.storedBytes;
   return { evictedPacks, evictedBytes, keptBytes: known.storedBytes(), heldBytes };
 }
 
@@ -84,6 +86,7 @@ function findVictims(
 ): readonly KnownPack[] {
   // Packs in the same file are evicted together, because only the last one frees its space.
   const byFile = Map.groupBy(known.all(), (pack) => (only ? pack.id : (pack.presence.source?.path ?? pack.id)));
+  for (const path of known.linked) byFile.delete(path);
   const candidates = Array.from(byFile.values(), (packs) => ({
     id: packs,
     bytes: packs.reduce((sum, { presence }) => sum + presence.storedBytes, 0),
@@ -130,21 +133,24 @@ export function planEviction<Id>(candidates: readonly EvictionCandidate<Id>[], m
 
 /** Discards packs one after the other. Calls `check` in between, which throws to stop. */
 async function discardPacks(
-  { known, lifecycle, images, directory }: Pick<PackStoreParts, 'known' | 'lifecycle' | 'images' | 'directory'>,
-  packs: Iterable<PackId>,
+  { known, lifecycle, images, mover }: Pick<PackStoreParts, 'known' | 'lifecycle' | 'images' | 'mover'>,
+  { packs, names }: { readonly packs: Iterable<PackId>; readonly names: readonly string[] },
   check: () => void,
 ): Promise<DiscardReport> {
   const removedPacks: PackId[] = [];
   const heldPacks: PackId[] = [];
   const pinnedPacks: PackId[] = [];
-  const shared = new Set<string>();
+  const ids = new Set(packs);
+  const paths = images.filesOf(
+    [...ids].flatMap((id) => known.find(id) ?? []),
+    names,
+  );
   let bytes = 0;
-  for (const id of new Set(packs)) {
+  for (const id of ids) {
     check();
     const pack = known.find(id);
     if (!pack) continue;
-    const { storedBytes, source } = pack.presence;
-    if (source && dirname(source.path) === directory.images) shared.add(source.path);
+    const { storedBytes } = pack.presence;
     const fate = await lifecycle.discard(pack);
     if (fate === 'pinned') pinnedPacks.push(id);
     if (fate === 'removed') removedPacks.push(id);
@@ -152,7 +158,18 @@ async function discardPacks(
     if (fate === 'removed' || fate === 'held') bytes += storedBytes;
   }
   // The data is deleted with the file of its image. Other images can fetch their chunks again.
-  for (const pack of [...shared].flatMap((path) => known.inFile(path))) await lifecycle.remove(pack);
+  for (const path of paths) {
+    const others = known.inFile(path).filter(({ isHidden }) => !isHidden);
+    if (others.some(({ id }) => pinnedPacks.includes(id))) continue; // the image itself is pinned
+    for (const pack of others) {
+      if (await lifecycle.remove(pack)) continue;
+      await lifecycle.using(pack, async () => {
+        const descriptor = await lifecycle.descriptorOf(pack);
+        const isThere = (): boolean => pack.presence.source?.path === path;
+        if (descriptor) await mover.move(pack, descriptor, undefined, isThere).catch(() => mover.detach(pack, path));
+      });
+    }
+  }
   await images.sweep();
   return { removedPacks, heldPacks, pinnedPacks, bytes };
 }

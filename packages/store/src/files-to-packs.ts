@@ -43,11 +43,8 @@ export async function keepStaged(parts: PackStoreParts, staged: StagedPack): Pro
   try {
     pack = await parts.lifecycle.enter(descriptor);
     // If the record names chunks of a deleted file, it must be written again before there is a new file.
-    while (!pack.hasFile && pack.presence.isRecordAhead && !pack.isGone && !pack.isHidden)
-      await parts.marks.settle(pack);
-    const { source } = pack.presence;
-    if (source && !isFilling(source)) return; // the source has all chunks
-    if (pack.hasFile || source) await copyStaged(parts, pack, staged);
+    for (let waiting; !pack.hasFile && (waiting = parts.writer.unwritable(pack, descriptor, [])); ) await waiting;
+    if (pack.hasFile || pack.presence.source) await copyStaged(parts, pack, staged);
     else {
       await moveStaged(parts, pack, staged);
       isOurs = false;

@@ -6,6 +6,7 @@ import {
   digestOf,
   domain as checkedDomain,
   limits,
+  NOWHERE,
   pieceMask,
 } from '@quarry/content';
 import type { ChunkSet, Domain } from '@quarry/content';
@@ -44,6 +45,8 @@ const SHARED_VERSION = 3;
 /** Added to the version if the chunks are in another file. */
 const WITH_SOURCE = 2;
 const MAX_PATH_BYTES = 4096;
+/** Position of chunks that the source does not contain. */
+const NO_PLACE = Number.MAX_SAFE_INTEGER;
 const CHECK_BYTES = 8;
 /** Piece, size and checksum of a frame. */
 const FRAME_BYTES = 8;
@@ -128,14 +131,17 @@ function writeSource(writer: ByteWriter, { path, state, runs }: PackSource): voi
   writer.u16(runs.length);
   for (const { chunk, position } of runs) {
     writer.u16(chunk);
-    writer.varint(position);
+    writer.varint(position === NOWHERE ? NO_PLACE : position);
   }
 }
 
 function readSource(fields: ByteReader, chunkCount: number): PackSource {
   const path = Buffer.from(fields.copy(fields.count('bytes of a path', MAX_PATH_BYTES, 1))).toString();
   const state = fields.text();
-  const runs = Array.from({ length: fields.u16() }, () => ({ chunk: fields.u16(), position: fields.varint() }));
+  const runs = Array.from({ length: fields.u16() }, () => {
+    const [chunk, position] = [fields.u16(), fields.varint()];
+    return { chunk, position: position === NO_PLACE ? NOWHERE : position };
+  });
   const isInOrder = runs.every(({ chunk }, i) => chunk < chunkCount && chunk > (runs[i - 1]?.chunk ?? -1));
   if (runs[0]?.chunk !== 0 || !isInOrder) throw fields.malformed('has a source that does not belong to this pack');
   return { path, state, runs };

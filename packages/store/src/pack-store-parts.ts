@@ -13,12 +13,15 @@ import { createFreeSpace } from './free-space.ts';
 import type { FreeSpace } from './free-space.ts';
 import { createHandlePool } from './handle-pool.ts';
 import type { HandlePool } from './handle-pool.ts';
+import { openImageDirectories } from './image-directories.ts';
 import { createImageFiles } from './image-files.ts';
 import type { ImageFiles } from './image-files.ts';
 import { createPackLifecycle } from './pack-lifecycle.ts';
 import type { PackLifecycle } from './pack-lifecycle.ts';
 import { createPackMarks } from './pack-marks.ts';
 import type { PackMarks } from './pack-marks.ts';
+import { createPackMover } from './pack-mover.ts';
+import type { PackMover } from './pack-mover.ts';
 import { createPackReader } from './pack-reader.ts';
 import type { PackReader } from './pack-reader.ts';
 import { createPackTable, createRecency } from './pack-table.ts';
@@ -49,6 +52,7 @@ export interface PackStoreParts {
   readonly marks: PackMarks;
   readonly reader: PackReader;
   readonly writer: PieceWriter;
+  readonly mover: PackMover;
   readonly batcher: SyncBatcher;
   readonly recency: Recency;
   readonly images: ImageFiles;
@@ -111,7 +115,8 @@ export async function openPackStoreParts(deps: PackStorePartsDeps, settings: Sto
   });
   const onWritten = (bytes: number, isAwaited?: boolean): void => batcher.noteWritten(bytes, isAwaited);
   const reader = createPackReader({ packs, files, sources, marks, logger });
-  const writer = createPieceWriter({ packs, files, freeSpace, marks, reader, onWritten });
+  const mover = createPackMover({ directory, files, freeSpace, marks, reader, batcher, onAbsent });
+  const writer = createPieceWriter({ packs, files, freeSpace, marks, reader, mover, onWritten });
 
   const indexing = createSemaphore(1);
   const index = createChunkIndex({
@@ -128,11 +133,11 @@ export async function openPackStoreParts(deps: PackStorePartsDeps, settings: Sto
   const events = { onWritten, onPresent: onAdded, onAbsent: emitAbsent, onUnused: emitUnused };
   const lifecycle = createPackLifecycle({ ...shared, exclusively, ...events });
 
-  const opened = { ...shared, directory, sources, lifecycle, batcher };
-  const images = createImageFiles({ ...opened, clock });
+  const opened = { ...shared, directory, sources, lifecycle, batcher, mover };
+  const images = createImageFiles({ ...opened, clock, directories: await openImageDirectories(directory) });
 
   const { cut, unknown } = await recoverPacks(opened);
-  await images.sweep();
+  await images.sweep({ mayEvict: false }); // the daemon has not taken its leases yet
   if (cut.length > 0) {
     const report = await verifyPacks({ reader, marks, lifecycle }, cut, { totalBytes: 0, check: () => {} });
     logger.warn('pack files became shorter. Their incomplete chunks were deleted', { chunks: report.badChunks.length });

@@ -24,6 +24,7 @@ export interface KnownPack {
   isHidden: boolean;
   /** The pack file exists, or is being renamed (`fileReady`). */
   hasFile: boolean;
+  /** Writers wait for this promise. */
   fileReady: Promise<void> | undefined;
   /** Descriptor and directory entries are durable. */
   isAnchored: boolean;
@@ -31,6 +32,8 @@ export interface KnownPack {
   failures: number;
   /** Undefined while no other thread has the file of the pack. */
   loans?: Set<Loan> | undefined;
+  /** For each write under way, a function that asks it to end and waits for that. */
+  writers?: Set<() => Promise<unknown>> | undefined;
 }
 
 /** Another thread reads or writes the file of a pack. */
@@ -58,6 +61,33 @@ export function roomOf({ loans }: KnownPack, piece: number): LentRoom | undefine
 /** Resolves when other threads have returned the files that they have now. */
 export async function recallLoans(packs: readonly KnownPack[]): Promise<void> {
   await Promise.all(packs.flatMap(({ loans = [] }) => [...loans].map((loan) => loan.recall())));
+}
+
+/** Registers a write while it runs. It must have checked `fileReady` without waiting since. */
+export async function asWriter<T>(pack: KnownPack, writing: Promise<T>, recall?: () => void): Promise<T> {
+  const stop = (): Promise<unknown> => {
+    recall?.();
+    return writing.catch(() => {});
+  };
+  (pack.writers ??= new Set()).add(stop);
+  try {
+    return await writing;
+  } finally {
+    pack.writers?.delete(stop);
+    if (pack.writers?.size === 0) pack.writers = undefined;
+  }
+}
+
+/** Waits for the writes under way. New ones wait until the caller calls the returned function. */
+export async function stopWriters(pack: KnownPack): Promise<() => void> {
+  while (pack.fileReady) await pack.fileReady.catch(() => {});
+  const { promise, resolve } = Promise.withResolvers<void>();
+  pack.fileReady = promise;
+  await Promise.all(Array.from(pack.writers ?? [], (stop) => stop()));
+  return () => {
+    pack.fileReady = undefined;
+    resolve();
+  };
 }
 
 export interface PackTable {
@@ -99,7 +129,10 @@ export interface PackTable {
   /** Returns packs that were used since the last call. */
   takeTouched(): KnownPack[];
   readonly size: number;
+  /** Read-only image files that have another name. Evicting their packs would free nothing. */
+  readonly linked: Set<string>;
   presentBytes(): number;
+  /** Does not count packs in `linked` files. */
   storedBytes(): number;
 }
 
@@ -109,6 +142,7 @@ export function createPackTable(deps: { readonly wallMs: () => number; readonly 
   const byNumber = new Map<number, KnownPack>();
   const counts = new Map<Domain, number>();
   const touched = new Set<KnownPack>();
+  const linked = new Set<string>();
   let lastUse = 0;
   let lastNumber = 0;
   const findAny = (id: PackId): KnownPack | undefined => byId.get(id) ?? hidden.get(id);
@@ -177,7 +211,11 @@ export function createPackTable(deps: { readonly wallMs: () => number; readonly 
       return byId.size;
     },
     presentBytes: () => byId.values().reduce((sum, { presence }) => sum + presence.presentBytes, 0),
-    storedBytes: () => byId.values().reduce((sum, { presence }) => sum + presence.storedBytes, 0),
+    linked,
+    storedBytes: () =>
+      byId
+        .values()
+        .reduce((sum, { presence }) => sum + (linked.has(presence.source?.path ?? '') ? 0 : presence.storedBytes), 0),
   };
 }
 

@@ -5,6 +5,7 @@ import {
   digestEquals,
   digestOf,
   fullPieceMask,
+  hasChunk,
   limits,
   maskedBytes,
   pieceChunks,
@@ -19,10 +20,11 @@ import { writeFully } from './handle-pool.ts';
 import type { PackMarks } from './pack-marks.ts';
 import { absentError } from './pack-reader.ts';
 import type { PackReader } from './pack-reader.ts';
-import { roomOf } from './pack-table.ts';
+import type { PackMover } from './pack-mover.ts';
+import { asWriter, roomOf } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { absentMask, addFrame, addPresent, maskRuns } from './present-chunks.ts';
-import { placesOf } from './source-files.ts';
+import { hasPlaces, isFilling, writePlaces } from './source-files.ts';
 import { packFile } from './store-directory.ts';
 
 /**
@@ -42,9 +44,10 @@ export interface PieceWriter {
   /**
    * Returns undefined if the file can be written. Otherwise returns a promise: the caller waits for it and asks again.
    * Writing must wait while the file is being replaced, and while the record names chunks that are absent now. After a
-   * crash these would count as present with wrong data.
+   * crash these would count as present with wrong data. If the image file of the pack is sealed, or has no place for
+   * one of the absent `chunks`, the pack first moves to its own file.
    */
-  unwritable(pack: KnownPack): Promise<void> | undefined;
+  unwritable(pack: KnownPack, descriptor: PackDescriptor, chunks: readonly number[]): Promise<void> | undefined;
 }
 
 export interface PieceWriterDeps {
@@ -53,16 +56,24 @@ export interface PieceWriterDeps {
   readonly freeSpace: FreeSpace;
   readonly marks: PackMarks;
   readonly reader: PackReader;
+  readonly mover: PackMover;
   /** Called after a write that the next flush must include. See `SyncBatcher.noteWritten`. */
   readonly onWritten: (bytes: number, isAwaited?: boolean) => void;
 }
 
 export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
-  const { packs, files, freeSpace, marks, reader } = deps;
+  const { packs, files, freeSpace, marks, reader, mover } = deps;
   const slots = createKeyedLock<number>();
 
-  const unwritable = (pack: KnownPack): Promise<void> | undefined => {
+  const unwritable: PieceWriter['unwritable'] = (pack, descriptor, chunks) => {
     if (pack.fileReady) return pack.fileReady;
+    const mustMove = (): boolean => {
+      const { source, present } = pack.presence;
+      const absent = source ? chunks.filter((chunk) => !hasChunk(present, chunk)) : [];
+      return absent.length > 0 && !(isFilling(source) && hasPlaces(source, absent));
+    };
+    if (mustMove())
+      return pack.isGone ? Promise.reject(absentError(pack.id, 0)) : mover.move(pack, descriptor, undefined, mustMove);
     return pack.presence.isRecordAhead && !pack.isGone && !pack.isHidden ? marks.settle(pack) : undefined;
   };
   const writeSlot = async (pack: KnownPack, verified: VerifiedPiece): Promise<number> => {
@@ -73,11 +84,18 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
     if (room) await room.keepPlain(piece);
     const absent = absentMask(presence, descriptor, piece, mask);
     await freeSpace.claim(frameFor(verified, absent)?.length ?? maskedBytes(descriptor, piece, absent));
-    for (let waiting = unwritable(pack); waiting; waiting = unwritable(pack)) await waiting;
+    const { first, count } = pieceChunks(descriptor, piece);
+    const chunks = Array.from({ length: count }, (_, i) => first + i).filter((_, i) => (mask >> i) & 1);
+    for (let waiting; (waiting = unwritable(pack, descriptor, chunks)); ) await waiting;
+    return await asWriter(pack, writeNow(pack, verified, room !== undefined));
+  };
+  const writeNow = async (pack: KnownPack, verified: VerifiedPiece, isLent: boolean): Promise<number> => {
+    const { descriptor, piece, mask } = verified;
+    const { presence } = pack;
     const missing = absentMask(presence, descriptor, piece, mask);
     if (missing === 0) return 0;
     const { source } = presence;
-    const frame = source || room ? undefined : frameFor(verified, missing); // image files contain plain chunks
+    const frame = source || isLent ? undefined : frameFor(verified, missing); // image files contain plain chunks
     const { failures } = pack;
     const { first } = pieceChunks(descriptor, piece);
     const path = source?.path ?? packFile(packs, pack.id);
@@ -90,15 +108,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
         const { bytes } = verified;
         for (const run of maskRuns(first, missing)) {
           const before = mask & ((1 << (run.first - first)) - 1);
-          const start = maskedBytes(descriptor, piece, before) - chunkOffset(descriptor, run.first);
-          const places = source
-            ? placesOf(source, descriptor, run)
-            : [{ ...run, position: chunkOffset(descriptor, run.first) }];
-          for (const place of places) {
-            const from = start + chunkOffset(descriptor, place.first);
-            const to = start + chunkOffset(descriptor, place.first + place.count);
-            await writeFully(handle, bytes.subarray(from, to), place.position);
-          }
+          await writePlaces(handle, source, descriptor, run, bytes.subarray(maskedBytes(descriptor, piece, before)));
         }
       })
       .catch((error: unknown) => {
@@ -124,10 +134,11 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
     const { presence } = pack;
     const whole = fullPieceMask(descriptor, piece);
     if (pack.isGone || roomOf(pack, piece) || absentMask(presence, descriptor, piece, whole) !== whole) return 0;
+    const { lossCount } = presence;
     const room = new Uint8Array(maskedBytes(descriptor, piece, whole));
     const bytes = room.subarray(0, await reader.readRaw(pack, descriptor, pieceChunks(descriptor, piece), room));
     const { mask, frame } = findChunks(descriptor, piece, bytes);
-    if (mask === 0 || pack.isGone) return 0;
+    if (mask === 0 || pack.isGone || presence.source || presence.lossCount !== lossCount) return 0;
     if (frame) addFrame(presence, descriptor, piece, { bytes: frame.length, check: checkOfFrame(frame) });
     else addPresent(presence, descriptor, piece, mask);
     files.markWritten(packFile(packs, pack.id)); // the last process may not have synced it

@@ -46,7 +46,7 @@ export interface PresentChunks {
   dataEnd: number;
   /**
    * Set if the chunks are in another file. In an image file that the store still writes, some may be absent. In other
-   * files all are present, and are dropped together.
+   * files all that have a place are present, and are dropped together.
    */
   source: PackSource | undefined;
   /** Chunks of an image file that an earlier process wrote. This process has not checked them yet. */

@@ -49,8 +49,12 @@ export async function recoverPacks(deps: {
   };
   const checkFile = async (pack: KnownPack): Promise<void> => {
     const { present, source } = pack.presence;
+    if (source && pack.hasFile) {
+      pack.hasFile = false; // a crash interrupted a move
+      await rm(packFile(packs, pack.id), { force: true }).catch(() => {});
+    }
     if (isEmpty(present) || (source && !isFilling(source))) return; // source files are checked when they are read
-    const bytes = await fileBytes(source?.path ?? packFile(packs, pack.id));
+    const bytes = await (source ? fileBytes(source.path).catch(() => undefined) : fileBytes(packFile(packs, pack.id)));
     if (bytes === undefined) {
       logger.warn('a data file (pack) of the store is missing. Quarry gets its data again when it is needed', {
         pack: pack.id,

@@ -1,11 +1,11 @@
 import { constants, fstat } from 'node:fs';
 import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import type { ForeignFile, PackDescriptor } from '@quarry/content';
+import type { CommonRange, ForeignFile, PackDescriptor } from '@quarry/content';
 import { errorCode, fileState } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import { chunkOffset } from '@quarry/content';
-import { readFully } from './handle-pool.ts';
+import { chunkLength, chunkOffset, NOWHERE } from '@quarry/content';
+import { readFully, writeFully } from './handle-pool.ts';
 import type { ChunkRun } from './present-chunks.ts';
 
 /** Reads packs in files that other programs can change, replace or delete. */
@@ -84,11 +84,11 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
   };
   return {
     use: ({ path, state }, work) =>
-      using(path, async (handle) => ((await stateOf(handle)) === state ? await work(handle) : undefined)),
+      using(path, async (handle) => (isSame(await stateOf(handle), state) ? await work(handle) : undefined)),
     async read(source, descriptor, run, into) {
       const bytesRead = await using(source.path, async (handle) => {
         await readPlaces(handle, source, descriptor, run, into);
-        return (await stateOf(handle)) === source.state ? into.length : undefined;
+        return isSame(await stateOf(handle), source.state) ? into.length : undefined;
       });
       return bytesRead ?? 0;
     },
@@ -136,7 +136,27 @@ export function isFilling(source: PackSource | undefined): source is PackSource 
   return source?.state === FILLING;
 }
 
-/** From this chunk to that of the next run, chunks follow each other, starting at `position`. */
+const READ_ONLY = 'read-only:';
+
+/** `state` of an image file that was handed over with this number of packs to a caller that only reads it. */
+export function readOnlyState(state: string, packCount: number): string {
+  return `${READ_ONLY}${packCount}:${state}`;
+}
+
+export function isReadOnly(source: PackSource | undefined): boolean {
+  return source?.state.startsWith(READ_ONLY) === true;
+}
+
+/** The time of a read-only file does not count, because Nova sets it at each use. */
+function isSame(now: string | undefined, state: string): boolean {
+  if (now === undefined || !state.startsWith(READ_ONLY)) return now === state;
+  return state.includes(`:${now.slice(0, now.lastIndexOf('-'))}-`);
+}
+
+/**
+ * From this chunk to that of the next run, chunks follow each other, starting at `position`. If that is NOWHERE, the
+ * file has no place for them.
+ */
 export interface SourceRun {
   readonly chunk: number;
   readonly position: number;
@@ -151,15 +171,31 @@ export function packSource(
   if (positions.length !== descriptor.chunkCount)
     throw new TypeError(`${positions.length} places for ${descriptor.chunkCount} chunks`);
   const runs: SourceRun[] = [];
-  let end = -1;
+  let end: number | undefined;
   for (const [chunk, position] of positions.entries()) {
     if (position !== end) runs.push({ chunk, position });
-    end = position + chunkOffset(descriptor, chunk + 1) - chunkOffset(descriptor, chunk);
+    end = position === NOWHERE ? NOWHERE : position + chunkLength(descriptor, chunk);
   }
   return { path, state, runs };
 }
 
-/** Splits a run where the file has other data between its chunks. */
+export function hasPlaces({ runs }: PackSource, chunks: Iterable<number>): boolean {
+  if (runs.every(({ position }) => position !== NOWHERE)) return true;
+  return Iterator.from(chunks).every((chunk) => runs.findLast((run) => run.chunk <= chunk)?.position !== NOWHERE);
+}
+
+/** The ranges in which two files have the same chunks of a pack. */
+export function commonRanges(from: PackSource, to: PackSource, descriptor: PackDescriptor): CommonRange[] {
+  return placesOf(to, descriptor, { first: 0, count: descriptor.chunkCount }).flatMap((outer) =>
+    placesOf(from, descriptor, outer).map(({ first, count, position }) => ({
+      from: position,
+      to: outer.position + chunkOffset(descriptor, first) - chunkOffset(descriptor, outer.first),
+      bytes: chunkOffset(descriptor, first + count) - chunkOffset(descriptor, first),
+    })),
+  );
+}
+
+/** Splits a run where the file has other data between its chunks. Omits chunks without a place. */
 export function placesOf(
   { runs }: PackSource,
   descriptor: PackDescriptor,
@@ -169,7 +205,7 @@ export function placesOf(
     const from = Math.max(first, chunk);
     const to = Math.min(first + count, runs[i + 1]?.chunk ?? descriptor.chunkCount);
     const before = chunkOffset(descriptor, from) - chunkOffset(descriptor, chunk);
-    return from < to ? [{ first: from, count: to - from, position: position + before }] : [];
+    return from < to && position !== NOWHERE ? [{ first: from, count: to - from, position: position + before }] : [];
   });
 }
 
@@ -188,4 +224,19 @@ export async function readPlaces(
     if (bytesRead < to - from) return from + bytesRead;
   }
   return into.length;
+}
+
+/** Writes the plain bytes of a run. Without a source, `handle` is the pack's own file. */
+export async function writePlaces(
+  handle: FileHandle,
+  source: PackSource | undefined,
+  descriptor: PackDescriptor,
+  run: ChunkRun,
+  bytes: Uint8Array,
+): Promise<void> {
+  const start = chunkOffset(descriptor, run.first);
+  for (const { first, count, position } of source ? placesOf(source, descriptor, run) : [{ ...run, position: start }]) {
+    const [from, to] = [chunkOffset(descriptor, first) - start, chunkOffset(descriptor, first + count) - start];
+    await writeFully(handle, bytes.subarray(from, to), position);
+  }
 }

@@ -15,6 +15,7 @@ import { StoreError, ioError, isDiskFull } from './errors.ts';
  *   index.damaged/  the last index that could not be repaired
  *   packs/ab/       <id>.pack (sparse: each chunk or frame at its offset) and <id>.descriptor
  *   images/         fetched images. Their packs have no other files
+ *   directories     other directories with such images, one in each line
  *   stages/         unfinished packs, deleted at the next start
  */
 export interface StoreDirectory {
@@ -29,7 +30,7 @@ const FORMAT = /^quarry-store (\d{1,9})\n$/;
 /** Version 1 has no frames. This version reads it, and `markFormat` protects newer data from an older program. */
 const VERSION = 2;
 const OWN_NAMES = new Set(
-  'FORMAT FORMAT.new holder probe index index.damaged packs images stages lost+found'.split(' '),
+  'FORMAT FORMAT.new holder probe index index.damaged packs images directories stages lost+found'.split(' '),
 );
 export const PRIVATE_DIRECTORY = 0o700;
 export const PRIVATE_FILE = 0o600;
@@ -190,9 +191,12 @@ export function descriptorFile(packs: string, id: PackId): string {
   return join(packDirectory(packs, id), `${id}.descriptor`);
 }
 
+/** Suffix of image files. */
+export const IMAGE = '.image';
+
 /** Path of the file of an image. */
 export function imageFile(images: string, name: string): string {
-  return join(images, `${name}.image`);
+  return join(images, name + IMAGE);
 }
 
 export interface PackFileNames {

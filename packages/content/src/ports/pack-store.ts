@@ -69,6 +69,7 @@ export interface PackStore {
   /**
    * Begins a file for an image. From now on, chunks of these packs are written into it, at their places in the image.
    * Packs with chunks on this host stay where they are. If they are more than a tenth of the image, no file is begun.
+   * `image.readOnly` has other rules, and `packs` are its packs then.
    * Missing in stores without files.
    */
   beginImage?(image: ImageExtent, packs: readonly PackPlaces[], waiting?: Waiting): Promise<void>;
@@ -140,8 +141,9 @@ export interface PackStore {
    * lease is released. Until then `findPack`, `readChunks` and `lendChunks` still work for the holders of
    * leases. The bytes of all other packs are removed before the call resolves.
    * Durable when resolved. `addPack` makes a pack known again, with the chunks that it still has.
+   * The store also gives up the image files with these packs, and the read-only files with the names `images`.
    */
-  discard(packs: Iterable<PackId>, waiting?: Waiting): Promise<DiscardReport>;
+  discard(packs: Iterable<PackId>, options?: Waiting & { readonly images?: Iterable<string> }): Promise<DiscardReport>;
   /**
    * Marks chunks as absent that a reader found to be bad, so that they can be fetched again. If a chunk is part of a
    * frame, its whole piece becomes absent. Durable when resolved. Ignores chunks that are absent already.
@@ -197,7 +199,37 @@ export interface ImageExtent {
   readonly imageBytes: number;
   /** Bytes outside of long runs of zeros. */
   readonly dataBytes: number;
+  /** Set if the new owner of the file never writes to it. */
+  readonly readOnly?: ReadOnlyImage | undefined;
 }
+
+/**
+ * The new owner of such a file may change its owner and its times. The store never writes to it after the hand-over.
+ * Its packs count for no budget and are not evicted while the file has another name.
+ */
+export interface ReadOnlyImage {
+  /** An absolute path on any file system. Default: a directory of the store. */
+  readonly directory?: string | undefined;
+  readonly domain: Domain;
+  /** All packs of the image, also those of which it has only some chunks. */
+  readonly packs: readonly PackPlaces[];
+  /** Whether `beginImage` moves packs with chunks on this host into the file. `handOverImage` always does. */
+  readonly mayMove?: boolean;
+  /** Lets two open files share the blocks of ranges that are equal, if the file system can. Never rejects. */
+  readonly shareBlocks?:
+    | ((fromFd: number, toFd: number, ranges: readonly CommonRange[]) => Promise<unknown>)
+    | undefined;
+}
+
+/** The offsets of the same bytes in two files. */
+export interface CommonRange {
+  readonly from: number;
+  readonly to: number;
+  readonly bytes: number;
+}
+
+/** The position of a chunk that the file does not contain. */
+export const NOWHERE = -1;
 
 /** The place of each chunk of a pack in a file. */
 export interface PackPlaces {

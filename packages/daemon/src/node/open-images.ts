@@ -4,6 +4,7 @@
  *   openstack-files   keeps the files of Glance and Nova out of the public domain
  *   unsafe-images     deletes images that an earlier version offered to too many hosts
  *   fetch-to-file     downloads an image into a file
+ *   raw-files         downloads a guest view into a file that is the only copy of its chunks
  *   image-lifecycle   gives copies to other nodes (`choose-holders`), and deletes images
  *   image-reports     reports the images of this host to the seeders, whose `deletion-check` compares them with Glance
  *   held-for-peers    images that this node keeps because a peer asked for it. `limit-fetch-rate` slows their download
@@ -35,6 +36,7 @@ import { createImageLifecycle, isOfImage } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
 import { createImageReports } from '../images/image-reports.ts';
 import { withoutOpenStackFiles } from '../images/openstack-files.ts';
+import { createRawFiles } from '../images/raw-files.ts';
 import { openSealedFiles } from '../images/sealed-files.ts';
 import type { RunningOriginReads } from '../images/seed-images.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
@@ -141,6 +143,7 @@ export async function openImages(
     encoding,
     storeBudget,
     stayWithinBudget,
+    rawFiles: createRawFiles(deps),
     images,
     labels,
     demand,

@@ -1,7 +1,8 @@
 import { chunkLength, pieceChunks, verifyPiece } from '@quarry/content';
 import type { Manifest, OriginImage, PackDescriptor, PackId, PieceSource, PieceWant } from '@quarry/content';
 import type { VerifiedPiece } from '@quarry/content';
-import { chunkPlaces, NOWHERE } from '@quarry/image';
+import { NOWHERE } from '@quarry/content';
+import { chunkPlaces } from '@quarry/image';
 import type { LimitedOrigin } from '../direct/limited-origin.ts';
 import { differs } from '../direct/verified-steps.ts';
 

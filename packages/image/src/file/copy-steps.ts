@@ -41,12 +41,13 @@ export async function copySteps(
   const copy = async (step: ImageStep): Promise<ImageStep> => {
     const isReady = ({ descriptor, firstChunk, count, at }: StepPart): boolean =>
       file.isReady?.(descriptor, firstChunk, count, step.offset + at) ?? false;
-    if (step.parts.every(isReady)) return step;
-    if (!(await copyLent(deps, step, file.fd, { signal }))) {
+    const parts = step.parts.filter((part) => !isReady(part));
+    if (parts.length === 0) return step;
+    if (!(await copyLent(deps, { ...step, parts }, file.fd, { signal }))) {
       signal?.throwIfAborted();
       await reading.run(() => copyHere(step), { signal });
     }
-    writtenBytes += step.length;
+    for (const { length } of parts) writtenBytes += length;
     return step;
   };
   for await (const { offset, length } of mapSteps(deps, manifest, copy, { concurrency: concurrentCopies, signal }))

@@ -1,9 +1,18 @@
 // An image in the store becomes a file: this process writes it, the store hands it over, or another process writes it.
-import type { ImageExtent, ImageHash, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import { NOWHERE } from '@quarry/content';
+import type {
+  ImageExtent,
+  ImageHash,
+  Manifest,
+  PackDescriptor,
+  PackId,
+  PackStore,
+  ReadOnlyImage,
+} from '@quarry/content';
 import type { Random, Waiting } from '@quarry/runtime';
 import type { ChunkReaderDeps } from '../chunk-reader.ts';
 import { storeFailure } from '../image-error.ts';
-import { chunkPlaces, dataBytesOf, NOWHERE } from '../image-layout.ts';
+import { chunkPlaces, dataBytesOf } from '../image-layout.ts';
 import { createCompute, type Compute } from '../threads/compute.ts';
 import { copySteps, readSteps, writeStep } from './copy-steps.ts';
 import { createPartFile } from './part-file.ts';
@@ -79,6 +88,11 @@ export async function rebuildImage(
   }
 }
 
+/** Describes the file of an image for a new owner that only reads it. */
+export function readOnlyImage(manifest: Manifest, descriptorOf: (pack: PackId) => PackDescriptor): ReadOnlyImage {
+  return { domain: manifest.domain, packs: [...chunkPlaces(manifest, descriptorOf).values()] };
+}
+
 /**
  * Begins a file in the store into which the chunks of an image are written as they arrive, so that it need not be put
  * together afterwards.
@@ -88,14 +102,16 @@ export async function beginImageFile(
   { store }: { readonly store: PackStore },
   manifest: Manifest,
   descriptorOf: (pack: PackId) => PackDescriptor,
-  { signal }: Waiting,
+  { signal, readOnly }: Waiting & Pick<ImageExtent, 'readOnly'>,
 ): Promise<void> {
   // A pack can only lie in the file if the image has all of its chunks. A public pack would keep the file of a private
   // image on the disk after that image is deleted.
-  const places = [...chunkPlaces(manifest, descriptorOf).values()].filter(
-    ({ descriptor, positions }) => descriptor.domain === manifest.domain && !positions.includes(NOWHERE),
-  );
-  await store.beginImage?.(extentOf(manifest), places, { signal }).catch((error: unknown) => {
+  const places =
+    readOnly?.packs ??
+    [...chunkPlaces(manifest, descriptorOf).values()].filter(
+      ({ descriptor, positions }) => descriptor.domain === manifest.domain && !positions.includes(NOWHERE),
+    );
+  await store.beginImage?.({ ...extentOf(manifest), readOnly }, places, { signal }).catch((error: unknown) => {
     throw storeFailure(`the file of image ${manifest.id} was begun`, error, signal);
   });
 }
@@ -108,14 +124,19 @@ export async function beginImageFile(
 export async function handOverImage(
   deps: RebuildDeps,
   manifest: Manifest,
-  { signal, expectedHash, onProgress }: Pick<RebuildOptions, 'signal' | 'expectedHash' | 'onProgress'> = {},
+  {
+    signal,
+    expectedHash,
+    onProgress,
+    readOnly,
+  }: Omit<RebuildOptions, 'mayOverwrite'> & Pick<ImageExtent, 'readOnly'> = {},
 ): Promise<string | undefined> {
   const { store } = deps;
   const lease = store.lease(manifest.packs);
   const compute = deps.compute ?? createCompute();
   try {
     return await store.handOverImage?.(
-      extentOf(manifest),
+      { ...extentOf(manifest), readOnly },
       async (file) => {
         await copySteps({ ...deps, compute, file }, manifest, { signal, onProgress });
         if (expectedHash) await readSteps(deps, manifest, { expectedHash, signal });

@@ -80,7 +80,7 @@ function copyPlain(from: number, to: number, { position, lengths, digests, offse
     const run = block.subarray(0, bytes);
     if (!readFully(from, run, position + done)) return false;
     if (!hasDigests(run, lengths.slice(first, end), digests.subarray(first * DIGEST_BYTES))) return false;
-    writeFully(to, run, offset + done);
+    if (from !== to || position !== offset) writeFully(to, run, offset + done); // otherwise the chunks are in place
     done += bytes;
     first = end;
   }

@@ -1,0 +1,38 @@
+import { appendFile, readFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { TAKEN } from './hand-over.ts';
+import { IMAGE, namesIn, PRIVATE_FILE } from './store-directory.ts';
+import type { StoreDirectory } from './store-directory.ts';
+
+/**
+ * The directories with image files: that of the store, and those that callers have named. A file lists the latter, so
+ * that leftovers are found after a crash, and after the loss of the index.
+ */
+export interface ImageDirectories {
+  add(directory: string): Promise<void>;
+  /** Whether this is an image file of the store. */
+  hasFile(path: string): boolean;
+  /** Paths of the store's files. Skips the files of other programs, and directories that cannot be read. */
+  list(): Promise<string[]>;
+}
+
+export async function openImageDirectories({ path, images }: StoreDirectory): Promise<ImageDirectories> {
+  const file = join(path, 'directories');
+  const lines = (await readFile(file, 'utf8').catch(() => '')).split('\n');
+  const all = new Set([images, ...lines.filter((line) => line.startsWith('/'))]);
+  return {
+    async add(directory) {
+      if (all.has(directory)) return;
+      await appendFile(file, `\n${directory}\n`, { mode: PRIVATE_FILE, flush: true });
+      all.add(directory);
+    },
+    hasFile: (other) => other.endsWith(IMAGE) && all.has(dirname(other)),
+    async list() {
+      const paths: string[] = [];
+      for (const directory of all)
+        for (const name of await namesIn(directory).catch(() => []))
+          if (directory === images || name.endsWith(IMAGE) || name.endsWith(TAKEN)) paths.push(join(directory, name));
+      return paths;
+    },
+  };
+}
