@@ -31,7 +31,9 @@ export async function prepareQuarry(directory: string, signal: AbortSignal): Pro
   return {
     command,
     async start([role = 'node', ...words]) {
-      const daemonCommand = [process.execPath, ...daemonFlags, script, role, ...common, ...words];
+      // A conversion in the background would disturb the measurements.
+      const all = [...common, '--guest-views=false', ...words];
+      const daemonCommand = [process.execPath, ...daemonFlags, script, role, ...all];
       const daemon = await startDaemon(`quarry ${role}`, daemonCommand, { signal, env: daemonEnvironment });
       if (role === 'seed') await daemon.report('images');
       return daemon;

@@ -106,6 +106,7 @@ Requires: libstdc++
 Requires(post): coreutils
 Requires(post): shadow-utils
 Recommends: openssl
+Recommends: qemu-img
 Recommends: systemd
 
 %description

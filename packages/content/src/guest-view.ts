@@ -3,8 +3,10 @@
  * has the size and the hash of the image in the origin, so that the key of an image gives the key of its view. The
  * manifest has the size of the raw form, and no hash. Only the signature of a trusted seeder connects the two.
  */
+import { hash as hashOf } from 'node:crypto';
 import { imageRef, type ImageRef } from './ids.ts';
 import type { ImageKey } from './image-key.ts';
+import type { ImageRecord } from './image-record.ts';
 
 const PREFIX = 'guest-view:';
 
@@ -22,9 +24,22 @@ export function isGuestView(ref: string): boolean {
   return ref.startsWith(PREFIX);
 }
 
-/** The key of the guest view, if the image can have one: it is no view itself, and its reference is short enough. */
+/** The reference of the guest view, if the image can have one: it is no view, and its reference is short enough. */
+export function possibleViewRef(image: ImageRef): ImageRef | undefined {
+  return isGuestView(image) || Buffer.byteLength(PREFIX + image) > 255 ? undefined : guestViewRef(image);
+}
+
+/** The key of the guest view, if the image can have one. */
 export function possibleViewKey(image: ImageKey): ImageKey | undefined {
-  return isGuestView(image.ref) || Buffer.byteLength(PREFIX + image.ref) > 255 ? undefined : guestViewKey(image);
+  return possibleViewRef(image.ref) && guestViewKey(image);
+}
+
+/**
+ * The key with which the guest view of a record's image is signed and found. A file in a directory has no hash. The id
+ * of its manifest identifies the content as well, so the SHA-256 of that id replaces the hash.
+ */
+export function viewedImageKey({ ref, imageBytes, hash, manifest }: ImageRecord): ImageKey {
+  return { ref, imageBytes, hash: hash ?? { algorithm: 'sha256', value: hashOf('sha256', manifest) } };
 }
 
 /** The image whose guest view has this reference. Undefined for any other reference. */

@@ -17,6 +17,7 @@ export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-step
 export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/cut-image.ts';
 export { openSparse, type SparseSource } from './ingest/open-sparse.ts';
 export { ingestImage } from './ingest/ingest-image.ts';
+export { publishRawView } from './ingest/publish-raw-view.ts';
 export type {
   ImageSource,
   IngestDeps,

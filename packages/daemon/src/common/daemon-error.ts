@@ -31,6 +31,10 @@ type DaemonErrorCode =
   | 'DAEMON_PLAN_NOT_FOUND'
   /** The store has no space for the image to seed. */
   | 'DAEMON_NO_ROOM'
+  /** Nova would refuse the image, or its conversion fails or exceeds a limit. It gets no guest view. */
+  | 'DAEMON_IMAGE_REFUSED'
+  /** A seeder cannot run qemu-img, which makes the guest views of all images that are not raw. */
+  | 'DAEMON_NO_QEMU_IMG'
   /** The data directory cannot be created or used. */
   | 'DAEMON_DIRECTORY_UNUSABLE'
   /** A file next to the store, such as the state of a prefetch, cannot be opened or written. */

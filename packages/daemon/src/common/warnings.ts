@@ -1,5 +1,8 @@
 import type { Logger } from '@quarry/runtime';
 
+/** The topic of the warning that a seeder needs qemu-img, and cannot run it. */
+export const QEMU_IMG_TOPIC = 'qemu-img';
+
 export type Warnings = ReturnType<typeof createWarnings>;
 
 /**
@@ -11,6 +14,7 @@ export function createWarnings({ logger }: { readonly logger: Logger }) {
     get all(): readonly string[] {
       return [...messages.values()];
     },
+    find: (topic: string): string | undefined => messages.get(topic),
     /** `topic` names what the warning is about; a later one replaces it, and undefined ends it. */
     set(topic: string, message: string | undefined): void {
       if (message === undefined) messages.delete(topic);

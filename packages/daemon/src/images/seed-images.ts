@@ -16,6 +16,7 @@ import type { Waiting } from '@quarry/runtime';
 import type { OriginReadProgress, Progressing, SeedReport } from '../common/call-types.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import type { ImageLabels } from './image-names.ts';
+import type { ViewMaker } from './view-maker/view-maker.ts';
 
 /** Where one image is read from when it is seeded. */
 export interface SeedSource {
@@ -65,6 +66,8 @@ export function createSeeding(deps: SeedDeps) {
     const { origin, ref } = source;
     const image = await origin.describe(imageRef(ref), { signal });
     deps.labels.note(image.ref, { ...image, tags: image.tags ?? [] });
+    if (!deps.isInPlace && !(await catalog.findRecords(image.ref)).length)
+      await deps.viewMaker?.giveWay(image.imageBytes);
     const { manifest, report } = await readImage(deps, origin, image, {
       signal,
       discardOnFailure: again !== undefined,
@@ -79,7 +82,7 @@ export function createSeeding(deps: SeedDeps) {
     seeded.set(ref, {
       source,
       manifest: manifest.id,
-      lease: store.lease(packs),
+      lease: leaseSeeded(deps, image.ref, manifest, async () => image),
       packs,
       losses: again?.losses ?? 0,
       isLost: false,
@@ -164,6 +167,17 @@ export interface ReadImageDeps extends IngestDeps {
   readonly isInPlace: boolean;
   readonly originReads: RunningOriginReads;
   readonly metrics: Metrics;
+  readonly viewMaker?: ViewMaker | undefined;
+}
+
+/** Keeps a seeded image and its guest view from eviction. */
+export function leaseSeeded({ store, viewMaker }: ReadImageDeps, ...image: Parameters<ViewMaker['keep']>): PackLease {
+  const leases = [store.lease(image[1].packs), viewMaker?.keep(...image)];
+  return {
+    release() {
+      for (const lease of leases.splice(0)) lease?.release();
+    },
+  };
 }
 
 /** Reads an image from its origin, stores its chunks, and publishes it. */

@@ -85,10 +85,11 @@ export function createStoreBudget(
   };
   return {
     keep,
-    /** Bytes that the store can take without evicting anything. */
-    async freeBytes(): Promise<number> {
+    /** Bytes that the store can take without evicting anything, if other files take `otherBytes` more of its disk. */
+    async freeBytes(otherBytes = 0): Promise<number> {
       const { storedBytes } = store.usage();
-      return allowedBytes(storedBytes, await deps.readRoom(), limits) - storedBytes;
+      const room = await deps.readRoom();
+      return allowedBytes(storedBytes, { ...room, freeBytes: room.freeBytes - otherBytes }, limits) - storedBytes;
     },
     /** Whether the disk has room for the start of an image, if the store evicts others. True if that is unknown. */
     async hasRoom(imageBytes: number): Promise<boolean> {

@@ -1,6 +1,7 @@
 /**
  * Opens the parts in `images/`.
  *   seed-images       reads images from an origin into the store
+ *   view-maker        makes the guest views of the images that a seeder has read
  *   openstack-files   keeps the files of Glance and Nova out of the public domain
  *   unsafe-images     deletes images that an earlier version offered to too many hosts
  *   fetch-to-file     downloads an image into a file
@@ -13,8 +14,9 @@
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */
+import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import {
   chooseEncoding,
   domain,
@@ -43,6 +45,7 @@ import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
 import { forgetUnsafeImages } from '../images/unsafe-images.ts';
+import type { ViewMaker, ViewMakerDeps } from '../images/view-maker/view-maker.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { createGlanceCheck, openOrigin, seedSources } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
@@ -102,6 +105,7 @@ export async function openImages(
   lifecycle.onClose('images that are spread', () => images.close());
   if (!isOffline) await forgetUnsafeImages({ ...deps, images });
   const labels = await openImageLabels(deps, lifecycle);
+  const viewMaker = await openViews({ ...deps, encoding, images, labels, freeBytes: storeBudget.freeBytes }, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);
   const sealed = await openSealedFiles(deps, join(config.node.dataDirectory, 'sealed'), {
     maxBytes: MAX_SEALED_BYTES,
@@ -146,6 +150,7 @@ export async function openImages(
     rawFiles: createRawFiles(deps),
     images,
     labels,
+    viewMaker,
     demand,
     names: createImageNames({ ...deps, labels }),
     /** Called when an image is requested on this host. */
@@ -173,6 +178,20 @@ export async function openImages(
     peers: () => swarm.members().length,
     fetchLog: history,
   };
+}
+
+/** Undefined on a host that makes no guest views. */
+async function openViews(
+  deps: Base & Omit<ViewMakerDeps, 'directory'>,
+  lifecycle: Lifecycle,
+): Promise<ViewMaker | undefined> {
+  const { config, role, isOffline } = deps;
+  if (role !== 'seeder' || isOffline) return undefined;
+  const directory = resolve(config.node.dataDirectory, 'converting');
+  await rm(directory, { recursive: true, force: true }); // a crash leaves it
+  if (!config.seeder.guestViews) return undefined;
+  const { openViewMaker } = await import('../images/view-maker/view-maker.ts');
+  return openViewMaker({ ...deps, directory }, lifecycle);
 }
 
 /** Resolves `store.encoding = "auto"` by measuring this machine, and logs the choice. */

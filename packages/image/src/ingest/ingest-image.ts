@@ -241,7 +241,7 @@ const MAX_AHEAD_MS = 365 * 24 * 3_600_000;
  * Returns a time after all known records. The latest record wins, so a clock that was once ahead, here or on another
  * seeder, would otherwise keep an old version in use.
  */
-async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, clock: Clock): Promise<number> {
+export async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, clock: Clock): Promise<number> {
   const nowMs = Math.floor(clock.wallMs());
   const known = (await catalog.findRecords(ref)).map(({ publishedAtMs }) => publishedAtMs);
   return Math.max(nowMs, ...known.filter((atMs) => atMs < nowMs + MAX_AHEAD_MS).map((atMs) => atMs + 1));

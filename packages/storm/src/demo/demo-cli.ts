@@ -239,6 +239,7 @@ async function startCluster(stage: Stage, seederPorts: readonly number[]): Promi
   const seeder = await start('seeder', [
     'seed',
     join(root, 'store'),
+    '--guest-views=false',
     `--link-rate=${stage.linkBytesPerSecond * 8}bit/s`,
     `--listen=${address(seederPorts[0])}`,
     `--announce=${address(link.ports[1])}`,

@@ -19,7 +19,7 @@ import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { isOfImage } from '../../images/image-lifecycle.ts';
 import type { ImageLifecycle } from '../../images/image-lifecycle.ts';
-import { readImage } from '../../images/seed-images.ts';
+import { leaseSeeded, readImage } from '../../images/seed-images.ts';
 import type { ReadImageDeps } from '../../images/seed-images.ts';
 
 export interface SeedKeeperDeps extends ReadImageDeps {
@@ -77,9 +77,10 @@ interface KeptImage {
 export function createSeedKeeper(deps: SeedKeeperDeps): SeedKeeper {
   const { store, catalog, signer, origin, images, rate } = deps;
   const kept = new Map<ImageRef, KeptImage>();
-  const hold = (ref: ImageRef, { id, packs }: Manifest): void => {
+  const hold = (ref: ImageRef, manifest: Manifest, image?: OriginImage): void => {
     const earlier = kept.get(ref);
-    kept.set(ref, { manifest: id, lease: store.lease(packs), packs, isWhole: true });
+    const lease = leaseSeeded(deps, ref, manifest, async (waiting) => image ?? (await origin.describe(ref, waiting)));
+    kept.set(ref, { manifest: manifest.id, lease, packs: manifest.packs, isWhole: true });
     earlier?.lease.release();
   };
   const release = (ref: ImageRef): void => {
@@ -156,7 +157,7 @@ export function createSeedKeeper(deps: SeedKeeperDeps): SeedKeeper {
           onRead(bytes);
         },
       });
-      hold(image.ref, manifest);
+      hold(image.ref, manifest, image);
     },
     describe: (ref, options) => origin.describe(ref, options),
     async isGone({ ref, domain }, { needsProof, ...options }) {
@@ -200,7 +201,9 @@ function refuseWithdrawn({ swarm, domain }: SeedKeeperDeps, image: OriginImage):
 }
 
 /** Evicts data until the image fits. Rejects with DAEMON_NO_ROOM if too little can be evicted. */
-async function makeRoom({ store, storeMaxBytes: maxBytes }: SeedKeeperDeps, image: OriginImage): Promise<void> {
+async function makeRoom(deps: SeedKeeperDeps, image: OriginImage): Promise<void> {
+  const { store, storeMaxBytes: maxBytes } = deps;
+  const viewBytes = (await deps.viewMaker?.giveWay(image.imageBytes)) ?? 0;
   if (store.usage().storedBytes + image.imageBytes <= maxBytes) return;
   const { heldBytes } = await store.evict(Infinity); // evicts nothing, and tells what has to stay
   if (heldBytes + image.imageBytes <= maxBytes) {
@@ -208,7 +211,7 @@ async function makeRoom({ store, storeMaxBytes: maxBytes }: SeedKeeperDeps, imag
     if (keptBytes + image.imageBytes <= maxBytes) return;
   }
   const message = 'the store is full of images that this seeder serves. Raise store.maxBytes';
-  const missingBytes = heldBytes + image.imageBytes - maxBytes;
+  const missingBytes = heldBytes - viewBytes + image.imageBytes - maxBytes;
   throw new DaemonError('DAEMON_NO_ROOM', message, {
     details: { image: image.ref, heldBytes, maxBytes, missingBytes },
   });

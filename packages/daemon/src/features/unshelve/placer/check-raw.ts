@@ -2,28 +2,10 @@ import { execFile } from 'node:child_process';
 import { open } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import type { Waiting } from '@quarry/runtime';
+import { findFormats, SIGNATURE_BYTES } from '../../../common/disk-formats.ts';
 import { refused } from './placer.ts';
 
-const HEAD_BYTES = 36_864;
-/** qemu-img guesses the format from this many bytes at most. */
-const PROBED_BYTES = 2048;
 const PROBE_MS = 30_000;
-
-/** Formats that Nova's inspection or qemu-img recognises, with the place of their signature. */
-const SIGNATURES: readonly (readonly [format: string, offset: number, text: string])[] = [
-  ['qcow2', 0, 'QFI\xfb'],
-  ['qed', 0, 'QED\0'],
-  ['vmdk', 0, 'KDMV'],
-  ['vmdk', 0, 'COWD'],
-  ['vhd', 0, 'conectix'],
-  ['vhdx', 0, 'vhdxfile'],
-  ['luks', 0, 'LUKS\xba\xbe'],
-  ['vdi', 64, '\x7f\x10\xda\xbe'],
-  ['iso', 32_769, 'CD001'],
-  ['iso', 32_769, 'NSR0'],
-];
-/** A VMDK descriptor is text without a fixed beginning. It can name any file of the host. */
-const VMDK_DESCRIPTOR = /^version=\d|createtype=/im;
 
 /**
  * Accepts a guest's disk only if qemu-img takes it for raw. A guest can write the header of another format to its first
@@ -38,10 +20,8 @@ export async function checkRaw(path: string, { signal }: Waiting): Promise<void>
 
 async function findSignature(path: string): Promise<string | undefined> {
   await using file = await open(path, 'r');
-  const { buffer } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);
-  const head = buffer.toString('latin1');
-  if (VMDK_DESCRIPTOR.test(head.slice(0, PROBED_BYTES))) return 'vmdk';
-  return SIGNATURES.find(([, offset, text]) => head.startsWith(text, offset))?.[0];
+  const { buffer } = await file.read(Buffer.alloc(SIGNATURE_BYTES), 0, SIGNATURE_BYTES, 0);
+  return findFormats(buffer)[0];
 }
 
 async function probe(path: string, { signal }: Waiting): Promise<string> {

@@ -1,0 +1,227 @@
+/**
+ * A seeder keeps a guest view of each image that it seeds. It makes them in the background, one at a time. The catalog
+ * is the only state: after a restart, the views that are complete are kept again, and the others are made.
+ */
+import { countChunks, guestViewRef, imageOfGuestView, limits, possibleViewRef, viewedImageKey } from '@quarry/content';
+import type { ImageRecord, ImageRef, Manifest, OriginImage, PackLease } from '@quarry/content';
+import { isAllPresent } from '@quarry/image';
+import { createSemaphore, errorCode, messageOf } from '@quarry/runtime';
+import type { Abortable, Lifecycle, Semaphore } from '@quarry/runtime';
+import { isTimeout, within } from '../../common/waiting.ts';
+import { isOfImage } from '../image-lifecycle.ts';
+import type { ImageLifecycle } from '../image-lifecycle.ts';
+import type { ImageLabels } from '../image-names.ts';
+import { refusal } from './inspect-image.ts';
+import { makeView } from './make-view.ts';
+import type { MakeViewDeps } from './make-view.ts';
+
+export interface ViewMaker {
+  /**
+   * Keeps a view of a seeded image until the lease is released. `describe` is only called if the view must be made.
+   */
+  keep(ref: ImageRef, manifest: Manifest, describe: (waiting: Abortable) => Promise<OriginImage>): PackLease;
+  /**
+   * Deletes views, the largest first, until an image of this size fits into the store. They are made again when there is
+   * room. If the image would not fit without them, they stay. Resolves to an upper bound of the space that views take.
+   */
+  giveWay(imageBytes: number): Promise<number>;
+}
+
+export interface ViewMakerDeps extends MakeViewDeps {
+  readonly images: Pick<ImageLifecycle, 'forget'>;
+  readonly labels: Pick<ImageLabels, 'of'>;
+}
+
+interface Kept {
+  readonly ref: ImageRef;
+  readonly source: Manifest;
+  readonly ending: AbortController;
+  describe: Parameters<ViewMaker['keep']>[2];
+  leases: number;
+  /** Undefined while the view is missing or incomplete. */
+  view?: Manifest | undefined;
+  /** Stays after a loss of chunks, so that the others need not be stored again. */
+  viewLease?: PackLease | undefined;
+  /** Number of failures and losses. */
+  setbacks: number;
+  cancelRetry?: (() => void) | undefined;
+}
+
+/** The delay is four times as long after each setback. */
+const FIRST_RETRY_MS = 1000;
+const MAX_RETRY_MS = 6 * 3_600_000;
+/** Time for one view: this much, and a millisecond for each KiB of the image. */
+const MIN_TIMEOUT_MS = 600_000;
+
+export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMaker {
+  const { store, catalog, clock, logger } = deps;
+  const all = new Map<ImageRef, Kept>();
+  const running = new Set<Promise<void>>();
+  const turns = createSemaphore(1);
+
+  const background = (work: Promise<void>): void => {
+    const done = work
+      .catch((error: unknown) => logger.error('could not delete a guest view', { error }))
+      .finally(() => running.delete(done));
+    running.add(done);
+  };
+  const begin = (kept: Kept): void => {
+    kept.cancelRetry?.();
+    kept.cancelRetry = undefined;
+    const { signal } = kept.ending;
+    const providing = provide(deps, kept, turns).then(
+      (view) => signal.aborted || hold(kept, view),
+      (error: unknown) => !signal.aborted && report(deps, kept, error) && retry(kept),
+    );
+    background(providing.then(() => forgetStale(deps, kept.ref))); // the image may have been deleted meanwhile
+  };
+  const hold = (kept: Kept, view: Manifest | undefined): void => {
+    const earlier = kept.viewLease;
+    kept.view = view;
+    kept.viewLease = view && store.lease(view.packs);
+    earlier?.release();
+  };
+  const retry = (kept: Kept): void => {
+    kept.view = undefined;
+    kept.cancelRetry = clock.after(Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 4 ** kept.setbacks), () => begin(kept));
+    kept.setbacks += 1;
+  };
+  const end = (kept: Kept): void => {
+    kept.ending.abort(new Error('the image is no longer seeded'));
+    kept.cancelRetry?.();
+    hold(kept, undefined);
+    if (all.get(kept.ref) === kept) all.delete(kept.ref);
+  };
+  const stopListening = store.onAbsent((pack) => {
+    for (const kept of all.values()) if (kept.view?.packs.includes(pack)) retry(kept);
+  });
+  const stopWatching = catalog.onChange((ref, records) => {
+    const image = imageOfGuestView(ref);
+    if (!image) return background(forgetStale(deps, ref));
+    const kept = all.get(image);
+    if (!kept?.view || records.some(({ manifest }) => manifest === kept.view?.id)) return;
+    hold(kept, undefined);
+    retry(kept);
+  });
+  lifecycle.onClose('guest views', async () => {
+    stopListening();
+    stopWatching();
+    for (const kept of all.values()) end(kept);
+    await Promise.all(running);
+  });
+
+  return {
+    keep(ref, source, describe) {
+      // Nova names the snapshot of a shelved instance like this. A prepared disk needs only the view of its original.
+      if (lifecycle.signal.aborted || deps.labels.of(ref).name.endsWith('-shelved')) return { release() {} };
+      const earlier = all.get(ref);
+      if (earlier && earlier.source.id !== source.id) end(earlier);
+      const kept = all.get(ref) ?? { ref, source, describe, ending: new AbortController(), leases: 0, setbacks: 0 };
+      all.set(ref, kept);
+      kept.describe = describe;
+      kept.leases += 1;
+      if (kept !== earlier || kept.cancelRetry) begin(kept);
+      return {
+        release() {
+          kept.leases -= 1;
+          if (kept.leases === 0) end(kept);
+        },
+      };
+    },
+    async giveWay(imageBytes) {
+      const sized = Array.from(all.values(), (kept) => ({ kept, bytes: ownBytesOf(deps, kept) }));
+      let viewBytes = sized.reduce((sum, { bytes }) => sum + bytes, 0);
+      for (const { kept, bytes } of sized.sort((a, b) => b.bytes - a.bytes)) {
+        const missingBytes = bytes > 0 ? imageBytes - (await roomFor(deps, imageBytes)) : 0;
+        if (missingBytes <= 0 || missingBytes > viewBytes) break;
+        viewBytes -= bytes;
+        if (!kept.view) continue;
+        logger.warn('the store is full, so a guest view is deleted', { image: kept.ref });
+        hold(kept, undefined);
+        retry(kept);
+        await deps.images.forget(guestViewRef(kept.ref), 'swept', (record) => isOwn(deps, record));
+      }
+      return viewBytes;
+    },
+  };
+}
+
+/** Finds the complete view of an image, or makes it. Resolves to undefined if the image is no longer in the catalog. */
+async function provide(deps: ViewMakerDeps, kept: Kept, turns: Semaphore): Promise<Manifest | undefined> {
+  const { store, catalog, clock, logger } = deps;
+  const { ref, source } = kept;
+  const { signal } = kept.ending;
+  const record = await findOwn(deps, ref);
+  if (record?.manifest !== source.id) return undefined;
+  const key = viewedImageKey(record);
+  const viewRef = possibleViewRef(ref);
+  if (!viewRef) throw refusal('its name is too long');
+  const known = await findOwn(deps, viewRef);
+  const found = known && isViewOf(record, known) ? await catalog.findManifest(known.manifest, { signal }) : undefined;
+  if (found && isAllPresent(store, found, { from: 0, to: found.imageBytes })) return found;
+  return await turns.run(
+    async () => {
+      const { format, hash, imageBytes } = await kept.describe({ signal });
+      if (!isOfImage({ hash, imageBytes })(record)) throw refusal('the origin has another image with this id now');
+      const begunMs = clock.now();
+      const view = await within(clock, MIN_TIMEOUT_MS + imageBytes / 1024, signal, (waiting) =>
+        makeView(deps, { key, manifest: source, format }, waiting),
+      );
+      logger.info('guest view published', { image: ref, bytes: view.imageBytes, durationMs: clock.now() - begunMs });
+      return view;
+    },
+    { signal },
+  );
+}
+
+/** Free space, and the space of packs that can be evicted. */
+async function roomFor({ store, freeBytes }: ViewMakerDeps, imageBytes: number): Promise<number> {
+  const free = await freeBytes();
+  if (free >= imageBytes) return free;
+  const { keptBytes, heldBytes } = await store.evict(Infinity); // evicts nothing
+  return free + keptBytes - heldBytes;
+}
+
+/** The plain size of the packs that a view does not share with its image. */
+function ownBytesOf({ store }: ViewMakerDeps, { source, view }: Kept): number {
+  const sets = view?.packs.flatMap((pack) => (source.packs.includes(pack) ? [] : (store.present(pack) ?? [])));
+  return (sets ?? []).reduce((sum, set) => sum + countChunks(set) * limits.fixedChunkBytes, 0);
+}
+
+/** Logs why an image has no view. Returns whether a later attempt can succeed. */
+function report({ logger }: ViewMakerDeps, { ref, setbacks }: Kept, error: unknown): boolean {
+  const code = errorCode(error);
+  if (code === 'DAEMON_IMAGE_REFUSED' || isTimeout(error)) {
+    const reason = isTimeout(error) ? 'the conversion took too long' : messageOf(error);
+    logger.info('an image gets no guest view, so hosts download it as usual', { image: ref, reason });
+    return false;
+  }
+  if (setbacks === 0 && code !== 'DAEMON_NO_QEMU_IMG')
+    logger.warn('cannot make a guest view now. Quarry tries again later', { image: ref, error });
+  return true;
+}
+
+/** Deletes the view of an image that this seeder has deleted, or has replaced with another one. */
+async function forgetStale(deps: ViewMakerDeps, ref: ImageRef): Promise<void> {
+  const viewRef = possibleViewRef(ref);
+  const view = viewRef && (await findOwn(deps, viewRef));
+  const image = view && (await findOwn(deps, ref));
+  if (!view || (image && isViewOf(image, view))) return;
+  await deps.images.forget(
+    view.ref,
+    'swept',
+    (other) => isOwn(deps, other) && other.publishedAtMs === view.publishedAtMs,
+  );
+}
+
+function isViewOf(image: ImageRecord, view: ImageRecord): boolean {
+  return isOfImage(viewedImageKey(image))(view) && view.domain === image.domain;
+}
+
+async function findOwn(deps: ViewMakerDeps, ref: ImageRef): Promise<ImageRecord | undefined> {
+  return (await deps.catalog.findRecords(ref)).find((record) => isOwn(deps, record));
+}
+
+function isOwn({ signer }: ViewMakerDeps, { publisher }: ImageRecord): boolean {
+  return Buffer.compare(publisher, signer.publicKey) === 0;
+}
