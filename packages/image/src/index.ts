@@ -5,7 +5,7 @@
  * - step-reader.ts reads a range in order while its chunks arrive.
  * - threads/ hashes, compresses and copies on other threads.
  */
-export type { ChunkReaderDeps } from './chunk-reader.ts';
+export { createChunkReader, type ChunkReaderDeps } from './chunk-reader.ts';
 export { checkRoom, findDestination, refuseForeignLinks } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
 export { beginImageFile, handOverImage, readOnlyImage, rebuildImage, sendImage } from './file/rebuild-image.ts';

@@ -7,6 +7,7 @@ import type { Arrival, Arrivals } from './arrivals.ts';
 import { countOf, LIMIT_MS, PLAIN_BYTES, VERIFY_MS, WIRE_PLAIN, WIRE_ZSTD, WRITE_MS } from './counters.ts';
 import type { Counters } from './counters.ts';
 import { endpointsOf } from './data-addresses.ts';
+import { memoryRoom } from './memory-room.ts';
 import { portOf } from './port-stream.ts';
 import { layoutOf, segmentKey } from './segment-layout.ts';
 import { chunkRequest, maskOf, SEGMENT_PROTOCOL } from './segment-messages.ts';
@@ -92,7 +93,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
         startedMs: clock.now(),
       };
       const sum = (index: number): number => stream.attempts.reduce((all, each) => all + countOf(each, index), 0);
-      arrivals.streams.set(key, stream);
+      if (!request.into) arrivals.streams.set(key, stream);
       const done = runStream(deps, state, stream)
         .then((outcome) => ({
           outcome: outcome === 'aborted' && signal.reason === DISCONNECTED ? 'failed' : outcome,
@@ -133,7 +134,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
 
 async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): Promise<SegmentResult['outcome']> {
   const { request, signal } = stream;
-  const { source, descriptor, segment, chunks } = request;
+  const { source, descriptor, segment, chunks, into } = request;
   const endpoints = deps.dials ? endpointsOf(source, deps.network.hostOf(source.peer)) : [];
   const wanted = { ...segmentChunks(descriptor.chunkCount, segment), chunks };
   let isLibp2p = endpoints.length === 0;
@@ -148,7 +149,10 @@ async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): 
       if (either.aborted && (outcome === 'aborted' || !route)) outcome = 'recalled';
       writtenAtMs = deps.clock.now();
     };
-    await deps.files.fill(descriptor.id, wanted, write, { signal }).catch((error: unknown) => {
+    const filling = into
+      ? write(memoryRoom(request), { signal })
+      : deps.files.fill(descriptor.id, wanted, write, { signal });
+    await filling.catch((error: unknown) => {
       if (error !== signal.reason) throw error;
       outcome = 'aborted';
     });
@@ -221,7 +225,7 @@ async function runJob(
 ): Promise<JobResult['outcome']> {
   const { thread, arrivals } = deps;
   const { route, room, isChecked, signal } = attempt;
-  const { source, descriptor, segment } = stream.request;
+  const { source, descriptor, segment, into } = stream.request;
   const { peer } = source;
   const port = 'postMessage' in route ? route : undefined;
   if (signal.aborted) {
@@ -244,7 +248,8 @@ async function runJob(
       stream.isWanted = undefined;
       resolve(result);
     });
-    thread.begin({ kind: 'receive', job: { id, peer, route, request, key: stream.key, layout, room, counters } }, port);
+    const job = { id, peer, route, request, key: stream.key, layout, room, into, counters };
+    thread.begin({ kind: 'receive', job }, port);
     signal.addEventListener('abort', abort, { once: true });
     stream.isWanted = room.isWanted;
     arrivals.notify(pack);

@@ -34,6 +34,8 @@ export interface ReceiveJob {
   readonly key: string;
   readonly layout: SegmentLayout;
   readonly room: ChunkRoom;
+  /** Shared memory that replaces the file of the room. */
+  readonly into: Uint8Array | undefined;
   readonly counters: Counters;
 }
 

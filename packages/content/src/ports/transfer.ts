@@ -24,6 +24,11 @@ export interface SegmentRequest {
   readonly segment: number;
   /** A set of the whole pack. Chunks outside of the segment, and chunks that are present, are not requested. */
   readonly chunks: ChunkSet;
+  /**
+   * Shared memory that receives the chunks one after another, instead of the store. Such a stream does not use the
+   * store at all, and may run beside other streams of its segment. The memory is valid if the outcome is `complete`.
+   */
+  readonly into?: Uint8Array | undefined;
 }
 
 export interface SegmentSource {

@@ -27,6 +27,7 @@ import { tcpOf } from './explain-connection.ts';
 import { createDataProbes } from './data-probes.ts';
 import type { DataProbes } from './data-probes.ts';
 import { explainDataFinding } from './data-problems.ts';
+import { createDirectReads } from './direct-reads.ts';
 import { findSole } from './find-sole.ts';
 import { openMemberFile } from './member-file.ts';
 import { createPeerCalls } from './peer-calls.ts';
@@ -86,6 +87,8 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     [...client.members().values()]
       .filter(({ peer }) => !deps.isBanned(peer))
       .map((one) => (one.role === 'seeder' && !client.isTrustedSeeder(one.peer) ? { ...one, role: 'node' } : one));
+  const holdings: QuarrySwarm['holdings'] = (packs, waiting) => fetcher.holdings(packs, untilClosed(waiting));
+  const readChunks = createDirectReads({ ...deps, transfer: parts.sources, ban: parts.ban, members, holdings });
   const egressOf = (sentBytes: number): number => quota.originBytes() + (self.role === 'seeder' ? sentBytes : 0);
 
   return {
@@ -108,6 +111,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     shareSealed: (image, waiting) => images.shareSealed(image, waiting),
     fetch: (wants, options) => fetcher.fetch(wants, options),
     fetches: () => fetcher.fetches(),
+    readChunks: (want, options) => readChunks(want, { ...options, ...untilClosed(options) }),
     awaitTurn: (image, options) => parts.claims.awaitTurn(image, { ...options, ...untilClosed(options) }),
     openOriginRead: (waiting) => quota.openOriginRead(waiting),
     originLimit: () => quota.status()?.limit.bytesPerSecond ?? Infinity,
@@ -117,11 +121,10 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     clockAheadMs: () => parts.opened.clockAheadMs(),
     dataAddresses: () => transfer.addresses(),
     dataFinding: () => probes?.finding(),
-    holdings: (packs, waiting) => fetcher.holdings(packs, untilClosed(waiting)),
+    holdings,
     findSole(waiting) {
       const trusted = client.current()?.isTrusted ? members().filter(({ role }) => role === 'seeder') : [];
       const seeders = trusted.map(({ peer }) => peer);
-      const holdings: typeof fetcher.holdings = (packs, asking) => fetcher.holdings(packs, asking);
       return findSole({ store, holdings, seeders, withPublic: self.role === 'seeder' }, untilClosed(waiting));
     },
     drain: async (options) =>

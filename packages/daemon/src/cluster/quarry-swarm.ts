@@ -3,6 +3,7 @@ import type { ClusterImages, ImageHandlers } from '@quarry/download';
 import type { Waiting } from '@quarry/runtime';
 import type { ClusterSetting, CurrentTracker, Fetcher, Member, SettingsClient } from '@quarry/tracker';
 import type { DataFinding } from './data-problems.ts';
+import type { DirectRead } from './direct-reads.ts';
 import type { SolePack } from './find-sole.ts';
 import type { PeerCalls, PeerHandlers } from './peer-calls.ts';
 import type { DrainOptions } from './seeder-drain.ts';
@@ -31,6 +32,7 @@ export interface QuarrySwarm
   dataFinding(): DataFinding | undefined;
   /** See `Fetcher.holdings`. */
   holdings(packs: Parameters<Fetcher['holdings']>[0], waiting: Waiting): ReturnType<Fetcher['holdings']>;
+  readonly readChunks: DirectRead;
   /** Finds chunks that no other trusted seeder is known to have. A node skips public images: Glance has them. */
   findSole(waiting: Waiting): Promise<readonly SolePack[]>;
   /**

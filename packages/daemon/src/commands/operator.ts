@@ -1,6 +1,6 @@
 /** Commands that change a running daemon: `limits`, `drain`, `pause` and `ban`. */
 import type { LimitsView } from '@quarry/console';
-import { formatRate } from '@quarry/runtime';
+import { formatRate, printableData } from '@quarry/runtime';
 import { settingOf } from '../catalogue.ts';
 import { badOption, CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
@@ -12,6 +12,7 @@ import type { BannedPeer, ClusterReport, DrainView } from '../common/call-types.
 import { finiteOrNull } from '../common/json.ts';
 import type { ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
+import { lazyFileLines } from './lazy-file-lines.ts';
 
 /** The text of `--help` for each limit. */
 const limitHelp: readonly (readonly [keyof LimitsView, string])[] = [
@@ -71,7 +72,7 @@ export function addDrain(cli: Cli): void {
   const drain = addConfirmFlags(
     cli.program
       .command('drain')
-      .description('Prepare a host for removal: seeders copy what only it has')
+      .description('Prepare a host for removal: seeders copy what only it has, and lazy files are completed')
       .option('--node <host>', 'Another host, which must trust this one')
       .option('--no-wait', 'Do not wait until the seeders have copied everything'),
   ).addHelpText('after', examples('quarry drain --dry-run', 'quarry drain --node compute-7'));
@@ -81,7 +82,7 @@ export function addDrain(cli: Cli): void {
     const question = (list: string): string => `The host will take no new images. Seeders copy ${list}`;
     if (!(await confirm(session, flags, () => send(api.previewDrain, { node }), question))) return;
     let view = await send(api.drain, { node });
-    while (wait && !view.isSafe && view.underWay > 0) {
+    while (wait && !view.isSafe && (view.underWay > 0 || view.lazyFiles?.length)) {
       terminal.note(drainText(view));
       await clock.sleep(ROUND_MS, { signal });
       view = await send(api.continueDrain, { node });
@@ -103,8 +104,9 @@ export function addDrain(cli: Cli): void {
   );
 }
 
-function drainText({ isSafe, underWay, untaken, orphanPacks }: DrainView): string {
+function drainText({ isSafe, underWay, untaken, orphanPacks, lazyFiles = [] }: DrainView): string {
   if (isSafe) return 'Drained: seeders have everything that this host has.';
+  if (lazyFiles.length > 0) return ['Waiting for lazy files:', ...lazyFileLines(printableData(lazyFiles))].join('\n');
   return [
     `Only this host has parts of ${underWay + untaken} images. Seeders are copying ${underWay} of them.`,
     ...(orphanPacks === 0 ? [] : [`${orphanPacks} packs belong to no known image and are not copied.`]),

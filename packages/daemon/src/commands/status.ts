@@ -8,6 +8,7 @@ import { codesOf } from '../common/daemon-error.ts';
 import { isTimeout, within } from '../common/waiting.ts';
 import * as api from '../control/control-api.ts';
 import { showHealth } from '../features/doctor/index.ts';
+import { lazyFileLines } from './lazy-file-lines.ts';
 
 /** Glance may be slow to answer a health check. */
 const HEALTH_MS = 3000;
@@ -89,6 +90,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...wrap(`${headline(report, problems)} ${placeOf(status)}`, WIDTH),
     '',
     ...section('Now', activityLines(status)),
+    ...section('Lazy', lazyFileLines(status.lazyFiles ?? [])),
     ...(status.role === 'seeder' ? section('Sent', [sentText(status)]) : section('Today', savedLines(status))),
     ...section('Tracker', [trackerText(status)]),
     ...section('Problems', problemLines(problems, isVerbose)),

@@ -130,6 +130,8 @@ export interface DaemonStatus {
   readonly uptimeMs: number;
   /** What the daemon does now. */
   readonly activity: ActivityView;
+  /** The incomplete ones. Earlier versions do not send this field. */
+  readonly lazyFiles?: readonly LazyFileView[];
   /** Downloads that ended today. */
   readonly today: DownloadTotals;
   /** Address of the console in a browser. Null: it is off, because `control.listen` is not set. */
@@ -262,7 +264,6 @@ export interface ControlView {
   readonly isLocked: boolean;
 }
 
-/** Progress of a node that is being drained. */
 /** A file that guests read while its chunks still arrive. Bytes do not include zeros. */
 export interface LazyFileView {
   /** The id of the file's manifest. */
@@ -278,8 +279,9 @@ export interface LazyFileView {
   readonly problem: string | null;
 }
 
+/** Progress of a node that is being drained. */
 export interface DrainView {
-  /** Whether another node has each chunk of this one, as far as known. */
+  /** Whether another node has each chunk of this one, as far as known, and no lazy file is incomplete. */
   readonly isSafe: boolean;
   /** Number of packs with chunks that only this node has, and of these chunks. */
   readonly solePacks: number;
@@ -290,6 +292,8 @@ export interface DrainView {
   readonly untaken: number;
   /** Packs that belong to no known image, so no node can be asked to take them. */
   readonly orphanPacks: number;
+  /** The incomplete ones. Earlier versions do not send this field. */
+  readonly lazyFiles?: readonly LazyFileView[];
 }
 
 /** Answers of the members to a cluster setting. Hosts that are away receive it from the tracker when they return. */

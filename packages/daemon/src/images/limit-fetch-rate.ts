@@ -90,7 +90,7 @@ interface Slice {
 }
 
 /** Splits the wanted chunks into segments, in the requested order: only whole ones can be passed on. */
-function createSlices(wants: readonly PackWant[], descriptors: ReadonlyMap<PackId, PackDescriptor>) {
+export function createSlices(wants: readonly PackWant[], descriptors: ReadonlyMap<PackId, PackDescriptor>) {
   const segments = wants.flatMap(({ pack, chunks }) => {
     const descriptor = descriptors.get(pack);
     const perSegment = chunksPerSegment(chunks.chunkCount);

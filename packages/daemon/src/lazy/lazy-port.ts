@@ -37,13 +37,13 @@ export interface LinkKeeper {
  * Files that can be read before their chunks are on this host. Laws:
  * - A read returns verified bytes of the view, or nothing.
  * - A file becomes complete by itself, also after a restart and after its image was deleted.
- * - A file remains while it has an owner, or a hard link outside of its directory. An owner ends with `release`, or
- *   when its link was replaced.
+ * - A file remains while it has an owner. An owner ends with `release`, or when its link was replaced.
  */
 export interface LazyFiles {
   /**
    * Resolves when the file can be read, and will survive a crash. `timeoutMs` goes into `NAME.json`. Idempotent.
-   * @throws DaemonError DAEMON_DRAINING, DAEMON_NO_ROOM, DAEMON_FILE_UNUSABLE; the errors of `RawFiles.begin`
+   * @throws DaemonError DAEMON_DRAINING, DAEMON_NO_ROOM, DAEMON_NO_PEERS, DAEMON_FILE_UNUSABLE; the errors
+   * of `RawFiles.begin`
    */
   open(view: GuestView, options: LazyOwner & Waiting & { readonly timeoutMs: number }): Promise<{ name: string }>;
   /** Registers the keeper of a directory. Without one, an owner remains until `release`. */

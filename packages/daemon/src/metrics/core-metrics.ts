@@ -59,6 +59,8 @@ export const coreMetrics = {
   quarry_tracker_origin_reads: gauge('Running reads from the origin that this tracker has allowed.'),
   quarry_banned_peers: gauge('Banned hosts.'),
   quarry_paused: gauge('1 if an operator paused reads from Glance, otherwise 0.'),
+  quarry_lazy_incomplete_files: gauge('Lazy files that are not complete. Their instances depend on the cluster.'),
+  quarry_lazy_read_wait_seconds_total: counter('Time for which reads of lazy files have waited for other hosts.'),
   quarry_draining: gauge('1 if an operator drains this host, otherwise 0. It then takes no new images.'),
   quarry_audit_failures_total: counter(
     'Failed writes to the audit log. Changes are refused if they cannot be recorded.',

@@ -19,20 +19,17 @@ import { affectedImages, isGroup, previewPurge, purgeImages } from '../images/pu
 import { createSeeding } from '../images/seed-images.ts';
 import { pinReason } from '../images/store-budget.ts';
 import { setFigures } from '../metrics/open-metrics.ts';
-import type { OperatorState } from '../operator/operator-state.ts';
 import { version } from '../version.ts';
 import type { Core } from './node.ts';
 import type { Cluster } from './open-cluster.ts';
-import type { Base, Disk } from './open-disk.ts';
+import type { Disk } from './open-disk.ts';
 import type { Images } from './open-images.ts';
 
-type CoreDeps = Base & Disk & Cluster & Images & { readonly operator: OperatorState };
-
-export function coreRoutes(deps: CoreDeps): readonly ControlRoute[] {
+export function coreRoutes(deps: Core): readonly ControlRoute[] {
   return [...statusRoutes(deps), ...imageRoutes(deps), ...storeRoutes(deps)];
 }
 
-function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
+function statusRoutes(deps: Core): readonly ControlRoute[] {
   const { self, store, swarm, network, operator, metrics, clock } = deps;
   const storeMaxBytes = deps.config.store.maxBytes;
   const startedMs = clock.now();
@@ -55,7 +52,8 @@ function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
   });
 
   return [
-    routeOf(api.showStatus, (): DaemonStatus => {
+    routeOf(api.showStatus, async ({ signal }): Promise<DaemonStatus> => {
+      const lazyFiles = await deps.lazyFiles.list({ signal });
       const figures = swarm.figures();
       const { transfer } = figures;
       const hosts = swarm.members();
@@ -75,6 +73,7 @@ function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
         zone: self.zone,
         uptimeMs: clock.now() - startedMs,
         activity: activityView(deps),
+        lazyFiles,
         today: downloadsToday(deps.history.list(), clock.wallMs()),
         console: consoleAddress(deps.config.control.listen, self.host),
         warnings: hosts.length === 0 ? [...deps.warnings.all, deps.whyAlone() ?? []].flat() : deps.warnings.all,
@@ -126,7 +125,7 @@ function statusRoutes(deps: CoreDeps): readonly ControlRoute[] {
   ];
 }
 
-function imageRoutes(deps: CoreDeps): readonly ControlRoute[] {
+function imageRoutes(deps: Core): readonly ControlRoute[] {
   const { store, swarm, images, operator, logger } = deps;
   const seeding = createSeeding(deps);
   const findImage = async (text: string, waiting: Waiting): Promise<string> => {
@@ -213,7 +212,7 @@ function imageRoutes(deps: CoreDeps): readonly ControlRoute[] {
   ];
 }
 
-function storeRoutes(deps: CoreDeps): readonly ControlRoute[] {
+function storeRoutes(deps: Core): readonly ControlRoute[] {
   const { store, metrics } = deps;
   const storeMaxBytes = deps.config.store.maxBytes;
   return [

@@ -6,6 +6,7 @@ import type { AffectedImages, DrainView } from '../common/call-types.ts';
 import { askSeeder, rankSeeders } from '../images/choose-holders.ts';
 import { affectedImages } from '../images/purge-images.ts';
 import type { AffectedDeps } from '../images/purge-images.ts';
+import type { LazyFiles } from '../lazy/lazy-port.ts';
 
 /** Maximum number of images per round. Short rounds notice earlier what other nodes have taken meanwhile. */
 const IMAGES_A_ROUND = 16;
@@ -13,6 +14,7 @@ const IMAGES_A_ROUND = 16;
 interface DrainNodeDeps extends AffectedDeps {
   readonly catalog: ImageCatalog;
   readonly swarm: Pick<QuarrySwarm, 'findSole' | 'members' | 'askToHold' | 'holdStatus'>;
+  readonly lazyFiles: Pick<LazyFiles, 'list'>;
   readonly logger: Logger;
 }
 
@@ -96,8 +98,10 @@ export function createNodeDrain(deps: DrainNodeDeps) {
       const known = new Set(images.flatMap(({ manifest }) => manifest.packs));
       // The tracker knows only whole segments. Parts of segments are safe when seeders have confirmed all their images.
       const sole = unconfirmed.filter(({ pack }) => incomplete.has(pack) || !known.has(pack));
+      const lazyFiles = await deps.lazyFiles.list(options);
       return {
-        isSafe: sole.length === 0,
+        isSafe: sole.length === 0 && lazyFiles.length === 0,
+        lazyFiles,
         solePacks: sole.length,
         soleChunks: sole.reduce((sum, { chunks }) => sum + chunks, 0),
         underWay,

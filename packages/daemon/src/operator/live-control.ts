@@ -19,6 +19,7 @@ import type { AuditLog } from '../control/audit-log.ts';
 import type { ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 import type { ImageLabels } from '../images/image-names.ts';
+import type { LazyFiles } from '../lazy/lazy-port.ts';
 import { createNodeDrain } from './drain-node.ts';
 import { liveRoutes, othersAtSameHost } from './live-routes.ts';
 import { createMemberAnswerer, forwarding } from './member-routes.ts';
@@ -37,6 +38,7 @@ export function openLiveControl(deps: {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   readonly labels: ImageLabels;
+  readonly lazyFiles: Pick<LazyFiles, 'list'>;
   readonly warnings: Warnings;
   readonly clock: Clock;
   readonly logger: Logger;

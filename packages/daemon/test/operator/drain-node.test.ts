@@ -21,7 +21,12 @@ function drainOf(states: Record<string, HoldState['kind']>, solePacks = ['shared
     askToHold: async () => ({ kind: 'accepted' }),
     holdStatus: async (_, manifest) => ({ kind: states[manifest] ?? 'failed', wantedBytes: 1, presentBytes: 0 }),
   };
-  return createNodeDrain({ catalog, swarm, logger: silentLogger } as Deps);
+  return createNodeDrain({
+    catalog,
+    swarm,
+    lazyFiles: { list: async () => [] },
+    logger: silentLogger,
+  } as unknown as Deps);
 }
 
 test('parts of segments are safe only when a seeder has confirmed every image that uses their pack', async () => {

@@ -33,7 +33,7 @@ export function createReceiver(deps: ReceiverDeps): Receiver {
     rooms,
     receive(job) {
       const open: OpenRoom = { room: job.room, waiters: new Set(), isOpen: true };
-      rooms.set(job.key, open);
+      if (!job.into) rooms.set(job.key, open);
       const abort = runJob(deps, job, open, (result) => {
         aborts.delete(job.id);
         if (rooms.get(job.key) === open) rooms.delete(job.key);

@@ -30,8 +30,10 @@ export interface RoomWriter {
   writeFrame(chunks: readonly number[], frame: Uint8Array): boolean;
 }
 
-export function createRoomWriter({ layout, room, counters }: ReceiveJob, open: OpenRoom, clock: Clock): RoomWriter {
+export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock): RoomWriter {
+  const { layout, room, counters, into } = job;
   const writeAt = (bytes: Uint8Array, from: number, to: number, position: number): void => {
+    if (into) return into.set(bytes.subarray(from, to), position);
     const startMs = clock.now();
     // Larger writes make the kernel use large folios, which are slow in virtual machines.
     for (let at = from; at < to; )

@@ -1,0 +1,107 @@
+/** The chunks of one lazy file: keeps them here and on the seeders, answers reads, and downloads the rest. */
+import type { ImageCatalog, PackId, PackStore } from '@quarry/content';
+import { createDescriptorCache } from '@quarry/image';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
+import type { BootProfiles } from '../images/boot-profiles.ts';
+import type { RawFiles } from '../images/raw-files.ts';
+import type { SeederRef, SeederRefs } from '../images/seeder-refs.ts';
+import type { Metrics } from '../metrics/metrics.ts';
+import { createBootRecorder } from './boot-recorder.ts';
+import type { BootRecorder } from './boot-recorder.ts';
+import { fillView } from './fill-view.ts';
+import type { GuestPriority } from './guest-priority.ts';
+import { lazyId } from './lazy-state.ts';
+import type { LazyState } from './lazy-state.ts';
+import { createViewReader } from './view-reader.ts';
+import type { ViewReader } from './view-reader.ts';
+
+export interface LazyDownloadDeps {
+  readonly store: PackStore;
+  readonly catalog: Pick<ImageCatalog, 'findRecords'>;
+  readonly swarm: Pick<QuarrySwarm, 'fetch' | 'findDescriptor' | 'readChunks' | 'isWithdrawn' | 'members'>;
+  readonly rawFiles: RawFiles;
+  readonly seederRefs: SeederRefs;
+  readonly bootProfiles: BootProfiles;
+  readonly priority: GuestPriority;
+  readonly metrics: Pick<Metrics, 'count'>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+export interface LazyDownload {
+  readonly read: ViewReader;
+  /** Pins the chunks, and makes them arrive in the file. Resolves to the reference on the seeders. Idempotent. */
+  begin(waiting: Abortable): Promise<SeederRef>;
+  /** Resolves to a new name of the complete file. May be repeated after an error. */
+  complete(isHurried: () => Promise<boolean>): Promise<string>;
+  /** Ends what `begin` has begun. */
+  release(): Promise<void>;
+}
+
+const SEEDERS_MS = 3000;
+const POLL_MS = 50;
+
+/** `isNew`: no guest has read the file before, so its reads show a whole boot. */
+export function createLazyDownload(
+  deps: LazyDownloadDeps,
+  { view, directory }: Pick<LazyState, 'view' | 'directory'>,
+  { isNew, signal }: Abortable & { readonly isNew: boolean },
+): LazyDownload {
+  const { store, swarm, rawFiles, bootProfiles, metrics } = deps;
+  const { manifest } = view;
+  const reason = `lazy:${lazyId(manifest.id, directory)}`;
+  let seederRef: SeederRef | undefined;
+  let begun: Promise<unknown> | undefined;
+  let recorder: BootRecorder | undefined = isNew
+    ? createBootRecorder(deps.clock, (chunks) => recorder && void bootProfiles.share(view, chunks))
+    : undefined;
+
+  /** Reads do not depend on the store, which may fail, or lose a descriptor in a power cut. */
+  const findPack = async (pack: PackId) =>
+    (await store.findPack(pack, { signal }).catch(() => undefined)) ??
+    (await swarm.findDescriptor(pack, { secret: manifest.secrets.get(pack), signal }));
+  const descriptorOf = createDescriptorCache({ store: { findPack } }, manifest, { signal });
+  const read = createViewReader(
+    {
+      ...deps,
+      descriptorOf,
+      readChunks: swarm.readChunks,
+      // A pack whose first chunk arrives before `begin` would get a file of its own.
+      keep: async (piece) => {
+        if (!begun) throw new Error('the file has not begun');
+        await begun;
+        await store.writePiece(piece, { signal });
+      },
+      onRead: (chunk) => recorder?.note(chunk),
+      onWait: (ms) => metrics.count('quarry_lazy_read_wait_seconds_total', ms / 1000),
+    },
+    manifest,
+    { signal },
+  );
+  return {
+    read,
+    async begin(waiting) {
+      const ref = (seederRef ??= deps.seederRefs.keep(view));
+      begun = store.pin(manifest.packs, reason).then(() => rawFiles.begin(view, { directory, ...waiting }));
+      await begun;
+      return ref;
+    },
+    async complete(isHurried) {
+      // A daemon that has just started knows no seeder that it could ask for the profile.
+      for (let ms = 0; !isNew && ms < SEEDERS_MS && swarm.members().length === 0; ms += POLL_MS)
+        await deps.clock.sleep(POLL_MS, { signal });
+      const profile = await bootProfiles.find(view, { signal });
+      if (profile) recorder = undefined;
+      await fillView({ ...deps, descriptorOf, isHurried }, view, { profile, signal });
+      const { path } = await rawFiles.complete(view, { directory, signal });
+      recorder?.end(); // later reads do not pass the daemon
+      return path;
+    },
+    async release() {
+      await store.unpin(reason);
+      seederRef?.release();
+      [seederRef, recorder] = [undefined, undefined];
+    },
+  };
+}

@@ -1,0 +1,66 @@
+/**
+ * What the daemon remembers of a lazy file, in `lazy/ID.json` of its data directory. It includes the record and the
+ * manifest, because the catalog loses them when the image is deleted. The manifest has the secrets of private packs.
+ */
+import { readdir, rm } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { decodeImageRecord, decodeManifest, digestHex, digestOf } from '@quarry/content';
+import { encodeImageRecord, encodeManifest } from '@quarry/content';
+import { errorCode, makeDirectory, syncDirectory } from '@quarry/runtime';
+import { readSaved, replaceFile } from '../common/state-file.ts';
+import type { GuestView } from './lazy-port.ts';
+
+export interface LazyState {
+  readonly view: GuestView;
+  readonly directory: string;
+  /** For each label, when it was last opened, in Unix milliseconds. */
+  readonly owners: ReadonlyMap<string, number>;
+  /** Whether the image was deleted. This host then forgets it as soon as the file is complete. */
+  readonly isDeleted: boolean;
+}
+
+export const shortDigest = (text: string): string => digestHex(digestOf(Buffer.from(text))).slice(0, 16);
+
+/** One view can have a lazy file in several directories. */
+export const lazyId = (name: string, directory: string): string => `${name}-${shortDigest(directory)}`;
+
+export function createLazyStates(folder: string) {
+  const pathOf = ({ view, directory }: LazyState): string =>
+    join(folder, `${lazyId(view.manifest.id, directory)}.json`);
+  return {
+    async load(onDamaged: Parameters<typeof readSaved>[2]): Promise<LazyState[]> {
+      const names = await readdir(folder).catch((error: unknown) => {
+        if (errorCode(error) === 'ENOENT') return [];
+        throw error;
+      });
+      const reads = names
+        .filter((name) => name.endsWith('.json'))
+        .map((name) => readSaved(join(folder, name), parse, onDamaged));
+      return (await Promise.all(reads)).filter((state) => state !== undefined);
+    },
+    /** Resolves when the state is on the disk. */
+    async save(state: LazyState): Promise<void> {
+      const { view, owners, ...rest } = state;
+      const [record, manifest] = [encodeImageRecord(view.record), encodeManifest(view.manifest)].map((bytes) =>
+        Buffer.from(bytes).toString('base64'),
+      );
+      await makeDirectory(folder, { mode: 0o700 });
+      await Promise.all([
+        replaceFile(pathOf(state), JSON.stringify({ ...rest, owners: [...owners], record, manifest })),
+        syncDirectory(dirname(folder)),
+      ]);
+    },
+    remove: (state: LazyState): Promise<void> => rm(pathOf(state), { force: true }),
+  };
+}
+
+export type LazyStates = ReturnType<typeof createLazyStates>;
+
+function parse(text: string): LazyState {
+  const saved = JSON.parse(text);
+  const record = decodeImageRecord(Buffer.from(saved.record, 'base64'));
+  const manifest = decodeManifest(Buffer.from(saved.manifest, 'base64'), record.manifest);
+  if (typeof saved.directory !== 'string') throw new TypeError('it names no directory');
+  const { directory, owners, isDeleted } = saved;
+  return { view: { record, manifest }, directory, owners: new Map(owners), isDeleted: isDeleted === true };
+}

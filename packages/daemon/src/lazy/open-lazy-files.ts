@@ -1,0 +1,188 @@
+/**
+ * Opens the parts in `lazy/`.
+ *   lazy-socket      receives the reads of `quarry files` and `quarry mount`
+ *   view-reader      answers a read, and reads ahead (`read-patterns`)
+ *   fill-view        downloads the boot profile and the rest, while `guest-priority` allows it
+ *   boot-recorder    records the profile of a first boot
+ *   lazy-download    connects these three, and pins the chunks
+ *   lazy-file        completes a file, and gives it to its owners. `lazy-state` is what survives a restart
+ */
+import { join } from 'node:path';
+import { imageOfGuestView } from '@quarry/content';
+import { createKeyedSemaphore, createSemaphore, formatBytes, messageOf, unlessAborted } from '@quarry/runtime';
+import type { Abortable, Lifecycle, Waiting } from '@quarry/runtime';
+import type { LazyFileView } from '../common/call-types.ts';
+import { DaemonError } from '../common/daemon-error.ts';
+import { within } from '../common/waiting.ts';
+import type { Warnings } from '../common/warnings.ts';
+import type { Config } from '../config/config.ts';
+import type { ImageLabels } from '../images/image-names.ts';
+import { readDiskRoom } from '../images/store-budget.ts';
+import type { Metrics } from '../metrics/metrics.ts';
+import { progressOf } from './fill-view.ts';
+import { createGuestPriority } from './guest-priority.ts';
+import { LazyFile } from './lazy-file.ts';
+import type { LazyFileDeps } from './lazy-file.ts';
+import type { GuestView, LazyFiles, LinkKeeper } from './lazy-port.ts';
+import { lazySocketPath } from './lazy-protocol.ts';
+import { serveLazyReads } from './lazy-socket.ts';
+import { createLazyStates, lazyId } from './lazy-state.ts';
+
+export interface LazyFilesDeps
+  extends Omit<LazyFileDeps, 'states' | 'priority' | 'keeperOf' | 'isDraining' | 'onDone'> {
+  readonly config: {
+    readonly node: Pick<Config['node'], 'dataDirectory'>;
+    readonly control: Pick<Config['control'], 'socket'>;
+    readonly store: Pick<Config['store'], 'minFree'>;
+  };
+  readonly isOffline: boolean;
+  readonly operator: { view(): { readonly isDraining: boolean } };
+  readonly labels: Pick<ImageLabels, 'of'>;
+  readonly metrics: Pick<Metrics, 'count' | 'set' | 'onScrape'>;
+  readonly warnings: Warnings;
+}
+
+const MAX_FILES = 64;
+const MAX_OWNERS = 64;
+/** `status` does not wait longer for the names of instances. */
+const INSTANCES_MS = 2000;
+
+/**
+ * Resolves when the files of an earlier run can be read. Never rejects: the daemon also serves Nova without them.
+ * `start` resumes their downloads. Call it after the keepers have registered.
+ */
+export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): Promise<LazyFiles & { start(): void }> {
+  const { config, clock, logger, metrics } = deps;
+  const files = new Map<string, LazyFile>();
+  const keepers = new Map<string, LinkKeeper>();
+  const exclusively = createKeyedSemaphore(1);
+  const idOf = ({ state }: LazyFile): string => lazyId(state.view.manifest.id, state.directory);
+  const incomplete = (): LazyFile[] => [...files.values()].filter(({ isComplete }) => !isComplete);
+  const drop = async (file: LazyFile, label: string): Promise<void> => {
+    if ((await file.drop(label)) > 0) return;
+    files.delete(idOf(file));
+    await file.remove();
+  };
+  const fileDeps: LazyFileDeps = {
+    ...deps,
+    states: createLazyStates(join(config.node.dataDirectory, 'lazy')),
+    priority: createGuestPriority(clock),
+    keeperOf: (directory) => keepers.get(directory),
+    isDraining: () => deps.operator.view().isDraining,
+    onDone: (file, label, openedAtMs) =>
+      void exclusively(idOf(file), async () => {
+        if (file.state.owners.get(label) === openedAtMs) await drop(file, label);
+      }).catch((error: unknown) => logger.warn('cannot remove a lazy file', { error })),
+  };
+  const listen = createListener(files, lazySocketPath(config.control.socket), lifecycle);
+  lifecycle.onClose('lazy files', async () => {
+    await Promise.all([...files].map(([id, file]) => file.stop().then(() => exclusively(id, async () => {}))));
+  });
+  metrics.onScrape(() => metrics.set('quarry_lazy_incomplete_files', incomplete().length));
+  const warn = (error: unknown): void =>
+    deps.warnings.set('lazy', `a lazy file cannot be read, so its instances get I/O errors: ${messageOf(error)}`);
+  try {
+    for (const state of deps.isOffline ? [] : await fileDeps.states.load(({ error }) => warn(error))) {
+      const file = new LazyFile(fileDeps, state);
+      if (state.owners.size > 0) files.set(idOf(file), file);
+      else await file.remove().catch(warn);
+    }
+    if (files.size > 0) await listen();
+  } catch (error) {
+    warn(error);
+  }
+
+  return {
+    start: () => files.forEach((file) => file.wake()),
+    async open(view, { directory, label, timeoutMs, signal }) {
+      const name = view.manifest.id;
+      const id = lazyId(name, directory);
+      const waiting = { signal: signal ? AbortSignal.any([signal, lifecycle.signal]) : lifecycle.signal };
+      const add = async (): Promise<void> => {
+        const known = files.get(id);
+        const isKnown = known?.state.owners.has(label) === true;
+        if (!isKnown) checkLimits(fileDeps, files.size + Number(!known), known?.state.owners.size ?? 0);
+        const file = known ?? new LazyFile(fileDeps, { view, directory, owners: new Map(), isDeleted: false });
+        files.set(id, file);
+        try {
+          if (!known) await checkRoom(deps, directory, incomplete());
+          await listen();
+          if (!(await file.add(label, timeoutMs, waiting)) && !known) checkIsHere(deps, view);
+        } catch (error) {
+          if (!isKnown) await drop(file, label).catch(() => {}); // the first error says more
+          throw error;
+        }
+        file.wake();
+      };
+      await exclusively(id, add, waiting);
+      return { name };
+    },
+    onComplete: (directory, keeper) => void keepers.set(directory, keeper),
+    release: (name, { directory, label }) =>
+      exclusively(lazyId(name, directory), async () => {
+        const file = files.get(lazyId(name, directory));
+        if (file) await drop(file, label);
+      }),
+    list: (waiting = {}) =>
+      Promise.all(incomplete().map((file) => describe(deps, file, keepers.get(file.state.directory), waiting))),
+  };
+}
+
+/** The socket exists only on hosts that have had a lazy file. */
+function createListener(files: ReadonlyMap<string, LazyFile>, path: string, lifecycle: Lifecycle): () => Promise<void> {
+  const changing = createSemaphore(1);
+  let close: (() => Promise<void>) | undefined;
+  lifecycle.onClose('the socket of lazy files', () => changing.run(async () => await close?.()));
+  const read: Parameters<typeof serveLazyReads>[1] = ({ name, offset, length }, waiting) =>
+    files
+      .values()
+      .find(({ state: { view } }) => view.manifest.id === name && offset + length <= view.manifest.imageBytes)
+      ?.read({ from: offset, to: offset + length }, waiting);
+  return () => changing.run(async () => void (close ??= await serveLazyReads(path, read)), lifecycle);
+}
+
+function checkLimits({ isDraining }: LazyFileDeps, fileCount: number, ownerCount: number): void {
+  if (isDraining())
+    throw new DaemonError('DAEMON_DRAINING', 'this host takes no new images. To change that, run "quarry undrain"');
+  if (fileCount <= MAX_FILES && ownerCount < MAX_OWNERS) return;
+  const message = `a host can have ${MAX_FILES} lazy files, with ${MAX_OWNERS} owners each. Try again later`;
+  throw new DaemonError('DAEMON_NO_ROOM', message, { canRetry: true });
+}
+
+/** All incomplete files must fit on the disk together. */
+async function checkRoom({ store, config }: LazyFilesDeps, directory: string, files: readonly LazyFile[]) {
+  const room = await readDiskRoom(directory).catch((cause: unknown) => {
+    const message = `cannot use the directory of lazy files: ${messageOf(cause)}`;
+    throw new DaemonError('DAEMON_FILE_UNUSABLE', message, { cause, details: { directory } });
+  });
+  const progress = files.map(({ state }) => progressOf(store, state.view.manifest));
+  const neededBytes = progress.reduce((sum, { doneBytes, totalBytes }) => sum + totalBytes - doneBytes, 0);
+  const freeBytes = Math.max(0, room.freeBytes - config.store.minFree * room.totalBytes);
+  if (neededBytes <= freeBytes) return;
+  const message = `lazy files need ${formatBytes(neededBytes)} in ${directory}, but only ${formatBytes(freeBytes)} may be used. Free some space, or lower store.minFree`;
+  throw new DaemonError('DAEMON_NO_ROOM', message, { details: { directory, neededBytes, freeBytes } });
+}
+
+/** Without a seeder's reference, a deletion of the image could take the missing chunks from all hosts. */
+function checkIsHere({ store }: LazyFilesDeps, { record, manifest }: GuestView): void {
+  const { doneBytes, totalBytes } = progressOf(store, manifest);
+  if (doneBytes === totalBytes) return;
+  const message = `no seeder keeps ${record.ref} for this host, so a lazy file might never become complete`;
+  throw new DaemonError('DAEMON_NO_PEERS', message, { details: { image: record.ref }, canRetry: true });
+}
+
+async function describe(
+  { store, labels, clock }: LazyFilesDeps,
+  { state: { view, directory, owners }, problem }: LazyFile,
+  keeper: LinkKeeper | undefined,
+  waiting: Waiting,
+): Promise<LazyFileView> {
+  const [file, image] = [view.manifest.id, imageOfGuestView(view.record.ref) ?? view.record.ref];
+  const find = async (label: string, asking: Abortable): Promise<readonly string[]> =>
+    (await keeper?.findInstances?.({ name: file, directory, label }, asking)) ?? [];
+  const findInTime = (label: string) =>
+    within(clock, INSTANCES_MS, waiting.signal, (asking) => unlessAborted(find(label, asking), asking)).catch(() => []);
+  const instances = [...new Set((await Promise.all([...owners.keys()].map(findInTime))).flat())];
+  const progress = progressOf(store, view.manifest);
+  return { file, image, name: labels.of(image).name, directory, ...progress, instances, problem: problem ?? null };
+}

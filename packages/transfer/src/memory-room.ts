@@ -1,0 +1,23 @@
+import { chunkLength, hasChunk, segmentChunks } from '@quarry/content';
+import type { ChunkRoom, SegmentRequest } from '@quarry/content';
+import { FRAME_FORBIDDEN } from '@quarry/content/chunk-bytes';
+
+/** The room for `SegmentRequest.into`. It has no file, and takes only plain chunks. */
+export function memoryRoom({ descriptor, segment, chunks }: SegmentRequest): ChunkRoom {
+  const { first, count } = segmentChunks(descriptor.chunkCount, segment);
+  const pieceCount = Math.ceil(count / descriptor.chunksPerPiece);
+  const isWanted = new Uint8Array(count).map((_, i) => Number(hasChunk(chunks, first + i)));
+  const positions = new Float64Array(count);
+  for (let i = 0, at = 0; i < count; i += 1) {
+    positions[i] = at;
+    if (isWanted[i]) at += chunkLength(descriptor, first + i);
+  }
+  return {
+    fd: -1,
+    positions,
+    isWanted,
+    isWritten: new Uint8Array(count),
+    frameBytes: new Int32Array(pieceCount).fill(FRAME_FORBIDDEN),
+    frameChecks: new Uint32Array(pieceCount),
+  };
+}
