@@ -47,6 +47,9 @@ export async function makeView(deps: MakeViewDeps, source: ViewSource, { signal 
   const format = inspectImage(await readHead(deps, manifest, { signal }), source.format);
   if (format === 'raw' && manifest.cutter.name === fixed64k.name)
     return await publishRawView(deps, key, manifest, { signal });
+  // An archive or a kernel in a directory would be stored twice, because its chunks have other boundaries.
+  if (format === 'raw' && source.format === undefined)
+    throw refusal('it has no known partition table or file system. If it is a disk, end its name with ".raw"');
   if (format !== 'raw') await requireQemuImg(deps, { signal });
   const sourceBytes = dataBytesOf(manifest);
   await requireRoom(deps, { temporaryBytes: sourceBytes, storedBytes: format === 'raw' ? sourceBytes : 1 });
