@@ -22,10 +22,24 @@ if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
     # A running daemon loads parts of its bundle later. Those of another version do not fit.
     systemctl try-restart quarry-node.service quarry-seeder.service quarry-placer.service || true
+    # Only a restart keeps the mount. A stop would give I/O errors to guests.
+    systemctl try-restart quarry-files.service || true
 fi`;
 
 /** Shell commands for before the removal. */
-export const beforeRemove = `if [ -d /run/systemd/system ]; then
+export const beforeRemove = `# Guests would get I/O errors if the server of their lazy files ended.
+unmount_lazy_files() {
+    grep ' fuse[.]quarry ' /proc/self/mounts | while read -r _ path _; do
+        umount "$(printf %b "$path")" || return 1
+    done
+}
+if ! unmount_lazy_files; then
+    echo 'Guests still use lazy files of Quarry. Run "quarry drain", then stop or hard-reboot these guests.' >&2
+    exit 1
+fi
+if [ -d /run/systemd/system ]; then
+    systemctl disable --now quarry-files.service || true
+    unmount_lazy_files || true
     systemctl disable --now quarry-gateway.socket quarry-node.service quarry-seeder.service quarry-placer.socket || true
 fi`;
 

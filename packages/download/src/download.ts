@@ -184,6 +184,22 @@ export async function findPublicView(
   return found?.manifest.domain === publicDomain ? found : undefined;
 }
 
+/**
+ * Like `findGuestView`, for an image of which the caller knows only the reference.
+ * @throws ImageError IMAGE_NOT_FOUND, IMAGE_UNTRUSTED
+ */
+export async function findGuestViewOf(
+  deps: FindImageDeps & ManifestDeps,
+  ref: ImageRef,
+  options: Waiting & { readonly searchMs: number },
+): Promise<FoundManifest | undefined> {
+  const { found, described, reason } = await findImage({ ...deps, trust: withOwnTrust(deps, ref) }, ref, options);
+  if (reason && !described) throw reason;
+  const image = described?.hash ? described : found?.record;
+  const key = image && imageKeyOf(image);
+  return key && (await findGuestView(deps, { ...key, domain: image.domain }, options));
+}
+
 /** Describes a guest view for `Download.open`, which also needs `find: async () => view`. */
 export function describeGuestView({ record, manifest }: Pick<FoundManifest, 'record' | 'manifest'>): OriginImage {
   const { ref, domain } = record;

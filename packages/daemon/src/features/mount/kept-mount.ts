@@ -3,11 +3,11 @@
  * of the service, and passes both to the next process. Meanwhile readers wait. Without systemd, the mount dies with the
  * process, and readers get an error.
  */
-import { closeSync } from 'node:fs';
+import { closeSync, existsSync } from 'node:fs';
 import process from 'node:process';
 import { createFuseJournal, mountFuse, notifySystemd, openFuseJournal, serveFuse } from '@quarry/linux';
 import type { FuseJournal } from '@quarry/linux';
-import { CodedError, errorCode, messageOf } from '@quarry/runtime';
+import { CodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { parseListenFds } from '../../common/systemd.ts';
 import { openLazyDirectory } from './lazy-directory.ts';
@@ -48,9 +48,10 @@ function notify(message: string, fd?: number): void {
 }
 
 /** @throws MountError MOUNT_UNUSABLE */
-export function refuseWithoutRoot(): void {
+export function refuseUnfitHost(): void {
   if (process.platform !== 'linux') throw new MountError('MOUNT_UNUSABLE', 'lazy files need Linux');
   if (process.getuid?.() !== 0) throw new MountError('MOUNT_UNUSABLE', 'only root can mount: run this with sudo');
+  if (!existsSync('/dev/fuse')) throw new MountError('MOUNT_UNUSABLE', '/dev/fuse is missing: run "modprobe fuse"');
 }
 
 /** The mount of the previous process of this service. systemd drops the descriptor of a mount that has ended. */
@@ -77,7 +78,7 @@ export function createMount(path: string, source: MountSource): KeptMount {
   try {
     device = mountFuse(path, 'quarry');
   } catch (cause) {
-    const advice = errorCode(cause) === 'EPERM' ? 'It needs CAP_SYS_ADMIN' : 'It needs /dev/fuse ("modprobe fuse")';
+    const advice = 'This process needs CAP_SYS_ADMIN and access to /dev/fuse';
     throw new MountError('MOUNT_UNUSABLE', `cannot mount ${path}: ${messageOf(cause)}. ${advice}`, { cause });
   }
   notify('FDSTORE=1\nFDNAME=journal', journalFd);

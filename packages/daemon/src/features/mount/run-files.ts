@@ -7,14 +7,14 @@ import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
 import type { Config } from '../../config/config.ts';
 import { lazyMountPath, lazySocketPath, novaLazyDirectory } from '../../lazy/lazy-protocol.ts';
-import { createMount, inheritMount, MountError, refuseWithoutRoot, serveMount } from './kept-mount.ts';
+import { createMount, inheritMount, MountError, refuseUnfitHost, serveMount } from './kept-mount.ts';
 import type { KeptMount, MountSource } from './kept-mount.ts';
 
 const { O_DIRECTORY, O_NOFOLLOW } = fs.constants;
 
 /** Serves until the signal aborts. It never unmounts, because a restart must not disturb the guests. */
 export async function runFiles({ clock, signal, config }: Session): Promise<void> {
-  refuseWithoutRoot();
+  refuseUnfitHost();
   const logger = createLog({ level: 'info', format: 'auto' });
   const inherited = inheritMount();
   if (inherited) enter(inherited.source.directory);

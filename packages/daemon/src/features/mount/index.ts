@@ -1,0 +1,58 @@
+/** Shows lazy files to hypervisors through FUSE: `quarry files` to Nova, and `quarry mount` to all others. */
+import { badOption } from '../../cli/cli-error.ts';
+import { examples } from '../../cli/command-help.ts';
+import type { Cli } from '../../cli/feature-cli.ts';
+import { duration } from '../../config/value-kind.ts';
+import { textOf } from '../../control/control-call.ts';
+import type { Feature } from '../../node/node.ts';
+import { openMounted, releaseMounted } from './api.ts';
+
+export const mount: Feature = {
+  name: 'mount',
+  addCommands,
+  async open(node) {
+    const { createMountedFiles } = await import('./mounted-files.ts');
+    const files = createMountedFiles(node);
+    node.serve(openMounted, ({ args, signal }) =>
+      files.open(textOf(args, 'image'), { path: textOf(args, 'path'), timeoutMs: Number(args.timeoutMs), signal }),
+    );
+    node.serve(releaseMounted, ({ args }) => files.release(textOf(args, 'path')));
+  },
+};
+
+function addCommands(cli: Cli): void {
+  const mountCommand = cli.program
+    .command('mount')
+    .argument('<image>', 'Name, id or first characters of the id')
+    .argument('<path>', 'Where the raw disk appears, read-only, until Ctrl-C. Needs root')
+    .description('Use an image as a disk while it still downloads')
+    .option('--timeout <duration>', 'A read fails if no host sends its bytes within this time', '2m')
+    .addHelpText(
+      'after',
+      examples(
+        'quarry mount debian-12 /srv/base.raw &',
+        'qemu-img create -f qcow2 -F raw -b /srv/base.raw vm.qcow2',
+        '# As a service, guests only pause when it crashes or restarts:',
+        'systemd-run -u base -p Type=notify -p Restart=always -p FileDescriptorStoreMax=2 \\',
+        '  quarry mount debian-12 /srv/base.raw',
+      ),
+    );
+  cli.run(
+    mountCommand,
+    async (session, { timeout }: { timeout: string }, [image = '', path = '']) => {
+      const timeoutMs = duration.parse(timeout) ?? 0;
+      if (!(timeoutMs >= 1 && timeoutMs < Infinity)) throw badOption('--timeout', timeout, duration.says);
+      const { runMount } = await import('./run-mount.ts');
+      await runMount(session, { image, path, timeoutMs });
+    },
+    { isLocalOnly: true },
+  );
+  const filesCommand = cli.program
+    .command('files')
+    .description('Serve the lazy base files of Nova. Needs root')
+    .addHelpText('after', examples('systemctl enable --now quarry-files'));
+  cli.run(filesCommand, async (session) => await (await import('./run-files.ts')).runFiles(session), {
+    isLocalOnly: true,
+    hasAllSettings: true,
+  });
+}
