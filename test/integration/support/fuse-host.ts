@@ -1,0 +1,90 @@
+// A mount namespace for tests of FUSE. Its mounts end with it, whatever happens to the test.
+import { spawn, spawnSync } from 'node:child_process';
+import type { ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { daemonScript } from './cluster.ts';
+import { until } from './until.ts';
+
+/** For `describeIf`. */
+export const missingForFuse: readonly string[] = [
+  ...(process.getuid?.() === 0 && spawnSync('unshare', ['--mount', 'true']).status === 0 ? [] : ['root']),
+  ...(existsSync('/dev/fuse') ? [] : ['/dev/fuse']),
+  ...(existsSync('/usr/bin/python3') ? [] : ['python3']),
+];
+
+export interface FuseService {
+  /** Sends the signal to the current process, and waits until the next one is ready. */
+  restart(signal: NodeJS.Signals): Promise<void>;
+  pid(): number;
+  /** Kills the process and closes the descriptor store. */
+  stop(): Promise<void>;
+}
+
+export interface FuseHost {
+  /** The path under which this process sees a path of the namespace. */
+  path(inside: string): string;
+  spawn(...command: readonly string[]): ChildProcess;
+  run(...command: readonly string[]): Promise<{ readonly code: number | null; readonly output: string }>;
+  /** Runs `quarry` as systemd runs a service with a descriptor store. */
+  startService(...words: readonly string[]): Promise<FuseService>;
+  close(): Promise<void>;
+}
+
+export const quarry: readonly string[] = [process.execPath, daemonScript];
+
+export async function createFuseHost(): Promise<FuseHost> {
+  const holder = spawn('unshare', ['--mount', 'sh', '-c', 'echo; exec cat']);
+  await once(holder.stdout, 'data');
+  const children = new Map<ChildProcess, Promise<unknown>>([[holder, once(holder, 'exit')]]);
+  const start = (...command: readonly string[]): ChildProcess => {
+    const child = spawn('nsenter', [`--mount=/proc/${holder.pid}/ns/mnt`, ...command]);
+    children.set(child, once(child, 'exit'));
+    return child;
+  };
+  const stop = async (child: ChildProcess): Promise<void> => {
+    child.stdin?.end();
+    if (!child.spawnargs.includes(supervisor)) child.kill('SIGKILL');
+    await children.get(child);
+  };
+  const supervisor = join(import.meta.dirname, 'descriptor-store.py');
+  const outputOf = (child: ChildProcess): (() => string) => {
+    let output = '';
+    for (const stream of [child.stdout, child.stderr]) stream?.on('data', (part) => (output += String(part)));
+    return () => output;
+  };
+  return {
+    path: (inside) => `/proc/${holder.pid}/root${inside}`,
+    spawn: start,
+    async run(...command) {
+      const child = start(...command);
+      const output = outputOf(child);
+      await once(child, 'close');
+      return { code: child.exitCode, output: output() };
+    },
+    async startService(...words) {
+      const child = start('/usr/bin/python3', supervisor, ...quarry, ...words);
+      const output = outputOf(child);
+      const pids: number[] = [];
+      if (child.stdout) createInterface(child.stdout).on('line', (line) => pids.push(Number(line)));
+      const started = async (count: number): Promise<void> => {
+        await until(() => pids.length >= count || child.exitCode !== null);
+        if (child.exitCode !== null) throw new Error(`the service has failed: ${output()}`);
+      };
+      await started(1);
+      const pid = (): number => pids.at(-1) ?? Number.NaN;
+      return {
+        pid,
+        async restart(signal) {
+          const count = pids.length;
+          process.kill(pid(), signal);
+          await started(count + 1);
+        },
+        stop: () => stop(child),
+      };
+    },
+    close: async () => void (await Promise.all([...children.keys()].map(stop))),
+  };
+}
