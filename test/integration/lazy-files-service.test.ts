@@ -18,6 +18,7 @@ const NOBODY = 65_534;
 const DIRECT = constants.O_RDONLY | constants.O_DIRECT;
 const [name, otherName] = ['a1'.repeat(32), 'b2'.repeat(32)];
 const random = createSeededRandom(49);
+const below = (end: number): number => Math.floor(random.next() * end);
 const truth = Buffer.from(random.bytes(24 * 2 ** 20 + 1234));
 
 describeIf([...missingForFuse, ...(isInstalled('qemu-utils') ? [] : ['qemu-utils'])], 'quarry files', () => {
@@ -32,7 +33,9 @@ describeIf([...missingForFuse, ...(isInstalled('qemu-utils') ? [] : ['qemu-utils
   const announce = (timeoutMs = 600_000, which = name): Promise<void> =>
     fs.writeFile(lazyInfoPath(directory, which), JSON.stringify({ bytes: truth.length, timeoutMs }));
   const complete = (which = name): Promise<void> =>
-    fs.writeFile(join(directory, 'new'), truth).then(() => fs.rename(join(directory, 'new'), lazyRawPath(directory, which)));
+    fs
+      .writeFile(join(directory, 'new'), truth)
+      .then(() => fs.rename(join(directory, 'new'), lazyRawPath(directory, which)));
   const expectRead = async (handle: fs.FileHandle, offset: number, length: number): Promise<void> => {
     const { buffer, bytesRead } = await handle.read(Buffer.alloc(length), 0, length, offset);
     const isRight = buffer.subarray(0, bytesRead).equals(truth.subarray(offset, offset + length));
@@ -68,23 +71,23 @@ describeIf([...missingForFuse, ...(isInstalled('qemu-utils') ? [] : ['qemu-utils
   test('readers get the true bytes while the service is killed and the daemon misbehaves', async () => {
     await announce();
     answer = (response, bytes) => {
-      const fault = random.int(100);
+      const fault = below(100);
       if (fault === 0) response.destroy();
       else if (fault === 1) response.end(bytes.subarray(1));
       else if (fault === 2) response.writeHead(503).end(Buffer.alloc(bytes.length));
-      else systemClock.after(random.int(5), () => response.end(bytes));
+      else systemClock.after(below(5), () => response.end(bytes));
     };
     let isDone = false;
     const read = async (flags: number, isReopened: boolean): Promise<void> => {
       await using kept = await fs.open(file, flags);
       while (!isDone) {
         await using again = isReopened ? await fs.open(file, flags) : undefined;
-        await expectRead(again ?? kept, random.int(truth.length + 9000), 1 + random.int(2 ** random.int(22)));
+        await expectRead(again ?? kept, below(truth.length + 9000), 1 + below(2 ** below(22)));
       }
     };
     const kill = async (): Promise<void> => {
       for (let round = 0; round < 10; round += 1) {
-        await systemClock.sleep(random.int(150));
+        await systemClock.sleep(below(150));
         await service.restart(round % 4 === 3 ? 'SIGTERM' : 'SIGKILL');
         if (round === 5) await complete();
       }
@@ -163,8 +166,19 @@ describeIf([...missingForFuse, ...(isInstalled('qemu-utils') ? [] : ['qemu-utils
     expect(await fs.readFile(`/proc/${service.pid()}/status`, 'utf8')).toMatch(/^Uid:(\s65534){4}$/m);
 
     await fs.writeFile(join(root, 'truth'), truth, { mode: 0o644 });
-    const compare = ['qemu-img', 'compare', '-f', 'raw', '-F', 'raw', join(directory, 'lazy', name), join(root, 'truth')];
-    expect(await host.run('setpriv', '--reuid=107', '--regid=107', '--clear-groups', ...compare)).toMatchObject({ code: 0 });
+    const compare = [
+      'qemu-img',
+      'compare',
+      '-f',
+      'raw',
+      '-F',
+      'raw',
+      join(directory, 'lazy', name),
+      join(root, 'truth'),
+    ];
+    expect(await host.run('setpriv', '--reuid=107', '--regid=107', '--clear-groups', ...compare)).toMatchObject({
+      code: 0,
+    });
   });
 
   test('replaces a dead mount, and refuses a live one and a link', async () => {

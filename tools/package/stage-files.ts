@@ -26,7 +26,7 @@ import { manPages } from './man-page.ts';
 
 export const root: string = resolve(import.meta.dirname, '../..');
 /** Where the modules are that the bundle does not contain, since they are native, or load what is. */
-const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level'];
+const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level', 'koffi'];
 /** Below deploy/: what an operator copies from /usr/share/doc/quarry/examples. */
 const EXAMPLES = [
   'examples',
@@ -157,7 +157,10 @@ function nativeModules(): readonly string[] {
 function copyModule(path: string, to: string): void {
   const from = join(root, path);
   for (const file of filesBelow(from)) {
-    if (file.startsWith('node_modules/') || /(^|\/)(deps|src|test|tests|\.github)\//.test(file)) continue;
+    if (file.startsWith('node_modules/') || /(^|\/)(deps|test|tests|\.github)\/|^musl_/.test(file)) continue;
+    // koffi has the scripts that load it among its sources
+    const isLoader = /^(package[.]json|(src\/koffi\/)?index[.]cjs|src\/koffi\/src\/\w+[.]cjs)$/.test(file);
+    if (path.endsWith('/koffi') ? !isLoader : /(^|\/)src\//.test(file)) continue;
     if (/[.]test[.]js$|^(bin|optional|build-test|benchmark)[.]js$|^dist\/(browser|build)\//.test(file)) continue;
     if (/[.](ts|map|md|markdown|gyp|gypi|c|cc|h|patch|yml)$|(^|\/)(LICEN[CS]E|CHANGELOG|\.[^/]+)$/i.test(file))
       continue;

@@ -4,6 +4,7 @@ import { getSystemErrorMessage, getSystemErrorName } from 'node:util';
 import type * as Koffi from 'koffi';
 
 let loaded: { readonly koffi: typeof Koffi; readonly libc: Koffi.LibraryHandle } | undefined;
+const functions = new Map<string, (...args: readonly unknown[]) => unknown>();
 
 /** Loads the native module with the first call. */
 export function native(): NonNullable<typeof loaded> {
@@ -19,7 +20,9 @@ export function native(): NonNullable<typeof loaded> {
  */
 export function callLibc(prototype: string, ...args: readonly unknown[]): number {
   const { koffi, libc } = native();
-  const result = Number(libc.func(prototype)(...args));
+  const call = functions.get(prototype) ?? libc.func(prototype);
+  functions.set(prototype, call);
+  const result = Number(call(...args));
   if (result !== -1) return result;
   const errno = -koffi.errno();
   const code = getSystemErrorName(errno);

@@ -1,10 +1,14 @@
 import { closeSync } from 'node:fs';
+import type { TypeObject } from 'koffi';
 import { callLibc, native } from './libc.ts';
 
 const AF_UNIX = 1;
 const SOCK_DGRAM = 2;
 const SOL_SOCKET = 1;
 const SCM_RIGHTS = 1;
+
+/** `struct msghdr *`. It is defined once, because koffi never frees a type. */
+let headerType: TypeObject | undefined;
 
 /**
  * Sends a message of sd_notify(3) to the socket `address` (NOTIFY_SOCKET), and with it the descriptor `fd`. The program
@@ -18,16 +22,17 @@ export function notifySystemd(address: string, message: string, fd?: number): vo
   if (fd !== undefined)
     for (const [index, value] of [20, 0, SOL_SOCKET, SCM_RIGHTS, fd].entries()) control.writeInt32LE(value, 4 * index);
   const { koffi } = native();
-  const vector = { base: 'void *', length: 'size_t' };
-  const header = koffi.struct({
-    name: 'void *',
-    nameLength: 'uint32_t',
-    vectors: koffi.pointer(koffi.struct(vector)),
-    vectorCount: 'size_t',
-    control: 'void *',
-    controlLength: 'size_t',
-    flags: 'int',
-  });
+  headerType ??= koffi.pointer(
+    koffi.struct({
+      name: 'void *',
+      nameLength: 'uint32_t',
+      vectors: koffi.pointer(koffi.struct({ base: 'void *', length: 'size_t' })),
+      vectorCount: 'size_t',
+      control: 'void *',
+      controlLength: 'size_t',
+      flags: 'int',
+    }),
+  );
   const fields = {
     name,
     nameLength: name.length,
@@ -39,7 +44,7 @@ export function notifySystemd(address: string, message: string, fd?: number): vo
   };
   const socket = callLibc('int socket(int, int, int)', AF_UNIX, SOCK_DGRAM, 0);
   try {
-    callLibc('long sendmsg(int, void *, int)', socket, koffi.as(fields, koffi.pointer(header)), 0);
+    callLibc('long sendmsg(int, void *, int)', socket, koffi.as(fields, headerType), 0);
   } finally {
     closeSync(socket);
   }

@@ -13,7 +13,7 @@ import { parseListenFds } from '../../common/systemd.ts';
 import { openLazyDirectory } from './lazy-directory.ts';
 import { createRangeClient } from './range-client.ts';
 
-const SWEEP_EVERY_MS = 5000;
+const SWEEP_EVERY_MS = 2000;
 
 type MountErrorCode =
   /** Mounting needs Linux, root and /dev/fuse. */

@@ -80,7 +80,11 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
       const length = Math.min(request.length, file.bytes - request.offset);
       if (length <= 0) return scratch.subarray(0, 0);
       // The thread pool would double the latency of a single read.
-      if (request.isAlone && file.raw !== undefined && fs.readSync(file.raw, scratch, 0, length, request.offset) === length)
+      if (
+        request.isAlone &&
+        file.raw !== undefined &&
+        fs.readSync(file.raw, scratch, 0, length, request.offset) === length
+      )
         return scratch.subarray(0, length);
       return readPatiently(deps, file, { ...request, length });
     },
