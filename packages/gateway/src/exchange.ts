@@ -70,6 +70,8 @@ export interface HandlerDeps extends GatewayDeps {
   readonly load: HostLoad;
   /** Preparations for downloads whose client got the metadata without the hash, by `downloadKey`. */
   readonly preparations: Map<string, Preparation>;
+  /** Running downloads that may be Nova's. The value is a promise while the other downloads of the image must wait. */
+  readonly downloads: Map<Exchange, Promise<void> | undefined>;
 }
 
 /** Connects the requests of a download: Nova sends the same request id with each. Other clients send none. */

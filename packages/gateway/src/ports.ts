@@ -93,7 +93,7 @@ export interface ImageService {
   ): AsyncIterable<Uint8Array>;
 }
 
-/** Prepares the disks of unshelved instances, so that Nova need not download their snapshots. */
+/** Prepares base files and the disks of unshelved instances, so that Nova need not download their images. */
 export interface PreparedDisks {
   /**
    * Called whenever a client gets the metadata of an image, which Nova does before and after each download. Resolves to
@@ -118,15 +118,20 @@ export interface PreparedDisks {
 export interface Preparation {
   readonly image: GlanceImage;
   /**
-   * Puts the raw form of the image in place of Nova's download, and the disk of the instance beside it. Laws:
+   * Puts the raw form of the image in place of Nova's download, and the disk of an unshelved instance. Laws:
    * - The caller runs it only after Glance has allowed the download.
-   * - True: both files are in place. Nova must get an empty body.
+   * - True: the files are in place. Nova must get an empty body.
    * - False: `beginAnswer` was not called, and the image may follow.
    * - If it rejects, the download must be cut.
    */
   run(options: {
     /** Sends the headers, after which Nova opens and empties its file. Undefined if Nova will not open the file. */
     readonly beginAnswer?: () => void;
+    /**
+     * Makes other downloads of the image wait until the result is disposed. Throws if one is running. So if Nova opens
+     * its file after `beginAnswer`, this client is Nova.
+     */
+    readonly excludeOthers?: () => Disposable;
     readonly signal: AbortSignal;
   }): Promise<boolean>;
 }
@@ -137,7 +142,7 @@ export type Served =
   | 'quarry'
   /** With data from Glance. */
   | 'passed'
-  /** With an empty body: the disk of the instance is in place. */
+  /** With an empty body: the raw form of the image is in place. */
   | 'prepared'
   /** The download began and then failed. */
   | 'cut';

@@ -8,9 +8,9 @@ import type { FetchRecord, PeerUse } from './record-file.ts';
 
 /**
  * `gateway`: a download by Nova; `file`: by the command line; `export`: for an export; `prefetch`: because another node
- * asked this one to store the image; `unshelve`: to prepare the disk of an instance.
+ * asked this one to store the image; `unshelve`: to prepare the disk of an instance; `base`: to write a base file.
  */
-export type FetchVia = 'gateway' | 'file' | 'export' | 'prefetch' | 'unshelve';
+export type FetchVia = 'gateway' | 'file' | 'export' | 'prefetch' | 'unshelve' | 'base';
 
 /** Receives the end of each download. */
 export interface FetchLog {

@@ -50,6 +50,7 @@ export async function openGateway(
   const { listen, glance, stallMs, drainMs, spool, spoolMaxBytes } = config.gateway;
   const caFile = config.gateway.caFile || config.origin.caFile;
   const { dataDirectory } = config.node;
+  const hasBaseFiles = ((config as { unshelve?: { baseFiles?: string } }).unshelve?.baseFiles ?? 'off') !== 'off';
   const fd = findInheritedSocket(parseListenFds(process.env, process.pid), SOCKET_NAME)?.fd;
   if (fd !== undefined && glance === '')
     logger.error(
@@ -117,7 +118,8 @@ export async function openGateway(
       preparedDisks: {
         async plan(image, options) {
           // A snapshot waits for the node, which has to look for a disk that an earlier unshelve has left.
-          const mayWait = hasBegun || image.instance !== undefined;
+          // With base files every image waits: the previous daemon may have replaced Nova's download.
+          const mayWait = hasBegun || image.instance !== undefined || hasBaseFiles;
           const parts = mayWait ? await whenStarted(options).catch(() => undefined) : undefined;
           return await parts?.preparedDisks?.plan(image, options);
         },

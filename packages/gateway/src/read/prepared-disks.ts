@@ -1,5 +1,5 @@
 /**
- * What the gateway does if this host prepares the disk of an unshelved instance. Nova's download has three requests:
+ * What the gateway does if this host prepares a base file or a disk. Nova's download has three requests:
  * 1. The metadata. Nova gets it without the hash, because glanceclient would compare the empty body with it.
  * 2. The data (serve-file.ts). The body is empty, and Nova's file is replaced with the raw form of the image.
  * 3. The metadata again. Nova compares its file with `disk_format`, so that is "raw" now.
@@ -7,7 +7,7 @@
 import { createHash } from 'node:crypto';
 import { Readable } from 'node:stream';
 import type { ImageRef } from '@quarry/content';
-import type { Abortable } from '@quarry/runtime';
+import { unlessAborted, type Abortable } from '@quarry/runtime';
 import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { askGlance, relayAnswer, withHeaders, withLinksToClient } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
@@ -87,6 +87,35 @@ export function takePreparation({ preparations }: HandlerDeps, exchange: Exchang
   const preparation = preparations.get(key);
   preparations.delete(key);
   return preparation;
+}
+
+/** Registers a download until the result is disposed. Waits while another download of the image excludes it. */
+export async function enterDownload(deps: HandlerDeps, exchange: Exchange): Promise<Disposable> {
+  if (downloadKey(exchange) !== undefined) {
+    const findExclusion = (): Promise<void> | undefined => othersOf(deps, exchange).find(Boolean);
+    for (let ended = findExclusion(); ended !== undefined; ended = findExclusion())
+      await unlessAborted(ended, exchange);
+    deps.downloads.set(exchange, undefined);
+  }
+  return { [Symbol.dispose]: () => void deps.downloads.delete(exchange) };
+}
+
+/** See `Preparation.run`. */
+export function excludeOthers(deps: HandlerDeps, exchange: Exchange): Disposable {
+  if (othersOf(deps, exchange).length > 0) throw new Error('another client downloads it at the same time');
+  const { promise, resolve } = Promise.withResolvers<void>();
+  deps.downloads.set(exchange, promise);
+  return {
+    [Symbol.dispose]() {
+      deps.downloads.set(exchange, undefined);
+      resolve();
+    },
+  };
+}
+
+function othersOf({ downloads }: HandlerDeps, exchange: Exchange): readonly (Promise<void> | undefined)[] {
+  const others = [...downloads].filter(([other]) => other !== exchange && other.route.image === exchange.route.image);
+  return others.map(([, exclusion]) => exclusion);
 }
 
 /** Passes an image on. If its hash is not the one in Glance, it throws instead of yielding the last block. */

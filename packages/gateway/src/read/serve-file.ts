@@ -10,7 +10,7 @@ import { holdAnswer } from '../token-expiry.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { createCallersOrigin, type CallersOrigin } from './callers-origin.ts';
 import { decideByProbe, decideRead, isExpected, lengthOf, servedHead, type AllowedRead } from './decide-read.ts';
-import { checkedBytes, takePreparation } from './prepared-disks.ts';
+import { checkedBytes, enterDownload, excludeOthers, takePreparation } from './prepared-disks.ts';
 import { seedDownload, withoutSlowClient, type SeededDownload } from './seed-download.ts';
 
 /** A download that Glance has allowed. `requestId` is that of Glance's answer. */
@@ -45,6 +45,7 @@ export class FileRequest {
 
   async serve(): Promise<void> {
     try {
+      using _entered = await enterDownload(this.#deps, this.#exchange);
       const allowed = await this.#authorize();
       if (allowed) await this.#download(allowed);
     } catch (error) {
@@ -143,7 +144,7 @@ export class FileRequest {
   }
 
   /**
-   * Sends an empty body if the disk of the instance can be prepared, else the image. The headers wait for that result,
+   * Sends an empty body if the files of Nova can be prepared, else the image. The headers wait for that result,
    * because the client got no hash: with the image it gets `Content-Md5`, by which it notices a download that breaks
    * off behind a proxy. The gateway compares the real hash, and cuts the connection before the end of a wrong image.
    */
@@ -154,7 +155,8 @@ export class FileRequest {
       this.#writeHead(allowed, ['content-length', 'content-md5']);
       response.flushHeaders();
     };
-    if (isSameContent(preparation.image, allowed.image) && (await preparation.run({ beginAnswer, signal }))) {
+    const options = { beginAnswer, excludeOthers: () => excludeOthers(this.#deps, this.#exchange), signal };
+    if (isSameContent(preparation.image, allowed.image) && (await preparation.run(options))) {
       this.#audit.served = 'prepared';
       return writeBody(this.#exchange, []);
     }

@@ -3,13 +3,14 @@ import type { ClientRequest, IncomingMessage } from 'node:http';
 import { messageOf } from '@quarry/runtime';
 import { http } from '../../control/sockets.ts';
 import { BUILT, PlacerError } from './placer/placer.ts';
+import type { BaseOutlook, BasePlacer, BaseStatus } from './placer/placer.ts';
 import type { Outlook, PlaceOptions, Placer, PlacerErrorCode, PlacerStatus } from './placer/placer.ts';
 
 /**
  * Calls the process `quarry placer` through its unix socket. systemd starts it with the first request.
  * If the bytes to write cannot be read, their error is thrown.
  */
-export function createPlacerClient({ socketPath }: { readonly socketPath: string }): Placer {
+export function createPlacerClient({ socketPath }: { readonly socketPath: string }): Placer & BasePlacer {
   const call = async <Result>(
     path: string,
     fields: Readonly<Record<string, string | number | boolean | undefined>>,
@@ -57,6 +58,10 @@ export function createPlacerClient({ socketPath }: { readonly socketPath: string
     place: ({ hash, ...placement }, bytes, options) =>
       call<undefined>('/place', { ...placement, algorithm: hash.algorithm, hash: hash.value }, options, bytes),
     status: (waiting) => call<PlacerStatus>('/status', {}, waiting),
+    lookAtBase: (download, waiting) => call<BaseOutlook>('/look-at-base', { ...download }, waiting),
+    placeBase: (placement, options) => call<undefined>('/place-base', { ...placement }, options),
+    replaceLink: (replacement, waiting) => call<undefined>('/replace-link', { ...replacement }, waiting),
+    baseStatus: (waiting) => call<BaseStatus>('/base-status', {}, waiting),
   };
 }
 

@@ -18,6 +18,11 @@ export async function checkRaw(path: string, { signal }: Waiting): Promise<void>
   if (format !== 'raw') throw refused(`its disk looks like an image of the format ${format}`);
 }
 
+/** Reads the beginning of a file in a process of its own, which can be killed if the file system hangs. */
+export async function checkReadable(path: string, { signal }: Waiting): Promise<void> {
+  await promisify(execFile)('head', ['-c', `${HEAD_BYTES}`, path], { signal, killSignal: 'SIGKILL' });
+}
+
 async function findSignature(path: string): Promise<string | undefined> {
   await using file = await open(path, 'r');
   const { buffer } = await file.read(Buffer.alloc(SIGNATURE_BYTES), 0, SIGNATURE_BYTES, 0);

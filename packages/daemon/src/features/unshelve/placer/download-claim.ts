@@ -20,8 +20,8 @@ const POLL_MS = 5;
 export interface DownloadClaim extends AsyncDisposable {
   /** Makes the file useless for an ordinary download. @throws PlacerError PLACER_REFUSED if one has begun */
   seal(): Promise<void>;
-  /** Resolves when Nova has opened the file. @throws PlacerError PLACER_NO_DOWNLOAD */
-  opened(waiting: Waiting): Promise<void>;
+  /** Resolves when Nova has opened the file. `check` may end the wait. @throws PlacerError PLACER_NO_DOWNLOAD */
+  opened(waiting: Waiting, check?: () => Promise<void>): Promise<void>;
 }
 
 /**
@@ -42,12 +42,14 @@ export async function claimDownload(part: string, clock: Clock): Promise<Downloa
       if (size !== TEXT.length || nlink === 0) throw refused(OTHER_DOWNLOAD);
       await file.chmod(WRITE_ONLY);
     },
-    async opened({ signal }) {
+    async opened({ signal }, check) {
       const endMs = clock.now() + OPEN_MS;
       while ((await file.stat()).size !== 0) {
         if (clock.now() > endMs) throw new PlacerError('PLACER_NO_DOWNLOAD', `Nova has not opened ${part}`);
+        await check?.();
         await clock.sleep(POLL_MS, { signal });
       }
+      if ((await file.stat()).nlink === 0) throw new PlacerError('PLACER_NO_DOWNLOAD', `Nova has deleted ${part}`);
     },
     [Symbol.asyncDispose]: () => file.close(),
   };

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { lstat, readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { errorCode, fileState } from '@quarry/runtime';
+import { lazyMountPath } from '../../../lazy/lazy-protocol.ts';
 import type { NovaConfig } from './nova-config.ts';
 import { PlacerError } from './placer.ts';
 import type { FoundDisk } from './placer.ts';
@@ -19,17 +20,35 @@ export interface BaseFiles {
   /** Nova's download while qemu-img converts it to raw. */
   readonly converted: string;
   readonly unfinished: string;
+  /** Exists while a base file of Quarry is in place of Nova's download. */
+  readonly mark: string;
 }
 
 /** Nova names the files of an image after the SHA-1 of its id. */
 export function baseFilesOf({ baseDirectory }: Pick<NovaConfig, 'baseDirectory'>, image: string): BaseFiles {
-  const base = join(baseDirectory, createHash('sha1').update(checkId(image)).digest('hex'));
+  return baseFilesAt(join(baseDirectory, createHash('sha1').update(checkId(image)).digest('hex')));
+}
+
+export function baseFilesAt(base: string): BaseFiles {
   return {
     base,
     part: `${base}.part`,
     converted: `${base}.converted`,
     unfinished: `${base}.quarry`,
+    mark: `${base}.quarry-placed`,
   };
+}
+
+/** The only directory of Nova that the daemon may write. */
+export const ownDirectoryIn = (baseDirectory: string): string => join(baseDirectory, 'quarry');
+
+/** The target of a link in `_base` to a lazy file. It is relative, so that it also works in a container. */
+export const lazyTargetOf = (name: string): string => join(lazyMountPath(ownDirectoryIn('.')), name);
+
+/** The files of each image of which `_base` has any. */
+export async function listBaseFiles(baseDirectory: string): Promise<readonly BaseFiles[]> {
+  const names = (await readdir(baseDirectory)).flatMap((name) => /^[0-9a-f]{40}(?=[.]|$)/.exec(name) ?? []);
+  return [...new Set(names)].map((name) => baseFilesAt(join(baseDirectory, name)));
 }
 
 export interface InstanceFiles {

@@ -1,5 +1,5 @@
 import { constants } from 'node:fs';
-import { access, realpath, stat, statfs } from 'node:fs/promises';
+import { access, readFile, realpath, stat, statfs } from 'node:fs/promises';
 import { join, sep } from 'node:path';
 import { errorCode } from '@quarry/runtime';
 import { parseNovaSettings, readNovaFiles } from '../../../common/nova-settings.ts';
@@ -15,6 +15,12 @@ export interface NovaConfig {
   readonly imagesType: string;
   readonly forceRawImages: boolean;
   readonly verifiesSignatures: boolean;
+  /** Whether Nova locks files in `locks` while it fetches a base file. */
+  readonly locksFiles: boolean;
+  /** Whether Nova copies base files from other hosts with rsync, which skips links. */
+  readonly usesRsync: boolean;
+  /** Whether the operator has changed which VMDK files Nova accepts. */
+  readonly limitsVmdk: boolean;
   /** Why files could not be read. The settings in them are unknown. */
   readonly unreadable: readonly string[];
 }
@@ -61,6 +67,9 @@ export function parseNovaConfig(texts: readonly string[]): Omit<NovaConfig, 'unr
     imagesType: imagesType === 'default' ? ofDefault : imagesType,
     forceRawImages: isOn('DEFAULT.force_raw_images', true),
     verifiesSignatures: isOn('glance.verify_glance_signatures', false),
+    locksFiles: !isOn('oslo_concurrency.disable_process_locking', isOn('DEFAULT.disable_process_locking', false)),
+    usesRsync: textOf('libvirt.remote_filesystem_transport', 'ssh') === 'rsync',
+    limitsVmdk: settings.has('compute.vmdk_allowed_types'),
   };
 }
 
@@ -102,6 +111,27 @@ export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
 /** Also examines the directories of Nova. */
 export async function findProblems(nova: NovaConfig): Promise<readonly HostProblem[]> {
   return [...findConfigProblems(nova), ...(await findDirectoryProblems(nova))];
+}
+
+/** Why Quarry cannot write base files on this host. */
+export async function findBaseProblems(nova: NovaConfig): Promise<readonly HostProblem[]> {
+  const advice = 'Quarry recognises the downloads of Nova by its lock files. Remove this setting.';
+  return [...(await findProblems(nova)), ...(nova.locksFiles ? [] : [{ says: 'disable_process_locking is on', advice }])];
+}
+
+/** Why base files cannot be links on this host. */
+export async function findLazyProblems({ usesRsync, instancesPath }: NovaConfig): Promise<readonly HostProblem[]> {
+  const problems: HostProblem[] = [];
+  const add = (says: string, advice: string): void => void problems.push({ says, advice });
+  if (usesRsync)
+    add('Nova copies base files with rsync, which skips links', 'Set remote_filesystem_transport=ssh in [libvirt].');
+  // Each nova-compute that uses the directory writes its name and the time in seconds to this file.
+  const times = await readFile(join(instancesPath, 'compute_nodes'), 'utf8')
+    .then((text) => Object.values(JSON.parse(text) as Readonly<Record<string, number>>))
+    .catch(() => []);
+  if (times.filter((time) => time > Math.max(...times) - 24 * 3600).length > 1)
+    add(`other hosts use ${instancesPath}`, 'Only hosts that do not share their instances can do this.');
+  return problems;
 }
 
 async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfig): Promise<readonly HostProblem[]> {

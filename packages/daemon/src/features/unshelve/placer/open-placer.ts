@@ -1,6 +1,7 @@
 import { link, rename, rm } from 'node:fs/promises';
 import { createSemaphore, syncDirectory } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
+import { openBasePlacer } from './base-placer.ts';
 import { checkRaw } from './check-raw.ts';
 import { claimDownload, OTHER_DOWNLOAD, removeClaim } from './download-claim.ts';
 import {
@@ -16,14 +17,14 @@ import {
 import { findProblems, isInside } from './nova-config.ts';
 import type { NovaConfig } from './nova-config.ts';
 import { refused } from './placer.ts';
-import type { FoundDisk, Placer } from './placer.ts';
+import type { BasePlacer, FoundDisk, Placer } from './placer.ts';
 import { createUnusedDisks } from './unused-disks.ts';
 import { writeSnapshot } from './write-snapshot.ts';
 
 /** Maximum number of snapshots that are written at the same time. Each has a thread. */
 const MAX_WRITERS = 8;
 
-export interface PlacerProcess extends Placer {
+export interface PlacerProcess extends Placer, BasePlacer {
   /** Deletes what a killed placer has left, and watches its unused disks again. Call it first. */
   recover(): Promise<void>;
   close(): Promise<void>;
@@ -35,6 +36,12 @@ export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; read
   const writers = createSemaphore(MAX_WRITERS);
   /** Ids of the snapshots and instances whose files are being written. */
   const busy = new Set<string>();
+  const exclusively = async (ids: readonly string[], work: () => Promise<void>): Promise<void> => {
+    if (ids.some((id) => busy.has(id))) throw refused(OTHER_DOWNLOAD);
+    for (const id of ids) busy.add(id);
+    await work().finally(() => ids.forEach((id) => busy.delete(id)));
+  };
+  const bases = openBasePlacer(nova, { ...deps, busy, exclusively });
 
   const findObstacle = async (snapshot: string, instance: string): Promise<string | undefined> => {
     const files = instanceFilesOf(nova, instance);
@@ -79,6 +86,8 @@ export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; read
   };
 
   return {
+    ...bases,
+
     async look({ snapshot, instance, original }) {
       const { base, part } = baseFilesOf(nova, snapshot);
       // Nova does not download an image that it has.
@@ -108,12 +117,8 @@ export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; read
       await syncDirectory(directory);
     },
 
-    async place(placement, bytes, options) {
-      const ids = [placement.snapshot, placement.instance];
-      if (ids.some((id) => busy.has(id))) throw refused(OTHER_DOWNLOAD);
-      for (const id of ids) busy.add(id);
-      await place(placement, bytes, options).finally(() => ids.forEach((id) => busy.delete(id)));
-    },
+    place: (placement, bytes, options) =>
+      exclusively([placement.snapshot, placement.instance], () => place(placement, bytes, options)),
 
     async status() {
       const { instancesPath, baseDirectory } = nova;
@@ -122,9 +127,10 @@ export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; read
 
     async recover() {
       await removeUnfinished(nova);
+      await bases.recover();
       for (const instance of await listInstances(nova)) unused.watch(instance);
     },
 
-    close: () => unused.close(),
+    close: async () => void (await Promise.all([unused.close(), bases.close()])),
   };
 }

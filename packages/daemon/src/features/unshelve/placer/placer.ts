@@ -26,6 +26,58 @@ export interface Placer {
   status(waiting?: Waiting): Promise<PlacerStatus>;
 }
 
+/** The calls of the placer for base files. Names of files are those in `_base/quarry`, where the daemon writes. */
+export interface BasePlacer {
+  /** Reports what Nova's files show about the base file of an image. */
+  lookAtBase(download: BaseDownload, waiting?: Waiting): Promise<BaseOutlook>;
+  /** Puts a complete file, or a link to a lazy file, in place of Nova's download. It is synced when this resolves. */
+  placeBase(placement: BasePlacement, options?: PlaceOptions): Promise<void>;
+  /** Renames the complete file `name` to the base file `link`, if that is still a link to the lazy file `lazyName`. */
+  replaceLink(replacement: LinkReplacement, waiting?: Waiting): Promise<void>;
+  baseStatus(waiting?: Waiting): Promise<BaseStatus>;
+}
+
+export interface BaseDownload {
+  readonly image: string;
+  /** The request id of the client, which Nova sends with all requests of a download. */
+  readonly request: string;
+  /** The instance that the image names. */
+  readonly instance?: string | undefined;
+  readonly diskFormat?: string | undefined;
+}
+
+export interface BaseOutlook {
+  /**
+   * `cached`: Nova has the file. `placed`: this request's download was replaced, and Nova has not accepted it yet.
+   * `unlocked`: Nova does not hold the lock of the file. `locked`: Nova fetches it now.
+   */
+  readonly stage: 'cached' | 'placed' | 'unlocked' | 'locked';
+  /** Nova's `_base`. */
+  readonly baseDirectory: string;
+  /** Why Nova needs the ordinary download, as a clause without a full stop. */
+  readonly obstacle?: string | undefined;
+  /** Why the base file must not be lazy. */
+  readonly lazyObstacle?: string | undefined;
+}
+
+export interface BasePlacement extends Pick<BaseDownload, 'image' | 'request'>, Pick<Placement, 'waitsForNova'> {
+  /** The name of a complete file, which the placer takes away, or of a lazy file. */
+  readonly name: string;
+  readonly isLazy: boolean;
+  readonly rawBytes: number;
+}
+
+export interface LinkReplacement extends Pick<BasePlacement, 'name' | 'rawBytes'> {
+  /** The name of the link in `_base`. */
+  readonly link: string;
+  readonly lazyName: string;
+}
+
+export interface BaseStatus extends PlacerStatus {
+  /** Further reasons why base files cannot be lazy. */
+  readonly lazyProblems: readonly HostProblem[];
+}
+
 /** Ids in Glance and Nova. Users can write any instance and original image into a snapshot. */
 export interface Download {
   readonly snapshot: string;

@@ -10,7 +10,7 @@ import { claimSocket, closeServer, http, listenOn } from '../../../control/socke
 import { readNovaConfig } from './nova-config.ts';
 import { openPlacer } from './open-placer.ts';
 import { BUILT, PlacerError } from './placer.ts';
-import type { Placement, PlaceOptions, Placer } from './placer.ts';
+import type { BasePlacer, Placement, PlaceOptions, Placer } from './placer.ts';
 
 /** `FileDescriptorName=` of the socket's systemd unit. */
 const SOCKET_NAME = 'placer';
@@ -52,13 +52,22 @@ type Fields = Readonly<Record<string, string>>;
 
 /** Requests by path, such as `/look?snapshot=…`. The answer is one line of JSON; `/place` sends `BUILT` before it. */
 const calls: Readonly<
-  Record<string, (placer: Placer, fields: Fields, body: IncomingMessage, options: PlaceOptions) => Promise<unknown>>
+  Record<string, (placer: Placer & BasePlacer, fields: Fields, body: IncomingMessage, options: PlaceOptions) => Promise<unknown>>
 > = {
   '/look': (placer, { snapshot = '', instance, original }) => placer.look({ snapshot, instance, original }),
   '/set-aside': (placer, { snapshot = '', instance = '', state = '' }) =>
     placer.setAside(snapshot, { instance, state }),
   '/place': (placer, fields, body, options) => placer.place(placementOf(fields), body, options),
   '/status': (placer) => placer.status(),
+  '/look-at-base': (placer, { image = '', request = '', instance, diskFormat }) =>
+    placer.lookAtBase({ image, request, instance, diskFormat }),
+  '/place-base': (placer, { image = '', request = '', name = '', ...more }, _, options) => {
+    const [isLazy, waitsForNova] = [more.isLazy === 'true', more.waitsForNova !== 'false'];
+    return placer.placeBase({ image, request, name, isLazy, waitsForNova, rawBytes: Number(more.rawBytes) }, options);
+  },
+  '/replace-link': (placer, { link = '', lazyName = '', name = '', rawBytes }) =>
+    placer.replaceLink({ link, lazyName, name, rawBytes: Number(rawBytes) }),
+  '/base-status': (placer) => placer.baseStatus(),
 };
 
 function placementOf({ snapshot = '', instance = '', original, algorithm, hash, ...more }: Fields): Placement {
@@ -71,7 +80,7 @@ function placementOf({ snapshot = '', instance = '', original, algorithm, hash, 
 }
 
 /** Answers the daemon. A request ends when its connection closes. */
-export function createPlacerServer(placer: Placer, logger: Logger): Server {
+export function createPlacerServer(placer: Placer & BasePlacer, logger: Logger): Server {
   const answer = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const left = new AbortController();
     response.on('close', () => left.abort(new PlacerError('PLACER_UNREACHABLE', 'the daemon closed the connection')));

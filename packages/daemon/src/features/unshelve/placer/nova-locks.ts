@@ -1,0 +1,29 @@
+import { readFile, stat } from 'node:fs/promises';
+import { basename, join } from 'node:path';
+import { ignoreMissing } from './instance-files.ts';
+import type { NovaConfig } from './nova-config.ts';
+
+/** A line of proc_locks(5) for a write lock that is held: process, major and minor device number, inode. */
+const HELD = /^\d+: \w+ +\w+ +WRITE +(-?\d+) ([0-9a-f]+):([0-9a-f]+):(\d+) /gm;
+
+/**
+ * The process that holds Nova's lock of a base file. Nova holds it while it fetches that file for an instance. Taking
+ * the lock for a test would delay Nova, so this reads the kernel's list. That list has the processes of containers
+ * only if the placer runs outside of them, or in the same one.
+ */
+export async function findLockHolder(
+  { instancesPath }: Pick<NovaConfig, 'instancesPath'>,
+  base: string,
+): Promise<string | undefined> {
+  const path = join(instancesPath, 'locks', `nova-${basename(base)}`);
+  const file = await stat(path, { bigint: true }).catch(ignoreMissing);
+  if (!file) return undefined;
+  for (const [, holder, major = '', minor = '', inode] of (await readFile('/proc/locks', 'latin1')).matchAll(HELD)) {
+    const [high, low] = [BigInt(`0x${major}`), BigInt(`0x${minor}`)];
+    const device = ((low & ~0xffn) << 12n) | (high << 8n) | (low & 0xffn);
+    // On btrfs and overlayfs, `stat` reports another device than this list, with the major number 0.
+    const isVirtual = (file.dev & 0xfff00n) === 0n;
+    if (inode === `${file.ino}` && (isVirtual || device === file.dev)) return holder;
+  }
+  return undefined;
+}
