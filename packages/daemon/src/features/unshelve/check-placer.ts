@@ -5,7 +5,7 @@ import type { FindingView } from '@quarry/console';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
 import type { NovaApi } from './nova-api.ts';
-import type { Placer } from './placer/placer.ts';
+import type { HostProblem, Placer } from './placer/placer.ts';
 
 /** For `quarry doctor`: whether disks of unshelved instances can be prepared on this host. */
 export async function checkPlacer(
@@ -26,17 +26,8 @@ export async function checkPlacer(
     says: `unshelved instances need a full download: ${says}`,
     advice,
   });
-  const status = await placer.status(waiting).catch((error: unknown) => {
-    waiting.signal?.throwIfAborted();
-    return error instanceof Error ? error : new Error(String(error));
-  });
-  if (status instanceof Error)
-    return [
-      warning(
-        status.message,
-        'Run "systemctl enable --now quarry-placer.socket". The log is in "journalctl -u quarry-placer".',
-      ),
-    ];
+  const status = await placer.status(waiting).catch((error: unknown) => findSilentPlacer(error, waiting));
+  if ('says' in status) return [warning(status.says, status.advice)];
   const findings = status.problems.map(({ says, advice }) => warning(says, advice));
   if (status.instancesPath !== instancesPath)
     findings.push(
@@ -62,6 +53,13 @@ export async function checkPlacer(
   if (findings.length > 0) return findings;
   const says = 'disks of unshelved instances can be prepared on this host';
   return [{ check: 'unshelve', level: 'ok', says, advice: '' }];
+}
+
+/** Explains why a call of the placer has failed. Throws the signal's reason instead, if it has aborted. */
+export function findSilentPlacer(error: unknown, { signal }: Waiting): HostProblem {
+  signal?.throwIfAborted();
+  const advice = 'Run "systemctl enable --now quarry-placer.socket". The log is in "journalctl -u quarry-placer".';
+  return { says: messageOf(error), advice };
 }
 
 /** The directory or a file in it that this process may not read. Nova creates the directory with the first instance. */

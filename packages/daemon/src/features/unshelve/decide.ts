@@ -20,8 +20,17 @@ export function findObstacle(image: GlanceImage, instance: NovaInstance | undefi
   if (instance.image !== ref) return 'Nova starts the instance that it names from another image';
   if (diskFormat !== 'qcow2') return `its format is ${diskFormat ?? 'unknown'}, not qcow2`;
   if (imageBytes > MAX_FILE_BYTES) return TOO_LARGE;
-  if (isSigned) return 'it has a signature, which Nova may verify';
-  return undefined;
+  return isSigned ? SIGNED : undefined;
+}
+
+const SIGNED = 'it has a signature, which Nova may verify';
+/** Formats of disks. Nova has its own rules for kernels, ramdisks and CDs. */
+const DISK_FORMATS: readonly unknown[] = ['qcow2', 'raw', 'vmdk', 'vdi', 'vhd', 'vhdx'];
+
+/** Why Quarry cannot write the base file of this image, as a clause. Undefined: it can. */
+export function findBaseObstacle({ diskFormat, isSigned }: GlanceImage): string | undefined {
+  if (!DISK_FORMATS.includes(diskFormat)) return `its format is ${diskFormat ?? 'unknown'}`;
+  return isSigned ? SIGNED : undefined;
 }
 
 /**

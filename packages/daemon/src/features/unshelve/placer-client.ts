@@ -60,7 +60,8 @@ export function createPlacerClient({ socketPath }: { readonly socketPath: string
     status: (waiting) => call<PlacerStatus>('/status', {}, waiting),
     lookAtBase: (download, waiting) => call<BaseOutlook>('/look-at-base', { ...download }, waiting),
     placeBase: (placement, options) => call<undefined>('/place-base', { ...placement }, options),
-    replaceLink: (replacement, waiting) => call<undefined>('/replace-link', { ...replacement }, waiting),
+    replaceLink: (replacement, waiting) => call<boolean>('/replace-link', { ...replacement }, waiting),
+    findInstances: (image, waiting) => call<readonly string[]>('/find-instances', { image }, waiting),
     baseStatus: (waiting) => call<BaseStatus>('/base-status', {}, waiting),
   };
 }

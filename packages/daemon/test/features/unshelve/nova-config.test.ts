@@ -11,6 +11,9 @@ test('the defaults are those of Nova, and fit', () => {
     imagesType: 'qcow2',
     forceRawImages: true,
     verifiesSignatures: false,
+    locksFiles: true,
+    usesRsync: false,
+    limitsVmdk: false,
   });
   expect(problemsOf('')).toEqual([]);
 });

@@ -6,8 +6,8 @@ import { within } from '../../../common/waiting.ts';
 import { isLazyName } from '../../../lazy/lazy-protocol.ts';
 import { checkRaw, checkReadable } from './check-raw.ts';
 import { claimDownload, OTHER_DOWNLOAD, removeClaim } from './download-claim.ts';
-import { baseFilesAt, baseFilesOf, exists, FILE_MODE, ignoreMissing, instanceFilesOf } from './instance-files.ts';
-import { lazyTargetOf, listBaseFiles, listInstances, ownDirectoryIn } from './instance-files.ts';
+import { baseFilesOf, exists, FILE_MODE, ignoreMissing, instanceFilesOf } from './instance-files.ts';
+import { findInstancesOn, lazyTargetOf, listBaseFiles, listInstances, ownDirectoryIn } from './instance-files.ts';
 import type { BaseFiles } from './instance-files.ts';
 import { findBaseProblems, findLazyProblems } from './nova-config.ts';
 import type { NovaConfig } from './nova-config.ts';
@@ -79,34 +79,40 @@ export function openBasePlacer(
       if ((await findLockHolder(nova, files.base)) === undefined)
         return { stage: 'unlocked', baseDirectory, obstacle: (await findBaseProblems(nova))[0]?.says };
       let obstacle = await findObstacle(files);
+      const isDownloading = (await exists(files.part)) || (await exists(files.converted));
       if (diskFormat === 'vmdk' && nova.limitsVmdk) obstacle ??= 'Nova checks it against vmdk_allowed_types';
       if (await mayFetchKernel(nova, clock)) obstacle ??= 'Nova may use it as a kernel or a ramdisk';
       const isUnshelved = instance !== undefined && (await exists(instanceFilesOf(nova, instance).directory));
       const [lazyProblem] = await findLazyProblems(nova);
       const lazyObstacle = isUnshelved ? 'it is the snapshot of an instance on this host' : lazyProblem?.says;
-      return { stage: 'locked', baseDirectory, obstacle, lazyObstacle };
+      return { stage: 'locked', baseDirectory, obstacle, isDownloading, lazyObstacle };
     },
 
     placeBase: (placement, options = {}) => exclusively([placement.image], () => place(placement, options)),
 
-    async replaceLink({ link, lazyName, ...file }) {
-      if (!/^[0-9a-f]{40}$/.test(link) || !isLazyName(lazyName)) throw badName(`${link} ${lazyName}`);
-      const files = baseFilesAt(join(baseDirectory, link));
-      const isLinked = async (): Promise<boolean> =>
-        (await readlink(files.base).catch(() => undefined)) === lazyTargetOf(lazyName);
-      await exclusively([link], async () => {
-        if (!(await isLinked())) return;
+    async replaceLink({ image, lazyName, ...file }) {
+      const files = baseFilesOf(nova, image);
+      const isLink = async (path: string): Promise<boolean> =>
+        (await lstat(path).catch(ignoreMissing))?.isSymbolicLink() === true &&
+        (await readlink(path).catch(ignoreMissing)) === lazyTargetOf(lazyName);
+      // In the order in which the link is renamed.
+      if ((await isLink(files.unfinished)) || (await isLink(files.part))) throw refused('Nova has not accepted it yet');
+      if (!(await isLink(files.base))) return false;
+      await exclusively([image], async () => {
         try {
           await takeFile(nova, file, files);
           await checkRaw(files.unfinished, {});
-          // If Nova deletes the link at this moment, it gets the same base file back and deletes that later.
-          if (await isLinked()) await rename(files.unfinished, files.base);
+          // If Nova deletes the link after this test, it gets the same base file back and deletes that later.
+          if (await isLink(files.base)) await rename(files.unfinished, files.base);
         } finally {
           await rm(files.unfinished, { force: true, recursive: true });
         }
         await syncDirectory(baseDirectory);
       });
+      return true;
     },
+
+    findInstances: (image) => findInstancesOn(nova, baseFilesOf(nova, image).base),
 
     async baseStatus() {
       const [problems, lazyProblems] = await Promise.all([findBaseProblems(nova), findLazyProblems(nova)]);

@@ -20,7 +20,7 @@ export async function checkRaw(path: string, { signal }: Waiting): Promise<void>
 
 /** Reads the beginning of a file in a process of its own, which can be killed if the file system hangs. */
 export async function checkReadable(path: string, { signal }: Waiting): Promise<void> {
-  await promisify(execFile)('head', ['-c', `${HEAD_BYTES}`, path], { signal, killSignal: 'SIGKILL' });
+  await promisify(execFile)('head', ['-c', `${SIGNATURE_BYTES}`, path], { signal, killSignal: 'SIGKILL' });
 }
 
 async function findSignature(path: string): Promise<string | undefined> {

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
-import { lstat, readdir, readFile, rm } from 'node:fs/promises';
-import { join } from 'node:path';
+import { lstat, open, readdir, readFile, rm } from 'node:fs/promises';
+import { basename, join } from 'node:path';
 import { errorCode, fileState } from '@quarry/runtime';
 import { lazyMountPath } from '../../../lazy/lazy-protocol.ts';
 import type { NovaConfig } from './nova-config.ts';
@@ -29,7 +29,7 @@ export function baseFilesOf({ baseDirectory }: Pick<NovaConfig, 'baseDirectory'>
   return baseFilesAt(join(baseDirectory, createHash('sha1').update(checkId(image)).digest('hex')));
 }
 
-export function baseFilesAt(base: string): BaseFiles {
+function baseFilesAt(base: string): BaseFiles {
   return {
     base,
     part: `${base}.part`,
@@ -94,6 +94,21 @@ export async function stateOf(path: string): Promise<string | undefined> {
 /** The ids of the instances that have a directory on this host. */
 export async function listInstances({ instancesPath }: Pick<NovaConfig, 'instancesPath'>): Promise<readonly string[]> {
   return ((await readdir(instancesPath).catch(ignoreMissing)) ?? []).filter((name) => UUID.test(name));
+}
+
+/** The instances of which a disk names this base file in its first cluster, where qcow2 has the backing file. */
+export async function findInstancesOn(nova: Pick<NovaConfig, 'instancesPath'>, base: string): Promise<string[]> {
+  const isOnBase = async (disk: string): Promise<boolean> => {
+    await using file = await open(disk, 'r');
+    return (await file.read(Buffer.alloc(4096), 0, 4096, 0)).buffer.includes(`/${basename(base)}`);
+  };
+  const found: string[] = [];
+  for (const instance of await listInstances(nova)) {
+    const { disk } = instanceFilesOf(nova, instance);
+    const answers = await Promise.all([disk, `${disk}.rescue`].map((path) => isOnBase(path).catch(() => false)));
+    if (answers.includes(true)) found.push(instance);
+  }
+  return found;
 }
 
 /** Maximum number of disks that are reported. Each costs a request to the Nova API. */

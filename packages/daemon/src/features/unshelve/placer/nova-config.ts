@@ -116,7 +116,10 @@ export async function findProblems(nova: NovaConfig): Promise<readonly HostProbl
 /** Why Quarry cannot write base files on this host. */
 export async function findBaseProblems(nova: NovaConfig): Promise<readonly HostProblem[]> {
   const advice = 'Quarry recognises the downloads of Nova by its lock files. Remove this setting.';
-  return [...(await findProblems(nova)), ...(nova.locksFiles ? [] : [{ says: 'disable_process_locking is on', advice }])];
+  return [
+    ...(await findProblems(nova)),
+    ...(nova.locksFiles ? [] : [{ says: 'disable_process_locking is on', advice }]),
+  ];
 }
 
 /** Why base files cannot be links on this host. */
@@ -131,6 +134,9 @@ export async function findLazyProblems({ usesRsync, instancesPath }: NovaConfig)
     .catch(() => []);
   if (times.filter((time) => time > Math.max(...times) - 24 * 3600).length > 1)
     add(`other hosts use ${instancesPath}`, 'Only hosts that do not share their instances can do this.');
+  const selinux = (name: string): Promise<string> => readFile(`/sys/fs/selinux/${name}`, 'utf8').catch(() => '');
+  if ((await selinux('enforce')).startsWith('1') && (await selinux('booleans/virt_use_fusefs')).startsWith('0'))
+    add('SELinux does not let QEMU read FUSE files', 'Run "setsebool -P virt_use_fusefs on".');
   return problems;
 }
 

@@ -32,8 +32,13 @@ export interface BasePlacer {
   lookAtBase(download: BaseDownload, waiting?: Waiting): Promise<BaseOutlook>;
   /** Puts a complete file, or a link to a lazy file, in place of Nova's download. It is synced when this resolves. */
   placeBase(placement: BasePlacement, options?: PlaceOptions): Promise<void>;
-  /** Renames the complete file `name` to the base file `link`, if that is still a link to the lazy file `lazyName`. */
-  replaceLink(replacement: LinkReplacement, waiting?: Waiting): Promise<void>;
+  /**
+   * Renames a complete file over the link to its lazy file. False if the image has no such link. Refuses while the link
+   * is Nova's download, which Nova is about to rename.
+   */
+  replaceLink(replacement: LinkReplacement, waiting?: Waiting): Promise<boolean>;
+  /** The instances whose disks are on the base file of an image. */
+  findInstances(image: string, waiting?: Waiting): Promise<readonly string[]>;
   baseStatus(waiting?: Waiting): Promise<BaseStatus>;
 }
 
@@ -56,6 +61,8 @@ export interface BaseOutlook {
   readonly baseDirectory: string;
   /** Why Nova needs the ordinary download, as a clause without a full stop. */
   readonly obstacle?: string | undefined;
+  /** Whether the file of a download exists. That is an obstacle. */
+  readonly isDownloading?: boolean;
   /** Why the base file must not be lazy. */
   readonly lazyObstacle?: string | undefined;
 }
@@ -67,9 +74,7 @@ export interface BasePlacement extends Pick<BaseDownload, 'image' | 'request'>, 
   readonly rawBytes: number;
 }
 
-export interface LinkReplacement extends Pick<BasePlacement, 'name' | 'rawBytes'> {
-  /** The name of the link in `_base`. */
-  readonly link: string;
+export interface LinkReplacement extends Pick<BasePlacement, 'image' | 'name' | 'rawBytes'> {
   readonly lazyName: string;
 }
 

@@ -52,7 +52,10 @@ type Fields = Readonly<Record<string, string>>;
 
 /** Requests by path, such as `/look?snapshot=…`. The answer is one line of JSON; `/place` sends `BUILT` before it. */
 const calls: Readonly<
-  Record<string, (placer: Placer & BasePlacer, fields: Fields, body: IncomingMessage, options: PlaceOptions) => Promise<unknown>>
+  Record<
+    string,
+    (placer: Placer & BasePlacer, fields: Fields, body: IncomingMessage, options: PlaceOptions) => Promise<unknown>
+  >
 > = {
   '/look': (placer, { snapshot = '', instance, original }) => placer.look({ snapshot, instance, original }),
   '/set-aside': (placer, { snapshot = '', instance = '', state = '' }) =>
@@ -65,8 +68,9 @@ const calls: Readonly<
     const [isLazy, waitsForNova] = [more.isLazy === 'true', more.waitsForNova !== 'false'];
     return placer.placeBase({ image, request, name, isLazy, waitsForNova, rawBytes: Number(more.rawBytes) }, options);
   },
-  '/replace-link': (placer, { link = '', lazyName = '', name = '', rawBytes }) =>
-    placer.replaceLink({ link, lazyName, name, rawBytes: Number(rawBytes) }),
+  '/replace-link': (placer, { image = '', lazyName = '', name = '', rawBytes }) =>
+    placer.replaceLink({ image, lazyName, name, rawBytes: Number(rawBytes) }),
+  '/find-instances': (placer, { image = '' }) => placer.findInstances(image),
   '/base-status': (placer) => placer.baseStatus(),
 };
 
