@@ -184,7 +184,9 @@ describeIf(missing, 'the packages', () => {
     expect(stderr.split('\n').filter((line) => line.includes('quarry'))).toEqual([]);
     for (const unit of services) {
       const { stdout } = await run('systemd-analyze', ['security', '--offline=true', '--no-pager', unit]);
-      expect(Number(/exposure level for \S+: (\d+\.\d+)/.exec(stdout)?.[1])).toBeLessThan(2.5);
+      // To mount for the whole host, this service starts as root, and has no mount namespace.
+      const limit = basename(unit) === 'quarry-files.service' ? 5 : 2.5;
+      expect(Number(/exposure level for \S+: (\d+\.\d+)/.exec(stdout)?.[1])).toBeLessThan(limit);
     }
   });
 });
