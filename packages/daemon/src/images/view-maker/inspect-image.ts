@@ -35,6 +35,7 @@ export function inspectImage(head: Buffer, declared: string | undefined): string
     throw refusal(`its format is declared as ${JSON.stringify(declared)}, but its content is ${format}`);
   const check = CHECKS[format];
   if (!check) throw refusal(`its format is ${format}`);
+  if (format !== 'raw' && hasBootSignature(head)) throw refusal(`it has a partition table in its header of ${format}`);
   const problem = head.length < SECTOR_BYTES ? 'it is smaller than a sector' : check(head);
   if (problem !== undefined) throw refusal(problem);
   return format;
@@ -115,9 +116,13 @@ function checkVhdx(head: Buffer): string | undefined {
 
 const PROTECTIVE_MBR = 0xee;
 
-function hasOddPartitions(head: Buffer): boolean {
+function hasBootSignature(head: Buffer): boolean {
   const isFat = head[0x10] === 2 && head[0x15] === 0xf8;
-  if (head[510] !== 0x55 || head[511] !== 0xaa || isFat) return false;
+  return head[510] === 0x55 && head[511] === 0xaa && !isFat;
+}
+
+function hasOddPartitions(head: Buffer): boolean {
+  if (!hasBootSignature(head)) return false;
   const entries = [446, 462, 478, 494].map((at) => head.subarray(at, at + 16));
   const used = entries.filter((entry) => entry[4] !== 0);
   const isOddGpt = (entry: Buffer): boolean =>

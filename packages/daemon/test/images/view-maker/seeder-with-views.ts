@@ -1,0 +1,108 @@
+import { createHash } from 'node:crypto';
+import { guestViewRef, imageRef, publicDomain } from '@quarry/content';
+import type { Domain, ImageCatalog, Manifest, OriginImage, PackLease, PackStore } from '@quarry/content';
+import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { createCompute, ingestImage, removeImage } from '@quarry/image';
+import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import type { Lifecycle, LogFields, VirtualClock } from '@quarry/runtime';
+import { streamOf } from '../../../../image/test/support/streams.ts';
+import { createWarnings } from '../../../src/common/warnings.ts';
+import type { Warnings } from '../../../src/common/warnings.ts';
+import { createImageLabels } from '../../../src/images/image-names.ts';
+import { openViewMaker } from '../../../src/images/view-maker/view-maker.ts';
+import type { ViewMaker } from '../../../src/images/view-maker/view-maker.ts';
+import { createSigner } from '../../support/signer.ts';
+
+interface SeedOptions {
+  readonly format?: string | undefined;
+  readonly domain?: Domain;
+  readonly hasHash?: boolean;
+}
+
+/** A store in memory with a view maker. Its clock is virtual, so no attempt is repeated or ended by itself. */
+export interface SeederWithViews {
+  readonly store: PackStore;
+  readonly catalog: ImageCatalog;
+  readonly clock: VirtualClock;
+  readonly logger: typeof silentLogger;
+  readonly warnings: Warnings;
+  readonly lines: readonly (readonly [message: string, fields: LogFields | undefined])[];
+  readonly limits: { maxBytes: number };
+  maker(): ViewMaker;
+  seed(name: string, bytes: Uint8Array, options?: SeedOptions): Promise<PackLease & { readonly manifest: Manifest }>;
+  /** Resolves to the next line of the log about the view of this image, with its reason. */
+  outcome(name: string): Promise<string>;
+  viewOf(name: string): Promise<Manifest | undefined>;
+  restart(): Promise<void>;
+  close(): Promise<void>;
+}
+
+export function createSeederWithViews(directory: string): SeederWithViews {
+  const [store, catalog, clock] = [createMemoryPackStore(), createMemoryImageCatalog(), createVirtualClock()];
+  const lines: [string, LogFields | undefined][] = [];
+  let logged = Promise.withResolvers<void>();
+  const log = (message: string, fields?: LogFields): void => {
+    if (!message.includes('guest view')) return;
+    lines.push([message, fields]);
+    logged.resolve();
+    logged = Promise.withResolvers();
+  };
+  const logger = { ...silentLogger, info: log, warn: log, error: log };
+  const limits = { maxBytes: Infinity };
+  const deps = {
+    ...{ store, catalog, clock, logger, directory, signer: createSigner(), random: createSeededRandom(1) },
+    compute: createCompute({ maxThreads: 0 }),
+    encoding: 'off' as const,
+    warnings: createWarnings({ logger }),
+    labels: createImageLabels(),
+    freeBytes: async () => limits.maxBytes - store.usage().storedBytes,
+  };
+  const forget: Parameters<typeof openViewMaker>[0]['images']['forget'] = async (ref, _, which) => {
+    const { packs, bytes } = await removeImage(deps, ref, { which });
+    return { packs: packs.length, bytes };
+  };
+  let lifecycle: Lifecycle = createLifecycle();
+  let maker = openViewMaker({ ...deps, images: { forget } }, lifecycle);
+  const seen = new Set<unknown>();
+  return {
+    ...{ store, catalog, clock, logger, lines, limits, warnings: deps.warnings },
+    maker: () => maker,
+    async seed(name, bytes, { format, domain = publicDomain, hasHash = true } = {}) {
+      const [ref, imageBytes] = [imageRef(name), bytes.length];
+      const hash = hasHash
+        ? ({ algorithm: 'sha512', value: createHash('sha512').update(bytes).digest('hex') } as const)
+        : undefined;
+      const { manifest } = await ingestImage(deps, {
+        ref,
+        domain,
+        imageBytes,
+        expectedHash: hash,
+        bytes: streamOf(bytes),
+      });
+      const image: OriginImage = { ref, name, imageBytes, hash, format, version: '' };
+      const leases = [store.lease(manifest.packs), maker.keep(ref, manifest, async () => image)];
+      return { manifest, release: () => leases.forEach((lease) => void lease.release()) };
+    },
+    async outcome(name) {
+      for (;;) {
+        const line = lines.find((one) => !seen.has(one) && (one[1]?.image ?? name) === name);
+        if (!line) await logged.promise;
+        else {
+          seen.add(line);
+          await new Promise(setImmediate); // the view maker logs before it notes the outcome
+          return [line[0], line[1]?.reason ?? []].flat().join(': ');
+        }
+      }
+    },
+    async viewOf(name) {
+      const [record] = await catalog.findRecords(guestViewRef(imageRef(name)));
+      return record && (await catalog.findManifest(record.manifest));
+    },
+    async restart() {
+      await lifecycle.close();
+      lifecycle = createLifecycle();
+      maker = openViewMaker({ ...deps, images: { forget } }, lifecycle);
+    },
+    close: () => lifecycle.close(),
+  };
+}

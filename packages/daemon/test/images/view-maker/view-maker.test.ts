@@ -1,0 +1,168 @@
+// Raw images need no qemu-img. test/integration/guest-view-oracle.test.ts compares the other formats with Nova.
+import { mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { addChunk, createChunkSet, domain, guestViewKey, guestViewRef, imageKeyOf, imageRef } from '@quarry/content';
+import { publicDomain, viewedImageKey } from '@quarry/content';
+import type { ImageRecord, Manifest, PackId } from '@quarry/content';
+import { removeImage } from '@quarry/image';
+import { createSeededRandom } from '@quarry/runtime';
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { readImage } from '../../../../image/test/support/read-image.ts';
+import { createSeederWithViews } from './seeder-with-views.ts';
+import type { SeederWithViews } from './seeder-with-views.ts';
+
+const BYTES = 2 ** 18;
+const DAY_MS = 86_400_000;
+const PUBLISHED = 'guest view published';
+/** Without a partition table, the image is cut by its content. Its view then needs chunks of its own. */
+const noise = (seed: number): Buffer => Buffer.from(createSeededRandom(seed).bytes(BYTES));
+const disk = (seed: number): Buffer => noise(seed).fill(Uint8Array.of(0x55, 0xaa), 510, 512);
+const qcow2 = (): Buffer => Buffer.alloc(BYTES).fill('QFI\xfb\0\0\0\x03', 0, 8, 'latin1');
+
+let root: string;
+let seeder: SeederWithViews;
+beforeEach(async () => {
+  root = await mkdtemp(join(tmpdir(), 'quarry-views-'));
+  seeder = createSeederWithViews(join(root, 'converting'));
+});
+afterEach(async () => {
+  vi.unstubAllEnvs();
+  await seeder.close();
+  expect(await readdir(root)).toEqual([]);
+  await rm(root, { recursive: true });
+});
+
+const viewOf = async (name: string): Promise<Manifest> => (await seeder.viewOf(name)) as Manifest;
+const expectView = async (name: string, bytes: Buffer): Promise<void> => {
+  expect(await seeder.outcome(name)).toBe(PUBLISHED);
+  expect((await readImage(seeder, await viewOf(name))).equals(bytes)).toBe(true);
+};
+const recordOf = async (ref: string): Promise<ImageRecord> =>
+  (await seeder.catalog.findRecords(imageRef(ref)))[0] as ImageRecord;
+
+test.each([publicDomain, domain('project:a')])('the view of a raw disk in %s takes no space', async (owner) => {
+  const { manifest } = await seeder.seed('a', disk(1), { format: 'raw', domain: owner });
+  await expectView('a', disk(1));
+  expect(await viewOf('a')).toMatchObject({ domain: owner, packs: manifest.packs, hash: undefined });
+  expect(seeder.store.usage().presentBytes).toBe(BYTES);
+});
+
+test('the view of a private image has only private packs', async () => {
+  await seeder.seed('a', noise(1), { format: 'raw', domain: domain('project:a') });
+  await expectView('a', noise(1));
+  const { packs, secrets } = await viewOf('a');
+  expect([...secrets.keys()]).toEqual(packs);
+});
+
+test('a file without a hash that is replaced by one of the same size never keeps its old view', async () => {
+  const keys = [];
+  for (const seed of [1, 2]) {
+    await seeder.seed('a', disk(seed), { hasHash: false });
+    await expectView('a', disk(seed));
+    keys.push(guestViewKey(viewedImageKey(await recordOf('a'))));
+    expect(imageKeyOf(await recordOf(guestViewRef(imageRef('a'))))).toEqual(keys.at(-1));
+  }
+  expect(keys[0]).not.toEqual(keys[1]);
+  await seeder.seed('a', noise(3), { hasHash: false });
+  expect(await seeder.outcome('a')).toContain('no known partition table');
+  await expect.poll(() => seeder.viewOf('a')).toBeUndefined();
+});
+
+test('a view is made once, also across a restart, and is not evicted while its image is seeded', async () => {
+  const before = await seeder.seed('a', noise(1), { format: 'raw' });
+  await expectView('a', noise(1));
+  await seeder.restart();
+  before.release();
+  const leases = [
+    await seeder.seed('a', noise(1), { format: 'raw' }),
+    await seeder.seed('a', noise(1), { format: 'raw' }),
+  ];
+  leases[0]?.release();
+  await expect.poll(async () => (await seeder.store.evict(Infinity)).heldBytes).toBe(2 * BYTES);
+  expect(seeder.lines).toHaveLength(1);
+  leases[1]?.release();
+  expect((await seeder.store.evict(0)).keptBytes).toBe(0);
+});
+
+test.each([0, 1, 2, 5, 10, 20, 50, 200])(
+  'nothing stays of an image that is deleted %i turns after it was read',
+  async (turns) => {
+    const lease = await seeder.seed('a', noise(1), { format: 'raw' });
+    for (let turn = 0; turn < turns; turn += 1) await new Promise(setImmediate);
+    lease.release();
+    await removeImage(seeder, imageRef('a'));
+    await seeder.close();
+    expect(await Array.fromAsync(seeder.catalog.listRecords())).toEqual([]);
+    expect(seeder.store.usage().presentBytes).toBe(0);
+  },
+);
+
+test('a view that loses a chunk is made again', async () => {
+  await seeder.seed('a', noise(1), { format: 'raw' });
+  await expectView('a', noise(1));
+  const lost = createChunkSet(BYTES / 65_536);
+  addChunk(lost, 1);
+  await seeder.store.dropChunks((await viewOf('a')).packs[0] as PackId, lost);
+  await seeder.clock.advance(1000);
+  await expectView('a', noise(1));
+});
+
+test('a view gives way to an image that then fits, and comes back when there is room', async () => {
+  seeder.limits.maxBytes = 2.5 * BYTES;
+  await seeder.seed('a', noise(1), { format: 'raw' });
+  await expectView('a', noise(1));
+  for (const imageBytes of [0.5 * BYTES, 2 * BYTES]) expect(await seeder.maker().giveWay(imageBytes)).toBe(BYTES);
+  expect(await seeder.maker().giveWay(BYTES)).toBe(0);
+  expect(await seeder.outcome('a')).toContain('the store is full');
+  expect([await seeder.viewOf('a'), seeder.store.usage().storedBytes]).toEqual([undefined, BYTES]);
+  await seeder.clock.advance(1000);
+  await expectView('a', noise(1));
+});
+
+test('a view waits for room, and evicts nothing', async () => {
+  seeder.limits.maxBytes = 2.5 * BYTES;
+  (await seeder.seed('b-shelved', noise(2), { format: 'raw' })).release();
+  await seeder.seed('a', noise(1), { format: 'raw' });
+  expect(await seeder.outcome('a')).toContain('tries again later');
+  expect(seeder.store.usage().storedBytes).toBe(2 * BYTES);
+  seeder.limits.maxBytes = 3 * BYTES;
+  await seeder.clock.advance(1000);
+  await expectView('a', noise(1));
+});
+
+test('a refusal is logged once with its reason, and a shelved instance gets no view', async () => {
+  await seeder.seed('vm-shelved', disk(1), { format: 'raw' });
+  await seeder.seed('a', qcow2(), { format: 'raw' });
+  expect(await seeder.outcome('a')).toContain('declared as "raw", but its content is qcow2');
+  await seeder.clock.advance(DAY_MS);
+  await seeder.seed('b', disk(2));
+  await expectView('b', disk(2));
+  expect(seeder.lines).toHaveLength(2);
+});
+
+test('without qemu-img there is one warning, and raw images still get their views', async () => {
+  vi.stubEnv('PATH', root);
+  for (const name of ['a', 'b']) await seeder.seed(name, qcow2(), { format: 'qcow2' });
+  expect(await seeder.outcome('a')).toContain('cannot run qemu-img');
+  await seeder.seed('c', disk(1));
+  await expectView('c', disk(1));
+  expect([seeder.lines.length, seeder.warnings.all.length]).toEqual([2, 1]);
+});
+
+test.runIf(process.platform === 'linux')(
+  'a qemu-img that hangs is ended. It has limits, private files and no secrets',
+  async () => {
+    const [program, notes] = [join(root, 'qemu-img'), join(root, 'notes')];
+    const script = `[ "$1" = --version ] && exit; echo $(ulimit -t) $(ulimit -v) "<$OS_PASSWORD>" > ${notes}; exec sleep 600`;
+    await writeFile(program, `#!/bin/sh\n${script}\n`, { mode: 0o700 });
+    vi.stubEnv('PATH', `${root}:${process.env.PATH}`);
+    vi.stubEnv('OS_PASSWORD', 'secret');
+    await seeder.seed('a', qcow2(), { format: 'qcow2' });
+    await expect.poll(() => readFile(notes, 'utf8')).toBe('30 1048576 <>\n');
+    expect((await stat(join(root, 'converting'))).mode & 0o777).toBe(0o700);
+    await seeder.clock.advance(DAY_MS);
+    expect(await seeder.outcome('a')).toContain('took too long');
+    await Promise.all([rm(program), rm(notes)]);
+  },
+);

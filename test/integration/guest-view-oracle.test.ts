@@ -1,0 +1,205 @@
+// A guest view has the bytes that Nova's fetch_to_raw makes, and an image that Nova refuses has none.
+//
+//   QUARRY_VIEW_MUTANTS=2000 npm run test:all -- guest-view-oracle
+import { execFile } from 'node:child_process';
+import { mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import type { Manifest } from '@quarry/content';
+import { rebuildImage, sendImage } from '@quarry/image';
+import { createSeededRandom } from '@quarry/runtime';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { createSeederWithViews } from '../../packages/daemon/test/images/view-maker/seeder-with-views.ts';
+import type { SeederWithViews } from '../../packages/daemon/test/images/view-maker/seeder-with-views.ts';
+import { describeWith } from '../setup/describe-with.ts';
+
+const MIB = 2 ** 20;
+const MUTANTS = Number(process.env.QUARRY_VIEW_MUTANTS ?? 16);
+const PUBLISHED = 'guest view published';
+const ORACLE = join(import.meta.dirname, '../openstack/fetch-to-raw.py');
+const random = createSeededRandom(49_152);
+
+/** Where the headers and tables of each format are, as start and length. */
+const HEADERS: Readonly<Record<string, readonly (readonly [number, number])[]>> = {
+  qcow2: [
+    [0, 128],
+    [0, 128],
+    [0x30000, 16],
+  ],
+  vmdk: [
+    [0, 80],
+    [512, 400],
+  ],
+  vdi: [[64, 460]],
+  vhdx: [
+    [0, 16],
+    [0x30000, 80],
+    [3 * MIB, 192],
+    [3 * MIB + 65_536, 48],
+  ],
+};
+
+type Image = readonly [name: string, format: string, bytes: Buffer];
+
+/** A disk with a partition table, a hole, and a last chunk that is not full. */
+function diskBytes(): Buffer {
+  const disk = Buffer.alloc(MIB + 1024);
+  disk.set(random.bytes(100_000), 4096);
+  return disk.fill('text ', 900_000).fill(0x83, 450, 451).fill(Uint8Array.of(0x55, 0xaa), 510, 512);
+}
+
+function patched(bytes: Buffer, at: number, text: string): Buffer {
+  const copy = Buffer.from(bytes);
+  copy.write(text, at, 'latin1');
+  return copy;
+}
+
+describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
+  let root: string;
+  let seeder: SeederWithViews;
+  let usual: Image[];
+  const run = (file: string, ...words: string[]) => promisify(execFile)(file, words, { cwd: root });
+  const convert = async (disk: Buffer, format: string, ...options: string[]): Promise<Buffer> => {
+    await writeFile(join(root, 'disk'), disk);
+    await run('qemu-img', 'convert', '-f', 'raw', '-O', format, ...options, 'disk', 'made');
+    return await readFile(join(root, 'made'));
+  };
+  const create = async (format: string, ...options: string[]): Promise<Buffer> => {
+    await run('qemu-img', 'create', '-f', format, ...options, 'made', '1M');
+    return await readFile(join(root, 'made'));
+  };
+  const bytesOf = (name: string): Buffer => usual.find(([other]) => other === name)?.[2] as Buffer;
+
+  /** A damaged header can state a huge size. qemu-img skips the holes. */
+  const expectSame = async (...paths: readonly [string, string]): Promise<void> => {
+    expect((await stat(paths[0])).size, paths[0]).toBe((await stat(paths[1])).size);
+    await run('qemu-img', 'compare', '-f', 'raw', '-F', 'raw', ...paths);
+  };
+
+  /** Checks the promise for each image. Resolves to the line of the log for each name. */
+  const compare = async (images: readonly Image[]): Promise<Record<string, string>> => {
+    const directory = await mkdtemp(join(root, 'images-'));
+    const outcomes: Record<string, string> = {};
+    for (const [name, format, bytes] of images) {
+      await seeder.seed(name, bytes, { format });
+      outcomes[name] = await seeder.outcome(name);
+    }
+    // An image without a view cannot be wrong, and Nova would open the files that some of them name.
+    const viewed = images.filter(([name]) => outcomes[name] === PUBLISHED);
+    for (const [name, , bytes] of viewed) await writeFile(join(directory, name), bytes);
+    const list = viewed.map(([name, format]) => ({ path: join(directory, name), format }));
+    await writeFile(join(root, 'list'), JSON.stringify(list));
+    if (list.length > 0) await run('/usr/bin/python3', ORACLE, 'list', directory);
+    for (const [name] of images) {
+      const view = await seeder.viewOf(name);
+      expect(view !== undefined, name).toBe(outcomes[name] === PUBLISHED);
+      if (view) await rebuildImage({ ...seeder, random }, view, join(directory, `${name}.view`));
+      if (view) await expectSame(join(directory, `${name}.view`), join(directory, `${name}.base`));
+    }
+    await rm(directory, { recursive: true });
+    return outcomes;
+  };
+
+  beforeAll(async () => {
+    root = await mkdtemp(join(tmpdir(), 'quarry-view-oracle-'));
+    seeder = createSeederWithViews(join(root, 'converting'));
+    const disk = diskBytes();
+    usual = [
+      ['raw', 'raw', disk],
+      ['odd-raw', 'raw', disk.subarray(0, 200_001)],
+      ['qcow2', 'qcow2', await convert(disk, 'qcow2')],
+      ['zlib', 'qcow2', await convert(disk, 'qcow2', '-c')],
+      ['zstd', 'qcow2', await convert(disk, 'qcow2', '-c', '-o', 'compression_type=zstd')],
+      ['version-2', 'qcow2', await convert(disk, 'qcow2', '-o', 'compat=0.10,cluster_size=512')],
+      ['vmdk', 'vmdk', await convert(disk, 'vmdk')],
+      ['stream', 'vmdk', await convert(disk, 'vmdk', '-o', 'subformat=streamOptimized')],
+      ['vdi', 'vdi', await convert(disk, 'vdi')],
+      ['vhdx', 'vhdx', await convert(disk, 'vhdx', '-o', 'block_size=1M')],
+    ];
+  });
+  afterAll(async () => {
+    await seeder.close();
+    expect(await readdir(root)).not.toContain('converting');
+    await rm(root, { recursive: true });
+  });
+
+  test('all usual images get the bytes of Nova, and no image with a damaged header gets other bytes', async () => {
+    const below = (limit: number): number => Buffer.from(random.bytes(4)).readUInt32LE() % limit;
+    const mutants = Array.from({ length: MUTANTS }, (_, index): Image => {
+      const [name, format, bytes] = usual[index % usual.length] as Image;
+      const [start = 0, length = 0] = HEADERS[format]?.[below(HEADERS[format].length)] ?? [0, 128];
+      const mutant = Buffer.from(bytes);
+      for (let count = 1 + below(2); count > 0; count -= 1)
+        mutant[start + below(length)] = below(2) ? 1 << below(8) : 0;
+      return [`${name}-${index}`, format, below(10) === 0 ? mutant.subarray(0, 1 + below(mutant.length)) : mutant];
+    });
+    const outcomes = await compare([...usual, ...mutants]);
+    expect(usual.filter(([name]) => outcomes[name] !== PUBLISHED).map(([name]) => outcomes[name])).toEqual([]);
+  });
+
+  test('an image that names another file, or that Nova would not take as it is, gets none', async () => {
+    const secret = join(root, 'secret');
+    await writeFile(secret, Buffer.alloc(MIB, 'secret'));
+    const [qcow2, vmdk, disk] = [bytesOf('qcow2'), bytesOf('vmdk'), bytesOf('raw')];
+    const descriptor = `# Disk DescriptorFile\nversion=1\nCID=1\ncreateType="monolithicFlat"\nRW 2048 FLAT "${secret}" 0\n`;
+    const withDataFile = await create('qcow2', '-o', `data_file=${join(root, 'data')}`);
+    const cases: readonly (readonly [reason: string, format: string, bytes: Buffer])[] = [
+      ['backing file', 'qcow2', await create('qcow2', '-b', secret, '-F', 'raw')],
+      ['external data file', 'qcow2', withDataFile],
+      ['names another file', 'qcow2', patched(withDataFile, 79, '\0')],
+      ['does not know', 'qcow2', await create('qcow2', '-o', 'extended_l2=on')],
+      ['encrypted', 'qcow2', patched(qcow2, 35, '\x01')],
+      ['version 1', 'qcow2', await create('qcow')],
+      ['both qcow2 and iso', 'qcow2', patched(qcow2, 32_769, 'CD001')],
+      ['partition table in its header', 'qcow2', patched(qcow2, 510, '\x55\xaa')],
+      ['qemu-img info failed', 'qcow2', patched(qcow2, 36, '\x7f\xff\xff\xff')],
+      ['content is qcow2', 'raw', qcow2],
+      ['content is raw', 'qcow2', disk],
+      ['content is raw', 'ami', disk],
+      ['content is vmdk', 'raw', Buffer.from(descriptor.padEnd(1024))],
+      ['content is parallels', 'raw', await create('parallels')],
+      ['format is qed', 'qed', await create('qed')],
+      ['format is vhd', 'vhd', await create('vpc')],
+      ['format is iso', 'iso', patched(disk, 32_769, 'CD001')],
+      ['names other files', 'vmdk', Buffer.from(descriptor.padEnd(1024))],
+      ['names other files', 'vmdk', patched(patched(vmdk, 12, '\0'.repeat(8)), 512, descriptor)],
+      ['parent file', 'vmdk', patched(patched(vmdk, 36, '\x01'), 2048, `parentFileNameHint="${secret}"`)],
+      ['type of VMDK', 'vmdk', patched(vmdk, vmdk.indexOf('monolithicSparse'), 'vmfs')],
+      ['looks like an image of the format qcow2', 'qcow2', await convert(qcow2, 'qcow2')],
+      ['looks like an image of the format iso', 'qcow2', await convert(patched(disk, 32_769, 'CD001'), 'qcow2')],
+      ['with its partition table', 'qcow2', await convert(patched(disk, 446, '\x01'), 'qcow2')],
+      ['would expand', 'qcow2', await makeBomb()],
+    ];
+    const outcomes = await compare(cases.map(([, format, bytes], index) => [`hostile-${index}`, format, bytes]));
+    expect(Object.values(outcomes)).toEqual(cases.map(([reason]) => expect.stringContaining(reason)));
+  });
+
+  /** All entries of the L2 table point to one cluster, and 16 entries of the L1 table to that table: 8 GiB of data. */
+  async function makeBomb(): Promise<Buffer> {
+    await run('qemu-img', 'create', '-f', 'qcow2', 'bomb', '8G');
+    await run('qemu-io', '-c', 'write -P 1 0 64k', 'bomb');
+    const bomb = await readFile(join(root, 'bomb'));
+    const l1 = bomb.readUInt32BE(44);
+    const l2 = bomb.readUInt32BE(l1 + 4);
+    const repeat = (at: number, count: number): Buffer =>
+      bomb.fill(Buffer.from(bomb.subarray(at, at + 8)), at, at + 8 * count);
+    repeat(l2, 8192);
+    return repeat(l1, 16);
+  }
+
+  test('a sparse disk of 50 GiB has its data at the right places, and needs room only for that data', async () => {
+    const offsets = [65_536, 17 * MIB, 20_000 * MIB, 51_200 * MIB - 65_536];
+    await run('qemu-img', 'create', '-f', 'qcow2', 'sparse', '50G');
+    await run('qemu-io', ...offsets.flatMap((at, index) => ['-c', `write -P ${index + 1} ${at} 64k`]), 'sparse');
+    seeder.limits.maxBytes = seeder.store.usage().storedBytes + 16 * MIB;
+    await seeder.seed('sparse', await readFile(join(root, 'sparse')), { format: 'qcow2' });
+    expect(await seeder.outcome('sparse')).toBe(PUBLISHED);
+    const view = (await seeder.viewOf('sparse')) as Manifest;
+    const found: (readonly number[])[] = [];
+    await sendImage(seeder, view, {
+      onData: async (bytes, at) => void found.push([at, bytes.length, ...new Set(bytes)]),
+    });
+    expect([view.imageBytes, found]).toEqual([51_200 * MIB, offsets.map((at, index) => [at, 65_536, index + 1])]);
+  });
+});

@@ -1,0 +1,61 @@
+// A real seeder makes the guest views of the images that it has from before an upgrade.
+import { execFile } from 'node:child_process';
+import { mkdir, readdir, rm, utimes, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { createSeededRandom } from '@quarry/runtime';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { confirmGone, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
+import { describeWith } from '../setup/describe-with.ts';
+import { createCluster } from './support/cluster.ts';
+import type { Cluster, Member } from './support/cluster.ts';
+
+const DISK_BYTES = 2 ** 20;
+
+describeWith(['qemu-utils'], 'a seeder that watches a compressed image', () => {
+  let cluster: Cluster;
+  const at = (...names: string[]): string => join(cluster.root, ...names);
+  const start = (...flags: string[]): Promise<Member> =>
+    cluster.startSeeder([], ['--origin', 'directory', '--origin-path', at('images'), '--watch', '1s', ...flags]);
+  const presentBytes = async ({ client }: Member): Promise<number> =>
+    (await client.call(showStatus)).store.presentBytes;
+  const seeded = async ({ client }: Member): Promise<number> =>
+    (await client.call(showWatch, { limit: 0 })).counts.seeded;
+
+  beforeAll(async () => {
+    cluster = await createCluster();
+    await mkdir(at('images'));
+    await writeFile(at('disk'), Buffer.from(createSeededRandom(1).bytes(DISK_BYTES / 2)).toString('hex'));
+    await promisify(execFile)('qemu-img', [
+      'convert',
+      '-c',
+      '-f',
+      'raw',
+      '-O',
+      'qcow2',
+      at('disk'),
+      at('images', 'a.img'),
+    ]);
+    await utimes(at('images', 'a.img'), 1e9, 1e9); // a new file could be incomplete
+  });
+  afterAll(() => cluster.stop());
+
+  test('makes its view from the store after a restart, and deletes it with the image', async () => {
+    const earlier = await start('--guest-views', 'false');
+    await expect.poll(() => seeded(earlier)).toBe(1);
+    const imageBytes = await presentBytes(earlier);
+    await earlier.kill('SIGTERM');
+    await mkdir(at('seeder', 'converting'));
+    await writeFile(at('seeder', 'converting', 'image'), 'left by a crash');
+
+    const seeder = await start();
+    await expect.poll(() => presentBytes(seeder)).toBe(imageBytes + DISK_BYTES);
+    await expect.poll(() => readdir(seeder.directory)).not.toContain('converting');
+    expect((await seeder.client.call(showWatch, { limit: 0 })).readBytes).toBe(0);
+
+    await rm(at('images', 'a.img'));
+    await seeder.client.call(confirmGone);
+    await expect.poll(() => presentBytes(seeder)).toBe(0);
+  });
+});
