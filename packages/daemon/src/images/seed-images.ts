@@ -1,4 +1,4 @@
-import { imageRef } from '@quarry/content';
+import { imageRef, isGuestView } from '@quarry/content';
 import type {
   Domain,
   EncodingChoice,
@@ -14,6 +14,7 @@ import type { Compute, IngestDeps, IngestReport } from '@quarry/image';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
 import type { OriginReadProgress, Progressing, SeedReport } from '../common/call-types.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import type { ImageLabels } from './image-names.ts';
 import type { ViewMaker } from './view-maker/view-maker.ts';
@@ -82,7 +83,7 @@ export function createSeeding(deps: SeedDeps) {
     seeded.set(ref, {
       source,
       manifest: manifest.id,
-      lease: leaseSeeded(deps, image.ref, manifest, async () => image),
+      lease: leaseSeeded(deps, image.ref, manifest, image),
       packs,
       losses: again?.losses ?? 0,
       isLost: false,
@@ -197,6 +198,8 @@ export async function readImage(
 ): Promise<{ readonly manifest: Manifest; readonly report: IngestReport }> {
   const { originReads, metrics, encoding } = deps;
   const { signal, pace, onProgress, confirm, discardOnFailure = false } = options;
+  if (isGuestView(image.ref))
+    throw new DaemonError('DAEMON_BAD_REQUEST', `the name ${image.ref} is reserved for a guest view. Rename the image`);
   const pool = deps.compute.blocks.openPool();
   const { bytes, skipped } = await openSparse(origin, image, { signal, pool });
   const read = { image: image.ref, doneBytes: 0, totalBytes: image.imageBytes };

@@ -37,9 +37,9 @@ export interface SeedKeeper {
   adopt(image: OriginImage): Promise<boolean>;
   /**
    * Like `adopt`, for an image that was seeded before, by its id alone. Answers from memory if the image is kept
-   * already.
+   * already. A missing guest view is made only with `listed`.
    */
-  keep(ref: ImageRef): Promise<boolean>;
+  keep(ref: ImageRef, listed?: OriginImage): Promise<boolean>;
   /** Allows the image to be evicted. */
   letGo(ref: ImageRef): void;
   /**
@@ -71,16 +71,17 @@ interface KeptImage {
   readonly manifest: ManifestId;
   readonly lease: PackLease;
   readonly packs: readonly PackId[];
+  readonly isDescribed: boolean;
   isWhole: boolean;
 }
 
 export function createSeedKeeper(deps: SeedKeeperDeps): SeedKeeper {
   const { store, catalog, signer, origin, images, rate } = deps;
   const kept = new Map<ImageRef, KeptImage>();
-  const hold = (ref: ImageRef, manifest: Manifest, image?: OriginImage): void => {
+  const hold = (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): void => {
     const earlier = kept.get(ref);
-    const lease = leaseSeeded(deps, ref, manifest, async (waiting) => image ?? (await origin.describe(ref, waiting)));
-    kept.set(ref, { manifest: manifest.id, lease, packs: manifest.packs, isWhole: true });
+    const lease = leaseSeeded(deps, ref, manifest, image);
+    kept.set(ref, { manifest: manifest.id, lease, packs: manifest.packs, isWhole: true, isDescribed: !!image });
     earlier?.lease.release();
   };
   const release = (ref: ImageRef): void => {
@@ -100,12 +101,12 @@ export function createSeedKeeper(deps: SeedKeeperDeps): SeedKeeper {
     const records = await catalog.findRecords(ref);
     return records.find(({ publisher }) => Buffer.compare(publisher, signer.publicKey) === 0);
   };
-  const keepRecord = async (record: ImageRecord): Promise<boolean> => {
+  const keepRecord = async (record: ImageRecord, image: OriginImage | undefined): Promise<boolean> => {
     const manifest = await catalog.findManifest(record.manifest);
     if (!manifest) return false;
     const lease = store.lease(manifest.packs); // before looking: what is looked at stays
     const isWhole = manifest.packs.every((pack) => isFull(store.present(pack)));
-    if (isWhole) hold(record.ref, manifest);
+    if (isWhole) hold(record.ref, manifest, image);
     lease.release();
     return isWhole;
   };
@@ -138,12 +139,13 @@ export function createSeedKeeper(deps: SeedKeeperDeps): SeedKeeper {
   return {
     async adopt(image) {
       const record = await ownRecord(image.ref);
-      return record !== undefined && isSame(record, image) && (await keepRecord(record));
+      return record !== undefined && isSame(record, image) && (await keepRecord(record, image));
     },
-    async keep(ref) {
-      if (kept.get(ref)?.isWhole) return true;
+    async keep(ref, listed) {
+      const known = kept.get(ref);
+      if (known?.isWhole && (known.isDescribed || !listed)) return true;
       const record = await ownRecord(ref);
-      return record !== undefined && (await keepRecord(record));
+      return record !== undefined && (await keepRecord(record, listed));
     },
     letGo: release,
     async seed(image, { signal, onRead }) {

@@ -232,11 +232,11 @@ async function passOnce(watch: Watch, isForced: boolean, isGoneConfirmed: boolea
 }
 
 /** Keeps the images that a rule selects, and queues them again if chunks are missing. Others may be evicted. */
-async function holdTaken({ deps: { book, keeper, clock }, closing }: Watch): Promise<void> {
+async function holdTaken({ deps: { book, keeper, clock }, closing, listed }: Watch): Promise<void> {
   for (const { ref, stage } of book.images()) {
     closing.signal.throwIfAborted();
     if (stage === 'skipped') keeper.letGo(ref);
-    else if (stage === 'seeded' && !(await keeper.keep(ref))) book.lost(ref, clock.wallMs());
+    else if (stage === 'seeded' && !(await keeper.keep(ref, listed.get(ref)))) book.lost(ref, clock.wallMs());
   }
 }
 

@@ -6,7 +6,7 @@ import { countChunks, guestViewRef, imageOfGuestView, limits, possibleViewRef, v
 import type { ImageRecord, ImageRef, Manifest, OriginImage, PackLease } from '@quarry/content';
 import { isAllPresent } from '@quarry/image';
 import { createSemaphore, errorCode, messageOf } from '@quarry/runtime';
-import type { Abortable, Lifecycle, Semaphore } from '@quarry/runtime';
+import type { Lifecycle, Semaphore } from '@quarry/runtime';
 import { isTimeout, within } from '../../common/waiting.ts';
 import { isOfImage } from '../image-lifecycle.ts';
 import type { ImageLifecycle } from '../image-lifecycle.ts';
@@ -17,9 +17,10 @@ import type { MakeViewDeps } from './make-view.ts';
 
 export interface ViewMaker {
   /**
-   * Keeps a view of a seeded image until the lease is released. `describe` is only called if the view must be made.
+   * Keeps a view of a seeded image until the lease is released. A missing view is made as soon as a call gives `image`,
+   * which has the declared format.
    */
-  keep(ref: ImageRef, manifest: Manifest, describe: (waiting: Abortable) => Promise<OriginImage>): PackLease;
+  keep(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackLease;
   /**
    * Deletes views, the largest first, until an image of this size fits into the store. They are made again when there is
    * room. If the image would not fit without them, they stay. Resolves to an upper bound of the space that views take.
@@ -36,7 +37,7 @@ interface Kept {
   readonly ref: ImageRef;
   readonly source: Manifest;
   readonly ending: AbortController;
-  describe: Parameters<ViewMaker['keep']>[2];
+  image: OriginImage | undefined;
   leases: number;
   /** Undefined while the view is missing or incomplete. */
   view?: Manifest | undefined;
@@ -70,7 +71,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
     kept.cancelRetry = undefined;
     const { signal } = kept.ending;
     const providing = provide(deps, kept, turns).then(
-      (view) => signal.aborted || hold(kept, view),
+      (view) => !signal.aborted && view && hold(kept, view),
       (error: unknown) => !signal.aborted && report(deps, kept, error) && retry(kept),
     );
     background(providing.then(() => forgetStale(deps, kept.ref))); // the image may have been deleted meanwhile
@@ -111,16 +112,17 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
   });
 
   return {
-    keep(ref, source, describe) {
+    keep(ref, source, image) {
       // Nova names the snapshot of a shelved instance like this. A prepared disk needs only the view of its original.
       if (lifecycle.signal.aborted || deps.labels.of(ref).name.endsWith('-shelved')) return { release() {} };
       const earlier = all.get(ref);
       if (earlier && earlier.source.id !== source.id) end(earlier);
-      const kept = all.get(ref) ?? { ref, source, describe, ending: new AbortController(), leases: 0, setbacks: 0 };
+      const kept = all.get(ref) ?? { ref, source, image, ending: new AbortController(), leases: 0, setbacks: 0 };
       all.set(ref, kept);
-      kept.describe = describe;
+      const isDue = kept !== earlier || kept.cancelRetry || (image && !kept.image);
+      kept.image = image ?? kept.image;
       kept.leases += 1;
-      if (kept !== earlier || kept.cancelRetry) begin(kept);
+      if (isDue) begin(kept);
       return {
         release() {
           kept.leases -= 1;
@@ -146,10 +148,10 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
   };
 }
 
-/** Finds the complete view of an image, or makes it. Resolves to undefined if the image is no longer in the catalog. */
+/** Finds the complete view of an image, or makes it. Resolves to undefined if the image is gone or not described. */
 async function provide(deps: ViewMakerDeps, kept: Kept, turns: Semaphore): Promise<Manifest | undefined> {
   const { store, catalog, clock, logger } = deps;
-  const { ref, source } = kept;
+  const { ref, source, image } = kept;
   const { signal } = kept.ending;
   const record = await findOwn(deps, ref);
   if (record?.manifest !== source.id) return undefined;
@@ -159,10 +161,11 @@ async function provide(deps: ViewMakerDeps, kept: Kept, turns: Semaphore): Promi
   const known = await findOwn(deps, viewRef);
   const found = known && isViewOf(record, known) ? await catalog.findManifest(known.manifest, { signal }) : undefined;
   if (found && isAllPresent(store, found, { from: 0, to: found.imageBytes })) return found;
+  if (!image) return undefined;
+  if (!isOfImage(image)(record)) throw refusal('the origin has another image with this id now');
+  const { format, imageBytes } = image;
   return await turns.run(
     async () => {
-      const { format, hash, imageBytes } = await kept.describe({ signal });
-      if (!isOfImage({ hash, imageBytes })(record)) throw refusal('the origin has another image with this id now');
       const begunMs = clock.now();
       const view = await within(clock, MIN_TIMEOUT_MS + imageBytes / 1024, signal, (waiting) =>
         makeView(deps, { key, manifest: source, format }, waiting),

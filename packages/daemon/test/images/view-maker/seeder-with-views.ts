@@ -80,7 +80,7 @@ export function createSeederWithViews(directory: string): SeederWithViews {
         bytes: streamOf(bytes),
       });
       const image: OriginImage = { ref, name, imageBytes, hash, format, version: '' };
-      const leases = [store.lease(manifest.packs), maker.keep(ref, manifest, async () => image)];
+      const leases = [store.lease(manifest.packs), maker.keep(ref, manifest, image)];
       return { manifest, release: () => leases.forEach((lease) => void lease.release()) };
     },
     async outcome(name) {
