@@ -1,4 +1,4 @@
-import { guestViewRef, imageKeyOf, possibleViewKey, publicDomain } from '@quarry/content';
+import { guestViewRef, imageKeyOf, possibleViewKey, publicDomain, viewedImageKey } from '@quarry/content';
 import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage, Signer } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
 import type { Abortable, Waiting } from '@quarry/runtime';
@@ -196,8 +196,8 @@ export async function findGuestViewOf(
   const { found, described, reason } = await findImage({ ...deps, trust: withOwnTrust(deps, ref) }, ref, options);
   if (reason && !described) throw reason;
   const image = described?.hash ? described : found?.record;
-  const key = image && imageKeyOf(image);
-  return key && (await findGuestView(deps, { ...key, domain: image.domain }, options));
+  const key = (image && imageKeyOf(image)) ?? (found && viewedImageKey(found.record));
+  return key && (await findGuestView(deps, { ...key, domain: image?.domain }, options));
 }
 
 /** Describes a guest view for `Download.open`, which also needs `find: async () => view`. */
