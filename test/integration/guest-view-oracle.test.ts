@@ -142,7 +142,7 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
     const secret = join(root, 'secret');
     await writeFile(secret, Buffer.alloc(MIB, 'secret'));
     const [qcow2, vmdk, disk] = [bytesOf('qcow2'), bytesOf('vmdk'), bytesOf('raw')];
-    const descriptor = `# Disk DescriptorFile\nversion=1\nCID=1\ncreateType="monolithicFlat"\nRW 2048 FLAT "${secret}" 0\n`;
+    const descriptor = `version=1\nCID=1\ncreateType="monolithicFlat"\nRW 2048 FLAT "${secret}" 0\n`;
     const withDataFile = await create('qcow2', '-o', `data_file=${join(root, 'data')}`);
     const cases: readonly (readonly [reason: string, format: string, bytes: Buffer])[] = [
       ['backing file', 'qcow2', await create('qcow2', '-b', secret, '-F', 'raw')],

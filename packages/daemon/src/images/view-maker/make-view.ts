@@ -80,7 +80,7 @@ async function requireRoom(
   { temporaryBytes, storedBytes }: Record<'temporaryBytes' | 'storedBytes', number>,
 ): Promise<void> {
   if ((await freeBytes(temporaryBytes)) >= storedBytes) return;
-  const message = `the store or its disk has no room for ${formatBytes(temporaryBytes)}. Raise store.maxBytes, or free some space`;
+  const message = `the store has no room for ${formatBytes(temporaryBytes)}. Raise store.maxBytes, or free disk space`;
   throw new DaemonError('DAEMON_NO_ROOM', message);
 }
 

@@ -22,8 +22,8 @@ export interface ViewMaker {
    */
   keep(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackLease;
   /**
-   * Deletes views, the largest first, until an image of this size fits into the store. They are made again when there is
-   * room. If the image would not fit without them, they stay. Resolves to an upper bound of the space that views take.
+   * Deletes views, the largest first, until an image of this size fits into the store. They are made again when there
+   * is room. If the image would not fit without them, they stay. Resolves to an upper bound of the space of views.
    */
   giveWay(imageBytes: number): Promise<number>;
 }

@@ -154,7 +154,8 @@ test.runIf(process.platform === 'linux')(
   'a qemu-img that hangs is ended. It has limits, private files and no secrets',
   async () => {
     const [program, notes] = [join(root, 'qemu-img'), join(root, 'notes')];
-    const script = `[ "$1" = --version ] && exit; echo $(ulimit -t) $(ulimit -v) "<$OS_PASSWORD>" > ${notes}; exec sleep 600`;
+    const note = `echo $(ulimit -t) $(ulimit -v) "<$OS_PASSWORD>" > ${notes}`;
+    const script = `[ "$1" = --version ] && exit; ${note}; exec sleep 600`;
     await writeFile(program, `#!/bin/sh\n${script}\n`, { mode: 0o700 });
     vi.stubEnv('PATH', `${root}:${process.env.PATH}`);
     vi.stubEnv('OS_PASSWORD', 'secret');
