@@ -1,7 +1,8 @@
 // Random sequences of actions and faults. After each step, the hosts must have the files that Nova alone would make.
 //
-//   QUARRY_ORACLE_SEED=1 QUARRY_ORACLE_SEQUENCES=200 npm test -- nova-oracle
+//   QUARRY_ORACLE_SEED=1 QUARRY_ORACLE_SEQUENCES=200 QUARRY_ORACLE_MODE=lazy npm test -- nova-oracle
 //
+// The modes are the values of `unshelve.baseFiles`. Without QUARRY_ORACLE_MODE, each of them plays its sequences.
 // Each sequence has its own seed: the first one has QUARRY_ORACLE_SEED, and the others count up from there.
 import { createHash } from 'node:crypto';
 import { join } from 'node:path';
@@ -13,23 +14,36 @@ import { drawSteps } from '../oracle/draw-steps.ts';
 import type { Step } from '../oracle/model.ts';
 import { playStep } from '../oracle/play-step.ts';
 import type { Tally } from '../oracle/play-step.ts';
-import { createPlainHosts, createQuarryHosts } from '../oracle/start-hosts.ts';
+import { createPlainHosts, createQuarryHost, MODES } from '../oracle/start-hosts.ts';
+import type { Mode } from '../oracle/start-hosts.ts';
 import { startNovaCompute } from '../oracle/start-nova-compute.ts';
+import { startSeeder } from '../oracle/start-seeder.ts';
 import { startServersApi } from '../oracle/start-servers-api.ts';
 import { World } from '../oracle/world.ts';
 import type { Site } from '../oracle/world.ts';
+import { describeIf } from '../setup/describe-with.ts';
 import { createCluster } from './support/cluster.ts';
+import { createFuseHost, missingForFuse } from './support/fuse-host.ts';
+import type { FuseHost } from './support/fuse-host.ts';
 
-const USUAL_SEQUENCES = 6;
-const firstSeed = Number(process.env.QUARRY_ORACLE_SEED ?? 1);
-const sequences = Number(process.env.QUARRY_ORACLE_SEQUENCES ?? USUAL_SEQUENCES);
-const seeds = Array.from({ length: sequences }, (_, index) => firstSeed + index);
+/** The seeds of a run without variables. */
+const USUAL_SEEDS: Record<Mode, readonly number[]> = { off: [1, 2, 3, 4, 5, 6], whole: [8, 9, 21], lazy: [1, 18, 22] };
+const { QUARRY_ORACLE_MODE: chosenMode, QUARRY_ORACLE_SEED: first, QUARRY_ORACLE_SEQUENCES: count } = process.env;
+const modes = MODES.filter((mode) => mode === (chosenMode ?? mode));
+if (modes.length === 0) throw new Error(`QUARRY_ORACLE_MODE must be one of ${MODES.join(', ')}`);
+const seedsOf = (mode: Mode): readonly number[] =>
+  first === undefined && count === undefined
+    ? USUAL_SEEDS[mode]
+    : Array.from({ length: Number(count ?? USUAL_SEEDS[mode].length) }, (_, index) => Number(first ?? 1) + index);
 /** Nova alone plays every n-th sequence, which checks the model. It also plays each sequence that fails with Quarry. */
 const NOVA_ALONE_EVERY = 5;
 /** A sequence uses one core. Runs with at least this number of sequences play two at a time. */
 const MIN_FOR_TWO_SITES = 12;
 
-const newTally = (): Tally => ({ steps: 0, faults: 0, repeated: 0, unshelves: 0, prepared: 0 });
+const newTally = (): Tally => {
+  const placed = { prepared: 0, whole: 0, lazy: 0 };
+  return { steps: 0, faults: 0, repeated: 0, unshelves: 0, ...placed, links: 0, refused: 0 };
+};
 
 /** Returns the first difference from the model and the steps that led to it. Undefined if there is no difference. */
 async function findDifference(site: Site, steps: readonly Step[], tally: Tally): Promise<string | undefined> {
@@ -40,6 +54,7 @@ async function findDifference(site: Site, steps: readonly Step[], tally: Tally):
       played.push(`  ${played.length + 1}. ${JSON.stringify(step).replaceAll('"', '')}`);
       await playStep(world, step, tally);
     }
+    tally.links += await world.check();
     return undefined;
   } catch (error) {
     return [`step ${played.length}: ${messageOf(error)}`, ...played].join('\n');
@@ -50,61 +65,98 @@ async function findDifference(site: Site, steps: readonly Step[], tally: Tally):
 
 test('a seed gives the same steps on every machine', () => {
   const steps = JSON.stringify([1, 2, 3].map(drawSteps));
-  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('7106cbfbc937a463');
+  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('0a59b624b22c0fe3');
 });
 
-/** Plays these sequences one after the other, with services of their own. */
-function playSequences(ownSeeds: readonly number[], tally: Tally): void {
+/** Returns a function that registers a service, which stops after the current suite. */
+function stoppedAfterAll(): <Service extends { stop(): Promise<void> }>(service: Service) => Service {
   const stops: (() => Promise<void>)[] = [];
-  const started = <Service extends { stop(): Promise<void> }>(service: Service): Service => {
-    stops.unshift(() => service.stop());
-    return service;
-  };
-  let withQuarry: Site;
-  let novaAlone: Site;
-
-  beforeAll(async () => {
-    const cluster = started(await createCluster());
-    const nova = started(startNovaCompute(cluster.root));
-    const cloud = started(await startCloud({ dir: cluster.root }));
-    const api = started(await startServersApi([cloud.alice, cloud.bob]));
-    const services = { cloud, nova, api, scratch: join(cluster.root, 'scratch') };
-    novaAlone = { ...services, hosts: await createPlainHosts(cluster, cloud.glance.url) };
-    withQuarry = { ...services, hosts: await createQuarryHosts(cluster, cloud.glance.url, api.url) };
-    for (const host of withQuarry.hosts) await started(host).start();
-  });
-
   afterAll(async () => {
     for (const stop of stops) await stop();
   });
+  return (service) => {
+    stops.unshift(() => service.stop());
+    return service;
+  };
+}
 
-  test.for(ownSeeds)('seed %i leaves the disks that Nova alone makes', { concurrent: false }, async (seed) => {
-    const steps = drawSteps(seed);
-    const difference = await findDifference(withQuarry, steps, tally);
-    if (difference === undefined && seed % NOVA_ALONE_EVERY !== 0) return;
-    // Nova alone gets no faults, because it would start the old disk that a failed unshelve has left.
-    const withoutFaults = steps.map((step) => ({ ...step, fault: undefined }));
-    const ofModel = await findDifference(novaAlone, withoutFaults, newTally());
-    const repeat = `Repeat it: QUARRY_ORACLE_SEED=${seed} QUARRY_ORACLE_SEQUENCES=1 npm test -- nova-oracle`;
-    if (ofModel !== undefined) throw new Error(`The model differs from Nova alone in ${ofModel}\n${repeat}`);
-    if (difference !== undefined) throw new Error(`Quarry differs from Nova alone in ${difference}\n${repeat}`);
+/** Plays the sequences of one site one after the other, with services of their own. */
+function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, Tally>): void {
+  const started = stoppedAfterAll();
+  let novaAlone: Site;
+  let fuse: FuseHost | undefined;
+
+  beforeAll(async () => {
+    const cluster = started(await createCluster());
+    fuse = modes.includes('lazy') && missingForFuse.length === 0 ? await createFuseHost() : undefined;
+    started({ stop: async () => await fuse?.close() });
+    const mounts = fuse ?? { prefix: [], path: (inside: string) => inside };
+    const nova = started(startNovaCompute(cluster.root, mounts));
+    const cloud = started(await startCloud({ dir: cluster.root }));
+    const api = started(await startServersApi([cloud.alice, cloud.bob]));
+    const hosts = await createPlainHosts(cluster, cloud.glance.url);
+    novaAlone = { cloud, nova, api, mounts, hosts, scratch: join(cluster.root, 'scratch') };
   });
+
+  const playMode = (mode: Mode): void => {
+    const startedInMode = stoppedAfterAll();
+    let withQuarry: Site;
+
+    beforeAll(async () => {
+      const { cloud, api } = novaAlone;
+      const cluster = startedInMode(await createCluster());
+      const seeder = await startSeeder(cluster, cloud);
+      const options = { mode, glanceUrl: cloud.glance.url, novaUrl: api.url, seeder, fuse };
+      const create = async (name: string) => startedInMode(await createQuarryHost(cluster, name, options));
+      withQuarry = { ...novaAlone, seeder, hosts: [await create('host-0'), await create('host-1')] };
+      await Promise.all(withQuarry.hosts.map((host) => host.start()));
+    });
+
+    const seeds = seedsOf(mode).filter((_, index) => isOwn(index));
+    test.for(seeds)('seed %i leaves the disks that Nova alone makes', { concurrent: false }, async (seed) => {
+      const steps = drawSteps(seed);
+      const difference = await findDifference(withQuarry, steps, tallies[mode]);
+      if (difference === undefined && seed % NOVA_ALONE_EVERY !== 0) return;
+      // Nova alone gets no faults, because it would start the old disk that a failed unshelve has left.
+      const withoutFaults = steps.map((step) => ({ ...step, fault: undefined }));
+      const ofModel = await findDifference(novaAlone, withoutFaults, newTally());
+      const variables = `QUARRY_ORACLE_MODE=${mode} QUARRY_ORACLE_SEED=${seed} QUARRY_ORACLE_SEQUENCES=1`;
+      const repeat = `Repeat it: ${variables} npm test -- nova-oracle`;
+      if (ofModel !== undefined) throw new Error(`The model differs from Nova alone in ${ofModel}\n${repeat}`);
+      if (difference !== undefined) throw new Error(`Quarry differs from Nova alone in ${difference}\n${repeat}`);
+    });
+  };
+  for (const mode of modes) describeMode(mode, () => playMode(mode));
+}
+
+function describeMode(mode: Mode, suite: () => void): void {
+  describe(`mode ${mode}`, { concurrent: false }, () =>
+    describeIf(mode === 'lazy' ? missingForFuse : [], 'with Quarry', suite),
+  );
 }
 
 describeWithOpenStack('random actions and faults', () => {
-  const tally = newTally();
-  const sites = sequences < MIN_FOR_TWO_SITES ? [0] : [0, 1];
+  const tallies = { off: newTally(), whole: newTally(), lazy: newTally() };
+  const sites = Number(count ?? 0) < MIN_FOR_TWO_SITES ? [0] : [0, 1];
 
-  for (const site of sites) {
-    const ownSeeds = seeds.filter((_, index) => index % sites.length === site);
-    describe(`site ${site}`, { concurrent: true }, () => playSequences(ownSeeds, tally));
-  }
+  for (const site of sites)
+    describe(`site ${site}`, { concurrent: true }, () =>
+      playSequences((index) => index % sites.length === site, tallies),
+    );
 
   // Quarry may decline a disk, for example if the original image was deleted. So a single sequence may prepare none.
-  test('include faults, and disks that Quarry has prepared', () => {
-    process.stdout.write(`${sequences} sequences from seed ${firstSeed}: ${JSON.stringify(tally)}\n`);
-    if (sequences < USUAL_SEQUENCES) return;
-    expect(tally.faults).toBeGreaterThan(0);
-    expect(tally.prepared).toBeGreaterThan(tally.unshelves / 4);
-  });
+  for (const mode of modes)
+    describeMode(mode, () => {
+      test('the sequences include faults, and disks and base files that Quarry has placed', () => {
+        const [seeds, tally] = [seedsOf(mode), tallies[mode]];
+        process.stdout.write(`${mode}, ${seeds.length} sequences from seed ${seeds[0]}: ${JSON.stringify(tally)}\n`);
+        if (seeds !== USUAL_SEEDS[mode] && seeds.length < MIN_FOR_TWO_SITES) return;
+        expect(tally.faults).toBeGreaterThan(0);
+        expect(tally.refused).toBeGreaterThan(0);
+        expect(tally.prepared).toBeGreaterThan(tally.unshelves / 4);
+        if (mode === 'off') expect(tally.whole).toBe(0);
+        else expect(tally[mode]).toBeGreaterThan(seeds.length / 2);
+        if (mode !== 'lazy') expect(tally.lazy + tally.links).toBe(0);
+      });
+    });
 });

@@ -1,11 +1,11 @@
 // Reads, writes and compares the files in Nova's `instances_path`. Only QEMU's tools interpret the data of a disk.
 import { createHash } from 'node:crypto';
-import { open, readdir, readFile, rm, writeFile, copyFile, mkdir } from 'node:fs/promises';
+import { lstat, open, readdir, readFile, rm, writeFile, copyFile, mkdir } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { errorCode } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
 import { bytesOf, bytesOfExtent } from './model.ts';
-import type { Content, Extent } from './model.ts';
+import type { Content, Extent, Format, Image } from './model.ts';
 
 export function pathInBase(instancesPath: string, image: string): string {
   return join(instancesPath, '_base', createHash('sha1').update(image).digest('hex'));
@@ -19,20 +19,58 @@ export async function readBackingFile(path: string): Promise<string> {
   return offset === 0 ? '' : buffer.toString('utf8', offset, offset + buffer.readUInt32BE(16));
 }
 
+/** The mount namespace in which Nova and QEMU see lazy files. */
+export interface Mounts {
+  /** Words before a command that runs there. */
+  readonly prefix: readonly string[];
+  /** The path under which this process sees a path of the namespace. */
+  path(inside: string): string;
+}
+
+interface Workplace {
+  readonly mounts: Mounts;
+  /** Path for temporary files. */
+  readonly scratch: string;
+}
+
+/** Whether this name is a symbolic link, a regular file, or missing. Does not follow the link. */
+export async function kindOf(path: string): Promise<'link' | 'file' | undefined> {
+  const found = await lstat(path).catch(ignoreMissing);
+  return found && (found.isSymbolicLink() ? 'link' : 'file');
+}
+
+function ignoreMissing(error: unknown): undefined {
+  if (errorCode(error) !== 'ENOENT') throw error;
+}
+
+/** The `disk_format` that the user declares. */
+export function diskFormatOf(format: Format): string {
+  return format === 'raw' || format === 'qcow2-as-raw' ? 'raw' : 'qcow2';
+}
+
 /** Returns the bytes of an image file with this content. `scratch` is a path for temporary files. */
-export async function encodeImage(content: Content, format: 'raw' | 'qcow2', scratch: string): Promise<Buffer> {
-  if (format === 'raw') return bytesOf(content);
-  await writeFile(`${scratch}.raw`, bytesOf(content));
-  await runToEnd(['qemu-img', 'convert', '-f', 'raw', '-O', 'qcow2', `${scratch}.raw`, scratch]);
-  return await readFile(scratch);
+export async function encodeImage(content: Content, format: Format, scratch: string): Promise<Buffer> {
+  if (format === 'raw' || format === 'raw-as-qcow2') return bytesOf(content);
+  // The guest of a nested image would see a qcow2 file.
+  await writeFile(
+    `${scratch}.raw`,
+    format === 'nested' ? await encodeImage(content, 'qcow2', scratch) : bytesOf(content),
+  );
+  const options = format === 'compressed' ? ['-c'] : [];
+  await runToEnd(['qemu-img', 'convert', ...options, '-f', 'raw', '-O', 'qcow2', `${scratch}.raw`, scratch]);
+  if (format === 'backed')
+    await runToEnd(['qemu-img', 'rebase', '-u', '-f', 'qcow2', '-F', 'raw', '-b', '/etc/passwd', scratch]);
+  const bytes = await readFile(scratch);
+  if (format === 'data-file') bytes[79] = 0b100; // the incompatible feature "external data file"
+  return bytes;
 }
 
 /** Writes to a disk as its guest does. */
-export async function writeAsGuest(disk: string, extent: Extent, scratch: string): Promise<void> {
+export async function writeAsGuest(disk: string, extent: Extent, { scratch, mounts }: Workplace): Promise<void> {
   await writeFile(scratch, bytesOfExtent(extent));
   const source = extent.pattern === 0 ? '-z' : `-s ${scratch}`;
   const write = `write ${source} ${extent.offset} ${extent.bytes}`;
-  await runToEnd(['qemu-io', '-f', 'qcow2', '-t', 'unsafe', '-c', write, disk]);
+  await runToEnd([...mounts.prefix, 'qemu-io', '-f', 'qcow2', '-t', 'unsafe', '-c', write, disk]);
 }
 
 /**
@@ -50,28 +88,43 @@ export async function copyDisk(source: string, target: string): Promise<void> {
 }
 
 /** Throws unless a guest reads this content from the qcow2 file. */
-export async function checkQcow2(what: string, path: string, content: Content, scratch: string): Promise<void> {
+export async function checkQcow2(
+  what: string,
+  path: string,
+  content: Content,
+  { scratch, mounts }: Workplace,
+): Promise<void> {
   await rm(scratch, { force: true }); // ext4 syncs a file that is truncated and written again
-  await runToEnd(['qemu-img', 'convert', '-f', 'qcow2', '-O', 'raw', path, scratch]);
+  await runToEnd([...mounts.prefix, 'qemu-img', 'convert', '-f', 'qcow2', '-O', 'raw', path, scratch]);
   checkBytes(what, await readFile(scratch), content);
 }
 
-/** Throws unless each file in `_base` that Nova would use has the content of the image that its name stands for. */
+/**
+ * Throws unless each file in `_base` that Nova would use has the content of the image that its name stands for. Returns
+ * the number of links that it has read through.
+ */
 export async function checkBase(
   instancesPath: string,
-  images: ReadonlyMap<string, { readonly label: string; readonly content: Content }>,
-): Promise<void> {
+  images: ReadonlyMap<string, Image & { readonly label: string }>,
+  { mounts, staysLazy }: { readonly mounts: Mounts; readonly staysLazy: boolean },
+): Promise<number> {
   const byPath = new Map([...images].map(([id, image]) => [pathInBase(instancesPath, id), image]));
   const directory = join(instancesPath, '_base');
+  let links = 0;
   for (const name of (await readdir(directory)).filter((each) => /^[0-9a-f]{40}$/.test(each))) {
     const path = join(directory, name);
     const image = byPath.get(path);
     if (!image) throw new Error(`${path} has the name of no image`);
-    const bytes = await readFile(path).catch((error: unknown) => {
-      if (errorCode(error) !== 'ENOENT') throw error; // Quarry may remove its own files at any time
-    });
-    if (bytes) checkBytes(`${image.label} in ${basename(instancesPath)}/_base`, bytes, image.content);
+    const what = `${image.label} in ${basename(instancesPath)}/_base`;
+    if (image.isRefused) throw new Error(`there is ${what}, although Nova refuses it`);
+    const isLink = (await kindOf(path)) === 'link';
+    if (isLink && staysLazy) continue;
+    const bytes = await readFile(mounts.path(path)).catch(ignoreMissing); // Quarry may remove its own files at any time
+    if (!bytes && (await kindOf(path)) === 'link') throw new Error(`${what} is a link to nothing`);
+    if (bytes) checkBytes(what, bytes, image.content);
+    if (isLink) links += 1;
   }
+  return links;
 }
 
 const rendered = new WeakMap<Content, Buffer>();

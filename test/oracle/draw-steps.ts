@@ -1,11 +1,11 @@
 // Draws the sequence of a seed. It depends only on the seed and the model, never on what happens during a run.
 import { createDraws } from '../corpus/draws.ts';
 import type { Draws } from '../corpus/draws.ts';
-import { applyStep, emptyModel, itemOf, MIB } from './model.ts';
+import { applyStep, emptyModel, itemOf, MIB, REFUSED_FORMATS, USUAL_FORMATS } from './model.ts';
 import type { Claims, Content, Extent, Fault, HostIndex, Instance, Model, Project, Step } from './model.ts';
 
 /** A sequence ends with the first action that reaches this number of steps. Shelved instances are then unshelved. */
-const STEPS = 14;
+const STEPS = 17;
 const MAX_INSTANCES = 3;
 const FLAVORS_MIB = [6, 8, 10];
 const CLUSTER_BYTES = 65_536;
@@ -38,7 +38,7 @@ class Sequence {
     const anyTime = [
       () => this.create(),
       () => this.#pick([() => this.publish(), () => this.#edit(owner, instance)])(),
-      () => this.#delete(),
+      () => this.#pick([() => this.#delete(), () => this.#delete(), () => this.#offerRefused(owner, instance)])(),
       () => this.#add({ do: 'clean', host: this.#pick(HOSTS) }),
     ];
     const rebuild = (): void => this.#rebuild(instance, this.#pick(this.#usableImages(owner)));
@@ -62,16 +62,18 @@ class Sequence {
   }
 
   publish(): void {
-    const [host, format] = [this.#pick(HOSTS), this.#pick(['qcow2', 'qcow2', 'raw'] as const)];
-    const content = this.#content(this.#pick([3, 4, 6]));
+    const [host, format] = [this.#pick(HOSTS), this.#pick([...USUAL_FORMATS, 'compressed'] as const)];
+    // One of the sizes ends within a cluster.
+    const content = this.#content(this.#pick([3, 3 + 3 / 2048, 4, 6]));
     this.#add({ do: 'upload', owner: 'operator', host, format, content, claims: { name: 'linux' } });
+    if (!this.#isOneIn(6)) this.#seedLatest();
   }
 
   create(): void {
     if (this.#model.instances.length >= MAX_INSTANCES) return;
     const owner = this.#pick(['alice', 'alice', 'bob'] as const);
     const image = this.#pick(this.#usableImages(owner));
-    this.#addRisky({ do: 'create', owner, image, flavorMib: this.#pick(FLAVORS_MIB), host: this.#pick(HOSTS) });
+    this.#addRisky({ do: 'create', owner, image, flavorMib: this.#pick(FLAVORS_MIB), host: this.#pick(HOSTS) }, 3);
   }
 
   unshelveAll(): void {
@@ -93,12 +95,14 @@ class Sequence {
   #snapshot(instance: number): void {
     if (this.#isOneIn(2)) this.#write(instance);
     this.#addRisky({ do: 'snapshot', instance, name: this.#pick(NAMES) });
+    if (this.#isOneIn(2)) this.#seedLatest();
     if (this.#isOneIn(2)) this.#rebuild(instance, this.#model.images.length - 1);
   }
 
   #shelve(instance: number): void {
     if (!this.#isOneIn(4)) this.#write(instance);
     this.#addRisky({ do: 'shelve', instance });
+    if (this.#isOneIn(4)) this.#seedLatest();
     if (this.#isOneIn(4)) this.#editSnapshot(instance);
     if (this.#isOneIn(2)) this.#unshelve(instance);
   }
@@ -121,7 +125,20 @@ class Sequence {
   }
 
   #rebuild(instance: number, image: number): void {
-    this.#addRisky({ do: 'rebuild', instance, image });
+    this.#addRisky({ do: 'rebuild', instance, image }, 4);
+  }
+
+  #seedLatest(): void {
+    this.#add({ do: 'seed', image: this.#model.images.length - 1 });
+  }
+
+  /** A user uploads an image that Nova refuses, and tries to start it. */
+  #offerRefused(owner: Project, instance: number): void {
+    const [host, format, content] = [this.#pick(HOSTS), this.#pick(REFUSED_FORMATS), this.#content(3)];
+    this.#add({ do: 'upload', owner, host, format, content, claims: { name: 'odd' } });
+    this.#seedLatest();
+    const isShelved = itemOf(this.#model.instances, instance).state === 'shelved';
+    if (!isShelved) this.#rebuild(instance, this.#model.images.length - 1);
   }
 
   /** A user uploads an image that looks like the snapshot of a shelve. It may be larger than every flavor. */
@@ -129,6 +146,7 @@ class Sequence {
     const content = this.#content(this.#pick([4, 6, 16]));
     const claims = this.#claims(instance);
     this.#add({ do: 'upload', owner, host: this.#pick(HOSTS), format: 'qcow2', content, claims });
+    if (this.#isOneIn(2)) this.#seedLatest();
     if (!this.#isOneIn(4)) this.#rebuild(instance, this.#model.images.length - 1);
   }
 
@@ -162,10 +180,10 @@ class Sequence {
     };
   }
 
-  /** More data than the gateway's `minImageBytes`, a hole, and data in the last sector. */
+  /** More data than the gateway's `minImageBytes`, a hole, and data in the last sector. Some images share data. */
   #content(sizeMib: number): Content {
     const extents: Extent[] = [
-      { offset: 0, bytes: 2 * MIB, pattern: this.#pattern() },
+      { offset: 0, bytes: 2 * MIB, pattern: this.#pick([1, this.#pattern(), this.#pattern()]) },
       { offset: sizeMib * MIB - 512, bytes: 512, pattern: this.#pattern() },
     ];
     return { sizeMib, extents };
@@ -175,23 +193,25 @@ class Sequence {
     const isUpload = step.do === 'snapshot' || step.do === 'shelve';
     // An upload has about 6 calls before its data, and 150 in all. The other steps have up to 23.
     const n = 1 + this.#draws.below(isUpload ? this.#pick([6, 160, 160]) : 23);
-    if (isUpload) return { victim: this.#pick(['daemon', 'daemon', 'nova']), event: 'call', n };
-    const victim = this.#pick(['daemon', 'placer', 'nova'] as const);
+    const call = { event: 'call', n, isBackAtOnce: this.#isOneIn(2) } as const;
+    if (isUpload) return { victim: this.#pick(['daemon', 'daemon', 'nova', 'files', 'seeder']), ...call };
+    const victim = this.#pick(['daemon', 'daemon', 'placer', 'placer', 'nova', 'nova', 'files', 'seeder'] as const);
     const moments = [
-      { event: 'call', n },
+      call,
       { event: 'file', n: 1 + this.#draws.below(16) },
-      { event: 'request', n: 1 + this.#draws.below(2) },
       { event: 'end', n: 1 },
+      { event: 'request', n: 1 + this.#draws.below(2) },
     ] as const;
-    return { victim, ...this.#pick(step.do === 'unshelve' ? moments : moments.slice(0, 2)) };
+    const count = { unshelve: 4, create: 3, rebuild: 3 }[step.do as string] ?? 2;
+    return { victim, ...this.#pick(moments.slice(0, count)) };
   }
 
-  #addRisky(step: Step): void {
-    this.#add(this.#isOneIn(6) ? { ...step, fault: this.#fault(step) } : step);
+  #addRisky(step: Step, oneIn = 6): void {
+    this.#add(this.#isOneIn(oneIn) ? { ...step, fault: this.#fault(step) } : step);
   }
 
   #add(step: Step): void {
-    this.steps.push(step);
+    this.steps.push(this.#isOneIn(2) ? { ...step, staysLazy: true } : step);
     this.#model = applyStep(this.#model, step);
   }
 

@@ -6,7 +6,7 @@ export const MIB = 2 ** 20;
 export type Project = 'alice' | 'bob';
 export type HostIndex = 0 | 1;
 
-/** Pseudo-random bytes. Equal patterns give equal bytes, and pattern 0 gives zeros. */
+/** Pseudo-random bytes that can be compressed by a quarter. Equal patterns give equal bytes, and pattern 0 gives zeros. */
 export interface Extent {
   readonly offset: number;
   readonly bytes: number;
@@ -22,12 +22,15 @@ export interface Content {
 /**
  * Kills a process at the n-th event of a step. If the step has fewer events, no process is killed.
  * - `call`: Nova is about to send a request, to open or rename a file, or to run `qemu-img`.
- * - `file`: a file appears, changes or disappears in `_base` or in the directory of the instance.
+ * - `file`: a file appears, changes or disappears in `_base`, in `_base/quarry` or in the directory of the instance.
  * - `request`: the API of Nova receives a request.
  * - `end`: Nova has made the disk or uploaded the snapshot, and has not recorded that yet.
  */
 export interface Fault {
-  readonly victim: 'daemon' | 'placer' | 'nova';
+  /** `files` is `quarry files`. On a host without that service, the placer is killed instead. */
+  readonly victim: 'daemon' | 'placer' | 'files' | 'seeder' | 'nova';
+  /** Whether Nova waits at a `call` until the victim runs again. Otherwise the victim restarts while Nova continues. */
+  readonly isBackAtOnce?: boolean;
   readonly event: 'call' | 'file' | 'request' | 'end';
   readonly n: number;
 }
@@ -40,10 +43,15 @@ export interface Claims {
 }
 
 /** Images and instances are numbered in the order of their creation. An image of the operator is public. */
-export type Step = { readonly fault?: Fault | undefined } & (
+export type Step = {
+  readonly fault?: Fault | undefined;
+  /** The comparison after this step does not read lazy files, which would complete them. */
+  readonly staysLazy?: boolean;
+} & (
   | { do: 'upload'; owner: Project | 'operator'; host: HostIndex; format: Format; content: Content; claims: Claims }
   | { do: 'edit'; image: number; claims: Claims }
   | { do: 'delete'; image: number; host: HostIndex }
+  | { do: 'seed'; image: number }
   | { do: 'clean'; host: HostIndex }
   | { do: 'create'; owner: Project; image: number; flavorMib: number; host: HostIndex }
   | { do: 'write'; instance: number; extent: Extent }
@@ -55,19 +63,26 @@ export type Step = { readonly fault?: Fault | undefined } & (
   | { do: 'migrate'; instance: number }
 );
 export type StepOf<Name extends Step['do']> = Extract<Step, { do: Name }>;
-type Format = 'raw' | 'qcow2';
+
+/** `compressed` is qcow2 as distributions ship it. */
+export const USUAL_FORMATS = ['raw', 'qcow2', 'compressed'] as const;
+/** Nova refuses these images: see `encodeImage`. */
+export const REFUSED_FORMATS = ['backed', 'data-file', 'qcow2-as-raw', 'raw-as-qcow2', 'nested'] as const;
+export type Format = (typeof USUAL_FORMATS)[number] | (typeof REFUSED_FORMATS)[number];
 
 export interface Image {
   readonly owner: Project | 'operator';
   readonly content: Content;
   readonly isDeleted: boolean;
+  /** Nova refuses its format. */
+  readonly isRefused?: boolean;
 }
 
 export interface Instance {
   readonly owner: Project;
   readonly image: number;
   readonly flavorMib: number;
-  /** `refused`: the image is larger than the flavor, so the instance has no disk. */
+  /** `refused`: the image is larger than the flavor or Nova refuses its format, so the instance has no disk. */
   readonly state: 'active' | 'shelved' | 'refused';
   readonly content: Content;
   /** The image that a shelved instance is stored in. */
@@ -96,15 +111,21 @@ export function applyStep(model: Model, step: Step): Model {
   const without = (image: number | undefined): Image[] =>
     images.map((each, index) => (index === image ? { ...each, isDeleted: true } : each));
   const spawn = (owner: Project, image: number, flavorMib: number): Instance => {
-    const { sizeMib, extents } = itemOf(images, image).content;
-    const state = sizeMib > flavorMib ? 'refused' : 'active';
+    const { content, isRefused } = itemOf(images, image);
+    const { sizeMib, extents } = content;
+    const state = isRefused || sizeMib > flavorMib ? 'refused' : 'active';
     return { owner, image, flavorMib, state, content: { sizeMib: flavorMib, extents } };
   };
-  if (step.do === 'upload')
-    return { instances, images: [...images, { owner: step.owner, content: step.content, isDeleted: false }] };
+  if (step.do === 'upload') {
+    const isRefused = REFUSED_FORMATS.some((format) => format === step.format);
+    return {
+      instances,
+      images: [...images, { owner: step.owner, content: step.content, isDeleted: false, isRefused }],
+    };
+  }
   if (step.do === 'delete') return { instances, images: without(step.image) };
   if (step.do === 'create') return { images, instances: [...instances, spawn(step.owner, step.image, step.flavorMib)] };
-  if (step.do === 'edit' || step.do === 'clean' || step.do === 'migrate') return model;
+  if (step.do === 'edit' || step.do === 'seed' || step.do === 'clean' || step.do === 'migrate') return model;
 
   const instance = itemOf(instances, step.instance);
   const { owner, content } = instance;
@@ -135,7 +156,9 @@ export function bytesOfExtent({ bytes, pattern }: Extent): Buffer {
   if (pattern === 0) return zeros;
   const key = Buffer.alloc(16);
   key.writeUInt32BE(pattern);
-  return createCipheriv('aes-128-ctr', key, Buffer.alloc(16)).update(zeros);
+  const noise = createCipheriv('aes-128-ctr', key, Buffer.alloc(16)).update(zeros);
+  for (let at = 0; at < bytes; at += 4) noise.writeInt32LE(noise.readInt32LE(at) & 0x3f3f3f3f, at);
+  return noise;
 }
 
 export function bytesOf({ sizeMib, extents }: Content): Buffer {

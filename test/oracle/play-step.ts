@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { copyDisk, encodeImage, pathInBase, writeAsGuest } from './disk-files.ts';
+import { copyDisk, diskFormatOf, encodeImage, kindOf, pathInBase, writeAsGuest } from './disk-files.ts';
 import { applyStep, itemOf } from './model.ts';
 import type { Claims, Fault, HostIndex, Model, Step, StepOf } from './model.ts';
 import { runWithFault } from './run-with-fault.ts';
@@ -17,9 +17,16 @@ export interface Tally {
   faults: number;
   /** Steps that failed because of a fault, and were repeated. */
   repeated: number;
-  /** Unshelves that no fault was planned for, and the disks that Quarry prepared for them. */
+  /** Unshelves without a fault, and the disks that Quarry prepared for them. */
   unshelves: number;
   prepared: number;
+  /** Base files from Quarry in steps without a fault. */
+  whole: number;
+  lazy: number;
+  /** Comparisons of a file in `_base` that was still a link. */
+  links: number;
+  /** Instances that got no disk, because Nova refuses the format of their image. */
+  refused: number;
 }
 
 /** One try of a step. `next` is the model after the step. */
@@ -49,12 +56,8 @@ export async function playStep(world: World, step: Step, tally: Tally): Promise<
     if (error !== undefined && !isHit) throw new Error(`${isRetry ? 'the second try' : 'Nova'} failed: ${error}`);
     if (error === undefined) world.model = next;
     for (const instance of world.model.instances.keys()) world.save(instance, world.model);
-    await world.check();
-    if (isHit) {
-      tally.faults += 1;
-      for (const host of world.site.hosts) await host.start();
-      await world.check(); // a process cleans up when it starts
-    }
+    tally.links += await world.check(step.staysLazy);
+    if (isHit) tally.faults += 1;
     if (error === undefined) return;
     tally.repeated += 1;
   }
@@ -62,7 +65,7 @@ export async function playStep(world: World, step: Step, tally: Tally): Promise<
 
 async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
   const { world } = attempt;
-  const { cloud, hosts, scratch, api } = world.site;
+  const { cloud, hosts, scratch, seeder } = world.site;
   switch (step.do) {
     case 'upload': {
       const url = hosts[step.host].endpoint();
@@ -70,7 +73,7 @@ async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
       const record = {
         ...propertiesOf(world, step.claims),
         visibility,
-        disk_format: step.format,
+        disk_format: diskFormatOf(step.format),
         container_format: 'bare',
       };
       const id = randomUUID();
@@ -90,14 +93,21 @@ async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
       }
       return DONE;
     }
+    case 'seed': {
+      const { owner, isRefused } = itemOf(world.model.images, step.image);
+      const id = itemOf(world.imageIds, step.image);
+      const { name } = await cloud.as(world.identityOf(owner)).getImage(id);
+      await seeder?.seed(id, { getsView: !isRefused && !String(name).endsWith('-shelved') });
+      return DONE;
+    }
     case 'clean': {
       const here = [...world.placements].filter(([, { host }]) => host === step.host);
       const servers = here.map(([instance]) => world.save(instance, world.model));
       const call = { do: 'clean', servers } as const;
-      return await runWithFault(world.site.nova, api, { call, host: hosts[step.host], identity: cloud.nova });
+      return await runWithFault(world.site, { call, host: hosts[step.host], identity: cloud.nova });
     }
     case 'write':
-      await writeAsGuest(join(world.directoryOf(step.instance, hostOf(world, step)), 'disk'), step.extent, scratch);
+      await writeAsGuest(join(world.directoryOf(step.instance, hostOf(world, step)), 'disk'), step.extent, world.site);
       return DONE;
     case 'create':
     case 'rebuild':
@@ -133,8 +143,11 @@ async function spawn(step: StepOf<'create' | 'rebuild'>, attempt: Try): Promise<
     return outcome;
   }
   if (outcome.error === undefined || existsSync(join(directory, 'disk')))
-    throw new Error(`instance ${instance} has a disk from an image that is larger than its flavor`);
-  return outcome.error.startsWith('FlavorDiskSmallerThanImage') ? { ...outcome, error: undefined } : outcome;
+    throw new Error(`instance ${instance} has a disk from an image that Nova refuses`);
+  const { isRefused } = itemOf(next.images, step.image);
+  if (!outcome.error.startsWith(isRefused ? 'ImageUnacceptable' : 'FlavorDiskSmallerThanImage')) return outcome;
+  if (isRefused) attempt.tally.refused += 1;
+  return { ...outcome, error: undefined };
 }
 
 async function snapshot(step: StepOf<'snapshot' | 'shelve'>, attempt: Try): Promise<Outcome> {
@@ -173,20 +186,16 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: Try): Promise<Outcome
   const shelved = itemOf(world.model.instances, instance);
   const image = itemOf(world.imageIds, shelved.snapshot);
   const server = world.save(instance, world.model, { image, taskState: 'spawning' });
-  const isCached = existsSync(pathInBase(host.instancesPath, server.original));
+  const isCached = (await kindOf(pathInBase(host.instancesPath, server.original))) !== undefined;
   const isFlat = itemOf(world.model.images, shelved.image).isDeleted && !isCached;
-  const [before, endpoint] = [await host.countPrepared(), host.endpoint()];
   const outcome = await runNova(attempt, instance, index, { do: 'spawn', server });
   if (outcome.error !== undefined) return outcome;
-  if (!step.fault) {
-    tally.unshelves += 1;
-    tally.prepared += (await host.countPrepared()) - before;
-  }
+  if (!attempt.fault) tally.unshelves += 1;
   world.lastHosts.set(instance, index);
   world.placements.set(instance, { host: index, backing: isFlat ? undefined : server.original });
   // Nova only logs that it cannot reach the gateway. The user then deletes the snapshot.
-  const isDown = outcome.isHit && step.fault?.victim === 'daemon';
-  await world.request(isDown ? world.site.cloud.glance.url : endpoint, shelved.owner, 'DELETE', `/${image}`);
+  const wasDown = outcome.isHit && step.fault?.victim === 'daemon';
+  await world.request(wasDown ? world.site.cloud.glance.url : host.endpoint(), shelved.owner, 'DELETE', `/${image}`);
   return outcome;
 }
 
@@ -212,10 +221,16 @@ async function move(step: StepOf<'resize' | 'migrate'>, attempt: Try): Promise<O
   return outcome;
 }
 
-function runNova({ world, next, fault }: Try, instance: number, host: HostIndex, call: NovaCall): Promise<Outcome> {
-  const { nova, api, hosts } = world.site;
+async function runNova(attempt: Try, instance: number, index: HostIndex, call: NovaCall): Promise<Outcome> {
+  const { world, next, fault, tally } = attempt;
+  const host = world.site.hosts[index];
   const identity = world.identityOf(itemOf(next.instances, instance).owner);
-  return runWithFault(nova, api, { call, host: hosts[host], identity, fault });
+  if (fault) return await runWithFault(world.site, { call, host, identity, fault });
+  const before = await host.countPlaced();
+  const outcome = await runWithFault(world.site, { call, host, identity });
+  const after = await host.countPlaced();
+  for (const kind of ['prepared', 'whole', 'lazy'] as const) tally[kind] += after[kind] - before[kind];
+  return outcome;
 }
 
 function hostOf({ lastHosts }: World, { instance }: { readonly instance: number }): HostIndex {

@@ -1,11 +1,11 @@
-import { watch } from 'node:fs';
+import { existsSync, watch } from 'node:fs';
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Identity } from '../openstack/keystone-client.ts';
 import type { Fault } from './model.ts';
 import type { Host } from './start-hosts.ts';
-import type { NovaCall, NovaCompute } from './start-nova-compute.ts';
-import type { ServersApi } from './start-servers-api.ts';
+import type { NovaCall } from './start-nova-compute.ts';
+import type { Site } from './world.ts';
 
 export interface Attempt {
   readonly call: NovaCall;
@@ -22,22 +22,26 @@ export interface Outcome {
 }
 
 /**
- * Runs a call of Nova, and kills the victim of the fault at its event. The caller restarts the victim.
+ * Runs a call of Nova, and kills the victim of the fault at its event. The victim restarts as under systemd.
  * Nova and Quarry do not wait at `file` events, so only those faults can hit a little later in another run.
  */
 export async function runWithFault(
-  nova: NovaCompute,
-  api: ServersApi,
+  { nova, api, seeder }: Site,
   { call, host, identity, fault }: Attempt,
 ): Promise<Outcome> {
   const settings = { instancesPath: host.instancesPath, endpoint: host.endpoint(), identity };
   if (!fault) return { error: await nova.run(call, settings), isHit: false };
 
   let killed: Promise<void> | undefined;
-  const kill = async (): Promise<void> => {
-    killed ??= fault.victim === 'nova' ? Promise.resolve(nova.kill()) : host.kill(fault.victim);
-    await killed;
+  let restarted: Promise<unknown> | undefined;
+  const killVictim = async ({ victim, isBackAtOnce } = fault): Promise<void> => {
+    if (victim === 'nova') return nova.kill();
+    await (victim === 'seeder' ? seeder?.kill() : host.kill(victim));
+    restarted = Promise.all([seeder?.start(), host.start()]); // Nova may wait for a lazy file
+    restarted.catch(() => {}); // awaited below
+    if (isBackAtOnce) await restarted;
   };
+  const kill = (): Promise<void> => (killed ??= killVictim());
   let events = 0;
   const count = async (): Promise<void> => {
     events += 1;
@@ -46,6 +50,8 @@ export async function runWithFault(
   const names = fault.event === 'file' && call.do === 'spawn' ? ['_base', call.server.id] : ['_base'];
   const directories = fault.event === 'file' ? names.map((name) => join(host.instancesPath, name)) : [];
   for (const directory of directories) await mkdir(directory, { recursive: true });
+  const own = join(host.instancesPath, '_base', 'quarry');
+  if (fault.event === 'file' && existsSync(own)) directories.push(own);
   // The number of writes to a file depends on timing, so only the first change of each file counts.
   const changed = new Set<string | null>();
   const watchers = directories.map((directory) =>
@@ -66,5 +72,6 @@ export async function runWithFault(
     if (fault.victim === 'nova') error ??= 'nova-compute was killed before it recorded the result';
   }
   await killed;
+  await restarted;
   return { error, isHit: killed !== undefined };
 }

@@ -1,28 +1,35 @@
-import { mkdir, realpath } from 'node:fs/promises';
+import { mkdir, realpath, writeFile } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { startProcess } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
-import { daemonScript } from '../integration/support/cluster.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
+import { daemonScript, flagWords } from '../integration/support/cluster.ts';
 import type { Cluster } from '../integration/support/cluster.ts';
+import type { FuseHost, FuseService } from '../integration/support/fuse-host.ts';
 import { startGatewayNode } from '../integration/support/gateway-node.ts';
 import type { GatewayNode } from '../integration/support/gateway-node.ts';
 import { until } from '../integration/support/until.ts';
+import type { Seeder } from './start-seeder.ts';
+
+export const MODES = ['off', 'whole', 'lazy'] as const;
+/** The setting `unshelve.baseFiles`. */
+export type Mode = (typeof MODES)[number];
 
 /** A compute host, with or without Quarry. */
 export interface Host {
   readonly instancesPath: string;
-  /** The URL at which Nova finds Glance. It changes when the daemon restarts. */
+  /** The URL at which Nova finds Glance. */
   endpoint(): string;
-  kill(victim: 'daemon' | 'placer'): Promise<void>;
+  kill(victim: 'daemon' | 'placer' | 'files'): Promise<void>;
   /** Starts the daemon and the placer, if they do not run. */
   start(): Promise<void>;
   /** Resolves when the daemon has published an image that was uploaded through its gateway. */
   published(image: string): Promise<void>;
-  /** Number of disks that the daemon has prepared since its start. */
-  countPrepared(): Promise<number>;
-  /** Stops the placer. The cluster stops the daemon. */
+  /** Number of disks and of base files that the daemon has placed since its start. */
+  countPlaced(): Promise<Record<'prepared' | 'whole' | 'lazy', number>>;
+  /** Stops the placer and `quarry files`. The cluster stops the daemon. */
   stop(): Promise<void>;
 }
 
@@ -43,56 +50,80 @@ export async function createPlainHosts(cluster: Cluster, glanceUrl: string): Pro
     kill: nothing,
     start: nothing,
     published: nothing,
-    countPrepared: async () => 0,
+    countPlaced: async () => ({ prepared: 0, whole: 0, lazy: 0 }),
     stop: nothing,
   });
   return [await create('plain-0'), await create('plain-1')];
 }
 
-/** Two hosts with a daemon and a placer each. The caller starts one after the other. */
-export async function createQuarryHosts(cluster: Cluster, glanceUrl: string, novaUrl: string): Promise<Hosts> {
-  const daemons = new Map<string, GatewayNode>();
-  const create = async (name: string): Promise<Host> => {
-    const instancesPath = await makeInstancesPath(cluster, name);
-    const socket = join(cluster.root, `${name}.sock`);
-    let placer: RunningProcess | undefined;
-    const daemon = (): GatewayNode => {
-      const running = daemons.get(name);
-      if (!running) throw new Error(`the daemon of ${name} does not run`);
-      return running;
-    };
-    const startPlacer = async (): Promise<void> => {
-      const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instancesPath}`];
-      placer = startProcess('placer', [process.execPath, daemonScript, ...words]);
-      await Promise.race([until(() => isListening(socket)), placer.fails]);
-    };
-    const startDaemon = async (): Promise<void> => {
-      const flags = ['--unshelve-nova', novaUrl, '--unshelve-instances', instancesPath, '--unshelve-placer', socket];
-      const peers = [...daemons.values()].flatMap(({ address }) => ['--bootstrap', address]);
-      daemons.set(name, await startGatewayNode(cluster, name, glanceUrl, [...flags, ...peers]));
-    };
-    return {
-      instancesPath,
-      endpoint: () => daemon().url,
-      async kill(victim) {
-        await (victim === 'daemon' ? daemon().kill() : placer?.kill());
-        if (victim === 'daemon') daemons.delete(name);
-        else placer = undefined;
-      },
-      async start() {
-        if (!placer) await startPlacer();
-        if (!daemons.has(name)) await startDaemon();
-      },
-      published: (id) =>
-        until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
-      async countPrepared() {
-        const text = await daemon().client.call(showMetrics);
-        return Number(/^quarry_unshelve_disks_total\{result="prepared"\} (\d+)$/m.exec(text)?.[1] ?? 0);
-      },
-      stop: async () => await placer?.stop(),
-    };
+interface QuarryHostOptions {
+  readonly mode: Mode;
+  readonly glanceUrl: string;
+  readonly novaUrl: string;
+  readonly seeder: Seeder;
+  /** The mount namespace of Nova. Only the mode `lazy` needs it. */
+  readonly fuse: FuseHost | undefined;
+}
+
+/** A host with a daemon and a placer, and with `quarry files` if its base files are lazy. The caller starts it. */
+export async function createQuarryHost(cluster: Cluster, name: string, options: QuarryHostOptions): Promise<Host> {
+  const { mode, glanceUrl, novaUrl, seeder, fuse } = options;
+  const instancesPath = await makeInstancesPath(cluster, name);
+  const [socket, gateway] = [join(cluster.root, `${name}.sock`), `127.0.0.1:${await findFreePort()}`];
+  let placer: RunningProcess | undefined;
+  let node: GatewayNode | undefined;
+  let files: FuseService | undefined;
+  const daemon = (): GatewayNode => {
+    if (!node) throw new Error(`the daemon of ${name} does not run`);
+    return node;
   };
-  return [await create('host-0'), await create('host-1')];
+  const startPlacer = async (): Promise<void> => {
+    const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instancesPath}`];
+    placer = startProcess('placer', [process.execPath, daemonScript, ...words], { prefix: fuse?.prefix ?? [] });
+    await Promise.race([until(() => isListening(socket)), placer.fails]);
+  };
+  const startDaemon = async (): Promise<void> => {
+    const flags = flagWords({
+      gateway,
+      bootstrap: seeder.address,
+      trust: seeder.id,
+      'unshelve-nova': novaUrl,
+      'unshelve-instances': instancesPath,
+      'unshelve-placer': socket,
+      'unshelve-base-files': mode,
+    });
+    node = await startGatewayNode(cluster, name, glanceUrl, flags);
+  };
+  const startFiles = async (): Promise<void> => {
+    const config = join(cluster.root, `${name}.toml`);
+    const settings = `[node]\ndataDirectory = "${daemon().directory}"\n[unshelve]\ninstancesPath = "${instancesPath}"\n`;
+    await writeFile(config, settings);
+    files = await fuse?.startService('files', '--config', config);
+  };
+  return {
+    instancesPath,
+    endpoint: () => `http://${gateway}`,
+    async kill(victim) {
+      if (victim === 'files' && files) return await files.restart('SIGKILL');
+      await (victim === 'daemon' ? daemon().kill() : placer?.kill());
+      if (victim === 'daemon') node = undefined;
+      else placer = undefined;
+    },
+    async start() {
+      await Promise.all([placer ?? startPlacer(), node ?? startDaemon()]);
+      if (mode === 'lazy' && !files) await startFiles();
+    },
+    published: (id) =>
+      until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
+    async countPlaced() {
+      const text = await daemon().client.call(showMetrics);
+      const count = (metric: string, result: string): number =>
+        Number(new RegExp(`^quarry_${metric}_total\\{result="${result}"\\} (\\d+)$`, 'm').exec(text)?.[1] ?? 0);
+      const [whole, lazy] = [count('base_files', 'whole'), count('base_files', 'lazy')];
+      return { prepared: count('unshelve_disks', 'prepared'), whole, lazy };
+    },
+    stop: async () => void (await Promise.all([placer?.stop(), files?.stop()])),
+  };
 }
 
 function isListening(path: string): Promise<boolean> {

@@ -4,6 +4,7 @@ import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { serviceEnvironment } from '../glance/glance-config.ts';
 import type { Identity } from '../openstack/keystone-client.ts';
+import type { Mounts } from './disk-files.ts';
 import type { Server } from './start-servers-api.ts';
 
 /** A function of nova-compute.py and its arguments. `sourceHost` is the `instances_path` of the other host. */
@@ -41,8 +42,8 @@ interface Report {
 const script = fileURLToPath(new URL('nova-compute.py', import.meta.url));
 
 /** `dir` is the home directory of Nova. */
-export function startNovaCompute(dir: string): NovaCompute {
-  const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', '/usr/bin/python3', script], {
+export function startNovaCompute(dir: string, { prefix }: Mounts): NovaCompute {
+  const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...prefix, '/usr/bin/python3', script], {
     env: serviceEnvironment(dir),
     cwd: dir,
   });

@@ -4,11 +4,13 @@ import { readdir, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import type { Identity } from '../openstack/keystone-client.ts';
 import type { Cloud } from '../openstack/start-cloud.ts';
-import { checkBase, checkQcow2, pathInBase, readBackingFile } from './disk-files.ts';
+import { checkBase, checkQcow2, kindOf, pathInBase, readBackingFile } from './disk-files.ts';
+import type { Mounts } from './disk-files.ts';
 import { emptyModel, itemOf } from './model.ts';
 import type { Content, HostIndex, Image, Model } from './model.ts';
 import type { Host, Hosts } from './start-hosts.ts';
 import type { NovaCompute } from './start-nova-compute.ts';
+import type { Seeder } from './start-seeder.ts';
 import type { Server, ServersApi } from './start-servers-api.ts';
 
 /** The services that outlive a sequence. */
@@ -17,6 +19,9 @@ export interface Site {
   readonly nova: NovaCompute;
   readonly api: ServersApi;
   readonly hosts: Hosts;
+  /** Undefined for Nova alone. */
+  readonly seeder?: Seeder;
+  readonly mounts: Mounts;
   /** Path for temporary files. */
   readonly scratch: string;
 }
@@ -81,13 +86,16 @@ export class World {
 
   /** Throws unless Glance has stored a qcow2 file with this content. */
   async checkSnapshot(id: string, content: Content): Promise<void> {
-    await checkQcow2('the snapshot in Glance', join(this.site.cloud.glance.imagesDir, id), content, this.site.scratch);
+    await checkQcow2('the snapshot in Glance', join(this.site.cloud.glance.imagesDir, id), content, this.site);
   }
 
-  /** Throws at the first difference between the model and the files of the hosts. */
-  async check(): Promise<void> {
-    const { hosts, scratch, cloud } = this.site;
+  /** Throws at the first difference between the model and the files of the hosts. Returns the lazy files it read. */
+  async check(staysLazy = false): Promise<number> {
+    const { hosts, mounts, cloud } = this.site;
     const { images, instances } = this.model;
+    const byId = new Map(images.map((image, n) => [itemOf(this.imageIds, n), { ...image, label: `image ${n}` }]));
+    let links = 0;
+    for (const { instancesPath } of hosts) links += await checkBase(instancesPath, byId, { mounts, staysLazy });
     for (const [instance, { host, backing }] of this.placements) {
       const [what, disk] = [`the disk of instance ${instance}`, join(this.directoryOf(instance, host), 'disk')];
       const expected = backing === undefined ? '' : pathInBase(hosts[host].instancesPath, backing);
@@ -96,24 +104,31 @@ export class World {
         throw new Error(
           `${what} is backed by ${this.#label(hosts[host], actual)}, not by ${this.#label(hosts[host], expected)}`,
         );
-      await checkQcow2(what, disk, itemOf(instances, instance).content, scratch);
+      if (staysLazy && (await kindOf(actual)) === 'link') continue;
+      await checkQcow2(what, disk, itemOf(instances, instance).content, this.site);
     }
-    const byId = images.map(({ content }, n) => [itemOf(this.imageIds, n), { label: `image ${n}`, content }] as const);
-    for (const { instancesPath } of hosts) await checkBase(instancesPath, new Map(byId));
     for (const [n, { isDeleted }] of images.entries())
       if (!isDeleted && !existsSync(join(cloud.glance.imagesDir, itemOf(this.imageIds, n))))
         throw new Error(`Glance has lost image ${n}`);
+    return links;
+  }
+
+  /** Starts the processes that were killed. */
+  async restart(): Promise<void> {
+    await this.site.seeder?.start();
+    for (const host of this.site.hosts) await host.start();
   }
 
   /** Removes all instances, images and cached files, so that the next sequence does not depend on this one. */
   async clear(): Promise<void> {
     const { hosts, api, cloud } = this.site;
     api.servers.clear();
-    for (const host of hosts) await host.start();
+    await this.restart();
     for (const id of this.imageIds.filter((each) => existsSync(join(cloud.glance.imagesDir, each))))
       await this.request(hosts[0].endpoint(), 'operator', 'DELETE', `/${id}`);
     for (const { instancesPath } of hosts) {
-      const cached = (await readdir(join(instancesPath, '_base'))).map((name) => join('_base', name));
+      const names = (await readdir(join(instancesPath, '_base'))).filter((name) => name !== 'quarry');
+      const cached = names.map((name) => join('_base', name));
       for (const name of [...this.instanceIds, ...cached])
         await rm(join(instancesPath, name), { recursive: true, force: true, maxRetries: 3 });
     }

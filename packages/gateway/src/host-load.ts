@@ -9,8 +9,11 @@ export interface HostLoad {
 }
 
 const EVERY_MS = 250;
-/** A host with less idle CPU time is busy. In cores. */
-const MIN_IDLE_CORES = 0.5;
+/**
+ * A host with less idle CPU time is busy. In cores. An ingest that catches up takes a whole core for SHA-512 alone, so
+ * with less it would slow down the stream that Nova waits for.
+ */
+const MIN_IDLE_CORES = 1;
 
 /** The idle part of the CPU time between two contents of /proc/stat, from 0 to 1. */
 export function idleShare(before: string, after: string): number {

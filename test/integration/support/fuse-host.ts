@@ -24,6 +24,8 @@ export interface FuseService {
 }
 
 export interface FuseHost {
+  /** Words before a command that runs in the namespace. */
+  readonly prefix: readonly string[];
   /** The path under which this process sees a path of the namespace. */
   path(inside: string): string;
   spawn(...command: readonly string[]): ChildProcess;
@@ -39,8 +41,9 @@ export async function createFuseHost(): Promise<FuseHost> {
   const holder = spawn('unshare', ['--mount', 'sh', '-c', 'echo; exec cat']);
   await once(holder.stdout, 'data');
   const children = new Map<ChildProcess, Promise<unknown>>([[holder, once(holder, 'exit')]]);
+  const enter = `--mount=/proc/${holder.pid}/ns/mnt`;
   const start = (...command: readonly string[]): ChildProcess => {
-    const child = spawn('nsenter', [`--mount=/proc/${holder.pid}/ns/mnt`, ...command]);
+    const child = spawn('nsenter', [enter, ...command]);
     children.set(child, once(child, 'exit'));
     return child;
   };
@@ -56,6 +59,7 @@ export async function createFuseHost(): Promise<FuseHost> {
     return () => output;
   };
   return {
+    prefix: ['nsenter', enter],
     path: (inside) => `/proc/${holder.pid}/root${inside}`,
     spawn: start,
     async run(...command) {
