@@ -27,7 +27,7 @@ import { createFuseHost, missingForFuse } from './support/fuse-host.ts';
 import type { FuseHost } from './support/fuse-host.ts';
 
 /** The seeds of a run without variables. */
-const USUAL_SEEDS: Record<Mode, readonly number[]> = { off: [1, 2, 3, 4, 5, 6], whole: [8, 9, 21], lazy: [1, 18, 22] };
+const USUAL_SEEDS: Record<Mode, readonly number[]> = { off: [1, 2, 3, 4, 5, 6], whole: [7, 9, 12], lazy: [1, 18, 22] };
 const { QUARRY_ORACLE_MODE: chosenMode, QUARRY_ORACLE_SEED: first, QUARRY_ORACLE_SEQUENCES: count } = process.env;
 const modes = MODES.filter((mode) => mode === (chosenMode ?? mode));
 if (modes.length === 0) throw new Error(`QUARRY_ORACLE_MODE must be one of ${MODES.join(', ')}`);
