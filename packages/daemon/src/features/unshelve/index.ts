@@ -8,10 +8,12 @@ import { trustHostAuthorities } from '@quarry/runtime';
 import { collect, examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
 import { choice, duration, text } from '../../config/value-kind.ts';
+import { novaLazyDirectory } from '../../lazy/lazy-protocol.ts';
 import { counter, histogram } from '../../metrics/core-metrics.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import type { Placer } from './placer/placer.ts';
 import type { PlacerOptions } from './placer/run-placer.ts';
+import type { SenderDeps } from './send-snapshot.ts';
 
 export const metrics = {
   quarry_unshelve_disks_total: counter(
@@ -77,7 +79,7 @@ export const unshelve: Feature<typeof settings, typeof metrics> = {
 export type UnshelveNode = Node<typeof settings, typeof metrics>;
 
 async function openDisks(node: UnshelveNode, placer: Placer): Promise<PreparedDisks> {
-  const { nova: novaUrl, instancesPath } = node.settings;
+  const { nova: novaUrl, instancesPath, baseFiles } = node.settings;
   if (novaUrl === '') {
     const { refuseStaleDisk } = await import('./refuse-stale-disk.ts');
     return { plan: (image) => refuseStaleDisk(image, instancesPath) };
@@ -91,7 +93,10 @@ async function openDisks(node: UnshelveNode, placer: Placer): Promise<PreparedDi
   const nova = createNovaApi({ url: novaUrl });
   node.addCheck('unshelve', (waiting) => checkPlacer({ placer, nova, instancesPath }, waiting));
   const baseDigests = createBaseDigests(node, { directory: join(node.config.node.dataDirectory, 'base-digests') });
-  return createPreparer({ ...node, ...unlessCutOff(node.swarm), baseDigests, placer, nova, instancesPath });
+  const directory = novaLazyDirectory(resolve(instancesPath));
+  const beginBase: SenderDeps['beginBase'] =
+    baseFiles === 'off' ? undefined : (view, waiting) => node.rawFiles.begin(view, { directory, ...waiting });
+  return createPreparer({ ...node, ...unlessCutOff(node.swarm), baseDigests, beginBase, placer, nova, instancesPath });
 }
 
 function addCommands(cli: Cli): void {

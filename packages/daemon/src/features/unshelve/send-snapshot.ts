@@ -1,6 +1,6 @@
 import { lstat } from 'node:fs/promises';
 import type { BytesBySource } from '@quarry/content';
-import { openChunkedImage, type DownloadDeps } from '@quarry/download';
+import { openChunkedImage, type DownloadDeps, type FoundManifest } from '@quarry/download';
 import { isAllPresent } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
 import { errorCode, type Abortable } from '@quarry/runtime';
@@ -12,6 +12,8 @@ import type { Plan } from './planner.ts';
 export interface SenderDeps extends DownloadDeps {
   readonly placer: Placer;
   readonly baseDigests: BaseDigests;
+  /** Has the store write arriving chunks of a view into its base file. Undefined if base files are off. */
+  readonly beginBase?: ((view: FoundManifest, waiting: Abortable) => Promise<void>) | undefined;
 }
 
 type ChunkedImage = NonNullable<Awaited<ReturnType<typeof openChunkedImage>>>;
@@ -87,8 +89,10 @@ async function openOriginal(
     const isRaw = view && file.size === found?.manifest.imageBytes;
     return { path, digests: isRaw ? view.digests : await deps.baseDigests.find(path, waiting) };
   }
-  const isHere = isAllPresent(deps.store, manifest, { from: 0, to: manifest.imageBytes });
-  return view && !isHere ? { view, digests: view.digests } : { digests: new Uint8Array() };
+  if (!found || !view || isAllPresent(deps.store, manifest, { from: 0, to: manifest.imageBytes }))
+    return { digests: new Uint8Array() };
+  await deps.beginBase?.(found, waiting).catch(() => {}); // the base file can also copy the chunks later
+  return { view, digests: view.digests };
 }
 
 /** Merges the chunks FROM_DAEMON and the chunks FROM_ORIGINAL into the order of the snapshot. */
