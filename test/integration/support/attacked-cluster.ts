@@ -64,7 +64,7 @@ export async function createAttackedCluster(
   const startSeeder = (): Promise<Member> =>
     cluster.startSeeder(
       seeded.map(({ id }) => id),
-      ['--origin', 'glance', '--origin-url', url, '--listen', listen, ...flags],
+      ['--origin', 'glance', '--origin-url', url, '--listen', listen, '--guest-views', 'false', ...flags],
     );
   const stop = async (): Promise<void> => {
     await hostile.close();
