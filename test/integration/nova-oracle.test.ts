@@ -27,7 +27,7 @@ import { createFuseHost, missingForFuse } from './support/fuse-host.ts';
 import type { FuseHost } from './support/fuse-host.ts';
 
 /** The seeds of a run without variables. */
-const USUAL_SEEDS: Record<Mode, readonly number[]> = { off: [1, 2, 3, 4, 5, 6], whole: [7, 9, 12], lazy: [1, 18, 22] };
+const USUAL_SEEDS: Record<Mode, readonly number[]> = { off: [1, 2, 3, 4, 5, 6], whole: [2, 11, 22], lazy: [1, 18, 21] };
 const { QUARRY_ORACLE_MODE: chosenMode, QUARRY_ORACLE_SEED: first, QUARRY_ORACLE_SEQUENCES: count } = process.env;
 const modes = MODES.filter((mode) => mode === (chosenMode ?? mode));
 if (modes.length === 0) throw new Error(`QUARRY_ORACLE_MODE must be one of ${MODES.join(', ')}`);
@@ -65,7 +65,7 @@ async function findDifference(site: Site, steps: readonly Step[], tally: Tally):
 
 test('a seed gives the same steps on every machine', () => {
   const steps = JSON.stringify([1, 2, 3].map(drawSteps));
-  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('0a59b624b22c0fe3');
+  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('97ab90d591f8d413');
 });
 
 /** Returns a function that registers a service, which stops after the current suite. */

@@ -62,7 +62,7 @@ class Sequence {
   }
 
   publish(): void {
-    const [host, format] = [this.#pick(HOSTS), this.#pick([...USUAL_FORMATS, 'compressed'] as const)];
+    const [host, format] = [this.#pick(HOSTS), this.#pick(['compressed', ...USUAL_FORMATS] as const)];
     // One of the sizes ends within a cluster.
     const content = this.#content(this.#pick([3, 3 + 3 / 2048, 4, 6]));
     this.#add({ do: 'upload', owner: 'operator', host, format, content, claims: { name: 'linux' } });
@@ -73,7 +73,11 @@ class Sequence {
     if (this.#model.instances.length >= MAX_INSTANCES) return;
     const owner = this.#pick(['alice', 'alice', 'bob'] as const);
     const image = this.#pick(this.#usableImages(owner));
-    this.#addRisky({ do: 'create', owner, image, flavorMib: this.#pick(FLAVORS_MIB), host: this.#pick(HOSTS) }, 3);
+    const step = { do: 'create', owner, image, flavorMib: this.#pick(FLAVORS_MIB), host: this.#pick(HOSTS) } as const;
+    if (!this.#isOneIn(6)) return this.#addRisky(step, 3);
+    // The image is deleted while its base file may still be lazy.
+    this.#addRisky({ ...step, staysLazy: true }, 3);
+    this.#delete(image);
   }
 
   unshelveAll(): void {
@@ -161,9 +165,8 @@ class Sequence {
   }
 
   /** Keeps the snapshots of shelved instances. Publishes a new image if the last public one is deleted. */
-  #delete(): void {
+  #delete(image = this.#draws.below(this.#model.images.length)): void {
     const { images, instances } = this.#model;
-    const image = this.#draws.below(images.length);
     const isNeeded = instances.some(({ state, snapshot }) => state === 'shelved' && snapshot === image);
     if (isNeeded || itemOf(images, image).isDeleted) return;
     this.#add({ do: 'delete', image, host: this.#pick(HOSTS) });

@@ -38,6 +38,8 @@ interface Try {
   readonly tally: Tally;
 }
 
+/** The next step, or the end of the sequence, compares the files after these steps. */
+const AWAY_FROM_DISKS: readonly Step['do'][] = ['upload', 'seed', 'edit'];
 const DONE: Outcome = { error: undefined, isHit: false };
 
 /** Plays a step and compares the result with the model. A step may fail once, and only if its fault has hit. */
@@ -56,7 +58,7 @@ export async function playStep(world: World, step: Step, tally: Tally): Promise<
     if (error !== undefined && !isHit) throw new Error(`${isRetry ? 'the second try' : 'Nova'} failed: ${error}`);
     if (error === undefined) world.model = next;
     for (const instance of world.model.instances.keys()) world.save(instance, world.model);
-    tally.links += await world.check(step.staysLazy);
+    if (!AWAY_FROM_DISKS.includes(step.do)) tally.links += await world.check(step.staysLazy);
     if (isHit) tally.faults += 1;
     if (error === undefined) return;
     tally.repeated += 1;
