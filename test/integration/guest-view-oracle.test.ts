@@ -128,7 +128,7 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
     const below = (limit: number): number => Buffer.from(random.bytes(4)).readUInt32LE() % limit;
     const mutants = Array.from({ length: MUTANTS }, (_, index): Image => {
       const [name, format, bytes] = usual[index % usual.length] as Image;
-      const [start = 0, length = 0] = HEADERS[format]?.[below(HEADERS[format].length)] ?? [0, 128];
+      const [start, length] = HEADERS[format]?.[below(HEADERS[format].length)] ?? [0, 128];
       const mutant = Buffer.from(bytes);
       for (let count = 1 + below(2); count > 0; count -= 1)
         mutant[start + below(length)] = below(2) ? 1 << below(8) : 0;

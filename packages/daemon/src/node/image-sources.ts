@@ -67,6 +67,11 @@ export function withAuthorities(config: Config): Config {
   };
 }
 
+/** The files of a directory as images. The caller closes the origin. */
+export function openDirectory(directory: string): Origin {
+  return createDirectoryOrigin({ clock: systemClock }, { directory });
+}
+
 /** `glance` is defined if the origin has the API of Glance. */
 export function openOrigin(
   config: Config['origin'],
@@ -178,7 +183,7 @@ export async function seedSources(
     });
     // a link that the user names is followed, wherever it leads
     const file = found.isDirectory() ? undefined : await realpath(path);
-    const directory = createDirectoryOrigin({ clock: systemClock }, { directory: file ? dirname(file) : path });
+    const directory = openDirectory(file ? dirname(file) : path);
     lifecycle.onClose(`the directory ${path}`, () => directory.close());
     if (file) {
       const name = basename(path);

@@ -47,7 +47,7 @@ import type { DiskRoom } from '../images/store-budget.ts';
 import { forgetUnsafeImages } from '../images/unsafe-images.ts';
 import type { ViewMaker, ViewMakerDeps } from '../images/view-maker/view-maker.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
-import { createGlanceCheck, openOrigin, seedSources } from './image-sources.ts';
+import { createGlanceCheck, openDirectory, openOrigin, seedSources } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base, Disk } from './open-disk.ts';
 import { openGuestViews } from './open-guest-views.ts';
@@ -182,7 +182,7 @@ export async function openImages(
 
 /** Undefined on a host that makes no guest views. */
 async function openViews(
-  deps: Base & Omit<ViewMakerDeps, 'directory'>,
+  deps: Base & Omit<ViewMakerDeps, 'directory' | 'openDirectory'>,
   lifecycle: Lifecycle,
 ): Promise<ViewMaker | undefined> {
   const { config, role, isOffline } = deps;
@@ -191,7 +191,7 @@ async function openViews(
   await rm(directory, { recursive: true, force: true }); // a crash leaves it
   if (!config.seeder.guestViews) return undefined;
   const { openViewMaker } = await import('../images/view-maker/view-maker.ts');
-  return openViewMaker({ ...deps, directory }, lifecycle);
+  return openViewMaker({ ...deps, directory, openDirectory }, lifecycle);
 }
 
 /** Resolves `store.encoding = "auto"` by measuring this machine, and logs the choice. */

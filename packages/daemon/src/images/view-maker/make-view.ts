@@ -1,10 +1,9 @@
 import { mkdir, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { fixed64k, guestViewRef, imageRef } from '@quarry/content';
-import type { EncodingChoice, ImageKey, Manifest } from '@quarry/content';
+import type { EncodingChoice, ImageKey, Manifest, Origin } from '@quarry/content';
 import { dataBytesOf, ingestImage, openSparse, publishRawView, rebuildImage, sendImage } from '@quarry/image';
 import type { Compute, IngestDeps } from '@quarry/image';
-import { createDirectoryOrigin } from '@quarry/origin';
 import { formatBytes } from '@quarry/runtime';
 import type { Abortable, Random } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
@@ -22,6 +21,7 @@ export interface MakeViewDeps extends IngestDeps {
   readonly freeBytes: (otherBytes?: number) => Promise<number>;
   /** Absolute path for temporary files. It exists only during a conversion. */
   readonly directory: string;
+  readonly openDirectory: (directory: string) => Origin;
 }
 
 /** An image that this seeder has read, and compared with its hash. The caller keeps its packs from eviction. */
@@ -98,7 +98,7 @@ async function readHead(deps: MakeViewDeps, manifest: Manifest, { signal }: Abor
 }
 
 async function ingestRaw(deps: MakeViewDeps, { key, manifest }: ViewSource, { signal }: Abortable): Promise<Manifest> {
-  const files = createDirectoryOrigin(deps, { directory: deps.directory });
+  const files = deps.openDirectory(deps.directory);
   try {
     const raw = await files.describe(RAW_NAME, { signal });
     const pool = deps.compute.blocks.openPool();

@@ -3,6 +3,7 @@ import { guestViewRef, imageRef, publicDomain } from '@quarry/content';
 import type { Domain, ImageCatalog, Manifest, OriginImage, PackLease, PackStore } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { createCompute, ingestImage, removeImage } from '@quarry/image';
+import { createDirectoryOrigin } from '@quarry/origin';
 import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { Lifecycle, LogFields, VirtualClock } from '@quarry/runtime';
 import { streamOf } from '../../../../image/test/support/streams.ts';
@@ -53,6 +54,7 @@ export function createSeederWithViews(directory: string): SeederWithViews {
     ...{ store, catalog, clock, logger, directory, signer: createSigner(), random: createSeededRandom(1) },
     compute: createCompute({ maxThreads: 0 }),
     encoding: 'off' as const,
+    openDirectory: (path: string) => createDirectoryOrigin({ clock }, { directory: path }),
     warnings: createWarnings({ logger }),
     labels: createImageLabels(),
     freeBytes: async () => limits.maxBytes - store.usage().storedBytes,
@@ -81,7 +83,10 @@ export function createSeederWithViews(directory: string): SeederWithViews {
       });
       const image: OriginImage = { ref, name, imageBytes, hash, format, version: '' };
       const leases = [store.lease(manifest.packs), maker.keep(ref, manifest, image)];
-      return { manifest, release: () => leases.forEach((lease) => void lease.release()) };
+      const release = (): void => {
+        for (const lease of leases) lease.release();
+      };
+      return { manifest, release };
     },
     async outcome(name) {
       for (;;) {
@@ -90,7 +95,8 @@ export function createSeederWithViews(directory: string): SeederWithViews {
         else {
           seen.add(line);
           await new Promise(setImmediate); // the view maker logs before it notes the outcome
-          return [line[0], line[1]?.reason ?? []].flat().join(': ');
+          const reason = line[1]?.reason;
+          return typeof reason === 'string' ? `${line[0]}: ${reason}` : line[0];
         }
       }
     },
