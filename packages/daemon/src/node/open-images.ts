@@ -105,7 +105,8 @@ export async function openImages(
   lifecycle.onClose('images that are spread', () => images.close());
   if (!isOffline) await forgetUnsafeImages({ ...deps, images });
   const labels = await openImageLabels(deps, lifecycle);
-  const viewMaker = await openViews({ ...deps, encoding, images, labels, freeBytes: storeBudget.freeBytes }, lifecycle);
+  const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
+  const viewMaker = await openViews({ ...deps, encoding, images, labels, freeBytes }, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);
   const sealed = await openSealedFiles(deps, join(config.node.dataDirectory, 'sealed'), {
     maxBytes: MAX_SEALED_BYTES,

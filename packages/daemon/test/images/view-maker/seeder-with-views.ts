@@ -51,7 +51,13 @@ export function createSeederWithViews(directory: string): SeederWithViews {
   const logger = { ...silentLogger, info: log, warn: log, error: log };
   const limits = { maxBytes: Infinity };
   const deps = {
-    ...{ store, catalog, clock, logger, directory, signer: createSigner(), random: createSeededRandom(1) },
+    store,
+    catalog,
+    clock,
+    logger,
+    directory,
+    signer: createSigner(),
+    random: createSeededRandom(1),
     compute: createCompute({ maxThreads: 0 }),
     encoding: 'off' as const,
     openDirectory: (path: string) => createDirectoryOrigin({ clock }, { directory: path }),
@@ -67,7 +73,13 @@ export function createSeederWithViews(directory: string): SeederWithViews {
   let maker = openViewMaker({ ...deps, images: { forget } }, lifecycle);
   const seen = new Set<unknown>();
   return {
-    ...{ store, catalog, clock, logger, lines, limits, warnings: deps.warnings },
+    store,
+    catalog,
+    clock,
+    logger,
+    lines,
+    limits,
+    warnings: deps.warnings,
     maker: () => maker,
     async seed(name, bytes, { format, domain = publicDomain, hasHash = true } = {}) {
       const [ref, imageBytes] = [imageRef(name), bytes.length];
