@@ -43,6 +43,21 @@ function ignoreMissing(error: unknown): undefined {
   if (errorCode(error) !== 'ENOENT') throw error;
 }
 
+/** Reports whether a comparison can be left out, because the same files had this content before and are unchanged. */
+export type IsChecked = (paths: readonly string[], content: Content) => Promise<boolean>;
+
+/** A comparison that reads through a link is never left out. */
+export function rememberChecks(): IsChecked {
+  const checked = new Map<string, Content>();
+  return async (paths, content) => {
+    const files = await Promise.all(paths.map((path) => lstat(path, { bigint: true }).catch(ignoreMissing)));
+    const state = files.map((file, index) => `${paths[index]} ${file?.ino} ${file?.size} ${file?.ctimeNs}`).join();
+    const isKnown = checked.get(state) === content && files.every((file) => file?.isFile());
+    checked.set(state, content);
+    return isKnown;
+  };
+}
+
 /** The `disk_format` that the user declares. */
 export function diskFormatOf(format: Format): string {
   return format === 'raw' || format === 'qcow2-as-raw' ? 'raw' : 'qcow2';
@@ -106,7 +121,11 @@ export async function checkQcow2(
 export async function checkBase(
   instancesPath: string,
   images: ReadonlyMap<string, Image & { readonly label: string }>,
-  { mounts, staysLazy }: { readonly mounts: Mounts; readonly staysLazy: boolean },
+  {
+    mounts,
+    staysLazy,
+    isChecked,
+  }: { readonly mounts: Mounts; readonly staysLazy: boolean; readonly isChecked: IsChecked },
 ): Promise<number> {
   const byPath = new Map([...images].map(([id, image]) => [pathInBase(instancesPath, id), image]));
   const directory = join(instancesPath, '_base');
@@ -118,7 +137,7 @@ export async function checkBase(
     const what = `${image.label} in ${basename(instancesPath)}/_base`;
     if (image.isRefused) throw new Error(`there is ${what}, although Nova refuses it`);
     const isLink = (await kindOf(path)) === 'link';
-    if (isLink && staysLazy) continue;
+    if ((isLink && staysLazy) || (await isChecked([path], image.content))) continue;
     const bytes = await readFile(mounts.path(path)).catch(ignoreMissing); // Quarry may remove its own files at any time
     if (!bytes && (await kindOf(path)) === 'link') throw new Error(`${what} is a link to nothing`);
     if (bytes) checkBytes(what, bytes, image.content);

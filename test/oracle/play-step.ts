@@ -20,7 +20,8 @@ export interface Tally {
   /** Unshelves without a fault, and the disks that Quarry prepared for them. */
   unshelves: number;
   prepared: number;
-  /** Base files from Quarry in steps without a fault. */
+  /** Base files with a guest view that steps without a fault needed, and those that came from Quarry. */
+  needed: number;
   whole: number;
   lazy: number;
   /** Comparisons of a file in `_base` that was still a link. */
@@ -58,7 +59,7 @@ export async function playStep(world: World, step: Step, tally: Tally): Promise<
     if (error !== undefined && !isHit) throw new Error(`${isRetry ? 'the second try' : 'Nova'} failed: ${error}`);
     if (error === undefined) world.model = next;
     for (const instance of world.model.instances.keys()) world.save(instance, world.model);
-    if (!AWAY_FROM_DISKS.includes(step.do)) tally.links += await world.check(step.staysLazy);
+    if (!AWAY_FROM_DISKS.includes(step.do)) tally.links += await world.check({ staysLazy: step.staysLazy ?? false });
     if (isHit) tally.faults += 1;
     if (error === undefined) return;
     tally.repeated += 1;
@@ -99,7 +100,9 @@ async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
       const { owner, isRefused } = itemOf(world.model.images, step.image);
       const id = itemOf(world.imageIds, step.image);
       const { name } = await cloud.as(world.identityOf(owner)).getImage(id);
-      await seeder?.seed(id, { getsView: !isRefused && !String(name).endsWith('-shelved') });
+      const getsView = !isRefused && !name.endsWith('-shelved');
+      await seeder?.seed(id, { getsView });
+      if (getsView) world.viewed.add(step.image);
       return DONE;
     }
     case 'clean': {
@@ -226,8 +229,12 @@ async function move(step: StepOf<'resize' | 'migrate'>, attempt: Try): Promise<O
 async function runNova(attempt: Try, instance: number, index: HostIndex, call: NovaCall): Promise<Outcome> {
   const { world, next, fault, tally } = attempt;
   const host = world.site.hosts[index];
-  const identity = world.identityOf(itemOf(next.instances, instance).owner);
+  const { owner, image } = itemOf(next.instances, instance);
+  const identity = world.identityOf(owner);
   if (fault) return await runWithFault(world.site, { call, host, identity, fault });
+  const isMissing = (await kindOf(pathInBase(host.instancesPath, itemOf(world.imageIds, image)))) === undefined;
+  const isNeeded = isMissing && world.viewed.has(image) && !itemOf(next.images, image).isDeleted;
+  if (isNeeded && call.do !== 'snapshot') tally.needed += 1;
   const before = await host.countPlaced();
   const outcome = await runWithFault(world.site, { call, host, identity });
   const after = await host.countPlaced();

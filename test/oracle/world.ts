@@ -4,7 +4,7 @@ import { readdir, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import type { Identity } from '../openstack/keystone-client.ts';
 import type { Cloud } from '../openstack/start-cloud.ts';
-import { checkBase, checkQcow2, kindOf, pathInBase, readBackingFile } from './disk-files.ts';
+import { checkBase, checkQcow2, kindOf, pathInBase, readBackingFile, rememberChecks } from './disk-files.ts';
 import type { Mounts } from './disk-files.ts';
 import { emptyModel, itemOf } from './model.ts';
 import type { Content, HostIndex, Image, Model } from './model.ts';
@@ -39,10 +39,13 @@ export class World {
   /** Ids in Glance and Nova, by the numbers of the model. */
   readonly imageIds: string[] = [];
   readonly instanceIds: string[] = [];
+  /** Images of which the seeder has made a guest view. */
+  readonly viewed = new Set<number>();
   /** Has only the instances that must have a disk now. */
   readonly placements = new Map<number, Placement>();
   /** The host to which each instance was sent last. */
   readonly lastHosts = new Map<number, HostIndex>();
+  readonly #isChecked = rememberChecks();
 
   constructor(site: Site) {
     this.site = site;
@@ -90,12 +93,13 @@ export class World {
   }
 
   /** Throws at the first difference between the model and the files of the hosts. Returns the lazy files it read. */
-  async check(staysLazy = false): Promise<number> {
+  async check({ staysLazy = false, isChecked = this.#isChecked } = {}): Promise<number> {
     const { hosts, mounts, cloud } = this.site;
     const { images, instances } = this.model;
     const byId = new Map(images.map((image, n) => [itemOf(this.imageIds, n), { ...image, label: `image ${n}` }]));
     let links = 0;
-    for (const { instancesPath } of hosts) links += await checkBase(instancesPath, byId, { mounts, staysLazy });
+    for (const { instancesPath } of hosts)
+      links += await checkBase(instancesPath, byId, { mounts, staysLazy, isChecked });
     for (const [instance, { host, backing }] of this.placements) {
       const [what, disk] = [`the disk of instance ${instance}`, join(this.directoryOf(instance, host), 'disk')];
       const expected = backing === undefined ? '' : pathInBase(hosts[host].instancesPath, backing);
@@ -105,7 +109,9 @@ export class World {
           `${what} is backed by ${this.#label(hosts[host], actual)}, not by ${this.#label(hosts[host], expected)}`,
         );
       if (staysLazy && (await kindOf(actual)) === 'link') continue;
-      await checkQcow2(what, disk, itemOf(instances, instance).content, this.site);
+      const { content } = itemOf(instances, instance);
+      if (!(await isChecked(actual ? [disk, actual] : [disk], content)))
+        await checkQcow2(what, disk, content, this.site);
     }
     for (const [n, { isDeleted }] of images.entries())
       if (!isDeleted && !existsSync(join(cloud.glance.imagesDir, itemOf(this.imageIds, n))))
