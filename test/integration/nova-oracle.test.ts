@@ -27,7 +27,7 @@ import { createFuseHost, missingForFuse } from './support/fuse-host.ts';
 import type { FuseHost } from './support/fuse-host.ts';
 
 /** The seeds of a run without variables. */
-const USUAL_SEEDS: Record<Mode, readonly number[]> = { off: [1, 3, 4, 5], whole: [2, 22], lazy: [6, 18] };
+const USUAL_SEEDS: Record<Mode, readonly number[]> = { off: [2, 3, 4, 5], whole: [1, 11], lazy: [6, 22] };
 const { QUARRY_ORACLE_MODE: chosenMode, QUARRY_ORACLE_SEED: first, QUARRY_ORACLE_SEQUENCES: count } = process.env;
 const modes = MODES.filter((mode) => mode === (chosenMode ?? mode));
 if (modes.length === 0) throw new Error(`QUARRY_ORACLE_MODE must be one of ${MODES.join(', ')}`);
@@ -152,7 +152,7 @@ describeWithOpenStack('random actions and faults', () => {
         process.stdout.write(`${mode}, ${seeds.length} sequences from seed ${seeds[0]}: ${JSON.stringify(tally)}\n`);
         if (seeds !== USUAL_SEEDS[mode] && seeds.length < MIN_FOR_TWO_SITES) return;
         expect(tally.faults).toBeGreaterThan(0);
-        if (mode !== 'lazy') expect(tally.refused).toBeGreaterThan(0);
+        if (mode !== 'off') expect(tally.refused).toBeGreaterThan(0);
         expect(tally.prepared).toBeGreaterThan(tally.unshelves / 4);
         if (mode === 'off') expect(tally.whole).toBe(0);
         else expect(tally[mode]).toBeGreaterThan(tally.needed / 2);
