@@ -9,7 +9,7 @@ import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { closeServer } from '../../packages/daemon/src/control/sockets.ts';
 import { lazyInfoPath, lazyRawPath, parseLazyRange } from '../../packages/daemon/src/lazy/lazy-protocol.ts';
-import { describeIf, isInstalled } from '../setup/describe-with.ts';
+import { describeIf } from '../setup/describe-with.ts';
 import { createFuseHost, missingForFuse, quarry } from './support/fuse-host.ts';
 import type { FuseHost, FuseService } from './support/fuse-host.ts';
 import { until } from './support/until.ts';
@@ -21,7 +21,7 @@ const random = createSeededRandom(49);
 const below = (end: number): number => Math.floor(random.next() * end);
 const truth = Buffer.from(random.bytes(24 * 2 ** 20 + 1234));
 
-describeIf([...missingForFuse, ...(isInstalled('qemu-utils') ? [] : ['qemu-utils'])], 'quarry files', () => {
+describeIf(missingForFuse, 'quarry files', () => {
   let [root, directory, file] = ['', '', ''];
   let host: FuseHost;
   let service: FuseService;

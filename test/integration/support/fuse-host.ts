@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { isInstalled } from '../../setup/describe-with.ts';
 import { daemonScript } from './cluster.ts';
 import { until } from './until.ts';
 
@@ -13,6 +14,7 @@ export const missingForFuse: readonly string[] = [
   ...(process.getuid?.() === 0 && spawnSync('unshare', ['--mount', 'true']).status === 0 ? [] : ['root']),
   ...(existsSync('/dev/fuse') ? [] : ['/dev/fuse']),
   ...(existsSync('/usr/bin/python3') ? [] : ['python3']),
+  ...(isInstalled('qemu-utils') ? [] : ['qemu-utils']),
 ];
 
 export interface FuseService {

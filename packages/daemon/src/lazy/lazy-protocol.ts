@@ -7,7 +7,7 @@
  *
  * The daemon releases a file by removing `NAME.json`. It must leave `NAME.raw` in a directory of `quarry files`, because
  * a running QEMU keeps its handle. That service removes `NAME.raw` after the last handle is closed. Every user must be
- * able to pass through the directory (mode 2771), because QEMU opens files in the mount below it.
+ * able to pass through the directory (mode 0771), because QEMU opens files in the mount below it.
  *
  * For an incomplete file, a server sends `GET /NAME?offset=O&length=L` to the daemon's socket. The range is inside the
  * file. The daemon answers with status 200 and exactly these bytes, and waits for them as long as the client stays.

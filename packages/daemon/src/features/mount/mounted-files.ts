@@ -14,7 +14,7 @@ import type { Node } from '../../node/node.ts';
 import type { MountedFile } from './api.ts';
 
 /** A daemon that has just started has no peers yet. */
-const SEARCH_MS = 8000;
+const SEARCH_MS = 4000;
 
 interface MountedFiles {
   open(image: string, options: Abortable & { path: string; timeoutMs: number }): Promise<MountedFile>;

@@ -3,7 +3,7 @@ import { basename, resolve } from 'node:path';
 import process from 'node:process';
 import type { PreparedDisks } from '@quarry/gateway';
 import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
-import { createBaseDirectory } from './base-directory.ts';
+import { createBaseDirectory } from '../../lazy/create-base-directory.ts';
 import { createBasePreparer } from './base-preparer.ts';
 import { checkBaseFiles } from './check-base-files.ts';
 import type { UnshelveNode } from './index.ts';
