@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { constants, existsSync } from 'node:fs';
-import { mkdir, open, readdir, readFile, stat, writeFile } from 'node:fs/promises';
+import { chown, mkdir, open, readdir, readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
@@ -59,17 +59,26 @@ describeIf(missingForFuse, 'quarry mount', () => {
 
   test('replaces the mount of a killed command, refuses a second one, and leaves nothing after Ctrl-C', async () => {
     const command = host.spawn(...quarry, ...words());
-    await once(command.stdout ?? command, 'data');
+    await until(async () => command.exitCode !== null || (await isMounted()));
     expect(await isMounted()).toBe(true);
     expect(await host.run(...quarry, ...words())).toMatchObject({ code: 6 });
-    expect(await host.run('qemu-img', 'compare', path, join(cluster.root, 'images/disk.qcow2'))).toMatchObject({ code: 0 });
+    expect(await host.run('qemu-img', 'compare', path, join(cluster.root, 'images/disk.qcow2'))).toMatchObject({
+      code: 0,
+    });
     command.kill('SIGINT');
     expect(await once(command, 'exit')).toEqual([0, null]);
     expect(existsSync(host.path(path))).toBe(false);
     await until(async () => (await keptFiles()).length === 0);
   });
 
+  test('reads only what the user of the daemon may read', async () => {
+    await chown(join(node.directory, 'control.sock'), 65_534, 65_534);
+    await host.startService(...words());
+    await expect(readFile(host.path(path))).rejects.toMatchObject({ code: 'EIO' });
+  });
+
   test('changes nothing if the path has data, or the image is unknown', async () => {
+    path = join(cluster.root, 'precious.raw');
     await writeFile(path, 'precious');
     expect((await host.run(...quarry, ...words())).output).toContain('exists and is no empty file');
     expect(await readFile(path, 'utf8')).toBe('precious');

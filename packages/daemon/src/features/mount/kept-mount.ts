@@ -31,8 +31,8 @@ export interface MountSource {
   readonly socket: string;
   /** The one file that is mounted. Undefined: all files. */
   readonly name?: string;
-  /** The user that serves. Undefined: root. */
-  readonly user?: { readonly uid: number; readonly gid: number };
+  /** The user of the daemon. The server reads files with its rights. */
+  readonly user: { readonly uid: number; readonly gid: number };
 }
 
 export interface KeptMount {

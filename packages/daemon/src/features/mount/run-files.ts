@@ -19,11 +19,9 @@ export async function runFiles({ clock, signal, config }: Session): Promise<void
   if (inherited) enter(inherited.source.directory);
   const mount = inherited ?? (await mountAnew(config()));
   const { directory, user } = mount.source;
-  if (user) {
-    process.setgroups?.([]);
-    process.setgid?.(user.gid);
-    process.setuid?.(user.uid);
-  }
+  process.setgroups?.([]);
+  process.setgid?.(user.gid);
+  process.setuid?.(user.uid);
   logger.info(inherited ? 'continues to serve lazy files' : 'serves lazy files', { path: lazyMountPath(directory) });
   await serveMount({ clock, logger }, mount, { directory: '.', signal });
 }

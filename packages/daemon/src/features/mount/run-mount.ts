@@ -1,6 +1,7 @@
 /** `quarry mount`: serves one lazy file at a path. */
 import { lstatSync, realpathSync, rmSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
+import process from 'node:process';
 import { refuseForeignLinks } from '@quarry/image';
 import { createPlaceholder, removeDeadMounts, unmount } from '@quarry/linux';
 import { errorCode, formatBytes } from '@quarry/runtime';
@@ -37,7 +38,13 @@ export async function runMount(session: Session, request: MountRequest): Promise
   const path = join(realpathSync(dirname(resolve(request.path))), basename(resolve(request.path)));
   session.stopLater(RELEASE_WITHIN_MS);
   const mount = inheritMount() ?? (await mountAnew(session, logger, { ...request, path }));
-  await serveMount({ clock, logger }, mount, { directory: mount.source.directory, signal });
+  const { directory, user } = mount.source;
+  // The daemon names the files, so they are opened with its rights.
+  process.setgroups?.([]);
+  process.setegid?.(user.gid);
+  process.seteuid?.(user.uid);
+  await serveMount({ clock, logger }, mount, { directory, signal });
+  process.seteuid?.(0);
   try {
     // systemd sends the same signal for a restart as for a stop, so a file in use stays for the next process.
     if (signal.aborted) unmount(path, { evenIfBusy: !isUnderSystemd() });
@@ -56,12 +63,13 @@ async function mountAnew(session: Session, logger: Logger, request: MountRequest
   refuseData(path);
   const file = await session.send(openMounted, request);
   const { directory, socket, name } = file;
+  const { uid, gid } = lstatSync(session.config().control.socket);
   refuseData(path);
   try {
     // An empty file would be there again after a reboot, and QEMU would take it for a disk of zeros.
     rmSync(path, { force: true });
     createPlaceholder(path);
-    const mount = createMount(path, { directory, socket, name });
+    const mount = createMount(path, { directory, socket, name, user: { uid, gid } });
     session.terminal.result(
       { image: file.image, path, bytes: file.bytes },
       (shown) => `${shown.path} is the raw disk of ${request.image} (${formatBytes(shown.bytes)}). Ctrl-C unmounts it.`,
