@@ -7,6 +7,7 @@ import { hash as hashOf } from 'node:crypto';
 import { imageRef, type ImageRef } from './ids.ts';
 import type { ImageKey } from './image-key.ts';
 import type { ImageRecord } from './image-record.ts';
+import { ContentError } from './limits.ts';
 
 const PREFIX = 'guest-view:';
 
@@ -45,4 +46,16 @@ export function viewedImageKey({ ref, imageBytes, hash, manifest }: ImageRecord)
 /** The image whose guest view has this reference. Undefined for any other reference. */
 export function imageOfGuestView(ref: ImageRef): ImageRef | undefined {
   return ref.startsWith(PREFIX) && ref !== PREFIX ? imageRef(ref.slice(PREFIX.length)) : undefined;
+}
+
+/** Operators and origins know only images. Gives the record or key of a guest view the reference of its image. */
+export function asImage<T extends { readonly ref: ImageRef }>(item: T): T {
+  const ref = imageOfGuestView(item.ref);
+  return ref ? { ...item, ref } : item;
+}
+
+/** @throws ContentError CONTENT_BAD_NAME if the name of an image is reserved for guest views */
+export function refuseViewName(name: string): void {
+  if (isGuestView(name))
+    throw new ContentError('CONTENT_BAD_NAME', `names that begin with "${PREFIX}" are reserved. Use another name`);
 }

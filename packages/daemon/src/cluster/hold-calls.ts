@@ -4,6 +4,7 @@ import {
   decodeManifest,
   encodeImageRecord,
   encodeManifest,
+  isGuestView,
   publicDomain,
   verifyImageRecord,
 } from '@quarry/content';
@@ -84,6 +85,8 @@ export function serveHoldCalls(
   const decide = async (from: PeerId, bytes: Uint8Array): Promise<HoldAnswer> => {
     if (!admits(from)) return { kind: 'refused', reason: 'too many requests. Try again later' };
     const { record, manifest } = decodeImage(bytes);
+    // A host would sign the record again, or keep a view that its image has outlived.
+    if (isGuestView(record.ref)) return { kind: 'refused', reason: 'a guest view is not stored for other hosts' };
     if (!fits(record, manifest)) return { kind: 'refused', reason: 'the record is not that of this manifest' };
     if (deps.isWithdrawn(record)) return { kind: 'refused', reason: 'the image was withdrawn' };
     const answer = await handlers.onHold({ record, manifest, from });

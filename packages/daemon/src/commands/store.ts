@@ -31,14 +31,18 @@ function imagesText(images: readonly ImageListing[]): string {
   if (images.length === 0) return 'This host has no images, and knows none that it could download.';
   return textTable(
     ['name', 'id', 'size', 'here', 'per day', 'domain', ''],
-    images.map(({ image, name, imageBytes, localBytes, perDay, domain, isPinned, isTrusted }) => [
+    images.map(({ image, name, imageBytes, localBytes, guestViewBytes, perDay, domain, isPinned, isTrusted }) => [
       name,
       shortId({ image, name }),
       formatBytes(imageBytes),
       localBytes === undefined ? '-' : formatBytes(localBytes),
       perDay.toFixed(1),
       domain,
-      [...(isPinned ? ['pinned'] : []), ...(isTrusted ? [] : ['not trusted'])].join(', '),
+      [
+        ...(guestViewBytes ? [`guest view ${formatBytes(guestViewBytes)}`] : []),
+        ...(isPinned ? ['pinned'] : []),
+        ...(isTrusted ? [] : ['not trusted']),
+      ].join(', '),
     ]),
   );
 }

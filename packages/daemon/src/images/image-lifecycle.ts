@@ -1,5 +1,5 @@
 /** Finds images, gives copies of them to other nodes, and deletes them. */
-import { imageKeyOf, imageRef, publicDomain } from '@quarry/content';
+import { asImage, imageKeyOf, imageRef, possibleViewRef, publicDomain, viewedImageKey } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore, Signer } from '@quarry/content';
 import { isAllPresent, removeImage, removeUnnamedPacks } from '@quarry/image';
 import { createSemaphore, setRecent } from '@quarry/runtime';
@@ -37,7 +37,10 @@ interface ImageLifecycleDeps {
 type ForgetReason = 'deleted' | 'purged' | 'expired' | 'swept';
 
 export interface ImageLifecycle {
-  /** Deletes an image on this host, and the packs that no other image uses. Resolves to what this freed. */
+  /**
+   * Deletes an image on this host with its guest view, and the packs that no other image uses. The reference of a view
+   * deletes only the view. Resolves to what this freed.
+   */
   forget(
     ref: ImageRef,
     why: ForgetReason,
@@ -90,22 +93,32 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
   const deleting = createSemaphore(1);
   const forget: ImageLifecycle['forget'] = (...image) => deleting.run(() => forgetNow(...image));
   const forgetNow: ImageLifecycle['forget'] = async (ref, why, which = () => true) => {
-    const records = await catalog.findRecords(ref);
-    const gone = records.filter(which);
+    const { ref: image } = asImage({ ref });
+    const viewRef = possibleViewRef(image);
+    const records = [...(await catalog.findRecords(image)), ...(viewRef ? await catalog.findRecords(viewRef) : [])];
+    // `which` may not select the view of an image without a hash, because the record of that view has one.
+    const keys = records.filter((record) => record.ref === ref && !record.hash && which(record)).map(viewedImageKey);
+    const goes = (record: ImageRecord): boolean =>
+      (ref === image || record.ref === ref) && (which(record) || keys.some((key) => isOfImage(key)(record)));
+    const gone = records.filter(goes);
     if (gone.length === 0) return { packs: 0, bytes: 0 };
     for (const { manifest } of gone) held.forget(manifest);
     if (gone.length === records.length) {
-      sweeps.forget(ref);
-      await store.unpin(rulePinReason(ref)); // a rule keeps nothing that is gone
-      await store.unpin(pinReason(ref));
+      sweeps.forget(image);
+      await store.unpin(rulePinReason(image)); // a rule keeps nothing that is gone
+      await store.unpin(pinReason(image));
     }
-    const { packs, bytes } = await removeImage({ store, catalog }, ref, { which });
+    let [packs, bytes] = [0, 0];
+    for (const one of new Set(gone.map((record) => record.ref))) {
+      const removed = await removeImage({ store, catalog }, one, { which: goes });
+      [packs, bytes] = [packs + removed.packs.length, bytes + removed.bytes];
+    }
     metrics.count('quarry_images_forgotten_total', 1, { why });
-    logger.info('image forgotten', { image: ref, why, packs: packs.length, bytes });
-    return { packs: packs.length, bytes };
+    logger.info('image forgotten', { image: ref, why, packs, bytes });
+    return { packs, bytes };
   };
   const withdraw: ImageLifecycle['withdraw'] = async (image) => {
-    const key = imageKeyOf(image);
+    const key = imageKeyOf(asImage(image));
     if (key) await (deps.deletionCheck ?? swarm).withdraw(key);
   };
   const background = (work: Promise<void>): void => {
@@ -135,7 +148,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
   return {
     forget,
     withdraw,
-    doubt: (ref) => sweeps.doubt(ref),
+    doubt: (ref) => sweeps.doubt(asImage({ ref }).ref),
     spread: (record, manifest, way) =>
       background(
         spread(record, manifest, way === 'upload' ? options.replicas : 0).catch((error: unknown) => {
@@ -198,7 +211,7 @@ function createSweeps(
   };
   const sweep = async (): Promise<void> => {
     try {
-      for (const record of await Array.fromAsync(catalog.listRecords({ signal }))) {
+      for (const record of await Array.fromAsync(catalog.listRecords({ signal }), asImage)) {
         signal.throwIfAborted();
         // Without its record, no deletion in Glance could reach the pinned chunks.
         if (hasExpired(record) && !(await store.pins()).has(pinReason(record.ref))) await forget(record.ref, 'expired');

@@ -2,7 +2,7 @@
  * How people name images: by name, id or hash. Glance gives an image its name. In a directory it is that of the file.
  */
 import { join } from 'node:path';
-import { imageRef, publicDomain } from '@quarry/content';
+import { asImage, imageRef, publicDomain, refuseViewName } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageRef, Origin } from '@quarry/content';
 import { errorCode, formatBytes, isSameName } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Waiting } from '@quarry/runtime';
@@ -171,9 +171,10 @@ export function createImageNames(deps: {
   return {
     learn,
     async find(text, { signal, isLocal = false }) {
+      refuseViewName(text);
       const ref = asRef(text);
       if (UUID.test(text) || (ref && (await catalog.findRecords(ref, { signal })).length > 0)) return text;
-      const records = await Array.fromAsync(catalog.listRecords({ signal }));
+      const records = await Array.fromAsync(catalog.listRecords({ signal }), asImage);
       if (!isLocal) {
         if (ref && (await swarm.findRecords(ref, { signal })).length > 0) return text;
         await learn({ signal });

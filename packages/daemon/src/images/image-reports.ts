@@ -2,7 +2,7 @@
  * Every host reports its images to the trusted seeders at its start and then once a minute. A seeder withdraws those
  * that Glance has deleted (`deletion-check.ts`). So a host that has missed a tombstone gets a new one.
  */
-import { imageKeyOf } from '@quarry/content';
+import { asImage, imageKeyOf } from '@quarry/content';
 import type { ImageCatalog, ImageKey, ImageLocator } from '@quarry/content';
 import { errorCode, shuffled } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
@@ -61,7 +61,10 @@ export function createImageReports(deps: ImageReportsDeps, lifecycle: Lifecycle)
   };
   const report = async (): Promise<boolean> => {
     await sealed.forget([]);
-    const records = await Array.fromAsync(catalog.listRecords({ signal }));
+    const all = await Array.fromAsync(catalog.listRecords({ signal }), asImage);
+    const records = [
+      ...new Map(all.map((record) => [`${record.ref} ${record.imageBytes} ${record.hash?.value}`, record])).values(),
+    ];
     // A seeder takes only some questions at a time. In a random order, each image gets its turn.
     const held = shuffled(records, random).flatMap((record) => (UUID.test(record.ref) && imageKeyOf(record)) || []);
     const copies = Array.from(sealed.list(), ({ locator }) => locator as ImageLocator);

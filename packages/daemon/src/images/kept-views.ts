@@ -12,6 +12,7 @@ import { claimOf } from '../cluster/guest-view-calls.ts';
 import type { GuestViewHandlers } from '../cluster/guest-view-calls.ts';
 import type { ViewClaim } from '../cluster/peer-call-messages.ts';
 import type { Warnings } from '../common/warnings.ts';
+import { HOST_PIN } from './store-budget.ts';
 
 interface KeptViewsDeps {
   readonly store: PackStore;
@@ -32,7 +33,6 @@ interface Reference extends ViewClaim {
   readonly day: number;
 }
 
-const PIN = 'host:';
 const DAY_MS = 86_400_000;
 /** A host that is off for longer loses the disks of its lazy instances, if their image was deleted meanwhile. */
 const KEEP_DAYS = 7;
@@ -48,8 +48,8 @@ export async function openKeptViews(
   const { store, catalog, clock, logger } = deps;
   const references = new Map<string, Reference & { readonly packs: readonly PackId[] }>();
   for (const [reason, packs] of await store.pins())
-    if (reason.startsWith(PIN))
-      references.set(reason, { ...(JSON.parse(reason.slice(PIN.length)) as Reference), packs });
+    if (reason.startsWith(HOST_PIN))
+      references.set(reason, { ...(JSON.parse(reason.slice(HOST_PIN.length)) as Reference), packs });
   const changing = createSemaphore(1);
   const today = (): number => Math.floor(clock.wallMs() / DAY_MS);
   const isDeleted = async ({ ref, token }: ViewClaim): Promise<boolean> =>
@@ -75,7 +75,7 @@ export async function openKeptViews(
     // A host with the token may also join after the deletion, because it can have a new identity.
     const packs = all.find((other) => other.token === token)?.packs ?? (await findPacks(deps, reference));
     if (!packs) return false;
-    const reason = PIN + JSON.stringify(reference);
+    const reason = HOST_PIN + JSON.stringify(reference);
     await store.pin(packs, reason);
     references.set(reason, { ...reference, packs });
     const isLost = packs.some((pack) => !store.present(pack)); // deleted while the pin was written

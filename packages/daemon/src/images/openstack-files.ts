@@ -1,4 +1,5 @@
 /** Keeps the files of OpenStack out of the public domain, because only Glance knows which of them are private. */
+import { refuseViewName } from '@quarry/content';
 import type { Origin, OriginImage } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import { refuseOpenStackFile } from '../common/openstack-file.ts';
@@ -8,7 +9,15 @@ import { refuseOpenStackFile } from '../common/openstack-file.ts';
  * and `list` skips it. An image can only be read with its description, so no caller can publish such a file.
  */
 export function withoutOpenStackFiles(origin: Origin): Origin {
-  const check = (image: OriginImage): Promise<void> => refuseOpenStackFile(image.ref, origin.fileOf?.(image)?.path);
+  return checked(origin, (image) => refuseOpenStackFile(image.ref, origin.fileOf?.(image)?.path));
+}
+
+/** Refuses in the same way a file with the name of a guest view, which would replace that view. */
+export function withoutViewNames(origin: Origin): Origin {
+  return checked(origin, async ({ ref }) => refuseViewName(ref));
+}
+
+function checked(origin: Origin, check: (image: OriginImage) => Promise<void>): Origin {
   return {
     ...origin,
     async describe(ref, waiting) {

@@ -1,4 +1,4 @@
-import { chunkLength, chunksOf, countChunks, imageRef, packBytes } from '@quarry/content';
+import { asImage, chunkLength, chunksOf, countChunks, imageRef, packBytes } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore } from '@quarry/content';
 import { packsUsedOnlyBy, removeUnnamedPacks } from '@quarry/image';
 import type { Waiting } from '@quarry/runtime';
@@ -53,7 +53,10 @@ export async function purgeImages(
   bytes += unnamed.evictedBytes;
   let told = 0; // after it is gone here: what is withdrawn this node forgets as well
   if (isClusterWide) {
-    for (const record of records.filter(({ hash }) => hash !== undefined)) {
+    const byKey = new Map(
+      records.map((record) => [`${record.ref} ${record.imageBytes} ${record.hash?.value}`, record]),
+    );
+    for (const record of byKey.values().filter(({ hash }) => hash !== undefined)) {
       await withdraw(record);
       told += 1;
     }
@@ -61,10 +64,11 @@ export async function purgeImages(
   return { images, packs, bytes, told };
 }
 
+/** The record of a guest view gets the reference of its image. */
 async function findRecords(catalog: ImageCatalog, what: string, { signal }: Waiting): Promise<ImageRecord[]> {
   const fits = fitsOf(what);
   const records: ImageRecord[] = [];
-  for await (const record of catalog.listRecords({ signal })) if (fits(record)) records.push(record);
+  for await (const record of catalog.listRecords({ signal })) if (fits(asImage(record))) records.push(asImage(record));
   if (records.length > 0 || what === 'all') return records;
   throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', `this host has no image ${JSON.stringify(what)}`, {
     details: { what },
@@ -99,7 +103,7 @@ export async function affectedImages(
   for (const pack of packs) bytesOf.set(pack, await presentPackBytes(store, pack));
   const sum = (some: Iterable<PackId>): number => Array.from(some, (pack) => bytesOf.get(pack) ?? 0).reduce(add, 0);
   const packsOf = new Map<ImageRef, Set<PackId>>();
-  for await (const record of catalog.listRecords({ signal })) {
+  for (const record of await Array.fromAsync(catalog.listRecords({ signal }), asImage)) {
     const known = packsOf.get(record.ref) ?? new Set<PackId>();
     const manifest = await catalog.findManifest(record.manifest, { signal });
     for (const pack of manifest?.packs ?? []) if (bytesOf.has(pack)) known.add(pack);

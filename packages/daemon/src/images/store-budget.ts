@@ -120,6 +120,8 @@ export async function readDiskRoom(directory: string): Promise<DiskRoom> {
 /** The store keeps each pin under a reason, so that pins of an operator and pins of a rule never remove each other. */
 export const OPERATOR_PIN = 'image:';
 export const RULE_PIN = 'policy:';
+/** A seeder keeps a guest view for the lazy file of a host. */
+export const HOST_PIN = 'host:';
 
 /** The reason of a pin that an operator made with `quarry pin`. */
 export function pinReason(image: string): string {

@@ -1,6 +1,6 @@
 /** Answers the control calls of the core: status, images and the store. `control/control-api.ts` declares them. */
 import { digestBackend, imageRef } from '@quarry/content';
-import type { Manifest } from '@quarry/content';
+import type { PackId } from '@quarry/content';
 import type { Waiting } from '@quarry/runtime';
 import { dataProblems } from '@quarry/tracker';
 import { consoleAddress, limitsOf, originBudgetOf } from '../common/call-types.ts';
@@ -14,7 +14,7 @@ import type { HealthCheck } from '../control/control-server.ts';
 import { downloadsToday } from '../fetch-records/record-file.ts';
 import { explained, fetchToFile } from '../images/fetch-to-file.ts';
 import { nameInOrigin } from '../images/image-names.ts';
-import { findLocalManifest, listImages } from '../images/list-images.ts';
+import { findLocalManifest, findLocalView, listImages } from '../images/list-images.ts';
 import { affectedImages, isGroup, previewPurge, purgeImages } from '../images/purge-images.ts';
 import { createSeeding } from '../images/seed-images.ts';
 import { pinReason } from '../images/store-budget.ts';
@@ -187,7 +187,7 @@ function imageRoutes(deps: Core): readonly ControlRoute[] {
     }),
     routeOf(api.pinImage, async ({ args }) => {
       const image = await findHere(textOf(args, 'image'));
-      const { packs } = await manifestOf(deps, image);
+      const packs = await packsOf(deps, image);
       await store.pin(packs, pinReason(image));
       return { image, name: nameOf(image), packs: packs.length };
     }),
@@ -253,9 +253,10 @@ function activityView({
   };
 }
 
-async function manifestOf({ catalog }: Disk, image: string): Promise<Manifest> {
-  const manifest = await findLocalManifest(catalog, imageRef(image));
-  if (manifest) return manifest;
+/** The packs of an image and of its guest view. */
+async function packsOf({ catalog }: Disk, image: string): Promise<readonly PackId[]> {
+  const both = [await findLocalManifest(catalog, imageRef(image)), await findLocalView(catalog, imageRef(image))];
+  if (both.some(Boolean)) return [...new Set(both.flatMap((manifest) => manifest?.packs ?? []))];
   throw new DaemonError(
     'DAEMON_IMAGE_NOT_FOUND',
     `this host has no image ${JSON.stringify(image)}. Download it first`,

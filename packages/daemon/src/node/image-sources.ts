@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs';
 import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
-import { imageRef } from '@quarry/content';
+import { asImage, imageRef } from '@quarry/content';
 import type { ImageRecord, ImageRef, Origin, SkippedItem } from '@quarry/content';
 import type { GlanceCaller } from '@quarry/gateway';
 import { createCompute } from '@quarry/image';
@@ -234,9 +234,10 @@ function renamed(origin: Origin, ref: ImageRef, name: string): Origin {
   };
 }
 
-/** Checks that Glance still has the same image. A seeder does this before it serves a private image. */
+/** Checks that Glance still has the same image. A seeder does this before it serves a private image or its view. */
 export function createGlanceCheck(origin: Origin): (record: ImageRecord, waiting: Waiting) => Promise<boolean> {
-  return async ({ ref, hash, imageBytes }, { signal }) => {
+  return async (record, { signal }) => {
+    const { ref, hash, imageBytes } = asImage(record);
     try {
       const described = await origin.describe(ref, { signal });
       return described.hash?.value === hash?.value && described.imageBytes === imageBytes;

@@ -37,7 +37,7 @@ import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle, isOfImage } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
 import { createImageReports } from '../images/image-reports.ts';
-import { withoutOpenStackFiles } from '../images/openstack-files.ts';
+import { withoutOpenStackFiles, withoutViewNames } from '../images/openstack-files.ts';
 import { createRawFiles } from '../images/raw-files.ts';
 import { openSealedFiles } from '../images/sealed-files.ts';
 import type { RunningOriginReads } from '../images/seed-images.ts';
@@ -68,7 +68,7 @@ export async function openImages(
   const { origin: opened, glance } = openOrigin(config.origin, lifecycle);
   /** Every origin of the daemon passes here. Without Glance, all its images get the domain of the configuration. */
   const guard = (source: Origin): Origin =>
-    !glance && config.origin.domain === publicDomain ? withoutOpenStackFiles(source) : source;
+    withoutViewNames(!glance && config.origin.domain === publicDomain ? withoutOpenStackFiles(source) : source);
   const origin = opened && limitedOrigin(guard(opened), swarm);
   const skipped = createSkippedItems((item, place) =>
     logger.warn('skipped a file or image that cannot be used', { ...item, place }),

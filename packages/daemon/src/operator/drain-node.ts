@@ -1,17 +1,20 @@
-import { publicDomain } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, Manifest, PackId, PeerId } from '@quarry/content';
+import { isGuestView, publicDomain } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, Manifest, PackId, PackStore, PeerId } from '@quarry/content';
 import type { Logger, Waiting } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
+import type { SolePack } from '../cluster/find-sole.ts';
 import type { AffectedImages, DrainView } from '../common/call-types.ts';
 import { askSeeder, rankSeeders } from '../images/choose-holders.ts';
 import { affectedImages } from '../images/purge-images.ts';
 import type { AffectedDeps } from '../images/purge-images.ts';
 import type { LazyFiles } from '../lazy/lazy-port.ts';
+import { HOST_PIN } from '../images/store-budget.ts';
 
 /** Maximum number of images per round. Short rounds notice earlier what other nodes have taken meanwhile. */
 const IMAGES_A_ROUND = 16;
 
 interface DrainNodeDeps extends AffectedDeps {
+  readonly store: AffectedDeps['store'] & Pick<PackStore, 'pins'>;
   readonly catalog: ImageCatalog;
   readonly swarm: Pick<QuarrySwarm, 'findSole' | 'members' | 'askToHold' | 'holdStatus'>;
   readonly lazyFiles: Pick<LazyFiles, 'list'>;
@@ -25,21 +28,12 @@ export type NodeDrain = ReturnType<typeof createNodeDrain>;
  * never ran there. Each round finds these images and asks a seeder to fetch and keep them.
  */
 export function createNodeDrain(deps: DrainNodeDeps) {
-  const { catalog, swarm } = deps;
+  const { swarm } = deps;
   /** The node that accepted each manifest, so that the next round does not ask again while it fetches. */
   const takers = new Map<string, PeerId>();
   /** Pairs of manifest and peer that refused, did not answer or failed. Cleared when a drain starts again. */
   const unable = new Set<string>();
 
-  const imagesWith = async (packs: ReadonlySet<PackId>, options: Waiting): Promise<readonly Found[]> => {
-    const found = new Map<string, Found>();
-    for await (const record of catalog.listRecords(options)) {
-      if (found.has(record.manifest)) continue;
-      const manifest = await catalog.findManifest(record.manifest, options);
-      if (manifest?.packs.some((pack) => packs.has(pack))) found.set(record.manifest, { record, manifest });
-    }
-    return [...found.values()];
-  };
   /** Undefined: no seeder takes the image now. */
   const progressOf = async ({ manifest }: Found, { signal }: Waiting): Promise<'fetching' | 'complete' | undefined> => {
     const peer = takers.get(manifest.id);
@@ -69,14 +63,12 @@ export function createNodeDrain(deps: DrainNodeDeps) {
     preview: async (options: Waiting): Promise<AffectedImages> =>
       affectedImages(
         deps,
-        (await swarm.findSole(options)).map(({ pack }) => pack),
+        (await findUncopied(deps, options)).unconfirmed.map(({ pack }) => pack),
         options,
       ),
     async round({ isAnew = false, ...options }: Waiting & { readonly isAnew?: boolean }): Promise<DrainView> {
-      const unconfirmed = await swarm.findSole(options);
-      const packs = new Set(unconfirmed.map(({ pack }) => pack));
+      const { unconfirmed, found } = await findUncopied(deps, options);
       // other hosts can find a private image only by its hash, so without one it cannot be handed over
-      const found = await imagesWith(packs, options);
       const images = found.filter(({ record }) => record.domain === publicDomain || record.hash !== undefined);
       if (isAnew) unable.clear();
       let [underWay, untaken, asked] = [0, 0, 0];
@@ -110,6 +102,29 @@ export function createNodeDrain(deps: DrainNodeDeps) {
       };
     },
   };
+}
+
+/**
+ * The packs that only this host has, and the images that use them. Packs of a guest view do not count, because a seeder
+ * can make it again. That would not help a host whose lazy file needs exactly these packs.
+ */
+async function findUncopied(
+  { store, catalog, swarm }: DrainNodeDeps,
+  options: Waiting,
+): Promise<{ readonly unconfirmed: readonly SolePack[]; readonly found: readonly Found[] }> {
+  const sole = await swarm.findSole(options);
+  const packs = new Set(sole.map(({ pack }) => pack));
+  const [found, ofViews] = [new Map<string, Found>(), new Set<PackId>()];
+  for await (const record of catalog.listRecords(options)) {
+    if (found.has(record.manifest)) continue;
+    const manifest = await catalog.findManifest(record.manifest, options);
+    if (isGuestView(record.ref)) for (const pack of manifest?.packs ?? []) ofViews.add(pack);
+    else if (manifest?.packs.some((pack) => packs.has(pack))) found.set(record.manifest, { record, manifest });
+  }
+  for (const { manifest } of found.values()) for (const pack of manifest.packs) ofViews.delete(pack);
+  for (const [reason, pinned] of await store.pins())
+    if (reason.startsWith(HOST_PIN)) for (const pack of pinned) ofViews.delete(pack);
+  return { unconfirmed: sole.filter(({ pack }) => !ofViews.has(pack)), found: [...found.values()] };
 }
 
 interface Found {

@@ -8,12 +8,13 @@ import { memberOf } from '../support/member.ts';
 type Deps = Parameters<typeof createNodeDrain>[0];
 
 /** Two images share a pack. The tracker never lists it for the seeder, as if that had only parts of its segments. */
-function drainOf(states: Record<string, HoldState['kind']>, solePacks = ['shared']) {
+function drainOf(states: Record<string, HoldState['kind']>, solePacks = ['shared'], pins = new Map()) {
   const catalog = {
     async *listRecords() {
       for (const manifest of ['one', 'two']) yield { ref: manifest, manifest, domain: 'project:a', hash: {} };
+      yield { ref: 'guest-view:one', manifest: 'view', domain: 'project:a', hash: {} };
     },
-    findManifest: async (id: string) => ({ id, packs: ['shared'] }),
+    findManifest: async (id: string) => ({ id, packs: id === 'view' ? ['shared', 'raw'] : ['shared'] }),
   } as unknown as ImageCatalog;
   const swarm: Deps['swarm'] = {
     findSole: async () => solePacks.map((pack) => ({ pack: pack as PackId, chunks: 3 })),
@@ -25,6 +26,7 @@ function drainOf(states: Record<string, HoldState['kind']>, solePacks = ['shared
     catalog,
     swarm,
     lazyFiles: { list: async () => [] },
+    store: { pins: async () => pins },
     logger: silentLogger,
   } as unknown as Deps);
 }
@@ -36,6 +38,11 @@ test('parts of segments are safe only when a seeder has confirmed every image th
   expect(await drain.round({})).toMatchObject({ isSafe: false, underWay: 1, solePacks: 1 });
   states.two = 'complete';
   expect(await drain.round({})).toMatchObject({ isSafe: true, underWay: 0, solePacks: 0 });
+});
+
+test('a guest view delays a drain only while this seeder keeps it for the lazy file of a host', async () => {
+  expect(await drainOf({}, ['raw']).round({})).toMatchObject({ isSafe: true, underWay: 0 });
+  expect(await drainOf({}, ['raw'], new Map([['host:a', ['raw']]])).round({})).toMatchObject({ isSafe: false });
 });
 
 test('a drain is not safe if the seeder fails, or if a pack belongs to no image', async () => {

@@ -1,4 +1,4 @@
-import { imageKeyOf, imageLocator, signTombstone } from '@quarry/content';
+import { imageKeyOf, imageLocator, possibleViewKey, signTombstone } from '@quarry/content';
 import type { ImageRecord } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { unlessAborted } from '@quarry/runtime';
@@ -82,11 +82,14 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
       for (const stop of serveBlobs(context, local, given)) closing.signal.addEventListener('abort', stop);
       await local.follow(deps.catalog, closing.signal);
     },
-    async withdraw(key) {
+    async withdraw(image) {
       closing.signal.throwIfAborted();
-      const { signed } = await signTombstone(key, Math.floor(clock.wallMs()), deps.signer);
-      channel.send({ tombstones: [{ locator: imageLocator(key), signed }] });
-      tombstones.receive(key, signed);
+      // The tracker relays a tombstone by its locator, and a host may have only the guest view.
+      for (const key of [image, possibleViewKey(image) ?? []].flat()) {
+        const { signed } = await signTombstone(key, Math.floor(clock.wallMs()), deps.signer);
+        channel.send({ tombstones: [{ locator: imageLocator(key), signed }] });
+        tombstones.receive(key, signed);
+      }
     },
     close: () => closing.abort(new SwarmError('SWARM_CLOSED', 'this host has left the cluster')),
   };

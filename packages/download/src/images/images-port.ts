@@ -47,9 +47,12 @@ export interface SealedStore {
 export interface ClusterImages extends Pick<Swarm, 'findRecords' | 'findManifest' | 'findDescriptor'> {
   /** Reads the catalog, announces its images and serves them. The tracker's client may start before or after it. */
   start(handlers: ImageHandlers): Promise<void>;
-  /** The public records of the trusted seeders, or of a few other hosts if there is none. Latest first. */
+  /** The public records of the trusted seeders, or of a few other hosts if there is none. Latest first. No guest views. */
   listRecords(waiting?: Waiting): Promise<readonly ImageRecord[]>;
-  /** Signs a tombstone, which is valid for a day. All hosts with the image call `onWithdrawn`, including this one. */
+  /**
+   * Signs a tombstone for the image and one for its guest view. They are valid for a day. All hosts that have one of
+   * the two call `onWithdrawn`, including this one.
+   */
   withdraw(key: ImageKey): Promise<void>;
   /** Whether a known tombstone covers the record. For a key: whether one covers the records of all publishers. */
   isWithdrawn(image: ImageRecord | ImageKey): boolean;

@@ -144,7 +144,9 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages, han
       const page: ImageRecord[] = [];
       for (const topic of [...byTopic.keys()].filter((other) => other > after).sort()) {
         if (page.length >= MAX_LISTED) break;
-        page.push(...best((byTopic.get(topic) ?? []).filter(({ ref }) => topicOfRef(ref) === topic)));
+        page.push(
+          ...best((byTopic.get(topic) ?? []).filter(({ ref }) => !isGuestView(ref) && topicOfRef(ref) === topic)),
+        );
       }
       return page;
     },

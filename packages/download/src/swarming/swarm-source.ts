@@ -1,3 +1,4 @@
+import { asImage } from '@quarry/content';
 import type { BytesBySource, ImageCatalog, Manifest, OriginImage, PackDescriptor, PackId } from '@quarry/content';
 import type { PieceSource, Swarm } from '@quarry/content';
 import { beginImageFile, createDescriptorCache, createStepReader, imageSteps, isAllPresent } from '@quarry/image';
@@ -204,7 +205,7 @@ class FetchedSource implements SwarmSource {
     const fetch = async (parts: typeof first): Promise<void> =>
       fetchChunks(this.#deps, parts ?? (await this.#prepare()), this.#counts, {
         signal,
-        label: this.found.record.ref,
+        label: asImage(this.found.record).ref,
         origin: this.#pieces,
         onBytes: (bytes) => void (this.#receivedBytes += bytes),
         onSpread: () => void (this.#spreads += 1),

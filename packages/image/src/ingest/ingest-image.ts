@@ -1,4 +1,11 @@
-import { createManifestBuilder, guestViewRef, publicDomain, saltSeed, signImageRecord } from '@quarry/content';
+import {
+  createManifestBuilder,
+  guestViewRef,
+  publicDomain,
+  refuseViewName,
+  saltSeed,
+  signImageRecord,
+} from '@quarry/content';
 import type {
   CutterSpec,
   Domain,
@@ -268,6 +275,7 @@ async function discardNew({ store, catalog, logger }: IngestDeps, packs: readonl
 }
 
 function checkHashes({ ref, expectedHash, hash, viewOf }: ImageSource): void {
+  if (!viewOf) refuseViewName(ref);
   if (viewOf && (ref !== guestViewRef(viewOf.ref) || expectedHash || hash))
     throw new TypeError(`the guest view of ${viewOf.ref} has the reference ${guestViewRef(viewOf.ref)} and no hash`);
   if (expectedHash && hash && expectedHash.algorithm !== hash) {

@@ -1,0 +1,159 @@
+// A seeder keeps a guest view exactly while a host needs it. Both halves run on a virtual clock.
+import { mkdtemp, readdir, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { PeerId } from '@quarry/content';
+import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { removeImage } from '@quarry/image';
+import { createLifecycle, createVirtualClock, silentLogger as logger } from '@quarry/runtime';
+import * as fc from 'fast-check';
+import { expect, onTestFinished, test } from 'vitest';
+import { claimOf } from '../../src/cluster/guest-view-calls.ts';
+import { createWarnings } from '../../src/common/warnings.ts';
+import { createBootProfiles, openProfileFiles } from '../../src/images/boot-profiles.ts';
+import { openKeptViews } from '../../src/images/kept-views.ts';
+import { createSeederRefs } from '../../src/images/seeder-refs.ts';
+import type { SeederRef } from '../../src/images/seeder-refs.ts';
+import { createSigner } from '../support/signer.ts';
+import { publish, sourceKey, VIEW_CHUNKS } from '../support/view-host.ts';
+
+const DAY_MS = 86_400_000;
+const signer = createSigner();
+const seeders = () => ['seeder' as PeerId];
+
+async function start({ isInPlace = false } = {}) {
+  const [store, catalog, clock] = [createMemoryPackStore(), createMemoryImageCatalog(), createVirtualClock()];
+  const warnings = createWarnings({ logger });
+  const hostNames = () => new Map([['a', 'compute-1']]);
+  const deps = { store, catalog, clock, signer, logger, warnings, isInPlace, hostNames, hasLostRecords: () => false };
+  const view = await publish(deps, 1, 'view');
+  let lifecycle = createLifecycle();
+  let answer = await openKeptViews(deps, lifecycle);
+  const ask = (peer: string, request = {}, machine = peer) =>
+    answer({ ...claimOf(view.record), isRelease: false, ...request }, { peer: peer as PeerId, machine });
+  return {
+    ...deps,
+    view,
+    ask,
+    stopSeeder: () => lifecycle.close(),
+    async restartSeeder() {
+      await lifecycle.close();
+      answer = await openKeptViews(deps, (lifecycle = createLifecycle()));
+    },
+    startHost(peer: string) {
+      const running = createLifecycle();
+      const refs = createSeederRefs({ clock, logger, seeders, keepView: (_, request) => ask(peer, request) }, running);
+      return { keep: () => refs.keep(view), stop: () => running.close() };
+    },
+    deleteImage: () => removeImage(deps, view.record.ref),
+    hasChunks: () => view.manifest.packs.every((pack) => store.present(pack)),
+  };
+}
+
+test('a deleted view stays until the last lazy file is released, whatever restarts meanwhile', async () => {
+  const actions = fc.constantFrom('keep', 'release', 'restart host', 'restart seeder', 'evict', 'delete');
+  const steps = fc.array(fc.tuple(actions, fc.constantFrom('a', 'b'), fc.constantFrom(0, 1000)), { maxLength: 12 });
+  const property = fc.asyncProperty(steps, async (sequence) => {
+    const world = await start();
+    const hosts = { a: world.startHost('a'), b: world.startHost('b') };
+    const refs: Record<'a' | 'b', SeederRef[]> = { a: [hosts.a.keep()], b: [] };
+    const first = hosts.a.keep();
+    expect(await first.isKept()).toBe(true);
+    for (const [action, name, ms] of sequence) {
+      if (action === 'keep') refs[name].push(hosts[name].keep());
+      if (action === 'release') refs[name].pop()?.release();
+      if (action === 'restart seeder') await world.restartSeeder();
+      if (action === 'evict') await world.store.evict(0);
+      if (action === 'delete') await world.deleteImage();
+      if (action === 'restart host' && name === 'b' && refs.b.length > 0) {
+        const stopped = hosts.b.stop();
+        for (const ref of refs.b) ref.release();
+        await stopped;
+        hosts.b = world.startHost('b');
+        refs.b = [hosts.b.keep()];
+      }
+      await world.clock.advance(ms);
+      expect(world.hasChunks()).toBe(true);
+    }
+    await world.deleteImage();
+    await world.clock.advance(5000);
+    for (const ref of [first, ...refs.a]) ref.release();
+    await world.clock.advance(5000);
+    expect(world.hasChunks()).toBe(refs.b.length > 0);
+    for (const ref of refs.b) ref.release();
+    await world.clock.advance(5000);
+    expect([world.hasChunks(), (await world.store.pins()).size]).toEqual([false, 0]);
+  });
+  await fc.assert(property, { numRuns: 40 });
+});
+
+test('a host that stops keeps its reference for a week, and the seeder warns of the deleted image', async () => {
+  const world = await start();
+  const host = world.startHost('a');
+  const ref = host.keep();
+  await ref.isKept();
+  await world.deleteImage();
+  await world.clock.advance(3 * DAY_MS);
+  expect(world.warnings.all).toEqual([expect.stringMatching(`${sourceKey(1).ref}.*compute-1`)]);
+  await host.stop();
+  ref.release();
+  await world.clock.advance(6.9 * DAY_MS);
+  expect(world.hasChunks()).toBe(true);
+  await world.clock.advance(2 * DAY_MS);
+  expect([world.hasChunks(), world.warnings.all]).toEqual([false, []]);
+});
+
+test('a host learns that no seeder keeps its view, and asks again', async () => {
+  const world = await start();
+  await world.stopSeeder();
+  const ref = world.startHost('a').keep();
+  expect(await ref.isKept()).toBe(false);
+  await world.restartSeeder();
+  await world.clock.advance(1000);
+  expect(await ref.isKept()).toBe(true);
+});
+
+test('a seeder promises only whole views whose record the host has read, and a limited number', async () => {
+  const world = await start();
+  const { record } = world.view;
+  const image = await publish(world, 1, 'image');
+  const guesses = [{ ...record, hash: sourceKey(2).hash }, { ...record, manifest: image.manifest.id }, image.record];
+  for (const guess of guesses) expect(await world.ask('a', claimOf(guess))).toBe(false);
+  const answers: boolean[] = [];
+  for (let n = 0; n <= 1024; n += 1) answers.push(await world.ask(`clone ${n}`, {}, 'one machine'));
+  expect([answers.indexOf(false), await world.ask('honest')]).toEqual([1024, true]);
+
+  const evicted = await start();
+  await evicted.store.evict(0);
+  expect(await evicted.ask('a')).toBe(false);
+});
+
+test('a seeder that sends the files of Glance does not promise chunks that go with these files', async () => {
+  const world = await start({ isInPlace: true });
+  const other = await publish(world, 2, 'view');
+  await world.catalog.putManifest({ ...other.manifest, id: 'ab'.repeat(32) as never });
+  await world.catalog.putRecord({ ...other.record, ...sourceKey(2), manifest: 'ab'.repeat(32) as never });
+  expect([await world.ask('a'), await world.ask('a', claimOf(other.record))]).toEqual([true, false]);
+});
+
+test('the first boot profile of a view stays on the seeder until the view goes, and has only its chunks', async () => {
+  const [world, directory] = [await start(), await mkdtemp(join(tmpdir(), 'quarry-profiles-'))];
+  let lifecycle = createLifecycle();
+  onTestFinished(() => lifecycle.close().then(() => rm(directory, { recursive: true })));
+  let answer = openProfileFiles(world, directory, lifecycle);
+  const { view } = world;
+  const deps = { ...world, seeders };
+  const profiles = createBootProfiles({ ...deps, exchangeProfile: (_, request) => answer(request) }, createLifecycle());
+  expect(await profiles.find(view)).toBeUndefined();
+  const hostile = Uint32Array.of(2, VIEW_CHUNKS, 2, 0, 2 ** 32 - 1);
+  await answer({ ...claimOf(view.record), chunks: hostile });
+  await profiles.share(view, Uint32Array.of(1));
+  await lifecycle.close();
+  answer = openProfileFiles(world, directory, (lifecycle = createLifecycle()));
+  expect(await profiles.find(view)).toEqual(Uint32Array.of(2, 0));
+  expect(await profiles.find({ ...view, record: { ...view.record, hash: sourceKey(2).hash } })).toBeUndefined();
+  const ofHostileSeeder = createBootProfiles({ ...deps, exchangeProfile: async () => hostile }, lifecycle);
+  expect(await ofHostileSeeder.find(view)).toEqual(Uint32Array.of(2, 0));
+  await world.deleteImage();
+  expect([await profiles.find(view), await readdir(directory)]).toEqual([undefined, []]);
+});

@@ -1,0 +1,135 @@
+// For operators and for deletions, a guest view is a part of its image.
+import { domain, guestViewRef, imageRef } from '@quarry/content';
+import type { ImageKey, Origin } from '@quarry/content';
+import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { ingestImage } from '@quarry/image';
+import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import type { ImageReport } from '../../src/cluster/peer-calls.ts';
+import { createPinKeeper } from '../../src/features/pins/keeper.ts';
+import { createImageLifecycle, isOfImage } from '../../src/images/image-lifecycle.ts';
+import { createImageLabels } from '../../src/images/image-names.ts';
+import { createImageReports } from '../../src/images/image-reports.ts';
+import { listImages } from '../../src/images/list-images.ts';
+import { withoutViewNames } from '../../src/images/openstack-files.ts';
+import { previewPurge, purgeImages } from '../../src/images/purge-images.ts';
+import { pinReason, rulePinReason } from '../../src/images/store-budget.ts';
+import { createMetrics } from '../../src/metrics/metrics.ts';
+import { createGlanceCheck } from '../../src/node/image-sources.ts';
+import { createSigner } from '../support/signer.ts';
+import { publish, sourceKey, VIEW_CHUNKS } from '../support/view-host.ts';
+
+const HOUR_MS = 3_600_000;
+const key = sourceKey(1);
+const { ref } = key;
+
+async function hostWith(parts: readonly ('image' | 'view')[]) {
+  const [store, catalog, clock] = [createMemoryPackStore(), createMemoryImageCatalog(), createVirtualClock()];
+  const withdrawn: ImageKey[] = [];
+  const host = {
+    ...{ store, catalog, clock, signer: createSigner(), logger: silentLogger, metrics: createMetrics() },
+    ...{ labels: createImageLabels(), demand: { perDay: () => 0, refresh: async () => {} } },
+  };
+  const images = createImageLifecycle(
+    {
+      ...host,
+      ...{ glance: undefined, deletionCheck: undefined, hasLostRecords: () => false, fetchMissing: async () => {} },
+      swarm: { withdraw: async (image: ImageKey) => void withdrawn.push(image) } as never,
+      held: { forget() {} } as never,
+    },
+    { replicas: 0, privateTtlMs: 3 * HOUR_MS },
+  );
+  onTestFinished(() => images.close());
+  for (const part of parts) await publish(host, 1, part);
+  const packs = () => Array.from(store.inventory(), ({ pack }) => pack).sort();
+  const left = async () => [(await Array.fromAsync(catalog.listRecords())).length, packs().length];
+  return { ...host, images, withdrawn, packs, left };
+}
+
+describe.each([[['view']], [['image', 'view']]] as const)('a host that has %j', (parts) => {
+  const all = [parts.length, parts.length];
+
+  test('deletes the view with its image despite a pin, but not with another image of the same id', async () => {
+    const host = await hostWith(parts);
+    await host.store.pin(host.packs(), pinReason(ref));
+    await host.images.forget(ref, 'deleted', isOfImage(sourceKey(2)));
+    expect(await host.left()).toEqual(all);
+    await host.images.forget(ref, 'deleted', isOfImage(key));
+    expect(await host.left()).toEqual([0, 0]);
+  });
+
+  test('keeps the view while its image is requested, and no longer', async () => {
+    const host = await hostWith(parts);
+    host.images.start();
+    for (let hours = 0; hours < 6; hours += 2) {
+      host.images.noteAsked(ref);
+      await host.clock.advance(2 * HOUR_MS);
+    }
+    expect(await host.left()).toEqual(all);
+    await host.clock.advance(2 * HOUR_MS);
+    await expect.poll(host.left).toEqual([0, 0]);
+  });
+
+  test('reports the image to the seeders, once', async () => {
+    const [host, lifecycle, reports] = [await hostWith(parts), createLifecycle(), [] as ImageReport[]];
+    onTestFinished(() => lifecycle.close());
+    const deletionCheck = { take: (report: ImageReport) => (reports.push(report), []) };
+    const others = { swarm: {} as never, sealed: { list: () => [], async forget() {} }, random: createSeededRandom(1) };
+    createImageReports({ ...host, ...others, deletionCheck }, lifecycle).start();
+    await host.clock.advance(1000);
+    expect(reports.flatMap(({ held }) => held)).toEqual([key]);
+  });
+
+  test('lists, pins and purges one image', async () => {
+    const host = await hostWith(parts);
+    const others = { trust: { publishers: [] }, peerOfKey: () => 'peer', listRecords: async () => [] };
+    expect(await listImages({ ...host, ...others }, {})).toMatchObject([
+      { image: ref, imageBytes: 1000, guestViewBytes: VIEW_CHUNKS * 65_536 },
+    ]);
+    await createPinKeeper(
+      { ...host, metrics: { set() {} } },
+      { names: ['*'], tags: [], top: 0, minPerDay: null, maxBytes: 2 ** 30 },
+    ).apply({});
+    const pins = Array.from(await host.store.pins(), ([reason, packs]) => [reason, packs.toSorted()]);
+    expect(pins).toEqual([[rulePinReason(ref), host.packs()]]);
+    expect((await previewPurge(host, ref, {})).images).toMatchObject([{ image: ref }]);
+    const deps = { ...host, forget: () => host.images.forget(ref, 'purged'), withdraw: host.images.withdraw };
+    expect(await purgeImages(deps, { what: ref, isClusterWide: true }, {})).toMatchObject({ images: [ref], told: 1 });
+    expect([await host.left(), host.withdrawn]).toEqual([[0, 0], [key]]);
+  });
+});
+
+test('deleting only the view keeps the image and its pin', async () => {
+  const host = await hostWith(['image']);
+  await host.store.pin(host.packs(), pinReason(ref));
+  await publish(host, 1, 'view');
+  await host.images.forget(guestViewRef(ref), 'swept');
+  expect([await host.left(), (await host.store.pins()).size]).toEqual([[1, 1], 1]);
+});
+
+test('a seeder serves a private view only while Glance has its image', async () => {
+  const { record } = await publish(await hostWith([]), 1, 'view');
+  const glanceWith = (image: ImageKey) =>
+    ({
+      describe: async (asked: string) => (asked === ref ? image : Promise.reject(new Error('404'))),
+    }) as unknown as Origin;
+  expect(await createGlanceCheck(glanceWith(key))(record, {})).toBe(true);
+  expect(await createGlanceCheck(glanceWith(sourceKey(2)))(record, {})).toBe(false);
+});
+
+test('no file and no upload gets the name of a view', async () => {
+  const names = [imageRef('a.img'), guestViewRef(ref), imageRef('guest-view:')];
+  const origin = withoutViewNames({
+    describe: async (name: string) => ({ ref: name }),
+    async *list() {
+      for (const name of names) yield { ref: name };
+    },
+  } as unknown as Origin);
+  expect(await Array.fromAsync(origin.list())).toEqual([{ ref: 'a.img' }]);
+  const refusal = { code: 'CONTENT_BAD_NAME' };
+  for (const name of names.slice(1)) {
+    await expect(origin.describe(name)).rejects.toMatchObject(refusal);
+    const upload = { ref: name, domain: domain('public'), bytes: (async function* () {})() };
+    await expect(ingestImage(await hostWith([]), upload)).rejects.toMatchObject(refusal);
+  }
+});

@@ -1,0 +1,113 @@
+// A host uses a guest view only if a trusted seeder has signed it for exactly this image.
+import { createManifestBuilder, domain, fixed64k, guestViewKey, imageLocator, imageRef } from '@quarry/content';
+import type { ImageKey } from '@quarry/content';
+import { silentLogger } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { findGuestView } from '../../src/download.ts';
+import { createImageWorld, give, imageOf, recordOf } from './image-world.ts';
+import type { Host, TestImage } from './image-world.ts';
+
+/** The view of an image of 1,000 bytes. Each chunk is an extent of its own, as in a sparse disk. */
+function viewOf(name: string, options: Parameters<typeof imageOf>[1] = {}): TestImage & { readonly source: ImageKey } {
+  const { key, manifest, descriptors } = imageOf(name, options);
+  const builder = createManifestBuilder({ domain: manifest.domain, cutter: fixed64k });
+  for (const pack of descriptors) {
+    for (let chunk = 0; chunk < pack.chunkCount; chunk += 1) {
+      builder.addChunk(pack.id, chunk, 65_536);
+      builder.addZeros(65_536);
+    }
+    if (pack.secret) builder.addSecret(pack.id, pack.secret);
+  }
+  const source = { ...key, imageBytes: 1000 };
+  return { source, key: guestViewKey(source), manifest: builder.build(), descriptors };
+}
+
+async function start() {
+  const world = createImageWorld();
+  const [seeder, node, peer] = [await world.add('seeder'), await world.add('node'), await world.add('peer')];
+  const search = (host: Host, view: ReturnType<typeof viewOf>, changed = {}) => {
+    const { clock, random } = world;
+    const trust = { publishers: host === seeder ? [] : [seeder.signer.publicKey] };
+    const role = host === seeder ? 'seeder' : 'node';
+    const deps = { ...host, swarm: host.images, clock, random, trust, role, logger: silentLogger } as const;
+    const image = { ...view.source, domain: view.manifest.domain, ...changed };
+    return world.timed(findGuestView(deps, image, { searchMs: 0 }));
+  };
+  const find = async (...args: Parameters<typeof search>) => (await search(...args)).value?.manifest.id;
+  return { world, seeder, node, peer, search, find };
+}
+
+test.each([false, true])('a view is found for its own key and domain only (private: %s)', async (isPrivate) => {
+  const { world, seeder, node, find } = await start();
+  const view = viewOf('debian', { isPrivate });
+  await give(seeder, view);
+  await world.settle();
+  const { hash } = view.source;
+  const others = [
+    { ref: imageRef('ubuntu') },
+    { ref: view.key.ref },
+    { ref: imageRef('a'.repeat(255)) },
+    { imageBytes: 1001 },
+    { imageBytes: view.manifest.imageBytes },
+    { hash: { ...hash, value: 'f'.repeat(64) } },
+    { hash: { algorithm: 'sha512', value: 'f'.repeat(128) } },
+  ];
+  for (const other of others) for (const host of [node, seeder]) expect(await find(host, view, other)).toBeUndefined();
+  expect(await find(node, view, { domain: domain('project:p2') })).toBeUndefined();
+  for (const host of [node, seeder]) expect(await find(host, view)).toBe(view.manifest.id);
+});
+
+test.each([false, true])(
+  'the signature of a node does not count, not even its own (private: %s)',
+  async (isPrivate) => {
+    const { world, seeder, node, peer, find } = await start();
+    const [real, forged] = [viewOf('debian', { isPrivate }), viewOf('debian', { isPrivate, content: 'forged' })];
+    for (const host of [node, peer]) await give(host, forged, await recordOf(forged, host.signer, 9));
+    await world.settle();
+    for (const host of [node, peer, seeder]) expect(await find(host, real)).toBeUndefined();
+    await give(peer, real, await recordOf(real, seeder.signer));
+    await world.settle(20_000);
+    expect(await find(node, real)).toBe(real.manifest.id);
+  },
+);
+
+test('an ordinary image that an earlier seeder published under the name of a view is no view', async () => {
+  const { world, seeder, node, find } = await start();
+  const image = imageOf('guest-view:debian');
+  await give(seeder, image);
+  await world.settle();
+  expect(await find(node, { ...image, source: { ...image.key, ref: imageRef('debian') } })).toBeUndefined();
+});
+
+test('the search for a missing view does not wait for hosts that announce a false one', async () => {
+  const { world, node, search } = await start();
+  const view = viewOf('debian');
+  for (const hostile of world.addHostiles(4)) {
+    hostile.answer('records', () => new Promise(() => {}));
+    await world.settle();
+    hostile.send({ announcements: [{ topic: imageLocator(view.key), has: 'record' }] });
+  }
+  await world.settle(20_000);
+  const { value, ms } = await search(node, view);
+  expect([value, ms < 200]).toEqual([undefined, true]);
+});
+
+test('the manifest of a view may be much larger than its compressed image', async () => {
+  const { world, seeder, node, find } = await start();
+  const view = viewOf('debian', { packs: 4, chunks: 4096 });
+  await give(seeder, view);
+  await world.settle();
+  expect(await find(node, view)).toBe(view.manifest.id);
+});
+
+test('a view is not listed, and the withdrawal of its image reaches a host that has only the view', async () => {
+  const { world, seeder, node, peer, find } = await start();
+  const view = viewOf('debian');
+  await give(peer, view, await give(seeder, view));
+  await world.settle();
+  expect(await world.run(node.images.listRecords())).toEqual([]);
+  await seeder.images.withdraw(view.source);
+  await world.settle();
+  expect(peer.withdrawn).toEqual([{ key: view.key, publishers: [seeder.signer.publicKey] }]);
+  expect(await find(node, view)).toBeUndefined();
+});

@@ -1,0 +1,71 @@
+// A host can finish a private guest view that was deleted. The cores of real daemons run in this process, on loopback.
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { findGuestView, openChunkedImage } from '@quarry/download';
+import { generateClusterKey } from '@quarry/network';
+import { createLifecycle, silentLogger as logger, systemClock, systemRandom } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { metricCatalogue } from '../../packages/daemon/src/catalogue.ts';
+import { createWarnings } from '../../packages/daemon/src/common/warnings.ts';
+import { loadConfig } from '../../packages/daemon/src/load-config.ts';
+import { openCluster } from '../../packages/daemon/src/node/open-cluster.ts';
+import { openDisk } from '../../packages/daemon/src/node/open-disk.ts';
+import { openImages } from '../../packages/daemon/src/node/open-images.ts';
+import { openOperatorState } from '../../packages/daemon/src/operator/operator-state.ts';
+import { publish, rawBytes, sourceKey, VIEW_CHUNKS } from '../../packages/daemon/test/support/view-host.ts';
+import { until } from './support/until.ts';
+
+test('a host finishes a deleted view after a restart of the seeder, and no other host finds it', async () => {
+  const root = await mkdtemp(join(tmpdir(), 'quarry-kept-'));
+  onTestFinished(() => rm(root, { recursive: true, force: true }));
+  await writeFile(join(root, 'key'), generateClusterKey(systemRandom), { mode: 0o600 });
+  const open = async (name: string, flags = {}) => {
+    const lifecycle = createLifecycle();
+    onTestFinished(() => lifecycle.close());
+    const paths = { 'node.dataDirectory': join(root, name), 'network.clusterKeyFile': join(root, 'key') };
+    const config = loadConfig({ flags: { ...paths, 'network.listen': ['/ip4/127.0.0.1/tcp/0'], ...flags } });
+    const role = name === 'seeder' ? 'seeder' : 'node';
+    const system = { clock: systemClock, random: systemRandom, logger, warnings: createWarnings({ logger }) };
+    const base = { ...system, config, role, isOffline: false } as const;
+    const disk = {
+      ...base,
+      ...(await openDisk(base, {}, lifecycle)),
+      operator: await openOperatorState(base, lifecycle),
+    };
+    const cluster = { ...disk, ...(await openCluster({ ...disk, metricSpecs: metricCatalogue }, lifecycle)) };
+    const core = { ...cluster, ...(await openImages(cluster, lifecycle)), close: () => lifecycle.close() };
+    await core.swarm.start();
+    return core;
+  };
+  const openNode = (name: string) =>
+    open(name, { 'network.bootstrap': seeder.network.addresses(), 'trust.publishers': [seeder.self.peer] });
+  let seeder = await open('seeder');
+  await publish(seeder, 1, 'image');
+  const view = await publish(seeder, 1, 'view');
+  const image = { ...sourceKey(1), domain: view.record.domain };
+  let host = await openNode('host');
+  expect((await findGuestView(host, image, { searchMs: 60_000 }))?.manifest.id).toBe(view.manifest.id);
+  const first = host.seederRefs.keep(view);
+  await until(() => first.isKept());
+  await host.bootProfiles.share(view, Uint32Array.of(3, 1));
+  await until(async () => (await host.bootProfiles.find(view))?.join() === '3,1');
+  expect(await host.swarm.askToHold(seeder.self.peer, view)).toMatchObject({ kind: 'refused' });
+
+  await seeder.images.withdraw(image);
+  await until(async () => (await Array.fromAsync(seeder.catalog.listRecords())).length === 0);
+  await Promise.all([host.close(), seeder.close()]);
+  seeder = await open('seeder');
+  await seeder.store.evict(0);
+  expect(await findGuestView(await openNode('other'), image, { searchMs: 0 })).toBeUndefined();
+
+  host = await openNode('host');
+  const second = host.seederRefs.keep(view);
+  await until(() => second.isKept());
+  const chunked = await openChunkedImage(host, view, { searchMs: 60_000 });
+  const bytes = chunked && (await buffer(chunked.read(Uint32Array.from({ length: VIEW_CHUNKS }, (_, at) => at))));
+  expect(bytes?.equals(rawBytes(1))).toBe(true);
+  second.release();
+  await until(async () => seeder.store.usage().storedBytes === 0);
+});
