@@ -20,6 +20,14 @@ export const mount: Feature = {
   },
 };
 
+const MOUNT_HELP = `
+QEMU writes to an overlay: qemu-img create -f qcow2 -F raw -b /srv/base.raw vm.qcow2
+In a service like that of the second example, guests only pause when this command restarts.`;
+const MOUNT_EXAMPLES = [
+  'quarry mount debian-12 /srv/base.raw',
+  'systemd-run -p Restart=always -p FileDescriptorStoreMax=2 quarry mount debian-12 /srv/base.raw',
+];
+
 function addCommands(cli: Cli): void {
   const mountCommand = cli.program
     .command('mount')
@@ -27,16 +35,7 @@ function addCommands(cli: Cli): void {
     .argument('<path>', 'Where the raw disk appears, read-only, until Ctrl-C. Needs root')
     .description('Use an image as a disk while it still downloads')
     .option('--timeout <duration>', 'A read fails if no host sends its bytes within this time', '2m')
-    .addHelpText(
-      'after',
-      examples(
-        'quarry mount debian-12 /srv/base.raw &',
-        'qemu-img create -f qcow2 -F raw -b /srv/base.raw vm.qcow2',
-        '# As a service, guests only pause when it crashes or restarts:',
-        'systemd-run -u base -p Type=notify -p Restart=always -p FileDescriptorStoreMax=2 \\',
-        '  quarry mount debian-12 /srv/base.raw',
-      ),
-    );
+    .addHelpText('after', `${MOUNT_HELP}\n${examples(...MOUNT_EXAMPLES)}`);
   cli.run(
     mountCommand,
     async (session, { timeout }: { timeout: string }, [image = '', path = '']) => {
@@ -49,8 +48,8 @@ function addCommands(cli: Cli): void {
   );
   const filesCommand = cli.program
     .command('files')
-    .description('Serve the lazy base files of Nova. Needs root')
-    .addHelpText('after', examples('systemctl enable --now quarry-files'));
+    .description('Serve the lazy base files of Nova, as root')
+    .addHelpText('after', examples('systemctl enable --now quarry-files', 'sudo quarry files'));
   cli.run(filesCommand, async (session) => await (await import('./run-files.ts')).runFiles(session), {
     isLocalOnly: true,
     hasAllSettings: true,
