@@ -29,7 +29,7 @@ fi`;
 /** Shell commands for before the removal. */
 export const beforeRemove = `# Guests would get I/O errors if the server of their lazy files ended.
 unmount_lazy_files() {
-    grep ' fuse[.]quarry ' /proc/self/mounts | while read -r _ path _; do
+    grep -s ' fuse[.]quarry ' /proc/self/mounts | while read -r _ path _; do
         umount "$(printf %b "$path")" || return 1
     done
 }
