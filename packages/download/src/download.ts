@@ -199,9 +199,3 @@ export async function findGuestViewOf(
   const key = (image && imageKeyOf(image)) ?? (found && viewedImageKey(found.record));
   return key && (await findGuestView(deps, { ...key, domain: image?.domain }, options));
 }
-
-/** Describes a guest view for `Download.open`, which also needs `find: async () => view`. */
-export function describeGuestView({ record, manifest }: Pick<FoundManifest, 'record' | 'manifest'>): OriginImage {
-  const { ref, domain } = record;
-  return { ref, name: ref, domain, imageBytes: manifest.imageBytes, hash: undefined, format: undefined, version: '' };
-}
