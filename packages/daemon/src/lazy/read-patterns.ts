@@ -1,4 +1,4 @@
-/** What the order of reads says: which bytes are read next, and whether an instance boots. Pure. */
+/** Pure functions that predict the next reads, and recognise a boot. */
 import { fixed64k } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
 

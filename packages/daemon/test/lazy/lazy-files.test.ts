@@ -1,0 +1,130 @@
+import { readdir, readFile, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { removeImage } from '@quarry/image';
+import fc from 'fast-check';
+import { beforeAll, expect, test, vi } from 'vitest';
+import { createTestNode } from '../../../image/test/support/test-node.ts';
+import { CHUNK, numbers, publishView } from './sample-view.ts';
+import type { View } from './sample-view.ts';
+import { createLazyHost } from './lazy-host.ts';
+import type { LazyHost } from './lazy-host.ts';
+
+const seeder = createTestNode();
+/** Has zeros, and chunks that occur twice. */
+let view: View;
+/** Chunk `i` of the image is chunk `i` of its only pack. */
+let plain: View;
+beforeAll(async () => {
+  view = await publishView(seeder, 'disk', [...numbers(1, 20), 0, 0, 0, 3, 4, ...numbers(21, 6), 0], 'project:a');
+  plain = await publishView(seeder, 'plain', numbers(100, 80));
+});
+
+const open = async ({ daemon, directory }: LazyHost, opened: View, label = 'base'): Promise<string> =>
+  (await daemon.files.open(opened, { directory, label, timeoutMs: 1000 })).name;
+const until = (check: () => Promise<void>): Promise<void> => vi.waitFor(check, { timeout: 30_000, interval: 5 });
+const untilGone = (host: LazyHost): Promise<void> =>
+  until(async () => expect(await readdir(join(host.root, 'lazy'))).toEqual([]));
+async function expectNothingHeld({ daemon, directory, world }: LazyHost): Promise<void> {
+  expect([(await daemon.store.pins()).size, world.references, await daemon.files.list()]).toEqual([0, 0, []]);
+  expect((await readdir(directory)).filter((name) => /\.(json|link|taken)$/.test(name))).toEqual([]);
+}
+
+test('each read has the bytes of the view, and each owner gets the file, whatever happens in between', async () => {
+  const read = fc.record({ offset: fc.nat(view.bytes.length - 1), length: fc.integer({ min: 1, max: 5 * CHUNK }) });
+  const trouble = fc.constantFrom('restart', 'delete', 'evict', 'isStoreFailing', 'isPlacerAway', 'seeder', 'mayFill');
+  const steps = fc.array(fc.tuple(trouble, read), { minLength: 4, maxLength: 8 });
+  const check = fc.asyncProperty(steps, async (all) => {
+    await using host = await createLazyHost(seeder);
+    const { world } = host;
+    const name = await open(host, view, 'one');
+    await open(host, view, 'two');
+    for (const [step, { offset, length }] of all) {
+      if (step === 'restart') await host.restart();
+      else if (step === 'delete') await removeImage(host.daemon, view.record.ref);
+      else if (step === 'evict') await host.daemon.store.evict(0);
+      else if (step === 'seeder') world.isSeederAway = true;
+      else world[step] = !world[step];
+      const wanted = view.bytes.subarray(offset, offset + length);
+      // As `quarry files` does, after the daemon has released the file.
+      const readRaw = async () =>
+        (await readFile(join(host.directory, `${name}.raw`))).subarray(offset, offset + length);
+      const reading = host.read(name, offset, wanted.length).catch(readRaw);
+      setTimeout(() => (world.isSeederAway = false), 5);
+      expect((await reading).equals(wanted)).toBe(true);
+    }
+    Object.assign(world, { mayFill: true, isStoreFailing: false, isPlacerAway: false });
+    await untilGone(host);
+    for (const label of ['one', 'two']) expect((await readFile(join(host.root, label))).equals(view.bytes)).toBe(true);
+    await expectNothingHeld(host);
+  });
+  await fc.assert(check, { numRuns: Number(process.env.QUARRY_LAZY_RUNS ?? 4) });
+});
+
+test('zeros and chunks that were read need no source, also after a deletion, an eviction and a restart', async () => {
+  await using host = await createLazyHost(seeder);
+  const name = await open(host, view);
+  await host.read(name, 0, CHUNK);
+  const listed = { doneBytes: CHUNK, totalBytes: 28 * CHUNK, instances: ['instance of base'] };
+  await until(async () => expect(await host.daemon.files.list()).toMatchObject([listed]));
+  host.world.isSeederAway = true;
+  await removeImage(host.daemon, view.record.ref);
+  await host.daemon.store.evict(0);
+  await host.restart();
+  expect(await host.read(name, 7, 100)).toEqual(view.bytes.subarray(7, 107));
+  expect(await host.read(name, 21 * CHUNK, 100)).toEqual(Buffer.alloc(100));
+  await expect(host.read(name, view.bytes.length - 1, 2)).rejects.toThrow('404');
+  await expect(host.read(name, 0, 2 ** 20 + 1)).rejects.toThrow('400');
+  const [state = ''] = await readdir(join(host.root, 'lazy'));
+  for (const path of [join('lazy', state), 'lazy.sock'])
+    expect((await stat(join(host.root, path))).mode & 0o77).toBe(0);
+
+  Object.assign(host.world, { isSeederAway: false, mayFill: true });
+  await untilGone(host);
+  expect(await host.daemon.catalog.findRecords(view.record.ref)).toEqual([]);
+});
+
+test('the chunks of the profile come first, and no chunk comes twice', async () => {
+  await using host = await createLazyHost(seeder);
+  host.world.profile = Uint32Array.of(70, 3, 41, 9999);
+  host.world.mayFill = true;
+  await open(host, plain);
+  await untilGone(host);
+  expect(host.world.fetches[0]).toEqual([3, 41, 70]);
+  expect(host.world.fetches.flat().toSorted((a, b) => a - b)).toEqual(numbers(0, 80));
+});
+
+test('a boot is shared as a profile, and its scattered reads fetch only their own chunks', async () => {
+  await using host = await createLazyHost(seeder);
+  const name = await open(host, plain);
+  // Descending, so that no read continues another one.
+  const boot = numbers(0, 10).flatMap((i) => [79 - i, 9 - i]);
+  for (const chunk of [...boot, ...boot]) await host.read(name, chunk * CHUNK + 512, 512);
+  expect(host.world.directChunks).toBe(boot.length);
+  host.world.mayFill = true;
+  await untilGone(host);
+  expect(host.world.shared).toEqual([Uint32Array.from(boot)]);
+});
+
+test.each([
+  ['DAEMON_DRAINING', { isDraining: true }],
+  ['DAEMON_NO_ROOM', { minFree: 1 }],
+  ['DAEMON_NO_PEERS', { isKept: false }],
+])('a file that is refused with %s leaves nothing behind', async (code, change) => {
+  await using host = await createLazyHost(seeder);
+  Object.assign(host.world, change);
+  await expect(open(host, view)).rejects.toMatchObject({ code });
+  await expectNothingHeld(host);
+  await host.restart();
+  await expectNothingHeld(host);
+});
+
+test('a file remains until its last owner releases it', async () => {
+  await using host = await createLazyHost(seeder);
+  const { directory, daemon } = host;
+  const [name] = await Promise.all([open(host, view, 'one'), open(host, view, 'two')]);
+  await daemon.files.release(name, { directory, label: 'one' });
+  expect(await host.read(name, 0, 9)).toEqual(view.bytes.subarray(0, 9));
+  await daemon.files.release(name, { directory, label: 'two' });
+  await expect(host.read(name, 0, 9)).rejects.toThrow('404');
+  await expectNothingHeld(host);
+});

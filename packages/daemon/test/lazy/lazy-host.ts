@@ -1,0 +1,127 @@
+// A host with a real store, real files and the real socket. Other hosts are a store in memory.
+import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { chunksOf, fullChunkSet, pieceChunks, verifyPiece } from '@quarry/content';
+import type { PackStore } from '@quarry/content';
+import { removeImage } from '@quarry/image';
+import { createLifecycle, silentLogger, systemClock } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
+import { createDiskStore } from '@quarry/store';
+import { connect } from '../../../image/test/support/fetch-node.ts';
+import { createTestNode } from '../../../image/test/support/test-node.ts';
+import type { TestNode } from '../../../image/test/support/test-node.ts';
+import { createWarnings } from '../../src/common/warnings.ts';
+import { createRawFiles } from '../../src/images/raw-files.ts';
+import { openLazyFiles } from '../../src/lazy/open-lazy-files.ts';
+import type { LazyFilesDeps } from '../../src/lazy/open-lazy-files.ts';
+import { readLazy } from '../support/read-lazy.ts';
+
+/** Only pauses are shorter. No test depends on their length. */
+const clock: Clock = {
+  ...systemClock,
+  now: () => systemClock.now() * 50,
+  sleep: (ms, waiting) => systemClock.sleep(ms / 50, waiting),
+};
+
+export type LazyHost = Awaited<ReturnType<typeof createLazyHost>>;
+
+export async function createLazyHost(seeder: TestNode) {
+  const root = await mkdtemp(join(tmpdir(), 'quarry-lazy-'));
+  const directory = join(root, 'quarry');
+  await mkdir(directory);
+  /** Conditions that a test changes, and counts that it checks. */
+  const world = {
+    mayFill: false,
+    isSeederAway: false,
+    isStoreFailing: false,
+    isPlacerAway: false,
+    isKept: true,
+    isDraining: false,
+    minFree: 0,
+    profile: undefined as Uint32Array | undefined,
+    references: 0,
+    directChunks: 0,
+    /** For each request to the tracker, the numbers of its chunks within their packs. */
+    fetches: [] as number[][],
+    shared: [] as Uint32Array[],
+  };
+  const orFail =
+    <Args extends unknown[], T>(call: (...args: Args) => Promise<T>) =>
+    async (...args: Args): Promise<T> => {
+      if (world.isStoreFailing) throw new Error('the disk fails');
+      return await call(...args);
+    };
+  const readChunks: LazyFilesDeps['swarm']['readChunks'] = async ({ descriptor, piece, mask }) => {
+    if (world.isSeederAway) return undefined;
+    const { first, count } = pieceChunks(descriptor, piece);
+    const wanted = [...chunksOf(fullChunkSet(count))].filter((i) => mask & (1 << i));
+    world.directChunks += wanted.length;
+    const chunks = await Promise.all(wanted.map((i) => seeder.store.readChunks(descriptor.id, first + i, 1)));
+    return verifyPiece(descriptor, piece, mask, Buffer.concat(chunks));
+  };
+  const start = async () => {
+    const lifecycle = createLifecycle();
+    const node = { ...createTestNode(), clock };
+    const disk = await createDiskStore(node, { directory: join(root, 'store'), reserveBytes: 0 });
+    lifecycle.onClose('the store', () => disk.close());
+    const { packs, images: catalog } = disk;
+    const failing = { readChunks: orFail(packs.readChunks), writePiece: orFail(packs.writePiece) };
+    const store: PackStore = { ...packs, ...failing };
+    const deps = { ...connect({ ...createTestNode(), store, catalog }, [seeder], [seeder]), clock };
+    const fetch: typeof deps.swarm.fetch = async (wants, options) => {
+      while (!world.mayFill || world.isSeederAway) await clock.sleep(100, options);
+      world.fetches.push(wants.flatMap(({ chunks }) => [...chunksOf(chunks)]));
+      return await deps.swarm.fetch(wants, options);
+    };
+    world.references = 0;
+    const files = await openLazyFiles(
+      {
+        ...deps,
+        config: { node: { dataDirectory: root }, control: { socket: join(root, 'control.sock') }, store: world },
+        isOffline: false,
+        swarm: { ...deps.swarm, fetch, readChunks, isWithdrawn: () => false, members: () => [] },
+        rawFiles: createRawFiles(deps),
+        seederRefs: {
+          keep() {
+            world.references += 1;
+            return { isKept: async () => world.isKept, release: () => void (world.references -= 1) };
+          },
+        },
+        bootProfiles: { find: async () => world.profile, share: async (_, chunks) => void world.shared.push(chunks) },
+        images: { forget: (ref) => removeImage(deps, ref).then(({ bytes }) => ({ packs: 0, bytes })) },
+        operator: { view: () => world },
+        labels: { of: (name) => ({ name, tags: [] }) },
+        metrics: { count() {}, set() {}, onScrape() {} },
+        warnings: createWarnings({ logger: silentLogger }),
+      },
+      lifecycle,
+    );
+    files.onComplete(directory, {
+      async replaceLink({ label, path }) {
+        if (world.isPlacerAway) throw new Error('the placer does not answer');
+        await rename(path, join(root, label));
+        return true;
+      },
+      findInstances: async ({ label }) => [`instance of ${label}`],
+    });
+    files.start();
+    return { files, store, catalog, close: () => lifecycle.close() };
+  };
+  const host = {
+    root,
+    directory,
+    world,
+    daemon: await start(),
+    read: (name: string, offset: number, length: number) => readLazy(join(root, 'lazy.sock'), { name, offset, length }),
+    async restart(): Promise<void> {
+      await host.daemon.close();
+      host.daemon = await start();
+    },
+    async [Symbol.asyncDispose](): Promise<void> {
+      await host.daemon.close();
+      await rm(root, { recursive: true, force: true });
+    },
+  };
+  return host;
+}

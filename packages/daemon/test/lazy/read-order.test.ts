@@ -1,0 +1,75 @@
+import { createVirtualClock } from '@quarry/runtime';
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { createBootRecorder } from '../../src/lazy/boot-recorder.ts';
+import { createGuestPriority } from '../../src/lazy/guest-priority.ts';
+import { CHUNK_BYTES, createReadAhead, isBoot, MAX_AHEAD_BYTES } from '../../src/lazy/read-patterns.ts';
+
+test('background work never runs during a read of a guest, and ends although the guest never pauses for long', async () => {
+  const rhythm = fc.record({ readMs: fc.integer({ min: 1, max: 300 }), pauseMs: fc.integer({ min: 200, max: 3000 }) });
+  const check = fc.asyncProperty(rhythm, async ({ readMs, pauseMs }) => {
+    const clock = createVirtualClock();
+    const priority = createGuestPriority(clock);
+    const { signal } = new AbortController();
+    let [leftMs, isDone] = [500, false];
+    let current: AbortSignal | undefined;
+    const work = async (waiting: { signal: AbortSignal }): Promise<void> => {
+      for (current = waiting.signal; leftMs > 0; leftMs -= 50) await clock.sleep(50, waiting);
+      current = undefined;
+    };
+    const filling = priority.background(work, { quietMs: 1000, signal }).then(() => (isDone = true));
+    const guest = async (): Promise<void> => {
+      while (!isDone && clock.now() < 60_000) {
+        await priority.urgent(async () => {
+          await clock.sleep(readMs);
+          expect(current?.aborted).not.toBe(false);
+        });
+        await clock.sleep(pauseMs);
+      }
+      expect(isDone).toBe(true);
+    };
+    await Promise.all([filling, guest(), clock.advance(70_000)]);
+  });
+  await fc.assert(check, { numRuns: 6 });
+});
+
+test('a scan reads ahead more and more, also among other reads, but only after a miss', () => {
+  fc.assert(
+    fc.property(fc.integer({ min: 4096, max: 2 ** 20 }), fc.boolean(), (length, hasMissed) => {
+      const aheadOf = createReadAhead();
+      let ahead = 0;
+      for (let from = 0; from <= 2 * MAX_AHEAD_BYTES; from += length) {
+        ahead = aheadOf({ from, to: from + length }, hasMissed && from === 0);
+        const elsewhere = 2 ** 40 - (from + length) * CHUNK_BYTES;
+        if (ahead > (from + length) / 2 || aheadOf({ from: elsewhere, to: elsewhere + 1 }, true) > 0) return false;
+      }
+      return ahead === (hasMissed ? MAX_AHEAD_BYTES : 0);
+    }),
+  );
+});
+
+test('a scan is no boot, also after an inspection and with reads that overtake each other', () => {
+  fc.assert(
+    fc.property(fc.array(fc.nat(16), { minLength: 100, maxLength: 2000 }), (shifts) => {
+      return !isBoot([0, 50_000, 1, ...shifts.map((shift, i) => 3 * i + shift)]);
+    }),
+  );
+});
+
+test('a recording survives the pause before a boot, and ends once: after the boot, or at its limit', async () => {
+  for (const [count, recorded] of [
+    [100, 100],
+    [20_000, 8191],
+  ] as const) {
+    const clock = createVirtualClock();
+    const lengths: number[] = [];
+    const recorder = createBootRecorder(clock, (chunks) => lengths.push(chunks.length));
+    recorder.note(0);
+    await clock.advance(60_000);
+    for (let i = 1; i <= count; i += 1) recorder.note(i % 2 === 0 ? i : 50_000 + i);
+    await clock.advance(30_000);
+    expect(lengths).toEqual([1 + recorded]);
+    recorder.end();
+    expect(lengths).toHaveLength(1);
+  }
+});
