@@ -127,3 +127,28 @@ test('Nova gets an error instead of the metadata if it must not download the ima
   const answer = await ask(gateway.url, SHOW, { headers });
   expect([answer.status, answer.body.toString()]).toEqual([503, 'an old disk is in the way\n']);
 });
+
+test('a preparation that needs to be alone gives way to a running download of another client', async () => {
+  const alone: Preparation['run'] = async (options) => {
+    try {
+      using _alone = options.excludeOthers?.();
+      return await placed(options);
+    } catch {
+      return false;
+    }
+  };
+  const { gateway } = await start(asGlance, { preparedDisks: disks(alone) });
+  const [began, mayEnd] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  gateway.images.onOpen = async (_, options) => {
+    gateway.images.onOpen = async (__, next) => openBytes(bytes, next);
+    began.resolve();
+    await mayEnd.promise;
+    return openBytes(bytes, options);
+  };
+  const other = ask(gateway.url, FILE, { headers: { ...headers, 'X-OpenStack-Request-ID': 'req-cinder' } });
+  await began.promise;
+  await show(gateway.url);
+  const answer = await ask(gateway.url, FILE, { headers });
+  mayEnd.resolve();
+  expect([answer.body.equals(bytes), (await other).body.equals(bytes)]).toEqual([true, true]);
+});

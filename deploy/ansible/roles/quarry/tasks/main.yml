@@ -74,6 +74,23 @@
   when: not (ansible_check_mode and quarry_slice_settings.changed)
   notify: Restart Quarry
 
+# They are never stopped here: running guests may need them after the settings are gone.
+- name: Start the services for base files and prepared disks
+  ansible.builtin.systemd_service:
+    name: "{{ item.unit }}"
+    enabled: true
+    state: started
+    daemon_reload: true
+  vars:
+    quarry_unshelve: "{{ quarry_settings.unshelve | default({}) }}"
+    quarry_base_files: "{{ quarry_unshelve.baseFiles | default('off') }}"
+  loop:
+    - unit: quarry-placer.socket
+      needed: "{{ quarry_base_files != 'off' or quarry_unshelve.nova | default('') != '' }}"
+    - unit: quarry-files.service
+      needed: "{{ quarry_base_files == 'lazy' }}"
+  when: quarry_role == 'node' and quarry_start and not ansible_check_mode and item.needed | bool
+
 - name: Start the daemon
   ansible.builtin.systemd_service:
     name: "quarry-{{ quarry_role }}"

@@ -29,6 +29,8 @@ interface BasePlacerDeps {
 const FIRST_READ_MS = 20_000;
 /** An empty directory of an instance that is older than this is left from a failure. */
 const KERNEL_MS = 10 * 60_000;
+/** An instance without a kernel has its first file this long after its directory. */
+const FIRST_FILE_MS = 250;
 
 /** The part of the placer that puts base files into `_base`. */
 export function openBasePlacer(
@@ -81,7 +83,8 @@ export function openBasePlacer(
       let obstacle = await findObstacle(files);
       const isDownloading = (await exists(files.part)) || (await exists(files.converted));
       if (diskFormat === 'vmdk' && nova.limitsVmdk) obstacle ??= 'Nova checks it against vmdk_allowed_types';
-      if (await mayFetchKernel(nova, clock)) obstacle ??= 'Nova may use it as a kernel or a ramdisk';
+      if (obstacle === undefined && (await mayFetchKernel(nova, clock)))
+        obstacle = 'Nova may use it as a kernel or a ramdisk';
       const isUnshelved = instance !== undefined && (await exists(instanceFilesOf(nova, instance).directory));
       const [lazyProblem] = await findLazyProblems(nova);
       const lazyObstacle = isUnshelved ? 'it is the snapshot of an instance on this host' : lazyProblem?.says;
@@ -173,6 +176,12 @@ function badName(name: string): PlacerError {
  * directory of that instance has no other file yet.
  */
 async function mayFetchKernel(nova: NovaConfig, clock: Clock): Promise<boolean> {
+  if (!(await hasEmptyInstance(nova, clock))) return false;
+  await clock.sleep(FIRST_FILE_MS);
+  return await hasEmptyInstance(nova, clock);
+}
+
+async function hasEmptyInstance(nova: NovaConfig, clock: Clock): Promise<boolean> {
   const looking = (await listInstances(nova)).map(async (instance) => {
     const { directory } = instanceFilesOf(nova, instance);
     const names = await readdir(directory);

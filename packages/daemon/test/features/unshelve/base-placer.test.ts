@@ -1,0 +1,119 @@
+// The placer's part for base files, with real files and a real lock.
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import * as fs from 'node:fs/promises';
+import { basename, join } from 'node:path';
+import { silentLogger, systemClock } from '@quarry/runtime';
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { describeWith } from '../../../../../test/setup/describe-with.ts';
+import { createBaseDirectory } from '../../../src/lazy/create-base-directory.ts';
+import { checkBaseFiles } from '../../../src/features/unshelve/check-base-files.ts';
+import { openPlacer } from '../../../src/features/unshelve/placer/open-placer.ts';
+import type { PlacerProcess } from '../../../src/features/unshelve/placer/open-placer.ts';
+import type { BasePlacement } from '../../../src/features/unshelve/placer/placer.ts';
+import { createNovaHost, original as image } from './nova-host.ts';
+import type { NovaHost } from './nova-host.ts';
+
+const raw = Buffer.alloc(2 ** 17, 'a disk ');
+const lazyName = 'ab'.repeat(32);
+const download = { image, request: 'req-nova' };
+const file = { name: 'a.taken', rawBytes: raw.length };
+
+let host: NovaHost;
+let placer: PlacerProcess;
+let [base, part, own] = ['', '', ''];
+
+const open = (changes: Partial<NovaHost['nova']> = {}): PlacerProcess =>
+  openPlacer({ ...host.nova, ...changes }, { clock: systemClock, logger: silentLogger });
+const write = (name: string, bytes: Buffer = raw, mode = 0o644): Promise<void> =>
+  fs.writeFile(join(own, name), bytes).then(() => fs.chmod(join(own, name), mode));
+const place = (changes: Partial<BasePlacement> = {}): Promise<void> =>
+  placer.placeBase({ ...download, ...file, isLazy: false, waitsForNova: false, ...changes });
+const namesInBase = async (): Promise<string[]> =>
+  (await fs.readdir(host.nova.baseDirectory)).filter((name) => name !== 'quarry');
+
+/** Resolves to a function that ends the process which holds Nova's lock. */
+async function lock(): Promise<() => Promise<void>> {
+  await fs.mkdir(join(host.nova.instancesPath, 'locks'), { recursive: true });
+  const child = spawn('flock', [join(host.nova.instancesPath, 'locks', `nova-${basename(base)}`), '-c', 'echo; cat']);
+  const ended = once(child, 'exit');
+  const unlock = async (): Promise<void> => void (child.stdin.end() && (await ended));
+  onTestFinished(unlock);
+  await once(child.stdout, 'data');
+  return unlock;
+}
+
+beforeEach(async () => {
+  host = await createNovaHost();
+  [base, part, own] = [host.base(image), `${host.base(image)}.part`, join(host.nova.baseDirectory, 'quarry')];
+  await fs.rmdir(host.nova.baseDirectory);
+  await createBaseDirectory(host.nova.baseDirectory, process.getuid?.() ?? 0);
+  await fs.mkdir(join(own, 'lazy'));
+  await Promise.all([write(file.name), write(`lazy/${lazyName}`)]);
+  placer = open();
+});
+afterEach(() => placer.close().then(host.remove));
+
+test('the doctor names what keeps a host from whole or lazy base files', async () => {
+  const check = async (isLazy: boolean, hasSeeder: boolean, changes = {}): Promise<string> => {
+    const { baseDirectory, instancesPath: root } = host.nova;
+    const findings = await checkBaseFiles(open(changes), { isLazy, hasSeeder, baseDirectory, root }, {});
+    return findings.map(({ says }) => says).join('\n');
+  };
+  expect(await check(false, true, { usesRsync: true })).toBe('this host is fit for whole base files');
+  expect(await check(false, false, { locksFiles: false })).toMatch(/disable_process_locking.*\n.*trusts no seeder/);
+  expect(await check(true, true, { usesRsync: true })).toMatch(/rsync.*\n.*no FUSE\n.*nothing is mounted/);
+});
+
+describeWith(['qemu-utils'], 'a base file', () => {
+  test('is placed only while Nova holds its lock, and is raw only for the request of Nova', async () => {
+    await expect(place()).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
+    expect(await placer.lookAtBase(download)).toMatchObject({ stage: 'unlocked' });
+    await lock();
+    expect(await placer.lookAtBase(download)).toMatchObject({ stage: 'locked', obstacle: undefined });
+    await place();
+    await placer.close();
+    placer = open();
+    await placer.recover();
+    expect(await placer.lookAtBase({ image, request: 'req-cinder' })).toMatchObject({ isDownloading: true });
+    expect(await placer.lookAtBase(download)).toMatchObject({ stage: 'placed' });
+    await fs.rename(part, base);
+    expect(await placer.lookAtBase(download)).toMatchObject({ stage: 'cached' });
+    expect([await namesInBase(), (await fs.readFile(base)).equals(raw)]).toEqual([[basename(base)], true]);
+  });
+
+  test.for([false, true])('is gone before the next download if Nova was killed (lazy: %s)', async (isLazy) => {
+    const unlock = await lock();
+    await place(isLazy ? { isLazy, name: lazyName } : {});
+    await placer.close();
+    await unlock();
+    await lock();
+    placer = open();
+    expect((await placer.lookAtBase({ image, request: 'req-next' })).obstacle).toContain('earlier attempt');
+    expect(await namesInBase()).toEqual([]);
+  });
+
+  test('is not made from a file that the daemon must not name', async () => {
+    await lock();
+    const linked = 'cd'.repeat(32);
+    for (const name of ['link', `lazy/${linked}`]) await fs.symlink(join(own, file.name), join(own, name));
+    await write('qcow2', Buffer.concat([Buffer.from('QFI\xfb', 'latin1'), raw.subarray(4)]));
+    await Promise.all([write('short', raw.subarray(1)), write('writable', raw, 0o666), fs.mkdir(join(own, 'tree'))]);
+    for (const name of ['link', 'qcow2', 'short', 'writable', 'tree', '..', '../quarry/a.taken', 'missing'])
+      await expect(place({ name }), name).rejects.toThrow();
+    for (const name of [linked, 'ef'.repeat(32), '../a.taken'])
+      await expect(place({ name, isLazy: true }), name).rejects.toThrow();
+    expect(await namesInBase()).toEqual([]);
+  });
+
+  test('replaces its link only after Nova has renamed that, and replaces nothing else', async () => {
+    const replace = (name = lazyName): Promise<boolean> => placer.replaceLink({ image, lazyName: name, ...file });
+    await lock();
+    expect(await replace()).toBe(false);
+    await place({ isLazy: true, name: lazyName });
+    await expect(replace()).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
+    await fs.rename(part, base);
+    expect([await replace('cd'.repeat(32)), await replace(), await replace()]).toEqual([false, true, false]);
+    expect([(await fs.lstat(base)).isFile(), (await fs.readFile(base)).equals(raw)]).toEqual([true, true]);
+  });
+});
