@@ -115,6 +115,22 @@ def unshelve_disk(context, command):
             **{name: after[name] - before[name] for name in after}}
 
 
+def spawn_disk(context, command):
+    """The root disk of a new instance, or its kernel: what libvirt.driver._create_image does."""
+    import nova.privsep
+    from nova.virt.libvirt import imagebackend, imagecache, utils as libvirt_utils
+    nova.privsep.sys_admin_pctxt.set_client_mode(False)
+    instance = objects.Instance(uuid=command['instance'], migration_context=None)
+    os.makedirs(libvirt_utils.get_instance_path(instance), exist_ok=True)
+    backend, image = imagebackend.Backend(CONF.use_cow_images), command['image']
+    if command.get('isKernel'):
+        disk, fetch = backend.by_name(instance, 'kernel', 'raw'), libvirt_utils.fetch_raw_image
+    else:
+        disk, fetch = backend.by_name(instance, 'disk'), libvirt_utils.fetch_image
+    disk.cache(fetch_func=fetch, context=context, filename=imagecache.get_cache_fname(image), image_id=image)
+    return disk.path
+
+
 def usage():
     """Of this process and its children that have ended."""
     with open('/proc/self/io') as lines:
@@ -146,7 +162,7 @@ def file_calls(names):
     return calls
 
 
-COMMANDS = {f.__name__: f for f in (show, download, unshelve, shelve, delete, unshelve_disk)}
+COMMANDS = {f.__name__: f for f in (show, download, unshelve, shelve, delete, unshelve_disk, spawn_disk)}
 
 
 def plain(value):
@@ -190,7 +206,7 @@ def main():
     monitors.MonitorHandler(None)  # as nova-compute starts: it loads plug-ins
     os.write(1, b'{"ready": true}\n')
     for line in sys.stdin:
-        if json.loads(line)['do'] == 'unshelve_disk':
+        if json.loads(line)['do'] in ('unshelve_disk', 'spawn_disk'):
             import nova.virt.libvirt.driver  # once, and not in each child
         gc.freeze()  # a collection in the child would copy all memory
         pid = os.fork()

@@ -31,6 +31,8 @@ export interface NovaImages {
    * `instances_path`.
    */
   unshelveDisk(instance: ShelvedInstance): Promise<UnshelvedDisk>;
+  /** The same for a new instance, or for its kernel. Resolves to the path of that file. */
+  spawnDisk(disk: { readonly instance: string; readonly image: string; readonly isKernel?: boolean }): Promise<string>;
 }
 
 export interface ShelvedInstance {
@@ -89,14 +91,15 @@ const script = fileURLToPath(new URL('nova-client.py', import.meta.url));
 
 /**
  * Importing Nova takes two seconds: one for each test file. `dir` is its home directory. `environment` can add
- * plug-ins.
+ * plug-ins. `prefix` is a command that runs it, such as `nsenter`.
  */
 export async function startNovaClient(
   dir: string,
   environment: Readonly<Record<string, string>> = {},
+  prefix: readonly string[] = [],
 ): Promise<NovaClient> {
   const usual = serviceEnvironment(dir);
-  const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', '/usr/bin/python3', script], {
+  const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...prefix, '/usr/bin/python3', script], {
     env: { ...usual, ...environment, PYTHONPATH: [usual.PYTHONPATH, environment.PYTHONPATH ?? []].flat().join(':') },
     cwd: dir,
     stdio: ['pipe', 'pipe', 'pipe'],
@@ -144,6 +147,7 @@ export async function startNovaClient(
           await call('delete', { image });
         },
         unshelveDisk: async (instance) => (await call('unshelve_disk', instance)) as UnshelvedDisk,
+        spawnDisk: async (disk) => (await call('spawn_disk', disk)) as string,
       };
     },
     async stop() {
