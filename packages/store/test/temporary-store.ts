@@ -9,7 +9,7 @@ import { createDiskStore } from '@quarry/store';
 import type { DiskStore, StoreOptions } from '@quarry/store';
 
 /** The quick tests keep stores in memory if there is room, because syncs to a disk take most of their time. */
-function parentDirectory(): string {
+export function parentDirectory(): string {
   if (process.env.QUARRY_QUICK_TESTS === undefined || !existsSync('/dev/shm')) return tmpdir();
   const { bavail, bsize } = statfsSync('/dev/shm');
   return bavail * bsize >= 2 ** 30 ? '/dev/shm' : tmpdir();

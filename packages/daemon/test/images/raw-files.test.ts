@@ -1,0 +1,182 @@
+import { mkdtemp, open, readdir, readFile, rm, stat, utimes, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { fullChunkSet, type PackId } from '@quarry/content';
+import { isAllPresent, removeImage } from '@quarry/image';
+import { createSeededRandom } from '@quarry/runtime';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { createTestNode } from '../../../image/test/support/test-node.ts';
+import { parentDirectory } from '../../../store/test/temporary-store.ts';
+import { CHUNK, dataBytesBelow, numbers, openRawFileHost, publishView } from '../support/raw-file-host.ts';
+import type { RawFileHost, View } from '../support/raw-file-host.ts';
+
+const seeder = createTestNode();
+const ZEROS = Array.from({ length: 20 }, () => 0);
+const debian = await publishView(seeder, 'debian', [...numbers(1, 12), ...ZEROS, ...numbers(13, 8), 3, 4]);
+const update = await publishView(seeder, 'update', [...numbers(1, 10), ...ZEROS, ...numbers(101, 6)]);
+const snapshot = await publishView(seeder, 'snapshot', [...numbers(201, 4), ...numbers(5, 16), ...ZEROS], 'project:a');
+const views = [debian, update, snapshot];
+
+let root: string;
+let host: RawFileHost;
+beforeEach(async () => {
+  root = await mkdtemp(join(parentDirectory(), 'quarry-raw-'));
+  host = await openRawFileHost(seeder, root);
+});
+afterEach(async () => {
+  await host.store.close();
+  await rm(root, { recursive: true });
+});
+
+const restart = async (): Promise<void> => {
+  await host.store.close();
+  host = await openRawFileHost(seeder, root);
+};
+const expectBytes = async (path: string, { bytes }: View): Promise<void> =>
+  expect((await readFile(path)).equals(bytes), path).toBe(true);
+const isServed = ({ manifest }: View): boolean =>
+  isAllPresent(host.store.packs, manifest, { from: 0, to: manifest.imageBytes });
+const chunksOf = ({ bytes }: View): number[] => numbers(0, bytes.length / CHUNK);
+const remove = ({ record }: View): Promise<unknown> =>
+  removeImage({ store: host.store.packs, catalog: host.store.images }, record.ref);
+
+const histories: Record<string, (view: View) => Promise<unknown>> = {
+  'nothing was here': async () => {},
+  'a prefetch has brought it': (view) => host.read(view, chunksOf(view)),
+  'some chunks were here': (view) => host.read(view, [1, 2, 7]),
+  'a lazy file was begun before a restart': async (view) => {
+    await host.rawFiles.begin(view, host);
+    await host.read(view, [1, 2, 7]);
+    await restart();
+  },
+  'an unfinished file was deleted': async (view) => {
+    await host.rawFiles.begin(view, host);
+    await host.read(view, [1, 2, 7]);
+    for (const name of await readdir(host.directory)) await rm(join(host.directory, name));
+  },
+  'Nova has used an earlier file, and deleted it': async (view) => {
+    await utimes(await host.place(view, 'old'), 1, 1);
+    await rm(join(root, '_base', 'old'));
+  },
+};
+for (const [history, before] of Object.entries(histories))
+  test.each(views)(`the file of $record.ref is sparse and the only copy if ${history}`, async (view) => {
+    await before(view);
+    const path = await host.place(view, 'base');
+    await utimes(path, 2, 2);
+    await restart();
+    await expectBytes(path, view);
+    const { blocks, mode } = await stat(path);
+    expect(mode & 0o777).toBe(0o644);
+    expect(512 * blocks).toBeLessThan(view.bytes.length - 19 * CHUNK);
+    expect(await dataBytesBelow(root)).toBe(512 * blocks);
+    expect((await host.store.packs.verify()).badChunks).toEqual([]);
+    expect(isServed(view)).toBe(true);
+  });
+
+test('concurrent calls get the same file', async () => {
+  const paths = await Promise.all(['a', 'b', 'c'].map((name) => host.place(debian, name)));
+  expect(new Set(await Promise.all(paths.map(async (path) => (await stat(path)).ino))).size).toBe(1);
+});
+
+test.each([
+  [debian, update],
+  [update, debian],
+  [debian, snapshot],
+])('related images leave no packs beside their files (%#)', async (first, second) => {
+  const paths = [await host.place(first, 'a'), await host.place(second, 'b')];
+  const sizes = await Promise.all(paths.map(async (path) => 512 * (await stat(path)).blocks));
+  expect(await dataBytesBelow(root)).toBe((sizes[0] ?? 0) + (sizes[1] ?? 0));
+  expect([isServed(first), isServed(second)]).toEqual([true, true]);
+});
+
+test('a file counts for the budget, and is evicted, only after Nova has deleted its name', async () => {
+  const path = await host.place(debian, 'base');
+  await restart();
+  expect(host.store.packs.usage().storedBytes).toBe(0);
+  expect((await host.store.packs.evict(0)).evictedPacks).toBe(0);
+  await rm(path);
+  await host.store.packs.evict(0);
+  expect(await readdir(host.directory)).toEqual([]);
+});
+
+test('a damaged file is not repaired, and not handed over again', async () => {
+  const path = await host.place(debian, 'base');
+  await using file = await open(path, 'r+');
+  await file.write('damage', 5 * CHUNK);
+  const damaged = await readFile(path);
+  expect((await host.read(debian, chunksOf(debian))).equals(debian.bytes)).toBe(true);
+  await expectBytes(await host.place(debian, 'again'), debian);
+  expect((await readFile(path)).equals(damaged)).toBe(true);
+});
+
+test('the store gives up the file of a deleted private image, and keeps the pinned packs that were in it', async () => {
+  await host.read(debian, [0]);
+  await host.store.packs.pin(debian.manifest.packs, 'an operator');
+  const path = await host.place(snapshot, 'base');
+  await remove(snapshot);
+  expect(await readdir(host.directory)).toEqual([]);
+  await expectBytes(path, snapshot);
+  const bytes = await host.store.packs.readChunks(debian.manifest.packs[0] as PackId, 4, 8);
+  expect(debian.bytes.subarray(4 * CHUNK, 12 * CHUNK).equals(bytes)).toBe(true);
+});
+
+test('an unfinished file is private, and a start removes only the leftovers of the store', async () => {
+  await host.rawFiles.begin(snapshot, host);
+  const [name = ''] = await readdir(host.directory);
+  expect((await stat(join(host.directory, name))).mode & 0o777).toBe(0o600);
+  for (const other of ['a.json', 'a.raw', 'lazy']) await writeFile(join(host.directory, other), '');
+  await host.store.close();
+  await rm(join(root, 'store', 'index'), { recursive: true });
+  host = await openRawFileHost(seeder, root);
+  expect((await readdir(host.directory)).sort()).toEqual(['a.json', 'a.raw', 'lazy']);
+});
+
+test('a missing directory is a clear error, and harms neither the store nor Nova’s file', async () => {
+  const path = await host.place(debian, 'base');
+  await rm(host.directory, { recursive: true });
+  await expect(host.place(debian, 'again')).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
+  await restart();
+  expect((await host.read(debian, chunksOf(debian))).equals(debian.bytes)).toBe(true);
+  await expectBytes(path, debian);
+});
+
+const SEQUENCES = Number(process.env.QUARRY_RAW_SEQUENCES ?? 4);
+
+test.each(numbers(1, SEQUENCES))('random actions, three at once, never write to a placed file (%i)', async (seed) => {
+  const random = createSeededRandom(seed);
+  const pick = <T>(items: readonly T[]): T => items[Math.floor(random.next() * items.length)] as T;
+  const placed = new Map<string, View>();
+  const place = async (view: View): Promise<void> => {
+    const path = await host.place(view, `base-${random.next()}`);
+    await expectBytes(path, view);
+    await utimes(path, 1, 1);
+    placed.set(path, view);
+  };
+  const actions: ((view: View) => Promise<unknown>)[] = [
+    place,
+    place,
+    async (view) => {
+      const lease = host.store.packs.lease(view.manifest.packs);
+      await host.rawFiles.begin(view, host).finally(() => lease.release());
+    },
+    async (view) => {
+      const [chunk, lease] = [pick(chunksOf(view)), host.store.packs.lease(view.manifest.packs)];
+      const bytes = await host.read(view, [chunk]).finally(() => lease.release());
+      expect(bytes.equals(view.bytes.subarray(chunk * CHUNK, (chunk + 1) * CHUNK))).toBe(true);
+    },
+    () => host.store.packs.evict(0),
+  ];
+  const drop = async ({ manifest }: View): Promise<void> => {
+    const pack = pick(manifest.packs);
+    await host.store.packs.dropChunks(pack, fullChunkSet(host.store.packs.present(pack)?.chunkCount ?? 1));
+  };
+  for (let round = 0; round < 5; round += 1) {
+    await Promise.all(numbers(0, 3).map(() => pick(actions)(pick(views))));
+    expect((await host.store.packs.verify()).badChunks).toEqual([]);
+    await pick([restart, remove, drop])(pick(views));
+  }
+  for (const [path, view] of placed) {
+    expect((await stat(path)).mtimeMs).toBe(1000);
+    await expectBytes(path, view);
+  }
+});

@@ -1,0 +1,94 @@
+import { createCipheriv } from 'node:crypto';
+import { lstat, mkdir, readdir, rename } from 'node:fs/promises';
+import { join } from 'node:path';
+import { domain, imageRef, publicDomain } from '@quarry/content';
+import type { ImageRecord, Manifest } from '@quarry/content';
+import { openChunkedImage } from '@quarry/download';
+import { ingestImage } from '@quarry/image';
+import { systemClock } from '@quarry/runtime';
+import { createDiskStore, type DiskStore } from '@quarry/store';
+import { connect } from '../../../image/test/support/fetch-node.ts';
+import { collect, streamOf } from '../../../image/test/support/streams.ts';
+import { createTestNode, type TestNode } from '../../../image/test/support/test-node.ts';
+import { createRawFiles, type RawFiles } from '../../src/images/raw-files.ts';
+
+export const CHUNK = 65536;
+
+export interface View {
+  readonly record: ImageRecord;
+  readonly manifest: Manifest;
+  readonly bytes: Buffer;
+}
+
+/** `count` numbers from `first` on. */
+export function numbers(first: number, count: number): number[] {
+  return Array.from({ length: count }, (_, i) => first + i);
+}
+
+/** Publishes a disk whose chunks depend only on these numbers. Chunk 0 is zeros. */
+export async function publishView(
+  seeder: TestNode,
+  name: string,
+  chunks: readonly number[],
+  project?: string,
+): Promise<View> {
+  const zeros = Buffer.alloc(CHUNK);
+  const chunkOf = (number: number): Buffer => {
+    const bytes = createCipheriv('aes-128-ctr', String(number).padStart(16), zeros.subarray(0, 16)).update(zeros);
+    bytes.writeUInt16BE(0x55aa, 510); // a boot sector, so that the disk is cut every 64 KiB
+    return number === 0 ? zeros : bytes;
+  };
+  const bytes = Buffer.concat(chunks.map(chunkOf));
+  const source = { ref: imageRef(name), domain: project ? domain(project) : publicDomain, bytes: streamOf(bytes) };
+  const { record, manifest } = await ingestImage(seeder, { ...source, imageBytes: bytes.length });
+  return { record, manifest, bytes };
+}
+
+/** A compute host below `root`: a real store, Nova's `_base`, and a swarm that reads the store of the seeder. */
+export interface RawFileHost {
+  readonly store: DiskStore;
+  readonly rawFiles: RawFiles;
+  readonly directory: string;
+  /** Completes the file, and gives it this name in `_base`. Returns its path. */
+  place(view: View, name: string): Promise<string>;
+  /** Downloads these chunks of the view, as a lazy file or an unshelve does. */
+  read(view: View, chunks: readonly number[]): Promise<Buffer>;
+}
+
+export async function openRawFileHost(
+  seeder: TestNode,
+  root: string,
+  base: string = join(root, '_base'),
+): Promise<RawFileHost> {
+  const directory = join(base, 'quarry');
+  await mkdir(directory, { recursive: true });
+  const bare = { ...createTestNode(), clock: systemClock };
+  const store = await createDiskStore(bare, { directory: join(root, 'store'), reserveBytes: 0 });
+  const node = { ...createTestNode(), store: store.packs, catalog: store.images };
+  const deps = { ...connect(node, [seeder], [seeder]), clock: systemClock };
+  const rawFiles = createRawFiles(deps);
+  return {
+    store,
+    rawFiles,
+    directory,
+    async place(view, name) {
+      await rename((await rawFiles.complete(view, { directory })).path, join(base, name));
+      return join(base, name);
+    },
+    async read(view, chunks) {
+      const image = await openChunkedImage(deps, view);
+      if (!image) throw new Error('a disk is cut every 64 KiB');
+      return await collect(image.read(Uint32Array.from(chunks)));
+    },
+  };
+}
+
+/** Disk space of the packs and of all files in `_base`. A file with two names counts once. */
+export async function dataBytesBelow(root: string): Promise<number> {
+  const bytes = new Map<number, number>();
+  for (const name of await readdir(root, { recursive: true })) {
+    const stats = /^_base|\.pack$|\.image$/.test(name) ? await lstat(join(root, name)) : undefined;
+    if (stats?.isFile()) bytes.set(stats.ino, 512 * stats.blocks);
+  }
+  return bytes.values().reduce((sum, each) => sum + each, 0);
+}
