@@ -7,6 +7,7 @@
 #   python3-nova                       Nova's own image code, the client that must not see a difference
 #   python3-setuptools                 makes the plug-in for Nova known to it
 #   btrfs-progs                        mkfs.btrfs, for a file system with reflinks
+#   xfsprogs                           mkfs.xfs, for base files that share blocks
 #   haproxy                            stands before Quarry and Glance, and leaves Quarry out when it is dead
 #   nginx-light                        a file server to measure ours against, and a proxy in front of the gateway
 #   qemu-utils                         qemu-img, which writes qcow2 as Nova writes it
@@ -28,7 +29,7 @@ set -euo pipefail
 packages=(
   glance-api python3-glanceclient keystone uwsgi-core uwsgi-plugin-python3 python3-nova
   python3-setuptools btrfs-progs haproxy nginx-light qemu-utils e2fsprogs chromium curl openssl
-  prometheus lintian binutils rpm systemd ansible-core aria2
+  prometheus lintian binutils rpm systemd ansible-core aria2 xfsprogs
 )
 [ $# -eq 0 ] || packages=("$@") # benchmarks/install-peers.sh needs fewer
 

@@ -25,21 +25,36 @@ images = "snapshot"
 choose = "own"
 `;
 
+async function runStorm(words: readonly string[]): Promise<{ readonly code: number; out: string; err: string }> {
+  const written = { out: '', err: '' };
+  const code = await stormCli([...words, '--until', 'disk'], {
+    out: { write: (text) => (written.out += text) },
+    err: { write: (text) => (written.err += text) },
+    clock: systemClock,
+    signal: new AbortController().signal,
+  });
+  return { code, ...written };
+}
+
+describeWithNetwork('a storm of a compressed image', () => {
+  test.runIf(isInstalled('qemu-utils'))('measures the time until Quarry has placed the base files', async () => {
+    const small = ['--scenario', 'same-image', '--hosts', '2', '--scale', '1/256', '--link', '1Gbit/s'];
+    const { code, out, err } = await runStorm([...small, '--compressed', '--against', 'direct']);
+    expect(err).toContain('quarry placed 2 of 2 base files');
+    expect(err).toContain('direct placed 0 of 2 base files');
+    expect(code, out).toBe(0);
+  });
+});
+
 describeWithNetwork('a storm of shelved instances', () => {
   test.runIf(isInstalled('qemu-utils'))('measures the time until Quarry has prepared their disks', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'quarry-disk-'));
     try {
       const file = join(directory, 'shelved.toml');
       await writeFile(file, scenario);
-      const written = { out: '', err: '' };
-      const code = await stormCli(['--scenario', file, '--scale', '1', '--until', 'disk'], {
-        out: { write: (text) => (written.out += text) },
-        err: { write: (text) => (written.err += text) },
-        clock: systemClock,
-        signal: new AbortController().signal,
-      });
-      expect(written.err).toContain('quarry prepared 2 of 2 disks');
-      expect(code, written.out).toBe(0);
+      const { code, out, err } = await runStorm(['--scenario', file, '--scale', '1']);
+      expect(err).toContain('quarry prepared 2 of 2 disks');
+      expect(code, out).toBe(0);
     } finally {
       await rm(directory, { recursive: true });
     }

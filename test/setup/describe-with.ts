@@ -22,6 +22,7 @@ const PACKAGES = {
   systemd: 'systemd-socket-activate',
   'uwsgi-core': 'uwsgi',
   'uwsgi-plugin-python3': '/usr/lib/uwsgi/plugins/python3_plugin.so',
+  xfsprogs: 'mkfs.xfs',
 } as const;
 
 export type DebianPackage = keyof typeof PACKAGES;

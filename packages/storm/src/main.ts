@@ -14,13 +14,14 @@ import {
   seedNumber,
   wholeNumber,
 } from '@quarry/scenario';
-import type { CommandContext } from '@quarry/scenario';
+import type { CommandContext, Storm } from '@quarry/scenario';
 import { Command, Option } from 'commander';
 import type { Contestant } from './contestant.ts';
 import { createAria2 } from './contestants/aria2.ts';
 import { createDirect } from './contestants/direct.ts';
 import { createQuarry } from './contestants/quarry.ts';
 import { untilDisk } from './contestants/until-disk.ts';
+import { baseOf } from './quarry/bring-holdings.ts';
 import { htmlReport, textReport } from './run/reports.ts';
 import { runStorm } from './run/run-storm.ts';
 import { isGood } from './run/storm-result.ts';
@@ -38,6 +39,7 @@ interface StormOptions {
   readonly against: readonly Contestant[];
   /** When an unshelve ends: with the gateway's last byte, with the end of `quarry fetch`, or when the disk is ready. */
   readonly until: 'image' | 'file' | 'disk';
+  readonly compressed?: boolean;
   readonly json?: boolean | string;
   readonly report?: string;
   readonly logs?: string;
@@ -65,6 +67,7 @@ Examples:
   npm run storm -- --scenario same-image --hosts 20 --against all
   npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2,direct
   npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2 --until file
+  npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2 --until disk --compressed
   npm run storm -- --scenario morning --scale 1/128 --against direct --json
   npm run storm -- --scenario my-storm.toml --link file --scale 1
   npm run storm -- --soak 2h --hosts 8
@@ -96,6 +99,7 @@ function stormCommand(): Command {
         .choices(['image', 'file', 'disk'])
         .default('image'),
     )
+    .option('--compressed', 'with --until disk: Glance has compressed qcow2 images, which Nova must convert')
     .option('--json [file]', 'print the result as JSON, or write it to this file')
     .option('--report <file>', 'write the result with a chart as an HTML page, to show it to others')
     .option('--logs <dir>', 'write the logs of all processes to this directory')
@@ -150,13 +154,28 @@ async function run(options: StormOptions, context: CommandContext): Promise<numb
     return await print(result, soakText(result), result.isGood);
   }
   const storm = expandScenario(loadScenario(scenario ?? ''), { seed, nodes: hosts, link, scale });
+  const isCompressed = options.compressed === true;
+  if (isCompressed && (options.until !== 'disk' || !isEachDownloadNew(storm))) {
+    const message = '--compressed needs --until disk, and a scenario with only new images, such as same-image';
+    throw new StormError('STORM_BAD_ARGUMENT', message);
+  }
   const chosen = [createQuarry(undefined, options.until === 'file' ? 'file' : 'gateway'), ...options.against];
   const contestants = options.until === 'disk' ? chosen.map(untilDisk) : chosen;
   if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
-  const result = await onSite(storm, deps, (site) => runStorm(site, { contestants, logs: logs && resolve(logs) }));
+  const result = await onSite(storm, { ...deps, isCompressed }, (site) =>
+    runStorm(site, { contestants, logs: logs && resolve(logs) }),
+  );
   const code = await print(result, textReport(result), isGood(result));
   if (report !== undefined) await writeFile(report, htmlReport(result)).catch(cannotWrite(report));
   return code;
+}
+
+/** Whether there are no snapshots, and no host has any part of an image before its only download of it. */
+function isEachDownloadNew(storm: Storm): boolean {
+  const { images, shelves, holdings, unshelves } = storm;
+  if (shelves.length + holdings.length > 0 || images.some((_, image) => baseOf(storm, image) !== undefined))
+    return false;
+  return new Set(unshelves.map(({ host, image }) => `${host} ${image}`)).size === unshelves.length;
 }
 
 function cannotWrite(path: string): (cause: unknown) => never {

@@ -31,10 +31,15 @@ export interface Site {
 /** Calls `play` with the site of a storm, and removes the site afterwards. @throws StormError */
 export async function onSite<T>(
   storm: Storm,
-  deps: { readonly clock: Clock; readonly line: ProgressLine; readonly signal: AbortSignal },
+  deps: {
+    readonly clock: Clock;
+    readonly line: ProgressLine;
+    readonly signal: AbortSignal;
+    readonly isCompressed?: boolean;
+  },
   play: (site: Site) => Promise<T>,
 ): Promise<T> {
-  const { clock, line, signal } = deps;
+  const { clock, line, signal, isCompressed } = deps;
   const why = whyNoStormNetwork();
   if (why !== undefined) throw new StormError('STORM_IMPOSSIBLE_HERE', why);
   const startedMs = clock.now();
@@ -45,7 +50,8 @@ export async function onSite<T>(
   lifecycle.onClose('the working directory', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
   try {
     note(`making ${storm.images.length} images and a network of ${storm.hosts.length} hosts`);
-    const images = await makeSourceImages(storm, { directory: join(directory, 'images'), seed: storm.seed, signal });
+    const options = { directory: join(directory, 'images'), seed: storm.seed, isCompressed, signal };
+    const images = await makeSourceImages(storm, options);
     const network = await createStormNetwork({ clock, lifecycle, note }, { storm, signal });
     return await play({
       storm,

@@ -1,9 +1,11 @@
 import { createCipheriv, createHash } from 'node:crypto';
+import { createReadStream } from 'node:fs';
 import { link, mkdir, open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { limits } from '@quarry/content';
 import type { Storm, StormRun } from '@quarry/scenario';
 import { countWrongBytes } from './toolkit/images.ts';
+import { runToEnd } from './toolkit/processes.ts';
 
 /**
  * The images of a storm as files. Two images share exactly the chunks that the storm says: chunk `c` of pack `p` has
@@ -22,6 +24,8 @@ export interface SourceImage {
   readonly sizeBytes: number;
   /** In hexadecimal. */
   readonly sha512: string;
+  /** Set if `path` is a compressed qcow2 file: the disk that it contains. */
+  readonly rawPath?: string;
 }
 
 export interface SourceImagesOptions {
@@ -29,6 +33,8 @@ export interface SourceImagesOptions {
   readonly directory: string;
   /** 32 bits. */
   readonly seed: number;
+  /** Makes compressed qcow2 files, as distributions do. Needs qemu-img. */
+  readonly isCompressed?: boolean | undefined;
   readonly signal: AbortSignal;
 }
 
@@ -48,21 +54,30 @@ export async function makeSourceImages(storm: Storm, options: SourceImagesOption
     made.set(JSON.stringify(runs), file);
     files.push(file);
   }
+  if (options.isCompressed) for (const [image, file] of files.entries()) files[image] = await compress(file, options);
   return {
     files,
     async countWrongBytes(image, file, { signal }) {
       const source = files[image];
       if (source === undefined) throw new RangeError(`there is no image ${image}`);
-      return await countWrongBytes(source.path, file, { signal });
+      return await countWrongBytes(source.rawPath ?? source.path, file, { signal });
     },
   };
+}
+
+async function compress({ name, path: rawPath }: SourceImage, { signal }: SourceImagesOptions): Promise<SourceImage> {
+  const path = `${rawPath}.qcow2`;
+  await runToEnd(['qemu-img', 'convert', '-c', '-f', 'raw', '-O', 'qcow2', rawPath, path], { signal });
+  const [hash, stream] = [createHash('sha512'), createReadStream(path, { signal })];
+  for await (const bytes of stream) hash.update(bytes as Buffer);
+  return { name, path, rawPath, sizeBytes: stream.bytesRead, sha512: hash.digest('hex') };
 }
 
 /** Writes a new file with these chunks. */
 export async function writeRuns(
   path: string,
   runs: readonly StormRun[],
-  { seed, signal }: Pick<SourceImagesOptions, 'seed' | 'signal'>,
+  { seed, signal, isCompressed }: Omit<SourceImagesOptions, 'directory'>,
 ): Promise<Pick<SourceImage, 'sizeBytes' | 'sha512'>> {
   const hash = createHash('sha512');
   const batch = Buffer.allocUnsafe(CHUNKS_PER_WRITE * CHUNK);
@@ -80,6 +95,7 @@ export async function writeRuns(
   for (const { pack, firstChunk, chunkCount } of runs) {
     for (let chunk = firstChunk; chunk < firstChunk + chunkCount; chunk += 1) {
       writeChunk(batch, filled, { seed, pack, chunk });
+      if (isCompressed) addRepeats(batch.subarray(filled, filled + CHUNK));
       filled += CHUNK;
       if (filled === batch.length) await flush();
     }
@@ -106,4 +122,17 @@ function writeChunk(
   key.writeUInt32LE(chunk, 8);
   createCipheriv('aes-128-ctr', key, ZEROS.subarray(0, 16)).update(ZEROS).copy(target, offset);
   if (chunk === 0) target.writeUInt16BE(0x55aa, offset + BOOT_SIGNATURE_AT);
+}
+
+/**
+ * Overwrites random bytes with short copies of earlier ones. The result resembles the files of a Linux guest: it
+ * shrinks to about 40 %, and qemu-img takes as long to decompress it. The boot sector stays.
+ */
+function addRepeats(chunk: Buffer): void {
+  for (let at = BOOT_SIGNATURE_AT + 2; at < chunk.length - 32; ) {
+    const random = chunk.readUInt32LE(at + 4);
+    const distance = 1 + ((random >>> 8) % Math.min(at, 2048));
+    for (const end = at + 4 + (random & 15); at < end; at += 1) chunk[at] = chunk[at - distance] ?? 0;
+    at += (random >>> 4) % 5;
+  }
 }

@@ -6,15 +6,12 @@ import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import { parentDirectory } from '../../../store/test/temporary-store.ts';
-import { CHUNK, dataBytesBelow, numbers, openRawFileHost, publishView } from '../support/raw-file-host.ts';
+import { CHUNK, dataBytesBelow, numbers, openRawFileHost, publishRelatedViews } from '../support/raw-file-host.ts';
 import type { RawFileHost, View } from '../support/raw-file-host.ts';
 
 const seeder = createTestNode();
-const ZEROS = Array.from({ length: 20 }, () => 0);
-const debian = await publishView(seeder, 'debian', [...numbers(1, 12), ...ZEROS, ...numbers(13, 8), 3, 4]);
-const update = await publishView(seeder, 'update', [...numbers(1, 10), ...ZEROS, ...numbers(101, 6)]);
-const snapshot = await publishView(seeder, 'snapshot', [...numbers(201, 4), ...numbers(5, 16), ...ZEROS], 'project:a');
-const views = [debian, update, snapshot];
+const views = await publishRelatedViews(seeder);
+const [debian, update, snapshot] = views;
 
 let root: string;
 let host: RawFileHost;

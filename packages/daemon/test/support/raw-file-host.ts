@@ -44,6 +44,16 @@ export async function publishView(
   return { record, manifest, bytes };
 }
 
+/** A public image with repeated chunks, its update, and a private snapshot. Each has 20 chunks of zeros. */
+export async function publishRelatedViews(seeder: TestNode): Promise<readonly [View, View, View]> {
+  const zeros = Array.from({ length: 20 }, () => 0);
+  return [
+    await publishView(seeder, 'debian', [...numbers(1, 12), ...zeros, ...numbers(13, 8), 3, 4]),
+    await publishView(seeder, 'update', [...numbers(1, 10), ...zeros, ...numbers(101, 6)]),
+    await publishView(seeder, 'snapshot', [...numbers(201, 4), ...numbers(5, 16), ...zeros], 'project:a'),
+  ];
+}
+
 /** A compute host below `root`: a real store, Nova's `_base`, and a swarm that reads the store of the seeder. */
 export interface RawFileHost {
   readonly store: DiskStore;

@@ -1,6 +1,6 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { evictPacks, explainFetch, listFetches, showStatus } from '@quarry/daemon';
+import { evictPacks, explainFetch, listFetches, listImages, showStatus } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
 import type { Attempt, AttemptAccount, Contestant, ProcessFault, Stage } from '../contestant.ts';
@@ -79,6 +79,7 @@ async function prepareCluster(stage: Stage, bundle: string | undefined, via: Via
     seeded: [...seededImages(storm, plan).flatMap((image) => glance.id(image) ?? []), ...warmUpImages],
   });
   note(`the cluster is complete after ${seconds()}`);
+  await awaitViews(stage, cluster);
   if (warmUpImages.length > 0) {
     await warmUp(stage, cluster, warmUpImages, via);
     note(`all hosts are warm after ${seconds()}`);
@@ -86,6 +87,20 @@ async function prepareCluster(stage: Stage, bundle: string | undefined, via: Via
   await bringHoldings(stage, cluster, plan);
   if (isSeederLent) await Promise.all(cluster.seeders.splice(0).map((seeder) => seeder.kill()));
   return cluster;
+}
+
+const VIEWS_WITHIN_MS = 600_000;
+
+/** Seeders make the guest views of compressed images in the background. In a cloud that is done long before a storm. */
+async function awaitViews(stage: Stage, { seeders }: StormCluster): Promise<void> {
+  const { images, glance, signal } = stage;
+  const ids = images.files.flatMap(({ rawPath }, image) => (rawPath === undefined ? [] : [glance.requireId(image)]));
+  for (const { name, client } of ids.length > 0 ? seeders : [])
+    await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: VIEWS_WITHIN_MS }, async () => {
+      const listed = await client.call(listImages, {}, { signal });
+      const missing = ids.find((id) => !listed.some(({ image, guestViewBytes }) => image === id && guestViewBytes));
+      return missing && `${name} has no guest view of image ${missing}; see its daemon.log`;
+    });
 }
 
 /** Starts a client for each unshelve in advance. Each client works once. */

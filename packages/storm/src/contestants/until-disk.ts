@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { constants, existsSync } from 'node:fs';
 import { link, mkdir, rename, rm, stat, truncate, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { createControlClient } from '@quarry/daemon';
 import type { ControlClient } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
@@ -14,7 +14,8 @@ import { runToEnd, startProcess } from '../toolkit/processes.ts';
 /**
  * The same contestant, but an unshelve ends when the disk of the instance is ready. Images with a base image are
  * shelved as qcow2 by another host before the storm. Each host has the base images, as if other instances of them ran
- * there. Quarry prepares disks (docs/unshelve.md). For the others, Nova's qemu-img commands follow the download.
+ * there. Quarry prepares disks, and places the base files of compressed images (docs/unshelve.md). For the others,
+ * Nova's qemu-img commands follow the download.
  */
 export function untilDisk(contestant: Contestant): Contestant {
   return {
@@ -48,23 +49,29 @@ export function untilDisk(contestant: Contestant): Contestant {
         await hosts.isPublished(other, image);
       }
       const disks = new Map<string, string>();
-      let prepared = 0;
+      const baseFiles = await hosts.lockBaseFiles();
+      let [prepared, placed] = [0, 0];
       return {
         ...attempt,
         shelve,
         async unshelve(unshelve, file, waiting) {
-          const nova = (await hosts.beginInstance(unshelve)) ?? { base: `${file}.base`, disk: `${file}.disk` };
+          const own = { base: baseFiles.get(unshelve) ?? `${file}.base`, disk: `${file}.disk` };
+          const nova = (await hosts.beginInstance(unshelve)) ?? own;
           const downloaded = new AbortController();
           const opening = openLikeNova(`${nova.base}.part`, stage, downloaded);
           await attempt.unshelve(unshelve, file, waiting).finally(() => downloaded.abort());
           await opening;
+          const isPlaced = baseFiles.has(unshelve) && existsSync(`${nova.base}.part`);
           if (existsSync(nova.disk)) prepared += 1;
+          else if (isPlaced) placed += 1;
           else await rename(file, `${nova.base}.part`);
-          await makeDisk(nova, { ...waiting, prefix: placeOf(network, unshelve.host).prefix });
+          const isCompressed = baseFiles.has(unshelve) && !isPlaced;
+          await makeDisk({ ...nova, isCompressed }, { ...waiting, prefix: placeOf(network, unshelve.host).prefix });
           disks.set(file, nova.disk);
         },
         async account(waiting) {
           if (prepared > 0) note(`${contestant.name} prepared ${prepared} of ${disks.size} disks`);
+          if (baseFiles.size > 0) note(`${contestant.name} placed ${placed} of ${disks.size} base files`);
           // The harness compares these files with the images.
           for (const [file, disk] of disks) await runToEnd(['qemu-img', 'convert', '-O', 'raw', disk, file], waiting);
           return await attempt.account(waiting);
@@ -95,27 +102,42 @@ export interface NovaFiles {
   readonly disk: string;
   /** The original image of a shelved instance in `_base`. */
   readonly original?: string;
+  /** Whether the download is a compressed qcow2 image. */
+  readonly isCompressed?: boolean;
 }
 
 /**
  * Does what Nova does after its download: `images.fetch_to_raw`, `imagebackend.Qcow2`, `_rebase_original_qcow2_image`.
- * Shelved instances are qcow2 images unless Quarry has prepared their disks. The others are raw.
+ * Shelved instances are qcow2 images unless Quarry has prepared their disks. The others are raw, or compressed.
  */
 export async function makeDisk(
-  { base, disk, original }: NovaFiles,
+  { base, disk, original, isCompressed }: NovaFiles,
   running: Abortable & { readonly prefix?: readonly string[] },
 ): Promise<void> {
   const qemuImg = (...words: readonly string[]): Promise<unknown> => runToEnd(['qemu-img', ...words], running);
   const [part, converted] = [`${base}.part`, `${base}.converted`];
   await qemuImg('info', '--force-share', '--output=json', part);
-  const isRaw = original === undefined || existsSync(disk);
+  const isRaw = !isCompressed && (original === undefined || existsSync(disk));
   if (!isRaw) {
-    await qemuImg('convert', '-O', 'raw', '-f', 'qcow2', part, converted);
+    // Like Nova, this bypasses the page cache if the file system can.
+    const convert = (cache: string): Promise<unknown> =>
+      qemuImg('convert', '-t', cache, '-O', 'raw', '-f', 'qcow2', part, converted);
+    await convert('none').catch(() => convert('writeback'));
     await rm(part);
   }
   await rename(isRaw ? part : converted, base);
   if (!existsSync(disk)) await qemuImg('create', '-f', 'qcow2', '-F', 'raw', '-b', base, disk);
   if (original !== undefined) await qemuImg('rebase', '-F', 'raw', '-b', original, disk);
+}
+
+/** Holds the lock until the storm is over. */
+async function holdLock({ lifecycle, signal }: Stage, base: string): Promise<void> {
+  const path = join(dirname(base), '..', 'locks', `nova-${basename(base)}`);
+  await mkdir(dirname(path), { recursive: true });
+  const holder = startProcess('a lock of Nova', ['flock', '--nonblock', '--no-fork', path, 'cat'], { signal });
+  lifecycle.onClose(holder.name, () => holder.kill());
+  holder.write('locked');
+  await holder.findLine(() => true, { signal });
 }
 
 const NOVA_PORT = 8774;
@@ -131,6 +153,11 @@ async function prepareHosts(stage: Stage): Promise<{
   readonly nodeFlags: NonNullable<Stage['nodeFlags']>;
   /** Brings an instance to the point where Nova downloads its snapshot. Undefined if the image is no snapshot. */
   beginInstance(unshelve: StormUnshelve): Promise<NovaFiles | undefined>;
+  /**
+   * Takes Nova's lock of the base file for each download of a compressed image: the placer looks for it. Returns the
+   * paths of these files.
+   */
+  lockBaseFiles(): Promise<ReadonlyMap<StormUnshelve, string>>;
   /** Nova starts an instance from the image, whose record in Glance names the instance. */
   addInstance(image: number): Promise<void>;
   /** Resolves when other hosts can find an image that was shelved on this host. */
@@ -145,6 +172,7 @@ async function prepareHosts(stage: Stage): Promise<{
     return join(instancesPath(host), '_base', name.digest('hex'));
   };
   const originals = new Set([...storm.images.keys()].flatMap((image) => baseOf(storm, image) ?? []));
+  const compressed = storm.unshelves.filter(({ image }) => images.files[image]?.rawPath !== undefined);
   await mkdir(servers, { recursive: true });
   for (const host of storm.hosts.keys()) {
     await mkdir(join(instancesPath(host), '_base'), { recursive: true });
@@ -166,7 +194,13 @@ async function prepareHosts(stage: Stage): Promise<{
         nodes.set(host, createControlClient(control));
       }
       const nova = ['--unshelve-nova', `http://${address}:${NOVA_PORT}/v2.1`, '--unshelve-placer', placer];
-      return ['--socket', control, '--unshelve-instances', instancesPath(host), ...nova];
+      const bases = compressed.length > 0 ? ['--unshelve-base-files', 'whole'] : [];
+      return ['--socket', control, '--unshelve-instances', instancesPath(host), ...nova, ...bases];
+    },
+    async lockBaseFiles() {
+      const paths = new Map(compressed.map((unshelve) => [unshelve, cached(unshelve.host, unshelve.image)]));
+      for (const path of paths.values()) await holdLock(stage, path);
+      return paths;
     },
     async isPublished(host, image) {
       const client = nodes.get(host);

@@ -36,6 +36,8 @@ export interface EmbeddedImage {
   /** In hexadecimal. */
   readonly sha512: string;
   readonly visibility: 'public' | 'private';
+  /** Default: raw. */
+  readonly format?: string;
 }
 
 export interface EmbeddedGlance {
@@ -65,8 +67,8 @@ export function createEmbeddedGlance(
   };
   const activate = (record: ImageJson, size: number, sha512: string): void =>
     void Object.assign(record, { status: 'active', size, os_hash_algo: 'sha512', os_hash_value: sha512 });
-  for (const { id, name, visibility, sizeBytes, sha512 } of images)
-    activate(add(id, { name, visibility, disk_format: 'raw', container_format: 'bare' }), sizeBytes, sha512);
+  for (const { id, name, visibility, sizeBytes, sha512, format = 'raw' } of images)
+    activate(add(id, { name, visibility, disk_format: format, container_format: 'bare' }), sizeBytes, sha512);
 
   const glance: EmbeddedGlance = { server: createServer({ keepAliveTimeout: 0, requestTimeout: 0 }), failing: 'works' };
   const fileOf = ({ id }: ImageJson): string => join(storeDirectory, id);

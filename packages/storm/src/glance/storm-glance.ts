@@ -54,7 +54,8 @@ export async function startStormGlance(stage: Site): Promise<StormGlance> {
     readDelayMs: storm.origin.readDelayMs,
     images: images.files.flatMap((file, image) => {
       const id = ids.get(image);
-      return id === undefined ? [] : [{ ...file, id, visibility: visibility[image] ?? 'private' }];
+      const format = file.rawPath === undefined ? 'raw' : 'qcow2';
+      return id === undefined ? [] : [{ ...file, id, format, visibility: visibility[image] ?? 'private' }];
     }),
   };
   const planFile = join(directory, 'plan.json');

@@ -1,0 +1,117 @@
+// Base files on real file systems: shared blocks, a full disk, and kills.
+import { spawnSync } from 'node:child_process';
+import { mkdir, mkdtemp, readdir, readFile, rm, statfs } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { systemClock } from '@quarry/runtime';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { CHUNK, numbers, openRawFileHost, publishView } from '../../packages/daemon/test/support/raw-file-host.ts';
+import { publishRelatedViews } from '../../packages/daemon/test/support/raw-file-host.ts';
+import { createTestNode } from '../../packages/image/test/support/test-node.ts';
+import { nodeCommand, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
+import { describeIf, isInstalled } from '../setup/describe-with.ts';
+
+const MIB = 2 ** 20;
+const seeder = createTestNode();
+let root: string;
+const closers: (() => Promise<void>)[] = [];
+beforeEach(async () => {
+  root = await mkdtemp(join(tmpdir(), 'quarry-raw-'));
+});
+afterEach(async () => {
+  for (const close of closers.splice(0).reverse()) await close();
+  await rm(root, { recursive: true });
+});
+
+const XFS = 'truncate -s 320M "$0.img" && mkfs.xfs -q -m reflink=1 "$0.img" && mount -o loop "$0.img" "$0"';
+const TMPFS = 'mount -t tmpfs -o size=6m none "$0"';
+const inNamespace = (script: string, directory: string): string[] => ['-m', 'sh', '-c', script, directory];
+
+/** A host whose `_base` is a file system that only one process has mounted. It ends with that process. */
+async function hostOn(mount: string) {
+  const directory = join(root, 'disk');
+  await mkdir(directory);
+  const holder = startProcess('a mount', ['unshare', ...inNamespace(`${mount} && echo && exec cat`, directory)]);
+  closers.push(() => holder.kill());
+  await holder.findLine(() => true);
+  const base = `/proc/${holder.pid}/root${directory}`;
+  const host = await openRawFileHost(seeder, root, base);
+  closers.push(() => host.store.close());
+  const freeBytes = (): Promise<number> => statfs(base).then(({ bfree, bsize }) => bfree * bsize);
+  return { ...host, freeBytes };
+}
+
+async function canMount(mount: string): Promise<boolean> {
+  const parent = await mkdtemp(join(tmpdir(), 'quarry-mount-'));
+  await mkdir(join(parent, 'disk'));
+  const { status } = spawnSync('unshare', inNamespace(mount, join(parent, 'disk')));
+  await rm(parent, { recursive: true });
+  return status === 0;
+}
+
+describeIf(isInstalled('xfsprogs') && (await canMount(XFS)) ? [] : ['root and xfsprogs'], 'on XFS', () => {
+  test('images share the blocks of their common chunks, at any offsets and in any order', async () => {
+    const host = await hostOn(XFS);
+    const original = await publishView(seeder, 'original', numbers(1000, 128));
+    const changed = await publishView(seeder, 'changed', [...numbers(2000, 8), ...numbers(1016, 96)]);
+    const snapshot = await publishView(seeder, 'own', [...numbers(1000, 120), ...numbers(3000, 8)], 'project:a');
+    const before = await host.freeBytes();
+    for (const view of [changed, original, snapshot])
+      expect((await readFile(await host.place(view, view.record.ref))).equals(view.bytes)).toBe(true);
+    // Without shared blocks they take 22.5 MiB.
+    expect(before - (await host.freeBytes())).toBeLessThan((128 + 8 + 8) * CHUNK + MIB);
+    expect((await host.store.packs.verify()).badChunks).toEqual([]);
+  });
+});
+
+describeIf((await canMount(TMPFS)) ? [] : ['root'], 'on another, small file system', () => {
+  test('an image that does not fit leaves nothing, and the space returns when Nova deletes a file', async () => {
+    const host = await hostOn(TMPFS);
+    const one = await publishView(seeder, 'one', numbers(4000, 64));
+    const two = await publishView(seeder, 'two', numbers(5000, 64));
+    const path = await host.place(one, 'one');
+    await expect(host.place(two, 'two')).rejects.toMatchObject({ code: 'IMAGE_NO_SPACE' });
+    expect(await readdir(host.directory)).toHaveLength(1);
+    await rm(path);
+    await host.store.packs.evict(Infinity); // the store also checks its files every ten seconds
+    expect(await readdir(host.directory)).toEqual([]);
+    expect((await readFile(await host.place(two, 'two'))).equals(two.bytes)).toBe(true);
+  });
+
+  test('a disk that fills up during the download is an error, and the space returns', async () => {
+    const host = await hostOn(TMPFS);
+    const view = await publishView(seeder, 'late', numbers(6000, 64));
+    let isFilled = false;
+    const onCounts = (): void => {
+      if (!isFilled) spawnSync('fallocate', ['-l', '3M', join(host.directory, '..', 'guest')]);
+      isFilled = true;
+    };
+    const completing = host.rawFiles.complete(view, { directory: host.directory, onCounts });
+    await expect(completing).rejects.toMatchObject({ code: 'IMAGE_NO_SPACE' });
+    expect(await readdir(host.directory)).toEqual([]);
+  });
+});
+
+test('after a kill at any moment, the store and each base file are right, and the download continues', async () => {
+  const views = await publishRelatedViews(seeder);
+  const script = join(import.meta.dirname, '../../packages/daemon/test/processes/place-until-killed.ts');
+  for (const round of numbers(0, Number(process.env.QUARRY_RAW_KILLS ?? 4))) {
+    const child = startProcess('a host', nodeCommand(script, root));
+    await child.findLine((_, index) => index === round % 3);
+    await systemClock.sleep((round * 37) % 150);
+    await child.kill();
+    const host = await openRawFileHost(seeder, root);
+    try {
+      expect((await host.store.packs.verify()).badChunks).toEqual([]);
+      for (const view of views) {
+        const left = await readFile(join(root, '_base', view.record.ref)).catch(() => view.bytes);
+        expect(left.equals(view.bytes)).toBe(true);
+        const path = await host.place(view, 'again');
+        expect((await readFile(path)).equals(view.bytes)).toBe(true);
+        await rm(path);
+      }
+    } finally {
+      await host.store.close();
+    }
+  }
+});
