@@ -62,6 +62,7 @@ export function createImageFiles(parts: Parts): ImageFiles {
    */
   const remove = async (path: string): Promise<boolean> => {
     files.forget(path);
+    await parts.sources.forget(path);
     return await rm(path, { force: true }).then(
       () => true,
       () => false,

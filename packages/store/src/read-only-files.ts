@@ -112,7 +112,7 @@ export function createReadOnlyFiles(parts: Parts): ReadOnlyFiles {
         const found = await find(image);
         if (found?.isSealed || !(image.mayMove || members.some(isFree))) return;
         const path = found?.path ?? (await create(image));
-        await checkRoom(path, image);
+        await checkRoom(path, image, parts.directory.images);
         await gather(parts, image, path, image.mayMove ? members : members.filter(isFree));
       }).catch(failure(image)),
     handOver: (image, complete) =>
@@ -141,9 +141,9 @@ function isFree({ pack: { hasFile, fileReady, presence } }: Member): boolean {
 }
 
 /** The free space of the store says nothing about another file system. */
-async function checkRoom(path: string, { dataBytes, directory }: Image): Promise<void> {
-  if (directory === undefined) return;
-  const [{ bavail, bsize }, { blocks }] = await Promise.all([statfs(path), stat(path)]);
+async function checkRoom(path: string, { dataBytes, directory }: Image, store: string): Promise<void> {
+  const [{ bavail, bsize }, { blocks, dev }, own] = await Promise.all([statfs(path), stat(path), stat(store)]);
+  if (dev === own.dev) return;
   const [freeBytes, neededBytes] = [bavail * bsize, dataBytes - 512 * blocks];
   if (freeBytes >= neededBytes) return;
   const message = `${directory} has ${formatBytes(freeBytes)} free, but the image needs ${formatBytes(neededBytes)}`;

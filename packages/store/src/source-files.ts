@@ -17,6 +17,8 @@ export interface SourceFiles {
   use<T>(file: ForeignFile, work: (handle: FileHandle) => Promise<T>): Promise<T | undefined>;
   /** Reads the plain bytes of a run. Returns their number, or 0 if the file has changed. */
   read(source: PackSource, descriptor: PackDescriptor, run: ChunkRun, into: Uint8Array): Promise<number>;
+  /** Closes the file after its current uses, so that its deletion frees space. */
+  forget(path: string): Promise<void>;
   close(): Promise<void>;
 }
 
@@ -91,6 +93,11 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
         return isSame(await stateOf(handle), source.state) ? into.length : undefined;
       });
       return bytesRead ?? 0;
+    },
+    async forget(path) {
+      const file = openFiles.get(path);
+      if (file) retire(path, file);
+      await Promise.all(closing);
     },
     async close() {
       for (const [path, file] of openFiles) retire(path, file);

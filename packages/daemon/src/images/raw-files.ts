@@ -4,10 +4,10 @@ import { resolve } from 'node:path';
 import { isEmpty, type BytesBySource } from '@quarry/content';
 import { createDownload, openDescriptors } from '@quarry/download';
 import type { ChunkCounts, DownloadDeps, FoundManifest } from '@quarry/download';
-import { beginImageFile, handOverImage, readOnlyImage, type RebuildDeps } from '@quarry/image';
+import { beginImageFile, handOverImage, ImageError, readOnlyImage, type RebuildDeps } from '@quarry/image';
 import { shareBlocks } from '@quarry/linux';
-import { errorCode, messageOf, type Waiting } from '@quarry/runtime';
-import { DaemonError } from '../common/daemon-error.ts';
+import { messageOf, type Waiting } from '@quarry/runtime';
+import { codesOf, DaemonError } from '../common/daemon-error.ts';
 
 /** The view must be trusted: the file is compared with its digests, and with no hash. */
 type View = Pick<FoundManifest, 'record' | 'manifest'>;
@@ -80,10 +80,11 @@ export function createRawFiles(deps: DownloadDeps & Pick<RebuildDeps, 'compute'>
       try {
         return await complete(view, options);
       } catch (error) {
+        if (!codesOf(error).some((code) => code === 'STORE_DISK_FULL' || code === 'IMAGE_NO_SPACE')) throw error;
         lease.release();
-        // Nova needs the space for the ordinary download.
-        if (errorCode(error) === 'IMAGE_NO_SPACE') await store.evict(0, { only: new Set(newPacks) });
-        throw error;
+        await store.evict(0, { only: new Set(newPacks) }); // Nova needs the space for the ordinary download
+        const message = `there is no space for ${view.record.ref} in ${options.directory ?? 'the store'}. Free some space`;
+        throw new ImageError('IMAGE_NO_SPACE', message, { cause: error, canRetry: true });
       } finally {
         lease.release();
       }
