@@ -98,9 +98,10 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
       }),
     referPack: (descriptor, source, { signal } = {}) =>
       calls.run(signal, () => keepSource(parts, descriptor, packSource(source, descriptor, source.positions))),
-    beginImage: (image, packs, { signal } = {}) => calls.run(signal, () => parts.images.begin(image, packs)),
+    beginImage: (image, packs, { signal } = {}) =>
+      calls.run(signal, () => parts.images.begin(image, packs, () => calls.check(signal))),
     handOverImage: (image, complete, { signal } = {}) =>
-      calls.run(signal, () => parts.images.handOver(image, complete)),
+      calls.run(signal, () => parts.images.handOver(image, complete, () => calls.check(signal))),
     stagePack: ({ signal } = {}) => calls.run(signal, () => stages.open()),
     ...createStoreReads(parts, calls),
     chunkFiles: createChunkFiles(parts, calls),

@@ -25,9 +25,9 @@ import { imageFile } from './store-directory.ts';
  */
 export interface ImageFiles {
   /** See PackStore.beginImage. */
-  begin(image: ImageExtent, packs: readonly PackPlaces[]): Promise<void>;
+  begin(image: ImageExtent, packs: readonly PackPlaces[], check: () => void): Promise<void>;
   /** See PackStore.handOverImage. */
-  handOver(image: ImageExtent, complete: Complete): Promise<string>;
+  handOver(image: ImageExtent, complete: Complete, check: () => void): Promise<string>;
   /** Returns the files with these packs, and the read-only files of the images with these names. */
   filesOf(packs: readonly KnownPack[], names: readonly string[]): string[];
   sweep(options?: { readonly mayEvict?: boolean }): Promise<void>;
@@ -91,21 +91,22 @@ export function createImageFiles(parts: Parts): ImageFiles {
       if (isFree(pack)) pack.presence.source = packSource({ path, state: FILLING }, descriptor, positions);
   };
   return {
-    async begin(image, packs) {
+    async begin(image, packs, check) {
       const path = imageFile(images, image.name);
       const entered = new Map<KnownPack, PackPlaces>();
       try {
         for (const places of packs) entered.set(await lifecycle.enter(places.descriptor), places);
-        if (image.readOnly) await readOnlyFiles.begin({ ...image, ...image.readOnly });
+        if (image.readOnly) await readOnlyFiles.begin({ ...image, ...image.readOnly, check });
         else await changing.run(() => place(path, image, entered));
       } catch (error) {
+        check();
         throw ioError(error, `beginning ${path}`, { path });
       } finally {
         for (const pack of entered.keys()) lifecycle.leave(pack);
       }
     },
-    handOver: ({ readOnly, ...image }, complete) =>
-      readOnly ? readOnlyFiles.handOver({ ...image, ...readOnly }, complete) : handOver.run(image, complete),
+    handOver: ({ readOnly, ...image }, complete, check) =>
+      readOnly ? readOnlyFiles.handOver({ ...image, ...readOnly, check }, complete) : handOver.run(image, complete),
     filesOf: (packs, names) =>
       [...known.sourcePaths()].filter(
         (path) =>

@@ -8,15 +8,16 @@ import type { PackStoreParts } from './pack-store-parts.ts';
 import { stopWriters } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { addPresent, loseAll, maskRuns } from './present-chunks.ts';
-import { writePlaces } from './source-files.ts';
+import { placesOf, writePlaces } from './source-files.ts';
 import type { PackSource } from './source-files.ts';
 import { packFile } from './store-directory.ts';
 
 /** Changes the file of a pack. A pack is always in one file. Readers can continue, and writers wait. */
 export interface PackMover {
   /**
-   * Copies the present chunks, checks their digests, and deletes the old pack file. Bad chunks become absent. Does
-   * nothing if `isDue` returns false after the writers have stopped. The caller is registered as a user of the pack.
+   * Copies the present chunks, checks their digests, and deletes the old pack file. Bad chunks become absent, and so
+   * do chunks without a place. Does nothing if `isDue` returns false after the writers have stopped. The caller is
+   * registered as a user of the pack.
    * @param to an image file that the store writes, or undefined for the pack's own file
    */
   move(pack: KnownPack, descriptor: PackDescriptor, to: PackSource | undefined, isDue: () => boolean): Promise<void>;
@@ -33,7 +34,8 @@ export function createPackMover({ directory, files, freeSpace, marks, reader, ba
     let room = new Uint8Array(0);
     for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
       const { first } = pieceChunks(descriptor, piece);
-      for (const run of maskRuns(first, pieceMask(pack.presence.present, piece, descriptor.chunksPerPiece))) {
+      const runs = maskRuns(first, pieceMask(pack.presence.present, piece, descriptor.chunksPerPiece));
+      for (const run of to ? runs.flatMap((each) => placesOf(to, descriptor, each)) : runs) {
         const offsetOf = (i: number): number =>
           chunkOffset(descriptor, run.first + i) - chunkOffset(descriptor, run.first);
         if (room.length < offsetOf(run.count)) room = new Uint8Array(offsetOf(run.count));

@@ -237,7 +237,8 @@ export function loseAll(presence: PresentChunks): void {
 
 /** Drops chunks. Also drops all other chunks of the same frame or source file. Returns how many were present. */
 export function dropPresent(presence: PresentChunks, descriptor: PackDescriptor, chunks: ChunkSet): number {
-  if (presence.source && !isFilling(presence.source) && !isEmpty(chunks)) {
+  const isSealed = presence.source !== undefined && !isFilling(presence.source);
+  if (isSealed && [...chunksOf(chunks)].some((chunk) => hasChunk(presence.present, chunk))) {
     loseAll(presence);
     return descriptor.chunkCount;
   }

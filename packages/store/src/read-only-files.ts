@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { link, open, stat, statfs } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { basename, join } from 'node:path';
-import { chunksOf, copyChunkSet, isEmpty } from '@quarry/content';
+import { chunksOf, copyChunkSet, hasChunk, isEmpty, NOWHERE } from '@quarry/content';
 import type { ImageExtent, PackDescriptor, ReadOnlyImage } from '@quarry/content';
 import { fileState, formatBytes, syncDirectory } from '@quarry/runtime';
 import { createKeyedLock } from './calls.ts';
@@ -13,7 +13,7 @@ import type { ImageDirectories } from './image-directories.ts';
 import type { PackStoreParts } from './pack-store-parts.ts';
 import { stopWriters } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
-import { commonRanges, FILLING, hasPlaces, isFilling, packSource, readOnlyState } from './source-files.ts';
+import { commonRanges, FILLING, hasPlaces, isReadOnly, packSource, readOnlyState } from './source-files.ts';
 import type { PackSource } from './source-files.ts';
 import { imageFile } from './store-directory.ts';
 
@@ -30,8 +30,12 @@ export interface ReadOnlyFiles {
   isBusy(path: string): boolean;
 }
 
-type Image = ImageExtent & ReadOnlyImage;
-type Parts = Pick<PackStoreParts, 'known' | 'files' | 'lifecycle' | 'batcher' | 'marks' | 'mover' | 'directory'> & {
+/** `check` is called between two packs, and throws to stop. */
+type Image = ImageExtent & ReadOnlyImage & { readonly check: () => void };
+type Parts = Pick<
+  PackStoreParts,
+  'known' | 'files' | 'lifecycle' | 'batcher' | 'marks' | 'mover' | 'holds' | 'directory'
+> & {
   readonly directories: ImageDirectories;
 };
 
@@ -103,6 +107,7 @@ export function createReadOnlyFiles(parts: Parts): ReadOnlyFiles {
       }
     });
   const failure = (image: Image) => (error: unknown) => {
+    image.check();
     throw ioError(error, `writing an image file in ${directoryOf(image)}`, { directory: directoryOf(image) });
   };
 
@@ -150,24 +155,29 @@ async function checkRoom(path: string, { dataBytes, directory }: Image, store: s
   throw new StoreError('STORE_DISK_FULL', message, { details: { directory, freeBytes }, canRetry: true });
 }
 
-/** Makes the file the place of each pack that has no chunks which the image lacks. */
+/** Makes the file the place of those packs that can move. */
 async function gather(parts: Parts, image: Image, path: string, members: readonly Member[]): Promise<void> {
   for (const member of members) {
+    image.check();
     const { pack, descriptor, positions } = member;
-    const to = packSource({ path, state: FILLING }, descriptor, positions);
-    const isDue = (): boolean => {
-      const { source, present } = pack.presence;
-      if (!hasPlaces(to, chunksOf(present)) || source?.path === path) return false;
-      if (!source) return true;
-      if (!parts.directories.hasFile(source.path)) return false; // the file of another program takes no space here
-      if (isFilling(source) && READ_ONLY_NAME.test(source.path)) return false; // another download needs it there
-      // The deletion of a private image would take a public pack from the image that has it now.
-      return pack.domain === image.domain || basename(source.path).startsWith(readOnlyPrefix(image.name));
-    };
-    const from = pack.presence.source;
+    const [from, to] = [pack.presence.source, packSource({ path, state: FILLING }, descriptor, positions)];
+    const isDue = (): boolean => shouldMove(parts, image, member, to);
     if (isFree(member)) pack.presence.source = to;
     else if (isDue()) await share(image, from, path, member, () => parts.mover.move(pack, descriptor, to, isDue));
   }
+}
+
+function shouldMove({ directories, holds }: Parts, image: Image, { pack, positions }: Member, to: PackSource): boolean {
+  const { source, present } = pack.presence;
+  const fits = hasPlaces(to, chunksOf(present));
+  if (!source) return fits;
+  if (source.path === to.path || !directories.hasFile(source.path)) return false;
+  if (source.state === FILLING && READ_ONLY_NAME.test(source.path)) return false; // another download needs it there
+  // The missing chunks would force the pack into a file of its own, which is a second copy of all its chunks.
+  const lacksChunks = positions.some((position, chunk) => position !== NOWHERE && !hasChunk(present, chunk));
+  if (lacksChunks && isReadOnly(source)) return fits || !holds.isPinned(pack.id);
+  // The deletion of a private image would take a public pack from the image that has it now.
+  return fits && (pack.domain === image.domain || basename(source.path).startsWith(readOnlyPrefix(image.name)));
 }
 
 /** Runs `copy`, and then lets the file share the blocks of a pack with another image file, if the file system can. */
