@@ -1,6 +1,6 @@
-import { rm } from 'node:fs/promises';
+import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { evictPacks, explainFetch, listFetches, listImages, showStatus } from '@quarry/daemon';
+import { evictPacks, explainFetch, listFetches, showStatus } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
 import type { Attempt, AttemptAccount, Contestant, ProcessFault, Stage } from '../contestant.ts';
@@ -95,10 +95,11 @@ const VIEWS_WITHIN_MS = 600_000;
 async function awaitViews(stage: Stage, { seeders }: StormCluster): Promise<void> {
   const { images, glance, signal } = stage;
   const ids = images.files.flatMap(({ rawPath }, image) => (rawPath === undefined ? [] : [glance.requireId(image)]));
-  for (const { name, client } of ids.length > 0 ? seeders : [])
+  for (const { name, directory } of ids.length > 0 ? seeders : [])
     await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: VIEWS_WITHIN_MS }, async () => {
-      const listed = await client.call(listImages, {}, { signal });
-      const missing = ids.find((id) => !listed.some(({ image, guestViewBytes }) => image === id && guestViewBytes));
+      const log = await readFile(join(directory, 'daemon.log'), { encoding: 'utf8', signal });
+      const published = log.split('\n').filter((line) => line.includes('guest view published'));
+      const missing = ids.find((id) => !published.some((line) => line.includes(id)));
       return missing && `${name} has no guest view of image ${missing}; see its daemon.log`;
     });
 }
