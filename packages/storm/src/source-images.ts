@@ -104,6 +104,9 @@ export async function writeRuns(
   return { sizeBytes, sha512: hash.digest('hex') };
 }
 
+const PARTITIONS_AT = 446;
+/** An entry of the partition table: bootable, type 0x83, 2,048 sectors from sector 2,048 on. */
+const LINUX_PARTITION = [0x80, 0, 0, 0, 0x83, 0, 0, 0, 0, 8, 0, 0, 0, 8, 0, 0];
 const BOOT_SIGNATURE_AT = 510;
 const ZEROS: Buffer = Buffer.alloc(CHUNK);
 
@@ -126,9 +129,10 @@ function writeChunk(
 
 /**
  * Overwrites random bytes with short copies of earlier ones. The result resembles the files of a Linux guest: it
- * shrinks to about 40 %, and qemu-img takes as long to decompress it. The boot sector stays.
+ * shrinks to a third, and qemu-img takes as long to decompress it. The partition table is one that Nova accepts.
  */
 function addRepeats(chunk: Buffer): void {
+  chunk.fill(0, PARTITIONS_AT, BOOT_SIGNATURE_AT).set(LINUX_PARTITION, PARTITIONS_AT);
   for (let at = BOOT_SIGNATURE_AT + 2; at < chunk.length - 32; ) {
     const random = chunk.readUInt32LE(at + 4);
     const distance = 1 + ((random >>> 8) % Math.min(at, 2048));

@@ -15,6 +15,7 @@ import { planHoldings } from '../quarry/plan-holdings.ts';
 import type { HoldingsPlan } from '../quarry/plan-holdings.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
 import type { StormCluster } from '../quarry/start-cluster.ts';
+import { StormError } from '../storm-error.ts';
 import { pollUntilSolved, within } from '../toolkit/waiting.ts';
 import { writeRuns } from '../source-images.ts';
 
@@ -98,6 +99,8 @@ async function awaitViews(stage: Stage, { seeders }: StormCluster): Promise<void
   for (const { name, directory } of ids.length > 0 ? seeders : [])
     await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: VIEWS_WITHIN_MS }, async () => {
       const log = await readFile(join(directory, 'daemon.log'), { encoding: 'utf8', signal });
+      const refusal = log.split('\n').find((line) => line.includes('gets no guest view'));
+      if (refusal) throw new StormError('STORM_PART_FAILED', `${name}: ${refusal}`);
       const published = log.split('\n').filter((line) => line.includes('guest view published'));
       const missing = ids.find((id) => !published.some((line) => line.includes(id)));
       return missing && `${name} has no guest view of image ${missing}; see its daemon.log`;
