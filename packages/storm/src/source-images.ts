@@ -26,6 +26,8 @@ export interface SourceImage {
   readonly sha512: string;
   /** Set if `path` is a compressed qcow2 file: the disk that it contains. */
   readonly rawPath?: string;
+  /** In hexadecimal. Only compressed images have it: the gateway places no base file without this checksum. */
+  readonly md5?: string;
 }
 
 export interface SourceImagesOptions {
@@ -68,9 +70,9 @@ export async function makeSourceImages(storm: Storm, options: SourceImagesOption
 async function compress({ name, path: rawPath }: SourceImage, { signal }: SourceImagesOptions): Promise<SourceImage> {
   const path = `${rawPath}.qcow2`;
   await runToEnd(['qemu-img', 'convert', '-c', '-f', 'raw', '-O', 'qcow2', rawPath, path], { signal });
-  const [hash, stream] = [createHash('sha512'), createReadStream(path, { signal })];
-  for await (const bytes of stream) hash.update(bytes as Buffer);
-  return { name, path, rawPath, sizeBytes: stream.bytesRead, sha512: hash.digest('hex') };
+  const [hash, md5, stream] = [createHash('sha512'), createHash('md5'), createReadStream(path, { signal })];
+  for await (const bytes of stream) for (const each of [hash, md5]) each.update(bytes as Buffer);
+  return { name, path, rawPath, sizeBytes: stream.bytesRead, sha512: hash.digest('hex'), md5: md5.digest('hex') };
 }
 
 /** Writes a new file with these chunks. */

@@ -38,6 +38,7 @@ export interface EmbeddedImage {
   readonly visibility: 'public' | 'private';
   /** Default: raw. */
   readonly format?: string;
+  readonly md5?: string;
 }
 
 export interface EmbeddedGlance {
@@ -67,8 +68,8 @@ export function createEmbeddedGlance(
   };
   const activate = (record: ImageJson, size: number, sha512: string): void =>
     void Object.assign(record, { status: 'active', size, os_hash_algo: 'sha512', os_hash_value: sha512 });
-  for (const { id, name, visibility, sizeBytes, sha512, format = 'raw' } of images)
-    activate(add(id, { name, visibility, disk_format: format, container_format: 'bare' }), sizeBytes, sha512);
+  for (const { id, name, visibility, sizeBytes, sha512, format = 'raw', md5: checksum = null } of images)
+    activate(add(id, { name, visibility, checksum, disk_format: format, container_format: 'bare' }), sizeBytes, sha512);
 
   const glance: EmbeddedGlance = { server: createServer({ keepAliveTimeout: 0, requestTimeout: 0 }), failing: 'works' };
   const fileOf = ({ id }: ImageJson): string => join(storeDirectory, id);
