@@ -193,9 +193,9 @@ async function share(
   try {
     await copy();
     if (!other || !from) return;
-    const file = await open(path, 'r+');
+    await using file = await open(path, 'r+');
     const ranges = commonRanges(from, packSource({ path, state: FILLING }, descriptor, positions), descriptor);
-    await shareBlocks?.(other.fd, file.fd, ranges).finally(() => file.close());
+    await shareBlocks?.(other.fd, file.fd, ranges);
   } finally {
     await other?.close();
   }
