@@ -1,6 +1,6 @@
 // For operators and for deletions, a guest view is a part of its image.
 import { domain, guestViewRef, imageRef } from '@quarry/content';
-import type { ImageKey, Origin } from '@quarry/content';
+import type { ImageKey, ImageRecord, Origin } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { ingestImage } from '@quarry/image';
 import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
@@ -27,13 +27,22 @@ async function hostWith(parts: readonly ('image' | 'view')[]) {
   const [store, catalog, clock] = [createMemoryPackStore(), createMemoryImageCatalog(), createVirtualClock()];
   const withdrawn: ImageKey[] = [];
   const host = {
-    ...{ store, catalog, clock, signer: createSigner(), logger: silentLogger, metrics: createMetrics() },
-    ...{ labels: createImageLabels(), demand: { perDay: () => 0, refresh: async () => {} } },
+    store,
+    catalog,
+    clock,
+    signer: createSigner(),
+    logger: silentLogger,
+    metrics: createMetrics(),
+    labels: createImageLabels(),
+    demand: { perDay: () => 0, refresh: async () => {} },
   };
   const images = createImageLifecycle(
     {
       ...host,
-      ...{ glance: undefined, deletionCheck: undefined, hasLostRecords: () => false, fetchMissing: async () => {} },
+      glance: undefined,
+      deletionCheck: undefined,
+      hasLostRecords: () => false,
+      fetchMissing: async () => {},
       swarm: { withdraw: async (image: ImageKey) => void withdrawn.push(image) } as never,
       held: { forget() {} } as never,
     },
@@ -93,7 +102,11 @@ describe.each([[['view']], [['image', 'view']]] as const)('a host that has %j', 
     const pins = Array.from(await host.store.pins(), ([reason, packs]) => [reason, packs.toSorted()]);
     expect(pins).toEqual([[rulePinReason(ref), host.packs()]]);
     expect((await previewPurge(host, ref, {})).images).toMatchObject([{ image: ref }]);
-    const deps = { ...host, forget: () => host.images.forget(ref, 'purged'), withdraw: host.images.withdraw };
+    const deps = {
+      ...host,
+      forget: () => host.images.forget(ref, 'purged'),
+      withdraw: (record: ImageRecord) => host.images.withdraw(record),
+    };
     expect(await purgeImages(deps, { what: ref, isClusterWide: true }, {})).toMatchObject({ images: [ref], told: 1 });
     expect([await host.left(), host.withdrawn]).toEqual([[0, 0], [key]]);
   });
