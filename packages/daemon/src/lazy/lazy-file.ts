@@ -45,6 +45,8 @@ export class LazyFile {
   readonly #stop = new AbortController();
   readonly #saving = createSemaphore(1);
   readonly #name: string;
+  /** Owners that are being dropped, as in `LazyState.owners`. A new hard link for them would never be removed. */
+  readonly #done = new Map<string, number>();
   #waking = new AbortController();
   #running: Promise<void> | undefined;
 
@@ -72,6 +74,7 @@ export class LazyFile {
     const owners = new Map(this.state.owners);
     if (owners.delete(label)) await this.#save({ owners });
     await rm(this.#pathFor(label), { force: true });
+    this.#done.delete(label);
     return owners.size;
   }
 
@@ -132,6 +135,7 @@ export class LazyFile {
     }
     const keeper = this.#deps.keeperOf(directory);
     const replacing = async ([label, openedAtMs]: readonly [string, number]): Promise<void> => {
+      if (this.#done.get(label) === openedAtMs) return this.#deps.onDone(this, label, openedAtMs);
       const path = this.#pathFor(label);
       // Linux refuses the link if libvirt has changed the file's owner. The store then makes a copy.
       const copy = async () => rename((await this.#deps.rawFiles.complete(view, { directory, ...waiting })).path, path);
@@ -139,6 +143,7 @@ export class LazyFile {
       const isReplaced = await keeper?.replaceLink({ name: this.#name, directory, label, path }, waiting);
       if (!isReplaced && clock.wallMs() - openedAtMs < LINK_WITHIN_MS) return;
       await clock.sleep(LINGER_MS, waiting);
+      this.#done.set(label, openedAtMs);
       this.#deps.onDone(this, label, openedAtMs);
     };
     const releasing = wasComplete && this.problem === undefined ? [] : [this.#release()];

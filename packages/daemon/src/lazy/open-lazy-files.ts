@@ -60,8 +60,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   const incomplete = (): LazyFile[] => [...files.values()].filter(({ isComplete }) => !isComplete);
   const drop = async (file: LazyFile, label: string): Promise<void> => {
     if ((await file.drop(label)) > 0) return;
-    files.delete(idOf(file));
-    await file.remove();
+    await file.remove().finally(() => files.delete(idOf(file)));
   };
   const fileDeps: LazyFileDeps = {
     ...deps,

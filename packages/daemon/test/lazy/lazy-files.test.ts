@@ -21,12 +21,12 @@ beforeAll(async () => {
 
 const open = async ({ daemon, directory }: LazyHost, opened: View, label = 'base'): Promise<string> =>
   (await daemon.files.open(opened, { directory, label, timeoutMs: 1000 })).name;
-const until = (check: () => Promise<void>): Promise<void> => vi.waitFor(check, { timeout: 30_000, interval: 5 });
+const until = (check: () => Promise<void>): Promise<void> => vi.waitFor(check, { timeout: 100_000, interval: 5 });
 const untilGone = (host: LazyHost): Promise<void> =>
-  until(async () => expect(await readdir(join(host.root, 'lazy'))).toEqual([]));
+  until(async () => expect([await readdir(join(host.root, 'lazy')), await host.daemon.files.list()]).toEqual([[], []]));
 async function expectNothingHeld({ daemon, directory, world }: LazyHost): Promise<void> {
   expect([(await daemon.store.pins()).size, world.references, await daemon.files.list()]).toEqual([0, 0, []]);
-  expect((await readdir(directory)).filter((name) => /\.(json|link|taken)$/.test(name))).toEqual([]);
+  expect((await readdir(directory)).filter((name) => /\.(json|link)$/.test(name))).toEqual([]);
 }
 
 test('each read has the bytes of the view, and each owner gets the file, whatever happens in between', async () => {

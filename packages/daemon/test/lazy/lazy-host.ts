@@ -20,7 +20,6 @@ import { readLazy } from '../support/read-lazy.ts';
 /** Only pauses are shorter. No test depends on their length. */
 const clock: Clock = {
   ...systemClock,
-  now: () => systemClock.now() * 50,
   sleep: (ms, waiting) => systemClock.sleep(ms / 50, waiting),
 };
 
