@@ -35,14 +35,8 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   const { clock, logger, observer } = deps;
   const numbers = withDefaults(options);
   const upstream = createUpstream(deps, { ...numbers, ...options.glance });
-  const parts = {
-    ...deps,
-    upstream,
-    numbers,
-    load: createHostLoad(deps),
-    preparations: new Map(),
-    downloads: new Map(),
-  };
+  const load = createHostLoad(deps);
+  const parts = { ...deps, upstream, numbers, load, preparations: new Map(), downloads: new Map() };
   const permits = createUploadPermits(clock);
   const handlers: Record<Route['kind'], Handler> = {
     show(exchange) {

@@ -172,6 +172,10 @@ async function placeBase(
     }
   }
   const { path, bytesBySource } = await rawFiles.complete(view, { directory, signal });
-  await place({ name: basename(path), isLazy: false }).finally(() => rm(path, { force: true }));
+  try {
+    await place({ name: basename(path), isLazy: false });
+  } finally {
+    await rm(path, { force: true });
+  }
   return { isLazy: false, bytesBySource };
 }

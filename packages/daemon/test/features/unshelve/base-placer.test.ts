@@ -52,7 +52,7 @@ beforeEach(async () => {
   await Promise.all([write(file.name), write(`lazy/${lazyName}`)]);
   placer = open();
 });
-afterEach(() => placer.close().then(host.remove));
+afterEach(() => placer.close().then(() => host.remove()));
 
 test('the doctor names what keeps a host from whole or lazy base files', async () => {
   const check = async (isLazy: boolean, hasSeeder: boolean, changes = {}): Promise<string> => {

@@ -1,0 +1,177 @@
+// Base files: Nova's own code, a real Glance, a seeder, a node, the placer and FUSE.
+import { createHash, randomBytes, randomUUID } from 'node:crypto';
+import { existsSync } from 'node:fs';
+import { lstat, mkdir, mkdtemp, readdir, readFile, realpath, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { runToEnd, startProcess } from '@quarry/storm';
+import type { RunningProcess } from '@quarry/storm';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import { createPlacerClient } from '../../packages/daemon/src/features/unshelve/placer-client.ts';
+import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
+import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
+import { installNovaPlugin } from '../openstack/install-nova-plugin.ts';
+import { startNovaClient } from '../openstack/nova-client.ts';
+import type { NovaClient, NovaImages } from '../openstack/nova-client.ts';
+import { startCloud } from '../openstack/start-cloud.ts';
+import type { Cloud } from '../openstack/start-cloud.ts';
+import { describeIf } from '../setup/describe-with.ts';
+import { createCluster } from './support/cluster.ts';
+import type { Cluster, Member } from './support/cluster.ts';
+import { createFuseHost, missingForFuse, quarry } from './support/fuse-host.ts';
+import type { FuseHost } from './support/fuse-host.ts';
+import { startGatewayNode } from './support/gateway-node.ts';
+import type { GatewayNode } from './support/gateway-node.ts';
+import { until } from './support/until.ts';
+
+const MIB = 2 ** 20;
+const { signal } = new AbortController();
+const NAMES = ['compressed', 'raw', 'plugin', 'kernel', 'rescue', 'signed', 'unserved', 'lazy', 'late'] as const;
+type Name = (typeof NAMES)[number];
+
+describeWithOpenStack('a base file', () => {
+  let cluster: Cluster;
+  let cloud: Cloud;
+  let nova: NovaClient;
+  let seeder: Member;
+  let node: GatewayNode;
+  let placer: RunningProcess;
+  let fuse: FuseHost | undefined;
+  let instances: string;
+  const images = {} as Record<Name, { readonly id: string; readonly path: string; readonly raw: Buffer }>;
+
+  const at = (name: string): string => join(cluster.root, name);
+  const baseOf = (name: Name): string =>
+    join(instances, '_base', createHash('sha1').update(images[name].id).digest('hex'));
+  const novaOn = (url = node.url, client = nova): NovaImages =>
+    client.at(url, cloud.alice, { DEFAULT: { instances_path: instances } });
+  const spawn = (name: Name, on = novaOn()): Promise<string> =>
+    on.spawnDisk({ instance: randomUUID(), image: images[name].id });
+  const startNode = async (mode: string, ...more: readonly string[]): Promise<void> => {
+    await node?.kill('SIGTERM');
+    const flags = ['--bootstrap', seeder.address, '--trust', seeder.id, '--export-socket', at('export.sock')];
+    flags.push('--unshelve-base-files', mode, '--unshelve-instances', instances, '--unshelve-placer', at('placer'));
+    node = await startGatewayNode(cluster, 'node', cloud.glance.url, [...flags, ...more]);
+  };
+  const count = async (result: string): Promise<number> => {
+    const line = new RegExp(`^quarry_base_files_total\\{result="${result}"\\} (\\d+)$`, 'm');
+    return Number(line.exec(await node.client.call(showMetrics))?.[1] ?? 0);
+  };
+  const expectBase = async (name: Name): Promise<void> => {
+    await until(async () => (await lstat(baseOf(name))).isFile());
+    expect((await readFile(baseOf(name))).equals(images[name].raw)).toBe(true);
+    await until(async () => !(await readdir(join(instances, '_base'))).some((file) => file.includes('.')));
+  };
+  const createImage = async (name: Name): Promise<void> => {
+    // Data, a hole, and an end that is no whole chunk.
+    const raw = Buffer.concat([randomBytes(2 * MIB), Buffer.alloc(3 * MIB), randomBytes(MIB + 1536)]);
+    raw.fill(0, 0, 512); // no partition table
+    const diskFormat = name === 'raw' ? 'raw' : 'qcow2';
+    const path = at(`${name}.${diskFormat}`);
+    await writeFile(at(`${name}.raw`), raw);
+    if (name !== 'raw') await runToEnd(['qemu-img', 'convert', '-cO', 'qcow2', at(`${name}.raw`), path], { signal });
+    const more = { visibility: 'public', ...(name === 'signed' && { img_signature: 'abc' }) };
+    images[name] = { id: (await cloud.as(cloud.nova).createImage({ name, diskFormat, path, more })).id, path, raw };
+  };
+
+  beforeAll(async () => {
+    cluster = await createCluster();
+    instances = join(await realpath(cluster.root), 'instances');
+    await mkdir(instances);
+    fuse = missingForFuse.length === 0 ? await createFuseHost() : undefined;
+    const words = ['placer', '--listen', at('placer'), '--nova-set', `instances_path=${instances}`];
+    placer = startProcess('placer', [...(fuse?.prefix ?? []), ...quarry, ...words]);
+    [cloud, nova] = await Promise.all([
+      startCloud({ dir: cluster.root }),
+      startNovaClient(cluster.root, {}, fuse?.prefix),
+    ]);
+    await Promise.all(NAMES.map(createImage));
+    await writeFile(at('token'), cloud.nova.token, { mode: 0o600 });
+    const origin = ['--origin', 'glance', '--origin-url', cloud.glance.url, '--origin-token-file', at('token')];
+    seeder = await cluster.startSeeder(
+      NAMES.map((name) => images[name].id),
+      origin,
+    );
+    await startNode('whole');
+    await until(async () => {
+      const listed = await seeder.client.call(listImages, {});
+      const hasView = (id: string): boolean =>
+        listed.some((each) => each.image === `guest-view:${id}` || (each.image === id && 'guestViewBytes' in each));
+      return NAMES.every((name) => name === 'signed' || hasView(images[name].id));
+    });
+    await until(async () => (await createPlacerClient({ socketPath: at('placer') }).status()) !== undefined);
+  });
+
+  afterAll(async () => {
+    await Promise.all([placer?.stop(), nova?.stop(), fuse?.close()]);
+    await cloud?.stop();
+    await cluster?.stop();
+  });
+
+  test.for(['compressed', 'raw'] as const)('is written once for three new instances: a %s image', async (name) => {
+    const reads = async () => readsOfImageData(await readAccessLog(cloud.glance), images[name].id).length;
+    const [before, readsBefore] = [await count('whole'), await reads()];
+    // The directory of an instance that has no file yet would be taken for the download of a kernel.
+    const ids = [randomUUID(), randomUUID(), randomUUID()];
+    for (const id of ids) await mkdir(join(instances, id, 'made'), { recursive: true });
+    const disks = await Promise.all(ids.map((instance) => novaOn().spawnDisk({ instance, image: images[name].id })));
+    expect([await count('whole'), await reads()]).toEqual([before + 1, readsBefore]);
+    await expectBase(name);
+    for (const disk of disks) await runToEnd(['qemu-img', 'compare', disk, images[name].path], { signal });
+  });
+
+  test('is written in the same way if Nova has the plug-in', async () => {
+    const plugin = await installNovaPlugin(await mkdtemp(at('plugin-')));
+    const compute = await startNovaClient(cluster.root, { ...plugin, QUARRY_NOVA_SOCKET: at('export.sock') });
+    onTestFinished(() => compute.stop());
+    const before = await count('whole');
+    await spawn('plugin', novaOn(cloud.glance.url, compute));
+    expect(await count('whole')).toBe(before + 1);
+    await expectBase('plugin');
+  });
+
+  test('is not written for another client, for a kernel or for a signed image', async () => {
+    const [before, { id: image, path }] = [await count('whole'), images.kernel];
+    expect(await novaOn().show(image)).toMatchObject({ disk_format: 'qcow2', checksum: expect.any(String) });
+    await novaOn().download(image, at('download'));
+    const kernel = await novaOn().spawnDisk({ instance: randomUUID(), image, isKernel: true });
+    for (const copy of [at('download'), kernel]) await runToEnd(['cmp', copy, path], { signal });
+    await rm(join(kernel, '..'), { recursive: true });
+    await spawn('signed');
+    await expectBase('signed');
+    expect(await count('whole')).toBe(before);
+  });
+
+  test('is never empty if Nova unexpectedly wants a kernel, and the action can be repeated', async () => {
+    const kernel = { instance: randomUUID(), image: images.rescue.id, isKernel: true };
+    await mkdir(join(instances, kernel.instance, 'made'), { recursive: true });
+    await expect(novaOn().spawnDisk(kernel)).rejects.toThrow();
+    expect(existsSync(baseOf('rescue'))).toBe(false);
+    await runToEnd(['cmp', await novaOn().spawnDisk(kernel), images.rescue.path], { signal });
+  });
+
+  test('is whole if no service serves lazy files', async () => {
+    await startNode('lazy');
+    await spawn('unserved');
+    expect([await count('whole'), await count('lazy')]).toEqual([1, 0]);
+    await expectBase('unserved');
+  });
+
+  describeIf(missingForFuse, 'that is lazy', () => {
+    beforeAll(async () => {
+      await fuse?.startService('files', '--data', node.directory, '--unshelve-instances', instances);
+    });
+
+    test.for([
+      ['lazy', 'lazy'],
+      ['late', 'off'],
+    ] as const)('is right at once, and becomes a plain file: %s, with the setting then %s', async ([name, mode]) => {
+      await startNode('lazy', '--download-rate', '1MiB/s');
+      const disk = await spawn(name);
+      expect(await count('lazy')).toBe(1);
+      await startNode(mode);
+      expect(await fuse?.run('qemu-img', 'compare', disk, images[name].path)).toMatchObject({ code: 0 });
+      await expectBase(name);
+    });
+  });
+});
