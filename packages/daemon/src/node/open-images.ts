@@ -96,8 +96,13 @@ export async function openImages(
     self.role === 'seeder' && glance
       ? await openDeletionCheck({ ...deps, glance }, join(config.node.dataDirectory, 'deleted.json'), lifecycle)
       : undefined;
-  const fetchMissing = (record: ImageRecord, waiting: Waiting): Promise<unknown> =>
-    fetchImage(deps, record, waiting).finally(stayWithinBudget);
+  const fetchMissing = async (record: ImageRecord, waiting: Waiting): Promise<unknown> => {
+    try {
+      return await fetchImage(deps, record, waiting);
+    } finally {
+      await stayWithinBudget();
+    }
+  };
   const images = createImageLifecycle(
     { ...deps, held, fetchMissing, glance: deletionCheck && glance, deletionCheck },
     config.images,

@@ -10,7 +10,7 @@ import { replaceFile } from '../../common/state-file.ts';
 import { explained } from '../../images/fetch-to-file.ts';
 import { nameInOrigin } from '../../images/image-names.ts';
 import { lazySocketPath } from '../../lazy/lazy-protocol.ts';
-import type { Node } from '../../node/node.ts';
+import type { MountNode } from './index.ts';
 import type { MountedFile } from './api.ts';
 
 /** A daemon that has just started has no peers yet. */
@@ -21,7 +21,7 @@ interface MountedFiles {
   release(path: string): Promise<void>;
 }
 
-export function createMountedFiles(node: Node): MountedFiles {
+export function createMountedFiles(node: MountNode): MountedFiles {
   const { config, lazyFiles } = node;
   const directory = join(config.node.dataDirectory, 'mounts');
   const oneAtATime = createSemaphore(1);
