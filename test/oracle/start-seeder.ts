@@ -40,7 +40,7 @@ export async function startSeeder(
       if (failures[0]) throw new Error(`the seeder failed: ${failures[0].message}`);
       const hasView = async (): Promise<boolean> =>
         (await member.client.call(listImages, {})).some(
-          (listed) => listed.image === `guest-view:${id}` || (listed.image === id && 'guestViewBytes' in listed),
+          ({ image, guestViewBytes }) => image === id && guestViewBytes !== undefined,
         );
       if (getsView) await until(hasView);
     },
