@@ -143,7 +143,7 @@ export function isReadyIn(known: PackTable, path: string): ImageFileRoom['isRead
 
 /** Creates a file that is one hole. */
 export async function makeImageFile(path: string, bytes: number): Promise<void> {
-  const file = await open(path, 'wx', PRIVATE_FILE);
-  await file.truncate(bytes).finally(() => file.close());
+  await using file = await open(path, 'wx', PRIVATE_FILE);
+  await file.truncate(bytes);
   await syncDirectory(dirname(path));
 }

@@ -64,7 +64,7 @@ export async function openImages(
   deps: Base & Disk & Cluster & { readonly operator: OperatorState },
   lifecycle: Lifecycle,
 ) {
-  const { config, isOffline, self, swarm, network, history, operator, logger } = deps;
+  const { config, isOffline, self, swarm, history, operator, logger } = deps;
   const { origin: opened, glance } = openOrigin(config.origin, lifecycle);
   /** Every origin of the daemon passes here. Without Glance, all its images get the domain of the configuration. */
   const guard = (source: Origin): Origin =>
@@ -169,15 +169,7 @@ export async function openImages(
     domain: domain(config.origin.domain),
     isInPlace: config.origin.inPlace,
     expectsPeers: !isOffline && config.network.bootstrap.length > 0,
-    whyAlone(): string | undefined {
-      const [problem] = [...network.unreachable()].map((failed) => explainConnection(...failed));
-      return problem && `${problem.says}. ${problem.advice}`;
-    },
-    isRefused(): boolean {
-      const failed = [...network.unreachable().values()];
-      const isAll = failed.length > 0 && failed.length >= groupByPeer(config.network.bootstrap).length;
-      return isAll && failed.every(({ code }) => code === 'SWARM_REFUSED');
-    },
+    ...explainIsolation(deps),
     reads: swarm,
     originLimit: () => swarm.originLimit(),
     hasRoom: async (imageBytes: number) => !deps.isStoreFailing() && storeBudget.hasRoom(imageBytes),
@@ -198,6 +190,21 @@ async function openViews(
   if (!config.seeder.guestViews) return undefined;
   const { openViewMaker } = await import('../images/view-maker/view-maker.ts');
   return openViewMaker({ ...deps, directory, openDirectory }, lifecycle);
+}
+
+/** Why this host has no peers. */
+function explainIsolation({ network, config }: Base & Cluster) {
+  return {
+    whyAlone(): string | undefined {
+      const [problem] = [...network.unreachable()].map((failed) => explainConnection(...failed));
+      return problem && `${problem.says}. ${problem.advice}`;
+    },
+    isRefused(): boolean {
+      const failed = [...network.unreachable().values()];
+      const isAll = failed.length > 0 && failed.length >= groupByPeer(config.network.bootstrap).length;
+      return isAll && failed.every(({ code }) => code === 'SWARM_REFUSED');
+    },
+  };
 }
 
 /** Resolves `store.encoding = "auto"` by measuring this machine, and logs the choice. */
