@@ -17,6 +17,8 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
 
   --short     run the scenarios of CI: ${SHORT[*]}
   --timings   compare the time of an unshelve without Quarry and with prepared disks (flavor of 20 GiB)
+  --boot-timings[=PART,...]
+              measure new instances of a Debian image, with and without base files. Parts: $ALL_BOOT_PARTS
   --xfs       put /var/lib/nova/instances of the compute hosts on XFS, in a loop file
   --keep      leave the cloud running at the end
   --reuse     use the running cloud, upgrade its Quarry, and leave it running
@@ -40,6 +42,14 @@ select_scenarios() {
     if [[ $name == $1 ]]; then selected+=("$name") is_known=true; fi
   done
   $is_known || refuse "There is no scenario \"$1\". Use --list to see the names."
+}
+
+select_boot_parts() {
+  local part
+  for part in ${1//,/ }; do
+    [[ " $ALL_BOOT_PARTS " == *" $part "* ]] || refuse "There is no part \"$part\". Use --help to see the parts."
+  done
+  export BOOT_PARTS=${1//,/ }
 }
 
 check_machine() {
@@ -98,6 +108,8 @@ while [ $# -gt 0 ]; do
       exit ;;
     --short) selected+=("${SHORT[@]}") ;;
     --timings) selected+=(timings) ;;
+    --boot-timings) selected+=(boot-timings) ;;
+    --boot-timings=*) selected+=(boot-timings); select_boot_parts "${1#*=}" ;;
     --xfs) instances=xfs ;;
     --keep) keeps=true ;;
     --reuse) reuses=true keeps=true ;;
@@ -134,10 +146,12 @@ trap 'exit 143' TERM
 
 echo "The cloud is in $CLOUD. Its first build takes 5 to 15 minutes."
 step build "$BUILD_LIMIT_SECONDS" build_files || exit 1
+[[ ${selected[*]} != *boot-timings* ]] || step build-debian "$BUILD_LIMIT_SECONDS" build_debian || exit 1
 $reuses || step start-openstack "$SCENARIO_LIMIT_SECONDS" start_cloud $instances || exit 1
 step install-quarry "$SCENARIO_LIMIT_SECONDS" install_quarry || exit 1
 for name in "${selected[@]}"; do
-  step "$name" "$SCENARIO_LIMIT_SECONDS" run_scenario "$name" || continue
-  passed=$((passed + 1))
-  [ "$name" != timings ] || sed -n 's/^TIMING /         /p' "$CLOUD/logs/timings.log"
+  limit=$SCENARIO_LIMIT_SECONDS
+  [ "$name" != boot-timings ] || limit=$BUILD_LIMIT_SECONDS
+  if step "$name" "$limit" run_scenario "$name"; then passed=$((passed + 1)); fi
+  sed -n 's/^TIMING /         /p' "$CLOUD/logs/$name.log"
 done

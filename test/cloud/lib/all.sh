@@ -36,7 +36,7 @@ on_each() {
 }
 
 SCENARIOS=()
-declare -A SCENARIO_COMMANDS=([timings]=timings)
+declare -A SCENARIO_COMMANDS=([timings]=timings [boot-timings]=boot_timings)
 # scenario NAME [FUNCTION ARGUMENT...]: registers a scenario. The default function is the name with underscores.
 scenario() {
   local command=${*:2}
@@ -44,13 +44,18 @@ scenario() {
   SCENARIO_COMMANDS[$1]=${command:-${1//-/_}}
 }
 
+# The name of a scenario selects its mode.
 run_scenario() {
-  reset_cloud
+  case $1 in
+    whole-*) reset_cloud whole ;;
+    lazy-*) reset_cloud lazy ;;
+    *) reset_cloud prepared ;;
+  esac
   ${SCENARIO_COMMANDS[$1]}
 }
 
-for file in "$HERE"/lib/{hosts,build,openstack,quarry}.sh \
-  "$HERE"/scenarios/{lifecycle,cases,disturbances,faults,cinder,timings}.sh; do
+for file in "$HERE"/lib/{hosts,build,openstack,quarry,base-files}.sh \
+  "$HERE"/scenarios/{lifecycle,cases,disturbances,faults,cinder,base-files,timings,boot-timings}.sh; do
   # shellcheck disable=SC1090
   . "$file"
 done

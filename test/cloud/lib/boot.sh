@@ -11,7 +11,7 @@ mount -t sysfs -o ro sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
 mount -t tmpfs -o mode=755 tmpfs dev
 mount -t tmpfs -o mode=755 tmpfs run
-cp -a /dev/{null,zero,full,random,urandom,tty} dev/
+cp -a /dev/{null,zero,full,random,urandom,tty,fuse} dev/
 mkdir -p dev/pts dev/shm shared
 mount -t devpts -o newinstance,ptmxmode=666,mode=620,gid=5 devpts dev/pts
 ln -s pts/ptmx dev/ptmx

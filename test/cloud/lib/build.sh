@@ -32,6 +32,18 @@ build_guest() {
   rm -rf "$work"
 }
 
+# Writes debian.qcow2 and debian-sparse.qcow2 to the shared directory. Later runs use them again.
+build_debian() {
+  local work=$CLOUD/tree/opt/guest packages=systemd-sysv,udev,dbus,openssh-server,rsyslog,linux-image-cloud-amd64
+  if cmp -s "$HERE/inside/debian-image.sh" "$CLOUD/shared/debian.done"; then return; fi
+  rm -rf --one-file-system "$work" "$CLOUD/shared/debian.done"
+  unshare --mount --pid --fork debootstrap --variant=minbase --include=$packages bookworm "$work/root"
+  in_tree debian-image.sh
+  mv "$work"/debian*.qcow2 "$CLOUD/shared/"
+  rm -rf --one-file-system "$work"
+  cp "$HERE/inside/debian-image.sh" "$CLOUD/shared/debian.done"
+}
+
 build_package() {
   rm -rf "$CLOUD/package"
   mkdir "$CLOUD/package"
@@ -90,6 +102,7 @@ start_cloud() {
   create_flavor small 2
   create_flavor large 3
   create_flavor big 20
+  create_flavor debian 50 'ram: 512'
   create_flavor extras 2 'swap: 64, "OS-FLV-EXT-DATA:ephemeral": 1'
   upload tiny tiny.qcow2 qcow2 public
   touch "$CLOUD/cloud.done"

@@ -7,6 +7,8 @@ missing_requirement() {
     echo "it needs root"
   elif ! grep -qsx VERSION_CODENAME=bookworm /etc/os-release || [ "$(uname -m)" != x86_64 ]; then
     echo "it needs Debian 12 on x86-64"
+  elif [ ! -c /dev/fuse ]; then
+    echo "it needs /dev/fuse"
   elif [ -z "$CGROUP_ROOT" ] || ! mkdir "$probe" 2> /dev/null; then
     echo "it needs a writable cgroup2 file system"
   else
@@ -66,8 +68,12 @@ create_network() {
   done
 }
 
-start_host() {
-  copy_tree "$1"
+start_host() { copy_tree "$1"; boot_host "$1"; }
+
+# Kills all processes of a host at once, and boots it again. Unlike a loss of power, this keeps unsynced data.
+crash_host() { end_cgroup "$1"; boot_host "$1"; }
+
+boot_host() {
   mkdir -p "$CGROUP/$1"
   (
     echo $BASHPID > "$CGROUP/$1/cgroup.procs"
@@ -96,13 +102,13 @@ stop_cloud() {
   return "$status"
 }
 
-# limit_device NAMESPACE DEVICE RATE. RabbitMQ and the APIs except Glance stay fast, so that Nova itself is not delayed.
+# limit_device NAMESPACE DEVICE RATE. RabbitMQ, ssh and the APIs except Glance stay fast, so that Nova is not delayed.
 limit_device() {
   local tc=(tc -n "$NAME-$1") port side
   "${tc[@]}" qdisc add dev "$2" root handle 1: htb default 1
   "${tc[@]}" class add dev "$2" parent 1: classid 1:1 htb rate "$3" quantum 1514
   "${tc[@]}" qdisc add dev "$2" parent 1:1 tbf rate "$3" burst 16k latency 200ms
-  for port in 5000 5672 8774 8778 9696; do
+  for port in 22 5000 5672 8774 8778 9696; do
     for side in sport dport; do
       "${tc[@]}" filter add dev "$2" parent 1: protocol ip u32 match ip $side $port 0xffff flowid 1:0
     done
@@ -111,6 +117,7 @@ limit_device() {
 
 # slow_link HOST RATE: limits the transfer of images to and from a host.
 slow_link() {
+  fast_link "$1"
   limit_device switch "$1" "$2"
   limit_device "$1" eth0 "$2"
 }

@@ -107,8 +107,9 @@ snapshot() {
   echo "$id"
 }
 
-resize() {
-  act "$1" "{resize: {flavorRef: \"$2\"}}"
+resize() { act "$1" "{resize: {flavorRef: \"$2\"}}"; confirm_resize "$1"; }
+
+confirm_resize() {
   settle "$1" VERIFY_RESIZE
   act "$1" '{confirmResize: null}'
   wait_until $ACTION_SECONDS has_status "$1" ACTIVE

@@ -36,20 +36,26 @@ set_endpoint() {
   wait_until 200 has_nova_started "$1" "$starts"
 }
 
-has_prepared_disks() { grep -q '^\[unshelve\]' "$CLOUD/$1/etc/quarry/quarry.toml"; }
-
-enable_prepared_disks() {
-  on "$1" systemctl enable -q --now quarry-placer.socket
-  if has_prepared_disks "$1"; then return; fi
-  printf '[unshelve]\nnova = "%s"\n' "$NOVA" >> "$CLOUD/$1/etc/quarry/quarry.toml"
-  on "$1" systemctl restart quarry-node
+# unshelve_settings MODE: prints the section of the configuration for this mode.
+unshelve_settings() {
+  [[ $1 != off && $1 != gateway ]] || return 0
+  printf '[unshelve]\nnova = "%s"\n' "$NOVA"
+  [ "$1" = prepared ] || printf 'baseFiles = "%s"\n' "$1"
 }
 
-disable_prepared_disks() {
-  has_prepared_disks "$1" || return 0
-  on "$1" sed -i '/^\[unshelve\]/,+1d' /etc/quarry/quarry.toml
+# configure_node HOST MODE
+configure_node() {
+  local file=$CLOUD/$1/etc/quarry/quarry.d/unshelve.toml settings
+  settings=$(unshelve_settings "$2")
+  [ -z "$settings" ] || on "$1" systemctl enable -q --now quarry-placer.socket
+  [ "$2" != lazy ] || on "$1" systemctl enable -q --now quarry-files
+  [ "$settings" != "$(cat "$file" 2> /dev/null)" ] || return 0
+  echo "$settings" > "$file"
   on "$1" systemctl restart quarry-node
-  on "$1" systemctl disable -q --now quarry-placer.socket quarry-placer.service
+  [ -n "$settings" ] || on "$1" systemctl disable -q --now quarry-placer.socket quarry-placer.service
+  if [ "$2" != lazy ] && on "$1" systemctl is-active -q quarry-files; then
+    on "$1" systemctl disable -q --now quarry-files
+  fi
 }
 
 is_connected() { on "$1" quarry status 2>&1 | tr '\n' ' ' | grep -q 'with 2 other hosts'; }
@@ -58,11 +64,12 @@ start_node() { on "$1" systemctl start quarry-node; }
 stop_node() { on "$1" systemctl stop quarry-gateway.socket quarry-node; }
 
 set_mode() {
-  if [ "$2" = prepared ]; then enable_prepared_disks "$1"; else disable_prepared_disks "$1"; fi
+  configure_node "$1" "$2"
   if [ "$2" = off ]; then set_endpoint "$1" ''; else set_endpoint "$1" $GATEWAY; fi
 }
 
-# use_mode off|gateway|prepared: Nova uses Glance, the gateway, or the gateway with prepared disks.
+# use_mode off|gateway|prepared|whole|lazy: Nova uses Glance, the gateway, the gateway with prepared disks, or all that
+# with whole or lazy base files.
 use_mode() {
   on_each "${COMPUTES[*]}" set_mode "$1"
   on_each "${COMPUTES[*]}" wait_for_node
@@ -76,20 +83,21 @@ move_gateway() {
   sed -i "s/127.0.0.1:$2/127.0.0.1:$3/" "$file"
 }
 
-# Undoes all that an earlier scenario may have changed, also if that scenario failed.
+# reset_cloud MODE: undoes all that an earlier scenario may have changed, also if that scenario failed.
 reset_cloud() {
   local host
   for host in "${HOSTS[@]}"; do
     on "$host" systemctl stop 'scenario-*' 'cinder-*'
     on "$host" systemctl reset-failed
   done
+  on controller systemctl start quarry-seeder
   for host in "${COMPUTES[@]}"; do
     fast_link "$host"
     move_gateway "$host" 9293 9292
     start_node "$host"
   done
-  use_mode prepared
   delete_everything
+  use_mode "$1"
 }
 
 # Prints the current time in the form that node_log accepts.

@@ -8,6 +8,7 @@ is_volume_idle() { [[ $(volume_status "$1") =~ available|error ]]; }
 is_volume_gone() { ! api GET "$CINDER/volumes/$1" > /dev/null 2>&1; }
 
 scenario cinder
+scenario lazy-cinder cinder
 cinder() {
   local volume image since POLL_SECONDS=2
   on controller /shared/inside/cinder.sh api
@@ -15,7 +16,7 @@ cinder() {
   wait_until 300 has_pool
 
   since=$(log_position)
-  image=$(new_image)
+  image=$(seeded_image tiny.qcow2)
   volume=$(api POST "$CINDER/volumes" "{volume: {size: 1, imageRef: \"$image\"}}" | jq -er .volume.id)
   wait_until 300 is_volume_idle "$volume"
   [ "$(volume_status "$volume")" = available ] || fail "the volume is $(volume_status "$volume")"

@@ -1,0 +1,35 @@
+# Images with a guest view, and their base files.
+
+has_view() { on controller quarry images --json | jq -e --arg id "$1" 'any(.. | objects; .ref? == $id and .guestView?)'; }
+
+# seeded_image FILE: uploads a public image, waits until the seeder has made its guest view, and prints its id.
+seeded_image() {
+  local id
+  id=$(new_image "$1")
+  POLL_SECONDS=1 wait_until $ACTION_SECONDS has_view "$id" >&2
+  echo "$id"
+}
+
+# is_lazy HOST IMAGE, is_complete HOST IMAGE: the base file is a link, or a regular file.
+is_lazy() { on "$1" test -L "$(base_of "$2")"; }
+is_complete() { on "$1" test ! -L "$(base_of "$2")" -a -f "$(base_of "$2")"; }
+is_from_quarry() { [ -n "$(on "$1" find $INSTANCES/_base/quarry -xdev -samefile "$(base_of "$2")")" ]; }
+
+# check_base HOST IMAGE FILE: waits for the complete base file. Fails unless it is the store's own file, and has the
+# bytes of the raw FILE in the shared directory.
+check_base() {
+  wait_until $ACTION_SECONDS is_complete "$1" "$2"
+  is_from_quarry "$1" "$2" || fail "Nova wrote the base file of $2 on $1"
+  on "$1" cmp "$(base_of "$2")" "/shared/$3"
+}
+
+# Removes all images from Nova's cache and from Quarry's store. The host must have no instances.
+empty_caches() {
+  stop_node "$1"
+  on "$1" rm -rf /var/lib/quarry/{store,base-digests,lazy*}
+  on "$1" find $INSTANCES/_base -xdev -ignore_readdir_race '(' -type f -o -type l ')' -delete
+  start_node "$1"
+  wait_for_node "$1"
+}
+
+lists_image() { on "$1" quarry images --json | grep -q "\"$2\""; }

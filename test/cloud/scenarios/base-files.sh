@@ -1,0 +1,233 @@
+# New instances on base files that Quarry writes. Each guest must find its files intact, and each base file must end
+# with the bytes of its image.
+
+# At this rate, 32 MiB take longer than any scenario waits while a file must be incomplete.
+TRICKLE=600kbit
+
+# padded_image SOURCE: prints the id of an image with the disk of SOURCE.raw, and 32 MiB of new data behind its last
+# partition. No guest reads that data. The raw form is padded.raw.
+padded_image() {
+  cp "$CLOUD/shared/$1.raw" "$CLOUD/shared/padded.raw"
+  head -c 32M /dev/urandom >> "$CLOUD/shared/padded.raw"
+  on controller qemu-img convert -f raw -O qcow2 /shared/padded.raw /shared/padded.qcow2
+  seeded_image padded.qcow2
+}
+
+# image_for_slow_hosts HOST...: prints the id of an image that boots at once on these hosts, and stays incomplete.
+# The hosts have the blocks of the guest from another image, and their links are too slow for the rest.
+image_for_slow_hosts() {
+  local image tiny host
+  tiny=$(seeded_image tiny.qcow2)
+  image=$(padded_image tiny)
+  for host in "$@"; do
+    cache_image "$host" "$tiny"
+    check_base "$host" "$tiny" tiny.raw
+    slow_link "$host" $TRICKLE
+  done >&2
+  echo "$image"
+}
+
+check_lazy() { is_lazy "$1" "$2" || fail "the base file of $2 on $1 is not lazy"; }
+
+# begin_reader HOST IMAGE FILE: compares the base file with FILE in the background. The reader waits for missing blocks,
+# as a guest does. end_reader fails if it got an error or a wrong byte.
+begin_reader() {
+  on "$1" systemd-run -q --unit scenario-reader --uid libvirt-qemu --remain-after-exit \
+    cmp "$(base_of "$2")" "/shared/$3"
+}
+reader_state() { on "$1" systemctl show --value -p SubState scenario-reader; }
+has_reader_ended() { [ "$(reader_state "$1")" != running ]; }
+end_reader() {
+  wait_until $ACTION_SECONDS has_reader_ended "$1"
+  [ "$(reader_state "$1")" = exited ] || fail "$(on "$1" journalctl -u scenario-reader -o cat -n 4)"
+  on "$1" systemctl stop scenario-reader
+}
+
+# finish_lazy HOST IMAGE: makes the link fast, and checks the reader and the base file of a padded image.
+finish_lazy() {
+  check_lazy "$1" "$2"
+  fast_link "$1"
+  end_reader "$1"
+  check_base "$1" "$2" padded.raw
+}
+
+hard_reboot() { act "$1" '{reboot: {type: "HARD"}}'; settle "$1" ACTIVE; check_guest "$1"; }
+
+# The base file comes from Quarry, also for an unshelve. The second host lacks the image.
+scenario whole-base-file
+whole_base_file() {
+  local id image
+  image=$(seeded_image tiny-compressed.qcow2)
+  id=$(create "$image" c1)
+  check_base c1 "$image" tiny.raw
+  move_prepared "$id" c2
+  check_base c2 "$image" tiny.raw
+}
+
+# The host has none of the guest's files. Nova must start the instance over a link that cannot bring them in time.
+# FUNCTION then runs while the guest waits for blocks.
+scenario lazy-boot lazy_boot true
+scenario lazy-boot-kill-all lazy_boot kill_each node files placer seeder
+for victim in node files placer seeder; do scenario "lazy-boot-kill-$victim" lazy_boot kill_repeatedly $victim; done
+scenario lazy-boot-upgrade lazy_boot on_each 'controller c1' install_package
+lazy_boot() {
+  local id image
+  build_guest fresh 1
+  image=$(seeded_image fresh.qcow2)
+  slow_link c1 $TRICKLE
+  id=$(begin_create "$image" c1)
+  settle "$id" ACTIVE
+  check_lazy c1 "$image"
+  begin_reader c1 "$image" fresh.raw
+  "$@"
+  fast_link c1
+  check_guest "$id"
+  end_reader c1
+  check_base c1 "$image" fresh.raw
+}
+
+host_with() { if [ "$1" = seeder ]; then echo controller; else echo c1; fi; }
+kill_service() { on "$(host_with "$1")" systemctl kill -s KILL "quarry-$1"; }
+has_restarted() { has_unit_changed "$@" && on "$1" systemctl is-active -q "$2"; }
+
+# Kills each service once, and waits until systemd has started it again.
+kill_each() {
+  local name before
+  for name in "$@"; do
+    before=$(unit_state "$(host_with "$name")" "quarry-$name")
+    kill_service "$name"
+    wait_until 180 has_restarted "$(host_with "$name")" "quarry-$name" "$before"
+  done
+}
+
+# Kills a service every 8 s, until the guest of lazy_boot has checked its files. The link needs 30 s for them.
+kill_repeatedly() {
+  local kills=0
+  slow_link c1 10mbit
+  until has_new_line "$id" c1; do
+    [ $((kills += 1)) -le $((ACTION_SECONDS / 8)) ] || fail "the guest does not boot"
+    kill_service "$1" || true # It may be starting.
+    sleep 8
+  done
+  echo "Killed quarry-$1 $kills times."
+}
+
+# The image is deleted while its file is incomplete. The seeder is away at that time, and must still serve it later.
+scenario lazy-deleted-image
+lazy_deleted_image() {
+  local id image
+  image=$(image_for_slow_hosts c1)
+  id=$(create "$image" c1)
+  begin_reader c1 "$image" padded.raw
+  WHO=admin api DELETE "$GLANCE/images/$image"
+  on controller systemctl stop quarry-seeder
+  hard_reboot "$id"
+  on controller systemctl start quarry-seeder
+  wait_until $ACTION_SECONDS is_unlisted "$image"
+  finish_lazy c1 "$image"
+  hard_reboot "$id"
+}
+is_unlisted() { on controller quarry images --json > "$CLOUD/images.json" && ! grep -q "\"$1\"" "$CLOUD/images.json"; }
+
+# Nova starts the guest again when its host boots. The link must lead to the file by then.
+scenario lazy-host-reboot
+lazy_host_reboot() {
+  local id image
+  image=$(image_for_slow_hosts c1)
+  id=$(create "$image" c1)
+  crash_host c1
+  check_guest "$id"
+  begin_reader c1 "$image" padded.raw
+  finish_lazy c1 "$image"
+}
+
+is_copying_disk() { on "$1" pgrep -f '^(/usr/bin/)?qemu-img convert' > /dev/null; }
+
+# The snapshot must have the blocks that the host lacked when it began.
+scenario lazy-snapshot
+lazy_snapshot() {
+  local id image copy child
+  image=$(image_for_slow_hosts c1)
+  id=$(create "$image" c1)
+  copy=$(act "$id" '{createImage: {name: "copy"}}' | jq -er .image_id)
+  within 60 is_copying_disk c1 || true # A live snapshot waits in QEMU instead.
+  check_lazy c1 "$image"
+  fast_link c1
+  POLL_SECONDS=1 wait_until $ACTION_SECONDS is_active_image "$copy"
+  child=$(begin_create "$copy" c2)
+  expect_disk_of "$id" "$child"
+  settle "$child" ACTIVE
+  check_guest "$child"
+  on c2 cmp -i 1G -n 32M "$(base_of "$copy")" /shared/padded.raw
+}
+
+# Shelves an instance on an incomplete file, and unshelves it on a host that lacks the original image.
+scenario lazy-shelve
+lazy_shelve() {
+  local id image
+  image=$(image_for_slow_hosts c1)
+  id=$(create "$image" c1)
+  act "$id" '{shelve: null}'
+  within 200 is_copying_disk c1 || missed "Nova did not copy the disk"
+  check_lazy c1 "$image"
+  fast_link c1
+  settle "$id" SHELVED_OFFLOADED
+  unshelve_prepared "$id" c2
+  check_base c2 "$image" padded.raw
+  on c2 qemu-img convert -U -O raw "$INSTANCES/$id/disk" /tmp/disk.raw
+  on c2 cmp -i 1G -n 32M /tmp/disk.raw /shared/padded.raw
+}
+
+# A migration and a resize, while the file is incomplete on both hosts.
+scenario lazy-migration
+lazy_migration() {
+  local id image first host
+  image=$(image_for_slow_hosts c1 c2)
+  id=$(create "$image" any)
+  first=$(host_of "$id")
+  WHO=admin act "$id" "{migrate: {host: \"$([ "$first" = c1 ] && echo c2 || echo c1)\"}}"
+  confirm_resize "$id"
+  check_guest "$id"
+  resize "$id" large
+  check_guest "$id"
+  for host in "${COMPUTES[@]}"; do check_lazy "$host" "$image"; done
+  for host in "${COMPUTES[@]}"; do fast_link "$host"; done
+  for host in "${COMPUTES[@]}"; do check_base "$host" "$image" padded.raw; done
+}
+
+# The operator checks the host, drains it, and turns Quarry off. The instance must need nothing of Quarry afterwards.
+scenario lazy-drain-and-turn-off
+lazy_drain_and_turn_off() {
+  local id image drain
+  image=$(image_for_slow_hosts c1)
+  id=$(create "$image" c1)
+  on c1 quarry doctor --quick --verbose | tee /dev/stderr | grep -qi 'lazy' || fail "doctor ignores lazy files"
+  on c1 quarry status | tee /dev/stderr | grep -q "${id:0:8}" || fail "status does not name the instance"
+  on c1 quarry drain --yes &
+  drain=$!
+  if within 10 test ! -d /proc/$drain; then fail "drain did not wait for the lazy file"; fi
+  fast_link c1
+  wait $drain
+  is_complete c1 "$image" || fail "drain ended before the file was complete"
+  if on c1 quarry status | grep "${id:0:8}"; then fail "status still names the instance"; fi
+  on c1 quarry undrain
+  use_mode off
+  stop_node c1
+  hard_reboot "$id"
+  check_base c1 "$image" padded.raw
+}
+
+# Other clients of the gateway get the image as Glance has it, also while its base file is lazy.
+scenario lazy-glance-client
+lazy_glance_client() {
+  local image client
+  image=$(image_for_slow_hosts c1)
+  create "$image" c1
+  check_lazy c1 "$image"
+  fast_link c1
+  for client in "glance --os-image-url $GATEWAY image-download" \
+    "openstack --os-auth-type admin_token --os-token $(token) --os-endpoint $GATEWAY image save"; do
+    on c1 bash -c ". /shared/inside/common.sh; rm -f /tmp/image; $client --file /tmp/image $image"
+    on c1 cmp /tmp/image /shared/padded.qcow2
+  done
+}

@@ -1,0 +1,177 @@
+# Measures new instances of a compressed Debian image, and prints a table of wanted and measured values. A missed
+# target does not fail this scenario, because the values depend on the machine.
+ALL_BOOT_PARTS='whole shelve lazy sparse login reads'
+: "${BOOT_PARTS:=$ALL_BOOT_PARTS}"
+LAZY_LINK=100mbit
+
+wants() { [[ " $BOOT_PARTS " =~ \ ($1)\  ]]; }
+now_ms() { date +%s%3N; }
+median() { printf '%s\n' "$@" | sort -n | sed -n "$((($# + 1) / 2))p"; }
+
+# row LABEL VALUE REFERENCE UNIT DIVISOR x|+ LIMIT: compares the ratio, or the difference in that unit, with the limit.
+row() {
+  awk -v label="$1" -v a="$2" -v b="$3" -v unit="$4" -v divisor="$5" -v kind="$6" -v limit="$7" 'BEGIN {
+    result = kind == "x" ? a / b : (a - b) / divisor
+    form = kind == "x" ? "%.2f x" : "%+.2f " unit
+    printf "TIMING %-58s %7.1f %-3s %7.1f %-3s %9s %9s  %s\n", label, a / divisor, unit, b / divisor, unit,
+      sprintf(form, result), limit == "" ? "" : sprintf(form, limit), limit == "" ? "" : result <= limit ? "met" : "MISSED" }'
+}
+
+# CPU time of nova-compute, with the programs that it starts, and of all services of Quarry on a host.
+cpu_ms() {
+  awk '/^usage_usec/ { sum += $2 } END { printf "%d\n", sum / 1000 }' \
+    "$CGROUP/$1"/{system.slice/nova-compute.service,quarry.slice}/cpu.stat
+}
+
+# du counts a file with several names once.
+used_kib() { on "$1" du -skxc "${@:2}" | awk 'END { print $1 }'; }
+images_kib() { used_kib "$1" $INSTANCES/_base /var/lib/quarry; }
+overlay_kib() {
+  on "$1" qemu-img map -U --output=json "$INSTANCES/$2/disk" | jq '[.[] | select(.depth == 0 and .data).length] | add / 1024'
+}
+
+vm_state() { sql "select vm_state from nova.instances where uuid = '$1'"; }
+has_left_build() { [[ $(vm_state "$1") =~ active|error ]]; }
+has_printed() { on "$2" grep -aqs "$3" "$INSTANCES/$1/console.log"; }
+wait_for_console() { POLL_SECONDS=0.25 wait_until $ACTION_SECONDS has_printed "$@"; }
+delete_server() { api DELETE "$NOVA/servers/$1"; wait_until $ACTION_SECONDS is_gone "$1"; }
+
+# timed_create IMAGE HOST: sets server, started and active_ms.
+timed_create() {
+  started=$(now_ms)
+  server=$(begin_create "$1" "$2" debian)
+  POLL_SECONDS=0.1 wait_until $ACTION_SECONDS has_left_build "$server"
+  active_ms=$(($(now_ms) - started))
+  echo "Create on $2: $active_ms ms"
+}
+
+# timed_login IMAGE HOST: also sets login_ms, the time from the request to the login prompt.
+timed_login() {
+  timed_create "$@"
+  wait_for_console "$server" "$2" 'login:'
+  login_ms=$(($(now_ms) - started))
+  echo "Login on $2: $login_ms ms"
+}
+
+# The first instance after a start of nova-compute is slower than all others.
+warm_up() {
+  timed_create "$(image_id tiny)" "$1"
+  delete_server "$server"
+}
+
+# measure_whole MODE: creates and shelves an instance on a host with empty caches. Fills the array "measured".
+measure_whole() {
+  local cpu kib
+  use_mode "$1"
+  warm_up c2
+  empty_caches c2
+  cpu=$(cpu_ms c2) kib=$(images_kib c2)
+  timed_create "$debian" c2
+  measured[$1-active]=$active_ms measured[$1-cpu]=$(($(cpu_ms c2) - cpu))
+  settle "$server" ACTIVE
+  [ "$1" = off ] || is_from_quarry c2 "$debian" || fail "Nova got the ordinary download"
+  measured[$1-disk]=$(($(images_kib c2) - kib)) measured[$1-base]=$(used_kib c2 "$(base_of "$debian")")
+  if wants shelve; then measure_shelve "$1"; fi
+  delete_server "$server"
+}
+
+# The guest is stopped first, so that the time is that of the snapshot alone.
+measure_shelve() {
+  local kib
+  wait_for_console "$server" c2 'GUEST has written'
+  act "$server" '{"os-stop": null}'
+  settle "$server" SHUTOFF
+  measured[$1-changed]=$(overlay_kib c2 "$server")
+  kib=$(images_kib c2) started=$(now_ms)
+  act "$server" '{shelve: null}'
+  POLL_SECONDS=0.25 wait_until $ACTION_SECONDS is_offloaded "$server"
+  measured[$1-shelve]=$(($(now_ms) - started))
+  [ "$1" = off ] || wait_until $ACTION_SECONDS lists_image c2 "$(shelved_image "$server")"
+  measured[$1-stored]=$(($(images_kib c2) - kib))
+}
+is_offloaded() { [ "$(vm_state "$1")" = shelved_offloaded ]; }
+
+whole_rows() {
+  local -A measured
+  measure_whole off
+  measure_whole whole
+  row 'create to ACTIVE, whole / Nova alone' "${measured[whole-active]}" "${measured[off-active]}" s 1000 x 1
+  row 'CPU of nova-compute and Quarry / Nova alone' "${measured[whole-cpu]}" "${measured[off-cpu]}" s 1000 x 0.5
+  row 'disk used on the host / file that Nova alone writes' "${measured[whole-disk]}" "${measured[off-base]}" MiB 1024 x 1.1
+  wants shelve || return 0
+  row 'stored by the first shelve / changed by the guest' "${measured[whole-stored]}" "${measured[whole-changed]}" \
+    MiB 1024 x 1.2
+  row 'time of that shelve / Nova alone' "${measured[whole-shelve]}" "${measured[off-shelve]}" s 1000 x 1.15
+}
+
+# lazy_row LABEL IMAGE: compares the medians of three instances each. The first of the lazy ones may be the slowest.
+lazy_row() {
+  local lazy=() cached=()
+  slow_link c2 $LAZY_LINK
+  for _ in 1 2 3; do
+    empty_caches c2
+    timed_create "$2" c2
+    lazy+=("$active_ms")
+    check_lazy c2 "$2"
+    [ ${#lazy[@]} = 3 ] || delete_server "$server"
+  done
+  act "$server" '{pause: null}'
+  fast_link c2
+  wait_until $ACTION_SECONDS is_complete c2 "$2"
+  for _ in 1 2 3; do
+    delete_server "$server"
+    timed_create "$2" c2
+    cached+=("$active_ms")
+  done
+  delete_server "$server"
+  row "$1" "$(median "${lazy[@]}")" "$(median "${cached[@]}")" s 1000 + 1.5
+}
+
+# c1 boots the image for the first time in the cluster, and then from its complete file. c2 boots it second.
+login_rows() {
+  local first local_ms
+  on_each 'c1 c2' empty_caches
+  on_each 'c1 c2' slow_link $LAZY_LINK
+  timed_login "$debian" c1
+  first=$login_ms
+  fast_link c1
+  wait_until $ACTION_SECONDS is_complete c1 "$debian"
+  delete_server "$server"
+  timed_login "$debian" c1
+  local_ms=$login_ms
+  delete_server "$server"
+  timed_login "$debian" c2
+  check_lazy c2 "$debian"
+  delete_server "$server"
+  row "login, lazy at $LAZY_LINK, first boot / local file" "$first" "$local_ms" s 1000 x ''
+  row "login, lazy at $LAZY_LINK, second boot / local file" "$login_ms" "$local_ms" s 1000 x 1.25
+}
+
+read_rows() {
+  local times reader
+  slow_link c2 $LAZY_LINK
+  if ! is_lazy c2 "$debian"; then empty_caches c2; cache_image c2 "$debian"; fi
+  exec {reader}< <(on c2 /shared/inside/read-latency.py "$(base_of "$debian")")
+  read -r -u "$reader"
+  fast_link c2
+  read -r -u "$reader" -a times
+  row '4 KiB reads, O_DIRECT: complete lazy file / plain file' "${times[0]}" "${times[1]}" us 1000 x 2
+  row '4 KiB reads, page cache: complete lazy file / plain file' "${times[2]}" "${times[3]}" us 1000 x 2
+}
+
+boot_timings() {
+  local debian server started active_ms login_ms
+  debian=$(seeded_image debian.qcow2)
+  echo "TIMING Debian image of $(du -m "$CLOUD/shared/debian.qcow2" | cut -f1) MiB, emulated guests," \
+    "$(on c2 findmnt -n -o FSTYPE -T $INSTANCES), load average $(cut -d' ' -f2 /proc/loadavg)"
+  printf 'TIMING %-58s %11s %11s %9s %9s\n' '' measured reference result 'at most'
+  if wants 'whole|shelve'; then whole_rows; fi
+  wants 'lazy|sparse|login|reads' || return 0
+  use_mode lazy
+  on_each 'c1 c2' warm_up
+  # The first boot in the cluster records the profile, so the logins come before the other instances.
+  if wants login; then login_rows; fi
+  if wants reads; then read_rows; fi
+  if wants lazy; then lazy_row "create to ACTIVE, lazy at $LAZY_LINK / host has the image" "$debian"; fi
+  if wants sparse; then lazy_row 'the same for a sparse image of 50 GiB' "$(seeded_image debian-sparse.qcow2)"; fi
+}
