@@ -1,12 +1,13 @@
 # Images with a guest view, and their base files.
 
-has_view() { on controller quarry images --json | jq -e --arg id "$1" 'any(.. | objects; .ref? == $id and .guestView?)'; }
+has_view() { on controller quarry images --json | jq -e "any(.image == \"$1\" and .guestViewBytes > 0)" > /dev/null; }
 
 # seeded_image FILE: uploads a public image, waits until the seeder has made its guest view, and prints its id.
 seeded_image() {
   local id
   id=$(new_image "$1")
-  POLL_SECONDS=1 wait_until $ACTION_SECONDS has_view "$id" >&2
+  on controller quarry watch now >&2
+  POLL_SECONDS=1 wait_until $ACTION_SECONDS has_view "$id"
   echo "$id"
 }
 
