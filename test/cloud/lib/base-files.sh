@@ -1,6 +1,6 @@
 # Images with a guest view, and their base files.
 
-has_view() { on controller quarry images --json | jq -e "any(.image == \"$1\" and .guestViewBytes > 0)" > /dev/null; }
+has_view() { on controller journalctl -u quarry-seeder -o cat | grep -q "$1.*guest view published"; }
 
 # seeded_image FILE: uploads a public image, waits until the seeder has made its guest view, and prints its id.
 seeded_image() {
