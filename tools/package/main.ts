@@ -150,7 +150,9 @@ function fileLine(file: string): string {
 
 // `npm run deb` and `npm run rpm` write into deploy/dist/, or into the directory that is given.
 if (import.meta.main) {
-  const [kind, directory = join(root, 'deploy/dist')] = process.argv.slice(2);
-  const path = await (kind === 'rpm' ? makeRpm : makeDeb)(resolve(directory));
+  const [kind, directory = join(root, 'deploy/dist'), option] = process.argv.slice(2);
+  const path = await (kind === 'rpm'
+    ? makeRpm(resolve(directory))
+    : makeDeb(resolve(directory), { isSmall: option !== '--fast' }));
   console.log(`${relative(process.cwd(), path)}: ${(statSync(path).size / 2 ** 20).toFixed(1)} MiB`);
 }

@@ -96,6 +96,10 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
           if (added !== 0 && !pack.isHidden) onPresent.emit(pack.id, piece.piece, added);
         });
       }),
+    isInForeignFile(id) {
+      const source = known.find(id)?.presence.source;
+      return source !== undefined && !parts.directories.hasFile(source.path);
+    },
     referPack: (descriptor, source, { signal } = {}) =>
       calls.run(signal, () => keepSource(parts, descriptor, packSource(source, descriptor, source.positions))),
     beginImage: (image, packs, { signal } = {}) =>

@@ -139,6 +139,7 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
     addPack: async (...args) => limit(packs().addPack(...args)),
     findChunks: async (...args) => observe(packs().findChunks(...args)),
     writePiece: async (...args) => observe(packs().writePiece(...args)),
+    isInForeignFile: (pack) => slot.store?.packs.isInForeignFile(pack) ?? false,
     referPack: async (...args) => observe(packs().referPack(...args)),
     beginImage: async (...args) => observe(packs().beginImage(...args)),
     handOverImage: async (...args) => observe(packs().handOverImage(...args)),

@@ -14,6 +14,7 @@ import type { FreeSpace } from './free-space.ts';
 import { createHandlePool } from './handle-pool.ts';
 import type { HandlePool } from './handle-pool.ts';
 import { openImageDirectories } from './image-directories.ts';
+import type { ImageDirectories } from './image-directories.ts';
 import { createImageFiles } from './image-files.ts';
 import type { ImageFiles } from './image-files.ts';
 import { createPackLifecycle } from './pack-lifecycle.ts';
@@ -41,6 +42,7 @@ import { verifyPacks } from './verify-packs.ts';
 /** The opened of the pack store, which its functions share. `index.ts` says what each one does. */
 export interface PackStoreParts {
   readonly directory: StoreDirectory;
+  readonly directories: ImageDirectories;
   readonly known: PackTable;
   readonly holds: PinsAndLeases;
   readonly files: HandlePool;
@@ -133,8 +135,9 @@ export async function openPackStoreParts(deps: PackStorePartsDeps, settings: Sto
   const events = { onWritten, onPresent: onAdded, onAbsent: emitAbsent, onUnused: emitUnused };
   const lifecycle = createPackLifecycle({ ...shared, exclusively, ...events });
 
-  const opened = { ...shared, directory, sources, lifecycle, batcher, mover };
-  const images = createImageFiles({ ...opened, clock, directories: await openImageDirectories(directory) });
+  const directories = await openImageDirectories(directory);
+  const opened = { ...shared, directory, directories, sources, lifecycle, batcher, mover };
+  const images = createImageFiles({ ...opened, clock });
 
   const { cut, unknown } = await recoverPacks(opened);
   await images.sweep({ mayEvict: false }); // the daemon has not taken its leases yet

@@ -47,7 +47,7 @@ build_debian() {
 build_package() {
   rm -rf "$CLOUD/package"
   mkdir "$CLOUD/package"
-  TMPDIR=$CLOUD/package node "$CHECKOUT/tools/run.mjs" deb "$CLOUD/package"
+  TMPDIR=$CLOUD/package node "$CHECKOUT/tools/run.mjs" deb "$CLOUD/package" --fast
   mv "$CLOUD"/package/*.deb "$CLOUD/shared/quarry.deb"
 }
 

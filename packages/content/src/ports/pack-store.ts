@@ -56,6 +56,8 @@ export interface PackStore {
     },
   ): Promise<readonly (ChunkLocation | undefined)[]>;
   writePiece(piece: VerifiedPiece, waiting?: Waiting): Promise<void>;
+  /** Whether the chunks of a pack are in a file of another program, as after `referPack`. */
+  isInForeignFile?(pack: PackId): boolean;
   /**
    * Adds a pack whose chunks are at these places in a file of another program. The store reads them from there, so they
    * use no disk space. If the file changes or disappears, the chunks become absent. Chunks that are already stored here

@@ -5,7 +5,7 @@
  */
 import { imageOfGuestView, isGuestView } from '@quarry/content';
 import type { ImageCatalog, ImageRef, PackId, PackStore } from '@quarry/content';
-import { isAllPresent, packsUsedOnlyBy, removeUnnamedPacks } from '@quarry/image';
+import { isAllPresent, removeUnnamedPacks } from '@quarry/image';
 import { createSemaphore } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { claimOf } from '../cluster/guest-view-calls.ts';
@@ -17,8 +17,6 @@ import { HOST_PIN } from './store-budget.ts';
 interface KeptViewsDeps {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
-  /** Whether the chunks of images are in the files of the origin, which go when the image is deleted. */
-  readonly isInPlace: boolean;
   readonly hasLostRecords: () => boolean;
   readonly hostNames: () => ReadonlyMap<string, string>;
   readonly warnings: Warnings;
@@ -106,18 +104,13 @@ export async function openKeptViews(
 
 /** Undefined unless this seeder has the whole view, and can keep it when the image is deleted. */
 async function findPacks(
-  { store, catalog, isInPlace }: KeptViewsDeps,
+  { store, catalog }: KeptViewsDeps,
   { ref, token }: ViewClaim,
 ): Promise<readonly PackId[] | undefined> {
   const record = isGuestView(ref) && (await catalog.findRecords(ref)).find((one) => claimOf(one).token === token);
   const manifest = record && (await catalog.findManifest(record.manifest));
   if (!manifest || !isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes })) return undefined;
-  if (!isInPlace) return manifest.packs;
-  async function* listRecords() {
-    for await (const other of catalog.listRecords()) if (!isGuestView(other.ref)) yield other;
-  }
-  const ownPacks = await packsUsedOnlyBy({ ...catalog, listRecords }, [manifest.id]);
-  return ownPacks.length === manifest.packs.length ? manifest.packs : undefined;
+  return manifest.packs.some((pack) => store.isInForeignFile?.(pack)) ? undefined : manifest.packs;
 }
 
 function describeKept(references: readonly Reference[], names: ReadonlyMap<string, string>): string {

@@ -19,7 +19,7 @@ export async function openGuestViews(
   let own: GuestViewHandlers | undefined;
   if (self.role === 'seeder') {
     own = {
-      onKeepView: await openKeptViews({ ...deps, isInPlace: config.origin.inPlace }, lifecycle),
+      onKeepView: await openKeptViews(deps, lifecycle),
       onBootProfile: openProfileFiles(deps, join(config.node.dataDirectory, 'boot-profiles'), lifecycle),
     };
     swarm.handle(own);

@@ -21,11 +21,11 @@ const DAY_MS = 86_400_000;
 const signer = createSigner();
 const seeders = () => ['seeder' as PeerId];
 
-async function start({ isInPlace = false } = {}) {
+async function start() {
   const [store, catalog, clock] = [createMemoryPackStore(), createMemoryImageCatalog(), createVirtualClock()];
   const warnings = createWarnings({ logger });
   const hostNames = () => new Map([['a', 'compute-1']]);
-  const deps = { store, catalog, clock, signer, logger, warnings, isInPlace, hostNames, hasLostRecords: () => false };
+  const deps = { store, catalog, clock, signer, logger, warnings, hostNames, hasLostRecords: () => false };
   const view = await publish(deps, 1, 'view');
   let lifecycle = createLifecycle();
   let answer = await openKeptViews(deps, lifecycle);
@@ -129,10 +129,9 @@ test('a seeder promises only whole views whose record the host has read, and a l
 });
 
 test('a seeder that sends the files of Glance does not promise chunks that go with these files', async () => {
-  const world = await start({ isInPlace: true });
+  const world = await start();
   const other = await publish(world, 2, 'view');
-  await world.catalog.putManifest({ ...other.manifest, id: 'ab'.repeat(32) as never });
-  await world.catalog.putRecord({ ...other.record, ...sourceKey(2), manifest: 'ab'.repeat(32) as never });
+  world.store.isInForeignFile = (pack) => other.manifest.packs.includes(pack);
   expect([await world.ask('a'), await world.ask('a', claimOf(other.record))]).toEqual([true, false]);
 });
 

@@ -55,14 +55,15 @@ export class ChunkPlacer implements ChunkSink {
       readonly earlierPacks?: ReadonlySet<PackId> | undefined;
       /** As in IngestOptions. */
       readonly remotePacks?: ReadonlySet<PackId> | undefined;
+      readonly needsOwnCopy?: boolean | undefined;
     },
   ) {
-    const { domain, earlierPacks, remotePacks, signal } = options;
+    const { domain, earlierPacks, remotePacks, needsOwnCopy, signal } = options;
     this.#deps = deps;
     this.#signal = signal;
     const domains = domain === publicDomain ? [publicDomain] : [domain, publicDomain];
     const isOwn = (pack: PackId): boolean => this.#ownPacks.has(pack) || earlierPacks?.has(pack) === true;
-    this.#known = createKnownChunks(deps, { domains, isOwn, remotePacks, signal });
+    this.#known = createKnownChunks(deps, { domains, isOwn, remotePacks, needsOwnCopy, signal });
     this.#writer = new PackWriter(deps, {
       ...options,
       onPack: (pack) => {

@@ -161,7 +161,9 @@ export async function ingestImage(
   const compute = deps.compute ?? createCompute({ maxThreads: threadsForIngest(encoding) });
   const file = store.referPack && source.file;
   const packOptions = { domain: source.domain, seed, encoding, file, beginsSmall: options.isAwaited, signal };
-  const placer = new ChunkPlacer({ store, compute }, { ...packOptions, earlierPacks, remotePacks });
+  // Lazy files need the chunks of a guest view also after the origin has deleted the file of its image.
+  const needsOwnCopy = source.viewOf !== undefined;
+  const placer = new ChunkPlacer({ store, compute }, { ...packOptions, earlierPacks, remotePacks, needsOwnCopy });
   const onBatch = (readBytes: number): void =>
     onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: placer.newBytes, newPacks: placer.newPacks });
   const hasher = algorithm === undefined ? undefined : createImageHasher(algorithm);
