@@ -6,7 +6,7 @@ has_view() { on controller journalctl -u quarry-seeder -o cat | grep -q "$1.*gue
 seeded_image() {
   local id
   id=$(new_image "$1")
-  on controller quarry watch now >&2
+  on controller quarry watch now > /dev/null
   POLL_SECONDS=1 wait_until $ACTION_SECONDS has_view "$id"
   echo "$id"
 }

@@ -14,7 +14,8 @@ row() {
     result = kind == "x" ? a / b : (a - b) / divisor
     form = kind == "x" ? "%.2f x" : "%+.2f " unit
     printf "TIMING %-58s %7.1f %-3s %7.1f %-3s %9s %9s  %s\n", label, a / divisor, unit, b / divisor, unit,
-      sprintf(form, result), limit == "" ? "" : sprintf(form, limit), limit == "" ? "" : result <= limit ? "met" : "MISSED" }'
+      sprintf(form, result), limit == "" ? "" : sprintf(form, limit),
+      limit == "" ? "" : result <= limit ? "met" : "MISSED" }'
 }
 
 # CPU time of nova-compute, with the programs that it starts, and of all services of Quarry on a host.
@@ -27,7 +28,8 @@ cpu_ms() {
 used_kib() { on "$1" du -skxc "${@:2}" | awk 'END { print $1 }'; }
 images_kib() { used_kib "$1" $INSTANCES/_base /var/lib/quarry; }
 overlay_kib() {
-  on "$1" qemu-img map -U --output=json "$INSTANCES/$2/disk" | jq '[.[] | select(.depth == 0 and .data).length] | add / 1024'
+  on "$1" qemu-img map -U --output=json "$INSTANCES/$2/disk" |
+    jq '[.[] | select(.depth == 0 and .data).length] | add / 1024'
 }
 
 vm_state() { sql "select vm_state from nova.instances where uuid = '$1'"; }
@@ -97,7 +99,8 @@ whole_rows() {
   measure_whole whole
   row 'create to ACTIVE, whole / Nova alone' "${measured[whole-active]}" "${measured[off-active]}" s 1000 x 1
   row 'CPU of nova-compute and Quarry / Nova alone' "${measured[whole-cpu]}" "${measured[off-cpu]}" s 1000 x 0.5
-  row 'disk used on the host / file that Nova alone writes' "${measured[whole-disk]}" "${measured[off-base]}" MiB 1024 x 1.1
+  row 'disk used on the host / file that Nova alone writes' "${measured[whole-disk]}" "${measured[off-base]}" \
+    MiB 1024 x 1.1
   wants shelve || return 0
   row 'stored by the first shelve / changed by the guest' "${measured[whole-stored]}" "${measured[whole-changed]}" \
     MiB 1024 x 1.2

@@ -2,8 +2,9 @@
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { domain, imageRef } from '@quarry/content';
-import { createCompute, removeImage } from '@quarry/image';
+import { Readable } from 'node:stream';
+import { domain, guestViewRef, imageRef, viewedImageKey } from '@quarry/content';
+import { createCompute, ingestImage, removeImage } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { createRateLimit, createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
@@ -90,4 +91,18 @@ test('images that share chunks take no room, and one outlives the file in which 
   expect(await keeper.keep(imageRef('snapshot.raw'))).toBe(true);
   expect(Buffer.compare(await rebuilt('snapshot.raw'), SNAPSHOT)).toBe(0);
   expect(store.packs.usage().storedBytes).toBe(0);
+});
+
+test('a guest view keeps its chunks when the file of its image is deleted', async () => {
+  const disk = Buffer.from(BASE).fill(Buffer.of(0x55, 0xaa), 510, 512); // a boot sector: it is cut as its view is
+  await writeFile(at('images', 'disk.raw'), disk);
+  await seed('disk.raw');
+  const [viewOf] = await store.images.findRecords(imageRef('disk.raw'));
+  const [ref, raw] = [guestViewRef(imageRef('disk.raw')), disk.subarray(0, MIB)];
+  const deps = { ...base, store: store.packs, catalog: store.images, signer: createSigner(), compute };
+  const source = { ref, viewOf: viewOf && viewedImageKey(viewOf), domain: domain('public') };
+  await ingestImage(deps, { ...source, bytes: Readable.from([Buffer.from(raw)]) });
+  await writeFile(at('images', 'disk.raw'), '');
+  await rm(at('images', 'disk.raw'));
+  expect((await rebuilt(ref)).equals(raw)).toBe(true);
 });
