@@ -175,17 +175,14 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
     expect(Object.values(outcomes)).toEqual(cases.map(([reason]) => expect.stringContaining(reason)));
   });
 
-  /** All entries of the L2 table point to one cluster, and 16 entries of the L1 table to that table: 8 GiB of data. */
+  /** All entries of the L2 table point to one cluster: 512 MiB of data. */
   async function makeBomb(): Promise<Buffer> {
     await run('qemu-img', 'create', '-f', 'qcow2', 'bomb', '8G');
     await run('qemu-io', '-c', 'write -P 1 0 64k', 'bomb');
     const bomb = await readFile(join(root, 'bomb'));
     const l1 = bomb.readUInt32BE(44);
     const l2 = bomb.readUInt32BE(l1 + 4);
-    const repeat = (at: number, count: number): Buffer =>
-      bomb.fill(Buffer.from(bomb.subarray(at, at + 8)), at, at + 8 * count);
-    repeat(l2, 8192);
-    return repeat(l1, 16);
+    return bomb.fill(Buffer.from(bomb.subarray(l2, l2 + 8)), l2, l2 + 65_536);
   }
 
   test('a sparse disk of 50 GiB has its data at the right places, and needs room only for that data', async () => {

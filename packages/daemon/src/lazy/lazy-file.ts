@@ -128,6 +128,7 @@ export class LazyFile {
     if (!this.isComplete) {
       await this.#noteDeletion(); // `begin` writes the record again
       await this.#download.begin(waiting);
+      await this.#forgetIfDeleted();
       await rename(await this.#download.complete(() => this.#isHurried()), raw);
       await syncDirectory(directory);
       this.isComplete = true;
@@ -152,8 +153,12 @@ export class LazyFile {
   }
 
   async #release(): Promise<void> {
-    const { ref, manifest } = this.state.view.record;
     await this.#download.release();
+    await this.#forgetIfDeleted();
+  }
+
+  async #forgetIfDeleted(): Promise<void> {
+    const { ref, manifest } = this.state.view.record;
     if (this.state.isDeleted) await this.#deps.images.forget(ref, 'deleted', (record) => record.manifest === manifest);
   }
 

@@ -111,7 +111,8 @@ export async function openImages(
   if (!isOffline) await forgetUnsafeImages({ ...deps, images });
   const labels = await openImageLabels(deps, lifecycle);
   const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
-  const viewMaker = await openViews({ ...deps, encoding, images, labels, freeBytes }, lifecycle);
+  const originReads: RunningOriginReads = new Set();
+  const viewMaker = await openViews({ ...deps, encoding, images, labels, freeBytes, originReads }, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);
   const sealed = await openSealedFiles(deps, join(config.node.dataDirectory, 'sealed'), {
     maxBytes: MAX_SEALED_BYTES,
@@ -145,7 +146,7 @@ export async function openImages(
   return {
     ...(await openGuestViews(deps, lifecycle)),
     origin,
-    originReads: new Set() as RunningOriginReads,
+    originReads,
     glance,
     deletionCheck,
     imageReports,
@@ -189,7 +190,8 @@ async function openViews(
   await rm(directory, { recursive: true, force: true }); // a crash leaves it
   if (!config.seeder.guestViews) return undefined;
   const { openViewMaker } = await import('../images/view-maker/view-maker.ts');
-  return openViewMaker({ ...deps, directory, openDirectory }, lifecycle);
+  const originReads: RunningOriginReads = config.origin.inPlace ? new Set() : deps.originReads; // they need no room
+  return openViewMaker({ ...deps, originReads, directory, openDirectory }, lifecycle);
 }
 
 /** Why this host has no peers. */

@@ -77,6 +77,8 @@ test('zeros and chunks that were read need no source, also after a deletion, an 
   const [state = ''] = await readdir(join(host.root, 'lazy'));
   for (const path of [join('lazy', state), 'lazy.sock'])
     expect((await stat(join(host.root, path))).mode & 0o77).toBe(0);
+  await until(async () => expect(host.world.isFilling).toBe(true));
+  expect(await host.daemon.catalog.findRecords(view.record.ref)).toEqual([]);
 
   Object.assign(host.world, { isSeederAway: false, mayFill: true });
   await untilGone(host);

@@ -38,6 +38,8 @@ export async function createLazyHost(seeder: TestNode) {
     isKept: true,
     isDraining: false,
     minFree: 0,
+    /** Whether this run of the daemon has asked for the rest of a file. */
+    isFilling: false,
     profile: undefined as Uint32Array | undefined,
     references: 0,
     directChunks: 0,
@@ -69,11 +71,12 @@ export async function createLazyHost(seeder: TestNode) {
     const store: PackStore = { ...packs, ...failing };
     const deps = { ...connect({ ...createTestNode(), store, catalog }, [seeder], [seeder]), clock };
     const fetch: typeof deps.swarm.fetch = async (wants, options) => {
+      world.isFilling = true;
       while (!world.mayFill || world.isSeederAway) await clock.sleep(100, options);
       world.fetches.push(wants.flatMap(({ chunks }) => [...chunksOf(chunks)]));
       return await deps.swarm.fetch(wants, options);
     };
-    world.references = 0;
+    Object.assign(world, { references: 0, isFilling: false });
     const files = await openLazyFiles(
       {
         ...deps,

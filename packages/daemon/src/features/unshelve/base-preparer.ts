@@ -8,6 +8,7 @@ import { messageOf, setRecent } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { within } from '../../common/waiting.ts';
 import type { FetchLog } from '../../fetch-records/fetch-recorder.ts';
+import type { ImageLabels } from '../../images/image-names.ts';
 import type { RawFiles } from '../../images/raw-files.ts';
 import type { LazyFiles } from '../../lazy/lazy-port.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
@@ -25,6 +26,8 @@ export interface BasePreparerDeps extends ManifestDeps {
   readonly lazyFiles: Pick<LazyFiles, 'open' | 'release'>;
   readonly metrics: Pick<Metrics<keyof typeof metrics>, 'count' | 'observe'>;
   readonly fetchLog: FetchLog;
+  readonly labels: Pick<ImageLabels, 'note'>;
+  readonly noteAsked: (image: ImageRef) => void;
 }
 
 export interface BaseSettings {
@@ -84,6 +87,8 @@ export function createBasePreparer(deps: BasePreparerDeps, settings: BaseSetting
         return bytesBySource;
       },
       onPlaced({ durationMs, bytesBySource }) {
+        deps.labels.note(image, plan.image);
+        deps.noteAsked(image); // otherwise the view of a private image could expire at once
         const fetchedBytes = bytesBySource.peer + bytesBySource.seeder;
         logger.info('placed a base file', { audit: true, image, kind, fetchedBytes, durationMs });
         deps.fetchLog.fetchEnded({ image, via: 'base', durationMs, isOk: true, bytesBySource });

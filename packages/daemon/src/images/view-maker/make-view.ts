@@ -9,6 +9,7 @@ import type { Abortable, Random } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { SIGNATURE_BYTES } from '../../common/disk-formats.ts';
 import type { Warnings } from '../../common/warnings.ts';
+import type { RunningOriginReads } from '../seed-images.ts';
 import { INSPECTED_BYTES, inspectConverted, inspectImage, refusal } from './inspect-image.ts';
 import { convertImage, measureImage, requireQemuImg } from './qemu-img.ts';
 
@@ -19,6 +20,8 @@ export interface MakeViewDeps extends IngestDeps {
   readonly warnings: Warnings;
   /** Bytes that the store can take without evicting anything, while other files take `otherBytes` more of its disk. */
   readonly freeBytes: (otherBytes?: number) => Promise<number>;
+  /** Images that are being copied into the store. A view leaves them the room that they still need. */
+  readonly originReads: RunningOriginReads;
   /** Absolute path for temporary files. It exists only during a conversion. */
   readonly directory: string;
   readonly openDirectory: (directory: string) => Origin;
@@ -34,7 +37,7 @@ export interface ViewSource {
 
 /** A small file can describe terabytes of data. Real images expand by a factor of 2 to 5. */
 const MAX_EXPANSION = 64;
-const ALWAYS_ALLOWED_BYTES = 2 ** 30;
+const ALWAYS_ALLOWED_BYTES = 64 * 2 ** 20;
 const RAW_NAME = imageRef('view');
 
 /**
@@ -76,10 +79,11 @@ export async function makeView(deps: MakeViewDeps, source: ViewSource, { signal 
 }
 
 async function requireRoom(
-  { freeBytes }: MakeViewDeps,
+  { freeBytes, originReads }: MakeViewDeps,
   { temporaryBytes, storedBytes }: Record<'temporaryBytes' | 'storedBytes', number>,
 ): Promise<void> {
-  if ((await freeBytes(temporaryBytes)) >= storedBytes) return;
+  const arrivingBytes = originReads.values().reduce((sum, read) => sum + read.totalBytes - read.doneBytes, 0);
+  if ((await freeBytes(temporaryBytes)) - arrivingBytes >= storedBytes) return;
   const message = `the store has no room for ${formatBytes(temporaryBytes)}. Raise store.maxBytes, or free disk space`;
   throw new DaemonError('DAEMON_NO_ROOM', message);
 }

@@ -5,8 +5,8 @@
 import { countChunks, guestViewRef, imageOfGuestView, limits, possibleViewRef, viewedImageKey } from '@quarry/content';
 import type { ImageRecord, ImageRef, Manifest, OriginImage, PackLease } from '@quarry/content';
 import { isAllPresent } from '@quarry/image';
-import { createSemaphore, errorCode, messageOf } from '@quarry/runtime';
-import type { Lifecycle, Semaphore } from '@quarry/runtime';
+import { createKeyedSemaphore, createSemaphore, errorCode, messageOf } from '@quarry/runtime';
+import type { Lifecycle } from '@quarry/runtime';
 import { isTimeout, within } from '../../common/waiting.ts';
 import { isOfImage } from '../image-lifecycle.ts';
 import type { ImageLifecycle } from '../image-lifecycle.ts';
@@ -33,6 +33,8 @@ export interface ViewMakerDeps extends MakeViewDeps {
   readonly labels: Pick<ImageLabels, 'of'>;
 }
 
+type Turns = ReturnType<typeof createKeyedSemaphore>;
+
 interface Kept {
   readonly ref: ImageRef;
   readonly source: Manifest;
@@ -58,7 +60,9 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
   const { store, catalog, clock, logger } = deps;
   const all = new Map<ImageRef, Kept>();
   const running = new Set<Promise<void>>();
-  const turns = createSemaphore(1);
+  const [ofDomain, ofAll] = [createKeyedSemaphore(1), createSemaphore(1)];
+  // Each project has one place in the queue, because a small image can take minutes.
+  const inTurn: Turns = (domain, work, waiting) => ofDomain(domain, () => ofAll.run(work, waiting), waiting);
 
   const background = (work: Promise<void>): void => {
     const done = work
@@ -70,7 +74,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
     kept.cancelRetry?.();
     kept.cancelRetry = undefined;
     const { signal } = kept.ending;
-    const providing = provide(deps, kept, turns).then(
+    const providing = provide(deps, kept, inTurn).then(
       (view) => !signal.aborted && view && hold(kept, view),
       (error: unknown) => !signal.aborted && report(deps, kept, error) && retry(kept),
     );
@@ -149,7 +153,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
 }
 
 /** Finds the complete view of an image, or makes it. Resolves to undefined if the image is gone or not described. */
-async function provide(deps: ViewMakerDeps, kept: Kept, turns: Semaphore): Promise<Manifest | undefined> {
+async function provide(deps: ViewMakerDeps, kept: Kept, inTurn: Turns): Promise<Manifest | undefined> {
   const { store, catalog, clock, logger } = deps;
   const { ref, source, image } = kept;
   const { signal } = kept.ending;
@@ -164,7 +168,8 @@ async function provide(deps: ViewMakerDeps, kept: Kept, turns: Semaphore): Promi
   if (!image) return undefined;
   if (!isOfImage(image)(record)) throw refusal('the origin has another image with this id now');
   const { format, imageBytes } = image;
-  return await turns.run(
+  return await inTurn(
+    source.domain,
     async () => {
       const begunMs = clock.now();
       const view = await within(clock, MIN_TIMEOUT_MS + imageBytes / 1024, signal, (waiting) =>

@@ -10,6 +10,7 @@ import { streamOf } from '../../../../image/test/support/streams.ts';
 import { createWarnings } from '../../../src/common/warnings.ts';
 import type { Warnings } from '../../../src/common/warnings.ts';
 import { createImageLabels } from '../../../src/images/image-names.ts';
+import type { RunningOriginReads } from '../../../src/images/seed-images.ts';
 import { openViewMaker } from '../../../src/images/view-maker/view-maker.ts';
 import type { ViewMaker } from '../../../src/images/view-maker/view-maker.ts';
 import { createSigner } from '../../support/signer.ts';
@@ -29,6 +30,7 @@ export interface SeederWithViews {
   readonly warnings: Warnings;
   readonly lines: readonly (readonly [message: string, fields: LogFields | undefined])[];
   readonly limits: { maxBytes: number };
+  readonly originReads: RunningOriginReads;
   maker(): ViewMaker;
   seed(name: string, bytes: Uint8Array, options?: SeedOptions): Promise<PackLease & { readonly manifest: Manifest }>;
   /** Resolves to the next line of the log about the view of this image, with its reason. */
@@ -63,6 +65,7 @@ export function createSeederWithViews(directory: string): SeederWithViews {
     openDirectory: (path: string) => createDirectoryOrigin({ clock }, { directory: path }),
     warnings: createWarnings({ logger }),
     labels: createImageLabels(),
+    originReads: new Set() as RunningOriginReads,
     freeBytes: async () => limits.maxBytes - store.usage().storedBytes,
   };
   const forget: Parameters<typeof openViewMaker>[0]['images']['forget'] = async (ref, _, which) => {
@@ -80,6 +83,7 @@ export function createSeederWithViews(directory: string): SeederWithViews {
     lines,
     limits,
     warnings: deps.warnings,
+    originReads: deps.originReads,
     maker: () => maker,
     async seed(name, bytes, { format, domain = publicDomain, hasHash = true } = {}) {
       const [ref, imageBytes] = [imageRef(name), bytes.length];

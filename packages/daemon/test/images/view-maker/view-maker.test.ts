@@ -120,6 +120,19 @@ test('a view gives way to an image that then fits, and comes back when there is 
   await expectView('a', noise(1));
 });
 
+test('a view does not take back the room of an image that is still being read', async () => {
+  seeder.limits.maxBytes = 2.5 * BYTES;
+  await seeder.seed('a', noise(1), { format: 'raw' });
+  await expectView('a', noise(1));
+  await seeder.maker().giveWay(BYTES);
+  expect(await seeder.outcome('a')).toContain('the store is full');
+  seeder.originReads.add({ image: imageRef('b'), doneBytes: 0, totalBytes: BYTES });
+  await seeder.clock.advance(1000);
+  await seeder.seed('c', disk(1).subarray(0, 65_536)); // its turn comes after that of the first view
+  expect(await seeder.outcome('c')).toBe(PUBLISHED);
+  expect(await seeder.viewOf('a')).toBeUndefined();
+});
+
 test('a view waits for room, and evicts nothing', async () => {
   seeder.limits.maxBytes = 2.5 * BYTES;
   (await seeder.seed('b-shelved', noise(2), { format: 'raw' })).release();
@@ -148,6 +161,19 @@ test('without qemu-img there is one warning, and raw images still get their view
   await seeder.seed('c', disk(1));
   await expectView('c', disk(1));
   expect([seeder.lines.length, seeder.warnings.all.length]).toEqual([2, 1]);
+});
+
+test.runIf(process.platform === 'linux')('slow images of one project delay another one by one turn', async () => {
+  const program = join(root, 'qemu-img');
+  await writeFile(program, '#!/bin/sh\nexec sleep 600\n', { mode: 0o700 });
+  vi.stubEnv('PATH', `${root}:${process.env.PATH}`);
+  for (const name of ['a', 'b', 'c'])
+    await seeder.seed(name, qcow2(), { format: 'qcow2', domain: domain('project:a') });
+  await seeder.seed('d', disk(1), { domain: domain('project:b') });
+  await new Promise(setImmediate);
+  await seeder.clock.advance(700_000);
+  await expect.poll(() => seeder.viewOf('d')).toBeDefined();
+  await rm(program);
 });
 
 test.runIf(process.platform === 'linux')(
