@@ -21,7 +21,7 @@ export function untilDisk(contestant: Contestant): Contestant {
   return {
     ...contestant,
     about: `${contestant.about}; until the disk of the instance is ready`,
-    needs: [...contestant.needs, 'qemu-img'],
+    needs: [...contestant.needs, 'qemu-img', 'openssl'],
     async prepare(stage) {
       const { storm, network, glance, note, signal } = stage;
       const files = [...stage.images.files];
@@ -122,7 +122,9 @@ export async function makeDisk(
     // Like Nova, this bypasses the page cache if the file system can.
     const convert = (cache: string): Promise<unknown> =>
       qemuImg('convert', '-t', cache, '-O', 'raw', '-f', 'qcow2', part, converted);
-    await convert('none').catch(() => convert('writeback'));
+    // Nova computes the hash during its download, so the conversion does not wait for it here.
+    const hashing = isCompressed && runToEnd(['openssl', 'dgst', '-sha512', part], running);
+    await Promise.all([convert('none').catch(() => convert('writeback')), hashing]);
     await rm(part);
   }
   await rename(isRaw ? part : converted, base);
