@@ -1,6 +1,5 @@
 import { fstatSync, readSync } from 'node:fs';
 import type { ChunkFile } from '@quarry/content';
-import { freeBytes } from '@quarry/content/chunk-bytes';
 import { fileState } from '@quarry/runtime';
 import { ABSENT, BLOCK_BYTES, FRAME, HEAD_BYTES, headOf, PLAIN } from '../records.ts';
 import { bytesOf, continuesWith, matchesDigest, pieceOf } from '../segment-layout.ts';
@@ -80,19 +79,15 @@ function readFramed(
   const plain = tryDecode(buffer.subarray(HEAD_BYTES, HEAD_BYTES + frameBytes), plainBytes);
   if (!plain) return damagedRecord(buffer, wanted.length);
   const offsetOf = (chunk: number): number => bytesOf(layout, first, chunk - first);
-  try {
-    if (isChecked && !wanted.every((chunk) => matchesDigest(layout, chunk, plain, offsetOf(chunk))))
-      return damagedRecord(buffer, wanted.length);
-    if (isWhole) return asFrame();
-    let bodyBytes = 0;
-    for (const chunk of wanted) {
-      buffer.set(plain.subarray(offsetOf(chunk), offsetOf(chunk + 1)), HEAD_BYTES + bodyBytes);
-      bodyBytes += bytesOf(layout, chunk);
-    }
-    return recordIn(buffer, PLAIN, { chunkCount: wanted.length, bodyBytes, plainBytes: bodyBytes });
-  } finally {
-    freeBytes(plain);
+  if (isChecked && !wanted.every((chunk) => matchesDigest(layout, chunk, plain, offsetOf(chunk))))
+    return damagedRecord(buffer, wanted.length);
+  if (isWhole) return asFrame();
+  let bodyBytes = 0;
+  for (const chunk of wanted) {
+    buffer.set(plain.subarray(offsetOf(chunk), offsetOf(chunk + 1)), HEAD_BYTES + bodyBytes);
+    bodyBytes += bytesOf(layout, chunk);
   }
+  return recordIn(buffer, PLAIN, { chunkCount: wanted.length, bodyBytes, plainBytes: bodyBytes });
 }
 
 /** Returns the number of bytes that it has read. Data that another program has written into the file never counts. */
