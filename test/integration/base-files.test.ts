@@ -116,6 +116,8 @@ describeWithOpenStack('a base file', () => {
     for (const id of ids) await mkdir(join(instances, id, 'made'), { recursive: true });
     const disks = await Promise.all(ids.map((instance) => novaOn().spawnDisk({ instance, image: images[name].id })));
     expect([await count('whole'), await reads()]).toEqual([before + 1, readsBefore]);
+    const listed = (await node.client.call(listImages, {})).find(({ image }) => image === images[name].id);
+    expect(listed?.perDay, 'it counts as a request').toBeGreaterThan(0);
     await expectBase(name);
     for (const disk of disks) await runToEnd(['qemu-img', 'compare', disk, images[name].path], { signal });
   });
