@@ -4,7 +4,7 @@ set -uo pipefail
 umask 022
 . "$(dirname "${BASH_SOURCE[0]}")/lib/all.sh"
 
-SHORT=(lifecycle rebuild-poisons-cache shelve-kill-node)
+SHORT=(lifecycle rebuild-poisons-cache shelve-kill-node whole-base-file lazy-boot-kill-all)
 BUILD_LIMIT_SECONDS=2400
 SCENARIO_LIMIT_SECONDS=1200
 
@@ -15,7 +15,8 @@ Usage: npm run test:cloud -- [OPTION...] [SCENARIO...]
 Builds an OpenStack cloud from Debian's packages, installs the Quarry of this checkout, runs scenarios, and stops the
 cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be a pattern: 'unshelve-*'.
 
-  --short     run the scenarios of CI: ${SHORT[*]}
+  --short     run the scenarios of CI:
+              ${SHORT[*]}
   --timings   compare the time of an unshelve without Quarry and with prepared disks (flavor of 20 GiB)
   --boot-timings[=PART,...]
               measure new instances of a Debian image, with and without base files. Parts: $ALL_BOOT_PARTS

@@ -24,6 +24,14 @@ check_base() {
   on "$1" cmp "$(base_of "$2")" "/shared/$3"
 }
 
+# fetch_base HOST IMAGE [FLAVOR]: creates an instance and deletes it. "cache_image" would get the ordinary download.
+fetch_base() {
+  local id
+  id=$(begin_create "$2" "$1" "${3:-small}")
+  settle "$id" ACTIVE
+  delete_server "$id"
+}
+
 # Removes all images from Nova's cache and from Quarry's store. The host must have no instances.
 empty_caches() {
   stop_node "$1"

@@ -115,12 +115,13 @@ confirm_resize() {
   wait_until $ACTION_SECONDS has_status "$1" ACTIVE
 }
 
+delete_server() { api DELETE "$NOVA/servers/$1"; wait_until $ACTION_SECONDS is_gone "$1"; }
+
 # Deletes all instances, and all images except "tiny".
 delete_everything() {
   local id host WHO=admin
   for id in $(api GET "$NOVA/servers?all_tenants=1" | jq -r '.servers[].id'); do
-    api DELETE "$NOVA/servers/$id"
-    wait_until $ACTION_SECONDS is_gone "$id"
+    delete_server "$id"
   done
   for id in $(api GET "$GLANCE/images?limit=500" | jq -r '.images[] | select(.name != "tiny") | .id'); do
     api DELETE "$GLANCE/images/$id" || true # Nova may have deleted a snapshot with its instance.

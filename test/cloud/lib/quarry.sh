@@ -53,9 +53,7 @@ configure_node() {
   echo "$settings" > "$file"
   on "$1" systemctl restart quarry-node
   [ -n "$settings" ] || on "$1" systemctl disable -q --now quarry-placer.socket quarry-placer.service
-  if [ "$2" != lazy ] && on "$1" systemctl is-active -q quarry-files; then
-    on "$1" systemctl disable -q --now quarry-files
-  fi
+  [ "$2" = lazy ] || on "$1" systemctl disable -q quarry-files
 }
 
 is_connected() { on "$1" quarry status 2>&1 | tr '\n' ' ' | grep -q 'with 2 other hosts'; }

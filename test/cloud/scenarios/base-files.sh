@@ -20,7 +20,7 @@ image_for_slow_hosts() {
   tiny=$(seeded_image tiny.qcow2)
   image=$(padded_image tiny)
   for host in "$@"; do
-    cache_image "$host" "$tiny"
+    fetch_base "$host" "$tiny"
     check_base "$host" "$tiny" tiny.raw
     slow_link "$host" $TRICKLE
   done >&2

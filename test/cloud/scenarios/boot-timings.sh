@@ -36,7 +36,6 @@ vm_state() { sql "select vm_state from nova.instances where uuid = '$1'"; }
 has_left_build() { [[ $(vm_state "$1") =~ active|error ]]; }
 has_printed() { on "$2" grep -aqs "$3" "$INSTANCES/$1/console.log"; }
 wait_for_console() { POLL_SECONDS=0.25 wait_until $ACTION_SECONDS has_printed "$@"; }
-delete_server() { api DELETE "$NOVA/servers/$1"; wait_until $ACTION_SECONDS is_gone "$1"; }
 
 # timed_create IMAGE HOST: sets server, started and active_ms.
 timed_create() {
@@ -153,7 +152,8 @@ login_rows() {
 read_rows() {
   local times reader
   slow_link c2 $LAZY_LINK
-  if ! is_lazy c2 "$debian"; then empty_caches c2; cache_image c2 "$debian"; fi
+  empty_caches c2
+  fetch_base c2 "$debian" debian
   exec {reader}< <(on c2 /shared/inside/read-latency.py "$(base_of "$debian")")
   read -r -u "$reader"
   fast_link c2
