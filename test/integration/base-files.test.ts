@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { runToEnd, startProcess } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import { listImages, pinImage, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { createPlacerClient } from '../../packages/daemon/src/features/unshelve/placer-client.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
@@ -26,7 +26,18 @@ import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 const { signal } = new AbortController();
-const NAMES = ['compressed', 'raw', 'plugin', 'kernel', 'rescue', 'signed', 'unserved', 'lazy', 'late'] as const;
+const NAMES = [
+  'compressed',
+  'raw',
+  'plugin',
+  'kernel',
+  'rescue',
+  'signed',
+  'here',
+  'unserved',
+  'lazy',
+  'late',
+] as const;
 type Name = (typeof NAMES)[number];
 
 describeWithOpenStack('a base file', () => {
@@ -150,6 +161,15 @@ describeWithOpenStack('a base file', () => {
     await expect(novaOn().spawnDisk(kernel)).rejects.toThrow();
     expect(existsSync(baseOf('rescue'))).toBe(false);
     await runToEnd(['cmp', await novaOn().spawnDisk(kernel), images.rescue.path], { signal });
+  });
+
+  test('is made by Nova if the image is pinned here without its guest view', async () => {
+    const before = await count('whole');
+    await novaOn().download(images.here.id, at('here'));
+    await node.client.call(pinImage, { image: images.here.id });
+    await spawn('here');
+    await expectBase('here');
+    expect(await count('whole')).toBe(before);
   });
 
   test('is whole if no service serves lazy files', async () => {

@@ -156,6 +156,7 @@ export async function openImages(
     stayWithinBudget,
     rawFiles: createRawFiles(deps),
     images,
+    held,
     labels,
     viewMaker,
     demand,

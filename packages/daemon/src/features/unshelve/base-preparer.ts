@@ -1,15 +1,19 @@
 import { rm } from 'node:fs/promises';
 import { basename, resolve } from 'node:path';
-import type { BytesBySource, ImageRef } from '@quarry/content';
+import type { BytesBySource, ImageRef, Manifest, PackStore } from '@quarry/content';
 import { findGuestView } from '@quarry/download';
 import type { FoundManifest, ManifestDeps } from '@quarry/download';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
+import { isAllPresent } from '@quarry/image';
 import { messageOf, setRecent } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { within } from '../../common/waiting.ts';
 import type { FetchLog } from '../../fetch-records/fetch-recorder.ts';
 import type { ImageLabels } from '../../images/image-names.ts';
+import type { HeldForPeers } from '../../images/held-for-peers.ts';
+import { findLocalManifest } from '../../images/list-images.ts';
 import type { RawFiles } from '../../images/raw-files.ts';
+import { isPinned } from '../../images/store-budget.ts';
 import type { LazyFiles } from '../../lazy/lazy-port.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import { downloadOf, findBaseObstacle } from './decide.ts';
@@ -21,6 +25,8 @@ import { levelOf, PLAN_MS, runPreparation } from './run-preparation.ts';
 import type { RunOptions } from './run-preparation.ts';
 
 export interface BasePreparerDeps extends ManifestDeps {
+  readonly store: Pick<PackStore, 'present' | 'pins'>;
+  readonly held: Pick<HeldForPeers, 'state'>;
   readonly placer: Pick<BasePlacer, 'lookAtBase' | 'placeBase'>;
   readonly rawFiles: Pick<RawFiles, 'complete'>;
   readonly lazyFiles: Pick<LazyFiles, 'open' | 'release'>;
@@ -124,6 +130,8 @@ export function createBasePreparer(deps: BasePreparerDeps, settings: BaseSetting
       if (failures.has(ref)) throw new Error('an earlier attempt has failed');
       const view = await findGuestView(deps, image, { searchMs: 0, ...waiting });
       if (!view) throw new Error('no trusted seeder has made its guest view');
+      if (await isBroughtWithoutView(deps, ref, view.manifest))
+        throw new Error('the image is prefetched or pinned here, and its guest view is not');
       return { image, run: (options) => run({ image, request, view, lazyObstacle: outlook.lazyObstacle }, options) };
     } catch (error) {
       return decline(image, error);
@@ -140,6 +148,15 @@ export function createBasePreparer(deps: BasePreparerDeps, settings: BaseSetting
       return planned;
     },
   };
+}
+
+/** An operator brings an image to a host so that its first boot needs no network. */
+async function isBroughtWithoutView(deps: BasePreparerDeps, ref: ImageRef, view: Manifest): Promise<boolean> {
+  const { store, catalog, held } = deps;
+  const isHere = (manifest: Manifest): boolean => isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes });
+  const manifest = await findLocalManifest(catalog, ref);
+  if (!manifest || !isHere(manifest) || isHere(view)) return false;
+  return held.state(manifest.id) !== undefined || isPinned(await store.pins(), ref);
 }
 
 /** Places a lazy file if that is wanted and possible, else a whole one. */

@@ -1,5 +1,6 @@
 // The placer's part for base files, with real files and a real lock.
 import { spawn } from 'node:child_process';
+import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import * as fs from 'node:fs/promises';
 import { basename, join } from 'node:path';
@@ -104,6 +105,25 @@ describeWith(['qemu-utils'], 'a base file', () => {
     for (const name of [linked, 'ef'.repeat(32), '../a.taken'])
       await expect(place({ name, isLazy: true }), name).rejects.toThrow();
     expect(await namesInBase()).toEqual([]);
+    expect((await fs.lstat(join(own, 'tree'))).isDirectory()).toBe(true);
+  });
+
+  test('is read-only while it has the name of the download, which Nova would empty', async () => {
+    await lock();
+    await place();
+    expect((await fs.stat(part)).mode & 0o777).toBe(0o444);
+    await fs.rename(part, base);
+    await placer.lookAtBase(download);
+    expect((await fs.stat(base)).mode & 0o777).toBe(0o644);
+  });
+
+  test.for(['kernel', 'disk'])('is not planned for a ramdisk, which follows the kernel: after %s', async (name) => {
+    const directory = join(host.nova.instancesPath, randomUUID());
+    await Promise.all([lock(), fs.mkdir(directory)]);
+    await fs.writeFile(join(directory, 'kernel'), 'a kernel');
+    await fs.writeFile(join(directory, 'disk.info'), JSON.stringify({ [join(directory, name)]: 'raw' }));
+    const { obstacle } = await placer.lookAtBase(download);
+    expect(obstacle).toBe(name === 'kernel' ? 'Nova may use it as a kernel or a ramdisk' : undefined);
   });
 
   test('replaces its link only after Nova has renamed that, and replaces nothing else', async () => {

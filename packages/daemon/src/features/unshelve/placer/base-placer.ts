@@ -1,4 +1,4 @@
-import { lstat, open, readdir, readlink, realpath, rename, rm, symlink } from 'node:fs/promises';
+import { lstat, open, readdir, readlink, realpath, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { messageOf, syncDirectory } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
@@ -6,7 +6,7 @@ import { within } from '../../../common/waiting.ts';
 import { isLazyName } from '../../../lazy/lazy-protocol.ts';
 import { checkRaw, checkReadable } from './check-raw.ts';
 import { claimDownload, OTHER_DOWNLOAD, removeClaim } from './download-claim.ts';
-import { baseFilesOf, exists, FILE_MODE, ignoreMissing, instanceFilesOf } from './instance-files.ts';
+import { baseFilesOf, diskFormatOf, exists, FILE_MODE, ignoreMissing, instanceFilesOf } from './instance-files.ts';
 import { findInstancesOn, lazyTargetOf, listBaseFiles, listInstances, ownDirectoryIn } from './instance-files.ts';
 import type { BaseFiles } from './instance-files.ts';
 import { findBaseProblems, findLazyProblems } from './nova-config.ts';
@@ -66,7 +66,7 @@ export function openBasePlacer(
       if (placement.waitsForNova) await claim.opened({ signal }, () => refuseKernel(files));
       await placed.mark(files, { request: placement.request, holder }, () => rename(files.unfinished, files.part));
     } finally {
-      await rm(files.unfinished, { force: true, recursive: true });
+      await rm(files.unfinished, { force: true });
       placed.watch(files);
     }
     await syncDirectory(baseDirectory);
@@ -108,7 +108,7 @@ export function openBasePlacer(
           // If Nova deletes the link after this test, it gets the same base file back and deletes that later.
           if (await isLink(files.base)) await rename(files.unfinished, files.base);
         } finally {
-          await rm(files.unfinished, { force: true, recursive: true });
+          await rm(files.unfinished, { force: true });
         }
         await syncDirectory(baseDirectory);
       });
@@ -136,11 +136,13 @@ type NamedFile = Pick<BasePlacement, 'name' | 'rawBytes'>;
 /** Moves a complete file to the unfinished name. It is examined there, where the daemon cannot exchange it. */
 async function takeFile({ baseDirectory }: NovaConfig, file: NamedFile, { unfinished }: BaseFiles): Promise<void> {
   if (!/^[.]?\w[\w.-]*$/.test(file.name)) throw badName(file.name);
+  // A directory cannot replace a file. So the placer never has to delete a tree in which the daemon can plant links.
+  await writeFile(unfinished, '', { flag: 'wx' });
   await rename(join(ownDirectoryIn(baseDirectory), file.name), unfinished);
   await checkFile(unfinished, file);
   await using opened = await open(unfinished, 'r');
-  // Nova opens its download for writing. Other users than the owner must fail at that.
-  if (((await opened.stat()).mode & 0o7777) !== FILE_MODE) throw refused(`${file.name} has the wrong mode`);
+  // Nova opens its download for writing. Other users than the owner must fail at that. For the owner, see `mark`.
+  if ((((await opened.stat()).mode & 0o7777) | 0o200) !== FILE_MODE) throw refused(`${file.name} has the wrong mode`);
   await opened.sync();
 }
 
@@ -173,7 +175,7 @@ function badName(name: string): PlacerError {
 
 /**
  * Nova holds the same lock for a kernel or a ramdisk, which it keeps as they are. It fetches them first, so the
- * directory of that instance has no other file yet.
+ * directory of that instance has no other file yet, and `disk.info` does not name a root disk.
  */
 async function mayFetchKernel(nova: NovaConfig, clock: Clock): Promise<boolean> {
   if (!(await hasEmptyInstance(nova, clock))) return false;
@@ -183,9 +185,10 @@ async function mayFetchKernel(nova: NovaConfig, clock: Clock): Promise<boolean> 
 
 async function hasEmptyInstance(nova: NovaConfig, clock: Clock): Promise<boolean> {
   const looking = (await listInstances(nova)).map(async (instance) => {
-    const { directory } = instanceFilesOf(nova, instance);
-    const names = await readdir(directory);
-    return names.every((name) => name === 'kernel') && (await lstat(directory)).mtimeMs > clock.wallMs() - KERNEL_MS;
+    const files = instanceFilesOf(nova, instance);
+    if ((await readdir(files.directory)).some((name) => name !== 'kernel' && name !== 'disk.info')) return false;
+    const isFresh = (await lstat(files.directory)).mtimeMs > clock.wallMs() - KERNEL_MS;
+    return isFresh && (await diskFormatOf(files)) === undefined;
   });
   return (await Promise.all(looking.map((found) => found.catch(() => false)))).includes(true);
 }

@@ -2,12 +2,15 @@
  * Base files that are in place of Nova's download (`HASH.part`), until Nova renames or deletes them. If Nova is killed
  * before that, the file must go: the next download would open it for writing, and it is the file of Quarry's store.
  *
+ * The placer may be away then, so the file is also read-only until Nova has renamed it.
+ *
  * A mark beside the file survives the placer. It names the process that held Nova's lock, and the request of Nova.
  */
-import { lstat, readFile, rm, writeFile } from 'node:fs/promises';
+import { chmod, lstat, readFile, rm, writeFile } from 'node:fs/promises';
+import process from 'node:process';
 import type { Clock, Logger } from '@quarry/runtime';
 import { createRecentFailures } from '../recent-failures.ts';
-import { exists, ignoreMissing } from './instance-files.ts';
+import { exists, FILE_MODE, ignoreMissing } from './instance-files.ts';
 import type { BaseFiles } from './instance-files.ts';
 import type { NovaConfig } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
@@ -20,6 +23,7 @@ interface Mark {
 }
 
 const CHECK_MS = 50;
+const READ_ONLY = 0o444;
 
 export function createPlacedBases(
   nova: NovaConfig,
@@ -41,6 +45,7 @@ export function createPlacedBases(
       const isPlaced = async (): Promise<boolean> => inode !== undefined && inode === (await inodeOf(files.part));
       if (holder === (await findLockHolder(nova, files.base)) && (await isPlaced())) return request;
       if (await isPlaced()) await rm(files.part, { force: true });
+      else if (inode !== undefined && inode === (await inodeOf(files.base))) await setMode(files.base, FILE_MODE);
       if (!(await exists(files.base))) {
         rejected.add(files.base);
         logger.warn('Nova has not accepted a base file', { path: files.base });
@@ -60,6 +65,7 @@ export function createPlacedBases(
       inTurn(async () => {
         const text = JSON.stringify({ ...mark, inode: await inodeOf(files.unfinished) });
         await writeFile(files.mark, text, { flush: true });
+        await setMode(files.unfinished, READ_ONLY);
         await put();
       }),
     /** Deletes the mark when Nova has accepted the file, and also the file if Nova has ended before. */
@@ -78,6 +84,12 @@ export function createPlacedBases(
       await Promise.all(watching);
     },
   };
+}
+
+/** Leaves a lazy file and the file of another user as they are: Nova cannot write to those. */
+async function setMode(path: string, mode: number): Promise<void> {
+  const found = await lstat(path).catch(ignoreMissing);
+  if (found?.isFile() && found.uid === process.geteuid?.()) await chmod(path, mode).catch(ignoreMissing);
 }
 
 async function inodeOf(path: string): Promise<string | undefined> {
