@@ -1,4 +1,4 @@
-import { constants, createZstdDecompress, zstdCompressSync } from 'node:zlib';
+import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib';
 import type { Clock } from '@quarry/runtime';
 import { ContentError, limits } from './limits.ts';
 
@@ -25,11 +25,10 @@ export function encodePiece(plain: Uint8Array): Uint8Array | undefined {
 }
 
 /**
- * Decodes a frame that must contain exactly `plainBytes`, and never decodes more. If `into` is given, it must be longer
- * than that, and the result is a part of it. The page faults of a new buffer take half as long as the decoding.
+ * Decodes a frame that must contain exactly `plainBytes`, and never decodes more.
  * @throws ContentError CONTENT_MALFORMED
  */
-export function decodePiece(frame: Uint8Array, plainBytes: number, into?: Buffer): Uint8Array {
+export function decodePiece(frame: Uint8Array, plainBytes: number): Uint8Array {
   const details = { frameBytes: frame.length, plainBytes };
   if (frame.length >= plainBytes) {
     throw new ContentError(
@@ -40,21 +39,13 @@ export function decodePiece(frame: Uint8Array, plainBytes: number, into?: Buffer
       },
     );
   }
-  const { plain, frameBytes } = decodeFirstFrame(frame, plainBytes, into);
+  const { plain, frameBytes } = decodeFirstFrame(frame, plainBytes);
   if (frameBytes === frame.length) return plain;
   throw new ContentError(
     'CONTENT_MALFORMED',
     `a compressed piece has ${frame.length - frameBytes} unexpected bytes at its end`,
     { details },
   );
-}
-
-/** Undocumented members of Node's decoder. `zstdDecompressSync` does the same, but takes no output buffer. */
-interface SyncDecoder {
-  _outBuffer: Buffer;
-  _chunkSize: number;
-  _processChunk(bytes: Uint8Array, flush: number): Buffer;
-  readonly bytesWritten: number;
 }
 
 /**
@@ -64,7 +55,6 @@ interface SyncDecoder {
 export function decodeFirstFrame(
   bytes: Uint8Array,
   plainBytes: number,
-  into?: Buffer,
 ): { readonly plain: Uint8Array; readonly frameBytes: number } {
   const details = { bytes: bytes.length, plainBytes };
   if (plainBytes > limits.maxPieceBytes)
@@ -72,16 +62,14 @@ export function decodeFirstFrame(
   let plain: Uint8Array;
   let frameBytes: number;
   try {
-    // One byte more, because Node allocates another buffer as soon as this one is full.
-    const output = into?.subarray(0, plainBytes + 1) ?? Buffer.allocUnsafe(plainBytes + 1);
-    const decoder = createZstdDecompress({
+    const answer = zstdDecompressSync(bytes, {
       maxOutputLength: plainBytes,
-      chunkSize: constants.Z_MIN_CHUNK,
+      chunkSize: plainBytes + 1, // one buffer: Node allocates another one as soon as it is full
       params: { [constants.ZSTD_d_windowLogMax]: WINDOW_LOG_MAX },
-    }) as unknown as SyncDecoder;
-    [decoder._outBuffer, decoder._chunkSize] = [output, output.length];
-    plain = decoder._processChunk(bytes, constants.ZSTD_e_end);
-    frameBytes = decoder.bytesWritten;
+      info: true,
+    }) as unknown as { readonly buffer: Uint8Array; readonly engine: { readonly bytesWritten: number } };
+    plain = answer.buffer;
+    frameBytes = answer.engine.bytesWritten;
   } catch (cause) {
     throw new ContentError('CONTENT_MALFORMED', `cannot decompress a piece of ${plainBytes} bytes`, {
       details,

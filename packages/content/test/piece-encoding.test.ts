@@ -22,21 +22,6 @@ describe('the encoding of a piece', () => {
     expect(decodePiece(frame, text.length)).toEqual(Buffer.from(text));
   });
 
-  test.each([100, 65_536, 300_001, text.length])(
-    'decodes %i bytes into a given buffer, and not behind them',
-    (bytes) => {
-      const into = Buffer.alloc(2 * text.length, 7);
-      const original = Buffer.alloc(bytes, 'some text');
-      const frame = frameOf(original);
-      expect(() => decodePiece(frame.subarray(0, -1), bytes, into)).toThrow(ContentError);
-      const plain = decodePiece(frame, bytes, into);
-      expect(plain.buffer === into.buffer && original.equals(plain)).toBe(true);
-      expect(() => decodePiece(frame.subarray(0, -1), bytes, into)).toThrow(ContentError); // the old bytes do not count
-      expect(() => decodePiece(frameOf(Buffer.alloc(bytes + 1000)), bytes, into)).toThrow(ContentError);
-      expect(into.subarray(bytes + 1).equals(Buffer.alloc(into.length - bytes - 1, 7))).toBe(true);
-    },
-  );
-
   test('is not used for what does not get smaller', () => {
     expect(encodePiece(noise)).toBeUndefined();
     expect(encodePiece(noise.subarray(0, 100))).toBeUndefined();

@@ -1,5 +1,6 @@
 import { fstatSync, readSync } from 'node:fs';
 import type { ChunkFile } from '@quarry/content';
+import { freeBytes } from '@quarry/content/chunk-bytes';
 import { fileState } from '@quarry/runtime';
 import { ABSENT, BLOCK_BYTES, FRAME, HEAD_BYTES, headOf, PLAIN } from '../records.ts';
 import { bytesOf, continuesWith, matchesDigest, pieceOf } from '../segment-layout.ts';
@@ -79,15 +80,19 @@ function readFramed(
   const plain = tryDecode(buffer.subarray(HEAD_BYTES, HEAD_BYTES + frameBytes), plainBytes);
   if (!plain) return damagedRecord(buffer, wanted.length);
   const offsetOf = (chunk: number): number => bytesOf(layout, first, chunk - first);
-  if (isChecked && !wanted.every((chunk) => matchesDigest(layout, chunk, plain, offsetOf(chunk))))
-    return damagedRecord(buffer, wanted.length);
-  if (isWhole) return asFrame();
-  let bodyBytes = 0;
-  for (const chunk of wanted) {
-    buffer.set(plain.subarray(offsetOf(chunk), offsetOf(chunk + 1)), HEAD_BYTES + bodyBytes);
-    bodyBytes += bytesOf(layout, chunk);
+  try {
+    if (isChecked && !wanted.every((chunk) => matchesDigest(layout, chunk, plain, offsetOf(chunk))))
+      return damagedRecord(buffer, wanted.length);
+    if (isWhole) return asFrame();
+    let bodyBytes = 0;
+    for (const chunk of wanted) {
+      buffer.set(plain.subarray(offsetOf(chunk), offsetOf(chunk + 1)), HEAD_BYTES + bodyBytes);
+      bodyBytes += bytesOf(layout, chunk);
+    }
+    return recordIn(buffer, PLAIN, { chunkCount: wanted.length, bodyBytes, plainBytes: bodyBytes });
+  } finally {
+    freeBytes(plain);
   }
-  return recordIn(buffer, PLAIN, { chunkCount: wanted.length, bodyBytes, plainBytes: bodyBytes });
 }
 
 /** Returns the number of bytes that it has read. Data that another program has written into the file never counts. */

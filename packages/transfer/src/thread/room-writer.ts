@@ -1,10 +1,10 @@
 import { writeSync } from 'node:fs';
 import type { ChunkRoom } from '@quarry/content';
-import { digestOf, FRAME_PENDING } from '@quarry/content/chunk-bytes';
+import { digestOf, FRAME_PENDING, freeBytes } from '@quarry/content/chunk-bytes';
 import { decodePiece } from '@quarry/content/piece-encoding';
 import type { Clock } from '@quarry/runtime';
 import { increase, PLAIN_BYTES, VERIFY_MS, WRITE_MS } from '../counters.ts';
-import { BLOCK_BYTES, MAX_BODY_BYTES } from '../records.ts';
+import { BLOCK_BYTES } from '../records.ts';
 import { bytesOf, matchesDigest, pieceOf } from '../segment-layout.ts';
 import type { ReceiveJob } from '../thread-protocol.ts';
 
@@ -72,28 +72,29 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
     const plain = tryDecode(frame, bytesOf(layout, first, count));
     increase(counters, VERIFY_MS, clock.now() - startMs);
     if (!plain) return false;
-    if (!chunks.every((chunk) => verify(chunk, plain, bytesOf(layout, first, chunk - first)))) return false;
-    if (Atomics.compareExchange(room.frameBytes, piece, 0, FRAME_PENDING) !== 0) {
-      write(chunks, plain, 0);
+    try {
+      if (!chunks.every((chunk) => verify(chunk, plain, bytesOf(layout, first, chunk - first)))) return false;
+      if (Atomics.compareExchange(room.frameBytes, piece, 0, FRAME_PENDING) !== 0) {
+        write(chunks, plain, 0);
+        return true;
+      }
+      writeAt(frame, 0, frame.length, room.positions[first] ?? 0);
+      Atomics.store(room.frameChecks, piece, Buffer.from(digestOf(frame)).readUInt32LE());
+      Atomics.store(room.frameBytes, piece, frame.length);
+      report(chunks);
+      Atomics.notify(room.frameBytes, piece);
       return true;
+    } finally {
+      freeBytes(plain);
     }
-    writeAt(frame, 0, frame.length, room.positions[first] ?? 0);
-    Atomics.store(room.frameChecks, piece, Buffer.from(digestOf(frame)).readUInt32LE());
-    Atomics.store(room.frameBytes, piece, frame.length);
-    report(chunks);
-    Atomics.notify(room.frameBytes, piece);
-    return true;
   };
   return { verify, write, writeFrame };
 }
 
-/** The system allocates only the pages that are written. */
-const decoded = Buffer.allocUnsafeSlow(MAX_BODY_BYTES + 1);
-
-/** Returns undefined unless the frame contains exactly `plainBytes`. The next call overwrites the result. */
+/** Returns undefined unless the frame contains exactly `plainBytes`. */
 export function tryDecode(frame: Uint8Array, plainBytes: number): Uint8Array | undefined {
   try {
-    return decodePiece(frame, plainBytes, decoded);
+    return decodePiece(frame, plainBytes);
   } catch {
     return undefined;
   }
