@@ -106,7 +106,7 @@ export function addDrain(cli: Cli): void {
 
 function drainText({ isSafe, underWay, untaken, orphanPacks, lazyFiles = [] }: DrainView): string {
   if (isSafe) return 'Drained: seeders have everything that this host has.';
-  if (lazyFiles.length > 0) return ['Waiting for lazy files:', ...lazyFileLines(printableData(lazyFiles))].join('\n');
+  if (lazyFiles.length > 0) return `Waiting for lazy files: ${lazyFileLines(printableData(lazyFiles)).join('; ')}`;
   return [
     `Only this host has parts of ${underWay + untaken} images. Seeders are copying ${underWay} of them.`,
     ...(orphanPacks === 0 ? [] : [`${orphanPacks} packs belong to no known image and are not copied.`]),
