@@ -16,6 +16,8 @@ import { until } from './support/until.ts';
 describeIf(missingForFuse, 'quarry mount', () => {
   const random = createSeededRandom(7);
   const disk = Buffer.concat([random.bytes(3 * 2 ** 20), Buffer.alloc(9 * 2 ** 20), random.bytes(2 ** 20 + 512)]);
+  /** Has no partition table, and its size is no multiple of a sector. */
+  const iso = Buffer.concat([Buffer.alloc(32_768), Buffer.from('\x01CD001'), disk]);
   let cluster: Cluster;
   let host: FuseHost;
   let node: Member;
@@ -31,6 +33,7 @@ describeIf(missingForFuse, 'quarry mount', () => {
     [cluster, host] = await Promise.all([createCluster(), createFuseHost()]);
     const [raw, images] = [join(cluster.root, 'disk.raw'), join(cluster.root, 'images')];
     await Promise.all([writeFile(raw, disk), mkdir(images)]);
+    await writeFile(join(images, 'cd.iso'), iso);
     execFileSync('qemu-img', ['convert', '-c', '-f', 'raw', '-O', 'qcow2', raw, join(images, 'disk.qcow2')]);
     const seeder = await cluster.startSeeder([images]);
     startNode = () => cluster.startNode('node', ['--bootstrap', seeder.address, '--trust', seeder.id]);
@@ -69,6 +72,13 @@ describeIf(missingForFuse, 'quarry mount', () => {
     expect(await once(command, 'exit')).toEqual([0, null]);
     expect(existsSync(host.path(path))).toBe(false);
     await until(async () => (await keptFiles()).length === 0);
+  });
+
+  test('shows an ISO, which has no guest view', async () => {
+    const other = join(cluster.root, 'cd.iso');
+    const service = await host.startService('mount', 'cd.iso', other, '--data', node.directory);
+    expect((await readFile(host.path(other))).equals(iso)).toBe(true);
+    await service.stop();
   });
 
   test('reads only what the user of the daemon may read', async () => {

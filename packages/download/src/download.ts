@@ -199,3 +199,16 @@ export async function findGuestViewOf(
   const key = (image && imageKeyOf(image)) ?? (found && viewedImageKey(found.record));
   return key && (await findGuestView(deps, { ...key, domain: image?.domain }, options));
 }
+
+/** Finds an image whose chunks can be used one by one, because a trusted publisher has signed its manifest. */
+export async function findTrustedImage(
+  deps: FindImageDeps & ManifestDeps,
+  ref: ImageRef,
+  { signal }: Waiting,
+): Promise<(FoundManifest & Pick<OriginImage, 'format'>) | undefined> {
+  const { found, described } = await findImage({ ...deps, trust: withOwnTrust(deps, ref) }, ref, {
+    signal,
+    searchMs: 0,
+  });
+  return found && !found.mustMatch ? { ...found, format: described?.format } : undefined;
+}

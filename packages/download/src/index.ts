@@ -9,7 +9,14 @@
  */
 export { openChunkedImage, openDescriptors } from './chunked-image.ts';
 export { limitedBytes, limitedOrigin, type LimitedOrigin } from './direct/limited-origin.ts';
-export { createDownload, findGuestView, findGuestViewOf, findManifest, findPublicView } from './download.ts';
+export {
+  createDownload,
+  findGuestView,
+  findGuestViewOf,
+  findManifest,
+  findPublicView,
+  findTrustedImage,
+} from './download.ts';
 export type { DownloadDeps, ManifestDeps } from './download.ts';
 export { fetchImage, type FetchImageDeps } from './fetch-image.ts';
 export { createClusterImages } from './images/cluster-images.ts';

@@ -83,7 +83,7 @@ export function addDrain(cli: Cli): void {
     if (!(await confirm(session, flags, () => send(api.previewDrain, { node }), question))) return;
     let view = await send(api.drain, { node });
     while (wait && !view.isSafe && (view.underWay > 0 || view.lazyFiles?.length)) {
-      terminal.note(drainText(view));
+      terminal.note(...drainText(view).split('\n'));
       await clock.sleep(ROUND_MS, { signal });
       view = await send(api.continueDrain, { node });
     }

@@ -2,7 +2,7 @@ import type { ImageRecord, Manifest } from '@quarry/content';
 import type { Abortable, Waiting } from '@quarry/runtime';
 import type { LazyFileView } from '../common/call-types.ts';
 
-/** A guest view that a trusted seeder has signed. */
+/** A guest view that a trusted seeder has signed. For `quarry mount` it can also be a raw image itself. */
 export interface GuestView {
   readonly record: ImageRecord;
   readonly manifest: Manifest;
@@ -14,6 +14,12 @@ export interface LazyOwner {
   readonly directory: string;
   /** Identifies the owner within the directory, for example by the id of an image. */
   readonly label: string;
+}
+
+interface OpenOptions extends LazyOwner, Waiting {
+  readonly timeoutMs: number;
+  /** Called instead of a refusal if no seeder keeps the chunks. A deletion of the image can then take them away. */
+  readonly onUnkept?: () => void;
 }
 
 export interface CompleteFile extends LazyOwner {
@@ -45,7 +51,7 @@ export interface LazyFiles {
    * @throws DaemonError DAEMON_DRAINING, DAEMON_NO_ROOM, DAEMON_NO_PEERS, DAEMON_FILE_UNUSABLE; the errors
    * of `RawFiles.begin`
    */
-  open(view: GuestView, options: LazyOwner & Waiting & { readonly timeoutMs: number }): Promise<{ name: string }>;
+  open(view: GuestView, options: OpenOptions): Promise<{ name: string }>;
   /** Registers the keeper of a directory. Without one, an owner remains until `release`. */
   onComplete(directory: string, keeper: LinkKeeper): void;
   release(name: string, owner: LazyOwner): Promise<void>;

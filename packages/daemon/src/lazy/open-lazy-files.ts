@@ -93,7 +93,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
 
   return {
     start: () => files.forEach((file) => file.wake()),
-    async open(view, { directory, label, timeoutMs, signal }) {
+    async open(view, { directory, label, timeoutMs, signal, onUnkept }) {
       const name = view.manifest.id;
       const id = lazyId(name, directory);
       const waiting = { signal: signal ? AbortSignal.any([signal, lifecycle.signal]) : lifecycle.signal };
@@ -106,7 +106,9 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
         try {
           if (!known) await checkRoom(deps, directory, incomplete());
           await listen();
-          if (!(await file.add(label, timeoutMs, waiting)) && !known) checkIsHere(deps, view);
+          const isKept = await file.add(label, timeoutMs, waiting);
+          if (!isKept && onUnkept) onUnkept();
+          else if (!isKept && !known) checkIsHere(deps, view);
         } catch (error) {
           if (!isKnown) await drop(file, label).catch(() => {}); // the first error says more
           throw error;

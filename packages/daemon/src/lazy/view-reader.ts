@@ -72,6 +72,7 @@ export function createViewReader(deps: ViewReaderDeps, manifest: Manifest, closi
           (isPresent(one) ? await readStored(one) : undefined) ??
           (await unlessAborted(fetcher.fetch(descriptor, chunk, attempt), { signal }));
         if (bytes) return onBytes(bytes, offset);
+        closing.signal.throwIfAborted(); // the server then turns to the complete file
         await clock.sleep(RETRY_MS, { signal });
       }
     };

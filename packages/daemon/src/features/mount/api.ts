@@ -7,6 +7,8 @@ export interface MountedFile {
   readonly directory: string;
   readonly socket: string;
   readonly bytes: number;
+  /** Whether the file can become complete even if its image is deleted. */
+  readonly isKept: boolean;
 }
 
 /** Opens the guest view of an image as a lazy file. Releases the file that was opened for `path` before. */

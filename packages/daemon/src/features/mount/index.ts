@@ -22,6 +22,7 @@ export const mount: Feature = {
 
 const MOUNT_HELP = `
 QEMU writes to an overlay: qemu-img create -f qcow2 -F raw -b /srv/base.raw vm.qcow2
+All users who can enter the directory of the path can read the disk. chmod has no effect.
 In a service like that of the second example, guests only pause when this command restarts.`;
 const MOUNT_EXAMPLES = [
   'quarry mount debian-12 /srv/base.raw',

@@ -2,10 +2,13 @@
 import { readFile, rm } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { digestHex, digestOf, imageRef } from '@quarry/content';
-import { findGuestViewOf } from '@quarry/download';
+import type { ImageRef } from '@quarry/content';
+import { createDownload, findGuestViewOf, findTrustedImage } from '@quarry/download';
+import type { FoundManifest } from '@quarry/download';
 import { createSemaphore, makeDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
+import { findFormats, SIGNATURE_BYTES } from '../../common/disk-formats.ts';
 import { replaceFile } from '../../common/state-file.ts';
 import { explained } from '../../images/fetch-to-file.ts';
 import { nameInOrigin } from '../../images/image-names.ts';
@@ -39,24 +42,41 @@ export function createMountedFiles(node: MountNode): MountedFiles {
         throw new DaemonError('DAEMON_BAD_REQUEST', '"timeoutMs" must be a positive number');
       const named = await node.names.find(text, { signal });
       const image = imageRef(named === text ? await nameInOrigin(node.origin, text, { signal }) : named);
-      const view = await findGuestViewOf(node, image, { signal, searchMs: SEARCH_MS }).catch((error: unknown) => {
+      const guestView = await findGuestViewOf(node, image, { signal, searchMs: SEARCH_MS }).catch((error: unknown) => {
         throw explained(error, node.peerOfKey);
       });
+      const view = guestView ?? (await findRawImage(node, image, { signal }));
       if (!view)
         throw new DaemonError(
           'DAEMON_IMAGE_NOT_FOUND',
-          `no trusted seeder offers the raw form of the image ${text}. Seed the image, or use "quarry fetch". If a seeder has refused the image, its log has the reason`,
+          `no trusted seeder has the raw form of the image ${text} yet. A seeder converts an image after it has read it, which can take minutes: try again when its log says "guest view published". If it has refused the image, its log has the reason. "quarry fetch" needs no raw form`,
+          { details: { image }, canRetry: true },
         );
       node.noteAsked(image);
       const { id: name, imageBytes: bytes } = view.manifest;
+      let isKept = true;
+      const onUnkept = (): void => void (isKept = false);
       await oneAtATime.run(async () => {
         await makeDirectory(directory, { mode: 0o700 });
         await release(path, name);
         await replaceFile(notePath(path), name);
-        await lazyFiles.open(view, { directory, label: path, timeoutMs, signal });
+        await lazyFiles.open(view, { directory, label: path, timeoutMs, signal, onUnkept });
       });
-      return { image, name, bytes, directory, socket: resolve(lazySocketPath(config.control.socket)) };
+      return { image, name, bytes, isKept, directory, socket: resolve(lazySocketPath(config.control.socket)) };
     },
     release: (path) => oneAtATime.run(() => release(path)),
   };
+}
+
+/** A raw disk or an ISO needs no conversion, so it can stand in for a missing guest view. */
+async function findRawImage(node: MountNode, ref: ImageRef, { signal }: Abortable): Promise<FoundManifest | undefined> {
+  const isRaw = (format = 'raw'): boolean => format === 'raw' || format === 'iso';
+  const found = await findTrustedImage(node, ref, { signal });
+  if (!found || !isRaw(found.format) || found.manifest.imageBytes === 0) return undefined;
+  const { imageBytes } = found.manifest;
+  const image = { ref, name: ref, imageBytes, hash: undefined, format: undefined, version: '' };
+  const range = { offset: 0, length: Math.min(imageBytes, SIGNATURE_BYTES) };
+  const { bytes } = await createDownload(node).open(image, range, { find: async () => found, signal });
+  const head = Buffer.concat(await Array.fromAsync(bytes));
+  return findFormats(head).every(isRaw) ? found : undefined;
 }

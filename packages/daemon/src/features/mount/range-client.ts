@@ -11,6 +11,8 @@ const BLOCK_BYTES = 65_536;
 const MAX_CACHED_BLOCKS = 128;
 /** For each file, so that the waiting reads of one file do not hold up the others. */
 const MAX_CONNECTIONS = 64;
+/** The daemon limits the connections of all files together, and a guest keeps its file open for months. */
+const IDLE_MS = 500;
 
 export interface RangeClient {
   /** Makes one attempt. Resolves to exactly the bytes of the range. `fileBytes` is the size of the file. */
@@ -24,7 +26,8 @@ export function createRangeClient(socketPath: string): RangeClient {
   const agents = new Map<string, Agent>();
   const blocks = new Map<string, Buffer>();
   const ask = (range: LazyRange, { signal }: Abortable): Promise<Buffer> => {
-    const agent = agents.get(range.name) ?? new http.Agent({ keepAlive: true, maxSockets: MAX_CONNECTIONS });
+    const agent =
+      agents.get(range.name) ?? new http.Agent({ keepAlive: true, maxSockets: MAX_CONNECTIONS, timeout: IDLE_MS });
     agents.set(range.name, agent);
     return new Promise((resolve, reject) => {
       const request = http.get({ socketPath, agent, signal, path: formatLazyRange(range) }, (response) => {

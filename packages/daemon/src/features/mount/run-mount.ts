@@ -74,6 +74,8 @@ async function mountAnew(session: Session, logger: Logger, request: MountRequest
       { image: file.image, path, bytes: file.bytes },
       (shown) => `${shown.path} is the raw disk of ${request.image} (${formatBytes(shown.bytes)}). Ctrl-C unmounts it.`,
     );
+    if (!file.isKept)
+      session.terminal.note('Do not delete the image while "quarry status" lists this file: no seeder keeps a copy.');
     return mount;
   } catch (error) {
     await cleanUp(session, logger, path);

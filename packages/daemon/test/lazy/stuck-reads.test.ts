@@ -1,0 +1,50 @@
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createDescriptorCache } from '@quarry/image';
+import { silentLogger, systemClock } from '@quarry/runtime';
+import { expect, test, vi } from 'vitest';
+import { createTestNode } from '../../../image/test/support/test-node.ts';
+import { createRangeClient } from '../../src/features/mount/range-client.ts';
+import { createGuestPriority } from '../../src/lazy/guest-priority.ts';
+import { serveLazyReads } from '../../src/lazy/lazy-socket.ts';
+import { createViewReader } from '../../src/lazy/view-reader.ts';
+import { CHUNK, numbers, publishView } from './sample-view.ts';
+
+const { signal } = new AbortController();
+
+test('the idle connections of busy files do not lock out the next file', async () => {
+  const root = await mkdtemp(join(tmpdir(), 'quarry-lazy-'));
+  const socket = join(root, 'lazy.sock');
+  const close = await serveLazyReads(socket, async ({ length }) => new Uint8Array(length));
+  const client = createRangeClient(socket);
+  const names = numbers(1, 5).map((file) => `${file}`.repeat(64));
+  try {
+    for (const name of names) {
+      const read = (chunk: number) => client.read({ name, offset: chunk * CHUNK, length: 1 }, 2 ** 30, { signal });
+      await Promise.all(numbers(0, 64).map((chunk) => vi.waitFor(() => read(chunk), { timeout: 60_000 })));
+    }
+  } finally {
+    for (const name of names) client.forget(name);
+    await close();
+    await rm(root, { recursive: true });
+  }
+}, 120_000);
+
+test('a read that still waits when its file is closed fails, so that its server turns to the complete file', async () => {
+  const seeder = createTestNode();
+  const { manifest } = await publishView(seeder, 'disk', [1, 2]);
+  const closing = new AbortController();
+  const deps = {
+    store: createTestNode().store,
+    descriptorOf: createDescriptorCache(seeder, manifest),
+    readChunks: async () => void closing.abort(new Error('closed')),
+    keep: async () => {},
+    onRead() {},
+    onWait() {},
+    priority: createGuestPriority(systemClock),
+    clock: systemClock,
+    logger: silentLogger,
+  };
+  await expect(createViewReader(deps, manifest, closing)({ from: 0, to: 1 }, { signal })).rejects.toThrow('closed');
+});
