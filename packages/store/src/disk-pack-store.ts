@@ -140,10 +140,7 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
       calls.check();
       return onAbsent.add(listener);
     },
-    close() {
-      closing ??= close();
-      return closing;
-    },
+    close: () => (closing ??= close()),
   };
 }
 

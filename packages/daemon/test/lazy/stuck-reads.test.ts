@@ -38,7 +38,10 @@ test('a read that still waits when its file is closed fails, so that its server 
   const deps = {
     store: createTestNode().store,
     descriptorOf: createDescriptorCache(seeder, manifest),
-    readChunks: async () => void closing.abort(new Error('closed')),
+    readChunks: async () => {
+      closing.abort(new Error('closed'));
+      return undefined;
+    },
     keep: async () => {},
     onRead() {},
     onWait() {},

@@ -190,7 +190,7 @@ async function placeBase(
       if (mayBePlaced) throw error; // the lazy file ends by itself if no link to it appears
       if (name !== undefined) await lazyFiles.release(name, owner);
       signal.throwIfAborted();
-      logger.info(`the base file is whole instead of lazy: ${messageOf(error)}`, { image });
+      logger.info('the base file is whole instead of lazy', { image, why: messageOf(error) });
     }
   }
   const { path, bytesBySource } = await rawFiles.complete(view, { directory, signal });
