@@ -42,6 +42,10 @@ export async function keepStaged(parts: PackStoreParts, staged: StagedPack): Pro
   let isOurs = true;
   try {
     pack = await parts.lifecycle.enter(descriptor);
+    const { source } = pack.presence;
+    // The caller wants a copy that outlives the file of another program, which can have the very same pack.
+    if (source && !parts.directories.hasFile(source.path))
+      await parts.marks.drop(pack, descriptor, fullChunkSet(descriptor.chunkCount));
     // If the record names chunks of a deleted file, it must be written again before there is a new file.
     for (let waiting; !pack.hasFile && (waiting = parts.writer.unwritable(pack, descriptor, [])); ) await waiting;
     if (pack.hasFile || pack.presence.source) await copyStaged(parts, pack, staged);
