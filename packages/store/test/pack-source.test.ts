@@ -62,6 +62,16 @@ describe('a pack in a file of others', () => {
     expect(names).toEqual([`${id}.descriptor`]);
   });
 
+  test('outlives that file after the same pack was staged', async () => {
+    await refer(subject.store.packs);
+    const stage = await subject.store.packs.stagePack();
+    await stage.append([plain]);
+    await stage.finish(descriptor);
+    await rm(file.path);
+    const { packs } = await subject.reopen();
+    expect(Buffer.compare(await readAll(packs), plain)).toBe(0);
+  });
+
   test.each([
     ['deleted', () => rm(file.path)],
     ['written to', () => writeFile(file.path, Buffer.alloc(image.length, 1))],
