@@ -69,7 +69,7 @@ whole_base_file() {
 scenario lazy-boot lazy_boot true
 scenario lazy-boot-kill-all lazy_boot kill_each node files placer seeder
 for victim in node files placer seeder; do scenario "lazy-boot-kill-$victim" lazy_boot kill_repeatedly $victim; done
-scenario lazy-boot-upgrade lazy_boot on_each 'controller c1' install_package
+scenario lazy-boot-upgrade lazy_boot upgrade_seeder_and_host
 lazy_boot() {
   local id image
   build_guest fresh 1
@@ -86,6 +86,7 @@ lazy_boot() {
   check_base c1 "$image" fresh.raw
 }
 
+upgrade_seeder_and_host() { on_each 'controller c1' install_package; }
 host_with() { if [ "$1" = seeder ]; then echo controller; else echo c1; fi; }
 kill_service() { on "$(host_with "$1")" systemctl kill -s KILL "quarry-$1"; }
 has_restarted() { has_unit_changed "$@" && on "$1" systemctl is-active -q "$2"; }
