@@ -67,6 +67,7 @@ describe('a pack in a file of others', () => {
     const stage = await subject.store.packs.stagePack();
     await stage.append([plain]);
     await stage.finish(descriptor);
+    await refer(subject.store.packs); // a seeder reads the image again
     await rm(file.path);
     const { packs } = await subject.reopen();
     expect(Buffer.compare(await readAll(packs), plain)).toBe(0);

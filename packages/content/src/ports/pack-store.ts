@@ -176,8 +176,8 @@ export interface PackStore {
  *   thread. `write` is called once. The file remains open until the result of `write` has settled. Missing in stores
  *   without files.
  * - `finish` waits for all appends, adds the pack and marks all its chunks as present, like `writePiece`. This also
- *   works if the pack is already known. Rejects with STORE_STAGE_MISMATCH and discards the stage if the descriptor has
- *   another size.
+ *   works if the pack is already known, and the copy replaces chunks in a file of another program. Rejects with
+ *   STORE_STAGE_MISMATCH and discards the stage if the descriptor has another size.
  * - `discard` frees the disk space of the stage. It is idempotent, does nothing after `finish`, and never rejects. The
  *   stages of a killed process are removed at the next start.
  * - Staged bytes are not readable, and are not in `inventory` or `usage`. After STORE_DISK_FULL the stage can only be
