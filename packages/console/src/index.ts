@@ -6,6 +6,7 @@
  */
 export const viewPaths = {
   session: '/v1/view/session',
+  overview: '/v1/view/overview',
   cluster: '/v1/view/cluster',
   egress: '/v1/view/egress',
   /** Running downloads of this daemon, and of members that report theirs. */
@@ -232,4 +233,53 @@ export interface ImageListing {
   readonly isPinned: boolean;
   /** Requests per day. */
   readonly perDay: number;
+}
+
+/**
+ * The picture of a cluster: the first page of the console, and the report of a storm. A node shows only itself. "The
+ * store" is the storage behind Glance; what seeders send counts as leaving it.
+ */
+export interface Overview {
+  readonly atMs: number;
+  readonly store: StoreTraffic;
+  /** Null: not counted, as in the report of a storm. */
+  readonly saved: { readonly today: Savings; readonly week: Savings } | null;
+  /** The hosts of the running storm, or else of the last one. Hosts that have finished stay until the next storm. */
+  readonly hosts: readonly HostProgress[];
+}
+
+/** The last minutes, with one sample for each `everyMs`. The last sample ends at `Overview.atMs`. */
+export interface StoreTraffic {
+  readonly everyMs: number;
+  /** Bytes that left the store. */
+  readonly sentBytes: readonly number[];
+  /** Bytes of images that hosts delivered. Without Quarry all of them would have left the store. */
+  readonly deliveredBytes: readonly number[];
+  /** The operator's limit. Null: none. */
+  readonly limitBytesPerSecond: number | null;
+  /** Speed of the link of the store. Null: unknown. */
+  readonly linkBytesPerSecond: number | null;
+}
+
+/** Hosts delivered the sum of `bytesBySource`. Sharing saved `local` and `peer`; compression saved the rest. */
+export interface Savings {
+  readonly bytesBySource: BytesBySource;
+  /** Bytes that left the store, after compression. */
+  readonly sentBytes: number;
+}
+
+/** All downloads of one host in a storm. */
+export interface HostProgress {
+  readonly host: string;
+  readonly zone: string;
+  readonly downloads: { readonly running: number; readonly done: number; readonly failed: number };
+  /** Data that the downloads need, without zeros. The sum of `bytesBySource` has arrived. */
+  readonly totalBytes: number;
+  readonly bytesBySource: BytesBySource;
+  /** From the start of its first download to the end of its last one, or until now. */
+  readonly elapsedMs: number;
+  /** Time that it still needs. Null: unknown. */
+  readonly etaMs: number | null;
+  /** What took most of its time, in the words of `quarry explain`. Empty: unknown. */
+  readonly cause: string;
 }
