@@ -6,10 +6,11 @@ import { createControlClient } from '@quarry/daemon';
 import type { ControlClient } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
 import type { StormUnshelve } from '@quarry/scenario';
-import type { Contestant, Stage } from '../contestant.ts';
+import type { Contestant, Stage, WatchedProcess } from '../contestant.ts';
 import { placeOf } from '../network/storm-network.ts';
 import { baseOf, isKnown } from '../quarry/bring-holdings.ts';
 import { runToEnd, startProcess } from '../toolkit/processes.ts';
+import { daemonEnvironment, daemonFlags } from '../toolkit/start-daemon.ts';
 
 /**
  * The same contestant, but an unshelve ends when the disk of the instance is ready. Images with a base image are
@@ -54,6 +55,7 @@ export function untilDisk(contestant: Contestant): Contestant {
       return {
         ...attempt,
         shelve,
+        processes: () => [...attempt.processes(), ...hosts.placers],
         async unshelve(unshelve, file, waiting) {
           const own = { base: baseFiles.get(unshelve) ?? `${file}.base`, disk: `${file}.disk` };
           const nova = (await hosts.beginInstance(unshelve)) ?? own;
@@ -153,6 +155,7 @@ const UNSHELVING = {
 /** Makes the directories of nova-compute on each host, and starts a server that answers like the API of Nova. */
 async function prepareHosts(stage: Stage): Promise<{
   readonly nodeFlags: NonNullable<Stage['nodeFlags']>;
+  readonly placers: readonly WatchedProcess[];
   /** Brings an instance to the point where Nova downloads its snapshot. Undefined if the image is no snapshot. */
   beginInstance(unshelve: StormUnshelve): Promise<NovaFiles | undefined>;
   /**
@@ -185,13 +188,17 @@ async function prepareHosts(stage: Stage): Promise<{
   const api = startProcess('the API of Nova', [...words, String(NOVA_PORT)], { signal, prefix });
   lifecycle.onClose('the API of Nova', () => api.kill());
   const nodes = new Map<number, Pick<ControlClient, 'call'>>();
+  const placers: WatchedProcess[] = [];
   return {
+    placers,
     nodeFlags(host, script) {
       const [control, placer] = [join(directory, `c${host}`), join(directory, `p${host}`)];
       if (!nodes.has(host)) {
         const settings = ['--nova-set', `instances_path=${instancesPath(host)}`];
-        const command = [process.execPath, script, 'placer', '--listen', placer, ...settings];
-        const running = startProcess(`the placer of host ${host}`, command, { signal });
+        const command = [process.execPath, ...daemonFlags, script, 'placer', '--listen', placer, ...settings];
+        const env = { PATH: process.env.PATH, ...daemonEnvironment };
+        const running = startProcess(`the placer of host ${host}`, command, { signal, env });
+        placers.push({ pid: running.pid, host });
         lifecycle.onClose('a placer', () => running.stop());
         nodes.set(host, createControlClient(control));
       }

@@ -47,7 +47,7 @@ const headings = [
   '× unique',
   'wrong',
   'CPU s/GB',
-  'RSS',
+  'host memory',
   'idle',
 ];
 

@@ -9,8 +9,9 @@ import { startStormGlance } from '../glance/storm-glance.ts';
 import { FRAME_BYTES, FRAME_PAYLOAD_BYTES } from '../network/network-plan.ts';
 import { cleanUp } from '../site.ts';
 import type { Site } from '../site.ts';
-import { cpuSecondsOfChildren, readMachineTime, usageOfTree } from '../toolkit/process-usage.ts';
+import { cpuSecondsOfChildren, readMachineTime } from '../toolkit/process-usage.ts';
 import { findCommand } from '../toolkit/processes.ts';
+import { measureHostMemory } from './host-memory.ts';
 import { playStorm } from './play-storm.ts';
 import type { PlayedUnshelve } from './play-storm.ts';
 import type { ContestantResult, StormResult, UnshelveResult } from './storm-result.ts';
@@ -112,8 +113,7 @@ async function runContestant(
     const machine = await readMachineTime();
     const cpuSeconds = (await cpuSecondsOfChildren(process.pid)) - before.cpuSeconds;
     const originBytes = (await network.originOutBytes({ signal })) - before.originBytes;
-    const onHosts = attempt.processes().filter(({ host }) => host !== undefined);
-    const usages = await Promise.all(onHosts.map(({ pid }) => usageOfTree(pid)));
+    const peakRssMiB = await measureHostMemory(attempt.processes());
     const account = await attempt.account({ signal }).catch((error: unknown): AttemptAccount => {
       signal.throwIfAborted();
       return { explanation: [`There is no explanation: ${messageOf(error)}`] };
@@ -141,7 +141,7 @@ async function runContestant(
       originAmplification: bound.uniqueBytes > 0 ? originBytes / bound.uniqueBytes : 0,
       wrongBytes,
       cpuSecondsPerGb: gb > 0 ? cpuSeconds / gb : 0,
-      peakRssMiB: Math.max(0, ...usages.map(({ peakRssMiB }, at) => peakRssMiB + (onHosts[at]?.clientRssMiB ?? 0))),
+      peakRssMiB,
       cpuIdlePercent: (100 * idleSeconds) / (busySeconds + idleSeconds),
       unshelves: played.unshelves.map((unshelve) => unshelveResult(storm, unshelve, account)),
       failures: played.unshelves.flatMap(({ host, failure }, index) =>

@@ -45,7 +45,7 @@ export interface ContestantResult extends StormFigures {
   readonly wrongBytes: number;
   /** CPU time of the processes that the storm started, for each GB (1e9 bytes) of images. */
   readonly cpuSecondsPerGb: number;
-  /** Peak of the largest process on a host. */
+  /** Peak memory of a host: the peaks of all its processes together, with the pages of the program counted once. */
   readonly peakRssMiB: number;
   /** Of the whole machine. Below 15 the machine was the limit, and not the network. */
   readonly cpuIdlePercent: number;

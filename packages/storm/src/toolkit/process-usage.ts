@@ -28,6 +28,21 @@ export async function peakRssMiBOf(pid: number): Promise<number> {
   return fieldOf(await readFile(`/proc/${pid}/status`, 'utf8').catch(() => ''), 'VmHWM') / 1024;
 }
 
+export interface ProcessPeak {
+  readonly peakRssMiB: number;
+  /** The part that is mapped from files: the program and its libraries. Other processes share these pages. */
+  readonly programMiB: number;
+}
+
+/** The peaks of a process and all its descendants that run now. */
+export async function peaksOfTree(pid: number): Promise<readonly ProcessPeak[]> {
+  const reading = (await treeOf(pid)).map((each) => readFile(`/proc/${each}/status`, 'utf8').catch(() => ''));
+  return (await Promise.all(reading)).map((status) => ({
+    peakRssMiB: fieldOf(status, 'VmHWM') / 1024,
+    programMiB: fieldOf(status, 'RssFile') / 1024,
+  }));
+}
+
 /** Fields of /proc/PID/stat (proc_pid_stat(5)) from field 3 on. Empty if there is no such process. */
 async function statOf(pid: number): Promise<readonly string[]> {
   const text = await readFile(`/proc/${pid}/stat`, 'utf8').catch(() => '');
