@@ -34,6 +34,17 @@ const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level', 'koffi'];
 /** Replaces the call of `loadPage` in packages/daemon/src/features/console/views.ts that builds the page from its sources. */
 const FROM_SOURCE_ONLY = ['@quarry/console/build-page'];
 
+/** An `import` of node:http reads all its exports, and `WebSocket` then loads Node's own undici: 70 ms for each start. */
+const lazyHttp: Plugin = {
+  name: 'lazy exports of node:http',
+  setup(bundling) {
+    bundling.onResolve({ filter: /^(node:)?http$/ }, () => ({ path: 'http', namespace: 'builtin' }));
+    bundling.onLoad({ filter: /^http$/, namespace: 'builtin' }, () => ({
+      contents: "module.exports = process.getBuiltinModule('node:http');",
+    }));
+  },
+};
+
 /** Both are paths from the root. */
 export interface Replacement {
   readonly module: string;
@@ -76,7 +87,7 @@ export async function makeBundle(
       js: "import{createRequire as createRequireOfBundle}from'node:module';const require=createRequireOfBundle(import.meta.url);",
     },
     logLevel: 'warning',
-    plugins: replacements.map((replacement) => replacing(replacement, used)),
+    plugins: [lazyHttp, ...replacements.map((replacement) => replacing(replacement, used))],
   });
   const unused = replacements.find(({ module }) => !used.has(module));
   if (unused) throw new Error(`${unused.module} is not in the bundle, so nothing can stand instead of it`);

@@ -36,8 +36,8 @@ export { isSameOwnSalt, packSalt, provenSources, saltSeed } from './pack-salt.ts
 export type { ProofPeers } from './pack-secret.ts';
 export {
   chooseEncoding,
-  measureEncoding,
   TYPICAL_RATIO,
+  TYPICAL_SPEEDS,
   UNKNOWN_LINK_BYTES_PER_SECOND,
   decodeFirstFrame,
   decodePiece,

@@ -1,5 +1,4 @@
 import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib';
-import type { Clock } from '@quarry/runtime';
 import { ContentError, limits } from './limits.ts';
 
 /** How the bytes of a piece are stored and sent: plain, or as one zstd frame (RFC 8878). */
@@ -119,6 +118,14 @@ export interface ChosenEncoding {
 
 /** Debian's disk images, at zstd level 1 in pieces of 1 MiB, become 2.69 times smaller. */
 export const TYPICAL_RATIO: number = 1 / 2.69;
+/**
+ * Speeds of one server core on disk images. They are not measured at the start: the result would depend on the load of
+ * that moment, and other hosts do the decoding.
+ */
+export const TYPICAL_SPEEDS: Pick<EncodingConditions, 'decodeBytesPerSecond' | 'encodeBytesPerSecond'> = {
+  decodeBytesPerSecond: 700e6,
+  encodeBytesPerSecond: 480e6,
+};
 /** Assumed if the speed of the link is unknown: 10 Gbit/s. */
 export const UNKNOWN_LINK_BYTES_PER_SECOND: number = 10e9 / 8;
 
@@ -138,64 +145,4 @@ export function chooseEncoding(conditions: EncodingConditions): ChosenEncoding {
     return { encoding: 'off', why: 'this link is faster than the compression on this host' };
   }
   return { encoding: 'zstd', why: `1 GB takes ${encoded} s with compression and ${plain} s without it` };
-}
-
-/** Each piece is measured this often. The fastest run counts, because other processes run on this machine too. */
-const TRIES = 3;
-
-/**
- * Measures how fast one core encodes and decodes such pieces, and how much smaller they become. Takes about 20 ms of
- * CPU time for a piece of 1 MiB.
- */
-export function measureEncoding(
-  clock: Clock,
-  pieces: readonly Uint8Array[] = [samplePiece()],
-): Pick<EncodingConditions, 'decodeBytesPerSecond' | 'encodeBytesPerSecond' | 'ratio'> {
-  const timed = <T>(work: () => T): readonly [result: T, ms: number] => {
-    let [best, result] = [Infinity, undefined as T];
-    for (let i = 0; i < TRIES; i += 1) {
-      const startMs = clock.now();
-      result = work();
-      best = Math.min(best, clock.now() - startMs);
-    }
-    return [result, best];
-  };
-  let [plainBytes, encodedBytes, frameBytes, encodeMs, decodeMs] = [0, 0, 0, 0, 0];
-  for (const piece of pieces) {
-    const [frame, ms] = timed(() => encodePiece(piece));
-    plainBytes += piece.length;
-    frameBytes += frame?.length ?? piece.length;
-    encodeMs += ms;
-    if (!frame) continue;
-    encodedBytes += piece.length;
-    decodeMs += timed(() => decodePiece(frame, piece.length))[1];
-  }
-  return {
-    encodeBytesPerSecond: rate(plainBytes, encodeMs),
-    decodeBytesPerSecond: rate(encodedBytes, decodeMs),
-    ratio: plainBytes === 0 ? 1 : frameBytes / plainBytes,
-  };
-}
-
-function rate(bytes: number, ms: number): number {
-  return ms > 0 ? (bytes * 1000) / ms : Infinity;
-}
-
-/** Deterministic, and about as compressible as a disk image: repeated runs of bytes with noise between them. */
-function samplePiece(): Uint8Array {
-  let state = 1;
-  const next = (below: number): number => {
-    state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0;
-    return Math.floor((state / 2 ** 32) * below);
-  };
-  const piece = new Uint8Array(1024 * 1024);
-  for (let at = 0; at < piece.length; ) {
-    const length = 8 + next(80);
-    if (at > 4096 && next(10) < 7) {
-      const from = at - 128 - next(3900);
-      piece.copyWithin(at, from, Math.min(from + length, from + piece.length - at));
-    } else for (let i = at; i < Math.min(at + length, piece.length); i += 1) piece[i] = next(256);
-    at += length;
-  }
-  return piece;
 }

@@ -1,15 +1,8 @@
-import { createSeededRandom, createVirtualClock, systemClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
-import {
-  chooseEncoding,
-  measureEncoding,
-  TYPICAL_RATIO,
-  UNKNOWN_LINK_BYTES_PER_SECOND,
-} from '../src/piece-encoding.ts';
+import { chooseEncoding, TYPICAL_RATIO, TYPICAL_SPEEDS, UNKNOWN_LINK_BYTES_PER_SECOND } from '../src/piece-encoding.ts';
 
 const GBIT = 1e9 / 8;
-/** As measured on the machines that Quarry was developed on. */
-const here = { cores: 2, decodeBytesPerSecond: 700e6, encodeBytesPerSecond: 480e6, ratio: TYPICAL_RATIO };
+const here = { cores: 2, ...TYPICAL_SPEEDS, ratio: TYPICAL_RATIO };
 
 describe('what an ingest keeps pieces as', () => {
   test.each([
@@ -39,20 +32,5 @@ describe('what an ingest keeps pieces as', () => {
     const slow = { ...here, cores: 1, encodeBytesPerSecond: 100e6, linkBytesPerSecond: GBIT };
     expect(chooseEncoding(slow)).toMatchObject({ encoding: 'off', why: expect.stringContaining('faster than') });
     expect(chooseEncoding({ ...slow, cores: 2 }).encoding).toBe('zstd');
-  });
-});
-
-describe('how fast this machine encodes', () => {
-  test('is measured on what compresses like a disk image', () => {
-    const { ratio, encodeBytesPerSecond, decodeBytesPerSecond } = measureEncoding(systemClock);
-    expect(ratio).toBeGreaterThan(0.2);
-    expect(ratio).toBeLessThan(0.6);
-    expect(encodeBytesPerSecond).toBeGreaterThan(1e6);
-    expect(decodeBytesPerSecond).toBeGreaterThan(encodeBytesPerSecond / 2);
-  });
-
-  test('counts what stays plain as it is', () => {
-    const noise = createSeededRandom(1).bytes(64 * 1024);
-    expect(measureEncoding(createVirtualClock(), [noise])).toMatchObject({ ratio: 1 });
   });
 });

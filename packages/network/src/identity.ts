@@ -1,4 +1,5 @@
-import { generateKeyPairFromSeed, privateKeyFromProtobuf, privateKeyToProtobuf } from '@libp2p/crypto/keys';
+import { createPrivateKey } from 'node:crypto';
+import { privateKeyFromProtobuf, privateKeyFromRaw, privateKeyToProtobuf } from '@libp2p/crypto/keys';
 import type { Ed25519PrivateKey } from '@libp2p/interface';
 import { peerIdFromPrivateKey } from '@libp2p/peer-id';
 import type { PeerId, Signer } from '@quarry/content';
@@ -14,6 +15,8 @@ export interface Identity extends Signer {
 }
 
 const SEED_BYTES = 32;
+/** The bytes before the seed in the PKCS #8 form of an Ed25519 key (RFC 8410). */
+const PKCS8_HEAD = Buffer.from('302e020100300506032b657004220420', 'hex');
 const WHAT = 'the identity of this host';
 const RULES = {
   what: WHAT,
@@ -22,8 +25,12 @@ const RULES = {
 };
 
 /** Creates an identity in memory. `random` must be the system's, except in tests. */
-export async function createIdentity(random: Random): Promise<Identity> {
-  return identityOf(await generateKeyPairFromSeed('Ed25519', random.bytes(SEED_BYTES)));
+export function createIdentity(random: Random): Promise<Identity> {
+  const seed = random.bytes(SEED_BYTES);
+  // libp2p derives the public half in JavaScript, which takes 60 ms.
+  const key = createPrivateKey({ key: Buffer.concat([PKCS8_HEAD, seed]), format: 'der', type: 'pkcs8' });
+  const publicKey = Buffer.from(key.export({ format: 'jwk' }).x ?? '', 'base64url');
+  return Promise.resolve(identityOf(privateKeyFromRaw(Uint8Array.of(...seed, ...publicKey)) as Ed25519PrivateKey));
 }
 
 /**

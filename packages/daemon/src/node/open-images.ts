@@ -20,9 +20,9 @@ import { join, resolve } from 'node:path';
 import {
   chooseEncoding,
   domain,
-  measureEncoding,
   publicDomain,
   TYPICAL_RATIO,
+  TYPICAL_SPEEDS,
   UNKNOWN_LINK_BYTES_PER_SECOND,
 } from '@quarry/content';
 import type { EncodingChoice, ImageRecord, ImageRef, Origin } from '@quarry/content';
@@ -210,7 +210,7 @@ function explainIsolation({ network, config }: Base & Cluster) {
   };
 }
 
-/** Resolves `store.encoding = "auto"` by measuring this machine, and logs the choice. */
+/** Resolves `store.encoding = "auto"` by the link and the number of cores, and logs the choice. */
 function selectEncoding({ config, linkBytesPerSecond: link, ...deps }: Base & Cluster): EncodingChoice {
   const { encoding: configured } = config.store;
   if (configured !== 'auto') {
@@ -221,16 +221,13 @@ function selectEncoding({ config, linkBytesPerSecond: link, ...deps }: Base & Cl
     return configured;
   }
   const linkBytesPerSecond = link ?? UNKNOWN_LINK_BYTES_PER_SECOND;
-  const speed = measureEncoding(deps.clock);
   const cores = availableParallelism();
-  // Uses the typical ratio of disk images, because the sample is not representative.
-  const { encoding, why } = chooseEncoding({ ...speed, ratio: TYPICAL_RATIO, cores, linkBytesPerSecond });
+  const { encoding, why } = chooseEncoding({ ...TYPICAL_SPEEDS, ratio: TYPICAL_RATIO, cores, linkBytesPerSecond });
   deps.logger.info('selected the compression of stored images', {
     encoding,
     why,
     link: `${formatRate(linkBytesPerSecond)}${link === undefined ? ', assumed: set network.linkBytesPerSecond' : ''}`,
-    encodes: `${formatRate(speed.encodeBytesPerSecond)} on each of ${cores} cores`,
-    decodes: formatRate(speed.decodeBytesPerSecond),
+    cores,
   });
   return encoding;
 }
