@@ -13,11 +13,13 @@ import { answerControl, createRouteTable } from './answer-control.ts';
 import type { AccessControl, RouteTable } from './answer-control.ts';
 import { audited, auditRoutes } from './audit-log.ts';
 import type { AuditLog } from './audit-log.ts';
-import { createToken, listTokens, revokeToken, showMetrics } from './control-api.ts';
+import { createToken, listTokens, openConsole, revokeToken, showMetrics } from './control-api.ts';
 import { routeOf, textOf } from './control-call.ts';
 import type { ControlAnswer, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
-import { claimSocket, closeServer, http, listenAddress, listenOn } from './sockets.ts';
+import { createLoopbackConsole } from './loopback-console.ts';
+import type { LoopbackConsole } from './loopback-console.ts';
+import { claimSocket, closeServer, http, listenAddress, listenOn, refuseForeignPage } from './sockets.ts';
 import { loadTokenBook } from './token-book.ts';
 import type { TokenBook, TokenRole } from './token-book.ts';
 
@@ -41,8 +43,13 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
   const { socket, listen, certFile, keyFile } = config.control;
   const tokens = await loadTokenBook(join(config.node.dataDirectory, 'control-tokens.json'), deps);
   const { audit } = deps;
-  const all = [...tokenRoutes(tokens), ...auditRoutes(audit), ...deps.routes];
-  const routes = createRouteTable(all.map((route) => audited(route, audit)));
+  // Other users of this host can reach the console's port. Without a token they get only the empty page.
+  const consoleRoutes = (): RouteTable => createRouteTable(all.filter(({ path }) => path !== HEALTH_PATH));
+  const loopback = createLoopbackConsole({ ...deps, routes: consoleRoutes }, lifecycle);
+  const all = [...tokenRoutes(tokens, loopback), ...auditRoutes(audit), ...deps.routes].map((route) =>
+    audited(route, audit),
+  );
+  const routes = createRouteTable(all);
   try {
     // The main thread creates the socket, and would stop on a disk that hangs. Another thread tries the disk first.
     const tryDisk = (waiting: Waiting) =>
@@ -75,10 +82,15 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
 }
 
 /** Only the unix socket has these calls, so the holder of a token cannot make another one. */
-function tokenRoutes(tokens: TokenBook): readonly ControlRoute[] {
+function tokenRoutes(tokens: TokenBook, loopback: LoopbackConsole): readonly ControlRoute[] {
   return [
     routeOf(createToken, async ({ args }) => ({ token: await tokens.create(textOf(args, 'name'), roleOf(args)) })),
-    routeOf(revokeToken, ({ args }) => tokens.revoke(textOf(args, 'name'))),
+    routeOf(revokeToken, ({ args }) => {
+      const name = textOf(args, 'name');
+      const ended = loopback.revoke(name);
+      return ended && !tokens.list().some((token) => token.name === name) ? ended : tokens.revoke(name);
+    }),
+    routeOf(openConsole, ({ args }) => loopback.open(textOf(args, 'name'), roleOf(args))),
     routeOf(listTokens, () => tokens.list()),
   ];
 }
@@ -99,29 +111,10 @@ const socketAccess: AccessControl = {
   isRemote: false,
   headers: {},
   admit(request) {
-    if (isForeignPage(request))
-      throw new ControlError(
-        'CONTROL_FORBIDDEN',
-        'refused a request that may come from a web page of another site. Programs must use the host name localhost',
-      );
+    refuseForeignPage(request);
     return { via: 'socket', ownerUid: process.getuid?.() ?? -1, claimedUser: claimedUser(request) };
   },
 };
-
-/** Host names that mean this daemon. The command line uses `quarry`. */
-const OWN_HOST = /^(quarry|localhost|127[.]0[.]0[.]1|\[::1\])?(:\d+)?$/i;
-
-/**
- * Returns whether a page of another site may have sent the request. With `ssh -L` any site can reach this port, also
- * under its own name (DNS rebinding).
- * Browsers name the site in headers (Fetch Metadata, W3C; RFC 6454), but not if a page only reads over plain HTTP. So
- * the host name must be one of ours.
- */
-function isForeignPage({ headers: { origin, host = '', 'sec-fetch-site': site } }: IncomingMessage): boolean {
-  if (!OWN_HOST.test(host)) return true;
-  if (site !== undefined && site !== 'same-origin' && site !== 'none') return true;
-  return origin !== undefined && URL.parse(origin)?.host !== host;
-}
 
 function claimedUser({ headers }: IncomingMessage): string | undefined {
   const claimed = headers['x-quarry-user'];

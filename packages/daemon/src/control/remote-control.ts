@@ -1,6 +1,7 @@
 import { readFile, stat } from 'node:fs/promises';
-import type { IncomingMessage } from 'node:http';
+import type { IncomingMessage, Server, ServerOptions } from 'node:http';
 import type * as NodeHttps from 'node:https';
+import type { AddressInfo } from 'node:net';
 import process from 'node:process';
 import { createClientConnections, errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
@@ -29,30 +30,58 @@ const KEEP_ALIVE_MS = 10_000;
 const MAX_HEADER_BYTES = 16 << 10;
 const CONNECTIONS = { maxConnections: 512, fileShare: 1 / 8, requestMs: 1000 };
 
+/** The same with and without TLS. */
+export const serverLimits: ServerOptions = {
+  headersTimeout: HEADERS_MS,
+  requestTimeout: REQUEST_MS,
+  keepAliveTimeout: KEEP_ALIVE_MS,
+  maxHeaderSize: MAX_HEADER_BYTES,
+};
+
+export interface TokenServerDeps {
+  readonly routes: RouteTable;
+  readonly tokens: Pick<TokenBook, 'find'>;
+  readonly audit: Pick<AuditLog, 'refused'>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
 /** Serves the routes over TLS 1.3 to callers with a token. Resolves to the address. Rejects with ControlError. */
 export async function serveRemoteControl(
-  deps: {
-    readonly routes: RouteTable;
-    readonly tokens: TokenBook;
-    readonly audit: Pick<AuditLog, 'refused'>;
-    readonly clock: Clock;
-    readonly logger: Logger;
-  },
+  deps: TokenServerDeps,
   options: RemoteControlOptions,
   lifecycle: Lifecycle,
 ): Promise<string> {
   const { host, port } = listenAddress(options.listen, 'control.listen');
-  const access = createHttpsAccess(deps);
   // not imported: see sockets.ts
   const https: typeof NodeHttps = process.getBuiltinModule('node:https');
   const server = createServer(https, {
     cert: await readPem(options.certFile, 'control.certFile', 0),
     key: await readPem(options.keyFile, 'control.keyFile', 0o077),
   });
+  return `${bracketed(host)}:${await serveWithTokens(deps, server, { host, port }, lifecycle)}`;
+}
+
+/**
+ * Answers the callers of `server` that have a token. `check` may throw to refuse a request before its token is read.
+ * Resolves to the port. Rejects with ControlError.
+ */
+export async function serveWithTokens(
+  deps: TokenServerDeps,
+  server: Server,
+  {
+    host,
+    port,
+    check,
+  }: { host: string; port: number; check?: (...request: Parameters<AccessControl['admit']>) => void },
+  lifecycle: Lifecycle,
+): Promise<number> {
+  const access = createTokenAccess(deps);
   const clients = createClientConnections(deps.clock, CONNECTIONS);
   clients.guard(server);
   server.on('request', (request, response) => {
     const admit: AccessControl['admit'] = (_, route) => {
+      check?.(request, route);
       const caller = access.admit(request, route);
       if (caller.via === 'https' && caller.role !== 'public') clients.accept(response, caller.token);
       return caller;
@@ -62,8 +91,7 @@ export async function serveRemoteControl(
   });
   await listenOn(server, port, host);
   lifecycle.onClose('the remote control interface', () => closeServer(server, clients));
-  const address = server.address();
-  return typeof address === 'object' && address ? `${bracketed(host)}:${address.port}` : options.listen;
+  return (server.address() as AddressInfo).port;
 }
 
 function createServer(
@@ -71,15 +99,7 @@ function createServer(
   pair: { readonly cert: string; readonly key: string },
 ): NodeHttps.Server {
   try {
-    return https.createServer({
-      ...pair,
-      minVersion: 'TLSv1.3',
-      handshakeTimeout: HANDSHAKE_MS,
-      headersTimeout: HEADERS_MS,
-      requestTimeout: REQUEST_MS,
-      keepAliveTimeout: KEEP_ALIVE_MS,
-      maxHeaderSize: MAX_HEADER_BYTES,
-    });
+    return https.createServer({ ...pair, ...serverLimits, minVersion: 'TLSv1.3', handshakeTimeout: HANDSHAKE_MS });
   } catch (cause) {
     throw new ControlError(
       'CONTROL_FILE_UNUSABLE',
@@ -134,14 +154,8 @@ export const securityHeaders: Readonly<Record<string, string>> = Object.freeze({
 const MAX_TOKEN_LENGTH = 256;
 const MAX_WARNINGS = 1024;
 
-interface HttpsDoorDeps {
-  readonly tokens: TokenBook;
-  readonly audit: Pick<AuditLog, 'refused'>;
-  readonly logger: Logger;
-}
-
 /** Without a valid token whose role is sufficient, only the public page is served. */
-function createHttpsAccess({ tokens, audit, logger }: HttpsDoorDeps): AccessControl {
+function createTokenAccess({ tokens, audit, logger }: TokenServerDeps): AccessControl {
   const warnedOf = new Set<string>();
   const unauthorized = (address: string, message: string): ControlError => {
     // Once for each address, so that repeated attempts cannot fill the log.
@@ -169,7 +183,7 @@ function createHttpsAccess({ tokens, audit, logger }: HttpsDoorDeps): AccessCont
       const address = request.socket.remoteAddress ?? 'unknown';
       if (route?.role === 'public') return { via: 'https', token: '', role: 'public', address };
       const token = tokens.find(tokenOf(request, address));
-      if (!token) throw unauthorized(address, 'the token is wrong, or was revoked');
+      if (!token) throw unauthorized(address, 'the token is wrong, has expired, or was revoked');
       const caller: Caller = { via: 'https', token: token.name, role: token.role, address };
       if (route === undefined || mayUse(token.role, route)) return caller;
       const error = new ControlError(

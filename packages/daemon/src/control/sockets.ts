@@ -1,6 +1,6 @@
 /** Opens and closes the sockets of HTTP servers. */
 import { rm } from 'node:fs/promises';
-import type { Server } from 'node:http';
+import type { IncomingMessage, Server } from 'node:http';
 import type * as NodeHttp from 'node:http';
 import { connect } from 'node:net';
 import process from 'node:process';
@@ -75,4 +75,25 @@ export function closeServer(server: Server, clients?: ClientConnections): Promis
     server.closeAllConnections();
     clients?.close();
   });
+}
+
+/** Host names that mean this daemon. The command line uses `quarry`. */
+const OWN_HOST = /^(quarry|localhost|127[.]0[.]0[.]1|\[::1\])?(:\d+)?$/i;
+
+/**
+ * Refuses a request that a page of another site may have sent. With `ssh -L` any site can reach this port, also under
+ * its own name (DNS rebinding).
+ * Browsers name the site in headers (Fetch Metadata, W3C; RFC 6454), but not if a page only reads over plain HTTP. So
+ * the host name must be one of ours. `mayLink`: another site may have a link to this address.
+ * @throws ControlError CONTROL_FORBIDDEN
+ */
+export function refuseForeignPage({ headers }: IncomingMessage, { mayLink = false }: { mayLink?: boolean } = {}): void {
+  const { origin, host = '', 'sec-fetch-site': site = 'none' } = headers;
+  const isOwnSite =
+    ['same-origin', 'none'].includes(site) && (origin === undefined || URL.parse(origin)?.host === host);
+  if (OWN_HOST.test(host) && (isOwnSite || mayLink)) return;
+  throw new ControlError(
+    'CONTROL_FORBIDDEN',
+    'refused a request that may come from a web page of another site. Programs must use the host name localhost',
+  );
 }

@@ -17,7 +17,7 @@ export interface TokenView {
   readonly createdMs: number;
 }
 
-interface Entry extends TokenView {
+export interface TokenEntry extends TokenView {
   /** SHA-256 in hex. A token is 256 random bits: there is nothing to guess that a slow hash would slow down. */
   readonly hash: string;
 }
@@ -35,15 +35,15 @@ export async function loadTokenBook(
   { clock, random, warnings }: { readonly clock: Clock; readonly random: Random; readonly warnings: Warnings },
 ) {
   await checkMode(path);
-  const file = await openStateFile<readonly Entry[]>(path, {
+  const file = await openStateFile<readonly TokenEntry[]>(path, {
     absent: [],
-    isValid: (value) => fits<readonly Entry[]>(value, listOf(entryShape)),
+    isValid: (value) => fits<readonly TokenEntry[]>(value, listOf(entryShape)),
     loss: 'all tokens are lost. Create new ones with "quarry token create"',
     warnings,
   });
   // one change after the other, or two would write over each other
   const changing = createSemaphore(1);
-  const save = (entries: readonly Entry[]): Promise<void> =>
+  const save = (entries: readonly TokenEntry[]): Promise<void> =>
     file
       .update(() => entries)
       .catch((cause: unknown) => {
@@ -58,11 +58,7 @@ export async function loadTokenBook(
     create: (name: string, role: TokenRole): Promise<string> =>
       changing.run(async () => {
         const entries = file.value;
-        if (!NAME.test(name))
-          throw new ControlError(
-            'CONTROL_BAD_REQUEST',
-            `the name of a token must have 1 to 64 letters, digits or _ . @ -, not ${JSON.stringify(name)}`,
-          );
+        const { token, entry } = makeToken({ clock, random }, name, role);
         if (entries.some((entry) => entry.name === name))
           throw new ControlError(
             'CONTROL_TOKEN_EXISTS',
@@ -74,8 +70,6 @@ export async function loadTokenBook(
             'CONTROL_BAD_REQUEST',
             `there are ${MAX_TOKENS} tokens already. Revoke the ones that are no longer used`,
           );
-        const token = `${PREFIX}${Buffer.from(random.bytes(TOKEN_BYTES)).toString('base64url')}`;
-        const entry = { name, role, createdMs: Math.floor(clock.wallMs()), hash: hashOf(token).toString('hex') };
         await save([...entries, entry]);
         return token;
       }),
@@ -93,21 +87,38 @@ export async function loadTokenBook(
         await save(entries.filter((entry) => entry !== found));
         return shown(found);
       }),
-    /** Looks up a token in constant time. */
-    find(token: string): TokenView | undefined {
-      const hash = hashOf(token);
-      let found: Entry | undefined;
-      for (const entry of file.value) if (timingSafeEqual(hash, Buffer.from(entry.hash, 'hex'))) found = entry;
-      return found && shown(found);
-    },
+    find: (token: string): TokenView | undefined => findToken(file.value, token),
   };
+}
+
+/** @throws ControlError CONTROL_BAD_REQUEST */
+export function makeToken(
+  { clock, random }: { readonly clock: Clock; readonly random: Random },
+  name: string,
+  role: TokenRole,
+): { readonly token: string; readonly entry: TokenEntry } {
+  if (!NAME.test(name))
+    throw new ControlError(
+      'CONTROL_BAD_REQUEST',
+      `the name of a token must have 1 to 64 letters, digits or _ . @ -, not ${JSON.stringify(name)}`,
+    );
+  const token = `${PREFIX}${Buffer.from(random.bytes(TOKEN_BYTES)).toString('base64url')}`;
+  return { token, entry: { name, role, createdMs: Math.floor(clock.wallMs()), hash: hashOf(token).toString('hex') } };
+}
+
+/** Looks up a token in constant time. */
+export function findToken(entries: readonly TokenEntry[], token: string): TokenView | undefined {
+  const hash = hashOf(token);
+  let found: TokenEntry | undefined;
+  for (const entry of entries) if (timingSafeEqual(hash, Buffer.from(entry.hash, 'hex'))) found = entry;
+  return found && shown(found);
 }
 
 function hashOf(token: string): Buffer {
   return createHash('sha256').update(token).digest();
 }
 
-function shown({ name, role, createdMs }: Entry): TokenView {
+export function shown({ name, role, createdMs }: TokenEntry): TokenView {
   return { name, role, createdMs };
 }
 

@@ -3,12 +3,12 @@ import { hostname } from 'node:os';
 import { viewPaths } from '@quarry/console';
 import type { EgressView, SessionView, WithHost } from '@quarry/console';
 import { Option } from 'commander';
-import { CliError } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
 import { consoleAddress, limitsOf } from '../../common/call-types.ts';
-import { createToken } from '../../control/control-api.ts';
+import { createToken, openConsole } from '../../control/control-api.ts';
 import { view } from '../../control/control-call.ts';
+import { SESSION_HOURS } from '../../control/loopback-console.ts';
 import type { TokenRole } from '../../control/token-book.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import { version } from '../../version.ts';
@@ -76,29 +76,38 @@ async function open(node: Node): Promise<void> {
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('console')
-    .description('Print the address of the web console')
-    .option('--name <name>', 'Create a token with this name, and print an address that signs in with it')
+    .description('Print an address that opens the web console, here or through an SSH tunnel')
+    .option('--name <name>', 'Name in the audit log. With control.listen: create a lasting token for that port')
     .addOption(
-      new Option('--role <role>', 'With --name: "view" can look, "control" can also change settings')
+      new Option('--role <role>', '"view" can look, "control" can also change settings')
         .choices(['view', 'control'])
         .default('view'),
     )
     .addHelpText('after', examples('quarry console', 'quarry console --name alice --role control'));
   cli.run(
     command,
-    async ({ config, send, terminal }, { name, role }: { name?: string; role: TokenRole }) => {
-      const url = consoleAddress(config().control.listen, hostname());
-      if (url === null)
-        throw new CliError(
-          'CLI_BAD_ARGUMENT',
-          'The console is off. Set control.listen, control.certFile and control.keyFile ("quarry token certificate" makes both files), and restart the daemon',
-        );
-      if (name === undefined)
-        return terminal.result({ url }, () => `${url}\nIt asks for a token: "quarry console --name NAME" creates one.`);
-      const { token } = await send(createToken, { name, role });
+    async ({ config, send, terminal }, { name: given, role }: { name?: string; role: TokenRole }) => {
+      const https = consoleAddress(config().control.listen, hostname());
+      const name = given ?? 'console';
       // browsers do not send the part after # to the server
+      if (https !== null && given !== undefined) {
+        const address = `${https}#token=${(await send(createToken, { name, role })).token}`;
+        return terminal.result({ url: https, name, role, address }, () => address);
+      }
+      const { port, token, expiresAtMs } = await send(openConsole, { name, role });
+      // Not "localhost": another user could listen on the same port of ::1.
+      const url = `http://127.0.0.1:${port}/`;
       const address = `${url}#token=${token}`;
-      terminal.result({ url, name, role, address }, () => address);
+      const tunnel = `ssh -L ${port}:127.0.0.1:${port} -N ${hostname()}`;
+      terminal.result({ url: https ?? url, name, role, address, tunnel, expiresAtMs }, () =>
+        [
+          address,
+          '',
+          `On another machine, first run: ${tunnel}`,
+          `Whoever has this address can ${role === 'view' ? 'look' : 'look and change settings'}, for ${SESSION_HOURS} hours or until the daemon restarts.`,
+          ...(https === null ? [] : [`For ${https}, "quarry console --name NAME" creates a token.`]),
+        ].join('\n'),
+      );
     },
     { settings: ['control.listen'], isLocalOnly: true },
   );
