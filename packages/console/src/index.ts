@@ -246,6 +246,13 @@ export interface Overview {
   readonly saved: { readonly today: Savings; readonly week: Savings } | null;
   /** The hosts of the running storm, or else of the last one. Hosts that have finished stay until the next storm. */
   readonly hosts: readonly HostProgress[];
+  /**
+   * Problems of all hosts that `viewPaths.health` lacks: silent, paused and full hosts, and failed downloads. One
+   * finding for each kind, never `ok`. Show both lists as one.
+   */
+  readonly attention?: readonly FindingView[];
+  /** Set if the figures are those of one host only: a sentence that says so, and where to see the cluster. */
+  readonly onlyThisHost?: string;
 }
 
 /** The last minutes, with one sample for each `everyMs`. The last sample ends at `Overview.atMs`. */
@@ -261,11 +268,16 @@ export interface StoreTraffic {
   readonly linkBytesPerSecond: number | null;
 }
 
-/** Hosts delivered the sum of `bytesBySource`. Sharing saved `local` and `peer`; compression saved the rest. */
+/**
+ * Hosts delivered the sum of `bytesBySource`. Sharing saved that sum minus `plainSentBytes`, and compression saved
+ * `plainSentBytes` minus `sentBytes`. Prefetches and rehearsals deliver nothing, so a saving can be below zero.
+ */
 export interface Savings {
   readonly bytesBySource: BytesBySource;
   /** Bytes that left the store, after compression. */
   readonly sentBytes: number;
+  /** The same before compression. Default: `seeder` plus `origin`. */
+  readonly plainSentBytes?: number;
 }
 
 /** All downloads of one host in a storm. */

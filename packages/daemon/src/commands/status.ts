@@ -96,7 +96,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...section('Problems', problemLines(problems, isVerbose)),
     ...section('Cluster', brokenHostLines(status.swarm.members)),
     ...section('Console', [
-      status.console ?? 'off. To open it in a browser, set control.listen ("quarry console --help")',
+      status.console ?? 'run "quarry console" to open it in a browser',
     ]),
     ...(isVerbose
       ? ['', ...detailLines(status)]

@@ -147,7 +147,7 @@ Now        reads 1 image from Glance, sends 900.0 MiB/s to other hosts
 Sent       84.0 GiB to other hosts since the start 3.0 h ago
 Tracker    storage-1
 Problems   none
-Console    off. To open it in a browser, set control.listen ("quarry console --help")
+Console    run "quarry console" to open it in a browser
 
 quarry status --verbose shows addresses, limits and the other hosts.`);
 });

@@ -48,7 +48,11 @@ test('other users, other sites and other addresses get no data', async () => {
   const { port } = session;
   expect(await statusOf({ port })).toBe(401);
   expect(await statusOf({ port, token: 'quarry_guess' })).toBe(401);
-  for (const headers of [{ host: 'evil.example' }, { origin: 'http://evil.example' }, { 'sec-fetch-site': 'same-site' }])
+  for (const headers of [
+    { host: 'evil.example' },
+    { origin: 'http://evil.example' },
+    { 'sec-fetch-site': 'same-site' },
+  ])
     expect(await statusOf(session, undefined, headers)).toBe(403);
   expect(await statusOf({ port }, 'GET /', { host: 'evil.example' })).toBe(403);
   expect(await statusOf({ port }, 'GET /', { 'sec-fetch-site': 'cross-site' })).toBe(200); // a link
