@@ -10,15 +10,16 @@ const CHUNK_BYTES = fixed64k.maxBytes;
 
 /** An image that was cut every 64 KiB. Chunk `i` begins at byte `i * 65536`; only the last one may be shorter. */
 export interface ChunkedImage {
-  /** 32 bytes for each chunk; all zero for a chunk of zeros. */
+  /** 32 bytes for each chunk; all zero for a chunk of zeros. Each access makes a new list. */
   readonly digests: Uint8Array;
   /**
    * Yields the bytes of these chunks in this order, each checked against its digest. Missing chunks are
    * fetched from peers while the first ones are read. A chunk that is shorter than 64 KiB must come last.
+   * With `isReused`, a buffer is valid only until the next one is requested.
    * @throws ImageError IMAGE_CHUNKS_ABSENT, IMAGE_CHUNK_BAD, IMAGE_STALLED, IMAGE_STORE_FAILED, IMAGE_NO_SPACE; the
    * signal's reason
    */
-  read(chunks: Uint32Array): AsyncGenerator<Uint8Array, void, undefined>;
+  read(chunks: Uint32Array, options?: { readonly isReused?: boolean }): AsyncGenerator<Uint8Array, void, undefined>;
   /** Bytes that finished reads have fetched from other hosts. */
   readonly fetched: Readonly<Record<'peer' | 'seeder', number>>;
 }
@@ -37,13 +38,12 @@ export async function openChunkedImage(
   if (manifest.cutter.name !== fixed64k.name) return undefined;
   const descriptorOf = await openDescriptors(deps, { record, manifest }, { ...numbers, signal });
   const fetched = { peer: 0, seeder: 0 };
-  let digests: Uint8Array | undefined;
   return {
     fetched,
     get digests() {
-      return (digests ??= digestsOf(manifest, descriptorOf));
+      return digestsOf(manifest, descriptorOf);
     },
-    async *read(chunks) {
+    async *read(chunks, { isReused = false } = {}) {
       if (chunks.length === 0) return;
       const selection = selectChunks(manifest, chunks);
       const { ref } = record;
@@ -57,7 +57,10 @@ export async function openChunkedImage(
       };
       const find = async (): Promise<FoundManifest> => ({ record, manifest, mustMatch: undefined });
       const stream = await createDownload(deps, numbers).open(image, {}, { selection, find, signal });
-      yield* stream.bytes;
+      for await (const bytes of stream.bytes) {
+        yield bytes;
+        if (isReused) stream.recycle(bytes);
+      }
       const { peer, seeder } = stream.bytesBySource();
       fetched.peer += peer;
       fetched.seeder += seeder;

@@ -30,7 +30,7 @@ export const gatewayDefaults = {
   minImageBytes: 1_048_576,
   /**
    * Bytes in memory that an upload or a download may be ahead of the ingest that it feeds. The rest goes through a
-   * file.
+   * file. Streams at the same time share this amount.
    */
   teeBytes: 16_777_216,
   /** How long an upload waits for the writes to that file. Then it continues, and is not stored on this host. */

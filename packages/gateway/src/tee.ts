@@ -35,6 +35,11 @@ const MAX_UNSAVED = 4;
 /** Maximum bytes per write. Larger writes use large folios, which take four times as long in a virtual machine. */
 const WRITE_BYTES = 448 * 1024;
 
+/** A stream gets at least this part of `maxAheadBytes`, however many there are. */
+const MIN_SHARE = 1 / 16;
+/** The streams of this process that keep bytes for a second reader. They share the memory. */
+const keeping = new Set<Tee>();
+
 export class Tee {
   /** To be read once. Rejects with the error of the source. */
   readonly first: AsyncIterable<Uint8Array>;
@@ -50,6 +55,7 @@ export class Tee {
   /** Buffers that come after `queue` and wait to be written to the file. */
   #unsaved: Uint8Array[] = [];
   #aheadBytes = 0;
+  #unsavedBytes = 0;
   #file: Promise<SpoolFile> | undefined;
   #saving: Promise<void> | undefined;
   #isEnded = false;
@@ -147,9 +153,13 @@ export class Tee {
   }
 
   #isNearlyFull(): boolean {
-    return (
-      !this.#dropped && this.#file !== undefined && this.#aheadBytes > (MAX_UNSAVED - 1) * this.#options.maxAheadBytes
-    );
+    if (this.#dropped || this.#file === undefined) return false;
+    const isOverShare = this.#unsavedBytes > (MAX_UNSAVED - 1) * this.#shareBytes();
+    return isOverShare || this.#aheadBytes > (MAX_UNSAVED - 1) * this.#options.maxAheadBytes;
+  }
+
+  #shareBytes(): number {
+    return this.#options.maxAheadBytes * Math.max(MIN_SHARE, 1 / Math.max(1, keeping.size));
   }
 
   /** On a busy host, a write can wait for a core or for the disk while the source delivers many megabytes. */
@@ -157,6 +167,7 @@ export class Tee {
     const [{ clock }, { diskWaitMs }] = [this.#deps, this.#options];
     if (!clock || diskWaitMs === undefined) return;
     const cancel = clock.after(diskWaitMs, () => this.#fail(tooSlow()));
+    this.#wakeFile(); // the share may have become smaller
     while (this.#isNearlyFull()) await new Promise<void>((resolve) => (this.#wakeFirst = resolve));
     cancel();
   }
@@ -165,11 +176,13 @@ export class Tee {
     const { openFile } = this.#deps;
     const { maxAheadBytes } = this.#options;
     this.#aheadBytes += bytes.length + BUFFER_COST_BYTES;
-    if (this.#aheadBytes > maxAheadBytes && !this.#file && openFile) {
+    keeping.add(this);
+    if (this.#aheadBytes > this.#shareBytes() && !this.#file && openFile) {
       this.#file = openFile();
       this.#saving = this.#save(this.#file).catch((error: unknown) => this.#fail(error));
     }
     (this.#file ? this.#unsaved : this.#queue).push(bytes);
+    if (this.#file) this.#unsavedBytes += bytes.length + BUFFER_COST_BYTES;
     this.#wakeFile();
     this.#wakeSecond();
     if (this.#aheadBytes > (this.#file ? MAX_UNSAVED : 1) * maxAheadBytes) this.#fail(tooSlow());
@@ -183,6 +196,7 @@ export class Tee {
         await opened.append(buffers);
         for (const bytes of buffers) {
           this.#aheadBytes -= bytes.length + BUFFER_COST_BYTES;
+          this.#unsavedBytes -= bytes.length + BUFFER_COST_BYTES;
           this.done(bytes);
         }
         this.#wakeFirst();
@@ -195,7 +209,7 @@ export class Tee {
   #nextWriteCount(): number {
     // Many small writes would not catch up, because each of them waits its turn.
     if (this.#aheadBytes > (MAX_UNSAVED - 2) * this.#options.maxAheadBytes) return this.#unsaved.length;
-    let room = Math.min(WRITE_BYTES, this.#options.maxAheadBytes);
+    let room = Math.min(WRITE_BYTES, this.#shareBytes());
     const count = this.#unsaved.findIndex(({ length }) => (room -= length + BUFFER_COST_BYTES) < 0);
     if (count >= 0) return Math.max(1, count);
     return this.#isEnded ? this.#unsaved.length : 0;
@@ -204,6 +218,7 @@ export class Tee {
   #fail(reason: unknown): void {
     if (this.#dropped) return;
     this.#dropped = { reason };
+    keeping.delete(this);
     for (const bytes of [...this.#queue, ...this.#unsaved]) this.done(bytes);
     [this.#queue, this.#unsaved] = [[], []];
     this.#wakeFirst();

@@ -39,9 +39,11 @@ export const imageDefaults = {
   concurrentWrites: 2,
   /** Bytes that another thread writes per task, in writes of `writeBytes`. */
   threadWriteBytes: (4 * 448 * KIB) as number,
-  /** Bytes per message to the thread that hashes a whole image, and how many of them may be on their way. */
+  /** Bytes per message to the thread that hashes a whole image, and how many are under way for all images. */
   hashBlockBytes: (1 * MIB) as number,
   maxUnhashedBlocks: 8,
+  /** Threads that hash whole images. Two keep up with a link of 10 Gbit/s. */
+  maxHashThreads: 2,
   /** A rebuild reads, hashes and writes about this many bytes in one step. Several steps overlap. */
   stepBytes: (1 * MIB) as number,
   concurrentSteps: 3,
@@ -49,6 +51,8 @@ export const imageDefaults = {
   concurrentCopies: 8,
   /** Steps that a stream reads ahead and keeps in memory. */
   stepsAhead: 4,
+  /** Steps that all streams together keep in memory, beside the one that each of them needs next. */
+  maxSpareSteps: 12,
   /**
    * Descriptors (143 KB each at most) that a reader keeps in memory. An image that alternates between more packs than
    * this loads them again and again.

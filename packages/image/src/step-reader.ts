@@ -34,6 +34,12 @@ interface Ahead {
   isPresent: boolean;
 }
 
+/**
+ * The steps that the readers of this process have loaded before they are needed. A reader always gets the step that it
+ * needs next, so none waits for another one.
+ */
+const spare = new Set<Ahead>();
+
 /** `isLoaded` false: the steps have no bytes, and only report that their chunks are present. */
 export function createStepReader(
   deps: StepReaderDeps,
@@ -51,6 +57,7 @@ export function createStepReader(
   const pool = compute?.blocks.openPool();
   let isRecycling = false;
   let hasMore = true;
+  let isClosed = false;
   const loads = new Set<Promise<void>>();
 
   // The store no longer lists a discarded pack, but a reader with a lease can still read it.
@@ -80,6 +87,10 @@ export function createStepReader(
     for (const next of ahead) {
       if (next.isPresent) continue;
       if (signal?.aborted || !next.step.parts.every(isPresent)) return;
+      if (isLoaded && next !== ahead[0] && next.step.parts.length > 0) {
+        if (isClosed || spare.size >= imageDefaults.maxSpareSteps) return;
+        spare.add(next);
+      }
       next.isPresent = true;
       const loading = load(next.step).then(next.loaded.resolve, next.loaded.reject);
       loads.add(loading);
@@ -91,7 +102,10 @@ export function createStepReader(
   return {
     async read(at) {
       for (;;) {
-        while (ahead[0] && endOf(ahead[0].step) <= at) ahead.shift();
+        while (ahead[0] && endOf(ahead[0].step) <= at) {
+          ahead.shift();
+          spare.delete(ahead[0]);
+        }
         if (!hasMore || ahead.length >= imageDefaults.stepsAhead) break;
         const { value: step } = await steps.next();
         const loaded = Promise.withResolvers<VerifiedStep>();
@@ -112,6 +126,8 @@ export function createStepReader(
     },
     async close() {
       stopListening();
+      isClosed = true;
+      for (const next of ahead) spare.delete(next);
       await Promise.all(loads);
     },
   };

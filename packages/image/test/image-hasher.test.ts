@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import type { ImageHash } from '@quarry/content';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { createImageHasher } from '../src/threads/image-hasher.ts';
 import { noise } from './support/any-image.ts';
 
@@ -40,9 +40,27 @@ describe('the whole-image hash', () => {
     await expect(failing.finish()).rejects.toThrow();
     const ended = createImageHasher('sha512');
     await ended.updateZeros(9 * MIB);
-    const finishing = ended.finish();
-    const refused = expect(finishing).rejects.toThrow('the hashing thread has ended');
     await ended.discard();
-    await refused;
+    await expect(ended.finish()).rejects.toThrow('stopped');
+  });
+
+  test('of any number of large images needs two threads, and none waits for images that stall', async () => {
+    let started = 0;
+    const count = (): void => void (started += 1);
+    process.on('worker', count);
+    onTestFinished(() => void process.off('worker', count));
+    const open = () => createImageHasher('sha512', 20 * 1024 * MIB);
+    const stalled = Array.from({ length: 20 }, open);
+    const bytes = noise(MIB + 100, 4);
+    for (const hasher of stalled) await hasher.update(bytes);
+    const hashing = Array.from({ length: 20 }, async (_, i) => {
+      const hasher = open();
+      await hasher.update(bytes.subarray(i));
+      expect((await hasher.finish()).value).toBe(createHash('sha512').update(bytes.subarray(i)).digest('hex'));
+    });
+    await Promise.all(hashing);
+    await Promise.all(stalled.map((hasher) => hasher.discard()));
+    expect(started).toBeGreaterThan(0);
+    expect(started).toBeLessThanOrEqual(2);
   });
 });

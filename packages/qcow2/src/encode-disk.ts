@@ -9,13 +9,13 @@ export interface OverlayDisk {
   readonly backingFormat?: 'raw' | 'qcow2';
   /** Guest clusters with data of their own, in ascending order. */
   readonly data: Uint32Array;
-  /** Guest clusters that read as zeros although the backing file has data there. */
-  readonly zeroed: Uint32Array;
+  /** Whether a guest cluster without data reads as zeros although the backing file has data there. Default: none. */
+  readonly isZeroed?: (guestCluster: number) => boolean;
 }
 
 export interface EncodedDisk {
-  /** The begin of the file: header and tables. The clusters of `data` follow, one after another. */
-  readonly head: Uint8Array;
+  /** The begin of the file: header and tables, each made when it is read. The clusters of `data` follow in order. */
+  readonly head: Iterable<Uint8Array<ArrayBuffer>>;
   readonly fileBytes: number;
 }
 
@@ -47,28 +47,44 @@ const FIRST_REFCOUNT_BLOCK = 2;
 /** Makes a qcow2 file that can be written from front to back. */
 export function encodeDisk(disk: OverlayDisk): EncodedDisk {
   const layout = layOut(disk);
-  const head = new Uint8Array(layout.data * CLUSTER_BYTES);
+  return { head: encodeHead(disk, layout), fileBytes: layout.end * CLUSTER_BYTES };
+}
+
+function* encodeHead(disk: OverlayDisk, layout: Layout): Generator<Uint8Array<ArrayBuffer>, void, undefined> {
+  const head = new Uint8Array((layout.l2.find((table) => table !== 0) ?? layout.data) * CLUSTER_BYTES);
   const view = new DataView(head.buffer);
   writeHeader(head, disk, layout);
   for (let i = 0; i < layout.refcountBlocks; i += 1) writeEntry(view, REFCOUNT_TABLE, i, FIRST_REFCOUNT_BLOCK + i, 0);
   const refcounts = FIRST_REFCOUNT_BLOCK * CLUSTER_BYTES;
   for (let cluster = 0; cluster < layout.end; cluster += 1) head[refcounts + cluster * 2 + 1] = 1;
   for (const [i, table] of layout.l2.entries()) if (table !== 0) writeEntry(view, layout.l1, i, table, IS_ONLY_USER);
+  yield head;
 
-  const tableOf = (guestCluster: number): number => layout.l2[Math.floor(guestCluster / ENTRIES_PER_TABLE)] ?? 0;
-  for (const [i, cluster] of disk.data.entries())
-    writeEntry(view, tableOf(cluster), cluster % ENTRIES_PER_TABLE, layout.data + i, IS_ONLY_USER);
-  for (const cluster of disk.zeroed)
-    view.setUint32(tableOf(cluster) * CLUSTER_BYTES + (cluster % ENTRIES_PER_TABLE) * ENTRY_BYTES + 4, READS_AS_ZEROS);
-  return { head, fileBytes: layout.end * CLUSTER_BYTES };
+  const dataOf = Map.groupBy(disk.data.entries(), ([, guest]) => Math.floor(guest / ENTRIES_PER_TABLE));
+  for (const [i, isUsed] of layout.l2.entries()) {
+    if (isUsed === 0) continue;
+    const table = new DataView(new ArrayBuffer(CLUSTER_BYTES));
+    for (let entry = 0; entry < ENTRIES_PER_TABLE; entry += 1)
+      if (isZeroedAt(disk, i, entry)) table.setUint32(entry * ENTRY_BYTES + 4, READS_AS_ZEROS);
+    for (const [index, guest] of dataOf.get(i) ?? [])
+      writeEntry(table, 0, guest % ENTRIES_PER_TABLE, layout.data + index, IS_ONLY_USER);
+    yield new Uint8Array(table.buffer);
+  }
 }
 
-function layOut({ virtualBytes, data, zeroed }: OverlayDisk): Layout {
+function isZeroedAt({ virtualBytes, isZeroed }: OverlayDisk, table: number, entry: number): boolean {
+  const guest = table * ENTRIES_PER_TABLE + entry;
+  return guest * CLUSTER_BYTES < virtualBytes && isZeroed?.(guest) === true;
+}
+
+function layOut(disk: OverlayDisk): Layout {
+  const { virtualBytes, data } = disk;
   const l1Entries = Math.ceil(virtualBytes / CLUSTER_BYTES / ENTRIES_PER_TABLE);
   const l1Clusters = Math.ceil((l1Entries * ENTRY_BYTES) / CLUSTER_BYTES);
   const l2 = new Uint32Array(l1Entries);
-  for (const clusters of [data, zeroed])
-    for (const cluster of clusters) l2[Math.floor(cluster / ENTRIES_PER_TABLE)] = 1;
+  for (const cluster of data) l2[Math.floor(cluster / ENTRIES_PER_TABLE)] = 1;
+  for (const i of l2.keys())
+    for (let entry = 0; entry < ENTRIES_PER_TABLE && l2[i] === 0; entry += 1) if (isZeroedAt(disk, i, entry)) l2[i] = 1;
   const l2Tables = l2.reduce((sum, isUsed) => sum + isUsed, 0);
   // The refcount blocks count themselves, too.
   const counted = FIRST_REFCOUNT_BLOCK + l1Clusters + l2Tables + data.length;

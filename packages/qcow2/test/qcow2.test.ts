@@ -56,20 +56,20 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     const { virtualBytes, clusters } = await mapOf(image);
     expect(virtualBytes).toBe(size);
     const data = Uint32Array.from(clusters.keys().filter((guest) => clusters[guest] !== 0));
-    const zeroed = Uint32Array.from(clusters.keys().filter((guest) => clusters[guest] === 0));
     const { head, fileBytes } = encodeDisk({
       virtualBytes,
       backingFile: 'base.raw',
       backingFormat: 'raw',
       data,
-      zeroed,
+      isZeroed: (guest) => clusters[guest] === 0,
     });
     const bytes = clustersOf(
       image,
       Array.from(data, (guest) => clusters[guest] ?? 0),
     );
-    expect(head.length + bytes.length).toBe(fileBytes);
-    writeFileSync(join(cwd, 'disk.qcow2'), Buffer.concat([head, bytes]));
+    const file = Buffer.concat([...head, bytes]);
+    expect(file.length).toBe(fileBytes);
+    writeFileSync(join(cwd, 'disk.qcow2'), file);
 
     expect(run('qemu-img', 'compare', 'image.qcow2', 'disk.qcow2')).toContain('Images are identical.');
     expect(run('qemu-img', 'check', 'disk.qcow2')).toContain('No errors were found on the image.');
@@ -88,11 +88,11 @@ describeWith(['qemu-utils'], 'qcow2', () => {
       backingFile: 'base.raw',
       backingFormat: 'raw',
       data: Uint32Array.of(20, 3),
-      zeroed: Uint32Array.of(39),
+      isZeroed: (guest) => guest === 39,
     });
     writeFileSync(
       join(cwd, 'disk.qcow2'),
-      Buffer.concat([head, Buffer.alloc(CLUSTER_BYTES, 'a'), Buffer.alloc(CLUSTER_BYTES, 'b')]),
+      Buffer.concat([...head, Buffer.alloc(CLUSTER_BYTES, 'a'), Buffer.alloc(CLUSTER_BYTES, 'b')]),
     );
     run('qemu-img', 'convert', '-O', 'raw', 'disk.qcow2', 'disk.raw');
     base.fill('a', 20 * CLUSTER_BYTES, 21 * CLUSTER_BYTES);

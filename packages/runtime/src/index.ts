@@ -46,6 +46,7 @@ export { createRateLimit, createTokenBucket } from './rate-limit.ts';
 export type { RateLimit, TokenBucket } from './rate-limit.ts';
 export { readOverHttp } from './read-over-http.ts';
 export type { DataAnswer, DataRequest } from './read-over-http.ts';
+export { createSharedThreads, serveJobs } from './shared-threads.ts';
 export { createStallWatch } from './stall-watch.ts';
 export type { StallWatch } from './stall-watch.ts';
 export { isSameName, printable, printableData } from './text.ts';

@@ -35,6 +35,8 @@ export interface ThreadPoolOptions {
   readonly start: () => Worker;
   /** At least 1. */
   readonly maxThreads: number;
+  /** Maximum number of tasks that a thread has at once. Default: 2. */
+  readonly tasksPerThread?: number;
   /** Creates the error of all tasks of a dead thread. `cause` is undefined if the thread ended without an error. */
   readonly diedError: (cause: unknown) => Error;
   /** Ends a thread after this idle time, to free its memory. Default: never. */
@@ -68,7 +70,8 @@ type Message =
 /** The second task waits in the thread, so that it can start without a message from the pool. */
 const TASKS_PER_THREAD = 2;
 
-export function createThreadPool({ start, maxThreads, diedError, idle }: ThreadPoolOptions): ThreadPool {
+export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
+  const { start, maxThreads, tasksPerThread = TASKS_PER_THREAD, diedError, idle } = options;
   const threads = new Set<Thread>();
   const ending = new Set<Promise<unknown>>();
   const first: Task[] = [];
@@ -127,7 +130,7 @@ export function createThreadPool({ start, maxThreads, diedError, idle }: ThreadP
   const threadFor = ({ turn }: Task): Thread | undefined => {
     const bound = turn === undefined ? undefined : threadOfTurn(turn);
     const thread = bound ?? leastBusy();
-    if (thread && thread.running.size < TASKS_PER_THREAD) return thread;
+    if (thread && thread.running.size < tasksPerThread) return thread;
     return bound || threads.size >= maxThreads ? undefined : begin();
   };
   /** Returns the first task that can start now. Skips tasks whose `turn` is busy. */

@@ -37,7 +37,7 @@ export async function* provenLast(
   image: AsyncIterable<Uint8Array>,
   isOfManifest: () => boolean,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const hasher = createImageHasher(found.mustMatch.algorithm);
+  const hasher = createImageHasher(found.mustMatch.algorithm, found.manifest.imageBytes);
   let held: Uint8Array | undefined;
   try {
     for await (const bytes of image) {
@@ -60,7 +60,7 @@ export function provenFirst(deps: ProofDeps & StepReaderDeps, source: SwarmSourc
   const reader = createStepReader(deps, manifest, { from: 0, to: manifest.imageBytes }, closing);
   let [hashedBytes, isProven] = [0, false];
   const prove = async (): Promise<void> => {
-    const hasher = createImageHasher(expected.algorithm);
+    const hasher = createImageHasher(expected.algorithm, manifest.imageBytes);
     try {
       while (hashedBytes < manifest.imageBytes) {
         const { length, bytes } = await unlessAborted(reader.read(hashedBytes), closing);

@@ -161,7 +161,8 @@ export class FileRequest {
       return writeBody(this.#exchange, []);
     }
     this.#writeHead(allowed);
-    await this.#writeBody(checkedBytes(allowed.image, (await this.#open(allowed, origin, {})).bytes));
+    const opened = await this.#open(allowed, origin, {});
+    await this.#writeBody(checkedBytes(allowed.image, opened.bytes), (block) => opened.recycle(block));
   }
 
   async #passOn(reason: string): Promise<undefined> {

@@ -69,7 +69,7 @@ export async function readSteps(
   const { stepBytes, concurrentSteps: concurrency } = imageDefaults;
   const reader = createChunkReader(deps, { signal, manifest });
   const buffers = createBufferStock({ bufferBytes: stepBytes }).openPool();
-  const hasher = expectedHash && createImageHasher(expectedHash.algorithm);
+  const hasher = expectedHash && createImageHasher(expectedHash.algorithm, manifest.imageBytes);
   const read = async (step: ImageStep): Promise<VerifiedStep> => {
     const bytes = step.parts.length > 0 ? buffers.take().subarray(0, step.length) : undefined;
     if (bytes) await reader.read(step, bytes);

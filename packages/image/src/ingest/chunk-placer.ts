@@ -5,6 +5,7 @@ import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
 import type { ChunkSink } from './cut-image.ts';
 import type { IngestReport } from './ingest-image.ts';
+import { shareOf } from './ingest-share.ts';
 import { createKnownChunks, type FoundChunks, type KnownChunks } from './known-chunks.ts';
 import { PackWriter, type OwnLocation, type PackWriterOptions } from './pack-writer.ts';
 
@@ -100,7 +101,7 @@ export class ChunkPlacer implements ChunkSink {
     this.#pending.push({ chunks: this.#chunks, asked, onWritten, zeroBytes });
     this.#chunks = [];
     this.#hashing = [];
-    while (this.#pending.length > imageDefaults.batchesUnderWay) await this.#placeFirstBatch();
+    while (this.#pending.length > shareOf(imageDefaults.batchesUnderWay, 0)) await this.#placeFirstBatch();
   }
 
   /** Finishes the last pack and adds all chunks to the manifest. */

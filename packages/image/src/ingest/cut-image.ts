@@ -5,6 +5,7 @@ import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
 import type { ImageHasher } from '../threads/image-hasher.ts';
 import type { ImageSource } from './ingest-image.ts';
+import { shareOf } from './ingest-share.ts';
 import { sourceBlocks, type SourceBytes } from './source-blocks.ts';
 
 /** Receives the chunks of an image in order, in batches of about `batchBytes`. */
@@ -75,7 +76,7 @@ export async function cutImage(
         readBytes += zeros.length;
         await hasher?.updateZeros(zeros.length);
         await endBatch(zeros.length);
-      } else if (batchBytes >= imageDefaults.batchBytes) await endBatch();
+      } else if (batchBytes >= shareOf(imageDefaults.batchBytes, imageDefaults.blockBytes)) await endBatch();
       await nextTurn();
     }
   }

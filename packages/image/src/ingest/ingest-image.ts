@@ -27,6 +27,7 @@ import { createCompute, threadsForIngest, type Compute } from '../threads/comput
 import { createImageHasher } from '../threads/image-hasher.ts';
 import { ChunkPlacer } from './chunk-placer.ts';
 import { cutImage, sizeMismatch } from './cut-image.ts';
+import { countIngest } from './ingest-share.ts';
 import type { SkippedZeros } from './open-sparse.ts';
 import { beginLater } from './source-blocks.ts';
 
@@ -153,6 +154,7 @@ export async function ingestImage(
   const { store, catalog, signer, clock, logger } = deps;
   const { signal, onProgress, remotePacks, encoding = 'off' } = options;
   const startedAtMs = clock.now();
+  using _counted = countIngest();
   const reading = beginLater(source.bytes);
   checkHashes(source);
   const algorithm = source.expectedHash?.algorithm ?? source.hash;
@@ -166,7 +168,7 @@ export async function ingestImage(
   const placer = new ChunkPlacer({ store, compute }, { ...packOptions, earlierPacks, remotePacks, needsOwnCopy });
   const onBatch = (readBytes: number): void =>
     onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: placer.newBytes, newPacks: placer.newPacks });
-  const hasher = algorithm === undefined ? undefined : createImageHasher(algorithm);
+  const hasher = algorithm === undefined ? undefined : createImageHasher(algorithm, source.imageBytes);
   let isRefused = false;
   try {
     const cutOptions = { signal, hasher, onBatch };

@@ -4,6 +4,7 @@ import { storeFailure } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
 import { describePack } from './describe-pack.ts';
+import { shareOf } from './ingest-share.ts';
 import { appendView, createEncodedStage, createPieceEncoder } from './piece-encoder.ts';
 import type { PieceEncoder, StagedSums } from './piece-encoder.ts';
 
@@ -134,7 +135,8 @@ export class PackWriter {
 
   /** Resolves when at most `maxUnwrittenBytes` wait. Rejects with the error of the loop. */
   async room(): Promise<void> {
-    while (!this.#failure && this.#addedBytes - this.#writtenBytes > imageDefaults.maxUnwrittenBytes)
+    const maxBytes = shareOf(imageDefaults.maxUnwrittenBytes, limits.maxPieceBytes); // the encoder needs a whole piece
+    while (!this.#failure && this.#addedBytes - this.#writtenBytes > maxBytes)
       await new Promise<void>((resolve) => (this.#wakeCaller = resolve));
     if (this.#failure) throw this.#failure.error;
   }

@@ -2,6 +2,7 @@ import { chunksPerPieceFor, type PackStage } from '@quarry/content';
 import { freeBytes } from '@quarry/content/chunk-bytes';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
+import { shareOf } from './ingest-share.ts';
 
 /** Compresses the chunks of one pack in groups, several at once, on whatever threads there are. */
 export interface PieceEncoder {
@@ -134,7 +135,8 @@ export function createEncodedStage(
         const kept = chunks.frame ? { ...chunks, plain: [] } : { ...chunks, plain: [Buffer.concat(chunks.plain)] };
         held.push(kept);
         heldBytes += chunks.frame?.length ?? sumOf(chunks.lengths);
-        if (chunksPerPieceFor(chunkCount) === groupChunks || heldBytes > imageDefaults.maxHeldBytes) await release();
+        if (chunksPerPieceFor(chunkCount) === groupChunks || heldBytes > shareOf(imageDefaults.maxHeldBytes, 0))
+          await release();
       } else await append(chunks);
     },
     async end() {

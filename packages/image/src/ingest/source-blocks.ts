@@ -3,6 +3,7 @@ import { messageOf } from '@quarry/runtime';
 import type { BufferPool } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
+import { shareOf } from './ingest-share.ts';
 
 /** The bytes of a whole image, and the pool that gets their buffers back. */
 export interface SourceBytes {
@@ -122,7 +123,7 @@ export async function* readAhead(
     wake?.();
   };
   const readOn = (): void => {
-    if (!isReading && !isOver && !failure && !signal?.aborted && readyBytes < maxBytes) void readOne();
+    if (!isReading && !isOver && !failure && !signal?.aborted && readyBytes < shareOf(maxBytes, 1)) void readOne();
   };
   const onAbort = (): void => wake?.();
   signal?.addEventListener('abort', onAbort, { once: true });

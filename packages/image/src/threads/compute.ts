@@ -160,7 +160,7 @@ function defaultThreads(): number {
   return Math.min(availableParallelism(), imageDefaults.maxThreads);
 }
 
-function diedError(cause: unknown): ImageError {
+export function diedError(cause: unknown): ImageError {
   const why = cause === undefined ? 'it was stopped' : messageOf(cause);
   return new ImageError(
     'IMAGE_THREAD_FAILED',
@@ -187,7 +187,7 @@ function adjacentRuns(chunks: readonly Uint8Array[]): { bytes: Uint8Array; reado
 }
 
 /** Starts a script beside this file. It is TypeScript in the sources, and JavaScript after a build or in the bundle. */
-export function startThread(script: 'compute-worker' | 'hash-worker', workerData?: unknown): Worker {
+export function startThread(script: 'compute-worker' | 'hash-worker'): Worker {
   const extension = import.meta.url.endsWith('.ts') ? 'ts' : 'js';
-  return new Worker(new URL(`./${script}.${extension}`, import.meta.url), { workerData, name: script });
+  return new Worker(new URL(`./${script}.${extension}`, import.meta.url), { name: script });
 }

@@ -13,8 +13,9 @@ export function expandWave(
   scales: Scales,
   random: Random,
 ): StormUnshelve[] {
-  const count = wave.count ?? hostCount;
-  const hosts = dealtHosts(count, hostCount, random);
+  const askingCount = Math.min(wave.hosts ?? hostCount, hostCount);
+  const count = wave.count ?? askingCount;
+  const hosts = dealtHosts(count, askingCount, random);
   const times = arrivals(wave, count, scales, random);
   const zipf = zipfSums(members.length);
   return hosts.map((host, i) => ({

@@ -119,6 +119,7 @@ const wave = (what: string): Keys<s.WaveTable> => ({
     absent: 'one for each host',
     doc: 'Number of requests. Hosts take turns, in a random order.',
   },
+  hosts: { kind: integer(1, 100_000), absent: 'all', doc: 'Number of hosts that make the requests: the first ones.' },
   at: { kind: span, default: '0s', doc: 'Time of the first request.' },
   over: { kind: span, default: '0s', doc: 'Time between the first and the last request. 0: all at once.' },
   arrival: {

@@ -69,6 +69,8 @@ export interface WaveTable {
   readonly choose: 'first' | 'own' | 'each' | 'uniform' | 'zipf';
   /** Undefined: one per host. */
   readonly count: number | undefined;
+  /** Only the first hosts make the requests. Undefined: all. */
+  readonly hosts?: number | undefined;
   readonly at: Span;
   readonly over: Span;
   readonly arrival: 'uniform' | 'poisson';

@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import type { ClientRequest, IncomingMessage } from 'node:http';
-import { messageOf } from '@quarry/runtime';
+import { messageOf, unlessAborted } from '@quarry/runtime';
 import { http } from '../../control/sockets.ts';
 import { BUILT, PlacerError } from './placer/placer.ts';
 import type { BaseOutlook, BasePlacer, BaseStatus } from './placer/placer.ts';
@@ -72,7 +72,8 @@ async function send(request: ClientRequest, bytes: AsyncIterable<Uint8Array> = n
   for (const event of ['response', 'close']) request.once(event, () => ending.abort());
   for await (const part of bytes) {
     if (ending.signal.aborted) return;
-    if (!request.write(part)) await once(request, 'drain', { signal: ending.signal }).catch(() => {});
+    await unlessAborted(new Promise((resolve) => request.write(part, resolve)), ending).catch(() => {});
+    if (ending.signal.aborted) return; // the socket may still have the buffer, so it must not be reused
   }
   request.end();
 }

@@ -1,5 +1,6 @@
 import { lstat } from 'node:fs/promises';
 import type { BytesBySource } from '@quarry/content';
+import { freeBytes } from '@quarry/content/chunk-bytes';
 import { openChunkedImage, type DownloadDeps, type FoundManifest } from '@quarry/download';
 import { isAllPresent } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
@@ -20,7 +21,8 @@ type ChunkedImage = NonNullable<Awaited<ReturnType<typeof openChunkedImage>>>;
 
 /** The original image as a source of the snapshot's chunks. Without `path` and `view` it has no digests. */
 interface Original {
-  readonly digests: Uint8Array;
+  /** Not kept, because the digests take 0.5 MiB for each GiB. */
+  readonly findDigests: () => Promise<Uint8Array> | Uint8Array;
   /** The placer reads the chunks from this file. */
   readonly path?: string;
   /** The daemon reads the chunks from this guest view. */
@@ -40,18 +42,19 @@ export async function sendSnapshot(
   const ending = new AbortController();
   const reading = { signal: AbortSignal.any([signal, ending.signal]) };
   try {
-    const [snapshot, { digests, path, view }] = await Promise.all([
+    const [snapshot, { findDigests, path, view }] = await Promise.all([
       openChunkedImage(deps, plan.found, reading),
       openOriginal(deps, plan, reading),
     ]);
     if (!snapshot) throw new Error('it is compressed');
-    const sources = chooseSources(snapshot.digests, digests);
+    const sources = await findSources(snapshot, findDigests);
     const bytes = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
       yield new Uint8Array(sources.map((source) => (view && source !== ZEROS ? FROM_DAEMON : source)).buffer);
-      const own = snapshot.read(sources.map((_, chunk) => chunk).filter((chunk) => sources[chunk] === FROM_DAEMON));
+      const sent = sources.map((_, chunk) => chunk).filter((chunk) => sources[chunk] === FROM_DAEMON);
+      const own = snapshot.read(sent, { isReused: true });
       if (!view) return yield* own;
       const shared = sources.filter((source) => source >= FROM_ORIGINAL).map((source) => source - FROM_ORIGINAL);
-      yield* interleave(sources, own, view.read(shared));
+      yield* interleave(sources, own, view.read(shared, { isReused: true }));
     };
     const original = path === undefined ? undefined : plan.placement.original;
     const placement = { ...plan.placement, original, waitsForNova: onBuilt !== undefined };
@@ -67,6 +70,14 @@ export async function sendSnapshot(
   } finally {
     ending.abort(new Error('the placer needs no more chunks'));
   }
+}
+
+async function findSources(snapshot: ChunkedImage, findDigests: Original['findDigests']): Promise<ChunkSources> {
+  const original = await findDigests();
+  const { digests } = snapshot;
+  const sources = chooseSources(digests, original);
+  freeBytes(digests);
+  return sources;
 }
 
 /**
@@ -87,12 +98,12 @@ async function openOriginal(
   if (path !== undefined && file?.isFile()) {
     // Nova may have cached the image in another format.
     const isRaw = view && file.size === found?.manifest.imageBytes;
-    return { path, digests: isRaw ? view.digests : await deps.baseDigests.find(path, waiting) };
+    return { path, findDigests: () => (isRaw ? view.digests : deps.baseDigests.find(path, waiting)) };
   }
   if (!found || !view || isAllPresent(deps.store, manifest, { from: 0, to: manifest.imageBytes }))
-    return { digests: new Uint8Array() };
+    return { findDigests: () => new Uint8Array() };
   await deps.beginBase?.(found, waiting).catch(() => {}); // the base file can also copy the chunks later
-  return { view, digests: view.digests };
+  return { view, findDigests: () => view.digests };
 }
 
 /** Merges the chunks FROM_DAEMON and the chunks FROM_ORIGINAL into the order of the snapshot. */

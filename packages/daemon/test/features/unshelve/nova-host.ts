@@ -59,7 +59,7 @@ const CLUSTER = 65536;
 /** A qcow2 file with these bytes at the beginning of its disk. Their length is a multiple of 64 KiB. */
 export function qcow2Of(raw: Buffer, virtualBytes = raw.length): Buffer {
   const data = Uint32Array.from({ length: raw.length / CLUSTER }, (_, i) => i);
-  return Buffer.concat([encodeDisk({ virtualBytes, data, zeroed: new Uint32Array() }).head, raw]);
+  return Buffer.concat([...encodeDisk({ virtualBytes, data }).head, raw]);
 }
 
 export function placementOf(file: Buffer): Placement {

@@ -1,6 +1,6 @@
 // The placer's own server and client on a socket, with real files.
 import { existsSync } from 'node:fs';
-import { appendFile, open as openFile, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises';
+import { appendFile, mkdir, open as openFile, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import type { Server } from 'node:http';
 import { dirname, join } from 'node:path';
@@ -55,6 +55,39 @@ const place = (sent = file, changes: Partial<Placement> = {}, bytes = bytesOf(se
 /** After Nova has asked for the image again, nothing of a failed preparation is left. */
 const expectNothingLeft = (): Promise<void> =>
   expect.poll(() => placer.look(download).then(() => host.files())).toEqual([`${instance}/disk.info`, 'socket']);
+
+describeWith(['qemu-utils'], 'many snapshots at once', () => {
+  test('share a few threads, get their own bytes, and do not wait for snapshots that stall', async () => {
+    let threads = 0;
+    const count = (): void => void (threads += 1);
+    process.on('worker', count);
+    onTestFinished(() => void process.off('worker', count));
+    const resumed = Promise.withResolvers<void>();
+    const placeNumber = async (number: number, pause?: Promise<void>): Promise<void> => {
+      const ids = { snapshot: `${snapshot.slice(0, -2)}${number}`, instance: `${instance.slice(0, -2)}${number}` };
+      const disk = join(host.nova.instancesPath, ids.instance, 'disk');
+      await mkdir(dirname(disk));
+      await writeFile(`${disk}.info`, JSON.stringify({ [disk]: 'qcow2' }));
+      const own = Buffer.alloc(2 ** 19, `the disk of instance ${number} `);
+      const sent = qcow2Of(own);
+      const bytes = async function* (): AsyncGenerator<Uint8Array> {
+        let parts = 0;
+        for await (const each of bytesOf(sent)) {
+          if ((parts += 1) === 6) await pause;
+          yield each;
+        }
+      };
+      await placer.place({ ...placementOf(sent), ...ids, waitsForNova: false }, bytes());
+      expect((await readFile(`${host.base(ids.snapshot)}.part`)).equals(own)).toBe(true);
+    };
+    const stalled = Array.from({ length: 10 }, (_, i) => placeNumber(10 + i, resumed.promise));
+    await expect.poll(() => threads, { timeout: 30_000 }).toBeGreaterThan(0);
+    await Promise.all(Array.from({ length: 10 }, (_, i) => placeNumber(20 + i)));
+    resumed.resolve();
+    await Promise.all(stalled);
+    expect(threads).toBeLessThanOrEqual(3);
+  });
+});
 
 describe('whether a disk can be prepared', () => {
   test('depends on what Nova is doing', async () => {

@@ -1,11 +1,13 @@
 import { execFile } from 'node:child_process';
 import { open } from 'node:fs/promises';
 import { promisify } from 'node:util';
-import type { Waiting } from '@quarry/runtime';
+import { createSemaphore, type Waiting } from '@quarry/runtime';
 import { findFormats, SIGNATURE_BYTES } from '../../../common/disk-formats.ts';
 import { refused } from './placer.ts';
 
 const PROBE_MS = 30_000;
+/** Limits the memory: each probe is a process. */
+const probes = createSemaphore(4);
 
 /**
  * Accepts a guest's disk only if qemu-img takes it for raw. A guest can write the header of another format to its first
@@ -14,7 +16,7 @@ const PROBE_MS = 30_000;
  * @throws PlacerError PLACER_REFUSED; the error of qemu-img
  */
 export async function checkRaw(path: string, { signal }: Waiting): Promise<void> {
-  const format = (await findSignature(path)) ?? (await probe(path, { signal }));
+  const format = (await findSignature(path)) ?? (await probes.run(() => probe(path, { signal }), { signal }));
   if (format !== 'raw') throw refused(`its disk looks like an image of the format ${format}`);
 }
 

@@ -1,5 +1,5 @@
 import { link, rename, rm } from 'node:fs/promises';
-import { createSemaphore, syncDirectory } from '@quarry/runtime';
+import { syncDirectory } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { openBasePlacer } from './base-placer.ts';
 import { checkRaw } from './check-raw.ts';
@@ -21,9 +21,6 @@ import type { BasePlacer, FoundDisk, Placer } from './placer.ts';
 import { createUnusedDisks } from './unused-disks.ts';
 import { writeSnapshot } from './write-snapshot.ts';
 
-/** Maximum number of snapshots that are written at the same time. Each has a thread. */
-const MAX_WRITERS = 8;
-
 export interface PlacerProcess extends Placer, BasePlacer {
   /** Deletes what a killed placer has left, and watches its unused disks again. Call it first. */
   recover(): Promise<void>;
@@ -33,7 +30,6 @@ export interface PlacerProcess extends Placer, BasePlacer {
 /** The placer of a host whose nova-compute has these settings. */
 export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; readonly logger: Logger }): PlacerProcess {
   const unused = createUnusedDisks(nova, deps);
-  const writers = createSemaphore(MAX_WRITERS);
   /** Ids of the snapshots and instances whose files are being written. */
   const busy = new Set<string>();
   const exclusively = async (ids: readonly string[], work: () => Promise<void>): Promise<void> => {
@@ -68,7 +64,7 @@ export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; read
     await using claim = await claimDownload(part, deps.clock);
     try {
       const paths = { original: originalPath, backingFile: base, raw, disk: unfinished };
-      await writers.run(() => writeSnapshot(placement, paths, bytes, { signal }), { signal });
+      await writeSnapshot(placement, paths, bytes, { signal });
       await checkRaw(raw, { signal });
       await unused.mark(instance, snapshot);
       signal?.throwIfAborted();

@@ -20,7 +20,7 @@ export interface Placer {
    * Both are written only if the snapshot has its hash, and are synced when this resolves.
    *
    * `bytes` begins with the ChunkSources of the snapshot, in the byte order of this host. The chunks whose source is
-   * FROM_DAEMON follow.
+   * FROM_DAEMON follow. The caller may reuse a buffer when the next one is requested.
    */
   place(placement: Placement, bytes: AsyncIterable<Uint8Array>, options?: PlaceOptions): Promise<void>;
   status(waiting?: Waiting): Promise<PlacerStatus>;

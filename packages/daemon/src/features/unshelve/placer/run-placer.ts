@@ -60,7 +60,7 @@ const calls: Readonly<
   '/look': (placer, { snapshot = '', instance, original }) => placer.look({ snapshot, instance, original }),
   '/set-aside': (placer, { snapshot = '', instance = '', state = '' }) =>
     placer.setAside(snapshot, { instance, state }),
-  '/place': (placer, fields, body, options) => placer.place(placementOf(fields), body, options),
+  '/place': (placer, fields, body, options) => placer.place(placementOf(fields), freeing(body), options),
   '/status': (placer) => placer.status(),
   '/look-at-base': (placer, { image = '', request = '', instance, diskFormat }) =>
     placer.lookAtBase({ image, request, instance, diskFormat }),
@@ -73,6 +73,14 @@ const calls: Readonly<
   '/find-instances': (placer, { image = '' }) => placer.findInstances(image),
   '/base-status': (placer) => placer.baseStatus(),
 };
+
+/** Frees each part when the next one is requested. The garbage collector would wait for dozens of megabytes. */
+async function* freeing(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
+  for await (const part of body) {
+    yield part;
+    if (part.buffer instanceof ArrayBuffer && part.buffer.byteLength === part.length) part.buffer.transfer(0);
+  }
+}
 
 function placementOf({ snapshot = '', instance = '', original, algorithm, hash, ...more }: Fields): Placement {
   const [imageBytes, maxDiskBytes] = [Number(more.imageBytes), Number(more.maxDiskBytes)];

@@ -76,15 +76,11 @@ export function createSnapshotWriter(job: SnapshotJob): SnapshotWriter {
         throw new PlacerError('PLACER_WRONG_HASH', 'its chunks do not have the hash that Glance reports');
       const { virtualBytes } = mapper;
       ftruncateSync(rawFd, virtualBytes);
-      const { head } = encodeDisk({ virtualBytes, backingFile, data: new Uint32Array(), zeroed: zerosIn(hasData) });
-      writeFileSync(diskFd, head);
+      const isZeroed = (guest: number): boolean => hasData[guest] === 0;
+      for (const part of encodeDisk({ virtualBytes, backingFile, data: new Uint32Array(), isZeroed }).head) {
+        writeFileSync(diskFd, part);
+        part.buffer.transfer(0); // the tables of a disk of 1 TiB have 128 MiB
+      }
     },
   };
-}
-
-function zerosIn(hasData: Uint8Array): Uint32Array {
-  const zeros = new Uint32Array(hasData.length);
-  let count = 0;
-  for (let guest = 0; guest < hasData.length; guest += 1) if (hasData[guest] === 0) zeros[count++] = guest;
-  return zeros.subarray(0, count);
 }

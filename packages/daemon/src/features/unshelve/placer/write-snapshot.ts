@@ -1,8 +1,9 @@
 import { constants } from 'node:fs';
 import { open } from 'node:fs/promises';
+import { availableParallelism } from 'node:os';
 import { Worker } from 'node:worker_threads';
 import { CLUSTER_BYTES, MAX_FILE_BYTES } from '@quarry/qcow2';
-import { createSemaphore, createThreadPool, createWriteBehind } from '@quarry/runtime';
+import { createSharedThreads, createWriteBehind, errorCode, messageOf } from '@quarry/runtime';
 import type { Waiting } from '@quarry/runtime';
 import { FILE_MODE } from './instance-files.ts';
 import { FROM_DAEMON, PlacerError, refused, TOO_LARGE } from './placer.ts';
@@ -10,10 +11,20 @@ import type { Placement } from './placer.ts';
 import type { SnapshotTask } from './snapshot-worker.ts';
 import type { SnapshotJob } from './snapshot-writer.ts';
 
-/** Chunks in one task of the thread: 2 MiB. */
-const CHUNKS_PER_TASK = 32;
-/** Limits the memory: the tables of a disk of 1 TiB take 200 MiB while they are written. */
-const finishing = createSemaphore(1);
+/**
+ * Chunks in one task: 2 MiB for the oldest snapshot of a thread, and 256 KiB for the others. That limits the memory,
+ * and the first disks are ready early, instead of all at the end. No snapshot waits for another one that stalls.
+ */
+const CHUNKS_PER_TASK = { oldest: 32, other: 4 };
+/** Each writes about 500 MB/s. */
+const MAX_THREADS = 3;
+
+const script = new URL(`./snapshot-worker.${import.meta.url.endsWith('.ts') ? 'ts' : 'js'}`, import.meta.url);
+const threads = createSharedThreads<SnapshotJob, SnapshotTask, void>({
+  start: () => new Worker(script, { name: 'snapshot-worker' }),
+  maxThreads: Math.min(availableParallelism(), MAX_THREADS),
+  diedError: (cause) => new Error('the thread that writes the snapshot has ended', { cause }),
+});
 
 export interface SnapshotPaths {
   readonly original: string | undefined;
@@ -25,7 +36,7 @@ export interface SnapshotPaths {
 }
 
 /**
- * Writes and syncs the raw form of a snapshot and a disk on it, on a thread of its own. `bytes` is as in
+ * Writes and syncs the raw form of a snapshot and a disk on it, on another thread. `bytes` is as in
  * `Placer.place`. If it rejects, the caller must delete both files.
  */
 export async function writeSnapshot(
@@ -40,49 +51,38 @@ export async function writeSnapshot(
   await using raw = await open(paths.raw, 'wx', FILE_MODE);
   await using disk = await open(paths.disk, 'wx', FILE_MODE);
   const files = { originalFd: original?.fd, rawFd: raw.fd, diskFd: disk.fd };
-  await using thread = startThread({ imageBytes, hash, maxDiskBytes, backingFile, ...files });
+  const job = threads.open({ imageBytes, hash, maxDiskBytes, backingFile, ...files }, imageBytes);
+  // Before the files are closed: their descriptors may then belong to the files of another snapshot.
+  await using _closing = { [Symbol.asyncDispose]: () => job.close() };
 
   const { read, end } = createReader(bytes);
   const chunks = Math.ceil(imageBytes / CLUSTER_BYTES);
   const all = new Uint32Array((await read(chunks * Uint32Array.BYTES_PER_ELEMENT)).buffer);
   const behind = createWriteBehind(raw);
   let previous: Promise<void> | undefined;
-  for (let first = 0; first < chunks; first += CHUNKS_PER_TASK) {
-    const sources = all.slice(first, first + CHUNKS_PER_TASK);
+  for (let first = 0; first < chunks; ) {
+    const sources = all.slice(first, first + CHUNKS_PER_TASK[job.isOldest ? 'oldest' : 'other']);
     const sizeOf = (i: number): number => Math.min(CLUSTER_BYTES, imageBytes - (first + i) * CLUSTER_BYTES);
     const sent = await read(sources.reduce((sum, source, i) => sum + (source === FROM_DAEMON ? sizeOf(i) : 0), 0));
-    const writing = thread.run({ sources, sent }, [sent.buffer]);
+    const writing = job.run({ sources, sent }, [sent.buffer]).catch(throwPlacerError);
     writing.catch(() => {}); // awaited in the next round
     await previous;
     previous = writing;
+    first += sources.length;
     behind.wrote(sources.length * CLUSTER_BYTES);
     signal?.throwIfAborted();
   }
   await Promise.all([previous, end()]);
-  await finishing.run(() => thread.run({ isEnd: true }), { signal });
+  await job.run('finish').catch(throwPlacerError);
   await behind.settle();
   await Promise.all([raw.sync(), disk.sync()]);
 }
 
-function startThread(workerData: SnapshotJob) {
-  const script = new URL(`./snapshot-worker.${import.meta.url.endsWith('.ts') ? 'ts' : 'js'}`, import.meta.url);
-  const pool = createThreadPool({
-    start: () => new Worker(script, { workerData, name: 'snapshot-worker' }),
-    maxThreads: 1,
-    diedError: (cause) => new Error('the thread that writes the snapshot has ended', { cause }),
-  });
-  void pool.warmUp();
-  return {
-    async run(task: SnapshotTask, transfer: readonly ArrayBuffer[] = []): Promise<void> {
-      await pool.run(task, { transfer }).catch((error: unknown) => {
-        const { code, message } = error as { readonly code?: string; readonly message: string };
-        if (code === 'PLACER_WRONG_HASH' || code === 'PLACER_BAD_REQUEST') throw new PlacerError(code, message);
-        if (code === 'PLACER_REFUSED' || code === 'QCOW2_UNSUPPORTED') throw refused(message);
-        throw new PlacerError('PLACER_FAILED', message);
-      });
-    },
-    [Symbol.asyncDispose]: () => pool.close(),
-  };
+function throwPlacerError(error: unknown): never {
+  const [code, message] = [errorCode(error), messageOf(error)];
+  if (code === 'PLACER_WRONG_HASH' || code === 'PLACER_BAD_REQUEST') throw new PlacerError(code, message);
+  if (code === 'PLACER_REFUSED' || code === 'QCOW2_UNSUPPORTED') throw refused(message);
+  throw new PlacerError('PLACER_FAILED', message);
 }
 
 function createReader(bytes: AsyncIterable<Uint8Array>) {
