@@ -36,6 +36,7 @@ const TASKS = {
     here: true,
     about: 'storms with real processes on shaped links; root',
   },
+  pictures: { command: ['tools/storm-pictures.ts'], about: 'the screenshots in docs/, from a storm; root, Chromium' },
   quarry: { command: ['packages/daemon/src/main.ts'], here: true, about: 'the command line' },
   bundle: { command: ['tools/bundle.ts'], about: 'make dist/quarry.mjs, which takes less memory: what hosts run' },
   deb: { command: ['tools/package/main.ts', 'deb'], about: 'a package for Debian and Ubuntu, into deploy/dist/' },

@@ -5,12 +5,12 @@ import type { ControlRoute } from '../../packages/daemon/src/control/control-cal
 import {
   madeAudit,
   madeCluster,
-  madeEgress,
   madeExplanation,
   madeFetches,
   madeHealth,
   madeImages,
   madeLimits,
+  madeOverview,
   madeTransfers,
 } from '../../packages/console/test/support/made-views.ts';
 import { serveConsole } from './serve-console.ts';
@@ -24,6 +24,8 @@ export interface MadeConsole extends ServedConsole {
 /** A console that shows an invented cluster. */
 export async function serveMadeConsole(of: {
   readonly members: number;
+  /** Hosts in the storm. Default: the members, up to 300. */
+  readonly hosts?: number;
   readonly images: number;
   readonly transfers: number;
   readonly fetches: number;
@@ -51,7 +53,7 @@ export async function serveMadeConsole(of: {
     [
       routeOf(view(viewPaths.session), () => session),
       routeOf(view(viewPaths.cluster), () => cluster),
-      routeOf(view(viewPaths.egress), () => madeEgress(900)),
+      routeOf(view(viewPaths.overview), () => madeOverview(of.hosts ?? Math.min(300, of.members))),
       routeOf(view('/v1/images'), () => ({ event: 'done', result: images })),
       routeOf(view(viewPaths.transfers), () => madeTransfers(of.transfers, Date.now())),
       routeOf(view(viewPaths.clusterFetches), () => fetches),

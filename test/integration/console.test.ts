@@ -1,13 +1,20 @@
 // The console as an operator opens it: over HTTPS with a token, in a real browser, from a seeder with nodes that fetch.
-import { mkdir, readFile, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { buildReport } from '@quarry/console/build-page';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { chromium } from 'playwright-core';
 import type { Browser, BrowserContext, Page } from 'playwright-core';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { changeLimits, fetchImage, listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { CHROMIUM_LAUNCH, describeWithChromium } from '../browser/describe-with-chromium.ts';
+import { stormReport } from '../../packages/storm/src/watch/storm-report.ts';
+import { recorded, unshelved } from '../../packages/storm/test/support/recordings.ts';
+import { made as madeResult, resultOf } from '../../packages/storm/test/support/storm-results.ts';
+import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
+import { describeWithChromium } from '../browser/describe-with-chromium.ts';
 import { axeViolations, firstPaintMs, SECTIONS, showSection as show, VIEWS } from '../browser/look-at-console.ts';
 import type { View } from '../browser/look-at-console.ts';
 import { serveMadeConsole } from '../browser/made-console.ts';
@@ -20,6 +27,12 @@ const IMAGE_BYTES = 24e6;
 const SLOW_BYTES_PER_SECOND = 80e3;
 /** All that can be used and is shown. */
 const CONTROLS = `[...document.querySelectorAll('a[href], button:enabled:not([tabindex="-1"]), input:enabled, select:enabled, summary, [tabindex="0"]')].filter((each) => each.checkVisibility())`;
+
+/** Whether the chart of the hosts has a pixel in the colour of data from other hosts. */
+const HAS_PEER_COLOUR = `{
+  const canvas = document.querySelector('.chart.tall canvas');
+  new Uint32Array(canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height).data.buffer).includes(0xffe9b456);
+}`;
 
 interface Inspection {
   readonly scrollsSideways: boolean;
@@ -151,9 +164,11 @@ describeWithChromium('the console', () => {
       await open({ url: `${urls.seeder}#token=${tokens.view}` }, async (page) => {
         expect(new URL(page.url()).hash).toBe('');
         await page.locator('header', { hasText: /seeder/i }).waitFor();
-        await page.locator('text=together: 19.1').waitFor();
-        expect(await page.locator('.curve').getAttribute('aria-label')).not.toContain('at most 0');
-        await page.locator('code', { hasText: 'disk-space' }).waitFor();
+        await page.locator('text=limit: 19.1').waitFor();
+        await page.getByRole('img', { name: /with Quarry: at most [1-9]/ }).waitFor();
+        await page.locator('.verdict', { hasText: /Slowest host: .* done/ }).waitFor();
+        await page.locator('summary', { hasText: 'checks passed' }).click();
+        await page.locator('details code').first().waitFor();
         await show(page, 'hosts');
         for (const zone of ['rack-1', 'rack-2']) await page.locator('tbody tr', { hasText: zone }).waitFor();
         await show(page, 'images');
@@ -304,6 +319,40 @@ describeWithChromium('the console', () => {
     });
   });
 
+  test.for([1, 20, 300])('with %i hosts the first page fits the window, and has the answers', async (hosts) => {
+    const made = await serveMadeConsole({ members: 3, hosts, images: 1, transfers: 1, fetches: 1, mayControl: false });
+    onTestFinished(() => made.close());
+    await open({ url: made.url }, async (page) => {
+      await page.locator('summary', { hasText: '2 checks passed' }).waitFor();
+      expect(await page.locator('.verdict').innerText()).toMatch(
+        /^The store is not the bottleneck.*of its limit\.\s+Slowest host: compute-0 .* slow disk of this host\.$/,
+      );
+      expect(await page.evaluate<number>('document.body.scrollHeight')).toBeLessThanOrEqual(900);
+      await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOUR), { timeout: 30_000 }).toBe(true);
+    });
+  });
+
+  test('the report of a storm is one file that replays the storm, and shows hostile text as text', async () => {
+    const hostile = '</script><!--<img src=//example.org onerror=alert(1)>';
+    const unshelves = unshelved(14, 10).map((each) => ({ ...each, cause: hostile }));
+    const result = resultOf(madeResult({ unshelves }), madeResult({ name: 'direct', makespanSeconds: 30.4 }));
+    const recordings = new Map(Object.entries({ quarry: recorded(15, 2.4e6), direct: recorded(30, 2.4e6) }));
+    const directory = await mkdtemp(join(tmpdir(), 'quarry-report-'));
+    onTestFinished(() => rm(directory, { recursive: true }));
+    const file = join(directory, 'report.html');
+    await writeFile(file, await buildReport(stormReport({ ...result, about: hostile }, Infinity, recordings)));
+    await open({ url: pathToFileURL(file).href }, async (page) => {
+      const verdict = await page.locator('.verdict').innerText();
+      for (const text of ['The store was the bottleneck', 'Slowest host: h0', hostile]) expect(verdict).toContain(text);
+      await page.getByText('2.0 times as fast').waitFor();
+      await page.getByRole('img', { name: /Glance alone, measured/ }).waitFor();
+      await page.getByRole('slider').fill('0');
+      await page.getByText('slow host h1').waitFor();
+      await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOUR), { timeout: 30_000 }).toBe(true);
+      expect((await axeViolations(page)).map(({ id }) => id)).toEqual([]);
+    });
+  });
+
   test('a daemon that goes away leaves what it said with its time, and is found again', async () => {
     const settings = { members: 3, images: 3, transfers: 1, fetches: 2, mayControl: false };
     const first = await serveMadeConsole(settings);
@@ -316,7 +365,7 @@ describeWithChromium('the console', () => {
       await page.locator('header', { hasText: 'live' }).waitFor();
       await first.close();
       await page.locator('text=No answer. Data from').waitFor();
-      expect(await page.locator('.tile-value').nth(1).innerText()).toBe('3');
+      expect(await page.locator('.verdict').innerText()).toContain('compute-0');
       const again = await serveMadeConsole({ ...settings, port: Number(new URL(url).port) });
       try {
         const live = page.locator('header', { hasText: 'live' });

@@ -1,7 +1,11 @@
 /** Builds the files of the page. `tools/bundle.ts` stores them beside the daemon, which then does not need esbuild. */
+import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { build, stop } from 'esbuild';
+import type { StormReport } from './report.ts';
+
+export type { Problem, StormOutcome, StormReport } from './report.ts';
 
 export interface PageFile {
   /** `index.html`, `page.js`, `page.css`. */
@@ -9,13 +13,41 @@ export interface PageFile {
   readonly bytes: Uint8Array;
 }
 
+const folder = join(import.meta.dirname, 'page');
+
 /** Throws the errors of esbuild. */
 export async function buildPage(): Promise<readonly PageFile[]> {
-  const folder = join(import.meta.dirname, 'page');
+  return [{ name: 'index.html', bytes: await readFile(join(folder, 'index.html')) }, ...(await compile('main.tsx'))];
+}
+
+/** Returns one HTML file. Its content security policy allows only its own script and style, and no request. */
+export async function buildReport(report: StormReport): Promise<string> {
+  const files = await compile('report-main.tsx');
+  const [script, style] = ['page.js', 'look.css'].map((wanted) =>
+    new TextDecoder().decode(files.find(({ name }) => name === wanted)?.bytes),
+  );
+  const hash = (text = ''): string => `'sha256-${createHash('sha256').update(text).digest('base64')}'`;
+  // Without "<", no text in the data can end its element.
+  const data = JSON.stringify(report).replaceAll('<', String.raw`\u003c`);
+  return `<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta http-equiv="content-security-policy" content="default-src 'none'; script-src ${hash(script)}; style-src ${hash(style)}">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>Quarry</title>
+<style>${style}</style>
+<div id="page"><noscript>This report needs JavaScript.</noscript></div>
+<script id="report" type="application/json">${data}</script>
+<script type="module">${script}</script>
+</html>
+`;
+}
+
+async function compile(main: string): Promise<readonly PageFile[]> {
   try {
     const { outputFiles } = await build({
       absWorkingDir: folder,
-      entryPoints: { page: 'main.tsx', look: 'look.css' },
+      entryPoints: { page: main, look: 'look.css' },
       outdir: '.',
       write: false,
       bundle: true,
@@ -29,11 +61,7 @@ export async function buildPage(): Promise<readonly PageFile[]> {
       legalComments: 'none',
       logLevel: 'silent',
     });
-    const html = await readFile(join(folder, 'index.html'));
-    return [
-      { name: 'index.html', bytes: html },
-      ...outputFiles.map(({ path, contents }) => ({ name: basename(path), bytes: contents })),
-    ];
+    return outputFiles.map(({ path, contents }) => ({ name: basename(path), bytes: contents }));
   } finally {
     await stop(); // otherwise the process of esbuild keeps running
   }

@@ -2,6 +2,7 @@ import type { Abortable } from '@quarry/runtime';
 import type { StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
 import type { StormGlance } from './glance/storm-glance.ts';
 import type { Site } from './site.ts';
+import type { RunningDaemon } from './toolkit/start-daemon.ts';
 
 /** One way to get images to hosts. All contestants do the same work on the same network, one after the other. */
 export interface Contestant {
@@ -20,6 +21,8 @@ export interface Contestant {
 
 /** A contestant that is ready. The storm begins now, and links have their limits. */
 export interface Attempt {
+  /** The daemon whose console shows the storm. */
+  readonly seeder?: RunningDaemon | undefined;
   /** Downloads the image to `file` on the host. One host may run several at the same time. */
   unshelve(unshelve: StormUnshelve, file: string, options: Abortable): Promise<void>;
   /** Uploads the image from the host, as Nova does. Resolves when Glance has it. */
@@ -46,6 +49,8 @@ export interface WatchedProcess {
 export interface AttemptAccount {
   /** Where the data of all hosts came from. */
   readonly sources?: HostSources;
+  /** Where the data of each host came from, by the name of the host. */
+  readonly sourcesByHost?: ReadonlyMap<string, HostSources> | undefined;
   /** Reasons for the time of the slowest hosts, the slowest first, one or more sentences per line. */
   readonly explanation?: readonly string[];
   /** What took most of the time of each download. `host` is an index, `image` a name. */

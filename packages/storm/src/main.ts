@@ -1,5 +1,6 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
+import { buildReport } from '@quarry/console/build-page';
 import { messageOf, parseDuration, systemClock } from '@quarry/runtime';
 import {
   createProgressLine,
@@ -22,12 +23,15 @@ import { createDirect } from './contestants/direct.ts';
 import { createQuarry } from './contestants/quarry.ts';
 import { untilDisk } from './contestants/until-disk.ts';
 import { baseOf } from './quarry/bring-holdings.ts';
-import { htmlReport, textReport } from './run/reports.ts';
+import { textReport } from './run/reports.ts';
 import { runStorm } from './run/run-storm.ts';
 import { isGood } from './run/storm-result.ts';
 import { onSite } from './site.ts';
 import { runSoak, soakStorm, soakText } from './soak/run-soak.ts';
 import { StormError } from './storm-error.ts';
+import { stormReport } from './watch/storm-report.ts';
+import { watched } from './watch/watch-storm.ts';
+import type { Recording } from './watch/watch-storm.ts';
 
 interface StormOptions {
   readonly scenario?: string;
@@ -101,7 +105,7 @@ function stormCommand(): Command {
     )
     .option('--compressed', 'with --until disk: Glance has compressed qcow2 images, which Nova must convert')
     .option('--json [file]', 'print the result as JSON, or write it to this file')
-    .option('--report <file>', 'write the result with a chart as an HTML page, to show it to others')
+    .option('--report <file>', 'write the result with charts as one HTML file, to show it to others')
     .option('--logs <dir>', 'write the logs of all processes to this directory')
     .option(
       '--soak <time>',
@@ -160,13 +164,20 @@ async function run(options: StormOptions, context: CommandContext): Promise<numb
     throw new StormError('STORM_BAD_ARGUMENT', message);
   }
   const chosen = [createQuarry(undefined, options.until === 'file' ? 'file' : 'gateway'), ...options.against];
-  const contestants = options.until === 'disk' ? chosen.map(untilDisk) : chosen;
+  const recordings = new Map<string, Recording>();
+  const contestants = (options.until === 'disk' ? chosen.map(untilDisk) : chosen).map((contestant) =>
+    watched(contestant, report === undefined ? undefined : recordings),
+  );
   if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
   const result = await onSite(storm, { ...deps, isCompressed }, (site) =>
     runStorm(site, { contestants, logs: logs && resolve(logs) }),
   );
   const code = await print(result, textReport(result), isGood(result));
-  if (report !== undefined) await writeFile(report, htmlReport(result)).catch(cannotWrite(report));
+  if (report !== undefined) {
+    const page = await buildReport(stormReport(result, storm.origin.budgetBytesPerSecond, recordings));
+    await writeFile(report, page).catch(cannotWrite(report));
+    context.err.write(`The report is in ${resolve(report)}\n`);
+  }
   return code;
 }
 

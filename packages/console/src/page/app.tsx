@@ -72,6 +72,13 @@ function Inside({ leave }: { leave: (() => void) | undefined }): VNode {
     <PageProvider value={context}>
       <header>
         <h1>Quarry</h1>
+        <nav aria-label="Sections">
+          {SECTIONS.map(({ name, title }) => (
+            <a key={name} href={`#/${name}`} aria-current={name === section.name ? 'page' : undefined}>
+              {title}
+            </a>
+          ))}
+        </nav>
         <Session view={view} />
         {leave && (
           <button type="button" onClick={leave}>
@@ -79,15 +86,10 @@ function Inside({ leave }: { leave: (() => void) | undefined }): VNode {
           </button>
         )}
       </header>
-      <nav aria-label="Sections">
-        {SECTIONS.map(({ name, title }) => (
-          <a key={name} href={`#/${name}`} aria-current={name === section.name ? 'page' : undefined}>
-            {title}
-          </a>
-        ))}
-      </nav>
       <main ref={main} tabIndex={-1} aria-labelledby="section-title">
-        <h2 id="section-title">{section.title}</h2>
+        <h2 id="section-title" class={section.name === 'overview' ? 'unseen' : undefined}>
+          {section.title}
+        </h2>
         <Show key={section.name} />
       </main>
     </PageProvider>

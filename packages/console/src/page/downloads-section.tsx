@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { viewPaths } from '../index.ts';
-import type { BytesBySource, FetchExplanation, FetchSummary, TransferView, WithHost } from '../index.ts';
+import type { FetchExplanation, FetchSummary, TransferView, WithHost } from '../index.ts';
 import {
   formatBytes,
   formatDateTime,
@@ -11,6 +11,7 @@ import {
   hostName,
   withShortPeers,
 } from './format.ts';
+import { sourcesText } from './host-progress.ts';
 import { Shown, Table, useView } from './page.tsx';
 import type { Column } from './page.tsx';
 
@@ -100,16 +101,6 @@ export function DownloadsSection(): VNode {
       </Shown>
     </>
   );
-}
-
-const SOURCES = { local: 'own disk', peer: 'other hosts', seeder: 'seeders', origin: 'Glance' } as const;
-
-function sourcesText(bytes: BytesBySource): string {
-  const sum = bytes.local + bytes.peer + bytes.seeder + bytes.origin;
-  return (['local', 'peer', 'seeder', 'origin'] as const)
-    .filter((source) => bytes[source] > 0)
-    .map((source) => `${SOURCES[source]} ${formatPercent(bytes[source] / sum)}`)
-    .join(', ');
 }
 
 /** Says why a download took as long as it did. `quarry explain` prints the same, with a timeline. */

@@ -20,6 +20,13 @@ export function formatDuration(ms: number): string {
   return `${Math.round(minutes / 1440)}\u00a0days`;
 }
 
+/** Like `formatDuration`, but with seconds up to an hour, so that the times of hosts can be compared. */
+export function formatElapsed(ms: number): string {
+  const seconds = Math.round(ms / 1000);
+  if (seconds < 120 || seconds >= 3600) return formatDuration(ms).replace('.0', '');
+  return `${Math.floor(seconds / 60)}\u00a0min${seconds % 60 === 0 ? '' : ` ${seconds % 60}\u00a0s`}`;
+}
+
 /** A fraction as a percentage. Only 0 becomes 0 %, and only 1 becomes 100 %. */
 export function formatPercent(part: number): string {
   if (part <= 0) return '0\u00a0%';
@@ -87,4 +94,14 @@ export function parseRate(text: string): number | null | undefined {
   const factor = unit === '' ? 1 : RATE_UNITS[unit.toLowerCase()];
   const rate = factor === undefined ? 0 : Number(amount) * factor;
   return rate > 0 ? rate : undefined;
+}
+
+export function sentence(text: string): string {
+  const begun = text.charAt(0).toUpperCase() + text.slice(1);
+  return /[.!?…]$/.test(begun) ? begun : `${begun}.`;
+}
+
+/** Such as `1 host` or `300 hosts`. */
+export function counted(count: number, noun: string): string {
+  return `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`;
 }

@@ -1,117 +1,99 @@
 import type { VNode } from 'preact';
 import { viewPaths } from '../index.ts';
-import type { ClusterView, EgressView, FindingLevel, HealthView, TransferView } from '../index.ts';
-import { formatCount, formatRate, withShortPeers } from './format.ts';
-import { sentence, Shown, usePage, useView } from './page.tsx';
+import type { FindingView, HealthView, HostProgress, Overview, StoreTraffic } from '../index.ts';
+import type { Problem } from '../report.ts';
+import { counted, formatRate, formatTime, sentence, withShortPeers } from './format.ts';
+import { isRunning, slowestFirst } from './host-progress.ts';
+import { HostsChart } from './hosts-chart.tsx';
+import { Shown, usePage, useView } from './page.tsx';
+import { Attention, SavedTile, Tile, VerdictCard } from './picture.tsx';
+import { StoreChart } from './store-chart.tsx';
+import { ceilingOf, judgeNow, ratesNow, useText } from './verdict.ts';
 
-const EVERY_MS = 5000;
+const EVERY_MS = 2000;
+const CHECKS_EVERY_MS = 10_000;
+/** Minimum time that the chart of the store shows. */
+const MIN_CHART_MS = 30_000;
 
-const LEVELS: Readonly<Record<FindingLevel, string>> = { error: '✕ Error', warning: '! Warning', ok: '✓ Passed' };
-
-/** The most important information: the reads from Glance, missing hosts, and problems. */
+/** The first page: whether the store is the bottleneck, what Quarry saves, problems, and the progress of the hosts. */
 export function OverviewSection(): VNode {
+  const view = useView<Overview>(viewPaths.overview, EVERY_MS);
+  return (
+    <Shown view={view} what="the overview">
+      {(overview) => <Picture overview={overview} />}
+    </Shown>
+  );
+}
+
+function Picture({ overview }: { overview: Overview }): VNode {
+  const isWholeCluster = overview.onlyThisHost === undefined;
+  const hosts = slowestFirst(overview.hosts);
+  const store = recent(overview.store, hosts);
+  const { sent, delivered } = ratesNow(store, hosts);
+  const ceiling = ceilingOf(store, sent);
+  const startMs = overview.atMs - store.sentBytes.length * store.everyMs;
+  const use = ceiling ? [useText(sent, ceiling), `${ceiling.name}: ${formatRate(ceiling.bytesPerSecond)}`] : [];
+  const need = ceiling && delivered > 0 ? [useText(delivered, ceiling).replace('its', 'the')] : [];
+  return (
+    <div class="picture">
+      <VerdictCard
+        verdict={judgeNow(store, hosts, isWholeCluster)}
+        slowest={isWholeCluster ? hosts[0] : undefined}
+        note={overview.onlyThisHost}
+      />
+      <Tile
+        title={isWholeCluster ? 'Leaves the store now' : 'From the store to this host'}
+        value={formatRate(sent)}
+        notes={ceiling ? use : ['no limit, link speed not known']}
+      />
+      <Tile title="Needed without Quarry" value={formatRate(delivered)} notes={[...need, 'what hosts receive now']} />
+      <SavedTile title="Saved today" savings={overview.saved?.today} />
+      <SavedTile title="Saved this week" savings={overview.saved?.week} />
+      <StoreChart store={store} ceiling={ceiling} timeText={(ms) => formatTime(startMs + ms)} />
+      <Checks ofCluster={overview.attention ?? []} />
+      <HostsChart hosts={hosts} />
+    </div>
+  );
+}
+
+/** During a storm, only its samples and a few before it. */
+function recent(store: StoreTraffic, hosts: readonly HostProgress[]): StoreTraffic {
+  if (!hosts.some(isRunning)) return store;
+  const count = Math.ceil(Math.max(MIN_CHART_MS, ...hosts.map(({ elapsedMs }) => 1.1 * elapsedMs)) / store.everyMs);
+  return { ...store, sentBytes: store.sentBytes.slice(-count), deliveredBytes: store.deliveredBytes.slice(-count) };
+}
+
+/** Problems of the cluster, and the findings of `quarry doctor` on this host. */
+function Checks({ ofCluster }: { ofCluster: readonly FindingView[] }): VNode {
   const { session } = usePage();
-  const egress = useView<EgressView>(viewPaths.egress, EVERY_MS);
-  const cluster = useView<ClusterView>(viewPaths.cluster, EVERY_MS);
-  const transfers = useView<readonly TransferView[]>(viewPaths.transfers, EVERY_MS);
-  const health = useView<HealthView>(viewPaths.health, EVERY_MS);
-  const members = cluster.value?.members ?? [];
-  const odd = members.filter(({ state }) => state !== 'ok').length;
-  const read = members.reduce((sum, { figures }) => sum + (figures?.originBytesPerSecond ?? 0), 0);
-  const received = transfers.value?.reduce((sum, { bytesPerSecond }) => sum + bytesPerSecond, 0) ?? 0;
-  const limit = session?.limits.originBytesPerSecond ?? null;
-  const open = health.value?.findings.filter(({ level }) => level !== 'ok').length;
+  const health = useView<HealthView>(viewPaths.health, CHECKS_EVERY_MS);
+  const findings = [...ofCluster, ...(health.value?.findings ?? [])];
+  const passed = findings.filter(({ level }) => level === 'ok');
+  const paused = 'This host is paused and does not read from Glance. A paused seeder also sends no data.';
+  const problems: Problem[] = [
+    ...(session?.isPaused ? [{ level: 'warning', text: paused } as const] : []),
+    ...findings.flatMap(({ level, ...finding }) => (level === 'ok' ? [] : [{ level, text: findingText(finding) }])),
+  ];
   return (
-    <>
-      {session?.isPaused && (
-        <p class="notice warning">
-          This host is paused and does not read from Glance. A paused seeder also sends no data to other hosts.
-        </p>
-      )}
-      <ul class="tiles">
-        <Tile
-          title="Reads from Glance"
-          href="#/limits"
-          value={cluster.value && formatRate(read)}
-          note={limit === null ? 'no limit' : `limit of all hosts together: ${formatRate(limit)}`}
-        />
-        <Tile
-          title="Hosts"
-          href="#/hosts"
-          value={cluster.value && formatCount(members.length)}
-          note={odd === 0 ? 'no problems' : `${formatCount(odd)} with problems`}
-        />
-        <Tile
-          title="Downloads"
-          href="#/downloads"
-          value={transfers.value && formatCount(transfers.value.length)}
-          note={formatRate(received)}
-        />
-        <Tile
-          title="Problems of this host"
-          href="#/overview"
-          value={open === undefined ? undefined : formatCount(open)}
-          note="from quarry doctor"
-        />
-      </ul>
-      <section class="card" aria-labelledby="egress-title">
-        <h3 id="egress-title">Read from Glance by this host in the last 15 minutes</h3>
-        <Shown view={egress} what="the reads from Glance">
-          {({ bytes, everyMs }) => <Curve rates={bytes.map((each) => (each * 1000) / everyMs)} />}
-        </Shown>
-      </section>
-      <section class="card" aria-labelledby="health-title">
-        <h3 id="health-title">Health of this host</h3>
-        <Shown view={health} what="health">
-          {({ findings }) => (
+    <Attention problems={problems} isComplete={health.value !== undefined}>
+      <Shown view={health} what="the checks">
+        {() => (
+          <details>
+            <summary class="ok">{counted(passed.length, 'check')} passed on this host</summary>
             <ul>
-              {(['error', 'warning', 'ok'] as const).flatMap((level) =>
-                findings
-                  .filter((finding) => finding.level === level)
-                  .map(({ check, says, advice }) => (
-                    <li key={`${check} ${says}`} class="finding">
-                      <b class={level}>{LEVELS[level]}</b> <code>{check}</code> {sentence(withShortPeers(says))}{' '}
-                      {advice}
-                    </li>
-                  )),
-              )}
+              {passed.map((finding) => (
+                <li key={`${finding.check} ${finding.says}`}>
+                  <code>{finding.check}</code> {findingText(finding)}
+                </li>
+              ))}
             </ul>
-          )}
-        </Shown>
-      </section>
-    </>
+          </details>
+        )}
+      </Shown>
+    </Attention>
   );
 }
 
-function Tile(props: { title: string; href: string; value: string | undefined; note: string }): VNode {
-  return (
-    <li>
-      <a class="card" href={props.href}>
-        {props.title}
-        <b class="tile-value">{props.value ?? '–'}</b>
-        <span class="quiet">{props.value === undefined ? '\u00a0' : props.note}</span>
-      </a>
-    </li>
-  );
-}
-
-/** One point for each sample. The highest one touches the top. */
-function Curve({ rates }: { rates: readonly number[] }): VNode {
-  const most = Math.max(1, ...rates);
-  const points = rates.map((rate, second) => `${second},${100 - (100 * rate) / most}`).join(' ');
-  const words = `Now ${formatRate(rates.at(-1) ?? 0)}, at most ${formatRate(rates.length === 0 ? 0 : most)}`;
-  return (
-    <>
-      <p class="quiet">{words}</p>
-      <svg
-        class="curve"
-        viewBox={`0 0 ${Math.max(1, rates.length - 1)} 100`}
-        preserveAspectRatio="none"
-        role="img"
-        aria-label={words}
-      >
-        <polyline points={points} />
-      </svg>
-    </>
-  );
+function findingText({ says, advice }: Omit<FindingView, 'level'>): string {
+  return `${sentence(withShortPeers(says))} ${advice}`;
 }

@@ -6,7 +6,7 @@ import type { SessionView } from '../index.ts';
 import { ApiError } from './api-client.ts';
 import type { ApiClient } from './api-client.ts';
 import type { PageClock } from './browser-clock.ts';
-import { formatCount, formatTime } from './format.ts';
+import { formatCount, formatTime, sentence } from './format.ts';
 import { createPoller } from './poller.ts';
 import type { Polled, Poller } from './poller.ts';
 
@@ -81,11 +81,6 @@ export function Shown<T>(props: { view: View<T>; what: string; children: (value:
       {props.children(value)}
     </>
   );
-}
-
-export function sentence(text: string): string {
-  const begun = text.charAt(0).toUpperCase() + text.slice(1);
-  return /[.!?…]$/.test(begun) ? begun : `${begun}.`;
 }
 
 /**

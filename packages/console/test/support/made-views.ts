@@ -4,13 +4,15 @@ import type {
   AuditEntry,
   ClusterView,
   Caller,
-  EgressView,
   FetchExplanation,
   FetchSummary,
   HealthView,
+  HostProgress,
   ImageListing,
   LimitsView,
   MemberView,
+  Overview,
+  Savings,
   TransferView,
   WithHost,
 } from '../../src/index.ts';
@@ -70,14 +72,47 @@ export function madeCluster(count: number, zones: number): ClusterView {
   return { self: members[0]?.peer ?? '', tracker: members[0]?.peer ?? null, members };
 }
 
-export function madeEgress(seconds: number): EgressView {
+/** A storm that has run for a minute. The host `compute-0` is the slowest. Without hosts nothing has happened yet. */
+export function madeOverview(count: number): Overview {
   const random = createSeededRandom(3);
-  const limit = 100 * MIB;
-  const bytes = Array.from({ length: seconds }, (_, second) => {
-    const isStorm = second > seconds * 0.35 && second < seconds * 0.8;
-    return Math.round(isStorm ? limit * (0.96 + 0.03 * random.next()) : 9 * MIB * random.next() ** 3);
+  const samples = (bytes: number): number[] =>
+    Array.from({ length: 900 }, (_, second) => (count > 0 && second >= 840 ? bytes * (0.8 + 0.4 * random.next()) : 0));
+  const hosts = Array.from({ length: count }, (_, index): HostProgress => {
+    const part = index === 0 ? 0.2 : Math.min(1, 0.4 + 0.7 * random.next());
+    const [local, seeder] = [0.3 * random.next(), 0.2 * random.next() ** 3];
+    const bytes = part * 6 * GIB;
+    return {
+      host: `compute-${index}`,
+      zone: `rack-0${(index % 8) + 1}`,
+      downloads: { running: part < 1 ? 3 : 0, done: part < 1 ? 0 : 3, failed: 0 },
+      totalBytes: 6 * GIB,
+      bytesBySource: {
+        local: bytes * local,
+        peer: bytes * (0.98 - local - seeder),
+        seeder: bytes * seeder,
+        origin: bytes * 0.02,
+      },
+      elapsedMs: part < 1 ? 60_000 : 40_000 + 20_000 * random.next(),
+      etaMs: (60_000 * (1 - part)) / part,
+      cause: index === 0 ? 'slow disk of this host' : 'slow link of this host',
+    };
   });
-  return { everyMs: 1000, bytes };
+  const saved = (bytes: number): Savings => ({
+    bytesBySource: { local: 3 * bytes, peer: 6 * bytes, seeder: bytes, origin: 0 },
+    sentBytes: 0.4 * bytes,
+  });
+  return {
+    atMs: MADE_AT_MS,
+    store: {
+      everyMs: 1000,
+      sentBytes: samples(40 * MIB),
+      deliveredBytes: samples(400 * MIB),
+      limitBytesPerSecond: 100 * MIB,
+      linkBytesPerSecond: 1250e6,
+    },
+    saved: { today: saved(count * GIB), week: saved(5 * count * GIB) },
+    hosts,
+  };
 }
 
 export function madeImages(count: number): readonly ImageListing[] {

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { evictPacks, explainFetch, listFetches, showStatus } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
-import type { Attempt, AttemptAccount, Contestant, ProcessFault, Stage } from '../contestant.ts';
+import type { Attempt, AttemptAccount, Contestant, HostSources, ProcessFault, Stage } from '../contestant.ts';
 import { curl, curlArguments, deleteRequest, startCurl, unshelveRequests } from '../glance/nova-requests.ts';
 import type { NovaRequest, ReadyCurl } from '../glance/nova-requests.ts';
 import { MAX_PROMPT_HOSTS, placeOf } from '../network/storm-network.ts';
@@ -43,6 +43,7 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
   const fetchRssMiB = new Map<number | undefined, number>();
   let startMs = Infinity;
   return {
+    seeder: cluster.seeders[0],
     async unshelve(unshelve, file, waiting) {
       const id = glance.requireId(unshelve.image);
       startMs = Math.min(startMs, clock.wallMs());
@@ -198,9 +199,12 @@ export async function accountOf(
       return ended.filter(({ beganAtMs }) => beganAtMs >= startMs).map((fetch) => ({ ...fetch, host }));
     }),
   );
-  const sources = { local: 0, peer: 0, seeder: 0, origin: 0 };
-  for (const { bytesBySource } of fetches.flat())
-    for (const source of Object.keys(sources) as (keyof typeof sources)[]) sources[source] += bytesBySource[source];
+  const sourcesOf = (some: readonly { readonly bytesBySource: HostSources }[]): HostSources => {
+    const sources = { local: 0, peer: 0, seeder: 0, origin: 0 };
+    for (const { bytesBySource } of some)
+      for (const source of Object.keys(sources) as (keyof HostSources)[]) sources[source] += bytesBySource[source];
+    return sources;
+  };
 
   const downloads = fetches
     .flat()
@@ -213,7 +217,8 @@ export async function accountOf(
     ({ host, durationMs, cause }) => `${network.hosts[host]?.name} took ${(durationMs / 1000).toFixed(2)} s: ${cause}`,
   );
   return {
-    sources,
+    sources: sourcesOf(fetches.flat()),
+    sourcesByHost: new Map(network.hosts.map(({ name }, host) => [name, sourcesOf(fetches[host] ?? [])])),
     explanation: [...(explained?.words ?? []), ...shortly].map(named),
     causes: downloads.map(({ host, image, cause }) => ({ host, image: named(image), cause: named(cause) })),
   };

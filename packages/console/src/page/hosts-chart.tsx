@@ -1,0 +1,131 @@
+import type { ChartConfiguration } from 'chart.js';
+import type { ComponentChildren, VNode } from 'preact';
+import type { HostProgress } from '../index.ts';
+import { Canvas, colour, Legend } from './chart.tsx';
+import { counted, formatBytes, formatCount, formatElapsed } from './format.ts';
+import { causeText, isRunning, progressOf, SOURCES, sourcesText, stateText, sumOf } from './host-progress.ts';
+
+/** Up to this number each host has a row with its name. More hosts are columns. */
+const MAX_ROWS = 12;
+/** Up to this number the columns have names. */
+const MAX_NAMED_COLUMNS = 32;
+const MAX_NAME_LENGTH = 16;
+const SLOWEST = 5;
+
+const KINDS = [
+  ...SOURCES.map(({ source, name }) => ({ name, tone: source })),
+  { name: 'missing', tone: 'rest' },
+] as const;
+
+/** One bar for each host, and the slowest hosts with their causes. `hosts` are sorted, the slowest first. */
+export function HostsChart(props: { hosts: readonly HostProgress[]; children?: ComponentChildren }): VNode {
+  const { hosts } = props;
+  if (hosts.length === 0)
+    return (
+      <section class="card">
+        <h3>Hosts</h3>
+        <p class="empty">No downloads yet. When hosts download images, each host gets a bar here.</p>
+        {props.children}
+      </section>
+    );
+  const running = hosts.filter(isRunning).length;
+  const all = counted(hosts.length, 'host');
+  const title = running > 0 ? `${formatCount(running)} of ${all} downloading` : `${all}: time, and source of the data`;
+  const label = `${title}. One bar for each host, coloured by source. The list "Slowest hosts" names the first ones.`;
+  return (
+    <>
+      <section class="card wide">
+        <div class="heading">
+          <h3>{title}</h3>
+          <Legend items={KINDS} />
+        </div>
+        <Canvas key={hosts.length <= MAX_ROWS} label={label} isTall configure={() => configure(hosts, running === 0)} />
+        {props.children}
+      </section>
+      <section class="card side">
+        <h3>Slowest hosts, and why</h3>
+        <ol>
+          {hosts.slice(0, SLOWEST).map((host, index) => (
+            <li key={index}>
+              <p class="heading">
+                <b>{host.host}</b> <span class={host.downloads.failed > 0 ? 'failed' : 'quiet'}>{stateText(host)}</span>
+              </p>
+              {causeText(host)}
+            </li>
+          ))}
+        </ol>
+      </section>
+    </>
+  );
+}
+
+/** The parts of a bar, in the order of `KINDS`. Their sum is 1. */
+function partsOf(host: HostProgress): readonly number[] {
+  const arrived = sumOf(host.bytesBySource);
+  const done = arrived === 0 ? 0 : progressOf(host);
+  return [...SOURCES.map(({ source }) => (done * host.bytesBySource[source]) / Math.max(1, arrived)), 1 - done];
+}
+
+function tooltipOf(host: HostProgress): string[] {
+  const { downloads, totalBytes, bytesBySource } = host;
+  return [
+    `${counted(downloads.running + downloads.done + downloads.failed, 'download')}, ${formatBytes(totalBytes)}`,
+    stateText(host),
+    sourcesText(bytesBySource),
+    `Main reason: ${causeText(host)}`,
+  ].filter((line) => line !== '');
+}
+
+/** After the storm all bars would be full, so their length is then the time of the host. */
+function configure(hosts: readonly HostProgress[], isOver: boolean): ChartConfiguration<'bar'> {
+  const hasRows = hosts.length <= MAX_ROWS;
+  const color = colour('muted');
+  const parts = hosts.map((host) => partsOf(host).map((part) => part * (isOver ? host.elapsedMs : 100)));
+  const names = {
+    stacked: true,
+    grid: { display: false },
+    ticks: { color, display: hosts.length <= MAX_NAMED_COLUMNS, autoSkip: false },
+    title: { color, display: !hasRows, text: '← slowest        one bar for each host        fastest →' },
+  };
+  const valueText = (value: number): string => (isOver ? formatElapsed(value) : `${value}\u00a0%`);
+  const values = {
+    stacked: true,
+    min: 0,
+    ...(isOver ? {} : { max: 100 }),
+    grid: { color: colour('line') },
+    border: { display: false },
+    ticks: { color, maxTicksLimit: 6, callback: (value: string | number) => valueText(Number(value)) },
+  };
+  const hostsOf = (items: readonly { dataIndex: number }[]): HostProgress[] =>
+    items.slice(0, 1).flatMap(({ dataIndex }) => hosts[dataIndex] ?? []);
+  return {
+    type: 'bar',
+    data: {
+      labels: hosts.map(({ host }) => (host.length > MAX_NAME_LENGTH ? `${host.slice(0, MAX_NAME_LENGTH)}…` : host)),
+      datasets: KINDS.map(({ name, tone }, kind) => ({
+        label: name,
+        data: parts.map((each) => each[kind] ?? 0),
+        backgroundColor: colour(tone),
+        maxBarThickness: 44,
+        categoryPercentage: 1,
+        // Gaps between very thin bars flicker.
+        barPercentage: hosts.length > 120 ? 1 : 0.8,
+      })),
+    },
+    options: {
+      indexAxis: hasRows ? 'y' : 'x',
+      interaction: { mode: 'index', axis: hasRows ? 'y' : 'x', intersect: false },
+      scales: hasRows ? { x: values, y: names } : { x: names, y: values },
+      plugins: {
+        tooltip: {
+          filter: ({ datasetIndex }) => datasetIndex === 0,
+          displayColors: false,
+          callbacks: {
+            title: (items) => hostsOf(items).map(({ host, zone }) => (zone === '' ? host : `${host} in ${zone}`)),
+            label: (item) => hostsOf([item]).flatMap(tooltipOf),
+          },
+        },
+      },
+    },
+  };
+}

@@ -1,0 +1,85 @@
+/** The cards without a chart, for the first page of the console and for the report of a storm. */
+import type { ComponentChildren, VNode } from 'preact';
+import type { HostProgress, Savings } from '../index.ts';
+import type { Problem } from '../report.ts';
+import { formatBytes, formatPercent } from './format.ts';
+import { causeText, isRunning, savedBytes, stateText, sumOf } from './host-progress.ts';
+import type { Verdict } from './verdict.ts';
+
+export function VerdictCard(props: {
+  verdict: Verdict;
+  slowest: HostProgress | undefined;
+  note?: string | undefined;
+}): VNode {
+  const { verdict, slowest, note } = props;
+  return (
+    <section class={`card verdict ${verdict.kind}`}>
+      <p>
+        <b>{verdict.claim}:</b> {verdict.reason}.
+      </p>
+      {slowest && (
+        <p>
+          Slowest host{verdict.kind === 'idle' && !isRunning(slowest) && ' of the last downloads'}:{' '}
+          <b>{slowest.host}</b> ({stateText(slowest)}). Main reason: <b>{causeText(slowest)}</b>.
+        </p>
+      )}
+      {note !== undefined && <p class="quiet">{note}</p>}
+    </section>
+  );
+}
+
+export function Tile({ title, value, notes }: { title: string; value: string; notes: readonly string[] }): VNode {
+  return (
+    <section class="card tile">
+      <h3>{title}</h3>
+      <p class="tile-value">{value}</p>
+      {notes.map((note) => (
+        <p key={note} class="quiet">
+          {note}
+        </p>
+      ))}
+    </section>
+  );
+}
+
+export function SavedTile({ title, savings }: { title: string; savings: Savings | null | undefined }): VNode {
+  if (!savings) return <Tile title={title} value="–" notes={['not counted']} />;
+  const delivered = sumOf(savings.bytesBySource);
+  if (delivered === 0) return <Tile title={title} value="–" notes={['no downloads yet']} />;
+  const { sharing, compression } = savedBytes(savings);
+  return (
+    <Tile
+      title={`${title}: ${formatPercent((sharing + compression) / delivered)}`}
+      value={formatBytes(sharing + compression)}
+      notes={[`${formatBytes(sharing)} by sharing`, `${formatBytes(compression)} by compression`]}
+    />
+  );
+}
+
+const LEVELS = { error: '✕ Error', warning: '! Warning' } as const;
+
+/** Errors come first. `isComplete`: all checks have a result. `children` follow the problems. */
+export function Attention(props: {
+  problems: readonly Problem[];
+  isComplete: boolean;
+  children?: ComponentChildren;
+}): VNode {
+  const problems = props.problems.toSorted((a, b) => a.level.localeCompare(b.level));
+  return (
+    <section class="card side">
+      <h3>Needs attention{problems.length > 0 && ` (${problems.length})`}</h3>
+      {problems.length === 0 ? (
+        props.isComplete && <p class="empty">Nothing needs attention.</p>
+      ) : (
+        <ul class="problems" tabIndex={0} aria-label="Problems">
+          {problems.map(({ level, text }) => (
+            <li key={text}>
+              <b class={level}>{LEVELS[level]}</b> {text}
+            </li>
+          ))}
+        </ul>
+      )}
+      {props.children}
+    </section>
+  );
+}

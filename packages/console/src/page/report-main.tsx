@@ -1,0 +1,92 @@
+/** Shows the report of a storm. `buildReport` puts its data into the same file. */
+import { render } from 'preact';
+import type { VNode } from 'preact';
+import { useState } from 'preact/hooks';
+import type { StormOutcome, StormReport } from '../report.ts';
+import { formatBytes, formatCount, formatElapsed } from './format.ts';
+import { slowestFirst } from './host-progress.ts';
+import { HostsChart } from './hosts-chart.tsx';
+import { Attention, SavedTile, Tile, VerdictCard } from './picture.tsx';
+import { StoreChart } from './store-chart.tsx';
+import { ceilingOf, judgeStorm } from './verdict.ts';
+
+function Report({ report }: { report: StormReport }): VNode {
+  const { title, about, quarry, alone, store, frames } = report;
+  const [chosen, setChosen] = useState(frames.length - 1);
+  const atEnd = slowestFirst(frames.at(-1)?.hosts ?? []);
+  const compared = (text: (outcome: StormOutcome) => string, ratio = ''): { value: string; notes: string[] } => ({
+    value: text(quarry),
+    notes: alone ? [`Glance alone: ${text(alone)}`, ratio] : ['Glance alone was not played'],
+  });
+  const without = alone ? judgeStorm({ ...store, sentBytes: alone.sentBytes }, []) : undefined;
+  // Times and sizes are comparable only if both did the same work.
+  const other = alone && alone.finished === quarry.finished && quarry.finished > 0 ? alone : undefined;
+  const time = other && ratioText(other.durationMs / quarry.durationMs, 'as fast', 'as long');
+  const bytes = other && ratioText(other.storeBytes / quarry.storeBytes, 'less', 'as much');
+  return (
+    <>
+      <header>
+        <h1>Quarry</h1>
+        <h2>{title}</h2>
+        <p class="quiet">{about}</p>
+      </header>
+      <main>
+        <div class="picture">
+          <VerdictCard
+            verdict={judgeStorm(store, atEnd)}
+            slowest={atEnd[0]}
+            note={without && `Glance alone: ${without.claim.replace('The', 'the')}; ${without.reason}.`}
+          />
+          <Tile title="Time with Quarry" {...compared(({ durationMs }) => formatElapsed(durationMs), time)} />
+          <Tile title="Left the store" {...compared(({ storeBytes }) => formatBytes(storeBytes), bytes)} />
+          <SavedTile title="Saved" savings={report.saved} />
+          <Tile title="Disks right" {...compared(rightText, 'compared byte by byte')} />
+          <StoreChart
+            store={store}
+            ceiling={ceilingOf(store, 0)}
+            aloneBytes={alone?.sentBytes}
+            timeText={(ms) => `${Math.round(ms / 1000)}\u00a0s`}
+          />
+          <Attention problems={report.problems} isComplete />
+          <HostsChart hosts={slowestFirst(frames[chosen]?.hosts ?? [])}>
+            {frames.length > 1 && (
+              <label class="slider">
+                Replay
+                <input
+                  type="range"
+                  max={frames.length - 1}
+                  value={chosen}
+                  onInput={(event) => setChosen(event.currentTarget.valueAsNumber)}
+                />
+                <output>{chosen === frames.length - 1 ? 'the end' : formatElapsed(frames[chosen]?.atMs ?? 0)}</output>
+              </label>
+            )}
+          </HostsChart>
+          <details class="card">
+            <summary>All figures</summary>
+            <pre tabIndex={0}>{report.text}</pre>
+          </details>
+        </div>
+      </main>
+    </>
+  );
+}
+
+function rightText({ finished, unshelves, wrongBytes }: StormOutcome): string {
+  return wrongBytes > 0 ? `${formatBytes(wrongBytes)} wrong` : `${formatCount(finished)} of ${formatCount(unshelves)}`;
+}
+
+/** `ratio` is the figure of Glance alone, divided by that of Quarry. */
+function ratioText(ratio: number, better: string, worse: string): string {
+  const factor = Math.max(ratio, 1 / ratio);
+  if (!Number.isFinite(factor)) return '';
+  return factor < 1.05 ? 'about the same' : `Quarry: ${factor.toFixed(1)} times ${ratio > 1 ? better : worse}`;
+}
+
+const page = document.getElementById('page');
+if (page) {
+  const report = JSON.parse(document.getElementById('report')?.textContent ?? '') as StormReport;
+  document.title = `${report.title} · Quarry`;
+  page.replaceChildren();
+  render(<Report report={report} />, page);
+}

@@ -1,0 +1,101 @@
+/** Decides whether the store is the bottleneck. */
+import type { HostProgress, StoreTraffic } from '../index.ts';
+import { counted, formatCount, formatPercent, formatRate } from './format.ts';
+import { isRunning } from './host-progress.ts';
+
+/** One sentence: `claim: reason.` */
+export interface Verdict {
+  readonly kind: 'idle' | 'free' | 'full' | 'unsure';
+  readonly claim: string;
+  readonly reason: string;
+}
+
+export interface Ceiling {
+  readonly name: 'limit' | 'link';
+  readonly bytesPerSecond: number;
+}
+
+/** "Now" is the average of this time, because hosts report in bursts. */
+const NOW_MS = 10_000;
+/** From this part of its ceiling the store counts as full. Headers and pauses between requests take the rest. */
+const FULL = 0.85;
+/** A limit that the store exceeds by this factor does not apply to its traffic. */
+const EXCEEDED = 1.25;
+/** The causes of `quarry explain` that mean the store. */
+const WAITS_FOR_STORE = /^(waiting for the seeder|limit on reads from Glance|reading from Glance)/;
+
+function rateOf(bytes: readonly number[], everyMs: number): number {
+  return (1000 * bytes.reduce((sum, each) => sum + each, 0)) / Math.max(1, bytes.length * everyMs);
+}
+
+/** The current rates in bytes per second. The time before a running storm does not count. */
+export function ratesNow(store: StoreTraffic, hosts: readonly HostProgress[]): { sent: number; delivered: number } {
+  const stormMs = hosts.some(isRunning) ? Math.max(...hosts.map(({ elapsedMs }) => elapsedMs)) : NOW_MS;
+  const count = Math.max(1, Math.floor(Math.min(NOW_MS, stormMs) / store.everyMs));
+  return {
+    sent: rateOf(store.sentBytes.slice(-count), store.everyMs),
+    delivered: rateOf(store.deliveredBytes.slice(-count), store.everyMs),
+  };
+}
+
+/** The lower one of limit and link, for a store that sends at `rate`. Undefined: neither is known. */
+export function ceilingOf(store: StoreTraffic, rate: number): Ceiling | undefined {
+  const { limitBytesPerSecond: limit, linkBytesPerSecond: link } = store;
+  if (limit && limit <= (link ?? Infinity) && (!link || rate <= EXCEEDED * limit))
+    return { name: 'limit', bytesPerSecond: limit };
+  return link ? { name: 'link', bytesPerSecond: link } : undefined;
+}
+
+/** Such as `40 % of its link`. It can be more than 100 %. */
+export function useText(rate: number, { name, bytesPerSecond }: Ceiling): string {
+  const part = rate / bytesPerSecond;
+  return `${part > 1 ? `${formatCount(100 * part)}\u00a0%` : formatPercent(part)} of its ${name}`;
+}
+
+/** The verdict for this moment. A node knows only its own traffic, so its page cannot clear the store. */
+export function judgeNow(store: StoreTraffic, hosts: readonly HostProgress[], isWholeCluster = true): Verdict {
+  const running = hosts.filter(isRunning);
+  if (!isWholeCluster) {
+    const reason = 'one host cannot show whether the store is the bottleneck';
+    return { kind: 'idle', claim: `This host is ${running.length > 0 ? '' : 'not '}downloading`, reason };
+  }
+  if (running.length === 0)
+    return { kind: 'idle', claim: 'The store is not a bottleneck now', reason: 'no host is downloading' };
+  return judge(store, ratesNow(store, hosts).sent, running, false);
+}
+
+/** The verdict for a storm that has ended. The samples of `store` cover exactly this storm. */
+export function judgeStorm(store: StoreTraffic, hosts: readonly HostProgress[]): Verdict {
+  const { sentBytes, everyMs } = store;
+  if (sentBytes.length === 0) return { kind: 'unsure', claim: 'No verdict', reason: 'the store was not measured' };
+  const rate = rateOf(sentBytes, everyMs);
+  const verdict = judge(store, rate, hosts, true);
+  const ceiling = ceilingOf(store, rate);
+  if (verdict.kind === 'full' || !ceiling) return verdict;
+  const full = sentBytes.filter((bytes) => rateOf([bytes], everyMs) >= FULL * ceiling.bytesPerSecond);
+  const part = full.length / sentBytes.length;
+  if (part < 0.25) return verdict;
+  const claim = `The store was the bottleneck for ${formatPercent(part)} of the time`;
+  return { kind: part < 0.5 ? 'unsure' : 'full', claim, reason: `on average it used ${useText(rate, ceiling)}` };
+}
+
+function judge(store: StoreTraffic, rate: number, hosts: readonly HostProgress[], isPast: boolean): Verdict {
+  const [is, sends, wait] = isPast ? ['was', 'on average it sent', 'waited'] : ['is', 'it sends', 'wait'];
+  const ceiling = ceilingOf(store, rate);
+  const sent = `${sends} ${formatRate(rate)}${ceiling ? `, ${useText(rate, ceiling)}` : ''}`;
+  if (ceiling && rate >= FULL * ceiling.bytesPerSecond)
+    return { kind: 'full', claim: `The store ${is} the bottleneck`, reason: sent };
+  // Slow disks or a busy seeder can make hosts wait while the link has room.
+  const waiting = hosts.filter(({ cause }) => WAITS_FOR_STORE.test(cause)).length;
+  if (2 * waiting > hosts.length) {
+    const reason = `${sent}, and downloads on ${waiting} of ${counted(hosts.length, 'host')} mostly ${wait} for it`;
+    return { kind: 'unsure', claim: `The store may ${isPast ? 'have been' : 'be'} the bottleneck`, reason };
+  }
+  if (ceiling) return { kind: 'free', claim: `The store ${is} not the bottleneck`, reason: sent };
+  const others = hosts.filter(({ cause }) => cause !== '').length - waiting;
+  if (2 * others > hosts.length) {
+    const reason = `${sent}, and most hosts ${isPast ? 'did' : 'do'} not wait for it`;
+    return { kind: 'free', claim: `The store ${is} probably not the bottleneck`, reason };
+  }
+  return { kind: 'unsure', claim: 'No verdict', reason: `the store has no limit and no known link speed; ${sent}` };
+}

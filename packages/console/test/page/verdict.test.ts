@@ -1,0 +1,109 @@
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import type { HostProgress, StoreTraffic } from '../../src/index.ts';
+import { savedBytes, slowestFirst, stateText } from '../../src/page/host-progress.ts';
+import { judgeNow, judgeStorm } from '../../src/page/verdict.ts';
+
+const host = (more: Partial<HostProgress> = {}): HostProgress => ({
+  host: 'a',
+  zone: '',
+  downloads: { running: 1, done: 0, failed: 0 },
+  totalBytes: 100,
+  bytesBySource: { local: 0, peer: 50, seeder: 0, origin: 0 },
+  elapsedMs: 60_000,
+  etaMs: null,
+  cause: '',
+  ...more,
+});
+const ended = (more: Partial<HostProgress> = {}): HostProgress =>
+  host({ downloads: { running: 0, done: 1, failed: 0 }, ...more });
+const steady = (rate: number, seconds = 60): number[] => Array.from({ length: seconds }, () => rate);
+const store = (sentBytes: number[], limit: number | null, link: number | null = null): StoreTraffic => ({
+  everyMs: 1000,
+  sentBytes,
+  deliveredBytes: [],
+  limitBytesPerSecond: limit,
+  linkBytesPerSecond: link,
+});
+
+describe('the verdict', () => {
+  test.for([
+    [95, 100, 1000, '', 'The store is the bottleneck', '95\u00a0% of its limit'],
+    [95, 1000, 100, '', 'The store is the bottleneck', '95\u00a0% of its link'],
+    [40, 100, null, 'slow disk of this host', 'The store is not the bottleneck', '40\u00a0% of its limit'],
+    [300, 100, 1000, '', 'The store is not the bottleneck', '30\u00a0% of its link'],
+    [40, 100, null, 'waiting for the seeder', 'The store may be the bottleneck', '1 of 1 host'],
+    [0, 100, null, 'limit on reads from Glance', 'The store may be the bottleneck', '1 of 1 host'],
+    [40, null, null, 'reading from Glance', 'The store may be the bottleneck', '1 of 1 host'],
+    [40, null, null, 'slow other hosts', 'The store is probably not the bottleneck', 'do not wait'],
+    [40, null, null, '', 'No verdict', 'no limit'],
+  ] as const)('at %s B/s with limit %s and link %s, and the cause "%s": %s', ([rate, limit, link, cause, ...says]) => {
+    const verdict = judgeNow(store(steady(rate), limit, link), [host({ cause })]);
+    expect(verdict).toMatchObject({ claim: says[0], reason: expect.stringContaining(says[1]) });
+  });
+
+  test('depends on the last seconds, without the time before the storm', () => {
+    expect(judgeNow(store([...steady(100), ...steady(10, 10)], 100), [host()]).kind).toBe('free');
+    expect(judgeNow(store([...steady(0), 100, 100], 100), [host({ elapsedMs: 2500 })]).kind).toBe('full');
+  });
+
+  test('blames nothing without a download, and a node does not judge the store', () => {
+    expect(judgeNow(store(steady(100), 100), [ended()]).kind).toBe('idle');
+    expect(judgeNow(store(steady(1), 100), [host()], false).claim).toBe('This host is downloading');
+  });
+
+  test.for([
+    [100, 'The store was the bottleneck'],
+    [40, 'The store was the bottleneck for 40\u00a0% of the time'],
+    [10, 'The store was not the bottleneck'],
+  ] as const)('of a storm with a full link for %i of 100 s: %s', ([seconds, claim]) => {
+    const sent = [...steady(100, seconds), ...steady(0, 100 - seconds)];
+    expect(judgeStorm(store(sent, null, 100), [ended()]).claim).toBe(claim);
+  });
+
+  test('has only real numbers, and never clears a store whose link is full', () => {
+    const rate = fc.option(fc.nat(1000));
+    const hosts = fc.array(fc.record({ elapsedMs: fc.nat(1e6), cause: fc.string() }).map(host), { minLength: 1 });
+    fc.assert(
+      fc.property(fc.nat(1000), fc.nat(30), rate, rate, hosts, (sent, seconds, limit, link, some) => {
+        for (const judge of [judgeNow, judgeStorm]) {
+          const { kind, claim, reason } = judge(store(steady(sent, seconds), limit, link), some);
+          expect(claim + reason).not.toMatch(/NaN|Infinity|undefined|null/);
+          if (link && sent >= link && seconds > 0) expect(kind).toBe('full');
+        }
+      }),
+    );
+  });
+});
+
+test('the slowest host is the running one with the longest total time, and not one that has just begun', () => {
+  const nothing = { local: 0, peer: 0, seeder: 0, origin: 0 };
+  const hosts = [
+    host({ host: 'stuck', bytesBySource: nothing }),
+    host({ host: 'slow', etaMs: 90_000 }),
+    host({ host: 'half' }),
+    host({ host: 'new', bytesBySource: nothing, elapsedMs: 100 }),
+    ended({ host: 'failed', downloads: { running: 0, done: 0, failed: 1 }, elapsedMs: 5 }),
+    ended({ host: 'late' }),
+    ended({ host: 'early', elapsedMs: 1000 }),
+  ];
+  fc.assert(
+    fc.property(fc.shuffledSubarray(hosts, { minLength: hosts.length }), (shuffled) => {
+      expect(slowestFirst(shuffled)).toEqual(hosts);
+    }),
+  );
+  expect(hosts.map(stateText)[4]).toBe('1 download failed');
+});
+
+test('sharing and compression add up to what did not leave the store, and neither is negative', () => {
+  const bytes = fc.nat(1000);
+  const bytesBySource = fc.record({ local: bytes, peer: bytes, seeder: bytes, origin: bytes });
+  fc.assert(
+    fc.property(fc.record({ bytesBySource, sentBytes: fc.nat(5000) }), (savings) => {
+      const { local, peer, seeder, origin } = savings.bytesBySource;
+      const { sharing, compression } = savedBytes(savings);
+      expect(sharing + compression).toBe(Math.max(0, local + peer + seeder + origin - savings.sentBytes));
+      expect(compression).toBe(Math.max(0, seeder + origin - savings.sentBytes));
+    }),
+  );
+});

@@ -1,0 +1,57 @@
+import { viewPaths } from '@quarry/console';
+import type { Overview } from '@quarry/console';
+import type { Abortable } from '@quarry/runtime';
+import type { AttemptAccount, Contestant } from '../contestant.ts';
+import { forwardConsole } from './forward-console.ts';
+import { recordCourse } from './record-course.ts';
+import type { Course } from './record-course.ts';
+
+const showOverview = { method: 'GET', path: viewPaths.overview, role: 'view', isWork: false } as const;
+
+/** What the report needs beside the result of a contestant. */
+export interface Recording extends Course, Pick<AttemptAccount, 'sourcesByHost'> {
+  /** Names of the hosts by their addresses. */
+  readonly names: ReadonlyMap<string, string>;
+}
+
+/**
+ * The same contestant, but it prints the address of its seeder's console. With `recordings` it also records the storm
+ * from the first unshelve, and adds the recording under its name.
+ */
+export function watched(contestant: Contestant, recordings: Map<string, Recording> | undefined): Contestant {
+  return {
+    ...contestant,
+    async prepare(stage) {
+      const { clock, network, lifecycle, note } = stage;
+      const attempt = await contestant.prepare(stage);
+      const { seeder } = attempt;
+      if (seeder) note(`watch the storm at ${await forwardConsole(seeder.socket, lifecycle)}`);
+      if (!recordings) return attempt;
+      const over = new AbortController();
+      lifecycle.onClose('the recording', () => over.abort());
+      const sources = {
+        clock,
+        readStoreBytes: network.originOutBytes.bind(network),
+        readOverview:
+          seeder && ((waiting: Abortable) => seeder.client.call<Overview, object>(showOverview, {}, waiting)),
+      };
+      let recording: Promise<Course> | undefined;
+      return {
+        ...attempt,
+        unshelve(unshelve, file, waiting) {
+          recording ??= recordCourse(sources, clock.now() - unshelve.atMs, over);
+          return attempt.unshelve(unshelve, file, waiting);
+        },
+        async account(waiting) {
+          over.abort();
+          const names = new Map([network.origin, ...network.hosts].map(({ address, name }) => [address, name]));
+          const course = { points: [], frames: [], ...(await recording), names };
+          recordings.set(contestant.name, course); // also if the account fails
+          const account = await attempt.account(waiting);
+          recordings.set(contestant.name, { ...course, sourcesByHost: account.sourcesByHost });
+          return account;
+        },
+      };
+    },
+  };
+}

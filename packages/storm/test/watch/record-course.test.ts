@@ -1,0 +1,27 @@
+import { createVirtualClock } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { recordCourse } from '../../src/watch/record-course.ts';
+
+test.for(['hangs', 'fails'])('a long storm has a bounded number of samples, also if the seeder %s', async (fault) => {
+  const clock = createVirtualClock();
+  const over = new AbortController();
+  const recording = recordCourse(
+    {
+      clock,
+      readStoreBytes: async () => 500 + clock.now(),
+      async readOverview(options) {
+        await clock.sleep(fault === 'hangs' ? 1e9 : 0, options);
+        throw new Error('the seeder is dead');
+      },
+    },
+    clock.now(),
+    over,
+  );
+  await clock.advance(600_000);
+  over.abort();
+  const { points, frames } = await recording;
+  expect(frames).toEqual([]);
+  expect(points.length).toBeLessThanOrEqual(180);
+  expect(points.at(-1)?.atMs).toBeGreaterThan(590_000);
+  expect(points.filter(({ atMs, bytes }) => atMs !== bytes)).toEqual([]);
+});
