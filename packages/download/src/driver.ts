@@ -44,6 +44,7 @@ export class Driver {
   readonly #meter = new Meter();
   #state = initialState;
   #at: number;
+  #waits = 0;
   #direct: DirectRead | undefined;
   #stored: { readonly source: SwarmSource; readonly at: number; step?: VerifiedStep } | undefined;
   #lookupError: unknown;
@@ -147,6 +148,10 @@ export class Driver {
     if (this.#state.lagMs >= numbers.stallMs && !isStoreOnly) this.#resolver.hasMissed = true;
     const [source, isQueued] = [this.#resolver.offer(), this.#direct?.isQueued === true];
     const seen = this.#meter.observe(this.#sources, { source, waitedMs, isQueued });
+    // Without an origin there is nothing else to try, so it is no stall to wait behind other downloads of this host.
+    const waits = this.source?.waits() ?? 0;
+    if (!this.#deps.origin && waits > this.#waits) this.#meter.silentMs = 0;
+    this.#waits = waits;
     const known = { remainingBytes: this.#range.to - this.#at, limitBytesPerSecond: originLimit?.() };
     this.#state = nextState(this.#state, { ...seen, ...known }, clock.wallMs(), numbers);
     if (this.#state.name !== 'direct') this.#closeDirect();

@@ -300,6 +300,19 @@ describe('bytes that do not come', () => {
     await expectEnded(node);
   });
 
+  test('are waited for without an origin as long as other downloads of this host come first', async () => {
+    const { node, reading, error } = await begun();
+    for (let seconds = 0; seconds < 120; seconds += 1) {
+      node.swarm.queue();
+      await node.clock.advance(1000);
+    }
+    expect(error()).toBeUndefined();
+    await node.clock.advance(2 * STALL_MS);
+    await reading;
+    expect(error()).toMatchObject({ code: 'IMAGE_STALLED' });
+    await expectEnded(node);
+  });
+
   test('are waited for before the first of them is here as long as others come', async () => {
     const seeder = await seederOf(image);
     const node = manualNode(seeder);

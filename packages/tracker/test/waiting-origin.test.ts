@@ -24,6 +24,22 @@ test('a fetch from a seeder does not wait behind reads of the origin that wait f
   expect(fetch.state).toBe('done');
 });
 
+test('fetches that wait behind others of the same host do not give up; one without a source still does', async () => {
+  const { start, clock } = createFetchCluster();
+  const [seeder, host] = [await start('s', { role: 'seeder' }), await start('a')];
+  for (let piece = 0; piece < 30; piece += 1) await seeder.store.writePiece(pack.piece(piece, 15));
+  seeder.sends = 12_000;
+  await clock.advance(4000);
+  const queued = new Set<number>();
+  const fetches = Array.from({ length: 16 }, (_, i) =>
+    watch(host.fetcher.fetch(chunksFrom(8 * i, 8), { onQueued: () => void queued.add(i) })),
+  );
+  await clock.advance(210_000);
+  expect(fetches.slice(0, 15).map(({ state }) => state)).toEqual(Array.from({ length: 15 }, () => 'done'));
+  expect(queued.size).toBeGreaterThan(8);
+  expect(fetches[15]?.state).toContain('without progress');
+});
+
 test('a fetch with an origin does not make the tracker ask that origin for the chunks of another fetch', async () => {
   const { start, clock, networks, originSource } = createFetchCluster();
   await start('s', { role: 'seeder' });

@@ -68,6 +68,8 @@ export interface Swarm {
       readonly onBytes?: ((bytes: number) => void) | undefined;
       /** Called when another node has received more of the wanted packs, even if this node has received nothing yet. */
       readonly onSpread?: (() => void) | undefined;
+      /** Called four times a second while the fetch waits for its turn, and other fetches of this node receive data. */
+      readonly onQueued?: (() => void) | undefined;
       /** Name of the fetch for lists of running fetches: an image. */
       readonly label?: string | undefined;
     },

@@ -22,6 +22,8 @@ export interface SwarmSource extends StepReader, KnownImage {
   progress(): number;
   /** How often other hosts have received parts of the image. */
   spreads(): number;
+  /** How often the fetch was found waiting behind other fetches of this host. */
+  waits(): number;
   /** Why the fetch has stopped. It starts again after a pause. */
   failure(): { readonly error: unknown } | undefined;
   /** Bytes that the fetch has brought. */
@@ -72,10 +74,10 @@ export async function openSwarmSource(
   const source = new FetchedSource(deps, found, options);
   try {
     await source.start();
-    const { has, recycle, spreads, failure, fetched } = source;
+    const { has, recycle, spreads, waits, failure, fetched } = source;
     const [read, progress] = [source.read.bind(source), source.progress.bind(source)];
     const [readMissing, close] = [source.readMissing.bind(source), source.close.bind(source)];
-    return { found, read, has, recycle, progress, spreads, failure, fetched, readMissing, close };
+    return { found, read, has, recycle, progress, spreads, waits, failure, fetched, readMissing, close };
   } catch (error) {
     await source.close();
     throw error;
@@ -100,6 +102,7 @@ class FetchedSource implements SwarmSource {
   #receivedBytes = 0;
   #directBytes = 0;
   #spreads = 0;
+  #waits = 0;
 
   constructor(deps: SwarmSourceDeps, found: FoundManifest, options: SourceOptions) {
     const { store, swarm } = deps;
@@ -148,6 +151,7 @@ class FetchedSource implements SwarmSource {
   readonly has = (at: number): boolean => this.#reader.has(at);
   readonly recycle = (bytes: Uint8Array): void => this.#reader.recycle(bytes);
   readonly spreads = (): number => this.#spreads;
+  readonly waits = (): number => this.#waits;
   readonly failure = (): { readonly error: unknown } | undefined => this.#failure;
   readonly fetched = (): BytesBySource => this.#counts.bytesBySource;
 
@@ -209,6 +213,7 @@ class FetchedSource implements SwarmSource {
         origin: this.#pieces,
         onBytes: (bytes) => void (this.#receivedBytes += bytes),
         onSpread: () => void (this.#spreads += 1),
+        onQueued: () => void (this.#waits += 1),
         onCounted: () => this.#report(),
       });
     for (let round = 0, pauseMs = 4 * retryMs; ; round += 1) {

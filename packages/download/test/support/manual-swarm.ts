@@ -16,6 +16,8 @@ export interface ManualSwarm extends StoreBackedSwarm {
   /** All of what the first fetch wants, in the order of packs and pieces. */
   missing(): { readonly pack: PackId; readonly piece: number }[];
   fail(error: unknown): void;
+  /** Other fetches of this host receive data. */
+  queue(): void;
 }
 
 interface Running {
@@ -23,6 +25,7 @@ interface Running {
   readonly bytes: { peer: number };
   readonly onBytes: ((bytes: number) => void) | undefined;
   readonly onSpread: (() => void) | undefined;
+  readonly onQueued: (() => void) | undefined;
   readonly settle: () => void;
   readonly reject: (error: unknown) => void;
 }
@@ -40,7 +43,7 @@ export function createManualSwarm(store: PackStore, peer: Peer): ManualSwarm {
     get wanted() {
       return [...running].map(({ wants }) => wants);
     },
-    fetch(wants, { signal, onProgress, onBytes, onSpread } = {}) {
+    fetch(wants, { signal, onProgress, onBytes, onSpread, onQueued } = {}) {
       return new Promise<FetchReport>((resolve, reject) => {
         const end = (settle: () => void): void => {
           running.delete(fetch);
@@ -58,6 +61,7 @@ export function createManualSwarm(store: PackStore, peer: Peer): ManualSwarm {
           bytes,
           onBytes,
           onSpread,
+          onQueued,
           settle() {
             onProgress?.(report());
             if (isOver(fetch)) end(() => resolve(report()));
@@ -87,6 +91,9 @@ export function createManualSwarm(store: PackStore, peer: Peer): ManualSwarm {
     },
     spread() {
       for (const { onSpread } of running) onSpread?.();
+    },
+    queue() {
+      for (const { onQueued } of running) onQueued?.();
     },
     missing() {
       const [first] = running;

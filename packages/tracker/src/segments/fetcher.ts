@@ -77,6 +77,8 @@ class SegmentFetcher {
   readonly #receivedBySource = { local: 0, peer: 0, seeder: 0, origin: 0 };
   #corruptStreams = 0;
   #lastId = 0;
+  /** Whether any stream has received data since the last tick. */
+  #hasReceived = false;
   #cancelTick: (() => void) | undefined;
   #closed: SwarmError | undefined;
 
@@ -88,7 +90,10 @@ class SegmentFetcher {
       store,
       lackOf: (pack) => this.#lackOf(pack),
       open: (assignment, lack, waiting) => this.#open(assignment, lack, waiting),
-      onBytes: (id, bytes) => this.#moved(this.#needing(id), (fetch) => fetch.options.onBytes?.(bytes)),
+      onBytes: (id, bytes) => {
+        this.#hasReceived = true;
+        this.#moved(this.#needing(id), (fetch) => fetch.options.onBytes?.(bytes));
+      },
       onResult: (assignment, result) => this.#noteResult(assignment, result),
       onStoreError: (id, error) => this.#needing(id).forEach((fetch) => this.#end(fetch).reject(error)),
       onEnd: (end) => {
@@ -337,12 +342,23 @@ class SegmentFetcher {
     }
   }
 
+  /** A host has only a few streams. A fetch that has none, although its segments have sources, waits for its turn. */
+  #isQueued(fetch: RunningFetch): boolean {
+    const isStreamed = [...this.#streams.unfinished()].some(({ pack, segment }) => fetch.needs(pack, segment));
+    const lacksSource = (pack: PackId): boolean =>
+      [...(this.#unavailable.get(pack) ?? [])].some((segment) => fetch.needs(pack, segment));
+    return !isStreamed && !fetch.packs.keys().some(lacksSource);
+  }
+
   #tick(): void {
     const { clock } = this.#deps;
     this.#cancelTick = this.fetches.size > 0 ? clock.after(REPORT_MS, () => this.#tick()) : undefined;
     this.#streams.dropOvertaken();
     this.#reporter.reportProgress();
     for (const id of this.#streams.fromOrigin()) this.#moved(this.#needing(id));
+    const queued = this.#hasReceived ? [...this.fetches].filter((fetch) => this.#isQueued(fetch)) : [];
+    this.#moved(queued, (fetch) => fetch.options.onQueued?.());
+    this.#hasReceived = false;
     for (const fetch of this.fetches) {
       if (clock.now() - fetch.movedAtMs >= this.#giveUpMs) {
         this.#giveUp(fetch, `Gave up after ${this.#giveUpMs / 1000} s without progress`);
