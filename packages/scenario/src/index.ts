@@ -4,7 +4,7 @@
  * the files.
  */
 export type * from './storm.ts';
-export { bindingPart, boundOf } from './bound/bound-of.ts';
+export { awaitedUnshelves, bindingPart, boundOf } from './bound/bound-of.ts';
 export type { Bound, BoundParts } from './bound/bound-of.ts';
 export * from './command-line.ts';
 export { expandScenario } from './expand/expand-scenario.ts';

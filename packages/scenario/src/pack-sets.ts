@@ -40,8 +40,9 @@ export function* runsOf(sets: PackSets): Generator<StormRun> {
   }
 }
 
-export function bytesOf(sets: PackSets): number {
+/** The plain size, or with `packs` the size after compression. */
+export function bytesOf(sets: PackSets, packs: readonly StormPack[] = []): number {
   let chunks = 0;
-  for (const set of sets.values()) chunks += countChunks(set);
+  for (const [pack, set] of sets) chunks += countChunks(set) * (packs[pack]?.compressedShare ?? 1);
   return chunks * limits.fixedChunkBytes;
 }

@@ -8,6 +8,8 @@ export interface Storm {
   /** A description in one sentence. */
   readonly about: string;
   readonly seed: number;
+  /** The data in the images, for programs that make real files. Default: random. */
+  readonly content?: 'random' | 'ext4';
   readonly hosts: readonly StormHost[];
   readonly zones: readonly StormZone[];
   readonly origin: StormOrigin;
@@ -64,6 +66,8 @@ export interface StormControl {
 /** All chunks have 64 KiB. Their number determines the segments. */
 export interface StormPack {
   readonly chunks: number;
+  /** Part of its size that is left after compression. Only the bound uses it. Default: 1. */
+  readonly compressedShare?: number;
 }
 
 /**

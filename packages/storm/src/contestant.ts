@@ -51,6 +51,8 @@ export interface AttemptAccount {
   readonly sources?: HostSources;
   /** Where the data of each host came from, by the name of the host. */
   readonly sourcesByHost?: ReadonlyMap<string, HostSources> | undefined;
+  /** Bytes that compression on the way has kept off the link of the origin. */
+  readonly originSavedBytes?: number;
   /** Reasons for the time of the slowest hosts, the slowest first, one or more sentences per line. */
   readonly explanation?: readonly string[];
   /** What took most of the time of each download. `host` is an index, `image` a name. */

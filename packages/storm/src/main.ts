@@ -22,12 +22,12 @@ import { createAria2 } from './contestants/aria2.ts';
 import { createDirect } from './contestants/direct.ts';
 import { createQuarry } from './contestants/quarry.ts';
 import { untilDisk } from './contestants/until-disk.ts';
-import { baseOf } from './quarry/bring-holdings.ts';
 import { textReport } from './run/reports.ts';
 import { runStorm } from './run/run-storm.ts';
 import { isGood } from './run/storm-result.ts';
 import { onSite } from './site.ts';
 import { runSoak, soakStorm, soakText } from './soak/run-soak.ts';
+import { baseOf } from './source-images.ts';
 import { StormError } from './storm-error.ts';
 import { stormReport } from './watch/storm-report.ts';
 import { watched } from './watch/watch-storm.ts';
@@ -59,14 +59,21 @@ const otherNames = `${otherContestants.map(({ name }) => name).join(', ')}, or a
 const LINK = '20Mbit/s';
 const SCALE = '1/32';
 const SOAK_HOSTS = 8;
+/** The defaults if no scenario is named. */
+const MISSION: Partial<StormOptions> = { scenario: 'mission', until: 'disk', against: against('direct') };
 
 const text = `
+Without --scenario, the storm is "--scenario mission --until disk --against direct": 100 hosts unshelve 300 different snapshots,
+first with Quarry and then with Glance alone. That needs 12 GiB of memory, 20 GiB of disk space, and up to 15 minutes on two cores.
+
 Everything runs on this machine: each host is a network namespace with a link of limited speed and a real daemon. At the end,
 each image is compared with its source, byte by byte. All hosts share the processors of this machine, so links and images are
 small: ${LINK} and ${SCALE} of the size by default. The bound T* shrinks in the same way. If the last column of the table shows
 that the processors were the limit, use a slower --link.
 
 Examples:
+  npm run storm
+  npm run storm -- --hosts 10
   npm run storm -- --list
   npm run storm -- --scenario same-image --hosts 20 --against all
   npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2,direct
@@ -128,6 +135,9 @@ export async function stormCli(words: readonly string[], context: CommandContext
   });
   try {
     program.parse(words, { from: 'user' });
+    if (program.getOptionValue('scenario') === undefined && program.getOptionValue('soak') === undefined)
+      for (const [name, value] of Object.entries(MISSION))
+        if (program.getOptionValueSource(name) !== 'cli') program.setOptionValue(name, value);
     return await run(program.opts<StormOptions>(), context);
   } catch (error) {
     return reportError('storm', error, context, ['STORM_PART_FAILED']);
@@ -141,8 +151,8 @@ async function run(options: StormOptions, context: CommandContext): Promise<numb
     context.out.write(scenarioList(json === true));
     return exitCodes.ok.code;
   }
-  if ((scenario === undefined) === (soak === undefined))
-    throw new StormError('STORM_BAD_ARGUMENT', 'name a scenario with --scenario (see --list), or a time with --soak');
+  if (scenario !== undefined && soak !== undefined)
+    throw new StormError('STORM_BAD_ARGUMENT', '--soak plays no scenario: use either --scenario or --soak');
   if (soak !== undefined && report !== undefined)
     throw new StormError('STORM_BAD_ARGUMENT', '--report needs --scenario: --soak has no chart');
   const deps = { ...context, line: createProgressLine(context) };
@@ -169,7 +179,7 @@ async function run(options: StormOptions, context: CommandContext): Promise<numb
     watched(contestant, report === undefined ? undefined : recordings),
   );
   if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
-  const result = await onSite(storm, { ...deps, isCompressed }, (site) =>
+  const result = await onSite(storm, { ...deps, until: options.until, isCompressed }, (site) =>
     runStorm(site, { contestants, logs: logs && resolve(logs) }),
   );
   const code = await print(result, textReport(result), isGood(result));

@@ -4,15 +4,18 @@ import { join } from 'node:path';
 import { createLifecycle, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle } from '@quarry/runtime';
 import type { ProgressLine, Storm } from '@quarry/scenario';
+import { checkMachine } from './check-machine.ts';
 import { harnessPrefix, stalePrefixes, whyNoStormNetwork } from './network/namespaces.ts';
 import { createStormNetwork } from './network/storm-network.ts';
 import type { StormNetwork } from './network/storm-network.ts';
+import { withFiles } from './played-storm.ts';
 import { makeSourceImages } from './source-images.ts';
-import type { SourceImages } from './source-images.ts';
+import type { SourceImages, StormMode } from './source-images.ts';
 import { StormError } from './storm-error.ts';
 
 /** The images and the network of a storm. */
-export interface Site {
+export interface Site extends StormMode {
+  /** Its images have the chunks of their files. */
   readonly storm: Storm;
   readonly images: SourceImages;
   readonly network: StormNetwork;
@@ -24,46 +27,50 @@ export interface Site {
   readonly signal: AbortSignal;
   /** Prints a line. */
   readonly note: (text: string) => void;
-  /** Replaces the progress line. */
+  /** Replaces the progress line. Its latest text is also printed every 20 s. */
   readonly progress: (text: string) => void;
 }
+
+const PROGRESS_MS = 20_000;
 
 /** Calls `play` with the site of a storm, and removes the site afterwards. @throws StormError */
 export async function onSite<T>(
   storm: Storm,
-  deps: {
-    readonly clock: Clock;
-    readonly line: ProgressLine;
-    readonly signal: AbortSignal;
-    readonly isCompressed?: boolean;
-  },
+  deps: StormMode & { readonly clock: Clock; readonly line: ProgressLine; readonly signal: AbortSignal },
   play: (site: Site) => Promise<T>,
 ): Promise<T> {
-  const { clock, line, signal, isCompressed } = deps;
+  const { clock, line, signal, until, isCompressed } = deps;
   const why = whyNoStormNetwork();
   if (why !== undefined) throw new StormError('STORM_IMPOSSIBLE_HERE', why);
   const startedMs = clock.now();
-  const note = (text: string): void =>
+  let latest: string | undefined;
+  const note = (text: string): void => {
+    latest = undefined;
     line.note(`${((clock.now() - startedMs) / 1000).toFixed(1).padStart(7)} s  ${text}`);
+  };
+  const progress = (text: string): void => {
+    latest = text;
+    line.draw(text);
+  };
   const lifecycle = createLifecycle();
   const directory = await workDirectory(note);
   lifecycle.onClose('the working directory', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
+  const noteProgress = (): void => {
+    if (latest !== undefined) note(latest);
+    cancelNote = clock.after(PROGRESS_MS, noteProgress);
+  };
+  let cancelNote = clock.after(PROGRESS_MS, noteProgress);
+  lifecycle.onClose('the progress', () => cancelNote());
   try {
+    const mode = { until, isCompressed };
+    await checkMachine(storm, mode, directory);
     note(`making ${storm.images.length} images and a network of ${storm.hosts.length} hosts`);
-    const options = { directory: join(directory, 'images'), seed: storm.seed, isCompressed, signal };
+    const onMade = (count: number): void => progress(`${count} of ${storm.images.length} images are made`);
+    const options = { ...mode, directory: join(directory, 'images'), seed: storm.seed, signal, onMade };
     const images = await makeSourceImages(storm, options);
     const network = await createStormNetwork({ clock, lifecycle, note }, { storm, signal });
-    return await play({
-      storm,
-      images,
-      network,
-      directory,
-      clock,
-      lifecycle,
-      signal,
-      note,
-      progress: (text) => line.draw(text),
-    });
+    const tools = { directory, clock, lifecycle, signal, note, progress };
+    return await play({ ...mode, ...tools, storm: withFiles(storm, images.files), images, network });
   } finally {
     line.end();
     await cleanUp(lifecycle, note);

@@ -1,21 +1,26 @@
-import { createCipheriv, createHash } from 'node:crypto';
-import { createReadStream } from 'node:fs';
-import { link, mkdir, open } from 'node:fs/promises';
+import { createHash } from 'node:crypto';
+import { link, mkdir, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { limits } from '@quarry/content';
+import { createSemaphore, type Abortable } from '@quarry/runtime';
 import type { Storm, StormRun } from '@quarry/scenario';
+import { countChunks, readBlocks } from './images/count-chunks.ts';
+import type { ChunkCount, ChunkIndex } from './images/count-chunks.ts';
+import { makeChangedDisk, makeOriginalDisk } from './images/ext4-disks.ts';
+import type { OriginalDisk } from './images/ext4-disks.ts';
+import { addRepeats, BOOT_SIGNATURE_AT, randomData, SECTOR_BYTES, writePartitionTable } from './images/guest-data.ts';
 import { countWrongBytes } from './toolkit/images.ts';
 import { runToEnd } from './toolkit/processes.ts';
 
 /**
- * The images of a storm as files. Two images share exactly the chunks that the storm says: chunk `c` of pack `p` has
- * the same 64 KiB in all images. They begin like raw disks, so that Quarry cuts them into chunks of 64 KiB.
+ * The images of a storm as files. With random content, two images share exactly the chunks that the storm says: chunk
+ * `c` of pack `p` has the same 64 KiB in all images. File systems follow the storm roughly, so their chunks are counted.
  */
 export interface SourceImages {
   /** In the order of the storm. */
   readonly files: readonly SourceImage[];
   /** Number of bytes in `file` that differ from the image, including missing and additional bytes. */
-  countWrongBytes(image: number, file: string, options: { readonly signal: AbortSignal }): Promise<number>;
+  countWrongBytes(image: number, file: string, options: Abortable): Promise<number>;
 }
 
 export interface SourceImage {
@@ -26,119 +31,191 @@ export interface SourceImage {
   readonly sha512: string;
   /** Set if `path` is a compressed qcow2 file: the disk that it contains. */
   readonly rawPath?: string;
-  /** In hexadecimal. Only compressed images have it: the gateway places no base file without this checksum. */
+  /** Set if `path` is a snapshot as Nova makes it, an uncompressed qcow2 file: the index of its original image. */
+  readonly original?: number;
+  /** In hexadecimal. Only qcow2 files have it: the gateway prepares no file without this checksum. */
   readonly md5?: string;
+  /** Of `rawPath`, or else of `path`. Undefined for random content, which cannot be compressed. */
+  readonly count?: ChunkCount;
 }
 
-export interface SourceImagesOptions {
+/** What hosts do with the images. */
+export interface StormMode {
+  /** An unshelve ends with the gateway's last byte (default), with the end of `quarry fetch`, or with a ready disk. */
+  readonly until?: 'image' | 'file' | 'disk' | undefined;
+  /** Glance has compressed qcow2 files, as distributions make them. Needs qemu-img. */
+  readonly isCompressed?: boolean | undefined;
+}
+
+export interface SourceImagesOptions extends StormMode, Abortable {
   /** Created if missing. */
   readonly directory: string;
   /** 32 bits. */
   readonly seed: number;
-  /** Makes compressed qcow2 files, as distributions do. Needs qemu-img. */
-  readonly isCompressed?: boolean | undefined;
-  readonly signal: AbortSignal;
+  /** Called with the number of finished images. */
+  readonly onMade?: (count: number) => void;
 }
 
 const CHUNK = limits.fixedChunkBytes;
 const CHUNKS_PER_WRITE = 16;
+const IMAGES_AT_ONCE = 4;
 
-/** Creates one file after the other. Images with the same chunks are hard links to one file. */
+/** The image that a snapshot was made from: the first that shares chunks with it. */
+export function baseOf({ images }: Storm, image: number): number | undefined {
+  const packs = new Set(images[image]?.runs.map(({ pack }) => pack));
+  const base = images.slice(0, image).findIndex(({ runs }) => runs.some(({ pack }) => packs.has(pack)));
+  return base < 0 ? undefined : base;
+}
+
+export function chunksOf(runs: readonly StormRun[] = []): number {
+  return runs.reduce((sum, { chunkCount }) => sum + chunkCount, 0);
+}
+
 export async function makeSourceImages(storm: Storm, options: SourceImagesOptions): Promise<SourceImages> {
   await mkdir(options.directory, { recursive: true });
-  const files: SourceImage[] = [];
-  const made = new Map<string, SourceImage>();
-  for (const { name, runs } of storm.images) {
-    const path = join(options.directory, `${name}.img`);
-    const same = made.get(JSON.stringify(runs));
-    const file = same ? { ...same, name, path } : { name, path, ...(await writeRuns(path, runs, options)) };
-    if (same) await link(same.path, path);
-    made.set(JSON.stringify(runs), file);
-    files.push(file);
-  }
-  if (options.isCompressed) for (const [image, file] of files.entries()) files[image] = await compress(file, options);
+  const make = (storm.content === 'ext4' ? createExt4Maker : createRandomMaker)(storm, options);
+  const slots = createSemaphore(IMAGES_AT_ONCE);
+  const failed = new AbortController();
+  let made = 0;
+  const making = storm.images.map(async ({ name }, image) => {
+    const file = await slots.run(() => make(image, name, join(options.directory, `${name}.img`)), failed);
+    options.onMade?.((made += 1));
+    return file;
+  });
+  // After a failure the caller removes the directory, so no command may still write to it.
+  const files = await Promise.all(making).finally(() => {
+    failed.abort();
+    return Promise.allSettled(making);
+  });
   return {
     files,
-    async countWrongBytes(image, file, { signal }) {
+    async countWrongBytes(image, file, waiting) {
       const source = files[image];
       if (source === undefined) throw new RangeError(`there is no image ${image}`);
-      return await countWrongBytes(source.rawPath ?? source.path, file, { signal });
+      if (options.until === 'disk') return await countWrongDiskBytes(source, file, waiting);
+      return await countWrongBytes(source.path, file, waiting);
     },
   };
 }
 
-async function compress({ name, path: rawPath }: SourceImage, { signal }: SourceImagesOptions): Promise<SourceImage> {
-  const path = `${rawPath}.qcow2`;
-  await runToEnd(['qemu-img', 'convert', '-c', '-f', 'raw', '-O', 'qcow2', rawPath, path], { signal });
-  const [hash, md5, stream] = [createHash('sha512'), createHash('md5'), createReadStream(path, { signal })];
-  for await (const bytes of stream) for (const each of [hash, md5]) each.update(bytes as Buffer);
-  return { name, path, rawPath, sizeBytes: stream.bytesRead, sha512: hash.digest('hex'), md5: md5.digest('hex') };
+/** Makes an image from a raw disk at `path`. Calls begin in the order of the images. */
+type Maker = (image: number, name: string, path: string) => Promise<SourceImage>;
+
+/** Raw images with the same chunks are hard links to one file. */
+function createRandomMaker(storm: Storm, options: SourceImagesOptions): Maker {
+  const made = new Map<string, Promise<SourceImage>>();
+  return async (image, name, path) => {
+    const runs = storm.images[image]?.runs ?? [];
+    const write = async (): Promise<SourceImage> => ({ name, path, ...(await writeRuns(path, runs, options)) });
+    const original = options.until === 'disk' ? baseOf(storm, image) : undefined;
+    if (original !== undefined) return await toSnapshot(await write(), original, options);
+    if (options.isCompressed) return (await toCompressed(await write(), options)).file;
+    const key = JSON.stringify(runs);
+    const first = made.get(key) ?? write();
+    made.set(key, first);
+    const same = await first;
+    if (same.path !== path) await link(same.path, path);
+    return { ...same, name, path };
+  };
 }
 
-/** Writes a new file with these chunks. */
+function createExt4Maker(storm: Storm, options: SourceImagesOptions): Maker {
+  const originals = new Map<number, Promise<{ disk: OriginalDisk; file: SourceImage; index: ChunkIndex }>>();
+  const freeBytes = CHUNK * Math.max(...storm.images.map(({ runs }) => chunksOf(runs)));
+  return async (number, name, path) => {
+    const { runs = [] } = storm.images[number] ?? {};
+    const base = baseOf(storm, number);
+    const original = base === undefined ? undefined : originals.get(base);
+    if (base === undefined || original === undefined) {
+      const sizes = { dataBytes: CHUNK * chunksOf(runs), freeBytes };
+      const making = makeOriginalDisk(path, { ...options, ...sizes, number }).then(async (disk) => ({
+        disk,
+        ...(await toCompressed({ name, path }, options)),
+      }));
+      originals.set(number, making);
+      return (await making).file;
+    }
+    const { disk, index } = await original;
+    const packs = new Set(storm.images[base]?.runs.map(({ pack }) => pack));
+    const chunks = chunksOf(runs.filter(({ pack }) => !packs.has(pack)));
+    await makeChangedDisk(disk, path, { ...options, number, chunks });
+    const file = await toSnapshot({ name, path }, base, options);
+    return { ...file, count: (await countChunks(file.path, index, options)).count };
+  };
+}
+
+type RawDisk = Pick<SourceImage, 'name' | 'path'>;
+
+async function toSnapshot(raw: RawDisk, original: number, waiting: Abortable): Promise<SourceImage> {
+  const file = await toQcow2(raw, [], waiting);
+  await rm(raw.path);
+  return { ...file, original };
+}
+
+async function toCompressed(raw: RawDisk, waiting: Abortable): Promise<{ file: SourceImage; index: ChunkIndex }> {
+  const file = await toQcow2(raw, ['-c'], waiting);
+  const { count, index } = await countChunks(raw.path, undefined, waiting);
+  return { index, file: { ...file, rawPath: raw.path, count } };
+}
+
+async function toQcow2(raw: RawDisk, flags: readonly string[], { signal }: Abortable): Promise<SourceImage> {
+  const path = `${raw.path}.qcow2`;
+  await runToEnd(['qemu-img', 'convert', ...flags, '-f', 'raw', '-O', 'qcow2', raw.path, path], { signal });
+  const [hash, md5] = [createHash('sha512'), createHash('md5')];
+  let sizeBytes = 0;
+  for await (const block of readBlocks(path, { signal })) {
+    for (const each of [hash, md5]) each.update(block);
+    sizeBytes += block.length;
+  }
+  return { name: raw.name, path, sizeBytes, sha512: hash.digest('hex'), md5: md5.digest('hex') };
+}
+
+/** Compares what a guest reads from the qcow2 file `disk`. If that cannot be read, all bytes are wrong. */
+async function countWrongDiskBytes(source: SourceImage, disk: string, { signal }: Abortable): Promise<number> {
+  const format = source.md5 === undefined ? 'raw' : 'qcow2';
+  const succeeds = (...words: readonly string[]): Promise<boolean> =>
+    runToEnd(['qemu-img', ...words], { signal }).then(
+      () => true,
+      () => (signal.throwIfAborted(), false),
+    );
+  if (await succeeds('compare', '-f', format, '-F', 'qcow2', source.path, disk)) return 0;
+  const [wanted, found] = [`${disk}.wanted`, `${disk}.found`];
+  try {
+    if (!(await succeeds('convert', '-f', 'qcow2', '-O', 'raw', disk, found))) return source.sizeBytes;
+    await runToEnd(['qemu-img', 'convert', '-f', format, '-O', 'raw', source.path, wanted], { signal });
+    return await countWrongBytes(wanted, found, { signal });
+  } finally {
+    await Promise.all([wanted, found].map((path) => rm(path, { force: true })));
+  }
+}
+
+/**
+ * Writes a new file with these chunks, which depend only on seed, pack and chunk number. The first chunk of a pack has
+ * the signature of a boot sector, so that Quarry recognizes a raw disk.
+ */
 export async function writeRuns(
   path: string,
   runs: readonly StormRun[],
   { seed, signal, isCompressed }: Omit<SourceImagesOptions, 'directory'>,
 ): Promise<Pick<SourceImage, 'sizeBytes' | 'sha512'>> {
   const hash = createHash('sha512');
-  const batch = Buffer.allocUnsafe(CHUNKS_PER_WRITE * CHUNK);
   await using file = await open(path, 'wx');
-  let sizeBytes = 0;
-  let filled = 0;
+  const batch: Buffer[] = [];
   const flush = async (): Promise<void> => {
     signal.throwIfAborted();
-    const bytes = batch.subarray(0, filled);
+    const bytes = Buffer.concat(batch.splice(0));
     hash.update(bytes);
     await file.writeFile(bytes); // throws if the disk is full, where `write` may write less
-    sizeBytes += filled;
-    filled = 0;
   };
   for (const { pack, firstChunk, chunkCount } of runs) {
     for (let chunk = firstChunk; chunk < firstChunk + chunkCount; chunk += 1) {
-      writeChunk(batch, filled, { seed, pack, chunk });
-      if (isCompressed) addRepeats(batch.subarray(filled, filled + CHUNK));
-      filled += CHUNK;
-      if (filled === batch.length) await flush();
+      const bytes = randomData(CHUNK, [seed, pack, chunk]);
+      if (chunk === 0) bytes.writeUInt16BE(0x55aa, BOOT_SIGNATURE_AT);
+      if (chunk === 0 && isCompressed) writePartitionTable(bytes, 2 ** 20);
+      if (isCompressed) addRepeats(bytes, SECTOR_BYTES);
+      if (batch.push(bytes) === CHUNKS_PER_WRITE) await flush();
     }
   }
-  if (filled > 0) await flush();
-  return { sizeBytes, sha512: hash.digest('hex') };
-}
-
-const PARTITIONS_AT = 446;
-/** An entry of the partition table: bootable, type 0x83, 2,048 sectors from sector 2,048 on. */
-const LINUX_PARTITION = [0x80, 0, 0, 0, 0x83, 0, 0, 0, 0, 8, 0, 0, 0, 8, 0, 0];
-const BOOT_SIGNATURE_AT = 510;
-const ZEROS: Buffer = Buffer.alloc(CHUNK);
-
-/**
- * Writes the 64 KiB of one chunk, which depend only on seed, pack and chunk number: the keystream of AES-128-CTR. The
- * first chunk of a pack has the signature of a boot sector, so that Quarry recognizes a raw disk.
- */
-function writeChunk(
-  target: Buffer,
-  offset: number,
-  { seed, pack, chunk }: { seed: number; pack: number; chunk: number },
-): void {
-  const key = Buffer.alloc(16);
-  key.writeUInt32LE(seed >>> 0, 0);
-  key.writeUInt32LE(pack, 4);
-  key.writeUInt32LE(chunk, 8);
-  createCipheriv('aes-128-ctr', key, ZEROS.subarray(0, 16)).update(ZEROS).copy(target, offset);
-  if (chunk === 0) target.writeUInt16BE(0x55aa, offset + BOOT_SIGNATURE_AT);
-}
-
-/**
- * Overwrites random bytes with short copies of earlier ones. The result resembles the files of a Linux guest: it
- * shrinks to a third, and qemu-img takes as long to decompress it. The partition table is one that Nova accepts.
- */
-function addRepeats(chunk: Buffer): void {
-  chunk.fill(0, PARTITIONS_AT, BOOT_SIGNATURE_AT).set(LINUX_PARTITION, PARTITIONS_AT);
-  for (let at = BOOT_SIGNATURE_AT + 2; at < chunk.length - 32; ) {
-    const random = chunk.readUInt32LE(at + 4);
-    const distance = 1 + ((random >>> 8) % Math.min(at, 2048));
-    for (const end = at + 4 + (random & 15); at < end; at += 1) chunk[at] = chunk[at - distance] ?? 0;
-    at += (random >>> 4) % 5;
-  }
+  await flush();
+  return { sizeBytes: CHUNK * chunksOf(runs), sha512: hash.digest('hex') };
 }

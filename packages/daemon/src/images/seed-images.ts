@@ -17,7 +17,7 @@ import type { OriginReadProgress, Progressing, SeedReport } from '../common/call
 import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import type { ImageLabels } from './image-names.ts';
-import type { ViewMaker } from './view-maker/view-maker.ts';
+import { isShelved, type ViewMaker } from './view-maker/view-maker.ts';
 
 /** Where one image is read from when it is seeded. */
 export interface SeedSource {
@@ -200,6 +200,7 @@ export async function readImage(
   const { signal, pace, onProgress, confirm, discardOnFailure = false } = options;
   if (isGuestView(image.ref))
     throw new DaemonError('DAEMON_BAD_REQUEST', `the name ${image.ref} is reserved for a guest view. Rename the image`);
+  if (isShelved(image)) await deps.viewMaker?.awaitPublicViews({ signal });
   const pool = deps.compute.blocks.openPool();
   const { bytes, skipped } = await openSparse(origin, image, { signal, pool });
   const read = { image: image.ref, doneBytes: 0, totalBytes: image.imageBytes };

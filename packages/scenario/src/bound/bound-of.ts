@@ -1,7 +1,7 @@
 import { addPackSets, minusPackSets } from '@quarry/content';
 import { bytesOf, commonPackSets, packSetsOf } from '../pack-sets.ts';
 import type { PackSets } from '../pack-sets.ts';
-import type { Storm, StormFault } from '../storm.ts';
+import type { Storm, StormFault, StormPack } from '../storm.ts';
 import { demandOf, holdingsOf, originRateOf, ownBounds } from './storm-demand.ts';
 import type { StormDemand } from './storm-demand.ts';
 
@@ -61,6 +61,7 @@ function partsOf(storm: Storm, demands: readonly StormDemand[]): BoundParts {
     for (const host of hosts) addPackSets(sets, everHeld[host] ?? new Map());
     return sets;
   };
+  const gate = (bytesPerSecond: number): Gate => createGate(bytesPerSecond, storm.packs);
   const originRate = originRateOf(storm);
   const allUplinks = storm.hosts.reduce((sum, host) => sum + host.upBytesPerSecond, originRate);
   const hosts = storm.hosts.map((host) => gate(host.downBytesPerSecond));
@@ -108,13 +109,13 @@ interface Gate {
   finishMs(): number;
 }
 
-function gate(bytesPerSecond: number): Gate {
+function createGate(bytesPerSecond: number, packs: readonly StormPack[]): Gate {
   const queue = createFluidQueue(bytesPerSecond);
   const asked: PackSets = new Map();
   return {
     pass(atMs, chunks) {
       const fresh = minusPackSets(chunks, asked);
-      const bytes = bytesOf(fresh);
+      const bytes = bytesOf(fresh, packs);
       queue.add(atMs, bytes);
       if (bytes > 0) addPackSets(asked, fresh);
       return bytes;

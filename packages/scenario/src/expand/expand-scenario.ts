@@ -51,6 +51,7 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
     name: scenario.name,
     about: scenario.about,
     seed,
+    content: scenario.content,
     hosts: expandHosts(scenario, count, scales, seed),
     zones: expandZones(scenario, count, scales),
     origin: expandOrigin(scenario, scales),

@@ -146,6 +146,8 @@ function checkScenario(scenario: Scenario): void {
     if (cached.part === 'common' && set?.base === undefined)
       throw bad(at(top, `cached[${i}].part`), `is "common", but the images of "${cached.images}" have no base`);
   }
+  if (scenario.content === 'ext4' && !hasOnlySnapshots(scenario))
+    throw bad(at(top, 'content'), 'is "ext4", so hosts can only shelve and unshelve snapshots, and nothing is cached');
   const part = scenario.groups.reduce((sum, { hosts }) => sum + (hosts.unit === 'part' ? hosts.amount : 0), 0);
   if (part > 1 + 1e-9) throw bad(at(top, 'groups'), `make up ${Math.round(part * 100)}% of the hosts: 100% at most`);
   for (const [i, fault] of scenario.faults.entries()) {
@@ -157,6 +159,11 @@ function checkScenario(scenario: Scenario): void {
         'is "originFails", but no host reads the origin. Set origin.isReadable = true',
       );
   }
+}
+
+function hasOnlySnapshots({ images, unshelves, shelves, cached }: Scenario): boolean {
+  const snapshots = new Set(images.flatMap(({ name, base }) => (base === undefined ? [] : [name])));
+  return cached.length === 0 && [...unshelves, ...shelves].every((wave) => snapshots.has(wave.images));
 }
 
 function checkImages(images: ImagesTable, earlier: readonly string[], place: Place): void {

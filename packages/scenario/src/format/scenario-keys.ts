@@ -31,6 +31,11 @@ export type Keys<T> = { readonly [Name in keyof T]-?: Key<NonNullable<T[Name]>> 
 
 export const topKeys: Keys<s.ScenarioTop> = {
   about: { kind: text, doc: 'One sentence that describes the storm.' },
+  content: {
+    kind: choice('random', 'ext4'),
+    default: 'random',
+    doc: 'Data in the images of a storm. "ext4": base images are compressed file systems, and guests have changed their snapshots.',
+  },
   limit: {
     kind: lateSpan,
     absent: '20 T*, at least 60 s, after the last arrival or fault',

@@ -23,6 +23,7 @@ export interface Scenario extends ScenarioTop {
 
 export interface ScenarioTop {
   readonly about: string;
+  readonly content: 'random' | 'ext4';
   readonly limit: Span | undefined;
 }
 

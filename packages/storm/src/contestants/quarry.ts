@@ -1,6 +1,6 @@
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { evictPacks, explainFetch, listFetches, showStatus } from '@quarry/daemon';
+import { evictPacks, explainFetch, listFetches, showMetrics, showStatus } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
 import type { Attempt, AttemptAccount, Contestant, HostSources, ProcessFault, Stage } from '../contestant.ts';
@@ -9,6 +9,7 @@ import type { NovaRequest, ReadyCurl } from '../glance/nova-requests.ts';
 import { MAX_PROMPT_HOSTS, placeOf } from '../network/storm-network.ts';
 import type { Place } from '../network/storm-network.ts';
 import { bringHoldings, shelveImage } from '../quarry/bring-holdings.ts';
+import { watchDaemonCost } from '../quarry/daemon-cost.ts';
 import { runFetch } from '../quarry/fetch-command.ts';
 import { gatewayUrl } from '../quarry/node-flags.ts';
 import { planHoldings } from '../quarry/plan-holdings.ts';
@@ -17,7 +18,7 @@ import { startCluster } from '../quarry/start-cluster.ts';
 import type { StormCluster } from '../quarry/start-cluster.ts';
 import { StormError } from '../storm-error.ts';
 import { pollUntilSolved, within } from '../toolkit/waiting.ts';
-import { writeRuns } from '../source-images.ts';
+import { chunksOf, writeRuns } from '../source-images.ts';
 
 /** A daemon that is still stalled does not answer. */
 const ACCOUNT_MS = 30_000;
@@ -41,6 +42,8 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
   const cluster = await prepareCluster(stage, bundle, via);
   const clients = via === 'gateway' ? startClients(stage) : undefined;
   const fetchRssMiB = new Map<number | undefined, number>();
+  const savedBefore = await savedBytesOf(cluster, stage);
+  const describeCost = await watchDaemonCost(cluster.processes);
   let startMs = Infinity;
   return {
     seeder: cluster.seeders[0],
@@ -59,10 +62,20 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
     fault: (fault, waiting) => inflictFault({ stage, cluster }, fault, waiting),
     processes: () => cluster.processes().map((each) => ({ ...each, clientRssMiB: fetchRssMiB.get(each.host) })),
     account: (waiting) =>
-      within(ACCOUNT_MS, 'a daemon did not report its downloads', waiting, (late) =>
-        accountOf(stage, cluster, startMs, late, via),
-      ),
+      within(ACCOUNT_MS, 'a daemon did not report its downloads', waiting, async (late) => {
+        const originSavedBytes = Math.max(0, (await savedBytesOf(cluster, late)) - savedBefore);
+        const cost = await describeCost();
+        const account = await accountOf(stage, cluster, startMs, late, via);
+        return { ...account, originSavedBytes, explanation: [...cost, ...(account.explanation ?? [])] };
+      }),
   };
+}
+
+/** Bytes that the seeders did not have to send because they compress. */
+async function savedBytesOf({ seeders }: StormCluster, waiting: Abortable): Promise<number> {
+  const texts = await Promise.all(seeders.map(({ client }) => client.call(showMetrics, {}, waiting)));
+  const samples = texts.join('\n').matchAll(/^quarry_sent_(plain_)?bytes_total\S* (\S+)$/gm);
+  return samples.reduce((sum, [, isPlain, bytes]) => sum + (isPlain ? 1 : -1) * Number(bytes), 0);
 }
 
 /** Starts the daemons, warms them up, and gives hosts the data that they have at the start. */
@@ -236,7 +249,7 @@ const QUIET_MS = 1000;
 
 /** A quarter of the largest image, up to 8 MiB. */
 function chunksFor({ images }: Storm): number {
-  const sizes = images.map(({ runs }) => runs.reduce((sum, { chunkCount }) => sum + chunkCount, 0));
+  const sizes = images.map(({ runs }) => chunksOf(runs));
   return Math.min(MAX_CHUNKS, Math.ceil(Math.max(...sizes) / 4));
 }
 

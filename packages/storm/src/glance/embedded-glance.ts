@@ -1,7 +1,7 @@
 /**
- * The part of Glance's image API v2 that Nova and Quarry use in a storm, with one token of one project. Run as a
- * program, it serves in the network namespace of the origin. It prints a line when it is ready. Each line on standard
- * input sets how reads of image data fail, and is confirmed with a line.
+ * The part of Glance's image API v2 that Nova and Quarry use in a storm, with one token of one project, and one
+ * call of Nova's API. Run as a program, it serves in the network namespace of the origin. It prints a line when it is
+ * ready. Each line on standard input sets how reads of image data fail, and is confirmed with a line.
  */
 import { createHash, randomUUID } from 'node:crypto';
 import { createReadStream, createWriteStream } from 'node:fs';
@@ -39,6 +39,8 @@ export interface EmbeddedImage {
   /** Default: raw. */
   readonly format?: string;
   readonly md5?: string;
+  /** More fields of its record. */
+  readonly properties?: Readonly<Record<string, unknown>>;
 }
 
 export interface EmbeddedGlance {
@@ -48,6 +50,13 @@ export interface EmbeddedGlance {
 }
 
 const TOKEN_LIFE_MS = 86_400_000;
+
+/** Nova is unshelving each instance from its last snapshot. A flavor without a size accepts each snapshot. */
+const UNSHELVING = {
+  'OS-EXT-STS:vm_state': 'shelved_offloaded',
+  'OS-EXT-STS:task_state': 'spawning',
+  flavor: { disk: 0 },
+};
 
 type ImageJson = Record<string, unknown> & { readonly id: string; size: number | null };
 
@@ -68,8 +77,10 @@ export function createEmbeddedGlance(
   };
   const activate = (record: ImageJson, size: number, sha512: string): void =>
     void Object.assign(record, { status: 'active', size, os_hash_algo: 'sha512', os_hash_value: sha512 });
-  for (const { id, name, visibility, sizeBytes, sha512, format = 'raw', md5: checksum = null } of images)
-    activate(add(id, { name, visibility, checksum, disk_format: format, container_format: 'bare' }), sizeBytes, sha512);
+  for (const { id, name, visibility, sizeBytes, sha512, format = 'raw', md5: checksum = null, properties } of images) {
+    const fields = { name, visibility, checksum, disk_format: format, container_format: 'bare', ...properties };
+    activate(add(id, fields), sizeBytes, sha512);
+  }
 
   const glance: EmbeddedGlance = { server: createServer({ keepAliveTimeout: 0, requestTimeout: 0 }), failing: 'works' };
   const fileOf = ({ id }: ImageJson): string => join(storeDirectory, id);
@@ -129,6 +140,9 @@ export function createEmbeddedGlance(
       return answer(response, 200, { token: { expires_at: new Date(clock.wallMs() + TOKEN_LIFE_MS).toISOString() } });
     if (path === '/v2/schemas/image')
       return answer(response, 200, { name: 'image', properties: {}, additionalProperties: { type: 'string' } });
+    const [, instance] = /^\/v2\.1\/servers\/([^/]+)$/.exec(path) ?? [];
+    const snapshot = instance && [...records.values()].findLast((record) => record['instance_uuid'] === instance);
+    if (snapshot) return answer(response, 200, { server: { id: instance, image: { id: snapshot.id }, ...UNSHELVING } });
     if (path === '/v2/images') {
       if (request.method === 'GET') return answer(response, 200, { images: [...records.values()] });
       const { id = randomUUID(), ...properties } = (await json(request)) as { id?: string };

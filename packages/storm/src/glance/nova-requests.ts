@@ -1,5 +1,5 @@
 /** The requests that Nova sends to Glance, and how one curl sends them over one connection. */
-import { randomUUID } from 'node:crypto';
+import { createHash, randomUUID } from 'node:crypto';
 import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { Place } from '../network/storm-network.ts';
@@ -28,17 +28,27 @@ export function deleteRequest(id: string): NovaRequest {
   return { method: 'DELETE', path: `/v2/images/${id}` };
 }
 
-/** nova-api creates the record of a snapshot. The answer has its id. */
-export function createImageRequest(name: string, baseId?: string): NovaRequest {
-  const json = {
+/** The id of the instance whose snapshot has this name in the storm. */
+export function instanceOf(name: string): string {
+  const hex = createHash('md5').update(name).digest('hex');
+  return hex.replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
+}
+
+/** The properties that nova-api gives the snapshot of a shelved instance. */
+export function snapshotProperties(name: string, baseId?: string): Readonly<Record<string, unknown>> {
+  return {
     name: `${name}-shelved`,
-    visibility: 'private',
     min_ram: 0,
     min_disk: 0,
     image_type: 'snapshot',
-    instance_uuid: randomUUID(),
+    instance_uuid: instanceOf(name),
     ...(baseId === undefined ? {} : { base_image_ref: baseId }),
   };
+}
+
+/** nova-api creates the record of a snapshot. The answer has its id. */
+export function createImageRequest(name: string, baseId?: string): NovaRequest {
+  const json = { ...snapshotProperties(name, baseId), visibility: 'private' };
   return { method: 'POST', path: '/v2/images', body: { type: 'application/json', json } };
 }
 

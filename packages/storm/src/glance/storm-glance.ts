@@ -9,6 +9,7 @@ import { StormError } from '../storm-error.ts';
 import { nodeCommand, startProcess } from '../toolkit/processes.ts';
 import { within } from '../toolkit/waiting.ts';
 import type { GlanceFailure, GlancePlan } from './embedded-glance.ts';
+import { snapshotProperties } from './nova-requests.ts';
 
 /** Glance, on the host of the origin. */
 export interface StormGlance {
@@ -52,10 +53,13 @@ export async function startStormGlance(stage: Site): Promise<StormGlance> {
     token: randomUUID(),
     storeDirectory,
     readDelayMs: storm.origin.readDelayMs,
-    images: images.files.flatMap((file, image) => {
+    images: images.files.flatMap(({ name, path, sizeBytes, sha512, md5, original }, image) => {
       const id = ids.get(image);
-      const format = file.rawPath === undefined ? 'raw' : 'qcow2';
-      return id === undefined ? [] : [{ ...file, id, format, visibility: visibility[image] ?? 'private' }];
+      if (id === undefined) return [];
+      const isPublic = visibility[image] === 'public' || images.files.some((file) => file.original === image);
+      const qcow2 = md5 !== undefined && { format: 'qcow2', md5 };
+      const properties = original === undefined ? {} : snapshotProperties(name, ids.get(original));
+      return [{ id, name, path, sizeBytes, sha512, ...qcow2, properties, visibility: isPublic ? 'public' : 'private' }];
     }),
   };
   const planFile = join(directory, 'plan.json');

@@ -115,8 +115,8 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): StormNetwork {
     return host;
   };
   return {
-    hosts: plan.hosts.map(toPlace),
-    origin: plan.hosts.length > MAX_PROMPT_HOSTS ? preferred(toPlace(plan.origin)) : toPlace(plan.origin),
+    hosts: plan.hosts.map((host) => withPriority(plan, toPlace(host), 10)),
+    origin: withPriority(plan, toPlace(plan.origin), -10),
     shape: (waiting) => turns.run(() => reset(true, waiting), waiting),
     unshape: (waiting) => turns.run(() => reset(false, waiting), waiting),
     setLinkFactor: (index, factor, waiting) =>
@@ -146,12 +146,15 @@ function toPlace({ name, address, namespace }: Machine): Place {
   return { name, address, prefix: ['nsenter', netOption(namespace), 'setpriv', '--pdeathsig', 'KILL', '--'] };
 }
 
+const MAX_EQUAL_HOSTS = 20;
+
 /**
- * A machine that serves many hosts has processors of its own in a real cluster, so it has priority here. With few hosts
- * it does not: a seeder that is faster than the hosts would send data that they could get from each other.
+ * A machine that serves many hosts has processors of its own in a real cluster, so it has priority here. With the share
+ * of one host among 40, a tracker is silent for seconds, and all hosts look for another one. With few hosts there are
+ * no priorities: a seeder that is faster than the hosts would send data that they could get from each other.
  */
-function preferred(place: Place): Place {
-  return { ...place, prefix: [...place.prefix, 'nice', '-n', '-10'] };
+function withPriority({ hosts }: NetworkPlan, place: Place, niceness: number): Place {
+  return hosts.length > MAX_EQUAL_HOSTS ? { ...place, prefix: [...place.prefix, 'nice', `-n${niceness}`] } : place;
 }
 
 /** Commands for the switches. `links` come first. */

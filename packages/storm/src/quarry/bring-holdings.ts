@@ -5,6 +5,7 @@ import type { Stage } from '../contestant.ts';
 import { curl, curlArguments, shelveSnapshot } from '../glance/nova-requests.ts';
 import type { NovaRequest } from '../glance/nova-requests.ts';
 import { placeOf } from '../network/storm-network.ts';
+import { baseOf } from '../source-images.ts';
 import { StormError } from '../storm-error.ts';
 import { pollUntilSolved } from '../toolkit/waiting.ts';
 import { gatewayUrl } from './node-flags.ts';
@@ -133,7 +134,7 @@ async function prefetch(
 }
 
 /** A node publishes a snapshot after it has answered Nova. */
-export async function isKnown(
+async function isKnown(
   { clock, signal }: Stage,
   node: Pick<ClusterDaemon, 'name' | 'client'>,
   id: string,
@@ -153,13 +154,6 @@ async function checkHeld({ storm, clock, signal }: Stage, node: ClusterDaemon, h
     if (presentBytes === wantedBytes) return undefined;
     return `${node.name} must have ${wantedBytes} bytes when the storm begins, but has ${presentBytes}`;
   });
-}
-
-/** The image that a snapshot was made from: the first that shares chunks with it. */
-export function baseOf({ images }: Stage['storm'], image: number): number | undefined {
-  const packs = new Set(images[image]?.runs.map(({ pack }) => pack));
-  const base = images.slice(0, image).findIndex(({ runs }) => runs.some(({ pack }) => packs.has(pack)));
-  return base < 0 ? undefined : base;
 }
 
 function nodeOf({ nodes }: StormCluster, host: number): ClusterDaemon {

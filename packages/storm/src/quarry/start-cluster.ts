@@ -137,7 +137,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     hosts.map(async (host) => {
       await slots.run(() => startNode(host, stage), stage);
       const started = nodes.filter((node) => node !== undefined).length;
-      if (started % 20 === 0 || started === nodes.length) note(`${started} of ${nodes.length} nodes have started`);
+      (started === nodes.length ? note : stage.progress)(`${started} of ${nodes.length} nodes have started`);
     }),
   );
   await seeding;

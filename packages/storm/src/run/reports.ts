@@ -15,7 +15,8 @@ function factLines(result: StormResult): readonly string[] {
   return [
     `${result.scenario}, seed ${result.seed}: ${result.about}`,
     `${result.hosts} hosts at ${linkText(result.linkBytesPerSecond)}, the origin at ${linkText(result.originBytesPerSecond)}; ${count} images of ${sizes}`,
-    `bound T* = ${seconds(result.boundSeconds)}, by ${result.boundBy}`,
+    ...result.played,
+    `${formatBytes(result.uniqueBytes)} are unique; bound T* = ${seconds(result.boundSeconds)}, by ${result.boundBy}`,
   ];
 }
 
@@ -26,11 +27,14 @@ function tableRows(result: StormResult): readonly (readonly string[])[] {
 }
 
 /** The explanation of the result. Each line begins with the name of a contestant. */
-function remarkLines({ contestants }: StormResult): readonly string[] {
+function remarkLines(result: StormResult): readonly string[] {
+  const { contestants } = result;
   const ran = contestants.filter((contestant) => 'finished' in contestant);
   const skipped = contestants.filter((contestant) => 'whyNot' in contestant);
   return [
-    ...ran.flatMap((contestant) => remarks(contestant).map((text) => `${contestant.name}: ${text}`)),
+    ...ran.flatMap((contestant) =>
+      [...summary(contestant, result), ...remarks(contestant)].map((text) => `${contestant.name}: ${text}`),
+    ),
     ...skipped.map(({ name, whyNot }) => `${name} did not run: ${whyNot}`),
   ];
 }
@@ -56,7 +60,7 @@ function row(contestant: ContestantResult): string[] {
     contestant.name,
     finished === expectedToFinish ? String(finished) : `${finished} of ${expectedToFinish}`,
     seconds(contestant.makespanSeconds),
-    contestant.ratio.toFixed(2),
+    ratioText(contestant.ratio),
     seconds(contestant.p50Seconds),
     seconds(contestant.p99Seconds),
     formatBytes(contestant.originBytes),
@@ -74,10 +78,31 @@ function simulatedRow({ simulated, boundSeconds }: StormResult): string[] {
     '(simulated)',
     '',
     seconds(makespanSeconds),
-    (makespanSeconds / boundSeconds).toFixed(2),
+    ratioText(makespanSeconds / boundSeconds),
     seconds(p50Seconds),
     seconds(p99Seconds),
     formatBytes(originBytes),
+  ];
+}
+
+function ratioText(ratio: number): string {
+  return Number.isFinite(ratio) ? ratio.toFixed(2) : '–';
+}
+
+/** Explains the figures of a contestant in the table. */
+function summary(contestant: ContestantResult, { boundSeconds }: StormResult): string[] {
+  const { right, finished, expectedToFinish, originBytes, originPlainBytes } = contestant;
+  const [wire, plain] = [formatBytes(originBytes), formatBytes(originPlainBytes)];
+  return [
+    `${right} of ${Math.max(finished, expectedToFinish)} unshelves are right`,
+    ...(wire === plain
+      ? []
+      : [`${wire} left the origin. Without compression that is ${plain}, which "× unique" counts`]),
+    ...(contestant.boundSeconds === boundSeconds
+      ? []
+      : [
+          `its T* is ${seconds(contestant.boundSeconds)}, because it may use the whole link of the origin for all data`,
+        ]),
   ];
 }
 

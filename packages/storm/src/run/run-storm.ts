@@ -1,12 +1,13 @@
 import { cp, mkdir, readdir, rm } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
-import { createLifecycle, errorCode, messageOf } from '@quarry/runtime';
-import { bindingPart, boundOf } from '@quarry/scenario';
-import type { Bound, Storm } from '@quarry/scenario';
+import { createLifecycle, createSemaphore, errorCode, messageOf } from '@quarry/runtime';
+import { awaitedUnshelves, bindingPart } from '@quarry/scenario';
+import type { Storm } from '@quarry/scenario';
 import { expectedToFinish, simulate } from '@quarry/simulator';
 import type { AttemptAccount, Contestant, Stage } from '../contestant.ts';
 import { startStormGlance } from '../glance/storm-glance.ts';
 import { FRAME_BYTES, FRAME_PAYLOAD_BYTES } from '../network/network-plan.ts';
+import { boundFor, describePlayed, downloadsOf, neededStorm, plainShareOf } from '../played-storm.ts';
 import { cleanUp } from '../site.ts';
 import type { Site } from '../site.ts';
 import { cpuSecondsOfChildren, readMachineTime } from '../toolkit/process-usage.ts';
@@ -22,21 +23,23 @@ export async function runStorm(
   { contestants, logs }: { readonly contestants: readonly Contestant[]; readonly logs: string | undefined },
 ): Promise<StormResult> {
   const { storm, signal, note } = site;
-  const bound = boundOf(storm);
+  const bound = boundFor(site, 'quarry');
   note('simulating the same storm');
-  const { report } = await simulate(onPayloadLinks(storm), { signal });
+  const { report } = await simulate(onPayloadLinks(neededStorm(site)), { signal });
   const results: StormResult['contestants'][number][] = [];
   for (const contestant of contestants) {
     const { name } = contestant;
     const missing = contestant.needs.find((command) => findCommand(command) === undefined);
     const whyNot = missing && `${missing} is not installed; benchmarks/install-peers.sh installs it`;
     if (whyNot === undefined) note(`${name}: preparing`);
-    results.push(whyNot === undefined ? await runContestant(contestant, site, { bound, logs }) : { name, whyNot });
+    results.push(whyNot === undefined ? await runContestant(contestant, site, logs) : { name, whyNot });
   }
   const sizes = site.images.files.map(({ sizeBytes }) => sizeBytes);
   return {
     scenario: storm.name,
     about: storm.about,
+    played: describePlayed(site),
+    uniqueBytes: bound.uniqueBytes,
     seed: storm.seed,
     hosts: storm.hosts.length,
     linkBytesPerSecond: Math.max(...storm.hosts.map(({ downBytesPerSecond }) => downBytesPerSecond)),
@@ -77,11 +80,7 @@ export function onPayloadLinks(storm: Storm): Storm {
  * Prepares a contestant, plays the storm, and compares the images. Rejects only if the preparation fails. `logs` is a
  * directory for the logs of all processes.
  */
-async function runContestant(
-  contestant: Contestant,
-  site: Site,
-  { bound, logs }: { readonly bound: Bound; readonly logs: string | undefined },
-): Promise<ContestantResult> {
+async function runContestant(contestant: Contestant, site: Site, logs: string | undefined): Promise<ContestantResult> {
   const { storm, images, clock, network, signal, note } = site;
   const lifecycle = createLifecycle();
   const directory = join(site.directory, 'c');
@@ -121,7 +120,14 @@ async function runContestant(
     await cleanUp(lifecycle, () => {}); // the call below reports failures
     note(`${contestant.name}: comparing the images with their sources, byte by byte`);
     const done = played.unshelves.filter(({ endedMs }) => endedMs !== undefined);
-    const wrongBytes = await countWrongBytes(site, played.unshelves, fileOf);
+    const wrong = await countWrongBytes(site, played.unshelves, fileOf);
+    const bound = boundFor(site, contestant.name);
+    const isComplete = awaitedUnshelves(storm).every((is, at) => !is || played.unshelves[at]?.endedMs !== undefined);
+    const originPlainBytes = Math.round(
+      account.originSavedBytes === undefined
+        ? originBytes * plainShareOf(site)
+        : originBytes + account.originSavedBytes,
+    );
     const seconds = done.map(({ atMs, endedMs = 0 }) => (endedMs - atMs) / 1000).toSorted((a, b) => a - b);
     const makespanSeconds = Math.max(0, ...done.map(({ endedMs = 0 }) => endedMs / 1000));
     const gb = done.reduce((sum, { image }) => sum + (images.files[image]?.sizeBytes ?? 0), 0) / 1e9;
@@ -134,12 +140,15 @@ async function runContestant(
       finished: done.length,
       expectedToFinish: expected.size,
       makespanSeconds,
-      ratio: makespanSeconds / (bound.boundMs / 1000),
+      right: wrong.filter((bytes) => bytes === 0).length,
+      boundSeconds: bound.boundMs / 1000,
+      ratio: isComplete ? makespanSeconds / (bound.boundMs / 1000) : Infinity,
       p50Seconds: quantile(seconds, 0.5),
       p99Seconds: quantile(seconds, 0.99),
       originBytes,
-      originAmplification: bound.uniqueBytes > 0 ? originBytes / bound.uniqueBytes : 0,
-      wrongBytes,
+      originPlainBytes,
+      originAmplification: bound.uniqueBytes > 0 ? originPlainBytes / bound.uniqueBytes : 0,
+      wrongBytes: wrong.reduce((sum, bytes) => sum + bytes, 0),
       cpuSecondsPerGb: gb > 0 ? cpuSeconds / gb : 0,
       peakRssMiB,
       cpuIdlePercent: (100 * idleSeconds) / (busySeconds + idleSeconds),
@@ -179,8 +188,9 @@ const MIN_LIMIT_MS = 120_000;
  * Maximum duration: that of the scenario, but at least twice the time to send each image to each host over the link of
  * the origin, which is what most contestants do.
  */
-function limitOf({ storm, images }: Site): number {
-  const bytes = storm.unshelves.reduce((sum, { image }) => sum + (images.files[image]?.sizeBytes ?? 0), 0);
+function limitOf(site: Site): number {
+  const { storm, images } = site;
+  const bytes = downloadsOf(site).reduce((sum, { image }) => sum + (images.files[image]?.sizeBytes ?? 0), 0);
   const rate = Math.min(storm.origin.bytesPerSecond, storm.origin.budgetBytesPerSecond);
   const lastMs = Math.max(0, ...storm.unshelves.map(({ atMs }) => atMs));
   const directMs = rate < Infinity ? (bytes / rate) * 1000 : 0;
@@ -198,21 +208,29 @@ function expectedOf(storm: Storm, contestant: string): ReadonlySet<number> {
   return new Set(storm.unshelves.flatMap(({ host }, index) => (isDisturbed || killed.has(host) ? [] : [index])));
 }
 
+const COMPARED_AT_ONCE = 4;
+
+/** The number of wrong bytes of each finished unshelve. */
 async function countWrongBytes(
-  { images, signal }: Site,
+  { images, signal, progress }: Site,
   unshelves: readonly PlayedUnshelve[],
   fileOf: (index: number) => string,
-): Promise<number> {
-  let wrong = 0;
-  for (const [index, { image, endedMs }] of unshelves.entries()) {
-    if (endedMs === undefined) continue;
-    wrong += await images.countWrongBytes(image, fileOf(index), { signal }).catch((error: unknown) => {
+): Promise<readonly number[]> {
+  const slots = createSemaphore(COMPARED_AT_ONCE);
+  const compare = async (image: number, index: number): Promise<number> => {
+    progress(`comparing ${index + 1} of ${unshelves.length}`);
+    const wrong = await images.countWrongBytes(image, fileOf(index), { signal }).catch((error: unknown) => {
       if (errorCode(error) === 'ENOENT') return images.files[image]?.sizeBytes ?? 0; // every byte is missing
       throw error;
     });
     await rm(fileOf(index), { force: true });
-  }
-  return wrong;
+    return wrong;
+  };
+  return await Promise.all(
+    unshelves.flatMap(({ image, endedMs }, index) =>
+      endedMs === undefined ? [] : [slots.run(() => compare(image, index), { signal })],
+    ),
+  );
 }
 
 async function copyLogs(from: string, to: string): Promise<void> {

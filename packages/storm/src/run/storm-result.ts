@@ -4,12 +4,16 @@ import type { HostSources } from '../contestant.ts';
 export interface StormResult {
   readonly scenario: string;
   readonly about: string;
+  /** What was played: the work, the files, and the data on the hosts at the start. */
+  readonly played: readonly string[];
+  /** Plain bytes that have to leave the origin once. */
+  readonly uniqueBytes: number;
   readonly seed: number;
   readonly hosts: number;
   readonly linkBytesPerSecond: number;
   readonly originBytesPerSecond: number;
   readonly imageBytes: { readonly count: number; readonly smallest: number; readonly largest: number };
-  /** T*. */
+  /** T* of Quarry. */
   readonly boundSeconds: number;
   /** What determines T*, such as `the origin’s link`. */
   readonly boundBy: string;
@@ -38,9 +42,15 @@ export interface ContestantResult extends StormFigures {
   readonly about: string;
   readonly finished: number;
   readonly expectedToFinish: number;
-  /** Makespan divided by T*. */
+  /** Number of finished unshelves without a wrong byte. */
+  readonly right: number;
+  /** Its own T*. It is shorter than that of Quarry if it need not keep the origin budget. */
+  readonly boundSeconds: number;
+  /** Makespan divided by T*. Infinity (in JSON: null) if an unshelve that T* includes did not finish. */
   readonly ratio: number;
-  /** Bytes that left the origin, divided by those that had to leave it once. */
+  /** `originBytes` as it would be without compression. */
+  readonly originPlainBytes: number;
+  /** `originPlainBytes` divided by the unique bytes. */
   readonly originAmplification: number;
   readonly wrongBytes: number;
   /** CPU time of the processes that the storm started, for each GB (1e9 bytes) of images. */

@@ -16,7 +16,7 @@ async function storm(...words: string[]): Promise<{ code: number; out: string; e
 }
 
 test.each([
-  [[], '--list'],
+  [['--compressed'], 'only new images'],
   [['--scenario', 'nothing-like-it'], 'nothing-like-it'],
   [['--scenario', 'same-image', '--soak', '1h'], '--soak'],
   [['--soak', 'long'], '30min'],

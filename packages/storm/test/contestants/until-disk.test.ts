@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { describeWith } from '../../../../test/setup/describe-with.ts';
-import { makeDisk } from '../../src/contestants/until-disk.ts';
+import { acceptDownload, makeDisk } from '../../src/nova-compute.ts';
 import { runToEnd } from '../../src/toolkit/processes.ts';
 
 const { signal } = new AbortController();
@@ -22,7 +22,8 @@ describeWith(['qemu-utils'], 'the disk of an instance in a storm', () => {
       bytes.fill(1, 2 ** 18, 2 ** 19);
       await writeFile(at('copy'), bytes);
       await qemuImg('convert', '-f', 'raw', '-O', 'qcow2', at('copy'), `${files.base}.part`);
-      await makeDisk(files, { signal });
+      await acceptDownload(files.base, { isQcow2: true }, { signal });
+      await makeDisk({ ...files, fetchOriginal: async () => files.original }, { signal });
       await rm(files.base);
       expect((await qemuImg('compare', '-F', 'raw', files.disk, at('copy'))).stdout).toContain('identical');
     } finally {

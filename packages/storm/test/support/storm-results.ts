@@ -6,6 +6,9 @@ export function made(more: Partial<ContestantResult> = {}): ContestantResult {
     about: 'daemons',
     finished: 2,
     expectedToFinish: 2,
+    right: 2,
+    boundSeconds: 13.42,
+    originPlainBytes: 34_000_000,
     makespanSeconds: 15.2,
     ratio: 15.2 / 13.4,
     p50Seconds: 14.9,
@@ -28,6 +31,8 @@ export function resultOf(...contestants: StormResult['contestants']): StormResul
   return {
     scenario: 'same-image',
     about: 'Every host unshelves the same image at once.',
+    played: [],
+    uniqueBytes: 33_554_432,
     seed: 1,
     hosts: 2,
     linkBytesPerSecond: 2.5e6,

@@ -2,11 +2,12 @@
  * A seeder keeps a guest view of each image that it seeds. It makes them in the background, one at a time. The catalog
  * is the only state: after a restart, the views that are complete are kept again, and the others are made.
  */
-import { countChunks, guestViewRef, imageOfGuestView, limits, possibleViewRef, viewedImageKey } from '@quarry/content';
+import { countChunks, guestViewRef, imageOfGuestView, limits, possibleViewRef } from '@quarry/content';
+import { publicDomain, viewedImageKey } from '@quarry/content';
 import type { ImageRecord, ImageRef, Manifest, OriginImage, PackLease } from '@quarry/content';
 import { isAllPresent } from '@quarry/image';
-import { createKeyedSemaphore, createSemaphore, errorCode, messageOf } from '@quarry/runtime';
-import type { Lifecycle } from '@quarry/runtime';
+import { createKeyedSemaphore, createSemaphore, errorCode, messageOf, unlessAborted } from '@quarry/runtime';
+import type { Lifecycle, Waiting } from '@quarry/runtime';
 import { isTimeout, within } from '../../common/waiting.ts';
 import { isOfImage } from '../image-lifecycle.ts';
 import type { ImageLifecycle } from '../image-lifecycle.ts';
@@ -21,6 +22,11 @@ export interface ViewMaker {
    * which has the declared format.
    */
   keep(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackLease;
+  /**
+   * Resolves when the attempts that run now to make views of public images have ended. A snapshot that is read earlier
+   * shares no chunk with its compressed original, so each host would get all of it from the seeder.
+   */
+  awaitPublicViews(waiting: Waiting): Promise<void>;
   /**
    * Deletes views, the largest first, until an image of this size fits into the store. They are made again when there
    * is room. If the image would not fit without them, they stay. Resolves to an upper bound of the space of views.
@@ -48,6 +54,8 @@ interface Kept {
   /** Number of failures and losses. */
   setbacks: number;
   cancelRetry?: (() => void) | undefined;
+  /** The latest attempt. Never rejects. */
+  providing?: Promise<unknown>;
 }
 
 /** The delay is four times as long after each setback. */
@@ -55,6 +63,11 @@ const FIRST_RETRY_MS = 1000;
 const MAX_RETRY_MS = 6 * 3_600_000;
 /** Time for one view: this much, and a millisecond for each KiB of the image. */
 const MIN_TIMEOUT_MS = 600_000;
+
+/** Whether an image has the name that Nova gives the snapshot of a shelved instance. */
+export function isShelved({ name }: { readonly name: string }): boolean {
+  return name.endsWith('-shelved');
+}
 
 export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMaker {
   const { store, catalog, clock, logger } = deps;
@@ -78,6 +91,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
       (view) => !signal.aborted && view && hold(kept, view),
       (error: unknown) => !signal.aborted && report(deps, kept, error) && retry(kept),
     );
+    kept.providing = providing.catch(() => {});
     background(providing.then(() => forgetStale(deps, kept.ref))); // the image may have been deleted meanwhile
   };
   const hold = (kept: Kept, view: Manifest | undefined): void => {
@@ -117,8 +131,8 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
 
   return {
     keep(ref, source, image) {
-      // Nova names the snapshot of a shelved instance like this. A prepared disk needs only the view of its original.
-      if (lifecycle.signal.aborted || deps.labels.of(ref).name.endsWith('-shelved')) return { release() {} };
+      // A prepared disk needs only the view of its original.
+      if (lifecycle.signal.aborted || isShelved(deps.labels.of(ref))) return { release() {} };
       const earlier = all.get(ref);
       if (earlier && earlier.source.id !== source.id) end(earlier);
       const kept = all.get(ref) ?? { ref, source, image, ending: new AbortController(), leases: 0, setbacks: 0 };
@@ -133,6 +147,10 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
           if (kept.leases === 0) end(kept);
         },
       };
+    },
+    async awaitPublicViews(waiting) {
+      const ofPublic = [...all.values()].filter(({ source }) => source.domain === publicDomain);
+      await unlessAborted(Promise.all(ofPublic.flatMap(({ providing }) => providing ?? [])), waiting);
     },
     async giveWay(imageBytes) {
       const sized = Array.from(all.values(), (kept) => ({ kept, bytes: ownBytesOf(deps, kept) }));

@@ -1,0 +1,54 @@
+import { statfs } from 'node:fs/promises';
+import { limits } from '@quarry/content';
+import { formatBytes } from '@quarry/runtime';
+import type { Storm } from '@quarry/scenario';
+import { baseOf, chunksOf } from './source-images.ts';
+import type { StormMode } from './source-images.ts';
+import { StormError } from './storm-error.ts';
+import { findCommand } from './toolkit/processes.ts';
+
+const MIB = 2 ** 20;
+/** Private memory of a host's processes in a storm: the daemon and its clients, and with disks also the placer. */
+const HOST_BYTES = { image: 60 * MIB, file: 60 * MIB, disk: 120 * MIB } as const;
+
+/** Debian's packages, by the programs that they contain. */
+function packagesFor({ content }: Storm, { until }: StormMode): Readonly<Record<string, string>> {
+  return {
+    ...(until === 'disk' && { 'qemu-img': 'qemu-utils', openssl: 'openssl', flock: 'util-linux' }),
+    ...(content === 'ext4' && { 'qemu-img': 'qemu-utils', mke2fs: 'e2fsprogs', debugfs: 'e2fsprogs' }),
+  };
+}
+
+/** Estimates the disk space: the images in Glance, the file of each unshelve, and what Quarry stores for them. */
+function diskBytesFor(storm: Storm, { until }: StormMode): number {
+  const sizes = storm.images.map(({ runs }) => limits.fixedChunkBytes * chunksOf(runs));
+  const stored = new Map(
+    storm.unshelves.map(({ host, image }) => [`${host} ${baseOf(storm, image) ?? image}`, sizes[image] ?? 0]),
+  );
+  const sum = (numbers: Iterable<number>): number => [...numbers].reduce((total, bytes) => total + bytes, 0);
+  const received = sum(storm.unshelves.map(({ image }) => sizes[image] ?? 0));
+  return sum(sizes) + received + (until === 'disk' ? 2 : 1) * sum(stored.values());
+}
+
+/** Checks programs, memory and the space in `directory`. @throws StormError STORM_IMPOSSIBLE_HERE */
+export async function checkMachine(storm: Storm, mode: StormMode, directory: string): Promise<void> {
+  const missing = Object.entries(packagesFor(storm, mode)).filter(([program]) => !findCommand(program));
+  if (missing.length > 0) {
+    const [programs, packages] = [missing.map(([program]) => program), new Set(missing.map(([, name]) => name))];
+    refuse(`${programs.join(', ')}. Install the packages ${[...packages].join(', ')}`);
+  }
+  const [hostBytes, memoryBytes] = [HOST_BYTES[mode.until ?? 'image'], process.availableMemory()];
+  if (storm.hosts.length * hostBytes > memoryBytes)
+    refuse(
+      `${formatBytes(storm.hosts.length * hostBytes)} of memory, but ${formatBytes(memoryBytes)} are available. Use --hosts ${Math.floor(memoryBytes / hostBytes)}`,
+    );
+  const [diskBytes, { bavail, bsize }] = [diskBytesFor(storm, mode), await statfs(directory)];
+  if (diskBytes > bavail * bsize)
+    refuse(
+      `${formatBytes(diskBytes)} in ${directory}, but ${formatBytes(bavail * bsize)} are free. Use a smaller --scale, or set TMPDIR`,
+    );
+}
+
+function refuse(need: string): never {
+  throw new StormError('STORM_IMPOSSIBLE_HERE', `this storm needs ${need}`);
+}

@@ -1,0 +1,60 @@
+/** Counts the data in image files. It shares no code with Quarry, whose figures are compared with the result. */
+import { createHash } from 'node:crypto';
+import { open } from 'node:fs/promises';
+import { promisify } from 'node:util';
+import { zstdCompress } from 'node:zlib';
+import type { Abortable } from '@quarry/runtime';
+
+export interface ChunkCount {
+  /** Number of different chunks of 64 KiB that the original lacks. Zeros do not count. */
+  readonly own: number;
+  /** Size of these chunks after zstd at level 3, which saves more than the level 1 of Quarry. */
+  readonly compressedBytes: number;
+  /** The chunks of the original that the file has too, by their numbers, in ascending order. */
+  readonly shared: readonly number[];
+}
+
+/** The number of each own chunk of a file, by its SHA-1. */
+export type ChunkIndex = ReadonlyMap<string, number>;
+
+const CHUNK_BYTES = 64 * 1024;
+const ZEROS = Buffer.alloc(CHUNK_BYTES);
+/** Four times as many as Quarry compresses together. */
+const COMPRESSED_TOGETHER = 64;
+
+export async function countChunks(
+  path: string,
+  original: ChunkIndex | undefined,
+  waiting: Abortable,
+): Promise<{ readonly count: ChunkCount; readonly index: ChunkIndex }> {
+  const [index, shared, batch] = [new Map<string, number>(), new Set<number>(), [] as Buffer[]];
+  let compressedBytes = 0;
+  const flush = async (): Promise<void> => {
+    compressedBytes += (await promisify(zstdCompress)(Buffer.concat(batch.splice(0)))).length;
+  };
+  for await (const block of readBlocks(path, waiting))
+    for (let at = 0; at < block.length; at += CHUNK_BYTES) {
+      const chunk = block.subarray(at, at + CHUNK_BYTES);
+      if (chunk.equals(ZEROS)) continue;
+      const digest = createHash('sha1').update(chunk).digest('base64');
+      const known = original?.get(digest);
+      if (known !== undefined) shared.add(known);
+      if (known !== undefined || index.has(digest)) continue;
+      index.set(digest, index.size);
+      if (batch.push(Buffer.from(chunk)) === COMPRESSED_TOGETHER) await flush();
+    }
+  await flush();
+  return { index, count: { own: index.size, compressedBytes, shared: [...shared].toSorted((a, b) => a - b) } };
+}
+
+/** Yields a file in blocks of 1 MiB. Each block overwrites the one before. */
+export async function* readBlocks(path: string, { signal }: Abortable): AsyncGenerator<Buffer, void, undefined> {
+  await using file = await open(path, 'r');
+  const buffer = Buffer.allocUnsafe(16 * CHUNK_BYTES);
+  for (;;) {
+    signal.throwIfAborted();
+    const { bytesRead } = await file.read(buffer, 0, buffer.length);
+    if (bytesRead === 0) return;
+    yield buffer.subarray(0, bytesRead);
+  }
+}

@@ -1,0 +1,137 @@
+/** Raw disks with a real file system: those of public images, and those that guests have changed. */
+import { mkdir, open, rm, truncate, writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { limits } from '@quarry/content';
+import { createSeededRandom, type Abortable, type Random } from '@quarry/runtime';
+import { StormError } from '../storm-error.ts';
+import { findCommand, runToEnd } from '../toolkit/processes.ts';
+import { addRepeats, PARTITION_AT, randomData, SECTOR_BYTES, writePartitionTable } from './guest-data.ts';
+
+export interface OriginalDisk {
+  readonly path: string;
+  /** Paths in the file system. */
+  readonly files: readonly string[];
+  /** Numbers of the blocks that contain these files. */
+  readonly blocks: readonly number[];
+}
+
+interface DiskOptions extends Abortable {
+  readonly seed: number;
+  /** Different for each disk. */
+  readonly number: number;
+}
+
+const BLOCK_BYTES = 4096;
+/** Size of a file system without data: enough for a journal. */
+const EMPTY_BYTES = 16 * 2 ** 20;
+const DIRECTORIES = ['usr/bin', 'usr/lib', 'usr/share', 'etc', 'var/lib', 'var/log'];
+/** Part of the files that are archives, pictures or encrypted. */
+const INCOMPRESSIBLE = 0.25;
+/** A file has between 1 KiB and this part of all new data. */
+const LARGEST_FILE = 1 / 16;
+/** Number of chunks in which superblock, bitmaps, inodes, directories and the tables of qcow2 differ after any change. */
+const METADATA_CHUNKS = 8;
+
+/** Makes a partitioned disk with `dataBytes` in files, and room for `freeBytes` more. */
+export async function makeOriginalDisk(
+  path: string,
+  { dataBytes, freeBytes, ...options }: DiskOptions & { readonly dataBytes: number; readonly freeBytes: number },
+): Promise<OriginalDisk> {
+  const tree = `${path}.files`;
+  const files = await writeFiles(tree, dataBytes, createGuest(options));
+  const partitionBytes = EMPTY_BYTES + 2 ** 20 * Math.ceil((1.5 * (dataBytes + freeBytes)) / 2 ** 20);
+  const sector = Buffer.alloc(SECTOR_BYTES);
+  writePartitionTable(sector, partitionBytes);
+  await writeFile(path, sector);
+  await truncate(path, PARTITION_AT + partitionBytes);
+  const layout = ['-t', 'ext4', '-b', String(BLOCK_BYTES), '-I', '256', '-E', `offset=${PARTITION_AT},nodiscard`];
+  const size = String(partitionBytes / BLOCK_BYTES);
+  await runToEnd([findCommand('mke2fs') ?? 'mke2fs', '-q', '-F', ...layout, '-d', tree, path, size], options);
+  await rm(tree, { recursive: true });
+  const listed = await debugfs(
+    path,
+    files.map((file) => `blocks ${file}`),
+    options,
+  );
+  const blocks = listed
+    .split('\n')
+    .flatMap((line) => (/^[\d ]+$/.test(line) ? line.trim().split(' ').map(Number) : []));
+  return { path, files, blocks };
+}
+
+/**
+ * Copies a disk and changes it as a guest does, in about this number of chunks. Half of them have new files, the others
+ * one overwritten block each. The guest also reads and deletes some files.
+ */
+export async function makeChangedDisk(
+  original: OriginalDisk,
+  path: string,
+  { chunks, ...options }: DiskOptions & { readonly chunks: number },
+): Promise<void> {
+  const guest = createGuest(options);
+  const any = <T>(list: readonly T[]): T | undefined => list[Math.floor(guest.random.next() * list.length)];
+  const half = Math.max(1, Math.round((chunks - METADATA_CHUNKS) / 2));
+  await runToEnd(['cp', '--sparse=always', original.path, path], options);
+  {
+    await using disk = await open(path, 'r+');
+    for (let left = half; left > 0; left -= 1)
+      await disk.write(
+        guest.data(BLOCK_BYTES),
+        0,
+        BLOCK_BYTES,
+        PARTITION_AT + BLOCK_BYTES * (any(original.blocks) ?? 0),
+      );
+  }
+  const tree = `${path}.files`;
+  const files = await writeFiles(tree, half * limits.fixedChunkBytes, guest);
+  const commands = [
+    ...files.flatMap((file, index) => [`cd ${dirname(file)}`, `write "${join(tree, file)}" new-${index}`]),
+    ...files.map(() => `set_inode_field ${any(original.files)} atime @${2e9 - options.number}`),
+    `rm ${any(original.files)}`,
+  ];
+  await debugfs(path, commands, options);
+  await rm(tree, { recursive: true });
+}
+
+interface Guest {
+  readonly random: Random;
+  /** New content of a file. */
+  data(length: number): Buffer;
+}
+
+function createGuest({ seed, number }: DiskOptions): Guest {
+  const random = createSeededRandom(randomData(4, [seed, number, 0]).readUInt32LE());
+  let count = 0;
+  return {
+    random,
+    data(length) {
+      const bytes = randomData(length, [seed, number, (count += 1)]);
+      if (random.next() >= INCOMPRESSIBLE) addRepeats(bytes, 64);
+      return bytes;
+    },
+  };
+}
+
+/** Writes files whose sizes are even on a logarithmic scale. Returns their absolute paths within the tree. */
+async function writeFiles(tree: string, totalBytes: number, guest: Guest): Promise<readonly string[]> {
+  for (const directory of DIRECTORIES) await mkdir(join(tree, directory), { recursive: true });
+  const largestKiB = Math.max(256, (totalBytes * LARGEST_FILE) / 1024);
+  const files: string[] = [];
+  for (let left = totalBytes; left > 0; ) {
+    const length = Math.min(left, Math.round(1024 * largestKiB ** guest.random.next()));
+    const file = `/${DIRECTORIES[files.length % DIRECTORIES.length]}/file-${files.length}`;
+    await writeFile(join(tree, file), guest.data(length));
+    files.push(file);
+    left -= length;
+  }
+  return files;
+}
+
+/** debugfs prints its version and its errors on standard error, and always exits with 0. */
+async function debugfs(path: string, commands: readonly string[], { signal }: Abortable): Promise<string> {
+  const command = [findCommand('debugfs') ?? 'debugfs', '-w', '-f', '-', `${path}?offset=${PARTITION_AT}`];
+  const { stdout, stderr } = await runToEnd(command, { signal, input: `${commands.join('\n')}\n` });
+  const [, problem] = stderr.trim().split('\n');
+  if (problem) throw new StormError('STORM_PART_FAILED', `debugfs could not change ${path}: ${problem}`);
+  return stdout;
+}

@@ -1,0 +1,34 @@
+import { createCipheriv } from 'node:crypto';
+
+/** Bytes that depend only on the three numbers, and cannot be compressed: the keystream of AES-128-CTR. */
+export function randomData(length: number, numbers: readonly [number, number, number]): Buffer {
+  const key = Buffer.alloc(16);
+  for (const [index, number] of numbers.entries()) key.writeUInt32LE(number >>> 0, 4 * index);
+  return createCipheriv('aes-128-ctr', key, Buffer.alloc(16)).update(Buffer.alloc(length));
+}
+
+/**
+ * Overwrites random bytes after `from` with short copies of earlier ones. The result resembles the programs of a Linux
+ * guest: it shrinks to a third, and qemu-img takes as long to decompress it.
+ */
+export function addRepeats(bytes: Buffer, from: number): void {
+  for (let at = from; at < bytes.length - 32; ) {
+    const random = bytes.readUInt32LE(at + 4);
+    const distance = 1 + ((random >>> 8) % Math.min(at, 2048));
+    for (const end = at + 4 + (random & 15); at < end; at += 1) bytes[at] = bytes[at - distance] ?? 0;
+    at += (random >>> 4) % 5;
+  }
+}
+
+export const SECTOR_BYTES = 512;
+export const PARTITION_AT: number = 2 ** 20;
+const PARTITIONS_AT = 446;
+export const BOOT_SIGNATURE_AT = 510;
+
+/** Writes a partition table that Nova accepts: one bootable Linux partition of this size at `PARTITION_AT`. */
+export function writePartitionTable(sector: Buffer, partitionBytes: number): void {
+  sector.fill(0, PARTITIONS_AT, BOOT_SIGNATURE_AT).set([0x80, 0, 0, 0, 0x83], PARTITIONS_AT);
+  sector.writeUInt32LE(PARTITION_AT / SECTOR_BYTES, PARTITIONS_AT + 8);
+  sector.writeUInt32LE(partitionBytes / SECTOR_BYTES, PARTITIONS_AT + 12);
+  sector.writeUInt16BE(0x55aa, BOOT_SIGNATURE_AT);
+}

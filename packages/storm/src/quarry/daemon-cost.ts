@@ -1,0 +1,29 @@
+import type { WatchedProcess } from '../contestant.ts';
+import { memoryOf, usageOfTree } from '../toolkit/process-usage.ts';
+
+/** Call it before the storm. The result describes afterwards what the daemon of an average host has cost. */
+export async function watchDaemonCost(
+  processes: () => readonly WatchedProcess[],
+): Promise<() => Promise<readonly string[]>> {
+  const measure = async (): Promise<ReadonlyMap<number, { cpuSeconds: number; privateMiB: number }>> => {
+    const measuring = processes()
+      .filter(({ host }) => host !== undefined)
+      .map(async ({ pid }) => [pid, { ...(await usageOfTree(pid)), ...(await memoryOf(pid)) }] as const);
+    return new Map((await Promise.allSettled(measuring)).flatMap((each) => ('value' in each ? [each.value] : [])));
+  };
+  const before = await measure();
+  return async () => {
+    const pairs = [...(await measure())].flatMap(([pid, end]) => {
+      const start = before.get(pid);
+      return start ? [{ start, end }] : [];
+    });
+    if (pairs.length === 0) return [];
+    const mean = (pick: (pair: (typeof pairs)[number]) => number, digits: number): string =>
+      (pairs.reduce((sum, pair) => sum + pick(pair), 0) / pairs.length).toFixed(digits);
+    return [
+      `one daemon needed ${mean(({ start }) => start.cpuSeconds, 1)} s of CPU time before the storm and ` +
+        `${mean(({ start, end }) => end.cpuSeconds - start.cpuSeconds, 1)} s in it, and had ` +
+        `${mean(({ start }) => start.privateMiB, 0)} MiB of its own memory before and ${mean(({ end }) => end.privateMiB, 0)} MiB after`,
+    ];
+  };
+}
