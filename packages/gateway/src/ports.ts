@@ -176,6 +176,8 @@ export interface ServedDownload {
 export interface GatewayObserver {
   /** Once for each answered request, whatever it was. */
   answered(route: string, status: number, durationMs: number): void;
+  /** An allowed download runs until the result is disposed. `progress` gives zeros while no image is open. */
+  began?(progress: () => { readonly localBytes: number; readonly missingBytes: number }): Disposable | undefined;
   /** Once for each request for an image's data that Glance allowed. `traceparent` is the header of the request. */
   served(entry: ServedDownload, traceparent?: string): void;
   /** A download failed before its body began, here or with a 5xx of Glance. Unlike after a cut, Nova may try again. */

@@ -9,7 +9,15 @@ import type { Clock, Logger, Random } from '@quarry/runtime';
 import type { Member } from './members/member.ts';
 
 /** The number of each service in the messages. */
-export const channelNumbers = { members: 1, segments: 2, quota: 3, claims: 4, images: 5, settings: 6 } as const;
+export const channelNumbers = {
+  members: 1,
+  segments: 2,
+  quota: 3,
+  claims: 4,
+  images: 5,
+  settings: 6,
+  reports: 7,
+} as const;
 
 /** An update goes from a host to the tracker, and a notice goes back. One of them may have at most 1 MiB. */
 export interface Channel<Update, Notice> {

@@ -154,6 +154,14 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
         leaving: drain.status(),
       };
     },
+    services: parts.opened,
+    plainCounters() {
+      const [{ sentBytes, sentPlainBytes }, { peer, seeder }] = [
+        transfer.figures(),
+        fetcher.figures().receivedBySource,
+      ];
+      return { peer, seeder, origin: quota.originBytes(), sentBytes, sentPlainBytes };
+    },
     counters() {
       const { sentBytes, receivedBytes } = transfer.figures();
       return { sentBytes, receivedBytes, originEgressBytes: egressOf(sentBytes) };

@@ -1,7 +1,7 @@
 import type { ImageReads, PeerId, Swarm } from '@quarry/content';
 import type { ClusterImages, ImageHandlers } from '@quarry/download';
 import type { Waiting } from '@quarry/runtime';
-import type { ClusterSetting, CurrentTracker, Fetcher, Member, SettingsClient } from '@quarry/tracker';
+import type { ClusterSetting, CurrentTracker, Fetcher, Member, OpenedTracker, SettingsClient } from '@quarry/tracker';
 import type { DataFinding } from './data-problems.ts';
 import type { DirectRead } from './direct-reads.ts';
 import type { SolePack } from './find-sole.ts';
@@ -54,8 +54,12 @@ export interface QuarrySwarm
   /** Closes the connections to a peer on both ports. */
   disconnect(peer: PeerId): void;
   figures(): SwarmFigures;
-  /** The three figures that the console samples every second. */
+  /** The three figures that are sampled every second. */
   counters(): SwarmCounters;
+  /** Bytes since the start: those that arrived from each source, uncompressed, and those sent to other hosts. */
+  plainCounters(): Readonly<Record<'peer' | 'seeder' | 'origin' | 'sentBytes' | 'sentPlainBytes', number>>;
+  /** For a feature that adds both halves of a service. Only before `start`. */
+  readonly services: Pick<OpenedTracker, 'tracker' | 'client'>;
 }
 
 export interface SwarmHandlers extends PeerHandlers, ImageHandlers {

@@ -8,18 +8,16 @@ type Counters<Name extends string> = Readonly<Record<Name, number>>;
 
 /** The increase of counters in each of the last seconds. */
 export interface RateRing<Name extends string> {
-  /** One for each known second, the oldest first. */
-  samples(name: Name): readonly number[];
   /** Mean of the last `seconds`, per second. */
   rate(name: Name, seconds?: number): number;
   stop(): void;
 }
 
-export const SAMPLE_MS = 1000;
+const SAMPLE_MS = 1000;
 
 /**
- * Takes a sample once a second, also while no console is open, so that a console shows what happened before. A sample
- * reads a few numbers. If it comes late, its bytes are spread over the missed seconds, so the ring follows the clock.
+ * Takes a sample once a second. If it comes late, its bytes are spread over the missed seconds, so the ring follows the
+ * clock.
  */
 export function createRateRing<Name extends string>(
   clock: Clock,
@@ -48,10 +46,6 @@ export function createRateRing<Name extends string>(
   };
   sample();
   return {
-    samples: (name) =>
-      Array.from({ length: known }, (_, index) =>
-        Math.round(rings.get(name)?.[(lastSecond - known + index) % seconds] ?? 0),
-      ),
     rate(name, over = 5) {
       const count = Math.min(known, over);
       const ring = rings.get(name);

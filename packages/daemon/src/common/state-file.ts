@@ -112,13 +112,18 @@ export async function readSaved<T>(
 const SAVE_EVERY_MS = 60_000;
 
 /**
- * For a file that Quarry can do without. Call the returned function after each change: it saves the file within a
- * minute, or when the node stops.
+ * For a file that Quarry can do without. Call the returned function after each change: it saves the file within
+ * `withinMs`, or when the node stops.
  */
 export function createSaver(
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
   lifecycle: Lifecycle,
-  { path, what, content }: { readonly path: string; readonly what: string; readonly content: () => unknown },
+  {
+    path,
+    what,
+    content,
+    withinMs = SAVE_EVERY_MS,
+  }: { path: string; what: string; content: () => unknown; withinMs?: number },
 ): () => void {
   let cancelSave: (() => void) | undefined;
   let saving: Promise<void> = Promise.resolve();
@@ -134,7 +139,7 @@ export function createSaver(
     await saving;
   });
   return () => {
-    if (!lifecycle.signal.aborted) cancelSave ??= clock.after(SAVE_EVERY_MS, save);
+    if (!lifecycle.signal.aborted) cancelSave ??= clock.after(withinMs, save);
   };
 }
 

@@ -73,7 +73,7 @@ export function explainFetch(record: FetchRecord, place: FetchPlace): FetchExpla
 }
 
 /** Replaces the peer ids in a text for people with the names of the hosts. */
-function named(text: string, hosts: ReadonlyMap<string, string>): string {
+export function named(text: string, hosts: ReadonlyMap<string, string>): string {
   return text.replaceAll(/12D3KooW\w{44}/g, (peer) => hosts.get(peer) || peer);
 }
 

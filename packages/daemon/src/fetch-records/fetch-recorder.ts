@@ -12,8 +12,19 @@ import type { FetchRecord, PeerUse } from './record-file.ts';
  */
 export type FetchVia = 'gateway' | 'file' | 'export' | 'prefetch' | 'unshelve' | 'base';
 
+export interface RunningDownload {
+  readonly via: FetchVia;
+  readonly beganMs: number;
+  /** Bytes that came from this host's disk, and bytes that have not arrived. Default: as far as the swarm knows. */
+  readonly progress?: (() => { readonly localBytes: number; readonly missingBytes: number }) | undefined;
+}
+
 /** Receives the end of each download. */
 export interface FetchLog {
+  /** The download counts as running until the result is disposed. */
+  fetchBegan?(download: Omit<RunningDownload, 'beganMs'>): Disposable;
+  /** Counts the data of a lazy file, which arrives after its download has ended. */
+  lazyFileFilled?(bytesBySource: BytesBySource): void;
   fetchEnded(end: FetchEnd): void;
 }
 
@@ -35,6 +46,8 @@ export interface FetchEnd {
 
 interface FetchRecorder extends FetchLog {
   readonly observe: (stream: StreamEvent) => void;
+  /** A record for the time from `beganMs` to the end of the last stream. Undefined if no stream has ended in it. */
+  recordSince(beganMs: number, bytesBySource: BytesBySource): FetchRecord | undefined;
 }
 
 /** Enough for 64 GiB of large images. */
@@ -60,41 +73,48 @@ export function createFetchRecorder(
   const recent: StreamEvent[] = [];
   const endTimes: number[] = [];
   let made = 0;
+  const recordOf = (end: FetchEnd, endedMs: number): FetchRecord => {
+    const beganMs = endedMs - end.durationMs;
+    const beside = endTimes.filter((atMs) => atMs > beganMs).length;
+    const beganAtMs = clock.wallMs() - end.durationMs;
+    const streams = recent.filter(({ endedAtMs }) => endedAtMs > beganMs);
+    const streamedBytes = streams.reduce((sum, one) => sum + (one.source === 'origin' ? one.plainBytes : 0), 0);
+    const isDirect = (end.bytesBySource?.origin ?? 0) > streamedBytes;
+    const facts = { beganMs, endedMs, readerMs: end.readerMs ?? 0, linkBytesPerSecond, isDirect };
+    const { waits: spent, parts } = attributeTime(streams, facts);
+    const waits: Partial<Record<Cause, number>> = {};
+    for (const cause of causes) if (spent[cause] >= 0.005) waits[cause] = Math.round(spent[cause] * 100) / 100;
+    return {
+      fetch: `${Math.floor(beganAtMs).toString(36)}${(made % 1296).toString(36).padStart(2, '0')}`,
+      image: end.image,
+      via: end.via,
+      beganAtMs,
+      durationMs: end.durationMs,
+      isOk: end.isOk,
+      error: end.isOk ? null : (end.reason ?? 'failed'),
+      ...(end.message !== undefined && { message: end.message }),
+      trouble: VAGUE.has(end.reason) ? (trouble?.() ?? end.reason) : end.reason,
+      bytesBySource: end.bytesBySource ?? { local: 0, peer: 0, seeder: 0, origin: 0 },
+      waits,
+      parts,
+      peers: peerUses(streams),
+      streams: streams.length,
+      beside,
+    };
+  };
   return {
     observe(stream) {
       if (recent.push(stream) > MAX_STREAMS) recent.shift();
     },
+    recordSince(beganMs, bytesBySource) {
+      const endedMs = recent.at(-1)?.endedAtMs ?? beganMs;
+      const end = { image: '', via: 'gateway', durationMs: endedMs - beganMs, isOk: true, bytesBySource } as const;
+      return endedMs > beganMs ? recordOf(end, endedMs) : undefined;
+    },
     fetchEnded(end) {
-      const endedMs = clock.now();
-      const beganMs = endedMs - end.durationMs;
-      const beside = endTimes.filter((atMs) => atMs > beganMs).length;
-      if (endTimes.push(endedMs) > MAX_ENDS) endTimes.shift();
       made += 1;
-      const beganAtMs = clock.wallMs() - end.durationMs;
-      const streams = recent.filter(({ endedAtMs }) => endedAtMs > beganMs);
-      const streamedBytes = streams.reduce((sum, one) => sum + (one.source === 'origin' ? one.plainBytes : 0), 0);
-      const isDirect = (end.bytesBySource?.origin ?? 0) > streamedBytes;
-      const facts = { beganMs, endedMs, readerMs: end.readerMs ?? 0, linkBytesPerSecond, isDirect };
-      const { waits: spent, parts } = attributeTime(streams, facts);
-      const waits: Partial<Record<Cause, number>> = {};
-      for (const cause of causes) if (spent[cause] >= 0.005) waits[cause] = Math.round(spent[cause] * 100) / 100;
-      const record: FetchRecord = {
-        fetch: `${Math.floor(beganAtMs).toString(36)}${(made % 1296).toString(36).padStart(2, '0')}`,
-        image: end.image,
-        via: end.via,
-        beganAtMs,
-        durationMs: end.durationMs,
-        isOk: end.isOk,
-        error: end.isOk ? null : (end.reason ?? 'failed'),
-        ...(end.message !== undefined && { message: end.message }),
-        trouble: VAGUE.has(end.reason) ? (trouble?.() ?? end.reason) : end.reason,
-        bytesBySource: end.bytesBySource ?? { local: 0, peer: 0, seeder: 0, origin: 0 },
-        waits,
-        parts,
-        peers: peerUses(streams),
-        streams: streams.length,
-        beside,
-      };
+      const record = recordOf(end, clock.now());
+      if (endTimes.push(clock.now()) > MAX_ENDS) endTimes.shift();
       onRecord(record, end);
     },
   };

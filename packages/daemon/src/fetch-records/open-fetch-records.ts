@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import type { FetchExplanation, FetchSummary } from '@quarry/console';
+import type { BytesBySource, FetchExplanation, FetchSummary } from '@quarry/console';
 import { trustHostAuthorities } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
@@ -9,10 +9,12 @@ import type { Shape } from '../common/json.ts';
 import type { Config } from '../config/config.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { version } from '../version.ts';
+import { endOf, openDailyTotals } from './daily-totals.ts';
+import type { DailyTotals } from './daily-totals.ts';
 import { explainFetch, summarizeFetch } from './explain-fetch.ts';
 import type { FetchPlace } from './explain-fetch.ts';
 import { createFetchRecorder } from './fetch-recorder.ts';
-import type { FetchLog } from './fetch-recorder.ts';
+import type { FetchLog, RunningDownload } from './fetch-recorder.ts';
 import { openFetchRecords } from './record-file.ts';
 import type { TraceExport } from './trace-export.ts';
 
@@ -23,6 +25,12 @@ export interface FetchHistory extends FetchLog {
   list(): readonly FetchSummary[];
   /** Finds a fetch by id, or the latest fetch of an image. */
   find(fetchOrImage: string): FetchExplanation | undefined;
+  readonly totals: DailyTotals;
+  readonly running: () => readonly RunningDownload[];
+  /** What has taken most of the time since `beganMs`, in which these bytes arrived. Empty: unknown. */
+  readonly causeSince: (beganMs: number, bytesBySource: BytesBySource) => string;
+  /** Sets the one listener for ended downloads. */
+  onEnded(listener: (fetch: FetchSummary) => void): void;
 }
 
 export async function openFetchHistory(
@@ -42,13 +50,33 @@ export async function openFetchHistory(
   const place: FetchPlace = { node: deps.self.peer, zone: deps.self.zone };
   const records = await openFetchRecords(deps, join(options.directory, 'fetches.jsonl'));
   lifecycle.onClose('the list of downloads', () => records.close());
+  const list = (): FetchSummary[] => records.list().map((record) => summarizeFetch(record, place));
+  const totals = await openDailyTotals(deps, { path: join(options.directory, 'totals.json'), ended: list }, lifecycle);
+  const running = new Set<RunningDownload>();
+  let onEnded = (_: FetchSummary): void => {};
   const recorder = createFetchRecorder({ ...options, clock: deps.clock }, (record, { traceparent }) => {
+    const summary = summarizeFetch(record, place);
+    onEnded(summary);
     records.add(record);
+    totals.addFetch(summary);
     options.traces?.add(record, traceparent);
   });
   return {
     ...recorder,
-    list: () => records.list().map((record) => summarizeFetch(record, place)),
+    list,
+    totals,
+    running: () => [...running],
+    onEnded: (listener) => void (onEnded = listener),
+    fetchBegan(download) {
+      const entry = { ...download, beganMs: deps.clock.now() };
+      running.add(entry);
+      return { [Symbol.dispose]: () => void running.delete(entry) };
+    },
+    lazyFileFilled: (bytesBySource) => totals.add({ bytesBySource }),
+    causeSince(beganMs, bytesBySource) {
+      const record = recorder.recordSince(beganMs, bytesBySource);
+      return record ? summarizeFetch(record, place).cause : bytesBySource.origin > 0 ? 'reading from Glance' : '';
+    },
     find(what) {
       const record = records.find(what) ?? records.list().find(({ image }) => image === what);
       return record && explainFetch(record, place);
@@ -169,8 +197,4 @@ export function notableFetches<T extends FetchSummary>(fetches: readonly T[], mo
     picked.add(fetch);
   }
   return newest.filter((fetch) => picked.has(fetch));
-}
-
-function endOf({ beganAtMs, durationMs }: FetchSummary): number {
-  return beganAtMs + durationMs;
 }

@@ -2,8 +2,6 @@ import { appendFile, readFile } from 'node:fs/promises';
 import type { FetchSummary } from '@quarry/console';
 import { printable } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
-import { sumSources } from '../common/call-types.ts';
-import type { DownloadTotals } from '../common/call-types.ts';
 import { bytesBySource, fits, listOf, parseJson } from '../common/json.ts';
 import type { Shape } from '../common/json.ts';
 import { replaceFile } from '../common/state-file.ts';
@@ -114,22 +112,4 @@ export interface PeerUse {
   readonly ms: number;
   /** Whether the peer has sent wrong data. */
   readonly isCorrupt: boolean;
-}
-
-/**
- * Adds up the downloads of today, in the time zone of this host. If more downloads ended than a node remembers, the sum
- * begins with the oldest one that it remembers.
- * @param ended latest first
- */
-export function downloadsToday(ended: readonly FetchSummary[], wallMs: number): DownloadTotals {
-  const midnightMs = new Date(wallMs).setHours(0, 0, 0, 0);
-  const today = ended.filter(({ beganAtMs, durationMs }) => beganAtMs + durationMs >= midnightMs);
-  const isComplete = ended.length < MAX_RECORDS || today.length < ended.length;
-  return {
-    sinceMs: isComplete ? midnightMs : Math.max(midnightMs, today.at(-1)?.beganAtMs ?? midnightMs),
-    images: today.filter(({ isOk }) => isOk).length,
-    failed: today.filter(({ isOk }) => !isOk).length,
-    bytesBySource: sumSources(today.map(({ bytesBySource }) => bytesBySource)),
-    whyNotShared: today.find(({ whyNotShared }) => whyNotShared)?.whyNotShared,
-  };
 }

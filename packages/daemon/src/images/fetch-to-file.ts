@@ -75,6 +75,7 @@ export async function fetchToFile(
   const isAlone = !(await meetPeer(deps, options.signal));
   const image = (await deps.findImage?.(request.image, options)) ?? request.image;
   const fetch = { image, via } as const;
+  using _running = fetchLog?.fetchBegan?.({ via });
   let readerMs = 0;
   const onData = async (bytes: Uint8Array, offset: number): Promise<void> => {
     const sentAtMs = clock.now();

@@ -210,6 +210,8 @@ async function fetchHeld(
   let { wantedBytes } = image;
   let presentBytes = 0;
   const beganMs = clock.now();
+  const progress = () => ({ localBytes: 0, missingBytes: wantedBytes - presentBytes });
+  using _running = fetchLog?.fetchBegan?.({ via: 'prefetch', progress });
   const tell = (end: Pick<FetchEnd, 'isOk' | 'reason' | 'message' | 'bytesBySource'>): void =>
     fetchLog?.fetchEnded({ image: record.ref, via: 'prefetch', durationMs: clock.now() - beganMs, ...end });
   try {

@@ -3,13 +3,15 @@ import type { ImageCatalog, PackId, PackStore } from '@quarry/content';
 import { createDescriptorCache } from '@quarry/image';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
+import { sumSources } from '../common/call-types.ts';
+import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
 import type { BootProfiles } from '../images/boot-profiles.ts';
 import type { RawFiles } from '../images/raw-files.ts';
 import type { SeederRef, SeederRefs } from '../images/seeder-refs.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { createBootRecorder } from './boot-recorder.ts';
 import type { BootRecorder } from './boot-recorder.ts';
-import { fillView } from './fill-view.ts';
+import { fillView, progressOf } from './fill-view.ts';
 import type { GuestPriority } from './guest-priority.ts';
 import { lazyId } from './lazy-state.ts';
 import type { LazyState } from './lazy-state.ts';
@@ -24,6 +26,7 @@ export interface LazyDownloadDeps {
   readonly seederRefs: SeederRefs;
   readonly bootProfiles: BootProfiles;
   readonly priority: GuestPriority;
+  readonly fetchLog?: FetchLog | undefined;
   readonly metrics: Pick<Metrics, 'count'>;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -93,7 +96,9 @@ export function createLazyDownload(
         await deps.clock.sleep(POLL_MS, { signal });
       const profile = await bootProfiles.find(view, { signal });
       if (profile) recorder = undefined;
-      await fillView({ ...deps, descriptorOf, isHurried }, view, { profile, signal });
+      await countedFill(deps, view, isNew, (counting) =>
+        fillView({ ...deps, swarm: counting, descriptorOf, isHurried }, view, { profile, signal }),
+      );
       const { path } = await rawFiles.complete(view, { directory, signal });
       recorder?.end(); // later reads do not pass the daemon
       return path;
@@ -104,4 +109,28 @@ export function createLazyDownload(
       [seederRef, recorder] = [undefined, undefined];
     },
   };
+}
+
+/** Shows the file as a running download, and counts its data when it is complete. */
+async function countedFill(
+  { store, swarm, fetchLog }: LazyDownloadDeps,
+  { manifest }: LazyState['view'],
+  isNew: boolean,
+  fill: (swarm: Pick<QuarrySwarm, 'fetch'>) => Promise<void>,
+): Promise<void> {
+  const { doneBytes: local, totalBytes } = progressOf(store, manifest);
+  let fetched = sumSources([]);
+  const missingBytes = (): number => Math.max(0, totalBytes - local - fetched.peer - fetched.seeder);
+  const progress = () => ({ localBytes: 0, missingBytes: missingBytes() });
+  using _running = fetchLog?.fetchBegan?.({ via: 'base', progress });
+  await fill({
+    async fetch(wants, options) {
+      const report = await swarm.fetch(wants, options);
+      fetched = sumSources([fetched, report.bytesBySource]);
+      return report;
+    },
+  });
+  // The source of the chunks that guests have read first is unknown, so they do not count as shared.
+  if (isNew || local < totalBytes)
+    fetchLog?.lazyFileFilled?.({ local, peer: fetched.peer, seeder: fetched.seeder + missingBytes(), origin: 0 });
 }

@@ -11,7 +11,6 @@ import { routeOf, sizeOf, textOf, textsOf } from '../control/control-call.ts';
 import type { ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 import type { HealthCheck } from '../control/control-server.ts';
-import { downloadsToday } from '../fetch-records/record-file.ts';
 import { explained, fetchToFile } from '../images/fetch-to-file.ts';
 import { nameInOrigin } from '../images/image-names.ts';
 import { findLocalManifest, findLocalView, listImages } from '../images/list-images.ts';
@@ -74,7 +73,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
         uptimeMs: clock.now() - startedMs,
         activity: activityView(deps),
         lazyFiles,
-        today: downloadsToday(deps.history.list(), clock.wallMs()),
+        today: deps.history.totals.today(),
         console: consoleAddress(deps.config.control.listen, self.host),
         warnings: hosts.length === 0 ? [...deps.warnings.all, deps.whyAlone() ?? []].flat() : deps.warnings.all,
         addresses: network.addresses(),

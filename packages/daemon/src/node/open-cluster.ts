@@ -17,7 +17,7 @@ import type { Base, Disk } from './open-disk.ts';
 
 type OpenClusterDeps = Base & Disk & { readonly operator: OperatorState; readonly metricSpecs: MetricTable };
 
-const RATE_SECONDS = 900;
+const RATE_SECONDS = 5;
 /** Twice the maximum number of hosts. */
 const MAX_NAMES = 20_000;
 
@@ -86,8 +86,6 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     rates,
     operator: operator.view,
   });
-  memberViews.provide('figures', ownFigures);
-  memberViews.provide('transfers', transfers);
   swarm.handle({
     onView: (view, query, from) => memberViews.answer(view, query, from),
     onBanned(peer, reason) {
@@ -101,7 +99,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     linkBytesPerSecond,
     swarm,
     network,
-    /** Traffic of the last 15 minutes, second by second. */
+    /** Traffic of the last seconds. */
     rates,
     /** Running downloads of this node. */
     transfers,

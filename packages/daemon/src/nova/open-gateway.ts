@@ -174,6 +174,7 @@ export function createGatewayObserver({
       metrics.count('quarry_gateway_requests_total', 1, { route, status: String(status) });
       metrics.observe('quarry_gateway_request_seconds', durationMs / 1000, { route });
     },
+    began: (progress) => fetchLog?.fetchBegan?.({ via: 'gateway', progress }),
     served(entry, traceparent) {
       logger.info('image served', { audit: true, ...entry });
       metrics.count('quarry_gateway_served_images_total', 1, { served: entry.served });

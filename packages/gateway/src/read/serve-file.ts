@@ -88,6 +88,11 @@ export class FileRequest {
   }
 
   async #download(allowed: Allowed): Promise<void> {
+    using _running = this.#deps.observer.began?.(() => {
+      const { local, peer, seeder, origin } = this.#bytesBySource();
+      const missingBytes = Math.max(0, allowed.range.length - local - peer - seeder - origin);
+      return { localBytes: local, missingBytes: this.#opened.length > 0 ? missingBytes : 0 };
+    });
     const held = holdAnswer(this.#deps, this.#exchange, {
       ...allowed.range,
       sentBytes: () => this.#audit.sentBytes,
@@ -198,14 +203,18 @@ export class FileRequest {
     return this.#deps.clock.now() - this.#exchange.startedAtMs;
   }
 
+  #bytesBySource(): ReturnType<OpenedImage['bytesBySource']> {
+    const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: this.#opened.length > 0 ? 0 : this.#audit.sentBytes };
+    for (const bytes of this.#opened.map((opened) => opened.bytesBySource()))
+      for (const kind of ['local', 'peer', 'seeder', 'origin'] as const) bytesBySource[kind] += bytes[kind];
+    return bytesBySource;
+  }
+
   /** Does not report downloads that Glance refused: they are in Glance's own log. */
   #report(): void {
     const { response, caller, client, route } = this.#exchange;
     if (!response.headersSent || response.statusCode >= 500) return this.#reportEarlyFailure();
     if (response.statusCode !== 200 && response.statusCode !== 206) return;
-    const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: this.#opened.length > 0 ? 0 : this.#audit.sentBytes };
-    for (const bytes of this.#opened.map((opened) => opened.bytesBySource()))
-      for (const kind of ['local', 'peer', 'seeder', 'origin'] as const) bytesBySource[kind] += bytes[kind];
     const entry = {
       requestId: caller.headers['x-openstack-request-id'],
       client,
@@ -214,7 +223,7 @@ export class FileRequest {
       method: 'GET',
       status: response.statusCode,
       ...this.#audit,
-      bytesBySource,
+      bytesBySource: this.#bytesBySource(),
       durationMs: this.#elapsedMs(),
     };
     this.#deps.observer.served(entry, caller.headers.traceparent);

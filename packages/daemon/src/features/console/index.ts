@@ -1,7 +1,8 @@
-/** The web console: its page, and the data that it shows as JSON. Only the transfer rates are sampled all the time. */
+/** The web console: its page, and the data that it shows as JSON. Each host reports itself to the tracker for it. */
 import { hostname } from 'node:os';
 import { viewPaths } from '@quarry/console';
-import type { EgressView, SessionView, WithHost } from '@quarry/console';
+import type { SessionView, WithHost } from '@quarry/console';
+import { createLifecycle } from '@quarry/runtime';
 import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
@@ -16,29 +17,24 @@ import { version } from '../../version.ts';
 export const webConsole: Feature = { name: 'console', addCommands, open };
 
 async function open(node: Node): Promise<void> {
-  const { clock, self, swarm, operator, history, rates } = node;
-  const { SAMPLE_MS } = await import('../../cluster/transfer-rates.ts');
+  const { clock, self, swarm, operator } = node;
   const { summaryWithHosts } = await import('../../fetch-records/explain-fetch.ts');
-  const { createClusterFetches, createMemberAsker, createMemberWatch } = await import('./member-watch.ts');
+  const { openReports } = await import('./open-reports.ts');
+  const { createClusterViews } = await import('./cluster-views.ts');
   const { createClusterView, loadPage, pageRoutes, rightsOf } = await import('./views.ts');
-  const members = () => swarm.members();
   const startedAtMs = clock.wallMs();
-  const asker = createMemberAsker(node);
-  // Each question needs a connection, and hosts answer only those that they trust.
-  const asked = self.role === 'seeder' || node.trustsPeer(self.peer) ? members : () => [];
-  const watch = createMemberWatch({ clock, members: asked, asker });
-  node.onClose(() => watch.close());
+  const lifecycle = createLifecycle();
+  node.onClose(() => lifecycle.close());
+  const show = createClusterViews(node, await openReports(node, lifecycle));
   const cluster = createClusterView({
     clock,
     self,
     addresses: () => node.network.addresses(),
     selfFigures: node.ownFigures,
-    members,
+    members: () => swarm.members(),
     tracker: () => node.trackerView()?.peer ?? null,
-    figuresOf: (peer) => watch.figuresOf(peer),
     banned: () => operator.banned.all,
   });
-  const clusterFetches = createClusterFetches({ clock, asker, members: asked, own: () => history.list() });
   const withHosts = <T extends { readonly node: string }>(views: readonly T[]): readonly WithHost<T>[] => {
     const hosts = node.hostNames();
     return views.map((view) => ({ ...view, host: hosts.get(view.node) ?? '' }));
@@ -55,21 +51,12 @@ async function open(node: Node): Promise<void> {
     isPaused: operator.view().isPaused,
     limits: limitsOf(swarm.rates()),
   }));
-  node.serve(view(viewPaths.cluster), () => {
-    watch.look();
-    return cluster();
-  });
-  node.serve(view<EgressView>(viewPaths.egress), () => ({
-    everyMs: SAMPLE_MS,
-    bytes: rates.samples('originEgressBytes'),
-  }));
-  node.serve(view(viewPaths.transfers), () => {
-    watch.look();
-    return withHosts([...node.transfers(), ...watch.transfers()]);
-  });
+  node.serve(view(viewPaths.overview), (request) => show('overview', request));
+  node.serve(view(viewPaths.cluster), async (request) => cluster(await show('hosts', request)));
+  node.serve(view(viewPaths.transfers), async (request) => withHosts(await show('transfers', request)));
   node.serve(view(viewPaths.clusterFetches), async (request) => {
     const hosts = node.hostNames();
-    return withHosts(await clusterFetches(request)).map((fetch) => summaryWithHosts(fetch, hosts));
+    return withHosts(await show('fetches', request)).map((fetch) => summaryWithHosts(fetch, hosts));
   });
 }
 

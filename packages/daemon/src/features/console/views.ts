@@ -92,20 +92,28 @@ interface ClusterViewDeps {
   readonly members: () => readonly PlacedMember[];
   /** Peer id of the host that is the tracker. */
   readonly tracker: () => string | null;
-  /** The last figures that a member reported, if it was asked. */
-  readonly figuresOf: (peer: string) => MemberFigures | null;
   readonly banned: () => readonly BannedPeer[];
+}
+
+/** What the tracker knows of the hosts. */
+export interface ReportedHosts {
+  /** By peer id. */
+  readonly figures: Readonly<Record<string, MemberFigures>>;
+  /** Hosts that have left. */
+  readonly silent: readonly Omit<PlacedMember, 'addresses'>[];
 }
 
 /** How long a member that disappeared is shown as silent. */
 const SHOW_SILENT_MS = 900_000;
 
 /** Works only when it is called. A member that was seen earlier and is missing now is shown as silent. */
-export function createClusterView(deps: ClusterViewDeps): () => ClusterView {
+export function createClusterView(deps: ClusterViewDeps): (reported: ReportedHosts) => ClusterView {
   const { clock, self } = deps;
   const seen = new Map<string, { readonly member: Omit<PlacedMember, 'addresses'>; readonly atMs: number }>();
-  return () => {
+  return (reported) => {
     const nowMs = clock.now();
+    for (const member of reported.silent)
+      seen.set(member.peer, { member: seen.get(member.peer)?.member ?? member, atMs: nowMs - 1 });
     const banned = new Map(deps.banned().map(({ peer, reason }) => [peer, reason]));
     const present = deps.members();
     const hosts = hostNames([{ ...self, addresses: deps.addresses() }, ...present]);
@@ -119,7 +127,7 @@ export function createClusterView(deps: ClusterViewDeps): () => ClusterView {
         seen.delete(peer);
         continue;
       }
-      const figures = atMs === nowMs ? deps.figuresOf(peer) : null;
+      const figures = atMs === nowMs ? (reported.figures[peer] ?? null) : null;
       members.push({ ...member, state: atMs === nowMs ? (figures?.state ?? 'ok') : 'silent', figures });
     }
     for (const [peer, reason] of banned) {

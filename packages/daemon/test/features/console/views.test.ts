@@ -35,16 +35,16 @@ describe('the cluster', () => {
     ];
     const said: Record<string, MemberFigures> = {};
     let banned: { peer: string; reason: string; sinceMs: number }[] = [];
-    const view = createClusterView({
+    const make = createClusterView({
       clock,
       self,
       addresses: () => ['/ip4/127.0.0.1/tcp/1'],
       selfFigures: () => figures,
       members: () => members,
       tracker: () => 'me',
-      figuresOf: (peer) => said[peer] ?? null,
       banned: () => banned,
     });
+    const view = () => make({ figures: said, silent: [] });
     const states = (): Record<string, string> =>
       Object.fromEntries(view().members.map(({ peer, state }) => [peer, state]));
     expect(states()).toEqual({ me: 'ok', a: 'ok', b: 'ok' });

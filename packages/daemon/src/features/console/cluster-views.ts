@@ -1,0 +1,88 @@
+/** What the console shows of other hosts. The tracker has their reports, and another seeder asks the tracker. */
+import type { FetchSummary, Overview, TransferView } from '@quarry/console';
+import type { Abortable } from '@quarry/runtime';
+import { isObject } from '../../common/json.ts';
+import { within } from '../../common/waiting.ts';
+import { notableFetches } from '../../fetch-records/open-fetch-records.ts';
+import type { Cluster } from '../../node/open-cluster.ts';
+import type { Base, Disk } from '../../node/open-disk.ts';
+import type { OperatorState } from '../../operator/operator-state.ts';
+import { makeOverview, silentHosts } from './make-overview.ts';
+import type { KnownHost, ReportTable } from './report-table.ts';
+import type { ReportedHosts } from './views.ts';
+
+interface ClusterViews {
+  readonly overview: Overview;
+  readonly hosts: ReportedHosts;
+  readonly transfers: readonly TransferView[];
+  readonly fetches: readonly FetchSummary[];
+}
+
+type ShowView = <Name extends keyof ClusterViews>(name: Name, waiting: Abortable) => Promise<ClusterViews[Name]>;
+
+/** An answer to another seeder may have 1 MiB. */
+const MAX_TRANSFERS = 1500;
+const MAX_FETCHES = 600;
+const ASK_MS = 3000;
+
+export function createClusterViews(
+  node: Base & Disk & Omit<Cluster, 'metrics'> & { readonly operator: OperatorState },
+  table: ReportTable,
+): ShowView {
+  const { clock, self, swarm, operator } = node;
+  const isTracker = (): boolean => swarm.tracker()?.peer === self.peer;
+  const facts = () => ({
+    wallMs: clock.wallMs(),
+    hosts: table.hosts().filter(({ peer }) => peer === self.peer || (isTracker() && !operator.banned.has(peer))),
+    members: new Map([self, ...swarm.members()].map((member) => [member.peer as string, member])),
+  });
+  /** A host can only report its own downloads. */
+  const ofOthers = <T>(list: (host: KnownHost) => readonly T[] | undefined) =>
+    facts().hosts.flatMap((host) =>
+      host.peer === self.peer ? [] : (list(host) ?? []).map((one) => ({ ...one, node: host.peer, zone: host.zone })),
+    );
+  const views: { readonly [Name in keyof ClusterViews]: () => ClusterViews[Name] } = {
+    overview() {
+      const more = { nowMs: clock.now(), self: self.peer, names: node.hostNames(), traffic: table.traffic() };
+      const overview = makeOverview({ ...facts(), ...more, limitBytesPerSecond: swarm.originLimit() });
+      if (isTracker()) return overview;
+      const tracker = node.trackerView();
+      const where = tracker
+        ? `For the cluster, run "quarry console" on ${tracker.host}.`
+        : 'It is looking for the tracker.';
+      return { ...overview, onlyThisHost: `These are the figures of this host only. ${where}` };
+    },
+    hosts() {
+      const now = facts();
+      const versions = new Map(swarm.members().map(({ peer, version }) => [peer as string, version]));
+      const figures = now.hosts.flatMap(({ peer, report }) =>
+        report ? [[peer, { ...report.figures, version: versions.get(peer) ?? '', atMs: now.wallMs }] as const] : [],
+      );
+      const silent = silentHosts(now).map(({ peer, host, zone, role }) => ({ peer, host, zone, role }));
+      return { figures: { ...Object.fromEntries(figures), [self.peer]: node.ownFigures() }, silent };
+    },
+    transfers() {
+      const others = ofOthers(({ report }) => report?.transfers).map((one) => ({
+        ...one,
+        fetch: `${one.node}/${one.fetch}`,
+      }));
+      return [...node.transfers(), ...others].slice(0, MAX_TRANSFERS);
+    },
+    fetches: () => notableFetches([...node.history.list(), ...ofOthers(({ ended }) => ended)], MAX_FETCHES),
+  };
+  node.memberViews.provide('console', (query) => {
+    const name = isObject(query) ? String(query.name) : '';
+    return isTracker() && Object.hasOwn(views, name) ? views[name as keyof ClusterViews]() : undefined;
+  });
+  return async (name, { signal }) => {
+    const tracker = swarm.tracker();
+    // The tracker answers only hosts that it trusts, and only the answer of a trusted one is believed.
+    const mayAsk = (self.role === 'seeder' || node.trustsPeer(self.peer)) && tracker?.isTrusted && !isTracker();
+    const answer = mayAsk
+      ? await within(clock, ASK_MS, signal, (waiting) =>
+          swarm.askView(tracker.peer, 'console', { name }, waiting),
+        ).catch(() => {})
+      : undefined;
+    return (answer as ClusterViews[typeof name] | undefined) ?? views[name]();
+  };
+}

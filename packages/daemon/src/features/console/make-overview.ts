@@ -1,0 +1,121 @@
+/** Makes the first page of the console from the reports of the hosts. Pure. */
+import type { FindingView, HostProgress, Overview, Savings } from '@quarry/console';
+import { counted } from '@quarry/runtime';
+import { dayOf, sumDays, WEEK_DAYS } from '../../fetch-records/daily-totals.ts';
+import { named } from '../../fetch-records/explain-fetch.ts';
+import { STORM_GAP_MS } from './report-messages.ts';
+import type { KnownHost, ReportTable } from './report-table.ts';
+
+export interface OverviewFacts {
+  /** Of `Clock.now` and `Clock.wallMs`. */
+  readonly nowMs: number;
+  readonly wallMs: number;
+  readonly self: string;
+  /** Without banned hosts. */
+  readonly hosts: readonly KnownHost[];
+  /** The hosts that are connected, including this one. */
+  readonly members: ReadonlyMap<string, { readonly role: string }>;
+  readonly names: ReadonlyMap<string, string>;
+  readonly traffic: ReturnType<ReportTable['traffic']>;
+  /** Infinity: none. */
+  readonly limitBytesPerSecond: number;
+}
+
+/** A host that has left is probably gone for good after this time. */
+const SILENT_MS = 86_400_000;
+/** A host reports within a second after it has joined. */
+const FIRST_REPORT_MS = 10_000;
+const NAMED_HOSTS = 5;
+
+export function makeOverview(facts: OverviewFacts): Overview {
+  const { wallMs, hosts, members, limitBytesPerSecond: limit } = facts;
+  const { agoMs, ...traffic } = facts.traffic;
+  const savings = (days: number): Savings => {
+    const { bytesBySource, sentBytes, plainSentBytes } = totalsOf(hosts, wallMs, days);
+    return { bytesBySource, sentBytes, plainSentBytes };
+  };
+  const links = hosts
+    .filter(({ peer }) => members.get(peer)?.role === 'seeder')
+    .map(({ report }) => report?.linkBytesPerSecond ?? 0);
+  return {
+    atMs: wallMs - agoMs,
+    store: {
+      ...traffic,
+      limitBytesPerSecond: limit < Infinity ? limit : null,
+      linkBytesPerSecond: links.length === 0 || links.includes(0) ? null : links.reduce((sum, link) => sum + link),
+    },
+    saved: { today: savings(1), week: savings(WEEK_DAYS) },
+    hosts: lastStorm(facts),
+    attention: findProblems(facts),
+  };
+}
+
+function totalsOf(hosts: readonly KnownHost[], wallMs: number, days: number) {
+  const first = dayOf(wallMs) - days + 1;
+  return sumDays(hosts.flatMap((host) => host.days.filter(({ day }) => day >= first)));
+}
+
+/** The hosts that were busy since the last pause of the whole cluster. */
+function lastStorm({ hosts, names, nowMs }: OverviewFacts): HostProgress[] {
+  const busy = hosts.flatMap(({ peer, host, zone, progress }) => {
+    if (!progress) return [];
+    const endedMs = progress.running > 0 ? nowMs : progress.endedMs;
+    return { host: names.get(peer) || host, zone, progress, beganMs: progress.endedMs - progress.elapsedMs, endedMs };
+  });
+  const storm: HostProgress[] = [];
+  let stormBeganMs = Infinity;
+  for (const { host, zone, progress, beganMs, endedMs } of busy.sort((a, b) => b.endedMs - a.endedMs)) {
+    if (storm.length > 0 && endedMs < stormBeganMs - STORM_GAP_MS) break;
+    stormBeganMs = Math.min(stormBeganMs, beganMs);
+    const { running, done, failed, totalBytes, bytesBySource, etaMs, cause } = progress;
+    const times = { elapsedMs: Math.round(endedMs - beganMs), etaMs, cause: named(cause, names) };
+    storm.push({ host, zone, downloads: { running, done, failed }, totalBytes, bytesBySource, ...times });
+  }
+  return storm.sort((a, b) => (a.host < b.host ? -1 : 1));
+}
+
+export function silentHosts({
+  hosts,
+  members,
+  wallMs,
+}: Pick<OverviewFacts, 'hosts' | 'members' | 'wallMs'>): KnownHost[] {
+  return hosts.filter(({ peer, seenAtMs }) => !members.has(peer) && wallMs - seenAtMs < SILENT_MS);
+}
+
+function findProblems(facts: OverviewFacts): FindingView[] {
+  const { hosts, members, names, wallMs, self } = facts;
+  const findings: FindingView[] = [];
+  const add = (check: string, of: readonly KnownHost[], says: string, advice: string): void => {
+    const list = of.slice(0, NAMED_HOSTS).map(({ peer, host }) => names.get(peer) || host || peer);
+    const more = of.length > NAMED_HOSTS ? ` and ${of.length - NAMED_HOSTS} more` : '';
+    if (of.length > 0) findings.push({ check, level: 'warning', says: `${list.join(', ')}${more}: ${says}`, advice });
+  };
+  add('silent-hosts', silentHosts(facts), 'not connected any more', 'Run "systemctl status quarry-node" there.');
+  const failedOf = (host: KnownHost): number => totalsOf([host], wallMs, 1).failed;
+  const failing = hosts.filter((host) => failedOf(host) > 0).sort((a, b) => failedOf(b) - failedOf(a));
+  const failed = counted(totalsOf(failing, wallMs, 1).failed, 'download');
+  add('failed-downloads', failing, `${failed} failed today`, 'The page Downloads shows why.');
+  // The health checks cover this host.
+  const others = hosts.filter(({ peer }) => peer !== self && members.has(peer));
+  const inState = (state: string): KnownHost[] => others.filter(({ report }) => report?.figures.state === state);
+  add('paused-hosts', inState('paused'), 'reads from Glance are paused', 'To continue, run "quarry resume" there.');
+  add('draining-hosts', inState('draining'), 'being drained', 'To end that, run "quarry undrain" there.');
+  const warning = others.filter(({ report }) => report?.warnings.length);
+  // Warnings of one kind differ only after their first colon.
+  const kinds = Map.groupBy(
+    warning.flatMap((host) =>
+      [...new Set(host.report?.warnings.map((text) => text.split(': ')[0]))].map((kind) => ({ host, kind })),
+    ),
+    ({ kind = '' }) => kind,
+  );
+  for (const [kind, found] of [...kinds].sort((a, b) => b[1].length - a[1].length).slice(0, 2 * NAMED_HOSTS))
+    add(
+      'host-warnings',
+      found.map(({ host }) => host),
+      kind,
+      'Run "quarry status" there.',
+    );
+  const mute = others.filter(({ report, seenAtMs }) => !report && wallMs - seenAtMs > FIRST_REPORT_MS);
+  add('old-hosts', mute, 'downloads are missing on this page', 'Install this version of Quarry there.');
+  return findings;
+}

@@ -1,0 +1,88 @@
+/** Connects the reports of this host, and the table in which a tracker keeps those of all hosts. */
+import { join } from 'node:path';
+import type { Lifecycle } from '@quarry/runtime';
+import { createSaver, readSaved } from '../../common/state-file.ts';
+import { notableFetches } from '../../fetch-records/open-fetch-records.ts';
+import type { Cluster } from '../../node/open-cluster.ts';
+import type { Base, Disk } from '../../node/open-disk.ts';
+import { createDownloadMeter } from './download-meter.ts';
+import { MAX_ENDED, reportChannel } from './report-messages.ts';
+import { createReportTable, parseSavedHosts } from './report-table.ts';
+import type { ReportTable, Reporter } from './report-table.ts';
+import { startReporter } from './reporter.ts';
+
+export async function openReports(
+  node: Base & Disk & Omit<Cluster, 'metrics'>,
+  lifecycle: Lifecycle,
+): Promise<ReportTable> {
+  const { clock, logger, self, swarm, history, config } = node;
+  const path = join(config.node.dataDirectory, 'cluster-totals.json');
+  const saved = await readSaved(path, parseSavedHosts, (details) =>
+    logger.warn('the totals of absent hosts are lost', details),
+  );
+  const table = createReportTable(clock, saved ?? []);
+  const save = createSaver(node, lifecycle, { path, what: 'the totals of the cluster', content: () => table.saved() });
+  swarm.services.tracker.serve(reportChannel, () => {
+    const note = (host: Reporter): void => {
+      if (host.peer === self.peer) return;
+      table.note(host);
+      save();
+    };
+    return {
+      join: note,
+      leave: note,
+      update(host, report) {
+        table.take(host, report);
+        if (report.days.length > 0) save();
+      },
+    };
+  });
+
+  // A seeder that reads files runs beside the store, so an image leaves the store only when the seeder sends it.
+  const isSeeder = self.role === 'seeder';
+  const isBesideStore = isSeeder && ['directory', 'glance-store'].includes(config.origin.kind);
+  const meter = createDownloadMeter({
+    clock,
+    isSeeder,
+    counters() {
+      const { sentBytes, sentPlainBytes, ...arrived } = swarm.plainCounters();
+      const read = isBesideStore ? 0 : arrived.origin;
+      const sent = Number(isSeeder);
+      return { ...arrived, sentBytes: read + sent * sentBytes, plainSentBytes: read + sent * sentPlainBytes };
+    },
+    running: history.running,
+    fetches: () => swarm.fetches().filter(({ label }) => label !== undefined),
+    causeSince: history.causeSince,
+    onStoreBytes: (bytes) => history.totals.add(bytes),
+  });
+  let endedCount = 0;
+  history.onEnded((fetch) => {
+    endedCount += 1;
+    meter.fetchEnded(fetch);
+  });
+  let wasTracker: boolean | undefined;
+  const stop = startReporter({
+    clock,
+    logger,
+    client: swarm.services.client,
+    endedCount: () => endedCount,
+    meter,
+    days: () => history.totals.days(),
+    state() {
+      const { version: _, atMs: __, ...figures } = node.ownFigures();
+      const linkBytesPerSecond = node.linkBytesPerSecond ?? 0;
+      return { figures, linkBytesPerSecond, warnings: node.warnings.all, transfers: node.transfers() };
+    },
+    ended: () => notableFetches(history.list(), MAX_ENDED),
+    onReport(report) {
+      const tracker = swarm.tracker()?.peer;
+      const isTracker = tracker === undefined ? wasTracker : tracker === self.peer;
+      // One chart must not mix the traffic of the cluster with that of one host.
+      if (wasTracker !== undefined && isTracker !== wasTracker) table.restartTraffic();
+      wasTracker = isTracker;
+      table.take(self, report);
+    },
+  });
+  lifecycle.onClose('the reports to the tracker', stop);
+  return table;
+}

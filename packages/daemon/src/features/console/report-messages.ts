@@ -1,0 +1,154 @@
+/** What a host tells the tracker about itself, for the console. Nothing else depends on it. */
+import type { BytesBySource, FetchSummary, HostProgress, MemberFigures, TransferView } from '@quarry/console';
+import { pb } from '@quarry/network/messages';
+import type { FieldType } from '@quarry/network/messages';
+import { channelNumbers } from '@quarry/tracker';
+import type { Channel } from '@quarry/tracker';
+import { WEEK_DAYS } from '../../fetch-records/daily-totals.ts';
+import type { DayTotals } from '../../fetch-records/daily-totals.ts';
+
+export const MAX_TRANSFERS = 20;
+export const MAX_ENDED = 12;
+export const MAX_WARNINGS = 3;
+/** A storm ends when no host has downloaded anything for this time. */
+export const STORM_GAP_MS = 60_000;
+
+/** Bytes of the last `ms`. See `StoreTraffic`. */
+export interface Traffic {
+  readonly ms: number;
+  readonly sentBytes: number;
+  readonly deliveredBytes: number;
+}
+
+/** The downloads of a host since its last pause of `STORM_GAP_MS`. */
+export interface Progress extends Omit<HostProgress, 'host' | 'zone' | 'downloads'>, Downloads {
+  /** Time since the last one has ended. */
+  readonly idleMs: number;
+}
+type Downloads = HostProgress['downloads'];
+
+type Figures = Omit<MemberFigures, 'version' | 'atMs'>;
+type Transfer = Omit<TransferView, 'node' | 'zone'>;
+type Ended = Omit<FetchSummary, 'node' | 'zone'>;
+
+export interface HostReport {
+  readonly figures: Figures;
+  /** 0: unknown. */
+  readonly linkBytesPerSecond: number;
+  /** Since the last report. */
+  readonly traffic: readonly Traffic[];
+  /** Those that have changed. Each replaces the earlier totals of its day, so nothing can be counted twice. */
+  readonly days: readonly DayTotals[];
+  readonly progress: Progress | undefined;
+  /** These three can name private images, so only a trusted tracker gets them. */
+  readonly warnings: readonly string[];
+  readonly transfers: readonly Transfer[];
+  /** Empty: unchanged. */
+  readonly ended: readonly Ended[];
+}
+
+/** The sender cuts a text to fit, because an invalid message would end its session. */
+function shortText(length: number): FieldType<string> {
+  return pb.mapped<string, string>(pb.text(3 * length), {
+    encode: (text) => text.replaceAll(/\p{Cc}/gu, ' ').slice(0, length),
+    decode: (text) => text.slice(0, length),
+  });
+}
+
+function nullable<T>(type: FieldType<T>): FieldType<T | null> {
+  const wire = pb.optional(type);
+  return {
+    ...wire,
+    write: (to, field, value) => wire.write(to, field, value ?? undefined),
+    read: (from, wireType) => type.read(from, wireType, undefined),
+    missing: () => null,
+  };
+}
+
+const [amount, word, sentence] = [pb.uint(), shortText(128), shortText(400)];
+
+const sources = pb.message<BytesBySource>('BytesBySource', {
+  local: [1, amount],
+  peer: [2, amount],
+  seeder: [3, amount],
+  origin: [4, amount],
+});
+
+const figures = pb.message<Figures>('HostFigures', {
+  state: [1, pb.oneOf(['ok', 'paused', 'draining'])],
+  presentBytes: [2, amount],
+  maxBytes: [3, amount],
+  sentBytesPerSecond: [4, amount],
+  receivedBytesPerSecond: [5, amount],
+  originBytesPerSecond: [6, amount],
+  fetches: [7, amount],
+  rssBytes: [8, amount],
+});
+
+const traffic = pb.message<Traffic>('Traffic', {
+  ms: [1, amount],
+  sentBytes: [2, amount],
+  deliveredBytes: [3, amount],
+});
+
+const day = pb.message<DayTotals>('DayTotals', {
+  day: [1, amount],
+  images: [2, amount],
+  failed: [3, amount],
+  bytesBySource: [4, sources],
+  sentBytes: [5, amount],
+  plainSentBytes: [6, amount],
+});
+
+const progress = pb.message<Progress>('HostProgress', {
+  running: [1, amount],
+  done: [2, amount],
+  failed: [3, amount],
+  totalBytes: [4, amount],
+  bytesBySource: [5, sources],
+  elapsedMs: [6, amount],
+  idleMs: [7, amount],
+  etaMs: [8, nullable(amount)],
+  cause: [9, word],
+});
+
+const transfer = pb.message<Transfer>('RunningDownload', {
+  fetch: [1, word],
+  image: [2, word],
+  via: [3, word],
+  beganAtMs: [4, amount],
+  doneBytes: [5, amount],
+  totalBytes: [6, nullable(amount)],
+  bytesBySource: [7, sources],
+  bytesPerSecond: [8, amount],
+  etaMs: [9, nullable(amount)],
+});
+
+const ended = pb.message<Ended>('EndedDownload', {
+  fetch: [1, word],
+  image: [2, word],
+  via: [3, word],
+  beganAtMs: [4, amount],
+  durationMs: [5, amount],
+  isOk: [6, pb.bool],
+  error: [7, nullable(word)],
+  imageBytes: [8, amount],
+  bytesBySource: [9, sources],
+  cause: [10, sentence],
+  whyNotShared: [11, pb.optional(word)],
+});
+
+export const reportChannel: Channel<HostReport, object> = {
+  number: channelNumbers.reports,
+  update: pb.message<HostReport>('HostReport', {
+    figures: [1, figures],
+    linkBytesPerSecond: [2, amount],
+    traffic: [3, pb.repeated(traffic, 2)],
+    days: [4, pb.repeated(day, WEEK_DAYS)],
+    progress: [5, pb.optional(progress)],
+    warnings: [6, pb.repeated(sentence, MAX_WARNINGS)],
+    transfers: [7, pb.repeated(transfer, MAX_TRANSFERS)],
+    ended: [8, pb.repeated(ended, MAX_ENDED)],
+  }),
+  notice: pb.message<object>('NoNotice', {}),
+};

@@ -1,0 +1,139 @@
+/**
+ * The last report of each host, and the traffic of all of them. Each host counts for itself, so a new tracker knows the
+ * totals at once, and the false figures of a host disappear when it is banned.
+ */
+import type { MemberView, StoreTraffic } from '@quarry/console';
+import type { Clock } from '@quarry/runtime';
+import { fits, listOf, oneOf } from '../../common/json.ts';
+import { dayOf, dayShape, WEEK_DAYS } from '../../fetch-records/daily-totals.ts';
+import type { DayTotals } from '../../fetch-records/daily-totals.ts';
+import type { HostReport, Progress, Traffic } from './report-messages.ts';
+
+export type Reporter = Pick<MemberView, 'peer' | 'host' | 'zone' | 'role'>;
+
+/** What the tracker saves of a host, because the host may not come back. */
+export interface SavedHost extends Reporter {
+  readonly days: readonly DayTotals[];
+  /** When it last reported or left, in Unix milliseconds. */
+  readonly seenAtMs: number;
+}
+
+export interface KnownHost extends SavedHost {
+  /** Undefined: the host has left, or is of a version that does not report. */
+  readonly report?: HostReport | undefined;
+  readonly ended?: HostReport['ended'] | undefined;
+  /** `endedMs` is a time of `Clock.now`. */
+  readonly progress?: (Progress & { readonly endedMs: number }) | undefined;
+}
+
+export interface ReportTable {
+  take(host: Reporter, report: HostReport): void;
+  /** A host has joined or left. */
+  note(host: Reporter): void;
+  hosts(): readonly KnownHost[];
+  saved(): readonly SavedHost[];
+  /** Forgets the traffic so far. */
+  restartTraffic(): void;
+  /** The last sample has ended `agoMs` ago: by then all hosts have reported it. */
+  traffic(): Pick<StoreTraffic, 'everyMs' | 'sentBytes' | 'deliveredBytes'> & { readonly agoMs: number };
+}
+
+const EVERY_MS = 1000;
+const SAMPLES = 900;
+/** Beyond this number, hosts are forgotten when they leave. */
+const MAX_HOSTS = 4096;
+/** No host is believed to move more than 100 Gbit/s, on average over `BURST_MS`. */
+const MAX_BYTES_PER_MS = 12.5e6;
+const BURST_MS = 60_000;
+const MAX_DAY_BYTES = MAX_BYTES_PER_MS * 86_400_000;
+
+export function createReportTable(clock: Clock, saved: readonly SavedHost[]): ReportTable {
+  const hosts = new Map<string, KnownHost & { readonly spentUntilMs?: number }>(saved.map((one) => [one.peer, one]));
+  const samples = new Map<number, { sentBytes: number; deliveredBytes: number }>();
+  let sinceMs = clock.now();
+  const addTraffic = ({ ms, sentBytes, deliveredBytes }: Traffic): void => {
+    const toMs = clock.now();
+    const fromMs = Math.min(toMs - 1, Math.max(toMs - ms, toMs - SAMPLES * EVERY_MS, sinceMs));
+    for (let at = Math.floor(fromMs / EVERY_MS); at * EVERY_MS < toMs; at += 1) {
+      const part = (Math.min(toMs, (at + 1) * EVERY_MS) - Math.max(fromMs, at * EVERY_MS)) / (toMs - fromMs);
+      const sample = samples.get(at) ?? { sentBytes: 0, deliveredBytes: 0 };
+      sample.sentBytes += part * sentBytes;
+      sample.deliveredBytes += part * deliveredBytes;
+      samples.set(at, sample);
+    }
+    if (samples.size > 2 * SAMPLES)
+      for (const at of samples.keys()) if (at < toMs / EVERY_MS - SAMPLES - 2) samples.delete(at);
+  };
+  const current = (): KnownHost[] => {
+    for (const { peer, report, seenAtMs } of hosts.values())
+      if (!report && clock.wallMs() - seenAtMs > WEEK_DAYS * 86_400_000) hosts.delete(peer);
+    return [...hosts.values()];
+  };
+  return {
+    take({ peer, host, zone, role }, report) {
+      const [known, nowMs, seenAtMs] = [hosts.get(peer), clock.now(), clock.wallMs()];
+      const spentUntilMs = Math.max(known?.spentUntilMs ?? -Infinity, nowMs - BURST_MS);
+      const costMs =
+        report.traffic.reduce((sum, one) => sum + one.sentBytes + one.deliveredBytes, 0) / MAX_BYTES_PER_MS;
+      const isBelieved = costMs <= nowMs - spentUntilMs;
+      if (isBelieved) report.traffic.forEach(addTraffic);
+      const today = dayOf(seenAtMs);
+      const days = new Map([...(known?.days ?? []), ...report.days.filter(isPossible)].map((one) => [one.day, one]));
+      hosts.set(peer, {
+        peer,
+        host,
+        zone,
+        role,
+        seenAtMs,
+        report,
+        spentUntilMs: spentUntilMs + (isBelieved ? costMs : 0),
+        // A host in another time zone may be a day ahead.
+        days: [...days.values()].filter(({ day }) => day > today - WEEK_DAYS && day <= today + 1),
+        ended: report.ended.length > 0 ? report.ended : known?.ended,
+        // A host that has restarted has no progress, but it was in the storm.
+        progress: report.progress ? { ...report.progress, endedMs: nowMs - report.progress.idleMs } : known?.progress,
+      });
+    },
+    note({ peer, host, zone, role }) {
+      if (hosts.size > MAX_HOSTS) return void hosts.delete(peer);
+      const known = hosts.get(peer);
+      const progress = known?.progress && interrupted(known.progress);
+      const left = { report: undefined, ended: undefined, progress, seenAtMs: clock.wallMs() };
+      hosts.set(peer, { days: [], ...known, peer, host, zone, role, ...left });
+    },
+    hosts: current,
+    saved: () =>
+      current().map(({ peer, host, zone, role, days, seenAtMs }) => ({ peer, host, zone, role, days, seenAtMs })),
+    restartTraffic() {
+      samples.clear();
+      sinceMs = clock.now();
+    },
+    traffic() {
+      const end = Math.floor(clock.now() / EVERY_MS) - 1;
+      const length = Math.max(0, Math.min(SAMPLES, end - Math.floor(sinceMs / EVERY_MS)));
+      const series = (name: 'sentBytes' | 'deliveredBytes'): number[] =>
+        Array.from({ length }, (_, index) => Math.round(samples.get(end - length + index)?.[name] ?? 0));
+      const agoMs = clock.now() - end * EVERY_MS;
+      return { everyMs: EVERY_MS, sentBytes: series('sentBytes'), deliveredBytes: series('deliveredBytes'), agoMs };
+    },
+  };
+}
+
+function isPossible({ sentBytes, plainSentBytes, bytesBySource }: DayTotals): boolean {
+  return Math.max(sentBytes, plainSentBytes, ...Object.values(bytesBySource)) <= MAX_DAY_BYTES;
+}
+
+/** If the downloads go on, the next report of the host corrects this. */
+function interrupted<T extends Progress>(progress: T): T {
+  const { running, failed } = progress;
+  if (running === 0) return progress;
+  return { ...progress, running: 0, failed: failed + running, etaMs: null, cause: 'the host stopped answering' };
+}
+
+/** @throws if the text is not what `ReportTable.saved` gave */
+export function parseSavedHosts(text: string): readonly SavedHost[] {
+  const value: unknown = JSON.parse(text);
+  const names = { peer: 'string', host: 'string', zone: 'string', role: oneOf('node', 'seeder') } as const;
+  if (fits<SavedHost[]>(value, listOf({ ...names, days: listOf(dayShape), seenAtMs: 'number' }))) return value;
+  throw new TypeError('the file has another form');
+}

@@ -1,0 +1,92 @@
+/** Reports this host to the tracker: at most once a second, and only if something has changed. */
+import type { Clock, Logger } from '@quarry/runtime';
+import type { TrackerClient } from '@quarry/tracker';
+import type { DayTotals } from '../../fetch-records/daily-totals.ts';
+import type { DownloadMeter } from './download-meter.ts';
+import { MAX_TRANSFERS, MAX_WARNINGS, reportChannel } from './report-messages.ts';
+import type { HostReport } from './report-messages.ts';
+
+export interface ReporterDeps {
+  readonly clock: Clock;
+  readonly client: TrackerClient;
+  readonly meter: DownloadMeter;
+  readonly days: () => readonly DayTotals[];
+  readonly state: () => Pick<HostReport, 'figures' | 'linkBytesPerSecond' | 'warnings' | 'transfers'>;
+  readonly ended: () => HostReport['ended'];
+  /** Grows when `ended` changes. */
+  readonly endedCount: () => number;
+  readonly logger: Logger;
+  /** Gets each report, whoever the tracker is. */
+  readonly onReport: (report: HostReport) => void;
+}
+
+const SECOND_MS = 1000;
+/** An idle host looks at its state less often. */
+const IDLE_SECONDS = 5;
+
+/** Call it before the client starts. Returns the function that stops it. */
+export function startReporter(deps: ReporterDeps): () => void {
+  const { clock, client, meter } = deps;
+  let told: { readonly state: string; readonly days: readonly DayTotals[]; readonly ended: number } | undefined;
+  let idleSeconds = 0;
+  let cancel = (): void => {};
+  const send = client.open(reportChannel, { onConnect: () => void (told = undefined), onNotice() {} });
+  const report = (): void => {
+    const traffic = meter.sample();
+    const [progress, days] = [meter.progress(), deps.days()];
+    const isBusy = traffic.length > 0 || days !== told?.days || (progress?.idleMs ?? Infinity) <= 2 * SECOND_MS;
+    idleSeconds = isBusy ? 0 : idleSeconds + 1;
+    if (idleSeconds > IDLE_SECONDS && idleSeconds % IDLE_SECONDS !== 0) return;
+    const { warnings, transfers, ...figures } = deps.state();
+    const state = {
+      ...figures,
+      warnings: warnings.slice(0, MAX_WARNINGS),
+      transfers: transfers.slice(0, MAX_TRANSFERS),
+    };
+    const before = told;
+    told = {
+      // These two always change, so they only travel with other news.
+      state: JSON.stringify([state, progress], (name, value) => (name === 'rssBytes' || name === 'idleMs' ? 0 : value)),
+      days,
+      ended: deps.endedCount(),
+    };
+    const isSame = days === before?.days && told.state === before.state && told.ended === before.ended;
+    if (isSame && traffic.length === 0) return;
+    const all: HostReport = {
+      ...state,
+      traffic,
+      progress,
+      days: days.filter((day) => !before?.days.includes(day)),
+      ended: told.ended === before?.ended ? [] : deps.ended(),
+    };
+    deps.onReport(all);
+    const tracker = client.current();
+    if (tracker?.peer !== client.self) send(tracker?.isTrusted ? all : withoutNames(all));
+  };
+  const tryReport = (): void => {
+    try {
+      report();
+    } catch (error) {
+      deps.logger.debug('cannot report this host to the tracker', { error }); // as when no file can be opened
+    }
+  };
+  const wait = (): void => {
+    // At whole seconds, together with the other samples: each wake-up costs an idle host CPU time.
+    const dueMs = (Math.floor(clock.now() / SECOND_MS + 0.1) + 1) * SECOND_MS;
+    cancel = clock.after(dueMs - clock.now(), () => {
+      wait();
+      tryReport();
+    });
+  };
+  wait();
+  return () => {
+    cancel();
+    tryReport();
+  };
+}
+
+/** The cause of a failure is an error message, which may name the image. */
+function withoutNames({ progress, ...report }: HostReport): HostReport {
+  const cause = progress?.failed === 0 ? progress.cause : '';
+  return { ...report, progress: progress && { ...progress, cause }, warnings: [], transfers: [], ended: [] };
+}

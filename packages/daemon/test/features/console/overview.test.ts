@@ -1,0 +1,183 @@
+// Real meters, reporters, trackers and tables on a virtual clock. Only the downloads are made up.
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { FetchSummary, Overview } from '@quarry/console';
+import { createLifecycle, createVirtualClock, silentLogger } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { createLocalCluster } from '../../../../tracker/test/support/local-cluster.ts';
+import type { HostOptions, LocalCluster } from '../../../../tracker/test/support/local-cluster.ts';
+import { createDownloadMeter } from '../../../src/features/console/download-meter.ts';
+import { makeOverview } from '../../../src/features/console/make-overview.ts';
+import { reportChannel } from '../../../src/features/console/report-messages.ts';
+import type { HostReport } from '../../../src/features/console/report-messages.ts';
+import { createReportTable } from '../../../src/features/console/report-table.ts';
+import type { ReportTable } from '../../../src/features/console/report-table.ts';
+import { startReporter } from '../../../src/features/console/reporter.ts';
+import { dayOf, openDailyTotals, sumDays } from '../../../src/fetch-records/daily-totals.ts';
+import type { RunningDownload } from '../../../src/fetch-records/fetch-recorder.ts';
+
+const DAY_MS = 86_400_000;
+const NONE = { local: 0, peer: 0, seeder: 0, origin: 0 };
+const quiet = reportChannel.update.decode(new Uint8Array());
+const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
+const ended = (clock: Clock, more: Partial<FetchSummary>): FetchSummary => ({
+  ...{ fetch: 'f', image: 'secret', node: '', zone: '', via: 'gateway', durationMs: 0, isOk: true, error: null },
+  ...{ imageBytes: 0, bytesBySource: NONE, cause: '', beganAtMs: clock.wallMs() - (more.durationMs ?? 0), ...more },
+});
+
+async function scratch(): Promise<string> {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-overview-'));
+  onTestFinished(() => rm(directory, { recursive: true, force: true }));
+  return directory;
+}
+
+async function openTotals(clock: Clock, path: string, known: readonly FetchSummary[] = []) {
+  const lifecycle = createLifecycle();
+  onTestFinished(() => lifecycle.close());
+  const totals = await openDailyTotals({ clock, logger: silentLogger }, { path, ended: () => known }, lifecycle);
+  return { ...totals, close: () => lifecycle.close() };
+}
+
+function overviewOf(clock: Clock, table: ReportTable): Overview {
+  const hosts = table.hosts();
+  const members = new Map(hosts.filter(({ report }) => report).map((host) => [host.peer, host]));
+  const times = { nowMs: clock.now(), wallMs: clock.wallMs(), limitBytesPerSecond: Infinity };
+  return makeOverview({ ...times, self: '', hosts, members, names: new Map(), traffic: table.traffic() });
+}
+
+async function addHost({ clock, add }: LocalCluster, name: string, options: HostOptions = {}) {
+  const totals = await openTotals(clock, join(await scratch(), 'totals.json'));
+  const host = add(name, options);
+  const table = createReportTable(clock, []);
+  const received: HostReport[] = [];
+  host.tracker.serve(reportChannel, () => ({
+    leave: (session) => table.note(session),
+    update: (session, report) => void (received.push(report) && table.take(session, report)),
+  }));
+  const counters = { peer: 0, seeder: 0, origin: 0, sentBytes: 0, plainSentBytes: 0 };
+  const running = new Set<RunningDownload>();
+  const history: FetchSummary[] = [];
+  const sources = { counters: () => counters, running: () => [...running], fetches: () => [], causeSince: () => '' };
+  const meter = createDownloadMeter({ ...sources, clock, isSeeder: false, onStoreBytes: totals.add });
+  const stop = startReporter({
+    ...{ clock, logger: silentLogger, client: host.client, meter, days: totals.days, onReport() {} },
+    state: () => ({ ...quiet, warnings: ['secret is kept'], figures: { ...quiet.figures, rssBytes: clock.now() } }),
+    ended: () => history.slice(-12),
+    endedCount: () => history.length,
+  });
+  host.start();
+  /** In each of ten steps, 100 kB come from the disk, 200 from a peer and 300 from Glance. */
+  const download = async (durationMs: number, more: Partial<FetchSummary> = {}): Promise<void> => {
+    const entry = { via: more.via ?? 'gateway', beganMs: clock.now() } as RunningDownload;
+    running.add(entry);
+    for (let step = 0; step < 10; step += 1) {
+      await clock.sleep(durationMs / 10);
+      counters.peer += 2e5;
+      for (const counter of ['origin', 'sentBytes', 'plainSentBytes'] as const) counters[counter] += 3e5;
+    }
+    running.delete(entry);
+    const fetch = ended(clock, { durationMs, bytesBySource: { ...NONE, local: 1e6, peer: 2e6, origin: 3e6 }, ...more });
+    history.push(fetch);
+    totals.addFetch(fetch);
+    meter.fetchEnded(fetch);
+  };
+  const kill = (): void => {
+    host.kill();
+    stop();
+  };
+  return { download, received, kill, overview: () => overviewOf(clock, table) };
+}
+
+test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by the next tracker', async (ms) => {
+  const cluster = createLocalCluster();
+  const { clock, random } = cluster;
+  const trusted = { trusted: ['A', 'B'] as never[] };
+  const first = await addHost(cluster, 'A', { role: 'seeder', ...trusted });
+  const second = await addHost(cluster, 'B', { role: 'seeder', ...trusted });
+  const nodes = [await addHost(cluster, 'c'), await addHost(cluster, 'd')];
+  await clock.advance(5000);
+  for (const node of nodes)
+    for (let count = 0; count < 3; count += 1) clock.after(random.next() * 3000, () => void node.download(ms));
+  await clock.advance(ms + 7000);
+
+  const { store, saved, hosts } = first.overview();
+  expect(sum(store.sentBytes)).toBeCloseTo(6 * 3e6, -2);
+  expect(sum(store.deliveredBytes)).toBeCloseTo(6 * 6e6, -2);
+  expect(saved?.today).toMatchObject({ sentBytes: 18e6, bytesBySource: { local: 6e6, peer: 12e6, origin: 18e6 } });
+  const each = { downloads: { running: 0, done: 3, failed: 0 }, totalBytes: 18e6 };
+  expect(hosts).toMatchObject([each, each]);
+  for (const { elapsedMs } of hosts) expect(Math.abs(elapsedMs - ms - 1500)).toBeLessThanOrEqual(1500);
+
+  first.kill();
+  await clock.advance(10_000);
+  expect(second.overview()).toMatchObject({ saved, hosts });
+  const { length } = second.received;
+  await clock.advance(30_000);
+  expect(second.received).toHaveLength(length);
+});
+
+test('prefetches and rehearsals take bytes from the store and deliver none; a later storm replaces them', async () => {
+  const cluster = createLocalCluster();
+  const seeder = await addHost(cluster, 'A', { role: 'seeder' });
+  const [early, late] = [await addHost(cluster, 'c'), await addHost(cluster, 'd')];
+  await cluster.clock.advance(5000);
+  for (const via of ['prefetch', 'rehearsal']) void early.download(3000, { via });
+  await cluster.clock.advance(70_000);
+  const { store, saved, hosts } = seeder.overview();
+  expect([sum(store.deliveredBytes), saved?.week.bytesBySource, saved?.week.sentBytes]).toEqual([0, NONE, 6e6]);
+  expect(hosts).toMatchObject([{ host: 'c', downloads: { done: 2 } }]);
+
+  void late.download(60_000);
+  await cluster.clock.advance(8000);
+  expect(seeder.overview().hosts).toMatchObject([
+    { host: 'd', downloads: { running: 1 }, bytesBySource: { peer: 2e5 } },
+  ]);
+  late.kill();
+  await cluster.clock.advance(2000);
+  expect(seeder.overview().hosts).toMatchObject([{ downloads: { running: 0, failed: 1 } }]);
+  expect(seeder.overview().attention).toContainEqual(expect.objectContaining({ says: 'd: not connected any more' }));
+});
+
+test.each([true, false])('a tracker learns names of images only if it is trusted (%s)', async (isTrusted) => {
+  const cluster = createLocalCluster();
+  const tracker = await addHost(cluster, 'A', { role: 'seeder' });
+  const node = await addHost(cluster, 'c', isTrusted ? {} : { trusted: [], bootstrap: ['A'] as never[] });
+  void node.download(100, { isOk: false, cause: `no host has secret\n${'€'.repeat(999)}` });
+  await cluster.clock.advance(8000);
+  expect(tracker.overview().attention).toContainEqual(expect.objectContaining({ says: 'c: 1 download failed today' }));
+  expect(JSON.stringify(tracker.received).includes('secret')).toBe(isTrusted);
+});
+
+test('impossible figures of a host change nothing, and its possible ones can be taken back', async () => {
+  const clock = createVirtualClock();
+  const table = createReportTable(clock, []);
+  const tell = (report: Partial<HostReport>): void =>
+    table.take({ peer: 'liar', host: '', zone: '', role: 'node' }, { ...quiet, ...report });
+  const day = (later: number, sentBytes: number) => ({ ...sumDays([]), day: dayOf(clock.wallMs()) + later, sentBytes });
+  await clock.advance(5000);
+  tell({ traffic: [{ ms: 2 ** 50, sentBytes: 2 ** 50, deliveredBytes: 0 }], days: [day(0, 2 ** 50)] });
+  for (let later = 2; later < 100; later += 1) tell({ days: [day(later, 1), day(-6 - later, 1)] });
+  await clock.advance(5000);
+  expect([sum(table.traffic().sentBytes), table.saved()[0]?.days]).toEqual([0, []]);
+  for (const sentBytes of [1e12, 5]) tell({ days: [day(0, sentBytes)] });
+  expect(overviewOf(clock, table).saved?.week.sentBytes).toBe(5);
+});
+
+test('the totals of a host survive a crash, and cover seven days', async () => {
+  const [clock, path] = [createVirtualClock(), join(await scratch(), 'totals.json')];
+  const history: FetchSummary[] = [];
+  for (let day = 1; day <= 9; day += 1) {
+    await clock.advance(DAY_MS);
+    const totals = await openTotals(clock, path, history);
+    history.unshift(ended(clock, { bytesBySource: { ...NONE, peer: day } }));
+    totals.addFetch(history[0] as FetchSummary);
+    await totals.close();
+  }
+  await clock.advance(1);
+  history.unshift(ended(clock, { bytesBySource: { ...NONE, peer: 100 } })); // the crash came before the file was saved
+  const totals = await openTotals(clock, path, history);
+  expect(totals.today()).toMatchObject({ images: 2, bytesBySource: { peer: 109 } });
+  expect(sumDays(totals.days()).bytesBySource.peer).toBe(3 + 4 + 5 + 6 + 7 + 8 + 109);
+});

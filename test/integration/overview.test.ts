@@ -1,0 +1,62 @@
+// The first page of the console, from real daemons with default settings.
+import { mkdir, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { viewPaths } from '@quarry/console';
+import type { ClusterView, FetchSummary, Overview } from '@quarry/console';
+import { createSeededRandom, systemClock } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { fetchImage, pause, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { createCluster } from './support/cluster.ts';
+
+const IMAGE_BYTES = 2 ** 22;
+const PATIENT = { timeout: 60_000, interval: 200 };
+const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
+
+test('"quarry console" shows the cluster at once, with the downloads before it, also after a restart', async () => {
+  const cluster = await createCluster();
+  onTestFinished(() => cluster.stop());
+  const store = join(cluster.root, 'images');
+  await mkdir(store);
+  await writeFile(join(store, 'base'), createSeededRandom(4).bytes(IMAGE_BYTES));
+  const seeder = await cluster.startSeeder([store]);
+  const joins = ['--bootstrap', seeder.address, '--trust', seeder.id];
+  const nodes = await Promise.all([cluster.startNode('a', joins), cluster.startNode('b', joins)]);
+  for (const [index, { client }] of nodes.entries()) {
+    while ((await client.call(showStatus, {})).tracker?.peer !== seeder.id) await systemClock.sleep(50);
+    await client.call(fetchImage, { image: 'base', destination: join(cluster.root, `${index}.img`) });
+  }
+  const open = async (name: string) => {
+    const { out } = await cluster.run('console', '--data', join(cluster.root, name));
+    const [, origin, token] = /^(http:\/\/127\.0\.0\.1:\d+)\/#token=(\S+)\n[^]*ssh -L/.exec(out) ?? [];
+    expect((await fetch(`${origin}/healthz`)).status).toBe(401);
+    const headers = { authorization: `Bearer ${token}` };
+    return async <T>(path: string) => (await (await fetch(`${origin}${path}`, { headers })).json()) as T;
+  };
+  let get = await open('seeder');
+  const overview = () => get<Overview>(viewPaths.overview);
+
+  // Each sample is rounded.
+  const inImages = (bytes: number): number => Math.round((100 * bytes) / IMAGE_BYTES) / 100;
+  await expect.poll(async () => inImages(sum((await overview()).store.deliveredBytes)), PATIENT).toBe(2);
+  const { hosts } = await overview();
+  const fromSeeder = sum(hosts.map(({ bytesBySource }) => bytesBySource.seeder));
+  const sent = async () => inImages((await overview()).saved?.week.sentBytes ?? 0);
+  await expect.poll(sent, PATIENT).toBe(inImages(fromSeeder));
+  const { saved } = await overview();
+  expect(hosts).toMatchObject(nodes.map(() => ({ downloads: { running: 0, done: 1 }, totalBytes: IMAGE_BYTES })));
+  expect(sum(Object.values(saved?.week.bytesBySource ?? {}))).toBe(2 * IMAGE_BYTES);
+  expect(await get<FetchSummary[]>(viewPaths.clusterFetches)).toMatchObject([{ image: 'base' }, { image: 'base' }]);
+  expect((await get<ClusterView>(viewPaths.cluster)).members.filter(({ figures }) => figures)).toHaveLength(3);
+  const ofNode = await (await open('a'))<Overview>(viewPaths.overview);
+  expect(ofNode).toMatchObject({ hosts: [{}], onlyThisHost: expect.stringContaining('quarry console') });
+
+  await nodes[0].client.call(pause, {});
+  await nodes[1].kill();
+  const problems = async () => (await overview()).attention?.map(({ check }) => check);
+  await expect.poll(problems, PATIENT).toEqual(expect.arrayContaining(['silent-hosts', 'paused-hosts']));
+
+  await seeder.kill('SIGTERM');
+  await cluster.startSeeder([store]);
+  get = await open('seeder');
+  await expect.poll(async () => (await overview()).saved?.week, PATIENT).toEqual(saved?.week);
+}, 240_000);
