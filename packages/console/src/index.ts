@@ -8,7 +8,6 @@ export const viewPaths = {
   session: '/v1/view/session',
   overview: '/v1/view/overview',
   cluster: '/v1/view/cluster',
-  egress: '/v1/view/egress',
   /** Running downloads of this daemon, and of members that report theirs. */
   transfers: '/v1/view/transfers',
   /**
@@ -109,7 +108,7 @@ export interface MemberView {
   readonly state: OwnState | 'banned' | 'silent';
   /** Why it is banned. */
   readonly reason?: string;
-  /** The figures that the member reported. Null: not requested yet, or not available. */
+  /** The figures that the member reported. Null: none. */
   readonly figures: MemberFigures | null;
 }
 
@@ -127,12 +126,6 @@ export interface MemberFigures {
   /** Number of running downloads. */
   readonly fetches: number;
   readonly rssBytes: number;
-}
-
-/** Data that the answering daemon read from Glance: one sample per `everyMs`, the oldest first. */
-export interface EgressView {
-  readonly everyMs: number;
-  readonly bytes: readonly number[];
 }
 
 /** Uncompressed data by source. */
