@@ -26,6 +26,15 @@ test.each(examples.filter((name) => name.startsWith('examples/seeder')))(
   },
 );
 
+test('the documentation, the units of a compute host and "quarry doctor" name the same memory', () => {
+  const read = (path: string): string => readFileSync(join(deploy, '..', path), 'utf8');
+  const [, doctorMiB] =
+    /BUSY_BYTES = (\d+) /.exec(read('packages/daemon/src/features/doctor/checks/resources.ts')) ?? [];
+  const units = ['node', 'placer', 'files'].map((name) => `deploy/systemd/quarry-${name}.service`);
+  for (const path of ['README.md', 'docs/operating.md', 'docs/why-quarry.md', 'benchmarks/README.md', ...units])
+    expect(read(path), path).toContain(`${doctorMiB} MiB of memory`);
+});
+
 test('every role has an example', () => {
   expect(examples.length).toBeGreaterThanOrEqual(6);
 });

@@ -1,5 +1,5 @@
 // A storm with `--until disk`: Quarry prepares the disks of the instances, and all of them are right.
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
@@ -44,6 +44,29 @@ describeWithNetwork('a storm of a compressed image', () => {
     expect(err).toContain('direct placed 0 of 2 base files');
     expect(code, out).toBe(0);
   });
+});
+
+describeWithNetwork('a host with 20 unshelves at once', () => {
+  test.runIf(isInstalled('qemu-utils'))(
+    'stays below the memory that the README names',
+    { timeout: 600_000 },
+    async () => {
+      const { code, out } = await runStorm([
+        '--scenario',
+        'one-host',
+        '--scale',
+        '1/256',
+        '--link',
+        '1Gbit/s',
+        '--json',
+      ]);
+      expect(code, out).toBe(0);
+      const readme = await readFile(join(import.meta.dirname, '../../README.md'), 'utf8');
+      const [{ peakRssMiB }] = (JSON.parse(out) as { contestants: [{ peakRssMiB: number }] }).contestants;
+      expect(peakRssMiB).toBeGreaterThan(100);
+      expect(peakRssMiB).toBeLessThan(Number(/(\d+) MiB of memory/.exec(readme)?.[1]));
+    },
+  );
 });
 
 describeWithNetwork('a storm of shelved instances', () => {

@@ -14,8 +14,8 @@ import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 import type { GlanceProbe } from './glance.ts';
 
-/** Memory of a busy daemon. */
-const BUSY_BYTES = 192 * 2 ** 20;
+/** Memory of all of Quarry's processes on a busy compute host. See benchmarks/README.md. */
+const BUSY_BYTES = 400 * 2 ** 20;
 /** Enough for two connections and a pack or two for each of a hundred nodes. */
 const MIN_FDS = 4096;
 const FEW_FDS = 16_384;
@@ -29,12 +29,10 @@ export async function checkResources({ root, daemon }: ExaminedHost): Promise<re
   findings.push(
     available < BUSY_BYTES
       ? memory.warning(
-          `${formatBytes(available)} of memory are available, but a busy daemon needs up to ${formatBytes(BUSY_BYTES)}`,
+          `${formatBytes(available)} of memory are available, but Quarry needs up to ${formatBytes(BUSY_BYTES)}`,
           'Raise MemoryMax= of the unit, or raise reserved_host_memory_mb of Nova.',
         )
-      : memory.ok(
-          `${formatBytes(available)} of memory are available. A busy daemon needs up to ${formatBytes(BUSY_BYTES)}`,
-        ),
+      : memory.ok(`${formatBytes(available)} of memory are available. Quarry needs up to ${formatBytes(BUSY_BYTES)}`),
   );
   const cpu = findingsOf('cpu');
   const cores = availableParallelism();
