@@ -4,10 +4,10 @@ import type { Command, HelpConfiguration } from 'commander';
 const groups: Readonly<Record<string, readonly string[]>> = {
   'Run:': ['seed', 'node', 'join'],
   'Images:': ['images', 'fetch', 'mount', 'prefetch', 'pin', 'purge', 'gc', 'watch'],
-  'Understand:': ['status', 'doctor', 'explain', 'plan', 'scan', 'console'],
+  'Understand:': ['status', 'doctor', 'explain', 'plan', 'rehearse', 'scan', 'console'],
   'Operate:': ['config', 'limits', 'pause', 'resume', 'drain', 'undrain', 'ban', 'token', 'audit'],
 };
-const pairs: Readonly<Record<string, string>> = { pause: 'resume', drain: 'undrain' };
+const pairs: Readonly<Record<string, string>> = { pause: 'resume', drain: 'undrain', plan: 'rehearse' };
 
 /** Lists commands by name only, so that each fits on a line. Descriptions begin with a capital letter. */
 export const helpFormat: HelpConfiguration = {

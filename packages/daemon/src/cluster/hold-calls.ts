@@ -1,4 +1,4 @@
-/** Calls with which one host asks another one to keep an image. */
+/** Calls with which one host asks another one to keep an image, or to download it for a rehearsal. */
 import {
   decodeImageRecord,
   decodeManifest,
@@ -20,8 +20,12 @@ import {
   holdQuery,
   MAX_HOLD_BYTES,
   MAX_REASON_BYTES,
+  rehearsalQuery,
+  rehearsalState,
+  rehearseMessage,
   steerRequest,
 } from './peer-call-messages.ts';
+import type { RehearsalQuery, RehearsalState } from './peer-call-messages.ts';
 
 /** The record is signed and fits the manifest. Whether its publisher is trusted has not been checked. */
 export interface HoldRequest {
@@ -44,7 +48,13 @@ export type SteerMessage =
   | { readonly kind: 'pace'; readonly manifest: ManifestId; readonly bytesPerSecond: number }
   | { readonly kind: 'release'; readonly manifest: ManifestId };
 
-export interface HoldHandlers {
+export interface RehearsalHandlers {
+  /** Like `onHold`. The host keeps the image only until the rehearsal ends. */
+  readonly onRehearse: (request: HoldRequest, rehearsal: string) => HoldAnswer;
+  readonly rehearsalState: (query: RehearsalQuery, from: PeerId) => Promise<RehearsalState>;
+}
+
+export interface HoldHandlers extends RehearsalHandlers {
   /** Decides about the request. Starts the fetch if it accepts, and does not wait for its end. */
   readonly onHold: (request: HoldRequest) => HoldAnswer | Promise<HoldAnswer>;
   /** Progress with an accepted image. Undefined: this host does not keep it any more. */
@@ -55,7 +65,13 @@ export interface HoldHandlers {
 
 export interface HoldCalls {
   /** Resolves when the peer has accepted or refused. Also rejects with SWARM_TOO_LARGE for a manifest over 8 MiB. */
-  askToHold(peer: PeerId, image: Omit<HoldRequest, 'from'>, waiting?: Waiting): Promise<HoldAnswer>;
+  askToHold(
+    peer: PeerId,
+    image: Omit<HoldRequest, 'from'>,
+    options?: Waiting & { readonly rehearsal?: string },
+  ): Promise<HoldAnswer>;
+  /** The answer has no downloads if the peer is not in this rehearsal, or was restarted. */
+  rehearsalStatus(peer: PeerId, query: RehearsalQuery, waiting?: Waiting): Promise<RehearsalState>;
   /** Undefined: the peer does not keep the image for this host, or was restarted. */
   holdStatus(peer: PeerId, manifest: ManifestId, waiting?: Waiting): Promise<HoldState | undefined>;
   /** Resolves to false if there was nothing to change. The peer still fetches a released image for other hosts. */
@@ -68,6 +84,7 @@ const MAX_CALLERS = 16_384;
 const REQUEST_LIMIT = { burst: 256, perSecond: 32 };
 /** Maximum size of all messages except the request to hold an image. */
 const MAX_SMALL_BYTES = 1024;
+const MAX_STATE_BYTES = 32 * 1024;
 
 export function serveHoldCalls(
   deps: {
@@ -82,22 +99,31 @@ export function serveHoldCalls(
   const admits = createRequestLimit(deps.clock, REQUEST_LIMIT);
   /** Only a host that has asked for an image learns whether this host has it. */
   const callers = new Map<string, true>();
-  const decide = async (from: PeerId, bytes: Uint8Array): Promise<HoldAnswer> => {
+  const decide = async (from: PeerId, bytes: Uint8Array, rehearsal?: string): Promise<HoldAnswer> => {
     if (!admits(from)) return { kind: 'refused', reason: 'too many requests. Try again later' };
     const { record, manifest } = decodeImage(bytes);
     // A host would sign the record again, or keep a view that its image has outlived.
     if (isGuestView(record.ref)) return { kind: 'refused', reason: 'a guest view is not stored for other hosts' };
     if (!fits(record, manifest)) return { kind: 'refused', reason: 'the record is not that of this manifest' };
     if (deps.isWithdrawn(record)) return { kind: 'refused', reason: 'the image was withdrawn' };
+    if (rehearsal !== undefined) return handlers.onRehearse({ record, manifest, from }, rehearsal);
     const answer = await handlers.onHold({ record, manifest, from });
     logger.info('another host asks to store an image here', { image: record.ref, peer: from, answer: answer.kind });
     if (answer.kind === 'accepted') setRecent(callers, `${manifest.id} ${from}`, true, MAX_CALLERS);
     return answer;
   };
-  network.handle('hold', { maxRequestBytes: MAX_HOLD_BYTES }, async ({ peer, bytes }) => {
-    const answer = await decide(peer, bytes);
+  const encode = (answer: HoldAnswer): Uint8Array => {
     const reason = answer.kind === 'refused' ? oneLine(answer.reason) : '';
     return holdDecision.encode({ isAccepted: answer.kind === 'accepted', reason });
+  };
+  const large = { maxRequestBytes: MAX_HOLD_BYTES };
+  network.handle('hold', large, async ({ peer, bytes }) => encode(await decide(peer, bytes)));
+  network.handle('rehearse', large, async ({ peer, bytes }) =>
+    encode(await decide(peer, bytes, rehearseMessage.decode(bytes).rehearsal)),
+  );
+  network.handle('rehearse-status', { maxRequestBytes: MAX_SMALL_BYTES }, async ({ peer, bytes }) => {
+    const { downloads, ...state } = await handlers.rehearsalState(rehearsalQuery.decode(bytes), peer);
+    return rehearsalState.encode({ downloads: downloads.map((one) => ({ ...one, why: oneLine(one.why) })), ...state });
   });
   network.handle('hold-status', { maxRequestBytes: MAX_SMALL_BYTES }, async ({ peer, bytes }) => {
     const { manifest } = holdQuery.decode(bytes);
@@ -119,14 +145,21 @@ export function createHoldCalls(
   const small = (waiting: Waiting | undefined): CallOptions => ({ signal: waiting?.signal, maxBytes: MAX_SMALL_BYTES });
   return {
     async askToHold(peer, { record, manifest }, waiting) {
-      const request = holdMessage.encode({ record: encodeImageRecord(record), manifest: encodeManifest(manifest) });
+      const parts = { record: encodeImageRecord(record), manifest: encodeManifest(manifest) };
+      const rehearsal = waiting?.rehearsal;
+      const request = rehearsal ? rehearseMessage.encode({ ...parts, rehearsal }) : holdMessage.encode(parts);
       if (request.length > MAX_HOLD_BYTES) {
         throw new SwarmError('SWARM_TOO_LARGE', 'the manifest is too large to send to another host', {
           details: { bytes: request.length, maxBytes: MAX_HOLD_BYTES },
         });
       }
-      const { isAccepted, reason } = holdDecision.decode(await call(peer, 'hold', request, small(waiting)));
+      const name = rehearsal ? 'rehearse' : 'hold';
+      const { isAccepted, reason } = holdDecision.decode(await call(peer, name, request, small(waiting)));
       return isAccepted ? { kind: 'accepted' } : { kind: 'refused', reason };
+    },
+    async rehearsalStatus(peer, query, { signal } = {}) {
+      const options = { signal, maxBytes: MAX_STATE_BYTES };
+      return rehearsalState.decode(await call(peer, 'rehearse-status', rehearsalQuery.encode(query), options));
     },
     async holdStatus(peer, manifest, waiting) {
       const answer = await call(peer, 'hold-status', holdQuery.encode({ manifest }), small(waiting));

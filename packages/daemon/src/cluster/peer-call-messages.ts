@@ -67,6 +67,65 @@ export const steerRequest: Message<SteerRequest> = pb.message<SteerRequest>('Ste
   bytesPerSecond: [3, pb.limit],
 });
 
+/** Maximum number of images of one host in a rehearsal. */
+export const MAX_REHEARSED = 64;
+
+/** The call `rehearse`. It is not `hold`, because an earlier version would keep the image. */
+interface RehearseMessage extends HoldMessage {
+  readonly rehearsal: string;
+}
+
+export const rehearseMessage: Message<RehearseMessage> = pb.message<RehearseMessage>('RehearseRequest', {
+  record: [1, pb.bytes(limits.maxImageRecordBytes)],
+  manifest: [2, pb.bytes(MAX_HOLD_BYTES)],
+  rehearsal: [3, pb.id()],
+});
+
+/** The call `rehearse-status`. It renews the lease of the rehearsal, or ends it. */
+export interface RehearsalQuery {
+  readonly rehearsal: string;
+  readonly isEnd: boolean;
+}
+
+export const rehearsalQuery: Message<RehearsalQuery> = pb.message<RehearsalQuery>('RehearsalQuery', {
+  rehearsal: [1, pb.id()],
+  isEnd: [2, pb.bool],
+});
+
+export interface RehearsedDownload extends Omit<HoldProgress, 'kind'> {
+  readonly manifest: ManifestId;
+  readonly kind: 'fetching' | 'complete' | 'failed' | 'refused';
+  /** Milliseconds since the download has ended, so that clocks need not agree. */
+  readonly endedAgoMs: number;
+  /** The main reason for the time, or for the failure. */
+  readonly why: string;
+}
+
+const rehearsedDownload = pb.message<RehearsedDownload>('RehearsedDownload', {
+  manifest: [1, pb.id()],
+  kind: [2, pb.oneOf(['fetching', 'complete', 'failed', 'refused'])],
+  wantedBytes: [3, pb.uint()],
+  presentBytes: [4, pb.uint()],
+  endedAgoMs: [5, pb.uint()],
+  why: [6, pb.text(MAX_REASON_BYTES)],
+});
+
+export interface RehearsalState {
+  readonly downloads: readonly RehearsedDownload[];
+  /** Whether the host has removed the data of the rehearsal. */
+  readonly isRestored: boolean;
+  /** Uncompressed bytes that the host has received since the start of the rehearsal: from nodes, and from seeders. */
+  readonly peerBytes: number;
+  readonly storeBytes: number;
+}
+
+export const rehearsalState: Message<RehearsalState> = pb.message<RehearsalState>('RehearsalState', {
+  downloads: [1, pb.repeated(rehearsedDownload, MAX_REHEARSED)],
+  isRestored: [2, pb.bool],
+  peerBytes: [3, pb.uint()],
+  storeBytes: [4, pb.uint()],
+});
+
 /** Maximum number of items in each list of the call `report-images`. */
 export const MAX_REPORTED = 1024;
 

@@ -29,6 +29,8 @@ type DaemonErrorCode =
   | 'DAEMON_NO_NODES'
   /** No prefetch plan has this name. */
   | 'DAEMON_PLAN_NOT_FOUND'
+  /** This daemon runs a rehearsal already. */
+  | 'DAEMON_REHEARSAL_EXISTS'
   /** The store has no space for the image to seed. */
   | 'DAEMON_NO_ROOM'
   /** Nova would refuse the image, or its conversion fails or exceeds a limit. It gets no guest view. */

@@ -10,7 +10,7 @@ import type { FetchRecord, PeerUse } from './record-file.ts';
  * `gateway`: a download by Nova; `file`: by the command line; `export`: for an export; `prefetch`: because another node
  * asked this one to store the image; `unshelve`: to prepare the disk of an instance; `base`: to write a base file.
  */
-export type FetchVia = 'gateway' | 'file' | 'export' | 'prefetch' | 'unshelve' | 'base';
+export type FetchVia = 'gateway' | 'file' | 'export' | 'prefetch' | 'unshelve' | 'base' | 'rehearsal';
 
 export interface RunningDownload {
   readonly via: FetchVia;
@@ -42,6 +42,8 @@ export interface FetchEnd {
   readonly readerMs?: number | undefined;
   /** Header of a caller that traces its request (W3C Trace Context). */
   readonly traceparent?: string | undefined;
+  /** Called at once with the main reason for the time or the failure. Such a download is not recorded. */
+  readonly onlyExplain?: ((cause: string) => void) | undefined;
 }
 
 interface FetchRecorder extends FetchLog {

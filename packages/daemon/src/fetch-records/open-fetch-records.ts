@@ -54,9 +54,10 @@ export async function openFetchHistory(
   const totals = await openDailyTotals(deps, { path: join(options.directory, 'totals.json'), ended: list }, lifecycle);
   const running = new Set<RunningDownload>();
   let onEnded = (_: FetchSummary): void => {};
-  const recorder = createFetchRecorder({ ...options, clock: deps.clock }, (record, { traceparent }) => {
+  const recorder = createFetchRecorder({ ...options, clock: deps.clock }, (record, { traceparent, onlyExplain }) => {
     const summary = summarizeFetch(record, place);
     onEnded(summary);
+    if (onlyExplain) return onlyExplain(summary.cause);
     records.add(record);
     totals.addFetch(summary);
     options.traces?.add(record, traceparent);

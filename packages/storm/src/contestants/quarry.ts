@@ -79,7 +79,7 @@ async function savedBytesOf({ seeders }: StormCluster, waiting: Abortable): Prom
 }
 
 /** Starts the daemons, warms them up, and gives hosts the data that they have at the start. */
-async function prepareCluster(stage: Stage, bundle: string | undefined, via: Via): Promise<StormCluster> {
+export async function prepareCluster(stage: Stage, bundle: string | undefined, via: Via): Promise<StormCluster> {
   const { storm, glance, clock, note } = stage;
   const startedMs = clock.now();
   const seconds = (): string => `${((clock.now() - startedMs) / 1000).toFixed(0)} s`;

@@ -7,6 +7,45 @@
 import type { LimitsView } from '@quarry/console';
 import type { Role } from '@quarry/tracker';
 import { work } from '../../control/control-call.ts';
+import type { PlanTask } from '../../images/run-holds.ts';
+import { counter, gauge } from '../../metrics/core-metrics.ts';
+
+export const metrics = {
+  quarry_rehearsals_total: counter('Rehearsals that ended, by result: complete, incomplete, cancelled.', 'result'),
+  quarry_rehearsal_seconds: gauge('Duration of the last complete rehearsal.'),
+  quarry_rehearsal_last_success_time_seconds: gauge('End of the last complete rehearsal, in Unix seconds.'),
+};
+
+/** Resolves when the hosts have removed the data again. The rehearsal is cancelled if the client goes away. */
+export const startRehearsal = work<Rehearsed, { unshelves: readonly RehearsedUnshelve[] }>('/v1/rehearse');
+/** Resolves when the rehearsal has ended. */
+export const cancelRehearsal = work<{ readonly wasRunning: boolean }>('/v1/rehearse/cancel');
+
+export interface RehearsedUnshelve {
+  readonly image: string;
+  readonly peer: string;
+  /** Milliseconds after the start. */
+  readonly atMs: number;
+}
+
+export interface Rehearsed {
+  /** `incomplete`: a download has failed or was refused, or a host has not confirmed the removal. */
+  readonly state: 'complete' | 'incomplete' | 'cancelled';
+  /** Time until the last download was complete. Null unless all are. */
+  readonly seconds: number | null;
+  /** In the order of the request. */
+  readonly downloads: readonly DownloadResult[];
+  /** Uncompressed bytes that each host has received meanwhile: from other nodes, and from seeders. */
+  readonly received: readonly { readonly peer: string; readonly peerBytes: number; readonly storeBytes: number }[];
+  /** Peer ids of the hosts that did not confirm the removal. They remove the data by themselves. */
+  readonly unconfirmed: readonly string[];
+}
+
+/** `reason` is the main reason for the time or for the failure, as in `quarry explain`. */
+export interface DownloadResult extends Pick<PlanTask, 'image' | 'peer' | 'state' | 'reason'> {
+  /** Seconds after the start of the rehearsal. Null: the download is not complete. */
+  readonly endSeconds: number | null;
+}
 
 /** What the daemon knows of these images and of the cluster. */
 export const gatherFacts = work<PlanFacts, { images: readonly string[] }>('/v1/plan', { role: 'view' });

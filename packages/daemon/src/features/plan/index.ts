@@ -1,20 +1,31 @@
-/** `quarry plan`: forecasts how long a batch of unshelves will take. Documentation: docs/planning.md. */
+/**
+ * `quarry plan` forecasts how long a batch of unshelves will take, and `quarry rehearse` also tries it. Documentation:
+ * docs/planning.md.
+ */
 import type { PackStore } from '@quarry/content';
 import { parseRate } from '@quarry/runtime';
 import { InvalidArgumentError } from 'commander';
+import { addBatchOptions } from '../../cli/batch-options.ts';
+import type { BatchFlags } from '../../cli/batch-options.ts';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
 import { limitsOf } from '../../common/call-types.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+import { listShelved } from '../../control/control-api.ts';
 import { textsOf } from '../../control/control-call.ts';
 import type { Feature, Node } from '../../node/node.ts';
-import { gatherFacts } from './api.ts';
+import { cancelRehearsal, gatherFacts, metrics, startRehearsal } from './api.ts';
 import type { MemberLink } from './api.ts';
 import type { PlanningDeps } from './collect-facts.ts';
 
-export const plan: Feature = {
+export const plan: Feature<{}, typeof metrics> = {
   name: 'plan',
+  metrics,
   addCommands,
-  async open({ self, swarm, network, memberViews, trustsKey, store, ...node }) {
+  async open(all) {
+    const { self, swarm, network, memberViews, trustsKey, store, ...node } = all;
+    await openRehearsals(all);
+    node.serve(listShelved, ({ signal }) => findShelved(node, signal));
     const limits = () => limitsOf(swarm.rates());
     const ownLink = async (): Promise<MemberLink> => {
       const { uploadBytesPerSecond, downloadBytesPerSecond } = limits();
@@ -43,6 +54,39 @@ export const plan: Feature = {
   },
 };
 
+/** Each daemon has both halves of a rehearsal. */
+async function openRehearsals(node: Node<{}, typeof metrics>): Promise<void> {
+  const { swarm, images, names } = node;
+  const { createRehearsingHost } = await import('./rehearsing-host.ts');
+  const { createRehearsals } = await import('./rehearsals.ts');
+  const { close, ...handlers } = createRehearsingHost({
+    ...node,
+    freeBytes: () => node.storeBudget.freeBytes(),
+    received: () => swarm.figures().fetcher.receivedBySource,
+    takesImages: () => node.role === 'node' && !node.operator.view().isDraining,
+  });
+  swarm.handle(handlers);
+  const rehearsals = createRehearsals({
+    ...node,
+    find: async (image, waiting) => await images.find(await names.find(image, waiting), waiting),
+  });
+  node.onClose(async () => void (await Promise.all([rehearsals.cancel(), close()])));
+  node.serve(startRehearsal, ({ args, ...options }) => rehearsals.run(args.unshelves, options));
+  node.serve(cancelRehearsal, () => rehearsals.cancel());
+}
+
+/** Nova names the snapshot of a shelved instance like this. Without Glance, the images of this host are listed. */
+async function findShelved(
+  { glance, catalog, labels }: Pick<Node, 'glance' | 'catalog' | 'labels'>,
+  signal: AbortSignal,
+): Promise<readonly string[]> {
+  const ids = new Set<string>();
+  for await (const image of glance?.list({ signal }) ?? catalog.listRecords({ signal }))
+    if (('name' in image ? image : labels.of(image.ref)).name.endsWith('-shelved')) ids.add(image.ref);
+  if (ids.size > 0) return [...ids].sort();
+  throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', 'no image is called "*-shelved". Run the command on a seeder');
+}
+
 /**
  * Bytes on the link per byte of image, 0 to 1: measured while sending, or else estimated from the compression on this
  * disk.
@@ -58,12 +102,9 @@ function wireRatioOf(swarm: Node['swarm'], store: PackStore): number {
 const ENOUGH_BYTES = 64 * 2 ** 20;
 
 /** The parsed options. Rates are in bytes per second. */
-export interface PlanFlags {
-  readonly images?: readonly string[];
-  readonly hosts?: readonly string[];
+export interface PlanFlags extends BatchFlags {
   readonly file?: string;
-  readonly zone?: readonly string[];
-  readonly allZones?: boolean;
+  readonly cancel?: boolean;
   readonly link?: number;
   readonly originLink?: number;
   readonly zoneLink?: number;
@@ -72,38 +113,29 @@ export interface PlanFlags {
 const about = `
 
 Images and hosts are paired in order; the shorter list starts again at its end.
-Run it on a seeder, which knows all images.`;
+Run it on a seeder, which knows all images. "quarry plan" is "quarry rehearse" without downloads.`;
 
 function addCommands(cli: Cli): void {
-  const command = cli.program
-    .command('plan')
-    .description('Forecast how long a batch of unshelves will take')
-    .option('--images <names>', 'Images to unshelve, separated by commas', list)
-    .option('--hosts <names>', 'Hosts to unshelve them on, separated by commas', list)
-    .option('--zone <name>', 'Use all hosts of this zone. Repeat it for more', list)
-    .option('--all-zones', 'Use all hosts')
-    .option('--file <file>', 'Read a list with a line "IMAGE HOST" for each unshelve; - for standard input')
-    .option('--link <rate>', 'Speed of the link of each host, such as 25Gbit/s', rate)
-    .option('--origin-link <rate>', 'Speed of the link of the image store', rate)
-    .option('--zone-link <rate>', 'Speed of the link between each zone and the others', rate)
-    .addHelpText(
-      'after',
-      examples('quarry plan --images debian-12 --all-zones', 'quarry plan --file monday.txt') + about,
-    );
-  cli.run(command, async (session, flags: PlanFlags) => {
-    const { runPlan } = await import('./run-plan.ts'); // imports the simulator
-    await runPlan(session, flags);
-  });
-}
-
-function list(value: string, earlier: readonly string[] = []): readonly string[] {
-  return [
-    ...earlier,
-    ...value
-      .split(',')
-      .map((one) => one.trim())
-      .filter((one) => one !== ''),
-  ];
+  const descriptions = {
+    plan: 'Forecast how long a batch of unshelves will take, or try it',
+    rehearse: 'Let hosts download a batch of unshelves and keep nothing, and compare with the forecast',
+  };
+  for (const [name, description] of Object.entries(descriptions)) {
+    const command = addBatchOptions(cli.program.command(name).description(description))
+      .option('--file <file>', 'Read a list with a line "IMAGE HOST" for each unshelve; - for standard input')
+      .option('--link <rate>', 'Speed of the link of each host, such as 25Gbit/s', rate)
+      .option('--origin-link <rate>', 'Speed of the link of the image store', rate)
+      .option('--zone-link <rate>', 'Speed of the link between each zone and the others', rate)
+      .addHelpText(
+        'after',
+        examples(`quarry ${name} --shelved --hosts 20`, `quarry ${name} --images debian-12 --all-zones`) + about,
+      );
+    if (name === 'rehearse') command.option('--cancel', 'Stop the rehearsal that runs');
+    cli.run(command, async (session, flags: PlanFlags, args) => {
+      const { runPlan, rehearse } = await import('./run-plan.ts'); // imports the simulator
+      await (name === 'plan' ? runPlan : rehearse)(session, flags, args);
+    });
+  }
 }
 
 function rate(value: string): number {

@@ -2,69 +2,81 @@ import { lookup } from 'node:dns/promises';
 import { readFile } from 'node:fs/promises';
 import { text as textOf } from 'node:stream/consumers';
 import { counted, errorCode, formatBytes, formatDuration } from '@quarry/runtime';
+import { chosenHosts, chosenImages } from '../../cli/batch-options.ts';
 import { CliError } from '../../cli/cli-error.ts';
 import type { Names, Session } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
-import { gatherFacts } from './api.ts';
+import { cancelRehearsal, gatherFacts, startRehearsal } from './api.ts';
 import type { PlanFacts } from './api.ts';
 import type { ImageHosts } from './batch-needs.ts';
 import { pairUp, parseBatch, planLinks, resolveBatch } from './batch.ts';
-import type { NamedHost, NamedUnshelve } from './batch.ts';
+import type { NamedHost } from './batch.ts';
 import type { PlanFlags } from './index.ts';
 import { makePlan, planDefaults } from './make-plan.ts';
 import type { Plan } from './make-plan.ts';
+import { rehearsalText, reportOf } from './rehearsal-report.ts';
 
-/** Gathers facts from the daemon, makes and prints the forecast. */
-export async function runPlan(session: Session, options: PlanFlags): Promise<void> {
-  const { send, print, clock, signal } = session;
-  const ask = await askOf(options);
-  const facts = await send(gatherFacts, { images: ask.images });
-  const batch = ask.batch(facts);
-  const unshelves = resolveBatch(batch, await lookUp(batch.map(({ host }) => host)), facts);
-  const given = { host: options.link, origin: options.originLink, zone: options.zoneLink };
-  const plan = await makePlan(
-    { facts, unshelves },
-    { ...planLinks(facts, given), options: planDefaults, clock, signal },
+/** Time that Ctrl-C gives the hosts to remove the data of a rehearsal. */
+const CANCEL_MS = 15_000;
+
+export async function runPlan(session: Session, options: PlanFlags, args: readonly string[]): Promise<void> {
+  await session.print(await forecast(session, options, args), planText);
+}
+
+/** Makes the forecast, runs the rehearsal, and prints both. Rejects with CLI_INCOMPLETE unless it was complete. */
+export async function rehearse(session: Session, options: PlanFlags, args: readonly string[]): Promise<void> {
+  const { send, print, signal, terminal } = session;
+  if (options.cancel)
+    return await print(await send(cancelRehearsal), ({ wasRunning }) =>
+      wasRunning ? 'The rehearsal was cancelled.' : 'No rehearsal runs.',
+    );
+  const plan = await forecast(session, options, args);
+  terminal.note(`Forecast: ${expectedWords(plan)}. The hosts download now; Ctrl-C stops them.`);
+  const unshelves = plan.unshelves.map(({ image, peer, atSeconds }) => ({ image, peer, atMs: atSeconds * 1000 }));
+  session.stopLater(CANCEL_MS);
+  const result = await send(startRehearsal, { unshelves }).catch(async (error: unknown) => {
+    // The daemon has noticed the lost connection. This call only waits until the hosts are as they were.
+    if (signal.aborted) await send(cancelRehearsal, {}, { signal: undefined }).catch(() => {});
+    throw error;
+  });
+  await print(reportOf(result, plan), rehearsalText);
+  const missed = result.downloads.filter(({ state }) => state !== 'complete').length;
+  if (result.state !== 'complete')
+    throw new CliError(
+      'CLI_INCOMPLETE',
+      `the rehearsal is ${result.state}: ${missed} of ${unshelves.length} downloads did not finish`,
+    );
+}
+
+/** Gathers facts from the daemon, and makes the forecast. */
+async function forecast({ send, clock, signal }: Session, options: PlanFlags, args: readonly string[]): Promise<Plan> {
+  const { file, hosts, zone, allZones, images: named, shelved } = options;
+  const [hasImages, hasHosts] = [named?.length || args.length || shelved, hosts?.length || zone?.length || allZones];
+  if (file === undefined ? !hasImages || !hasHosts : hasImages || hasHosts)
+    throw new CliError(
+      'CLI_BAD_ARGUMENT',
+      'use either --images or --shelved with --hosts, --zone or --all-zones, or use --file',
+    );
+  const listed = file === undefined ? undefined : parseBatch(await readBatch(file), file);
+  if (listed?.length === 0) throw new CliError('CLI_BAD_ARGUMENT', `${file} has no entries`);
+  const images = listed?.map(({ image }) => image) ?? (await chosenImages(send, options, args));
+  const facts = await send(gatherFacts, { images: [...new Set(images)] });
+  const batch = listed ?? pairUp(images, chosenHosts(options, facts.members));
+  const unshelves = resolveBatch(
+    batch,
+    await lookUp(
+      batch.map(({ host }) => host),
+      facts,
+    ),
+    facts,
   );
-  await print(plan, planText);
-}
-
-interface Ask {
-  readonly images: readonly string[];
-  /** Hosts can be all nodes of a zone, which only the daemon knows. */
-  readonly batch: (facts: PlanFacts) => readonly NamedUnshelve[];
-}
-
-async function askOf(options: PlanFlags): Promise<Ask> {
-  const { images = [], hosts = [], zone: zones = [], allZones = false, file } = options;
-  if (file !== undefined) {
-    if (images.length + hosts.length + zones.length > 0 || allZones)
-      throw new CliError('CLI_BAD_ARGUMENT', 'use either --file, or --images with --hosts, --zone or --all-zones');
-    const batch = parseBatch(file === '-' ? await textOf(process.stdin) : await readBatch(file), file);
-    if (batch.length === 0) throw new CliError('CLI_BAD_ARGUMENT', `${file} has no entries`);
-    return { images: [...new Set(batch.map(({ image }) => image))], batch: () => batch };
-  }
-  if (images.length === 0 || (hosts.length === 0 && zones.length === 0 && !allZones))
-    throw new CliError('CLI_BAD_ARGUMENT', 'use --images with --hosts, --zone or --all-zones, or use --file');
-  return {
-    images: [...new Set(images)],
-    batch(facts) {
-      const nodes = facts.members.filter(({ role }) => role === 'node');
-      const unknown = zones.filter((name) => !nodes.some(({ zone }) => zone === name));
-      if (unknown.length > 0 || (allZones && nodes.length === 0))
-        throw new CliError(
-          'CLI_BAD_ARGUMENT',
-          unknown.length > 0 ? `no host is in zone ${unknown.join(', ')}` : 'no host is connected',
-        );
-      const ofZones = nodes.filter(({ zone }) => allZones || zones.includes(zone)).map(({ peer }) => peer);
-      return pairUp(images, [...hosts, ...ofZones]);
-    },
-  };
+  const given = { host: options.link, origin: options.originLink, zone: options.zoneLink };
+  return await makePlan({ facts, unshelves }, { ...planLinks(facts, given), options: planDefaults, clock, signal });
 }
 
 async function readBatch(file: string): Promise<string> {
   try {
-    return await readFile(file, 'utf8');
+    return file === '-' ? await textOf(process.stdin) : await readFile(file, 'utf8');
   } catch (cause) {
     throw new CliError('CLI_BAD_ARGUMENT', `--file: cannot read ${file} (${errorCode(cause) ?? String(cause)})`, {
       cause,
@@ -73,11 +85,13 @@ async function readBatch(file: string): Promise<string> {
 }
 
 /** Asks the local name service, because nodes announce addresses. */
-async function lookUp(names: readonly string[]): Promise<ReadonlyMap<string, NamedHost>> {
+async function lookUp(names: readonly string[], { members }: PlanFacts): Promise<ReadonlyMap<string, NamedHost>> {
   const found = await Promise.all(
     [...new Set(names)].map(async (name): Promise<NamedHost> => {
-      // A peer id or an unknown name has no address here. Nodes may still announce the name.
-      const addresses = await lookup(name, { all: true }).catch(() => []);
+      // An unknown name has no address here. Nodes may still announce the name.
+      const addresses = members.some(({ peer }) => peer === name)
+        ? []
+        : await lookup(name, { all: true }).catch(() => []);
       return { name, addresses: addresses.map(({ address }) => address) };
     }),
   );

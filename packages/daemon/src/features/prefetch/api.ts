@@ -1,10 +1,9 @@
 /** What other programs see of this feature: control calls, and what they send and return. */
 import { viewPaths } from '@quarry/console';
-import type { PeerId } from '@quarry/content';
-import type { HoldState } from '../../cluster/peer-calls.ts';
 import type { Progress } from '../../common/call-types.ts';
 import { view, work } from '../../control/control-call.ts';
 import type { PrefetchTargets } from '../../images/choose-holders.ts';
+import type { PlanTask } from '../../images/run-holds.ts';
 import { counter, gauge } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
@@ -35,16 +34,8 @@ export interface PrefetchRequest extends PrefetchTargets {
   readonly bytesPerSecond?: number | null | undefined;
 }
 
-/** One image on one node. `waiting`: not started yet. `asked`: the node has not reported its progress yet. */
-export interface PrefetchedNode {
-  readonly image: string;
-  readonly peer: PeerId;
-  readonly zone: string;
-  readonly state: 'waiting' | 'asked' | HoldState['kind'] | 'refused' | 'unreachable' | 'cancelled';
-  readonly wantedBytes: number;
-  readonly presentBytes: number;
-  readonly reason?: string | undefined;
-}
+/** One image on one node. */
+export type PrefetchedNode = Omit<PlanTask, 'manifest'>;
 
 /** Which part of an image is on the nodes, 0 to 1. */
 export interface Coverage {

@@ -1,11 +1,15 @@
 import { join } from 'node:path';
 import { counted, createSemaphore, formatBytes, formatRate } from '@quarry/runtime';
+import { Option } from 'commander';
+import { addBatchOptions, chosenHosts, chosenImages } from '../../cli/batch-options.ts';
+import type { BatchFlags } from '../../cli/batch-options.ts';
 import { CliError, countOption, percentOption, rateOption } from '../../cli/cli-error.ts';
 import { collect, examples } from '../../cli/command-help.ts';
 import type { Cli, Names } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import { findMember } from '../../cluster/member-names.ts';
 import { finiteOrNull } from '../../common/json.ts';
+import { showStatus } from '../../control/control-api.ts';
 import { percentOf, textOf, textsOf } from '../../control/control-call.ts';
 import type { CallRequest, WorkOptions } from '../../control/control-call.ts';
 import type { SendCall } from '../../control/control-client.ts';
@@ -105,7 +109,7 @@ function findAmount<Key extends string>(args: { readonly [Name in Key]?: unknown
   throw new ControlError('CONTROL_BAD_REQUEST', `"${key}" must be a number above 0, or null for no limit`);
 }
 
-interface TargetOptions {
+interface TargetOptions extends BatchFlags {
   readonly toNode?: readonly string[];
   readonly toZone?: readonly string[];
   readonly percent: string;
@@ -115,27 +119,27 @@ interface TargetOptions {
 }
 
 function addCommands(cli: Cli): void {
-  const command = cli.program
-    .command('prefetch')
-    .argument('[image...]', 'Names, ids or first characters of the ids')
+  const command = addBatchOptions(cli.program.command('prefetch'))
     .description('Copy images to hosts in advance, or list earlier copies')
-    .option('--to-node <host>', 'Copy to this host. Repeat it for more', collect)
-    .option('--to-zone <name>', 'Copy to the hosts of this zone. Repeat it for more', collect)
+    .addOption(new Option('--to-node <host>', 'Earlier name of --hosts').argParser(collect).hideHelp())
+    .addOption(new Option('--to-zone <name>', 'Earlier name of --zone').argParser(collect).hideHelp())
     .option('--percent <number>', 'Copy to this part of the hosts of each zone', '100')
     .option('--replicas <number>', 'Copy to at most this number of hosts in each zone')
     .option('--plan-rate <rate>', 'Maximum speed of all copies together, such as 200MB/s')
     .option('--detach', 'Do not wait until the copies are complete')
     .addHelpText(
       'after',
-      examples('quarry prefetch debian-12 --to-zone rack-7 --percent 50', 'quarry prefetch debian-12 --replicas 3'),
+      examples('quarry prefetch debian-12 --zone rack-7 --percent 50', 'quarry prefetch debian-12 --replicas 3'),
     );
-  cli.run(command, async ({ send, print }, options: TargetOptions, images) => {
+  cli.run(command, async ({ send, print }, options: TargetOptions, args) => {
+    const images = await chosenImages(send, options, args);
     if (images.length === 0) return await print(await send(listPrefetches), summariesText);
     const isWatched = options.detach !== true;
+    const hosts = options.hosts && chosenHosts(options, (await send(showStatus)).swarm.members);
     const report = await send(startPrefetch, {
       images,
-      nodes: options.toNode ?? [],
-      zones: options.toZone ?? [],
+      nodes: [...(options.toNode ?? []), ...(hosts ?? [])],
+      zones: [...(options.toZone ?? []), ...(hosts ? [] : (options.zone ?? []))],
       percent: percentOption('--percent', options.percent),
       ...(options.replicas === undefined ? {} : { replicasPerZone: countOption('--replicas', options.replicas) }),
       bytesPerSecond: options.planRate === undefined ? null : finiteOrNull(rateOption('--plan-rate', options.planRate)),

@@ -7,13 +7,8 @@ import { DaemonError } from '../../common/daemon-error.ts';
 import { fits, listOf, oneOf, optional } from '../../common/json.ts';
 import type { Shape } from '../../common/json.ts';
 import { replaceFile } from '../../common/state-file.ts';
-import type { PlanState, PrefetchedNode, PrefetchRequest } from './api.ts';
-
-/** One image on one node, as stored. */
-export interface PlanTask extends PrefetchedNode {
-  /** Manifest of the image when the node was asked. A newer manifest is a new task. */
-  readonly manifest?: string | undefined;
-}
+import type { PlanTask } from '../../images/run-holds.ts';
+import type { PlanState, PrefetchRequest } from './api.ts';
 
 export interface StoredPlan {
   readonly version: 1;

@@ -8,12 +8,12 @@ import { messageOf, unlessAborted } from '@quarry/runtime';
 import type { Clock, Logger, Random, Waiting } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { chooseTargets } from '../../images/choose-holders.ts';
+import { isOpenTask, releaseTasks, runPlan } from '../../images/run-holds.ts';
+import type { PlanTask, PrefetchImage, RunDeps } from '../../images/run-holds.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import { coverageOf } from './api.ts';
 import type { metrics, PlanState, PrefetchReport, PrefetchRequest, PrefetchSummary } from './api.ts';
-import type { PlanFiles, PlanTask, StoredPlan } from './plan-file.ts';
-import { isOpenTask, releaseTasks, runPlan } from './run-plan.ts';
-import type { PrefetchImage, RunDeps } from './run-plan.ts';
+import type { PlanFiles, StoredPlan } from './plan-file.ts';
 
 interface PrefetchDeps extends RunDeps {
   /** Finds the record and manifest of an image, here or on other nodes. */

@@ -1,13 +1,26 @@
 /**
- * Runs a plan. The coordinator asks each node to hold an image, and checks the progress every second. The nodes fetch
+ * Runs a prefetch or a rehearsal. The coordinator asks each node to hold an image, and checks the progress every second. The nodes fetch
  * from each other and from the store on their own. If the coordinator dies, they continue.
  */
-import type { ImageRecord, Manifest, ManifestId } from '@quarry/content';
+import type { ImageRecord, Manifest, ManifestId, PeerId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Waiting } from '@quarry/runtime';
-import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
-import { within } from '../../common/waiting.ts';
-import type { PlanTask } from './plan-file.ts';
+import type { HoldState } from '../cluster/peer-calls.ts';
+import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
+import { within } from '../common/waiting.ts';
+
+/** One image on one node. `waiting`: not started yet. `asked`: the node has not reported its progress yet. */
+export interface PlanTask {
+  readonly image: string;
+  readonly peer: PeerId;
+  readonly zone: string;
+  readonly state: 'waiting' | 'asked' | HoldState['kind'] | 'refused' | 'unreachable' | 'cancelled';
+  readonly wantedBytes: number;
+  readonly presentBytes: number;
+  readonly reason?: string | undefined;
+  /** Manifest of the image when the node was asked. A newer manifest is a new task. */
+  readonly manifest?: string | undefined;
+}
 
 export interface RunDeps {
   readonly swarm: Pick<QuarrySwarm, 'members' | 'askToHold' | 'holdStatus' | 'steerHold'>;
@@ -26,6 +39,8 @@ interface PlanWork {
   readonly images: ReadonlyMap<string, PrefetchImage>;
   /** Infinity: no limit. */
   readonly bytesPerSecond: number;
+  /** For a rehearsal: whether a task may start now. A node then gets all its images at once, and only one attempt. */
+  readonly isDue?: (task: number) => boolean;
 }
 
 const POLL_EVERY_MS = 1000;
@@ -115,7 +130,7 @@ function dueTasks(run: Run): readonly number[] {
   const due: number[] = [];
   for (const [index, { peer, state }] of tasks.entries()) {
     if (room <= 0) break;
-    if (state !== 'waiting' || (busy.get(peer) ?? 0) >= PER_NODE) continue;
+    if (state !== 'waiting' || !(run.isDue?.(index) ?? (busy.get(peer) ?? 0) < PER_NODE)) continue;
     busy.set(peer, (busy.get(peer) ?? 0) + 1);
     due.push(index);
     room -= 1;
@@ -161,7 +176,7 @@ async function ask(run: Run, index: number): Promise<void> {
     if (code === 'SWARM_REFUSED')
       change(run, index, {
         state: 'refused',
-        reason: `its version does not support ${isLimited ? 'a rate limit' : 'prefetches'}`,
+        reason: `its version does not support ${isLimited ? 'a rate limit' : run.isDue ? 'rehearsals' : 'prefetches'}`,
       });
     else if (code === 'SWARM_TOO_LARGE')
       change(run, index, { state: 'failed', reason: 'the image is too large for a prefetch' });
@@ -211,7 +226,8 @@ function missed(run: Run, index: number, error: unknown): void {
 function retry(run: Run, index: number, why: string): void {
   const count = (run.retries.get(index) ?? 0) + 1;
   run.retries.set(index, count);
-  change(run, index, count > MAX_RETRIES ? { state: 'failed', reason: why } : { state: 'waiting', reason: undefined });
+  const isLast = run.isDue !== undefined || count > MAX_RETRIES;
+  change(run, index, isLast ? { state: 'failed', reason: why } : { state: 'waiting', reason: undefined });
 }
 
 /** Tells the nodes of a cancelled plan to stop. Retries nodes that do not answer, until they are given up. */

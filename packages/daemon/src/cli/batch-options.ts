@@ -1,0 +1,66 @@
+/** The options with which `plan`, `rehearse` and `prefetch` choose images and hosts. */
+import type { Command } from 'commander';
+import { listShelved } from '../control/control-api.ts';
+import type { SendCall } from '../control/control-client.ts';
+import { CliError } from './cli-error.ts';
+
+export interface BatchFlags {
+  readonly images?: readonly string[];
+  readonly shelved?: boolean;
+  readonly hosts?: readonly string[];
+  readonly zone?: readonly string[];
+  readonly allZones?: boolean;
+}
+
+interface Host {
+  readonly peer: string;
+  readonly zone: string;
+  readonly role: string;
+}
+
+export function addBatchOptions(command: Command): Command {
+  return command
+    .argument('[image...]', 'Names, ids or first characters of the ids')
+    .option('--images <names>', 'The same, separated by commas', list)
+    .option('--shelved', 'Use the snapshots of all shelved instances')
+    .option('--hosts <names|number>', 'Hosts, separated by commas, or a number of hosts', list)
+    .option('--zone <name>', 'Use the hosts of this zone. Repeat it for more', list)
+    .option('--all-zones', 'Use all hosts');
+}
+
+/** `args`: the arguments of the command. */
+export async function chosenImages(send: SendCall, flags: BatchFlags, args: readonly string[]): Promise<string[]> {
+  return [...args, ...(flags.images ?? []), ...(flags.shelved ? await send(listShelved) : [])];
+}
+
+/**
+ * Returns the named hosts as they were typed, and the peer ids of the others. A number selects from the zones in turn,
+ * the same hosts each time. Pure.
+ * @throws CliError CLI_BAD_ARGUMENT for a zone without hosts, or too few hosts
+ */
+export function chosenHosts(
+  { hosts = [], zone: zones = [], allZones }: BatchFlags,
+  members: readonly Host[],
+): string[] {
+  const count = /^\d{1,5}$/.test(hosts.join()) ? Number(hosts[0]) : undefined;
+  const nodes = members.filter(({ role }) => role === 'node').toSorted((a, b) => (a.peer < b.peer ? -1 : 1));
+  const refuse = (why: string): never => {
+    throw new CliError('CLI_BAD_ARGUMENT', why);
+  };
+  const unknown = zones.filter((name) => !nodes.some(({ zone }) => zone === name));
+  if (unknown.length > 0) refuse(`no host is in zone ${unknown.join(', ')}`);
+  if (allZones && nodes.length === 0) refuse('no host is connected');
+  const isAll = allZones || (count !== undefined && zones.length === 0);
+  const ofZones = nodes.filter(({ zone }) => isAll || zones.includes(zone));
+  if (count === undefined) return [...hosts, ...ofZones.map(({ peer }) => peer)];
+  if (count < 1 || count > ofZones.length) refuse(`--hosts is ${count}, but ${ofZones.length} hosts can be chosen`);
+  return [...Map.groupBy(ofZones, ({ zone }) => zone).values()]
+    .flatMap((ofZone) => ofZone.map(({ peer }, turn) => ({ peer, turn })))
+    .sort((a, b) => a.turn - b.turn)
+    .slice(0, count)
+    .map(({ peer }) => peer);
+}
+
+function list(value: string, earlier: readonly string[] = []): readonly string[] {
+  return [...earlier, ...value.split(',').flatMap((one) => one.trim() || [])];
+}

@@ -1,0 +1,204 @@
+/**
+ * Lends packs of the store to a rehearsal, and removes afterwards what it has added.
+ *
+ * A journal names the chunks that each pack had. It is durable before the first write, so the next start finishes the
+ * removal after a crash. Each real download and upload leases its packs. In a pack that was leased meanwhile, the chunks
+ * of the images in the catalog stay too. A rehearsal adds no image to the catalog.
+ */
+import { rm } from 'node:fs/promises';
+import { addAll, chunkNeeds, createChunkSet, isEmpty, minus } from '@quarry/content';
+import type { ChunkSet, ImageCatalog, PackDescriptor, PackId, PackLease, PackStore } from '@quarry/content';
+import { createSemaphore } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
+import { fits, listOf } from '../common/json.ts';
+import { readSaved, replaceFile } from '../common/state-file.ts';
+
+export interface BorrowedPacks {
+  /** The store for the swarm and for rehearsals. Its leases delay the removal, but keep nothing. */
+  readonly swarmStore: Required<PackStore>;
+  /**
+   * Notes what these packs contain. Chunks that arrive later are removed after the lease is released.
+   * `onShortage` is called before the store evicts anything. It must release the lease.
+   */
+  borrow(packs: readonly PackId[], onShortage: () => Promise<void>): Promise<PackLease>;
+  /** Removes what can be removed now, and tries the rest again later. Resolves to false if the caller should wait. */
+  restore(): Promise<boolean>;
+}
+
+interface BorrowDeps {
+  readonly store: Required<PackStore>;
+  readonly catalog: ImageCatalog;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+interface Entry {
+  readonly pack: PackId;
+  /** The bits of the chunks that were present, in base64. Empty: the pack was unknown. */
+  readonly had: string;
+  /** Whether something other than a rehearsal has leased the pack since then. */
+  isUsed: boolean;
+}
+
+const RETRY_MS = 1000;
+
+/** Everything except the swarm and rehearsals must use the returned `store`. */
+export async function openBorrowedPacks(
+  deps: BorrowDeps,
+  path: string,
+  lifecycle: Lifecycle,
+): Promise<{ readonly store: Required<PackStore>; readonly borrowed: BorrowedPacks }> {
+  const { store, clock, logger } = deps;
+  const saved = await readSaved(path, parseJournal, (details) =>
+    logger.warn('the journal of a rehearsal was damaged, so its chunks stay like others', details),
+  ).catch(() => undefined);
+  const entries = new Map(saved?.map((entry) => [entry.pack, entry]));
+  const [real, other] = [countLeases(store), countLeases(store)];
+  const shortages = new Set<() => Promise<void>>();
+  const [changing, saving] = [createSemaphore(1), createSemaphore(1)];
+  const save = (): Promise<void> =>
+    saving.run(() =>
+      entries.size > 0 ? replaceFile(path, JSON.stringify([...entries.values()])) : rm(path, { force: true }),
+    );
+  const warn = (error: unknown): void => logger.warn('cannot remove the data of a rehearsal yet', { error });
+  let cancelRetry = (): void => {};
+  const restore = (): Promise<boolean> =>
+    changing.run(async () => {
+      if (entries.size === 0) return true;
+      const isIdle = (pack: PackId): boolean => !real.has(pack) && !other.has(pack);
+      await removeAdded(deps, entries, isIdle)
+        .then((count) => (count > 0 ? save() : undefined))
+        .catch(warn);
+      cancelRetry();
+      if (entries.size > 0 && !lifecycle.signal.aborted) cancelRetry = clock.after(RETRY_MS, () => void restore());
+      return entries.keys().every(real.has);
+    });
+  await restore();
+  lifecycle.onClose('the data of a rehearsal', async () => {
+    await restore();
+    cancelRetry();
+  });
+
+  const lease: PackStore['lease'] = (ids) => {
+    const packs = [...ids];
+    const unused = packs.flatMap((pack) => entries.get(pack) ?? []).filter(({ isUsed }) => !isUsed);
+    for (const entry of unused) entry.isUsed = true;
+    if (unused.length > 0) save().catch(warn);
+    return real.lease(packs);
+  };
+  const evict: PackStore['evict'] = async (maxBytes, options) => {
+    if (!options?.only && store.usage().storedBytes > maxBytes) {
+      await Promise.all([...shortages].map((giveUp) => giveUp()));
+      await restore();
+    }
+    return await store.evict(maxBytes, options);
+  };
+  const borrow: BorrowedPacks['borrow'] = (packs, onShortage) =>
+    changing.run(async () => {
+      const held = other.lease(packs);
+      const giveUp = (): Promise<void> => onShortage();
+      const release = (): void => {
+        held.release();
+        shortages.delete(giveUp);
+      };
+      try {
+        shortages.add(giveUp);
+        for (const pack of packs.filter((id) => !entries.has(id))) {
+          const had = Buffer.from(store.present(pack)?.bits ?? []).toString('base64');
+          entries.set(pack, { pack, had, isUsed: real.has(pack) });
+        }
+        await save();
+        return { release };
+      } catch (error) {
+        release();
+        throw error;
+      }
+    });
+  return {
+    store: { ...store, lease, evict },
+    borrowed: { swarmStore: { ...store, lease: other.lease }, borrow, restore },
+  };
+}
+
+/** Restores the idle packs, and deletes their entries. Resolves to the number of deleted entries. */
+async function removeAdded(
+  deps: BorrowDeps,
+  entries: Map<PackId, Entry>,
+  isIdle: (pack: PackId) => boolean,
+): Promise<number> {
+  const { store } = deps;
+  const idle = [...entries.values()].filter(({ pack }) => isIdle(pack)).map((entry) => ({ ...entry }));
+  if (idle.length === 0) return 0;
+  const kept = await chunksOfImages(deps, new Set(idle.flatMap(({ pack, isUsed }) => (isUsed ? [pack] : []))));
+  const pinned = new Set([...(await store.pins()).values()].flat());
+  const isUnchanged = ({ pack, isUsed }: Entry): boolean => isIdle(pack) && entries.get(pack)?.isUsed === isUsed;
+  const isNew = ({ pack, had }: Entry): boolean => had === '' && !kept.has(pack) && !pinned.has(pack);
+  // The store evicts no pack that is leased or being sent. If it is not open, this rejects, and the entries stay.
+  await store.evict(0, { only: new Set(idle.filter((one) => isNew(one) && isUnchanged(one)).map(({ pack }) => pack)) });
+  const before = entries.size;
+  for (const entry of idle) {
+    const { pack, had } = entry;
+    const present = store.present(pack);
+    if (!isUnchanged(entry)) continue;
+    if (present) {
+      const keep = kept.get(pack) ?? createChunkSet(present.chunkCount);
+      if (had !== '') addAll(keep, { ...keep, bits: Buffer.from(had, 'base64') });
+      const added = minus(present, keep);
+      if (!isEmpty(added)) await store.dropChunks(pack, added);
+    }
+    if (!present || !isNew(entry)) entries.delete(pack);
+  }
+  return before - entries.size;
+}
+
+/** The chunks of these packs that the images in the catalog consist of. */
+async function chunksOfImages(
+  { store, catalog }: BorrowDeps,
+  packs: ReadonlySet<PackId>,
+): Promise<ReadonlyMap<PackId, ChunkSet>> {
+  const found = new Map<PackId, ChunkSet>();
+  for await (const record of packs.size > 0 ? catalog.listRecords() : []) {
+    const manifest = await catalog.findManifest(record.manifest);
+    if (!manifest?.packs.some((pack) => packs.has(pack))) continue;
+    const known = new Map<PackId, PackDescriptor | undefined>();
+    for (const pack of manifest.packs) known.set(pack, await store.findPack(pack));
+    // A download of a range has only some descriptors. All chunks of its packs stay then.
+    const needs = known.values().every(Boolean) && chunkNeeds(manifest, (pack) => known.get(pack) as PackDescriptor);
+    for (const pack of manifest.packs.filter((id) => packs.has(id))) {
+      const chunks = needs ? needs.get(pack) : store.present(pack);
+      const earlier = found.get(pack);
+      if (chunks && earlier) addAll(chunks, earlier);
+      if (chunks) found.set(pack, chunks);
+    }
+  }
+  return found;
+}
+
+/** Leases packs of the store, and knows which packs have such a lease. */
+function countLeases(store: PackStore): Pick<PackStore, 'lease'> & { readonly has: (pack: PackId) => boolean } {
+  const counts = new Map<PackId, number>();
+  const add = (packs: readonly PackId[], by: number): void => {
+    for (const pack of packs) if (counts.set(pack, (counts.get(pack) ?? 0) + by).get(pack) === 0) counts.delete(pack);
+  };
+  return {
+    has: (pack) => counts.has(pack),
+    lease(ids) {
+      const packs = [...ids];
+      const lease = store.lease(packs);
+      add(packs, 1);
+      return {
+        release() {
+          add(packs.splice(0), -1);
+          lease.release();
+        },
+      };
+    },
+  };
+}
+
+function parseJournal(text: string): readonly Entry[] {
+  const journal = { entries: JSON.parse(text) as unknown };
+  if (fits<{ entries: Entry[] }>(journal, { entries: listOf({ pack: 'string', had: 'string', isUsed: 'boolean' }) }))
+    return journal.entries;
+  throw new TypeError('the file has invalid entries');
+}
