@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { stormCli } from '../../packages/storm/src/main.ts';
+import type { ContestantResult, StormResult } from '../../packages/storm/src/run/storm-result.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { isInstalled } from '../setup/describe-with.ts';
 
@@ -81,5 +82,23 @@ describeWithNetwork('a storm of shelved instances', () => {
     } finally {
       await rm(directory, { recursive: true });
     }
+  });
+});
+
+describeWithNetwork('the storm without a scenario', () => {
+  const canRun = isInstalled('qemu-utils') && isInstalled('e2fsprogs');
+  test.runIf(canRun)('makes right disks from changed file systems, with less from the store than Glance', async () => {
+    const { code, out, err } = await runStorm(['--hosts', '4', '--scale', '1/256', '--link', '1Gbit/s', '--json']);
+    expect(code, out + err).toBe(0);
+    const { played, uniqueBytes, contestants } = JSON.parse(out) as StormResult;
+    const [quarry, direct] = contestants as readonly ContestantResult[];
+    expect(played.join('\n')).toMatch(/12 different images.*12 snapshots.*ext4.*hosts have no image data/s);
+    for (const contestant of [quarry, direct]) {
+      expect(contestant).toMatchObject({ right: 12, wrongBytes: 0 });
+      expect(contestant?.ratio).toBeGreaterThanOrEqual(1);
+      // The hosts began empty, so each unique byte had to leave the store. Originals have a few chunks in common.
+      expect(contestant?.originPlainBytes).toBeGreaterThan(0.9 * uniqueBytes);
+    }
+    expect(quarry?.originBytes).toBeLessThan(direct?.originBytes ?? 0);
   });
 });

@@ -66,7 +66,7 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
         const originSavedBytes = Math.max(0, (await savedBytesOf(cluster, late)) - savedBefore);
         const cost = await describeCost();
         const account = await accountOf(stage, cluster, startMs, late, via);
-        return { ...account, originSavedBytes, explanation: [...cost, ...(account.explanation ?? [])] };
+        return { ...account, originSavedBytes, explanation: [...(account.explanation ?? []), ...cost] };
       }),
   };
 }

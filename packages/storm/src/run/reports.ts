@@ -32,6 +32,7 @@ function remarkLines(result: StormResult): readonly string[] {
   const ran = contestants.filter((contestant) => 'finished' in contestant);
   const skipped = contestants.filter((contestant) => 'whyNot' in contestant);
   return [
+    '(simulated): Quarry in the simulator, which has no compression, no processors and no work of Nova',
     ...ran.flatMap((contestant) =>
       [...summary(contestant, result), ...remarks(contestant)].map((text) => `${contestant.name}: ${text}`),
     ),
@@ -67,7 +68,7 @@ function row(contestant: ContestantResult): string[] {
     contestant.originAmplification > 0 ? contestant.originAmplification.toFixed(2) : '–',
     String(contestant.wrongBytes),
     contestant.cpuSecondsPerGb.toFixed(1),
-    `${contestant.peakRssMiB.toFixed(0)} MiB`,
+    contestant.peakRssMiB > 0 ? `${contestant.peakRssMiB.toFixed(0)} MiB` : '–',
     `${contestant.cpuIdlePercent.toFixed(0)} %`,
   ];
 }

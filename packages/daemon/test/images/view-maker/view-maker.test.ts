@@ -193,3 +193,11 @@ test.runIf(process.platform === 'linux')(
     await Promise.all([rm(program), rm(notes)]);
   },
 );
+
+test('a snapshot can wait until the views of public images exist, or have failed', async () => {
+  await seeder.seed('a', noise(1), { format: 'raw' });
+  await seeder.seed('b', qcow2(), { format: 'raw' });
+  await seeder.maker().awaitPublicViews({});
+  expect(await seeder.viewOf('a')).toBeDefined();
+  expect(await seeder.viewOf('b')).toBeUndefined();
+});

@@ -1,0 +1,59 @@
+import { boundOf, expandScenario, loadScenario, scenarioNames } from '@quarry/scenario';
+import { expect, test } from 'vitest';
+import { boundFor, describePlayed, downloadsOf, withFiles } from '../../src/played-storm.ts';
+import { baseOf, chunksOf } from '../../src/source-images.ts';
+import type { SourceImage } from '../../src/source-images.ts';
+
+const CHUNK = 65_536;
+/** Clusters of a qcow2 file that have no data of the guest. */
+const TABLES = 5;
+
+/** A scenario until the disks are ready. `change` gives the files other properties. */
+function play(name: string, change = (file: SourceImage): SourceImage => file): Parameters<typeof boundFor>[0] {
+  const storm = expandScenario(loadScenario(name), { seed: 1, nodes: 6, scale: 1 / 64 });
+  const files = storm.images.map(({ name, runs }, image) => {
+    const original = baseOf(storm, image);
+    const raw = { name, path: name, sha512: '', sizeBytes: CHUNK * chunksOf(runs) };
+    return change(original === undefined ? raw : { ...raw, original, sizeBytes: raw.sizeBytes + TABLES * CHUNK });
+  });
+  return { storm: withFiles(storm, files), images: { files, countWrongBytes: async () => 0 }, until: 'disk' };
+}
+
+test('hosts that have nothing download the original too, and it is unique once', () => {
+  const played = play('distinct-snapshots');
+  expect(downloadsOf(played)).toHaveLength(12);
+  expect(describePlayed(played).join()).toContain('the hosts have no image data');
+  expect(boundFor(played, 'quarry').uniqueBytes).toBe(CHUNK * (231 + 6 * (26 + TABLES)));
+});
+
+test('hosts that have the original download only snapshots', () => {
+  const played = play('warm-base');
+  expect(downloadsOf(played)).toEqual(played.storm.unshelves);
+  expect(describePlayed(played).join()).toContain('6 hosts have');
+  expect(boundFor(played, 'quarry').uniqueBytes).toBe(CHUNK * 6 * (26 + TABLES));
+});
+
+test('nothing is unique if other hosts have the snapshots', () => {
+  expect(boundFor(play('shelved-here-warm'), 'quarry').uniqueBytes).toBe(0);
+});
+
+test('compression shortens the bound, but not the unique bytes', () => {
+  const plain = boundFor(play('same-image'), 'quarry');
+  const compress = (file: SourceImage): SourceImage => ({
+    ...file,
+    count: { own: file.sizeBytes / CHUNK, compressedBytes: file.sizeBytes / 4, shared: [] },
+  });
+  const compressed = boundFor(play('same-image', compress), 'quarry');
+  expect(compressed.uniqueBytes).toBe(plain.uniqueBytes);
+  expect(compressed.boundMs).toBeCloseTo(plain.boundMs / 4);
+});
+
+test('the origin budget is no bound for Glance alone', () => {
+  const played = play('budget');
+  expect(boundFor(played, 'direct').boundMs).toBeLessThan(boundFor(played, 'quarry').boundMs);
+});
+
+test.each(scenarioNames().map(({ name }) => name))('%s needs no less for disks than for images', (name) => {
+  const played = play(name);
+  expect(boundFor(played, 'quarry').uniqueBytes).toBeGreaterThanOrEqual(boundOf(played.storm).uniqueBytes);
+});
