@@ -61,7 +61,12 @@ export function judgeNow(store: StoreTraffic, hosts: readonly HostProgress[], is
   }
   if (running.length === 0)
     return { kind: 'idle', claim: 'The store is not a bottleneck now', reason: 'no host is downloading' };
-  return judge(store, ratesNow(store, hosts).sent, running, false);
+  const { sent, delivered } = ratesNow(store, hosts);
+  const verdict = judge(store, sent, running, false);
+  // A store that is paused or broken also has a free link.
+  if (verdict.kind === 'free' && sent + delivered === 0)
+    return { kind: 'unsure', claim: 'No data moves', reason: 'the store sends nothing, and hosts receive nothing' };
+  return verdict;
 }
 
 /** The verdict for a storm that has ended. The samples of `store` cover exactly this storm. */

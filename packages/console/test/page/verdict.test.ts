@@ -36,6 +36,7 @@ describe('the verdict', () => {
     [0, 100, null, 'limit on reads from Glance', 'The store may be the bottleneck', '1 of 1 host'],
     [40, null, null, 'reading from Glance', 'The store may be the bottleneck', '1 of 1 host'],
     [40, null, null, 'slow other hosts', 'The store is probably not the bottleneck', 'do not wait'],
+    [0, 100, null, '', 'No data moves', 'sends nothing'],
     [40, null, null, '', 'No verdict', 'no limit'],
   ] as const)('at %s B/s with limit %s and link %s, and the cause "%s": %s', ([rate, limit, link, cause, ...says]) => {
     const verdict = judgeNow(store(steady(rate), limit, link), [host({ cause })]);

@@ -90,7 +90,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     const words = wordsIn({ directory: own, address: place.address });
     const daemon = await startDaemon(name, [process.execPath, ...daemonFlags, script, ...words], {
       signal,
-      prefix: place.prefix,
+      prefix: [...place.prefix, ...withHostName(host === undefined ? name : place.name)],
       env: { PATH: process.env.PATH, ...daemonEnvironment, ...(lie === undefined ? {} : { QUARRY_LIE: lie }) },
       logFile: join(own, 'daemon.log'),
       onStart(started) {
@@ -144,6 +144,11 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
   isComplete = true;
   await awaitCluster(stage, [...seeders, ...nodes.filter((node) => node !== undefined)]);
   return { nodes, seeders, bundle, startNode, processes: () => [...running.values()] };
+}
+
+/** Written before a command to give it a host name of its own. The console then shows the names of the storm. */
+function withHostName(name: string): readonly string[] {
+  return ['unshare', '--uts', 'sh', '-c', 'hostname "$0"; exec "$@"', name];
 }
 
 async function hasSeeded(seeder: ClusterDaemon, options: Abortable): Promise<void> {

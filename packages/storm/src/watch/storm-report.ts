@@ -2,7 +2,6 @@
 import type { HostProgress } from '@quarry/console';
 import type { Problem, StormOutcome, StormReport } from '@quarry/console/build-page';
 import { counted } from '@quarry/runtime';
-import type { Storm } from '@quarry/scenario';
 import { IDLE_LIMIT_PERCENT, textReport } from '../run/reports.ts';
 import type { ContestantResult, StormResult } from '../run/storm-result.ts';
 import type { Course } from './record-course.ts';
@@ -14,7 +13,7 @@ const NO_BYTES = { local: 0, peer: 0, seeder: 0, origin: 0 };
 
 export function stormReport(
   result: StormResult,
-  budgetBytesPerSecond: Storm['origin']['budgetBytesPerSecond'],
+  budgetBytesPerSecond: number,
   recordings: ReadonlyMap<string, Recording>,
 ): StormReport {
   const ran = result.contestants.filter((each) => 'finished' in each);
@@ -26,7 +25,6 @@ export function stormReport(
   const samplesOf = (each: ContestantResult | undefined): readonly number[] =>
     resample(recordings.get(each?.name ?? '')?.points ?? [], everyMs);
   const frames = (recording?.frames ?? []).filter(({ hosts }) => hosts.some(({ downloads }) => downloads.running > 0));
-  const named = (text: string): string => text.replaceAll(/[\d.]+\d/g, (word) => recording?.names.get(word) ?? word);
   const delivered = frames.map(({ atMs, hosts }) => ({ atMs, bytes: sum(hosts.map(arrivedBytes)) }));
   const finite = (rate: number): number | null => (rate < Infinity ? rate : null);
   return {
@@ -43,10 +41,7 @@ export function stormReport(
     },
     saved: quarry?.sources ? { bytesBySource: quarry.sources, sentBytes: quarry.originBytes } : null,
     frames: [
-      ...frames.map(({ atMs, hosts }) => ({
-        atMs,
-        hosts: hosts.map((host) => ({ ...host, host: named(host.host), cause: named(host.cause) })),
-      })),
+      ...frames,
       { atMs: durationOf(quarry), hosts: hostsAtEnd(quarry, recording, durationOf(quarry)) },
     ],
     problems: result.contestants.flatMap((each): readonly Problem[] =>

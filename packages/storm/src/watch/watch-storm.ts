@@ -9,10 +9,7 @@ import type { Course } from './record-course.ts';
 const showOverview = { method: 'GET', path: viewPaths.overview, role: 'view', isWork: false } as const;
 
 /** What the report needs beside the result of a contestant. */
-export interface Recording extends Course, Pick<AttemptAccount, 'sourcesByHost'> {
-  /** Names of the hosts by their addresses. */
-  readonly names: ReadonlyMap<string, string>;
-}
+export type Recording = Course & Pick<AttemptAccount, 'sourcesByHost'>;
 
 /**
  * The same contestant, but it prints the address of its seeder's console. With `recordings` it also records the storm
@@ -44,8 +41,7 @@ export function watched(contestant: Contestant, recordings: Map<string, Recordin
         },
         async account(waiting) {
           over.abort();
-          const names = new Map([network.origin, ...network.hosts].map(({ address, name }) => [address, name]));
-          const course = { points: [], frames: [], ...(await recording), names };
+          const course = { points: [], frames: [], ...(await recording) };
           recordings.set(contestant.name, course); // also if the account fails
           const account = await attempt.account(waiting);
           recordings.set(contestant.name, { ...course, sourcesByHost: account.sourcesByHost });

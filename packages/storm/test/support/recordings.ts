@@ -16,11 +16,10 @@ export function unshelved(...durations: readonly (number | undefined)[]): readon
 export function recorded(seconds: number, bytesPerSecond: number): Recording {
   const bytesBySource = { local: 0, peer: 90, seeder: 10, origin: 0 };
   const downloads = { running: 1, done: 0, failed: 0 };
-  const host = { host: '10.0.0.1', zone: '', downloads, totalBytes: 400, bytesBySource, elapsedMs: 5000, etaMs: null };
+  const host = { host: 'h0', zone: '', downloads, totalBytes: 400, bytesBySource, elapsedMs: 5000, etaMs: null };
   return {
     points: Array.from({ length: seconds / 1.5 + 1 }, (_, i) => ({ atMs: 1500 * i, bytes: 1.5 * i * bytesPerSecond })),
-    frames: [{ atMs: 5000, hosts: [{ ...host, cause: 'slow host 10.0.0.12' }] }],
-    names: new Map(Object.entries({ '10.0.0.1': 'h0', '10.0.0.12': 'h1' })),
+    frames: [{ atMs: 5000, hosts: [{ ...host, cause: 'slow host h1' }] }],
     sourcesByHost: new Map([['h0', bytesBySource]]),
   };
 }

@@ -3,7 +3,7 @@ import { stormReport } from '../../src/watch/storm-report.ts';
 import { recorded, unshelved } from '../support/recordings.ts';
 import { made, resultOf } from '../support/storm-results.ts';
 
-test('has the measured traffic of Quarry and of Glance alone, and the course with the names of the hosts', () => {
+test('has the measured traffic of Quarry and of Glance alone, and the course of the hosts', () => {
   const result = resultOf(made({ unshelves: unshelved(14, 10) }), made({ name: 'direct', makespanSeconds: 30 }));
   const recordings = new Map([
     ['quarry', recorded(15, 100)],
