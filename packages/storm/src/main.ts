@@ -62,7 +62,12 @@ const LINK = '20Mbit/s';
 const SCALE = '1/32';
 const SOAK_HOSTS = 8;
 /** The defaults if no scenario is named. */
-const MISSION: Partial<StormOptions> = { scenario: 'mission', until: 'disk', against: against('direct') };
+const MISSION: Partial<StormOptions> = {
+  scenario: 'mission',
+  until: 'disk',
+  against: against('direct'),
+  report: 'storm-report.html',
+};
 
 const text = `
 Without --scenario, the storm is "--scenario mission --until disk --against direct": 100 hosts unshelve 300 different snapshots,

@@ -40,10 +40,7 @@ export function stormReport(
       linkBytesPerSecond: finite(result.originBytesPerSecond),
     },
     saved: quarry?.sources ? { bytesBySource: quarry.sources, sentBytes: quarry.originBytes } : null,
-    frames: [
-      ...frames,
-      { atMs: durationOf(quarry), hosts: hostsAtEnd(quarry, recording, durationOf(quarry)) },
-    ],
+    frames: [...frames, { atMs: durationOf(quarry), hosts: hostsAtEnd(quarry, recording, durationOf(quarry)) }],
     problems: result.contestants.flatMap((each): readonly Problem[] =>
       'whyNot' in each ? [{ level: 'warning', text: `${each.name} did not run: ${each.whyNot}.` }] : problemsOf(each),
     ),
