@@ -109,6 +109,17 @@ export async function openGateway(
       },
       observer: {
         answered: (...answer) => observe((observer) => observer.answered(...answer)),
+        began(progress) {
+          let running: Disposable | undefined;
+          let isOver = false;
+          observe((observer) => void (running = isOver ? undefined : observer.began?.(progress)));
+          return {
+            [Symbol.dispose]() {
+              isOver = true;
+              running?.[Symbol.dispose]();
+            },
+          };
+        },
         served: (entry, traceparent) => observe((observer) => observer.served(entry, traceparent)),
         failedEarly: (entry, traceparent) => observe((observer) => observer.failedEarly?.(entry, traceparent)),
         uploaded: (entry) => observe((observer) => observer.uploaded(entry)),

@@ -73,11 +73,20 @@ test('a gateway answers before its node is up, and serves the downloads that hav
     }),
   };
   const lifecycle = createLifecycle();
-  gateway.begin({ images: images as ImageService, metrics: createMetrics(), fetchLog: undefined }, lifecycle);
+  const events: string[] = [];
+  const fetchLog = {
+    fetchBegan() {
+      events.push('began');
+      return { [Symbol.dispose]: () => void events.push('over') };
+    },
+    fetchEnded: () => void events.push('recorded'),
+  };
+  gateway.begin({ images: images as ImageService, metrics: createMetrics(), fetchLog }, lifecycle);
   expect(Buffer.from(await download).equals(BYTES)).toBe(true);
   await gateway.giveUp(); // has no effect any more
   expect((await fetch(url)).status).toBe(200);
   await lifecycle.close();
+  expect(events).toEqual(['began', 'over', 'recorded']);
   await expect(fetch(url)).rejects.toThrow();
 });
 

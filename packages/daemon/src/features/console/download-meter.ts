@@ -97,7 +97,7 @@ export function createDownloadMeter(deps: MeterDeps): DownloadMeter {
         const endedMs = count > 0 ? now.atMs : (ended.at(-1)?.endedMs ?? now.atMs);
         burst = continued(burst, { beganMs, endedMs, running: count, arrived, ended });
         if (count > 0 && burst.failed === 0 && now.atMs - explainedAtMs >= CAUSE_EVERY_MS) {
-          const cause = deps.causeSince(burst.beganMs, burst.bytesBySource);
+          const cause = deps.causeSince(beganMs, burst.bytesBySource);
           if (cause !== '') [burst, explainedAtMs] = [{ ...burst, cause }, now.atMs];
         }
       }
