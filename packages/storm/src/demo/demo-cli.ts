@@ -91,16 +91,18 @@ interface Stage extends DemoDisplay, DemoOptions {
   readonly root: string;
   readonly images: readonly MadeImage[];
   readonly link: ShapedLink;
-  readonly start: (name: string, words: readonly string[]) => Promise<RunningDaemon>;
+  readonly keyFile: string;
 }
+
+type StartDaemon = (name: string, words: readonly string[]) => Promise<RunningDaemon>;
 
 /** Downloads one image into a file and reports what it received so far. */
 type Download = (image: MadeImage, host: number, onReceived: (received: HostView) => void) => Promise<void>;
 
 /**
  * Several hosts start virtual machines from different snapshots at the same time: first each host reads them from the
- * store, then Quarry brings them. Store and nodes are on this machine, with a link of limited speed between them.
- * Removes all its files.
+ * store, then Quarry brings them, once without and once with compression. Store and nodes are on this machine, with a
+ * link of limited speed between them. Removes all its files.
  * @throws StormError
  */
 async function runDemo(display: DemoDisplay, options: DemoOptions): Promise<DemoReport> {
@@ -122,33 +124,57 @@ async function runDemo(display: DemoDisplay, options: DemoOptions): Promise<Demo
     const link = await createShapedLink({ clock }, { rateBytesPerSecond: linkBytesPerSecond, targets: ports });
     lifecycle.onClose('the link', () => link.close());
     const keyFile = join(root, 'cluster.key');
-    const start: Stage['start'] = (name, words) => {
-      const common = [`--data=${join(root, name)}`, `--cluster-key-file=${keyFile}`, '--log-level=warn', '--json'];
-      const command = nodeCommand(script, ...words, ...common, '--store-size=100GiB', '--min-free=0');
-      return startDaemon(name, command, { signal, onStart: (daemon) => lifecycle.onClose(name, () => daemon.kill()) });
-    };
     await runToEnd(nodeCommand(script, 'key', keyFile), { signal });
-    const stage: Stage = { ...display, clock, ...options, root, images: made.slice(1), link, start };
+    const stage: Stage = { ...display, clock, ...options, root, images: made.slice(1), link, keyFile };
 
     const withoutQuarry = await runStorm(stage, 'Without Quarry', directDownload(stage));
     await rm(join(root, 'images'), { recursive: true });
-    const sentBytes = link.stats().downstreamBytes;
-    note('Starting Quarry next to the store and on each host …');
-    const hosts = await startCluster(stage, ports.slice(1));
-    const startBytes = link.stats().downstreamBytes - sentBytes;
-    const withQuarry = await runStorm(stage, 'With Quarry', quarryDownload(stage, hosts));
-    note('Comparing the images with their originals …');
-    let wrongBytes = 0;
-    for (const image of stage.images) wrongBytes += await countWrongBytes(image.path, copyOf(stage, image), { signal });
+    const sharing = await runWithQuarry(stage, 'off', ports.slice(1));
+    const both = await runWithQuarry(stage, 'zstd', ports.slice(1));
     return {
       hosts: HOSTS,
       images: stage.images.length,
       imageBytes: stage.images.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0),
       linkBytesPerSecond,
       withoutQuarry,
-      withQuarry: { ...withQuarry, storeBytes: withQuarry.storeBytes + startBytes },
-      wrongBytes,
+      sharingOnly: sharing.result,
+      withQuarry: both.result,
+      wrongBytes: sharing.wrongBytes + both.wrongBytes,
     };
+  } finally {
+    await lifecycle.close();
+  }
+}
+
+/** Plays the storm on new daemons with empty stores, compares the images with their originals, and removes both. */
+async function runWithQuarry(
+  stage: Stage,
+  encoding: 'off' | 'zstd',
+  seederPorts: readonly number[],
+): Promise<{ readonly result: DemoResult; readonly wrongBytes: number }> {
+  const { root, link, script, keyFile, note, signal } = stage;
+  const lifecycle = createLifecycle();
+  const remove = (name: string) => () => rm(join(root, name), { recursive: true, force: true, maxRetries: 3 });
+  lifecycle.onClose('the images', remove('images'));
+  const start: StartDaemon = (name, words) => {
+    const own = [`--data=${join(root, name)}`, `--cluster-key-file=${keyFile}`, `--encoding=${encoding}`];
+    const common = ['--log-level=warn', '--json', '--store-size=100GiB', '--min-free=0'];
+    lifecycle.onClose(`the store of ${name}`, remove(name));
+    return startDaemon(name, nodeCommand(script, ...words, ...own, ...common), {
+      signal,
+      onStart: (daemon) => lifecycle.onClose(name, () => daemon.kill()),
+    });
+  };
+  try {
+    const sentBytes = link.stats().downstreamBytes;
+    note('Starting Quarry with empty caches, next to the store and on each host …');
+    const hosts = await startCluster(stage, start, seederPorts);
+    const title = encoding === 'off' ? 'With sharing' : 'With sharing and compression';
+    const result = await runStorm(stage, title, quarryDownload(stage, hosts));
+    const storeBytes = link.stats().downstreamBytes - sentBytes;
+    let wrongBytes = 0;
+    for (const image of stage.images) wrongBytes += await countWrongBytes(image.path, copyOf(stage, image), { signal });
+    return { result: { ...result, storeBytes }, wrongBytes };
   } finally {
     await lifecycle.close();
   }
@@ -233,8 +259,12 @@ function viewOf({ local, peer, seeder, origin }: HostSources): HostView {
 }
 
 /** Starts a seeder behind the link and a node for each host. Resolves when each node knows all others. */
-async function startCluster(stage: Stage, seederPorts: readonly number[]): Promise<readonly RunningDaemon[]> {
-  const { link, root, start } = stage;
+async function startCluster(
+  stage: Stage,
+  start: StartDaemon,
+  seederPorts: readonly number[],
+): Promise<readonly RunningDaemon[]> {
+  const { link, root } = stage;
   const address = (port: number | undefined): string => `/ip4/127.0.0.1/tcp/${port}`;
   const seeder = await start('seeder', [
     'seed',

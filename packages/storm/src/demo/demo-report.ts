@@ -32,6 +32,9 @@ export interface DemoReport {
   readonly imageBytes: number;
   readonly linkBytesPerSecond: number;
   readonly withoutQuarry: DemoResult;
+  /** Quarry without compression. */
+  readonly sharingOnly: DemoResult;
+  /** Quarry with compression. */
   readonly withQuarry: DemoResult;
   /** Bytes that differ from the original, in all images that Quarry brought. */
   readonly wrongBytes: number;
@@ -88,23 +91,23 @@ function tableLines({ title, seconds, hosts, hostBytes }: StormView): string[] {
 }
 
 export function demoText(report: DemoReport): string {
-  const { hosts, images, imageBytes, linkBytesPerSecond, withoutQuarry, withQuarry } = report;
-  const row = (label: string, without: string, by: string, remark = ''): string =>
-    `  ${label.padEnd(21)}${without.padStart(16)}${by.padStart(14)}  ${remark}`.trimEnd();
-  const seconds = (value: number): string => `${value.toFixed(1)} s`;
+  const { hosts, images, imageBytes, linkBytesPerSecond, withoutQuarry, sharingOnly, withQuarry } = report;
+  const row = (label: string, time: string, read: string, saved: string): string =>
+    `  ${label.padEnd(28)}${time.padStart(8)}${read.padStart(21)}${saved.padStart(18)}`.trimEnd();
+  const step = (label: string, { seconds, storeBytes }: DemoResult, before?: DemoResult): string => {
+    const saved = before ? formatBytes(Math.max(0, before.storeBytes - storeBytes)) : '';
+    return row(label, `${seconds.toFixed(1)} s`, formatBytes(storeBytes), saved);
+  };
   const link = `${Math.round((linkBytesPerSecond * 8) / 1e6)} Mbit/s`;
   return [
     '',
     `${hosts} hosts read ${images} images, ${formatBytes(imageBytes)} in all. The link of the store carries ${link}.`,
     '',
-    row('', 'without Quarry', 'with Quarry'),
-    row('time', seconds(withoutQuarry.seconds), seconds(withQuarry.seconds)),
-    row(
-      'read from the store',
-      formatBytes(withoutQuarry.storeBytes),
-      formatBytes(withQuarry.storeBytes),
-      '(compressed)',
-    ),
-    row('wrong bytes', '', String(report.wrongBytes), '(all images compared)'),
+    row('', 'time', 'read from the store', 'this step saves'),
+    step('without Quarry', withoutQuarry),
+    step('with sharing', sharingOnly, withoutQuarry),
+    step('with sharing and compression', withQuarry, sharingOnly),
+    '',
+    `${report.wrongBytes} wrong bytes: all images were compared with their originals.`,
   ].join('\n');
 }
