@@ -94,16 +94,17 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
       };
       const sum = (index: number): number => stream.attempts.reduce((all, each) => all + countOf(each, index), 0);
       if (!request.into) arrivals.streams.set(key, stream);
+      const resultOf = (outcome: SegmentResult['outcome']): SegmentResult => ({
+        outcome,
+        plainBytes: sum(PLAIN_BYTES),
+        wireBytes: sum(WIRE_PLAIN) + sum(WIRE_ZSTD),
+        firstByteMs: stream.firstByteMs,
+        limitMs: sum(LIMIT_MS),
+        verifyMs: sum(VERIFY_MS),
+        writeMs: sum(WRITE_MS) + stream.commitMs,
+      });
       const done = runStream(deps, state, stream)
-        .then((outcome) => ({
-          outcome: outcome === 'aborted' && signal.reason === DISCONNECTED ? 'failed' : outcome,
-          plainBytes: sum(PLAIN_BYTES),
-          wireBytes: sum(WIRE_PLAIN) + sum(WIRE_ZSTD),
-          firstByteMs: stream.firstByteMs,
-          limitMs: sum(LIMIT_MS),
-          verifyMs: sum(VERIFY_MS),
-          writeMs: sum(WRITE_MS) + stream.commitMs,
-        }))
+        .then((outcome) => resultOf(outcome === 'aborted' && signal.reason === DISCONNECTED ? 'failed' : outcome))
         .finally(() => {
           running.delete(stream);
           if (arrivals.streams.get(key) === stream) arrivals.streams.delete(key);
@@ -113,7 +114,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
         stream,
         done.catch(() => {}),
       );
-      return { receivedBytes: () => sum(PLAIN_BYTES), done };
+      return { receivedBytes: () => sum(PLAIN_BYTES), soFar: () => resultOf('aborted'), done };
     },
     probe: (source, { signal }) => probe(deps, state, source, AbortSignal.any([signal, closing.signal])),
     handleResult: (id, result) => state.jobs.get(id)?.(result),

@@ -42,6 +42,8 @@ export interface SegmentSource {
 export interface SegmentStream {
   /** Plain bytes that were verified so far. Cheap: it reads shared memory. */
   receivedBytes(): number;
+  /** The result if the stream were aborted now. */
+  soFar?(): SegmentResult;
   /**
    * Resolves when the stream has ended and its chunks are present in the store, also after an abort. Rejects only with
    * errors of this host's store, such as STORE_DISK_FULL.

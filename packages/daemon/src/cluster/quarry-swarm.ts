@@ -15,7 +15,7 @@ export interface QuarrySwarm
     ImageReads,
     Omit<PeerCalls, 'handle'>,
     Pick<ClusterImages, 'listRecords' | 'withdraw' | 'isWithdrawn' | 'shareSealed'>,
-    Pick<Fetcher, 'fetches'> {
+    Pick<Fetcher, 'fetches' | 'runningStreams'> {
   /** Registers what this host does when another one calls it or reports something. Only before `start`. */
   handle(handlers: Partial<SwarmHandlers>): void;
   /** Joins the cluster and serves requests. */
@@ -47,6 +47,8 @@ export interface QuarrySwarm
   setPaused(isPaused: boolean): void;
   /** The limit on reads from the origin for the whole cluster, in bytes per second. */
   originLimit(): number;
+  /** See `QuotaClient.originWaitMs`. */
+  originWaitMs(): number;
   /** Saves the ban, disconnects the peer, and refuses it on both ports until `unban`. */
   ban(peer: PeerId, reason: string): void;
   /** The caller removes the saved ban. */

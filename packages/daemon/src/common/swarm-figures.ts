@@ -14,6 +14,8 @@ export interface SwarmFigures {
   readonly quota: QuotaStatus | undefined;
   /** Bytes over the link of the image store: those that a node has read from the origin, or that a seeder has sent. */
   readonly originEgressBytes: number;
+  /** See `QuotaClient.originWaitMs`. */
+  readonly originWaitMs: number;
   /** The tracker of this host. It is idle while this host uses another one. */
   readonly scheduler: SchedulerFigures;
   readonly granting: ReturnType<QuotaService['status']>;

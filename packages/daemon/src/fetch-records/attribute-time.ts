@@ -1,5 +1,6 @@
 /** Splits the duration of a download among causes, by what its streams did at each moment. Pure. */
 import type { StreamEvent } from '@quarry/tracker';
+import type { Pressure } from './pressure.ts';
 
 export const causes = [
   'connecting',
@@ -29,6 +30,8 @@ export interface AttributionFacts {
   readonly linkBytesPerSecond: number | undefined;
   /** Whether the download has read from the origin without streams. The time without a stream is then the origin's. */
   readonly isDirect: boolean;
+  /** Periods in which this host was under pressure. They do not overlap. */
+  readonly pressure: readonly Pressure[];
 }
 
 /** A period of a download with its main cause. Times are milliseconds since the download began. */
@@ -62,7 +65,8 @@ export function attributeTime(
   };
   for (let slice = 0; slice < SLICES && widthMs > 0; slice += 1) {
     const [fromMs, toMs] = [beganMs + slice * widthMs, beganMs + (slice + 1) * widthMs];
-    const { spent, bytes } = attributeSlice(streams, { fromMs, toMs, gapCause, link: facts.linkBytesPerSecond });
+    const { linkBytesPerSecond: link, pressure } = facts;
+    const { spent, bytes } = attributeSlice(streams, { fromMs, toMs, gapCause, link, pressure });
     for (const cause of causes) waits[cause] += spent[cause];
     const cause = causes.reduce((most, one) => (spent[one] > spent[most] ? one : most));
     const before = parts.at(-1)?.cause === cause ? parts.pop() : undefined;
@@ -84,9 +88,16 @@ export function attributeTime(
   return { waits, parts };
 }
 
+interface Slice extends Pick<AttributionFacts, 'pressure'> {
+  readonly fromMs: number;
+  readonly toMs: number;
+  readonly gapCause: (atMs: number) => Cause;
+  readonly link: number | undefined;
+}
+
 function attributeSlice(
   streams: readonly StreamEvent[],
-  slice: { fromMs: number; toMs: number; gapCause: (atMs: number) => Cause; link: number | undefined },
+  slice: Slice,
 ): { readonly spent: TimeByCause; readonly bytes: number } {
   const { fromMs, toMs, gapCause, link } = slice;
   const running = streams
@@ -109,11 +120,27 @@ function attributeSlice(
   const workMs = weights.cpu + weights.disk;
   const waitMs = causes.reduce((sum, cause) => sum + (isWork(cause) ? 0 : weights[cause]), 0);
   for (const cause of causes.filter((one) => weights[one] > 0)) {
-    const isArriving = cause === 'peer' || cause === 'seeder' || cause === 'origin';
+    const isArriving = cause === 'peer' || cause === 'seeder' || cause === 'origin' || cause === 'cpu';
     const scale = isWork(cause) ? Math.min(1, busyMs / workMs) : Math.max(0, busyMs - workMs) / waitMs;
     spent[isLinkFull && isArriving ? 'link' : cause] += scale * weights[cause];
   }
+  const move = (from: Cause, to: Cause, part: number): void => {
+    const ms = spent[from] * part;
+    spent[from] -= ms;
+    spent[to] += ms;
+  };
+  move('origin', 'budget', meanOf(slice, 'budget'));
+  // A daemon without CPU time reads its sockets late, so others look slow. A full link or a limit stays the cause.
+  const streamCpu = meanOf(slice, 'streamCpu');
+  for (const cause of ['peer', 'seeder', 'origin', 'disk', 'connecting'] as const) move(cause, 'cpu', streamCpu);
+  for (const cause of ['nobody', 'assembling'] as const) move(cause, 'cpu', meanOf(slice, 'anyCpu'));
   return { spent, bytes };
+}
+
+function meanOf({ fromMs, toMs, pressure }: Slice, kind: 'budget' | 'streamCpu' | 'anyCpu'): number {
+  const overlapMs = (period: Pressure): number =>
+    Math.max(0, Math.min(toMs, period.toMs) - Math.max(fromMs, period.fromMs));
+  return Math.min(1, pressure.reduce((sum, period) => sum + period[kind] * overlapMs(period), 0) / (toMs - fromMs));
 }
 
 const isWork = (cause: Cause): boolean => cause === 'cpu' || cause === 'disk';

@@ -114,8 +114,16 @@ function mainCause(record: FetchRecord): string {
     !['peer', 'seeder', 'origin', 'connecting', 'assembling', 'nobody', 'bad'].includes(most[0]);
   if (liar && !isOther) return causeText(record, 'bad');
   const rate = (1000 * bytesOf(record)) / Math.max(1, record.durationMs);
-  if (!most || record.durationMs < QUICK_MS || rate >= QUICK_BYTES_PER_SECOND) return 'nothing was slow';
+  // On a fast link, the processors limit even a quick download.
+  const isQuick = rate >= QUICK_BYTES_PER_SECOND && !(isOther && most[0] === 'cpu');
+  if (!most || record.durationMs < QUICK_MS || isQuick) return 'nothing was slow';
   return causeText(record, most[0] as Cause);
+}
+
+/** The main cause of a download that still runs. It is not writing its file yet: without a stream it waits for one. */
+export function runningCause(record: FetchRecord): string {
+  const { assembling = 0, nobody = 0, ...waits } = record.waits;
+  return mainCause({ ...record, waits: { ...waits, nobody: nobody + assembling } });
 }
 
 function liarOf({ peers }: FetchRecord): PeerUse | undefined {
@@ -154,7 +162,7 @@ function causeText(record: FetchRecord, cause: Cause): string {
     case 'reader':
       return record.via === 'file' ? 'slow destination disk' : 'Nova read slowly (it checks and writes the image)';
     case 'cpu':
-      return 'busy processor of this host';
+      return 'busy processors of this host';
     case 'assembling':
       if (!record.isOk) return 'no data arrived';
       return seconds > 1 && bytesOf(record) / seconds < SLOW_DISK_BYTES_PER_SECOND

@@ -4,6 +4,7 @@ import type { Clock } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
 import { attributeTime, causes } from './attribute-time.ts';
 import type { Cause } from './attribute-time.ts';
+import type { PressureLog } from './pressure.ts';
 import type { FetchRecord, PeerUse } from './record-file.ts';
 
 /**
@@ -48,8 +49,17 @@ export interface FetchEnd {
 
 interface FetchRecorder extends FetchLog {
   readonly observe: (stream: StreamEvent) => void;
-  /** A record for the time from `beganMs` to the end of the last stream. Undefined if no stream has ended in it. */
-  recordSince(beganMs: number, bytesBySource: BytesBySource): FetchRecord | undefined;
+  /** The record that a download would get if it ended now. */
+  readonly recordOf: (end: FetchEnd) => FetchRecord;
+}
+
+/** What the recorder asks the rest of the daemon. */
+export interface HostFacts {
+  readonly linkBytesPerSecond: number | undefined;
+  /** Why this host cannot use other hosts now. */
+  readonly trouble?: (() => string | undefined) | undefined;
+  readonly runningStreams?: (() => readonly StreamEvent[]) | undefined;
+  readonly pressure?: Pick<PressureLog, 'since'> | undefined;
 }
 
 /** Enough for 64 GiB of large images. */
@@ -60,29 +70,22 @@ const KEPT_PEERS = 6;
 const VAGUE = new Set([undefined, 'unknown-image', 'IMAGE_STALLED', 'IMAGE_UNKNOWN_PARTS', 'SWARM_CUT_OFF']);
 
 export function createFetchRecorder(
-  {
-    clock,
-    linkBytesPerSecond,
-    trouble,
-  }: {
-    readonly clock: Clock;
-    readonly linkBytesPerSecond: number | undefined;
-    /** Why this host cannot use other hosts now. */
-    readonly trouble?: (() => string | undefined) | undefined;
-  },
+  { clock, linkBytesPerSecond, trouble, ...host }: HostFacts & { readonly clock: Clock },
   onRecord: (record: FetchRecord, end: FetchEnd) => void,
 ): FetchRecorder {
   const recent: StreamEvent[] = [];
   const endTimes: number[] = [];
   let made = 0;
-  const recordOf = (end: FetchEnd, endedMs: number): FetchRecord => {
+  const recordOf = (end: FetchEnd): FetchRecord => {
+    const endedMs = clock.now();
     const beganMs = endedMs - end.durationMs;
     const beside = endTimes.filter((atMs) => atMs > beganMs).length;
     const beganAtMs = clock.wallMs() - end.durationMs;
-    const streams = recent.filter(({ endedAtMs }) => endedAtMs > beganMs);
+    const streams = [...recent.filter(({ endedAtMs }) => endedAtMs > beganMs), ...(host.runningStreams?.() ?? [])];
     const streamedBytes = streams.reduce((sum, one) => sum + (one.source === 'origin' ? one.plainBytes : 0), 0);
     const isDirect = (end.bytesBySource?.origin ?? 0) > streamedBytes;
-    const facts = { beganMs, endedMs, readerMs: end.readerMs ?? 0, linkBytesPerSecond, isDirect };
+    const pressure = host.pressure?.since(beganMs) ?? [];
+    const facts = { beganMs, endedMs, readerMs: end.readerMs ?? 0, linkBytesPerSecond, isDirect, pressure };
     const { waits: spent, parts } = attributeTime(streams, facts);
     const waits: Partial<Record<Cause, number>> = {};
     for (const cause of causes) if (spent[cause] >= 0.005) waits[cause] = Math.round(spent[cause] * 100) / 100;
@@ -105,17 +108,13 @@ export function createFetchRecorder(
     };
   };
   return {
+    recordOf,
     observe(stream) {
       if (recent.push(stream) > MAX_STREAMS) recent.shift();
     },
-    recordSince(beganMs, bytesBySource) {
-      const endedMs = recent.at(-1)?.endedAtMs ?? beganMs;
-      const end = { image: '', via: 'gateway', durationMs: endedMs - beganMs, isOk: true, bytesBySource } as const;
-      return endedMs > beganMs ? recordOf(end, endedMs) : undefined;
-    },
     fetchEnded(end) {
       made += 1;
-      const record = recordOf(end, clock.now());
+      const record = recordOf(end);
       if (endTimes.push(clock.now()) > MAX_ENDS) endTimes.shift();
       onRecord(record, end);
     },

@@ -11,10 +11,10 @@ import type { Metrics } from '../metrics/metrics.ts';
 import { version } from '../version.ts';
 import { endOf, openDailyTotals } from './daily-totals.ts';
 import type { DailyTotals } from './daily-totals.ts';
-import { explainFetch, summarizeFetch } from './explain-fetch.ts';
+import { explainFetch, runningCause, summarizeFetch } from './explain-fetch.ts';
 import type { FetchPlace } from './explain-fetch.ts';
 import { createFetchRecorder } from './fetch-recorder.ts';
-import type { FetchLog, RunningDownload } from './fetch-recorder.ts';
+import type { FetchLog, HostFacts, RunningDownload } from './fetch-recorder.ts';
 import { openFetchRecords } from './record-file.ts';
 import type { TraceExport } from './trace-export.ts';
 
@@ -27,7 +27,7 @@ export interface FetchHistory extends FetchLog {
   find(fetchOrImage: string): FetchExplanation | undefined;
   readonly totals: DailyTotals;
   readonly running: () => readonly RunningDownload[];
-  /** What has taken most of the time since `beganMs`, in which these bytes arrived. Empty: unknown. */
+  /** What has taken most of the time since `beganMs`, in which these bytes arrived. */
   readonly causeSince: (beganMs: number, bytesBySource: BytesBySource) => string;
   /** Sets the one listener for ended downloads. */
   onEnded(listener: (fetch: FetchSummary) => void): void;
@@ -39,12 +39,7 @@ export async function openFetchHistory(
     readonly logger: Logger;
     readonly self: { readonly peer: string; readonly zone: string };
   },
-  options: {
-    readonly directory: string;
-    readonly linkBytesPerSecond: number | undefined;
-    readonly traces: TraceExport | undefined;
-    readonly trouble?: () => string | undefined;
-  },
+  options: HostFacts & { readonly directory: string; readonly traces: TraceExport | undefined },
   lifecycle: Lifecycle,
 ): Promise<FetchHistory> {
   const place: FetchPlace = { node: deps.self.peer, zone: deps.self.zone };
@@ -75,8 +70,8 @@ export async function openFetchHistory(
     },
     lazyFileFilled: (bytesBySource) => totals.add({ bytesBySource }),
     causeSince(beganMs, bytesBySource) {
-      const record = recorder.recordSince(beganMs, bytesBySource);
-      return record ? summarizeFetch(record, place).cause : bytesBySource.origin > 0 ? 'reading from Glance' : '';
+      const durationMs = deps.clock.now() - beganMs;
+      return runningCause(recorder.recordOf({ image: '', via: 'gateway', isOk: true, durationMs, bytesBySource }));
     },
     find(what) {
       const record = records.find(what) ?? records.list().find(({ image }) => image === what);

@@ -99,7 +99,7 @@ export interface FetchRecord
   readonly parts: readonly Part[];
   /** The peers that took most of the time. */
   readonly peers: readonly PeerUse[];
-  /** Number of streams that ended during the download. */
+  /** Number of streams that ran during the download. */
   readonly streams: number;
   /** Number of other downloads that ended during this one. Their waits cannot be separated from its own. */
   readonly beside: number;

@@ -91,7 +91,7 @@ export const coreMetrics = {
   ),
   quarry_store_write_failures_total: counter('Streams from other hosts whose data this host could not write.'),
   quarry_origin_wait_seconds_total: counter(
-    'Time that streams from the origin waited for the origin budget, summed over all streams.',
+    'Time in which at least one read of this host waited for the origin budget.',
   ),
   quarry_disk_wait_seconds_total: counter('Time that streams spent on writing to the disk, summed over all streams.'),
   quarry_seeder_leaving_unsafe_segments: gauge(

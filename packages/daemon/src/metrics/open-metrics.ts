@@ -89,18 +89,16 @@ async function setProcessMetrics(metrics: Metrics): Promise<void> {
 /** Counts streams in plain numbers, so that a host without Prometheus never loads prom-client for them. */
 export function createStreamTally() {
   const counts = new Map<string, { readonly source: string; readonly outcome: string; count: number }>();
-  let [originWaitMs, diskWaitMs] = [0, 0];
+  let diskWaitMs = 0;
   return {
-    observe({ source, outcome, limitMs, writeMs }: StreamEvent): void {
+    observe({ source, outcome, writeMs }: StreamEvent): void {
       const known = counts.get(`${source} ${outcome}`) ?? { source, outcome, count: 0 };
       counts.set(`${source} ${outcome}`, known);
       known.count += 1;
-      if (source === 'origin') originWaitMs += limitMs;
       diskWaitMs += writeMs;
     },
     set(metrics: Pick<Metrics, 'set'>): void {
       for (const { count, ...labels } of counts.values()) metrics.set('quarry_received_streams_total', count, labels);
-      metrics.set('quarry_origin_wait_seconds_total', originWaitMs / 1000);
       metrics.set('quarry_disk_wait_seconds_total', diskWaitMs / 1000);
     },
   };
@@ -140,6 +138,7 @@ export function setFigures(
   metrics.set('quarry_origin_budget_bytes_per_second', swarm.quota?.limit.bytesPerSecond ?? Infinity);
   metrics.set('quarry_origin_budget_reads', swarm.quota?.limit.reads ?? Infinity);
   metrics.set('quarry_origin_budget_taken_bytes_total', swarm.quota?.takenBytes ?? 0);
+  metrics.set('quarry_origin_wait_seconds_total', swarm.originWaitMs / 1000);
   metrics.set('quarry_origin_egress_bytes_total', swarm.originEgressBytes);
   if (role === 'seeder') metrics.set('quarry_seeder_leaving_unsafe_segments', swarm.leaving?.unsafeSegments ?? 0);
   setTransfer(metrics, swarm.transfer);

@@ -8,6 +8,7 @@ import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { createRateRing, createTransferViews } from '../cluster/transfer-rates.ts';
 import type { TrackerView } from '../common/call-types.ts';
 import { openFetchHistory, openTraceExport } from '../fetch-records/open-fetch-records.ts';
+import { createPressureLog, createThreadReader } from '../fetch-records/pressure.ts';
 import type { MetricTable } from '../metrics/core-metrics.ts';
 import { openMetrics } from '../metrics/open-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
@@ -35,7 +36,10 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     if (problem === 'receives-nothing' || problem === 'reaches-no-node') return problem;
     return swarm.members().length > 0 ? undefined : 'alone';
   };
-  const options = { directory: config.node.dataDirectory, linkBytesPerSecond, traces, trouble };
+  const readThreads = createThreadReader();
+  const pressure = createPressureLog(clock, () => ({ threads: readThreads(), budgetMs: swarm.originWaitMs() }));
+  const host = { linkBytesPerSecond, trouble, pressure, runningStreams: () => swarm.runningStreams() };
+  const options = { ...host, directory: config.node.dataDirectory, traces };
   const history = await openFetchHistory(deps, options, lifecycle);
   const publishers = config.trust.publishers.map((peer) => publicKeyOfPeer(parsePeerId(peer)));
   const trustsPeer = (peer: string): boolean => config.trust.publishers.includes(peer);
@@ -67,7 +71,11 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     },
     lifecycle,
   );
-  const rates = createRateRing(clock, () => swarm.counters(), { seconds: RATE_SECONDS });
+  const everySecond = () => {
+    pressure.sample();
+    return swarm.counters();
+  };
+  const rates = createRateRing(clock, everySecond, { seconds: RATE_SECONDS });
   lifecycle.onClose('traffic rates', () => rates.stop());
   const transfers = createTransferViews({ clock, self, fetches: () => swarm.fetches() });
 

@@ -3,6 +3,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { attributeTime, causes } from '../../src/fetch-records/attribute-time.ts';
 import type { AttributionFacts, Cause } from '../../src/fetch-records/attribute-time.ts';
+import type { Pressure } from '../../src/fetch-records/pressure.ts';
 import { streamEvent } from '../support/stream-event.ts';
 
 const DURATION_MS = 10_000;
@@ -26,15 +27,32 @@ const attribute = (streams: readonly StreamEvent[], facts: Partial<AttributionFa
     readerMs: 0,
     linkBytesPerSecond: undefined,
     isDirect: false,
+    pressure: [],
     ...facts,
   });
+const under = (kinds: Partial<Pressure>) => ({
+  pressure: [{ fromMs: 0, toMs: DURATION_MS, streamCpu: 0, anyCpu: 0, budget: 0, ...kinds }],
+});
+const starved = under({ streamCpu: 1, anyCpu: 1 });
 const always = (more: Partial<StreamEvent>): StreamEvent => streamEvent(0, DURATION_MS, more);
 
 test('whatever happened, the causes add up to the duration, none is negative, and the parts have no gaps', () => {
+  const partArb = fc.nat(100).map((percent) => percent / 100);
   const factsArb = fc.record({
     readerMs: fc.nat(20_000),
     linkBytesPerSecond: fc.constantFrom(undefined, 1e3, 1e9),
     isDirect: fc.boolean(),
+    pressure: fc
+      .array(fc.tuple(partArb, partArb, partArb), { maxLength: 12 })
+      .map((all) =>
+        all.map(([streamCpu, anyCpu, budget], i) => ({
+          fromMs: i * 900,
+          toMs: (i + 1) * 900,
+          streamCpu,
+          anyCpu,
+          budget,
+        })),
+      ),
   });
   fc.assert(
     fc.property(fc.array(streamArb, { maxLength: 30 }), factsArb, (streams, facts) => {
@@ -68,6 +86,14 @@ describe('a planted cause is the one that most time goes to', () => {
     ['no host can send what is missing', 'nobody', [streamEvent(0, 100), streamEvent(9900, DURATION_MS)]],
     ['the reader takes nothing', 'reader', [streamEvent(0, 1000)], { readerMs: 8000 }],
     ['hashing takes the time', 'cpu', [always({ verifyMs: 7000 })]],
+    ['peers seem slow to a daemon without CPU time', 'cpu', [always({}), always({ source: 'seeder' })], starved],
+    ['the disk seems slow to it', 'cpu', [always({ writeMs: 9000 })], starved],
+    ['it fills its link anyway', 'link', [always({ verifyMs: 7000 })], { ...starved, linkBytesPerSecond: 1e5 }],
+    ['it reaches its own limit anyway', 'link', [always({ limitMs: 3000 })], starved],
+    ['a thread that copies has no CPU time', 'cpu', [], under({ anyCpu: 1 })],
+    ['that thread does not delay streams', 'peer', [always({})], under({ anyCpu: 1 })],
+    ['a direct read waits for the budget', 'budget', [], { isDirect: true, ...under({ budget: 0.9, streamCpu: 1 }) }],
+    ['another download waits for the budget', 'peer', [always({})], under({ budget: 1 })],
     ['nothing is found for long', 'connecting', [streamEvent(9000, 9900)]],
     ['all was here', 'assembling', []],
     ['the whole image is read from the origin', 'origin', [], { isDirect: true }],

@@ -5,7 +5,7 @@ import type { PeerId } from '@quarry/content';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { explainFetch } from '../../src/fetch-records/explain-fetch.ts';
+import { explainFetch, runningCause } from '../../src/fetch-records/explain-fetch.ts';
 import { createFetchRecorder } from '../../src/fetch-records/fetch-recorder.ts';
 import { openFetchRecords } from '../../src/fetch-records/record-file.ts';
 import type { FetchRecord } from '../../src/fetch-records/record-file.ts';
@@ -54,6 +54,22 @@ test('of several peers the slow one is named', async () => {
   expect(told.cause).toBe('slow host 12D3slow');
   expect(told.waits.reduce((sum, { ms }) => sum + ms, 0)).toBeCloseTo(9000, 0);
   expect(told.timeline.at(-1)?.toMs).toBe(9000);
+});
+
+test('a running download has a cause before any of its streams has ended', async () => {
+  const clock = createVirtualClock();
+  await clock.advance(9000);
+  const causeOf = (streams: readonly StreamEvent[], streamCpu: number): string => {
+    const pressure = { since: () => [{ fromMs: 0, toMs: 9000, streamCpu, anyCpu: streamCpu, budget: 0 }] };
+    const deps = { clock, linkBytesPerSecond: undefined, pressure, runningStreams: () => streams };
+    return runningCause(
+      createFetchRecorder(deps, () => {}).recordOf({ image: '', via: 'file', isOk: true, durationMs: 9000 }),
+    );
+  };
+  const stream = received('12D3slow', 0, 9000, { outcome: 'aborted' });
+  expect(causeOf([stream], 0)).toBe('slow host 12D3slow');
+  expect(causeOf([stream], 1)).toBe('busy processors of this host');
+  expect(causeOf([], 0)).toBe('waiting for a host that can send the data');
 });
 
 test('a liar is named although it cost little', async () => {

@@ -37,7 +37,6 @@ test('streams are counted by source and outcome, with the time that they waited'
     expect.arrayContaining([
       'quarry_received_streams_total{source="peer",outcome="failed"} 2',
       'quarry_received_streams_total{source="origin",outcome="complete"} 1',
-      'quarry_origin_wait_seconds_total 0.5',
       'quarry_disk_wait_seconds_total 0.25',
     ]),
   );

@@ -22,6 +22,8 @@ export interface QuotaClient extends Pick<ImageReads, 'openOriginRead'> {
   setPaused(isPaused: boolean): void;
   /** Bytes that this host has read from the origin since its start, with or without a limit. */
   originBytes(): number;
+  /** Time since the start in which at least one read from the origin waited for the limit or for a pause. */
+  originWaitMs(): number;
   /** Undefined: there is no limit. */
   status(): QuotaStatus | undefined;
   /** Waiting and later calls reject with SWARM_CLOSED. */
@@ -71,11 +73,21 @@ export function createQuotaClient(
     return taken;
   };
 
+  let [waitingReads, waitedMs, countedAtMs] = [0, 0, 0];
+  const countWaiting = (added: number): number => {
+    const nowMs = deps.clock.now();
+    if (waitingReads > 0) waitedMs += nowMs - countedAtMs;
+    [waitingReads, countedAtMs] = [waitingReads + added, nowMs];
+    return waitedMs;
+  };
+
   return {
+    originWaitMs: () => countWaiting(0),
     openOriginRead: createReadOpener(deps.clock, demand, {
       refresh: () => requests.refresh(),
       async take(read, bytes, waiting) {
-        await take(read, bytes, waiting);
+        countWaiting(1);
+        await take(read, bytes, waiting).finally(() => countWaiting(-1));
         originBytes += bytes;
       },
     }),

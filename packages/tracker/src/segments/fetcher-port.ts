@@ -5,6 +5,8 @@ import type { Abortable } from '@quarry/runtime';
 export interface Fetcher extends Pick<Swarm, 'fetch'> {
   /** Running fetches. */
   fetches(): readonly FetchView[];
+  /** The running streams, as if they were aborted now. */
+  runningStreams(): readonly StreamEvent[];
   figures(): FetcherFigures;
   /**
    * Asks the tracker which segments of these packs each host has. The sets contain the chunks of whole segments.

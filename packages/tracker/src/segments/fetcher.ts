@@ -58,6 +58,7 @@ export function createFetcher(deps: FetcherDeps, options: { readonly giveUpMs: n
         packs: fetch.packs.size,
         ...fetcher.progressOf(fetch),
       })),
+    runningStreams: () => fetcher.runningStreams(),
     figures: () => fetcher.figures(),
     close: () => fetcher.close(),
   };
@@ -159,6 +160,10 @@ class SegmentFetcher {
       fetchedBytes += added;
     }
     return { ...progress, fetchedBytes, bytesBySource };
+  }
+
+  runningStreams(): StreamEvent[] {
+    return this.#streams.soFar().map(([assignment, result]) => this.#eventOf(assignment, result));
   }
 
   figures(): FetcherFigures {
@@ -283,18 +288,24 @@ class SegmentFetcher {
     }
   }
 
-  #noteResult(assignment: Assignment, result: SegmentResult): void {
-    const { client, clock, ban, observe } = this.#deps;
+  #eventOf(assignment: Assignment, result: SegmentResult): StreamEvent {
     const { segment, source: from } = assignment;
-    const source = from === undefined ? 'origin' : client.isTrustedSeeder(from) ? 'seeder' : 'peer';
+    const source = from === undefined ? 'origin' : this.#deps.client.isTrustedSeeder(from) ? 'seeder' : 'peer';
+    const endedAtMs = this.#deps.clock.now();
+    return { ...result, segment, source, from, beganAtMs: this.#beganAtMs.get(assignment) ?? endedAtMs, endedAtMs };
+  }
+
+  #noteResult(assignment: Assignment, result: SegmentResult): void {
+    const { ban, observe } = this.#deps;
+    const event = this.#eventOf(assignment, result);
+    const { source, from } = event;
     this.#receivedBySource[source] += result.plainBytes;
     if (result.outcome === 'corrupt' && from) {
       this.#corruptStreams += 1;
       for (const fetch of this.#needing(assignment)) fetch.corruptStreams += 1;
       ban(from, 'it has sent wrong data');
     }
-    const endedAtMs = clock.now();
-    observe?.({ ...result, segment, source, from, beganAtMs: this.#beganAtMs.get(assignment) ?? endedAtMs, endedAtMs });
+    observe?.(event);
     this.#arrived(assignment, source, result.wireBytes / Math.max(1, result.plainBytes));
     this.#reporter.holdingChanged(assignment.pack);
   }

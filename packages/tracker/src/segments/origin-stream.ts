@@ -50,11 +50,13 @@ export function receiveFromOrigin(
       return false;
     }
   };
+  const soFar = () =>
+    ({ outcome: 'aborted', plainBytes, wireBytes, firstByteMs, limitMs: 0, verifyMs: 0, writeMs }) as const;
   const run = async (): SegmentStream['done'] => {
     let isGood = true;
     for (const part of parts) isGood = !signal.aborted && (await read(part)) && isGood;
     const outcome = signal.aborted ? 'aborted' : isGood ? 'complete' : 'failed';
-    return { outcome, plainBytes, wireBytes, firstByteMs, limitMs: 0, verifyMs: 0, writeMs };
+    return { ...soFar(), outcome };
   };
-  return { receivedBytes: () => Math.max(wireBytes, plainBytes), done: run() };
+  return { receivedBytes: () => Math.max(wireBytes, plainBytes), soFar, done: run() };
 }

@@ -68,6 +68,13 @@ export class Streams {
     );
   }
 
+  /** The running streams with their results until now. */
+  soFar(): (readonly [Assignment, SegmentResult])[] {
+    return [...this.#slots.values()].flatMap(({ assignment, stream }) =>
+      assignment && stream?.soFar ? [[assignment, stream.soFar()] as const] : [],
+    );
+  }
+
   assign(assignment: Assignment): void {
     const { pack, segment, source } = assignment;
     const running = this.#slots.get(keyOf(assignment));

@@ -49,6 +49,19 @@ const sum = (reads: readonly { bytes: number }[]): number => reads.reduce((all, 
 const slotsOf = (hosts: readonly Host[]): number =>
   hosts.reduce((all, { quota }) => all + (quota.status()?.current.reads ?? 0), 0);
 
+test('a host counts the time in which its reads wait for the limit, once for all of them', async () => {
+  for (const [limit, least, most] of [
+    [rate(MB), 9000, 10_001],
+    [none, 0, 0],
+  ] as const) {
+    const { clock, node } = await startCluster(limit, 1);
+    for (let i = 0; i < 3; i += 1) read(node, MB / 10, () => clock.sleep(10));
+    await clock.advance(10_000);
+    expect(node.quota.originWaitMs()).toBeGreaterThanOrEqual(least);
+    expect(node.quota.originWaitMs()).toBeLessThanOrEqual(most);
+  }
+});
+
 describe('the limit on bytes', () => {
   test('is reached, is never exceeded, and is shared equally, at any speed', async () => {
     const cases = fc.tuple(fc.constantFrom(20_000, MB, 125 * MB, 3000 * MB), fc.integer({ min: 1, max: 6 }));

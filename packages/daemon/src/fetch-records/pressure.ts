@@ -1,0 +1,141 @@
+/** Records when this daemon was short of CPU time, and when its reads waited for the origin budget. */
+import { readdirSync, readFileSync } from 'node:fs';
+import type { Clock } from '@quarry/runtime';
+
+/** Times of one thread since its start, in milliseconds. */
+export interface ThreadTime {
+  /** Whether streams pass through the thread. The other threads cut, hash and copy images. */
+  readonly carriesStreams: boolean;
+  readonly runMs: number;
+  /** Time in which it had work but no processor: the machine was busy, or the CPU quota of its cgroup was used up. */
+  readonly queuedMs: number;
+  /** How often it left a processor because it had no more work, and how often it had to leave although it had. */
+  readonly sleeps: number;
+  readonly preemptions: number;
+}
+
+/** Counters that only grow. */
+export interface PressureSample {
+  /** By thread id. */
+  readonly threads: ReadonlyMap<string, ThreadTime>;
+  /** Time in which at least one read waited for the origin budget. */
+  readonly budgetMs: number;
+}
+
+/** The time between two samples. The other fields are parts of it, from 0 to 1. */
+export interface Pressure {
+  readonly fromMs: number;
+  readonly toMs: number;
+  /** Lack of CPU time in the threads that carry streams, and in all threads. */
+  readonly streamCpu: number;
+  readonly anyCpu: number;
+  readonly budget: number;
+}
+
+/** Below the first value something is no cause, and from the second one on it is the whole cause. */
+type Ramp = readonly [none: number, whole: number];
+
+/** Part of the time in which a thread runs. */
+const SATURATED: Ramp = [0.6, 0.9];
+/** Part of the time in which a thread waits for a processor. */
+const QUEUED: Ramp = [0.15, 0.45];
+/**
+ * Part of a thread's turns that end before its work does. On a busy machine a thread waits for a processor after each
+ * packet of a slow sender, too. But it then handles all that has arrived, and sleeps.
+ */
+const PREEMPTED: Ramp = [0.15, 0.4];
+
+function rampOf(value: number, [none, whole]: Ramp): number {
+  return Math.min(1, Math.max(0, (value - none) / (whole - none)));
+}
+
+/** Pure. Ignores threads that only one of the samples has. */
+export function pressureBetween(before: PressureSample, after: PressureSample, fromMs: number, toMs: number): Pressure {
+  const ms = toMs - fromMs;
+  let [streamCpu, anyCpu] = [0, 0];
+  for (const [id, thread] of after.threads) {
+    const earlier = before.threads.get(id);
+    if (!earlier) continue;
+    const added = (name: Exclude<keyof ThreadTime, 'carriesStreams'>): number => thread[name] - earlier[name];
+    const preempted = added('preemptions') / Math.max(1, added('preemptions') + added('sleeps'));
+    const queued = (rampOf(preempted, PREEMPTED) * added('queuedMs')) / ms;
+    const lack = Math.max(rampOf(queued, QUEUED), rampOf(added('runMs') / ms + queued, SATURATED));
+    anyCpu = Math.max(anyCpu, lack);
+    if (thread.carriesStreams) streamCpu = Math.max(streamCpu, lack);
+  }
+  return { fromMs, toMs, streamCpu, anyCpu, budget: rampOf((after.budgetMs - before.budgetMs) / ms, [0, 1]) };
+}
+
+export interface PressureLog {
+  /** Call it about once a second. */
+  sample(): void;
+  /** The periods with pressure that end after this time of `Clock.now`. */
+  since(atMs: number): readonly Pressure[];
+}
+
+/** A shorter period shows only the time slices of the scheduler. */
+const MIN_PERIOD_MS = 200;
+/** About an hour of pressure. */
+const MAX_PERIODS = 4096;
+
+export function createPressureLog(clock: Clock, read: () => PressureSample): PressureLog {
+  const periods: Pressure[] = [];
+  let last: { readonly atMs: number; readonly counters: PressureSample } | undefined;
+  const sample = (): void => {
+    const atMs = clock.now();
+    if (last && atMs - last.atMs < MIN_PERIOD_MS) return;
+    const counters = read();
+    const period = last && pressureBetween(last.counters, counters, last.atMs, atMs);
+    if (period && period.anyCpu + period.budget > 0 && periods.push(period) > MAX_PERIODS) periods.shift();
+    last = { atMs, counters };
+  };
+  return {
+    sample,
+    since(atMs) {
+      sample();
+      return periods.filter(({ toMs }) => toMs > atMs);
+    },
+  };
+}
+
+/**
+ * Returns a function that reads the threads of this process that run Quarry's code, from `schedstat` and `status`
+ * in `directory` (Linux). Without these files it knows only the run time of the main thread.
+ */
+export function createThreadReader(directory = '/proc/self/task'): () => ReadonlyMap<string, ThreadTime> {
+  const main = String(process.pid);
+  let names = new Map<string, string>();
+  const textOf = (id: string, file: string): string => {
+    try {
+      return readFileSync(`${directory}/${id}/${file}`, 'utf8').trim();
+    } catch {
+      return ''; // the thread has ended
+    }
+  };
+  return () => {
+    const threads = new Map<string, ThreadTime>();
+    // A new thread has the name of the main thread until it sets its own.
+    const nameOf = (id: string): string => {
+      const known = names.get(id);
+      return known === undefined || (id !== main && known === names.get(main)) ? textOf(id, 'comm') : known;
+    };
+    try {
+      names = new Map(readdirSync(directory).map((id) => [id, nameOf(id)]));
+    } catch {
+      names.clear(); // this is not Linux, or no file descriptor is free
+    }
+    for (const [id, name] of names) {
+      const carriesStreams = id === main || name === 'transfer';
+      if (!carriesStreams && !/^(compute|hash)-worker$/.test(name)) continue;
+      const [runNs = 0, queuedNs = 0] = textOf(id, 'schedstat').split(' ').map(Number);
+      const switches = /^voluntary_ctxt_switches:\s+(\d+)\s+nonvoluntary_ctxt_switches:\s+(\d+)/m;
+      const [, sleeps = 0, preemptions = 0] = switches.exec(textOf(id, 'status'))?.map(Number) ?? [];
+      if (runNs > 0)
+        threads.set(id, { carriesStreams, runMs: runNs / 1e6, queuedMs: queuedNs / 1e6, sleeps, preemptions });
+    }
+    if (threads.size > 0) return threads;
+    const { user, system } = process.threadCpuUsage();
+    const runMs = (user + system) / 1000;
+    return threads.set('main', { carriesStreams: true, runMs, queuedMs: 0, sleeps: 0, preemptions: 0 });
+  };
+}

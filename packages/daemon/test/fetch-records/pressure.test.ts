@@ -1,0 +1,82 @@
+import { existsSync } from 'node:fs';
+import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createVirtualClock } from '@quarry/runtime';
+import fc from 'fast-check';
+import { expect, onTestFinished, test } from 'vitest';
+import { createPressureLog, createThreadReader, pressureBetween } from '../../src/fetch-records/pressure.ts';
+import type { PressureSample, ThreadTime } from '../../src/fetch-records/pressure.ts';
+
+const idle: ThreadTime = { carriesStreams: true, runMs: 0, queuedMs: 0, sleeps: 0, preemptions: 0 };
+const sampleOf = (...threads: Partial<ThreadTime>[]): PressureSample => ({
+  threads: new Map(threads.map((thread, id) => [String(id), { ...idle, ...thread }])),
+  budgetMs: 0,
+});
+const inOneSecond = (...threads: Partial<ThreadTime>[]) =>
+  pressureBetween(sampleOf(...threads.map(() => idle)), sampleOf(...threads), 0, 1000);
+const between = (min: number, max: number) => fc.integer({ min, max });
+
+test('a thread that always has work lacks CPU time, however little of a processor it gets', () => {
+  fc.assert(
+    fc.property(between(1, 1000), between(1, 500), (runMs, preemptions) => {
+      expect(inOneSecond({}, { runMs, queuedMs: 1000 - runMs, preemptions }).streamCpu).toBe(1);
+    }),
+  );
+});
+
+test('a thread that sleeps after nearly each turn lacks none, however long it waits for a processor', () => {
+  fc.assert(
+    fc.property(between(0, 500), between(0, 500), between(10, 5000), (runMs, queuedMs, sleeps) => {
+      expect(inOneSecond({ runMs, queuedMs, sleeps, preemptions: sleeps / 10 }).anyCpu).toBe(0);
+      expect(inOneSecond({ runMs: 20, queuedMs: runMs + queuedMs, sleeps }).anyCpu).toBe(0);
+    }),
+  );
+});
+
+test('one saturated thread is a limit, and several half idle ones are not', () => {
+  expect(inOneSecond({ runMs: 950, sleeps: 300 }, {}).streamCpu).toBe(1);
+  expect(inOneSecond({ runMs: 500 }, { runMs: 500 }, { runMs: 500 }).anyCpu).toBe(0);
+  expect(inOneSecond({}, { runMs: 950, carriesStreams: false })).toMatchObject({ streamCpu: 0, anyCpu: 1 });
+});
+
+test('the log keeps only periods with pressure, a limited number of them, and includes the last moments', async () => {
+  const clock = createVirtualClock();
+  let runMs = 0;
+  const log = createPressureLog(clock, () => sampleOf({ runMs }));
+  for (let second = 0; second < 5000; second += 1) {
+    log.sample();
+    if (second === 10) expect(log.since(0)).toEqual([]);
+    await clock.advance(1000);
+    if (second >= 10) runMs += 1000;
+  }
+  expect(log.since(0)).toHaveLength(4096);
+  expect(log.since(clock.now() - 1)).toMatchObject([{ toMs: clock.now(), streamCpu: 1 }]);
+});
+
+test('threads are found by their names, also if they get them late', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-threads-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const write = async (id: string, name: string): Promise<void> => {
+    await mkdir(join(directory, id), { recursive: true });
+    const status = 'Name:\tx\nvoluntary_ctxt_switches:\t7\nnonvoluntary_ctxt_switches:\t3\n';
+    for (const [file, text] of Object.entries({ comm: `${name}\n`, schedstat: '2000000 5000000 10\n', status }))
+      await writeFile(join(directory, id, file), text);
+  };
+  const [main, read] = [String(process.pid), createThreadReader(directory)];
+  await Promise.all([write(main, 'node'), write('a', 'node'), write('b', 'compute-worker'), write('c', 'V8Worker')]);
+  expect([...read().keys()].toSorted()).toEqual([main, 'b']);
+  await write('a', 'transfer');
+  expect(read().get('a')).toEqual({ carriesStreams: true, runMs: 2, queuedMs: 5, sleeps: 7, preemptions: 3 });
+  expect(read().get('b')?.carriesStreams).toBe(false);
+});
+
+test.runIf(existsSync('/proc/self/schedstat'))('Linux reports the times of the main thread', () => {
+  const main = createThreadReader()().get(String(process.pid));
+  expect(main?.runMs).toBeGreaterThan(0);
+  expect((main?.sleeps ?? 0) + (main?.preemptions ?? 0)).toBeGreaterThan(0);
+});
+
+test('without /proc the run time of this thread is known', () => {
+  expect([...createThreadReader('/no/such/directory')().values()].map(({ runMs }) => runMs > 0)).toEqual([true]);
+});
