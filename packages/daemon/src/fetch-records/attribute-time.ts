@@ -132,8 +132,8 @@ function attributeSlice(
   move('origin', 'budget', meanOf(slice, 'budget'));
   // A daemon without CPU time reads its sockets late, so others look slow. A full link or a limit stays the cause.
   const streamCpu = meanOf(slice, 'streamCpu');
-  for (const cause of ['peer', 'seeder', 'origin', 'disk', 'connecting'] as const) move(cause, 'cpu', streamCpu);
-  for (const cause of ['nobody', 'assembling'] as const) move(cause, 'cpu', meanOf(slice, 'anyCpu'));
+  for (const cause of ['peer', 'seeder', 'origin', 'disk'] as const) move(cause, 'cpu', streamCpu);
+  for (const cause of ['connecting', 'nobody', 'assembling'] as const) move(cause, 'cpu', meanOf(slice, 'anyCpu'));
   return { spent, bytes };
 }
 

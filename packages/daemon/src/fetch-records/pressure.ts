@@ -4,14 +4,13 @@ import type { Clock } from '@quarry/runtime';
 
 /** Times of one thread since its start, in milliseconds. */
 export interface ThreadTime {
-  /** Whether streams pass through the thread. The other threads cut, hash and copy images. */
-  readonly carriesStreams: boolean;
+  /** Workers cut, hash and copy images. */
+  readonly role: 'main' | 'transfer' | 'worker';
   readonly runMs: number;
   /** Time in which it had work but no processor: the machine was busy, or the CPU quota of its cgroup was used up. */
   readonly queuedMs: number;
-  /** How often it left a processor because it had no more work, and how often it had to leave although it had. */
+  /** How often it ran out of work. */
   readonly sleeps: number;
-  readonly preemptions: number;
 }
 
 /** Counters that only grow. */
@@ -26,7 +25,7 @@ export interface PressureSample {
 export interface Pressure {
   readonly fromMs: number;
   readonly toMs: number;
-  /** Lack of CPU time in the threads that carry streams, and in all threads. */
+  /** Lack of CPU time that delays running streams, and in any thread. */
   readonly streamCpu: number;
   readonly anyCpu: number;
   readonly budget: number;
@@ -35,15 +34,15 @@ export interface Pressure {
 /** Below the first value something is no cause, and from the second one on it is the whole cause. */
 type Ramp = readonly [none: number, whole: number];
 
-/** Part of the time in which a thread runs. */
+/** Part of the time in which a thread has work. */
 const SATURATED: Ramp = [0.6, 0.9];
 /** Part of the time in which a thread waits for a processor. */
 const QUEUED: Ramp = [0.15, 0.45];
 /**
- * Part of a thread's turns that end before its work does. On a busy machine a thread waits for a processor after each
- * packet of a slow sender, too. But it then handles all that has arrived, and sleeps.
+ * Milliseconds that a thread runs between two sleeps. On a busy machine a thread waits for a processor after each
+ * packet of a slow sender, too. But it then finds little work, so its waiting is not the limit.
  */
-const PREEMPTED: Ramp = [0.15, 0.4];
+const BACKLOG_MS: Ramp = [1, 2];
 
 function rampOf(value: number, [none, whole]: Ramp): number {
   return Math.min(1, Math.max(0, (value - none) / (whole - none)));
@@ -56,12 +55,14 @@ export function pressureBetween(before: PressureSample, after: PressureSample, f
   for (const [id, thread] of after.threads) {
     const earlier = before.threads.get(id);
     if (!earlier) continue;
-    const added = (name: Exclude<keyof ThreadTime, 'carriesStreams'>): number => thread[name] - earlier[name];
-    const preempted = added('preemptions') / Math.max(1, added('preemptions') + added('sleeps'));
-    const queued = (rampOf(preempted, PREEMPTED) * added('queuedMs')) / ms;
-    const lack = Math.max(rampOf(queued, QUEUED), rampOf(added('runMs') / ms + queued, SATURATED));
+    const runMs = thread.runMs - earlier.runMs;
+    const backlog = rampOf(runMs / Math.max(1, thread.sleeps - earlier.sleeps), BACKLOG_MS);
+    const queued = (backlog * (thread.queuedMs - earlier.queuedMs)) / ms;
+    const saturation = rampOf(runMs / ms + queued, SATURATED);
+    const lack = Math.max(saturation, rampOf(queued, QUEUED));
     anyCpu = Math.max(anyCpu, lack);
-    if (thread.carriesStreams) streamCpu = Math.max(streamCpu, lack);
+    // The main thread only begins and ends streams. It delays them when it has no pause.
+    streamCpu = Math.max(streamCpu, { transfer: lack, main: saturation, worker: 0 }[thread.role]);
   }
   return { fromMs, toMs, streamCpu, anyCpu, budget: rampOf((after.budgetMs - before.budgetMs) / ms, [0, 1]) };
 }
@@ -98,6 +99,13 @@ export function createPressureLog(clock: Clock, read: () => PressureSample): Pre
   };
 }
 
+/** By the `name` of a `Worker`, which Node gives to its thread. */
+const ROLES = new Map<string, ThreadTime['role']>([
+  ['transfer', 'transfer'],
+  ['compute-worker', 'worker'],
+  ['hash-worker', 'worker'],
+]);
+
 /**
  * Returns a function that reads the threads of this process that run Quarry's code, from `schedstat` and `status`
  * in `directory` (Linux). Without these files it knows only the run time of the main thread.
@@ -125,17 +133,15 @@ export function createThreadReader(directory = '/proc/self/task'): () => Readonl
       names.clear(); // this is not Linux, or no file descriptor is free
     }
     for (const [id, name] of names) {
-      const carriesStreams = id === main || name === 'transfer';
-      if (!carriesStreams && !/^(compute|hash)-worker$/.test(name)) continue;
+      const role = id === main ? 'main' : ROLES.get(name);
+      if (!role) continue;
       const [runNs = 0, queuedNs = 0] = textOf(id, 'schedstat').split(' ').map(Number);
-      const switches = /^voluntary_ctxt_switches:\s+(\d+)\s+nonvoluntary_ctxt_switches:\s+(\d+)/m;
-      const [, sleeps = 0, preemptions = 0] = switches.exec(textOf(id, 'status'))?.map(Number) ?? [];
-      if (runNs > 0)
-        threads.set(id, { carriesStreams, runMs: runNs / 1e6, queuedMs: queuedNs / 1e6, sleeps, preemptions });
+      const sleeps = Number(/^voluntary_ctxt_switches:\s+(\d+)/m.exec(textOf(id, 'status'))?.[1] ?? 0);
+      if (runNs > 0) threads.set(id, { role, runMs: runNs / 1e6, queuedMs: queuedNs / 1e6, sleeps });
     }
     if (threads.size > 0) return threads;
     const { user, system } = process.threadCpuUsage();
     const runMs = (user + system) / 1000;
-    return threads.set('main', { carriesStreams: true, runMs, queuedMs: 0, sleeps: 0, preemptions: 0 });
+    return threads.set('main', { role: 'main', runMs, queuedMs: 0, sleeps: 0 });
   };
 }

@@ -8,7 +8,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { createPressureLog, createThreadReader, pressureBetween } from '../../src/fetch-records/pressure.ts';
 import type { PressureSample, ThreadTime } from '../../src/fetch-records/pressure.ts';
 
-const idle: ThreadTime = { carriesStreams: true, runMs: 0, queuedMs: 0, sleeps: 0, preemptions: 0 };
+const idle: ThreadTime = { role: 'transfer', runMs: 0, queuedMs: 0, sleeps: 0 };
 const sampleOf = (...threads: Partial<ThreadTime>[]): PressureSample => ({
   threads: new Map(threads.map((thread, id) => [String(id), { ...idle, ...thread }])),
   budgetMs: 0,
@@ -19,25 +19,30 @@ const between = (min: number, max: number) => fc.integer({ min, max });
 
 test('a thread that always has work lacks CPU time, however little of a processor it gets', () => {
   fc.assert(
-    fc.property(between(1, 1000), between(1, 500), (runMs, preemptions) => {
-      expect(inOneSecond({}, { runMs, queuedMs: 1000 - runMs, preemptions }).streamCpu).toBe(1);
+    fc.property(between(2, 1000), fc.constantFrom('main', 'transfer'), (runMs, role) => {
+      expect(inOneSecond({}, { role, runMs, queuedMs: 1000 - runMs }).streamCpu).toBe(1);
     }),
   );
 });
 
-test('a thread that sleeps after nearly each turn lacks none, however long it waits for a processor', () => {
+test('a thread that finds little work at each turn lacks none, however long it waits for a processor', () => {
   fc.assert(
-    fc.property(between(0, 500), between(0, 500), between(10, 5000), (runMs, queuedMs, sleeps) => {
-      expect(inOneSecond({ runMs, queuedMs, sleeps, preemptions: sleeps / 10 }).anyCpu).toBe(0);
-      expect(inOneSecond({ runMs: 20, queuedMs: runMs + queuedMs, sleeps }).anyCpu).toBe(0);
+    fc.property(between(1, 500), between(1, 20), (runMs, turnsPerMs) => {
+      expect(inOneSecond({ runMs, queuedMs: 1000 - runMs, sleeps: runMs * turnsPerMs }).anyCpu).toBe(0);
     }),
   );
+});
+
+test('with much work at each turn, waiting half of the time delays streams only in the transfer thread', () => {
+  const times = { runMs: 50, queuedMs: 500, sleeps: 15 };
+  expect(inOneSecond(times).streamCpu).toBe(1);
+  expect(inOneSecond({ ...times, role: 'main' })).toMatchObject({ streamCpu: 0, anyCpu: 1 });
 });
 
 test('one saturated thread is a limit, and several half idle ones are not', () => {
   expect(inOneSecond({ runMs: 950, sleeps: 300 }, {}).streamCpu).toBe(1);
   expect(inOneSecond({ runMs: 500 }, { runMs: 500 }, { runMs: 500 }).anyCpu).toBe(0);
-  expect(inOneSecond({}, { runMs: 950, carriesStreams: false })).toMatchObject({ streamCpu: 0, anyCpu: 1 });
+  expect(inOneSecond({}, { runMs: 950, role: 'worker' })).toMatchObject({ streamCpu: 0, anyCpu: 1 });
 });
 
 test('the log keeps only periods with pressure, a limited number of them, and includes the last moments', async () => {
@@ -67,14 +72,14 @@ test('threads are found by their names, also if they get them late', async () =>
   await Promise.all([write(main, 'node'), write('a', 'node'), write('b', 'compute-worker'), write('c', 'V8Worker')]);
   expect([...read().keys()].toSorted()).toEqual([main, 'b']);
   await write('a', 'transfer');
-  expect(read().get('a')).toEqual({ carriesStreams: true, runMs: 2, queuedMs: 5, sleeps: 7, preemptions: 3 });
-  expect(read().get('b')?.carriesStreams).toBe(false);
+  expect(read().get('a')).toEqual({ role: 'transfer', runMs: 2, queuedMs: 5, sleeps: 7 });
+  expect(read().get('b')?.role).toBe('worker');
 });
 
 test.runIf(existsSync('/proc/self/schedstat'))('Linux reports the times of the main thread', () => {
   const main = createThreadReader()().get(String(process.pid));
   expect(main?.runMs).toBeGreaterThan(0);
-  expect((main?.sleeps ?? 0) + (main?.preemptions ?? 0)).toBeGreaterThan(0);
+  expect(main?.sleeps).toBeGreaterThan(0);
 });
 
 test('without /proc the run time of this thread is known', () => {
