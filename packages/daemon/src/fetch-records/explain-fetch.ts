@@ -120,8 +120,10 @@ function mainCause(record: FetchRecord): string {
   return causeText(record, most[0] as Cause);
 }
 
-/** The main cause of a download that still runs. It is not writing its file yet: without a stream it waits for one. */
+/** The main cause of a download that still runs. Empty: it has just begun. */
 export function runningCause(record: FetchRecord): string {
+  if (record.durationMs < QUICK_MS) return '';
+  // It is not writing its file yet: without a stream it waits for one.
   const { assembling = 0, nobody = 0, ...waits } = record.waits;
   return mainCause({ ...record, waits: { ...waits, nobody: nobody + assembling } });
 }

@@ -27,7 +27,7 @@ export interface FetchHistory extends FetchLog {
   find(fetchOrImage: string): FetchExplanation | undefined;
   readonly totals: DailyTotals;
   readonly running: () => readonly RunningDownload[];
-  /** What has taken most of the time since `beganMs`, in which these bytes arrived. */
+  /** What has taken most of the time since `beganMs`, in which these bytes arrived. Empty: unknown. */
   readonly causeSince: (beganMs: number, bytesBySource: BytesBySource) => string;
   /** Sets the one listener for ended downloads. */
   onEnded(listener: (fetch: FetchSummary) => void): void;
