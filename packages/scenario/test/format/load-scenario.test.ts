@@ -55,7 +55,7 @@ describe('loadScenario', () => {
       'a key that does not exist',
       'link = 1\n' + smallest,
       'SCENARIO_UNKNOWN_KEY',
-      /mine\.toml: there is no key link; known here: about, limit, hosts/,
+      /mine\.toml: there is no key link; known here: about, content, limit, hosts/,
     ],
     [
       'a key that another table has',
