@@ -1,10 +1,11 @@
 /** Gathers the facts for a forecast: the chunks of the images, and which node has them. */
 import type { LimitsView } from '@quarry/console';
-import { chunkNeeds, imageRef } from '@quarry/content';
+import { chunkNeeds, chunkOffset, imageRef } from '@quarry/content';
 import type {
   ChunkSet,
   ImageCatalog,
   ImageRecord,
+  LentChunks,
   Manifest,
   Origin,
   OriginImage,
@@ -51,6 +52,8 @@ export interface PlanningDeps {
 const ASKED_AT_ONCE = 16;
 /** Number of images to look up at once. */
 const FOUND_AT_ONCE = 4;
+/** Maximum number of packs whose compression is looked up. */
+const SAMPLED_PACKS = 512;
 
 /** Rejects with DAEMON_IMAGE_NOT_FOUND, naming the images that neither a node nor Glance knows. */
 export async function collectFacts(
@@ -78,8 +81,28 @@ export async function collectFacts(
     members: await Promise.all([deps.self, ...deps.members()].map(ask)),
     packs: descriptors.map(planPackOf),
     images,
-    wireRatio: deps.wireRatio(),
+    wireRatio: (await sampleWireRatio(deps.store, descriptors, signal)) ?? deps.wireRatio(),
   };
+}
+
+/** Pieces are sent as they are stored. Undefined: this daemon has none of the sampled packs completely. */
+async function sampleWireRatio(
+  store: PackStore,
+  descriptors: readonly PackDescriptor[],
+  signal: AbortSignal | undefined,
+): Promise<number | undefined> {
+  let [wireBytes, plainBytes] = [0, 0];
+  const step = Math.ceil(descriptors.length / SAMPLED_PACKS);
+  for (const descriptor of descriptors.filter(({ id }, at) => at % step === 0 && store.present(id))) {
+    const add = async ({ parts }: LentChunks): Promise<void> => {
+      for (const { firstChunk, count, frameBytes } of parts) {
+        const bytes = chunkOffset(descriptor, firstChunk + count) - chunkOffset(descriptor, firstChunk);
+        [wireBytes, plainBytes] = [wireBytes + (frameBytes || bytes), plainBytes + bytes];
+      }
+    };
+    await store.lendChunks?.(descriptor.id, 0, descriptor.chunkCount, add, { signal }).catch(() => {}); // evicted
+  }
+  return plainBytes > 0 ? Math.min(1, wireBytes / plainBytes) : undefined;
 }
 
 /** Null: the host refuses to report the speed of its link, or does not answer. */

@@ -129,7 +129,7 @@ export async function expectedTime(
   imageBytes: readonly number[],
   options: PlanOptions & Simulating & { readonly parts?: number | undefined },
 ): Promise<ExpectedTime> {
-  const slow = withHeaders(storm, options.headerPart);
+  const slow = withProcessors(withHeaders(storm, options.headerPart), options.transferBytesPerSecond);
   const bound = boundOf(slow);
   const atMs = (unshelve: number): number => storm.unshelves[unshelve]?.atMs ?? 0;
   /** Adds the time from the last received byte until the client has the image. */
@@ -241,6 +241,20 @@ export function withHeaders(storm: Storm, headerPart: number): Storm {
   const { origin, ...slower } = scaleStorm(storm, 1 + headerPart);
   const { budgetBytesPerSecond } = storm.origin;
   return { ...slower, origin: { ...origin, budgetBytesPerSecond }, packs, images, holdings };
+}
+
+/** A daemon cannot fill a link that is faster than its transfer thread. */
+function withProcessors({ hosts, origin, ...storm }: Storm, maxRate: number): Storm {
+  const seedersRate = origin.seeders > 0 ? origin.seeders * maxRate : Infinity;
+  return {
+    ...storm,
+    hosts: hosts.map((host) => ({
+      ...host,
+      upBytesPerSecond: Math.min(host.upBytesPerSecond, maxRate),
+      downBytesPerSecond: Math.min(host.downBytesPerSecond, maxRate),
+    })),
+    origin: { ...origin, bytesPerSecond: Math.min(origin.bytesPerSecond, seedersRate) },
+  };
 }
 
 /** Maximum number of pieces that each unshelve moves with every `parts`-th chunk. */

@@ -159,6 +159,8 @@ export const planDefaults = {
   endMs: 50,
   /** Speed at which an image is rebuilt and sent to the client when nothing must be fetched. */
   rebuildBytesPerSecond: 250e6,
+  /** Uncompressed bytes that the transfer thread of a daemon can receive or send: TLS, BLAKE3 and the file. */
+  transferBytesPerSecond: 300e6,
   /** One-way delay of a message, and time to verify a piece. The scenarios use the same values. */
   hopMs: 1.1,
   verifyMs: 1.1,

@@ -57,8 +57,9 @@ interface Rehearsal {
 
 export function createRehearsingHost(deps: RehearsingDeps): RehearsalHandlers & { close(): Promise<void> } {
   const { borrowed, clock, logger } = deps;
-  /** The last rehearsal, also after its end: a late request must not start it again. */
   let last: Rehearsal | undefined;
+  /** The end of a rehearsal can overtake its first request. */
+  let overtakenId: string | undefined;
   const end = async (rehearsal: Rehearsal, why: string): Promise<boolean> => {
     if (!rehearsal.ending.signal.aborted) logger.info('a rehearsal ends on this host', { why });
     rehearsal.cancelExpiry();
@@ -73,8 +74,11 @@ export function createRehearsingHost(deps: RehearsingDeps): RehearsalHandlers & 
     if (!rehearsal.ending.signal.aborted)
       rehearsal.cancelExpiry = clock.after(LEASE_MS, () => void end(rehearsal, 'the seeder did not answer any more'));
   };
-  /** After a restart the host does not know the rehearsal. Only a seeder may make it work on its store. */
-  const isRestoredFor = async (peer: string): Promise<boolean> => !deps.trustsPeer(peer) || (await borrowed.restore());
+  const endUnknown = async (id: string, peer: string): Promise<boolean> => {
+    if (!deps.trustsPeer(peer)) return true;
+    overtakenId = id;
+    return last?.ending.signal.aborted === false || (await borrowed.restore());
+  };
   const refuse = (reason: string): HoldAnswer => ({ kind: 'refused', reason });
   return {
     onRehearse(request, id) {
@@ -82,6 +86,7 @@ export function createRehearsingHost(deps: RehearsingDeps): RehearsalHandlers & 
       if (!deps.trustsPeer(seeder))
         return refuse(`this host does not trust ${seeder} (trust.publishers). Run the command on a seeder`);
       if (!deps.takesImages()) return refuse('this host takes no new images');
+      if (id === overtakenId) return refuse('the seeder has ended the rehearsal');
       if (last?.id !== id || last.seeder !== seeder) {
         if (last && !last.ending.signal.aborted)
           return refuse(`this host is in another rehearsal. One without its seeder ends within ${LEASE_MS / 1000} s`);
@@ -102,7 +107,7 @@ export function createRehearsingHost(deps: RehearsingDeps): RehearsalHandlers & 
     async rehearsalState({ rehearsal: id, isEnd }, from) {
       const rehearsal = last;
       if (rehearsal?.id !== id || rehearsal.seeder !== from)
-        return { downloads: [], peerBytes: 0, storeBytes: 0, isRestored: isEnd && (await isRestoredFor(from)) };
+        return { downloads: [], peerBytes: 0, storeBytes: 0, isRestored: isEnd && (await endUnknown(id, from)) };
       renew(rehearsal);
       const isRestored = isEnd && (await end(rehearsal, 'the seeder has ended the rehearsal'));
       const downloads = [...rehearsal.downloads.values()].map(({ endedAtMs = clock.now(), ...one }) => ({

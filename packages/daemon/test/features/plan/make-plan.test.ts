@@ -194,6 +194,17 @@ describe('a plan', () => {
     expect(await planFrom([])).toContain('64.0 MiB to download, 64.0 MiB of it from Glance. ');
   });
 
+  test('expects no gain from links that are faster than a daemon', async () => {
+    const facts = factsOf({ members: [seeder([whole]), node('a1')], images: [image('base', [whole], 2 ** 26)] });
+    const secondsAt = async (bytesPerSecond: number): Promise<number | null> => {
+      const links = planLinks(facts, { host: bytesPerSecond, origin: bytesPerSecond });
+      const options = { ...planDefaults, rebuildBytesPerSecond: Infinity };
+      const unshelves = [{ image: 0, host: 1, atMs: 0 }];
+      return (await makePlan({ facts, unshelves }, { ...links, options, clock: systemClock })).expected.seconds;
+    };
+    expect(await secondsAt(12e9)).toBe(await secondsAt(1.2e9));
+  });
+
   test('assumes the speed of 10 Gbit/s for unknown links, like the log of the daemon', () => {
     const members = [seeder(), node('a1')].map((member) => ({ ...member, link: null }));
     const { assumptions } = planLinks(factsOf({ members, images: [] }), {});

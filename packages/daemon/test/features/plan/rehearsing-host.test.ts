@@ -132,4 +132,6 @@ test('a host keeps the data while its seeder asks, and while a real download use
   lease.release();
   await ask(true);
   expect(present()).toBeUndefined();
+  await host.rehearsalState({ rehearsal: 'c', isEnd: true }, seeder);
+  expect(host.onRehearse(image, 'c').kind).toBe('refused');
 });
