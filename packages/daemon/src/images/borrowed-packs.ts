@@ -2,8 +2,8 @@
  * Lends packs of the store to a rehearsal, and removes afterwards what it has added.
  *
  * A journal names the chunks that each pack had. It is durable before the first write, so the next start finishes the
- * removal after a crash. Each real download and upload leases its packs. In a pack that was leased meanwhile, the chunks
- * of the images in the catalog stay too. A rehearsal adds no image to the catalog.
+ * removal after a crash. Each real download and upload leases its packs. In a pack that was leased meanwhile, the
+ * chunks of the images in the catalog stay too. A rehearsal adds no image to the catalog.
  */
 import { rm } from 'node:fs/promises';
 import { addAll, chunkNeeds, createChunkSet, isEmpty, minus } from '@quarry/content';
