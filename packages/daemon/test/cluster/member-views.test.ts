@@ -17,8 +17,8 @@ test('an untrusted peer gets no answer, and the view is not computed', async () 
 test('a trusted peer that asks without end is refused until time has passed', async () => {
   const clock = createVirtualClock();
   const views = createMemberViews({ clock, trusts: () => true });
-  views.provide('figures', () => 'told');
-  const ask = (): Promise<unknown> => views.answer('figures', {}, { peer: 'seeder', signal });
+  views.provide('link', () => 'told');
+  const ask = (): Promise<unknown> => views.answer('link', {}, { peer: 'seeder', signal });
   for (let i = 0; i < 64; i += 1) expect(await ask()).toBe('told');
   expect(await ask()).toBeUndefined();
   await clock.advance(50);
@@ -27,6 +27,6 @@ test('a trusted peer that asks without end is refused until time has passed', as
 
 test('one name has one reader', () => {
   const views = createMemberViews({ clock: createVirtualClock(), trusts: () => true });
-  views.provide('figures', () => 1);
-  expect(() => views.provide('figures', () => 2)).toThrow(TypeError);
+  views.provide('link', () => 1);
+  expect(() => views.provide('link', () => 2)).toThrow(TypeError);
 });

@@ -8,6 +8,7 @@ import type { Cluster } from '../../node/open-cluster.ts';
 import type { Base, Disk } from '../../node/open-disk.ts';
 import type { OperatorState } from '../../operator/operator-state.ts';
 import { makeOverview, silentHosts } from './make-overview.ts';
+import { mayShowCluster } from './open-reports.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
 import type { ReportedHosts } from './views.ts';
 
@@ -30,7 +31,7 @@ export function createClusterViews(
   table: ReportTable,
 ): ShowView {
   const { clock, self, swarm, operator } = node;
-  const isTracker = (): boolean => swarm.tracker()?.peer === self.peer;
+  const isTracker = (): boolean => swarm.tracker()?.peer === self.peer && mayShowCluster(node);
   const facts = () => ({
     wallMs: clock.wallMs(),
     hosts: table.hosts().filter(({ peer }) => peer === self.peer || (isTracker() && !operator.banned.has(peer))),
@@ -47,9 +48,7 @@ export function createClusterViews(
       const overview = makeOverview({ ...facts(), ...more, limitBytesPerSecond: swarm.originLimit() });
       if (isTracker()) return overview;
       const tracker = node.trackerView();
-      const where = tracker
-        ? `For the cluster, run "quarry console" on ${tracker.host}.`
-        : 'It is looking for the tracker.';
+      const where = `For the cluster, run "quarry console" on ${tracker && !tracker.isFallback ? tracker.host : 'a seeder'}.`;
       return { ...overview, onlyThisHost: `These are the figures of this host only. ${where}` };
     },
     hosts() {
@@ -77,7 +76,8 @@ export function createClusterViews(
   return async (name, { signal }) => {
     const tracker = swarm.tracker();
     // The tracker answers only hosts that it trusts, and only the answer of a trusted one is believed.
-    const mayAsk = (self.role === 'seeder' || node.trustsPeer(self.peer)) && tracker?.isTrusted && !isTracker();
+    const mayAsk =
+      (self.role === 'seeder' || node.trustsPeer(self.peer)) && tracker?.isTrusted && tracker.peer !== self.peer;
     const answer = mayAsk
       ? await within(clock, ASK_MS, signal, (waiting) =>
           swarm.askView(tracker.peer, 'console', { name }, waiting),

@@ -6,10 +6,16 @@ import { notableFetches } from '../../fetch-records/open-fetch-records.ts';
 import type { Cluster } from '../../node/open-cluster.ts';
 import type { Base, Disk } from '../../node/open-disk.ts';
 import { createDownloadMeter } from './download-meter.ts';
-import { MAX_ENDED, reportChannel } from './report-messages.ts';
+import { MAX_ENDED } from './report-messages.ts';
 import { createReportTable, parseSavedHosts } from './report-table.ts';
-import type { ReportTable, Reporter } from './report-table.ts';
+import type { ReportTable } from './report-table.ts';
 import { startReporter } from './reporter.ts';
+import { serveReports } from './serve-reports.ts';
+
+/** A node that stands in for the seeders does not know what they have sent, so its sums would be wrong. */
+export function mayShowCluster({ role, config }: Base): boolean {
+  return role === 'seeder' || config.trust.publishers.length === 0;
+}
 
 export async function openReports(
   node: Base & Disk & Omit<Cluster, 'metrics'>,
@@ -22,21 +28,10 @@ export async function openReports(
   );
   const table = createReportTable(clock, saved ?? []);
   const save = createSaver(node, lifecycle, { path, what: 'the totals of the cluster', content: () => table.saved() });
-  swarm.services.tracker.serve(reportChannel, () => {
-    const note = (host: Reporter): void => {
-      if (host.peer === self.peer) return;
-      table.note(host);
-      save();
-    };
-    return {
-      join: note,
-      leave: note,
-      update(host, report) {
-        table.take(host, report);
-        if (report.days.length > 0) save();
-      },
-    };
-  });
+  const days = () => history.totals.days();
+  const tellTotals = mayShowCluster(node)
+    ? serveReports(swarm.services.tracker, { table, ownDays: days, onChange: save })
+    : undefined;
 
   // A seeder that reads files runs beside the store, so an image leaves the store only when the seeder sends it.
   const isSeeder = self.role === 'seeder';
@@ -67,7 +62,11 @@ export async function openReports(
     client: swarm.services.client,
     endedCount: () => endedCount,
     meter,
-    days: () => history.totals.days(),
+    days,
+    onTracker(host, totals) {
+      table.note(host, totals);
+      save();
+    },
     state() {
       const { version: _, atMs: __, ...figures } = node.ownFigures();
       const linkBytesPerSecond = node.linkBytesPerSecond ?? 0;
@@ -78,9 +77,10 @@ export async function openReports(
       const tracker = swarm.tracker()?.peer;
       const isTracker = tracker === undefined ? wasTracker : tracker === self.peer;
       // One chart must not mix the traffic of the cluster with that of one host.
-      if (wasTracker !== undefined && isTracker !== wasTracker) table.restartTraffic();
+      if (tellTotals && wasTracker !== undefined && isTracker !== wasTracker) table.restartTraffic();
       wasTracker = isTracker;
       table.take(self, report);
+      if (report.days.length > 0) tellTotals?.();
     },
   });
   lifecycle.onClose('the reports to the tracker', stop);

@@ -138,7 +138,8 @@ const ended = pb.message<Ended>('EndedDownload', {
   whyNotShared: [11, pb.optional(word)],
 });
 
-export const reportChannel: Channel<HostReport, object> = {
+/** The notice has the totals of the tracker's own host. */
+export const reportChannel: Channel<HostReport, Pick<HostReport, 'days'>> = {
   number: channelNumbers.reports,
   update: pb.message<HostReport>('HostReport', {
     figures: [1, figures],
@@ -150,5 +151,5 @@ export const reportChannel: Channel<HostReport, object> = {
     transfers: [7, pb.repeated(transfer, MAX_TRANSFERS)],
     ended: [8, pb.repeated(ended, MAX_ENDED)],
   }),
-  notice: pb.message<object>('NoNotice', {}),
+  notice: pb.message('TrackerTotals', { days: [1, pb.repeated(day, WEEK_DAYS)] }),
 };

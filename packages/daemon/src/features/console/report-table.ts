@@ -28,8 +28,8 @@ export interface KnownHost extends SavedHost {
 
 export interface ReportTable {
   take(host: Reporter, report: HostReport): void;
-  /** A host has joined or left. */
-  note(host: Reporter): void;
+  /** A host has joined or left, or is the tracker and has these totals. */
+  note(host: Reporter, days?: readonly DayTotals[]): void;
   hosts(): readonly KnownHost[];
   saved(): readonly SavedHost[];
   /** Forgets the traffic so far. */
@@ -94,12 +94,12 @@ export function createReportTable(clock: Clock, saved: readonly SavedHost[]): Re
         progress: report.progress ? { ...report.progress, endedMs: nowMs - report.progress.idleMs } : known?.progress,
       });
     },
-    note({ peer, host, zone, role }) {
+    note({ peer, host, zone, role }, days = hosts.get(peer)?.days ?? []) {
       if (hosts.size > MAX_HOSTS) return void hosts.delete(peer);
       const known = hosts.get(peer);
       const progress = known?.progress && interrupted(known.progress);
       const left = { report: undefined, ended: undefined, progress, seenAtMs: clock.wallMs() };
-      hosts.set(peer, { days: [], ...known, peer, host, zone, role, ...left });
+      hosts.set(peer, { ...known, peer, host, zone, role, days, ...left });
     },
     hosts: current,
     saved: () =>

@@ -1,6 +1,6 @@
 /** Reports this host to the tracker: at most once a second, and only if something has changed. */
 import type { Clock, Logger } from '@quarry/runtime';
-import type { TrackerClient } from '@quarry/tracker';
+import type { Member, TrackerClient } from '@quarry/tracker';
 import type { DayTotals } from '../../fetch-records/daily-totals.ts';
 import type { DownloadMeter } from './download-meter.ts';
 import { MAX_TRANSFERS, MAX_WARNINGS, reportChannel } from './report-messages.ts';
@@ -16,6 +16,8 @@ export interface ReporterDeps {
   /** Grows when `ended` changes. */
   readonly endedCount: () => number;
   readonly logger: Logger;
+  /** Gets the totals of a trusted tracker's own host, and is called without them when that tracker is lost. */
+  readonly onTracker: (host: Member, days?: readonly DayTotals[]) => void;
   /** Gets each report, whoever the tracker is. */
   readonly onReport: (report: HostReport) => void;
 }
@@ -30,7 +32,16 @@ export function startReporter(deps: ReporterDeps): () => void {
   let told: { readonly state: string; readonly days: readonly DayTotals[]; readonly ended: number } | undefined;
   let idleSeconds = 0;
   let cancel = (): void => {};
-  const send = client.open(reportChannel, { onConnect: () => void (told = undefined), onNotice() {} });
+  let trackerHost: Member | undefined;
+  const send = client.open(reportChannel, {
+    onConnect: () => void ([told, trackerHost] = [undefined, undefined]),
+    onNotice({ days }) {
+      const tracker = client.current();
+      trackerHost = tracker?.isTrusted ? client.members().get(tracker.peer) : undefined;
+      if (trackerHost) deps.onTracker(trackerHost, days);
+    },
+    onDisconnect: () => trackerHost && deps.onTracker(trackerHost),
+  });
   const report = (): void => {
     const traffic = meter.sample();
     const [progress, days] = [meter.progress(), deps.days()];

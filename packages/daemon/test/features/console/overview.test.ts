@@ -15,6 +15,7 @@ import type { HostReport } from '../../../src/features/console/report-messages.t
 import { createReportTable } from '../../../src/features/console/report-table.ts';
 import type { ReportTable } from '../../../src/features/console/report-table.ts';
 import { startReporter } from '../../../src/features/console/reporter.ts';
+import { serveReports } from '../../../src/features/console/serve-reports.ts';
 import { dayOf, openDailyTotals, sumDays } from '../../../src/fetch-records/daily-totals.ts';
 import type { RunningDownload } from '../../../src/fetch-records/fetch-recorder.ts';
 
@@ -52,17 +53,17 @@ async function addHost({ clock, add }: LocalCluster, name: string, options: Host
   const host = add(name, options);
   const table = createReportTable(clock, []);
   const received: HostReport[] = [];
-  host.tracker.serve(reportChannel, () => ({
-    leave: (session) => table.note(session),
-    update: (session, report) => void (received.push(report) && table.take(session, report)),
-  }));
+  const take: ReportTable['take'] = (from, report) => void (received.push(report) && table.take(from, report));
+  const tellTotals = serveReports(host.tracker, { table: { ...table, take }, ownDays: totals.days, onChange() {} });
   const counters = { peer: 0, seeder: 0, origin: 0, sentBytes: 0, plainSentBytes: 0 };
   const running = new Set<RunningDownload>();
   const history: FetchSummary[] = [];
   const sources = { counters: () => counters, running: () => [...running], fetches: () => [], causeSince: () => '' };
   const meter = createDownloadMeter({ ...sources, clock, isSeeder: false, onStoreBytes: totals.add });
   const stop = startReporter({
-    ...{ clock, logger: silentLogger, client: host.client, meter, days: totals.days, onReport() {} },
+    ...{ clock, logger: silentLogger, client: host.client, meter, days: totals.days },
+    onTracker: (tracker, days) => table.note(tracker, days),
+    onReport: ({ days }) => void (days.length > 0 && tellTotals()),
     state: () => ({ ...quiet, warnings: ['secret is kept'], figures: { ...quiet.figures, rssBytes: clock.now() } }),
     ended: () => history.slice(-12),
     endedCount: () => history.length,
@@ -87,7 +88,7 @@ async function addHost({ clock, add }: LocalCluster, name: string, options: Host
     host.kill();
     stop();
   };
-  return { download, received, kill, overview: () => overviewOf(clock, table) };
+  return { download, totals, received, kill, overview: () => overviewOf(clock, table) };
 }
 
 test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by the next tracker', async (ms) => {
@@ -110,9 +111,15 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
   expect(hosts).toMatchObject([each, each]);
   for (const { elapsedMs } of hosts) expect(Math.abs(elapsedMs - ms - 1500)).toBeLessThanOrEqual(1500);
 
+  first.totals.add({ sentBytes: 5 });
+  await clock.advance(2000);
   first.kill();
   await clock.advance(10_000);
-  expect(second.overview()).toMatchObject({ saved, hosts });
+  expect(second.overview()).toMatchObject({ saved: { today: { ...saved?.today, sentBytes: 18e6 + 5 } }, hosts });
+  expect(second.overview().attention).toMatchObject([
+    { says: 'A: not connected any more' },
+    { check: 'host-warnings' },
+  ]);
   const { length } = second.received;
   await clock.advance(30_000);
   expect(second.received).toHaveLength(length);

@@ -1,0 +1,40 @@
+import type { PeerId } from '@quarry/content';
+import type { Session, Tracker } from '@quarry/tracker';
+import type { DayTotals } from '../../fetch-records/daily-totals.ts';
+import { reportChannel } from './report-messages.ts';
+import type { ReportTable } from './report-table.ts';
+
+/**
+ * The tracker's half: puts the reports into the table. Returns the function that tells the tracker's own totals to the
+ * other trusted seeders. Without them a successor would not know what this seeder has sent, and overstate the savings.
+ */
+export function serveReports(
+  tracker: Tracker,
+  { table, ownDays, onChange }: { table: ReportTable; ownDays: () => readonly DayTotals[]; onChange: () => void },
+): () => void {
+  return tracker.serve(reportChannel, (context) => {
+    const successors = new Set<PeerId>();
+    const note = (host: Session): void => {
+      table.note(host);
+      onChange();
+    };
+    return {
+      join(host) {
+        if (host.peer === context.self) return;
+        note(host);
+        if (!host.isTrustedSeeder) return;
+        successors.add(host.peer);
+        context.send(host.peer, { days: ownDays() });
+      },
+      leave(host) {
+        successors.delete(host.peer);
+        if (host.peer !== context.self) note(host);
+      },
+      update(host, report) {
+        table.take(host, report);
+        if (report.days.length > 0) onChange();
+      },
+      tellTotals: () => successors.forEach((peer) => context.send(peer, { days: ownDays() })),
+    };
+  }).tellTotals;
+}
