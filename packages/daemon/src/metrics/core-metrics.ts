@@ -140,7 +140,7 @@ export const coreMetrics = {
     'Bytes that count against the limit: read from the origin, or sent by a seeder.',
   ),
   quarry_origin_egress_bytes_total: counter(
-    'Bytes that this host read from the origin or, on a seeder, sent to nodes. The sum over all hosts is the load on the link of the image store.',
+    'Bytes that this host read from the origin or, on a seeder, sent to nodes. The sum over all hosts is the load on the link of the image store. Seeders count after compression.',
   ),
   quarry_ingested_images_total: counter('Images that were read from the origin to serve them, by result.', 'result'),
   quarry_ingested_bytes_total: counter('Bytes of these images.'),
