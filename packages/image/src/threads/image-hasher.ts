@@ -105,7 +105,13 @@ function hashOnThread(algorithm: ImageHash['algorithm'], imageBytes: number): Im
       for (let rest = count; rest > 0; rest -= MAX_ZEROS_PER_TASK)
         await add(() => ({ zeros: Math.min(rest, MAX_ZEROS_PER_TASK) }));
     },
-    finish: async () => ({ algorithm, value: (await job.run('finish').finally(discard)) as string }),
+    async finish() {
+      try {
+        return { algorithm, value: (await job.run('finish')) as string };
+      } finally {
+        await discard();
+      }
+    },
     discard,
   };
 }
