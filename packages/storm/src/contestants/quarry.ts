@@ -11,7 +11,7 @@ import type { Place } from '../network/storm-network.ts';
 import { bringHoldings, shelveImage } from '../quarry/bring-holdings.ts';
 import { watchDaemonCost } from '../quarry/daemon-cost.ts';
 import { runFetch } from '../quarry/fetch-command.ts';
-import { gatewayUrl } from '../quarry/node-flags.ts';
+import { gatewayUrl, stallSecondsFor } from '../quarry/node-flags.ts';
 import { planHoldings } from '../quarry/plan-holdings.ts';
 import type { HoldingsPlan } from '../quarry/plan-holdings.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
@@ -64,11 +64,17 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
     account: (waiting) =>
       within(ACCOUNT_MS, 'a daemon did not report its downloads', waiting, async (late) => {
         const originSavedBytes = Math.max(0, (await savedBytesOf(cluster, late)) - savedBefore);
-        const cost = await describeCost();
+        const cost = [...(await describeCost()), ...describeSharing(stage.storm)];
         const account = await accountOf(stage, cluster, startMs, late, via);
         return { ...account, originSavedBytes, explanation: [...(account.explanation ?? []), ...cost] };
       }),
   };
+}
+
+function describeSharing(storm: Storm): readonly string[] {
+  const seconds = stallSecondsFor(storm);
+  if (seconds === undefined) return [];
+  return [`because the hosts share the processors, the origin had priority, and gateway.stallMs was ${seconds} s`];
 }
 
 /** Bytes that the seeders did not have to send because they compress. */

@@ -21,7 +21,7 @@ import type { Machine, NetworkNeeds, NetworkPlan } from './network-plan.ts';
  * More hosts than this share the processors so much that daemons answer late. With 200 hosts, seeders did not answer in
  * time, and downloads were given up and started again before they made progress.
  */
-export const MAX_PROMPT_HOSTS = 40;
+export const MAX_PROMPT_HOSTS = 20;
 
 /**
  * The network of a storm: each host is a network namespace with a link of limited speed. Each rack (zone) has a switch
@@ -146,15 +146,13 @@ function toPlace({ name, address, namespace }: Machine): Place {
   return { name, address, prefix: ['nsenter', netOption(namespace), 'setpriv', '--pdeathsig', 'KILL', '--'] };
 }
 
-const MAX_EQUAL_HOSTS = 20;
-
 /**
  * A machine that serves many hosts has processors of its own in a real cluster, so it has priority here. With the share
  * of one host among 40, a tracker is silent for seconds, and all hosts look for another one. With few hosts there are
  * no priorities: a seeder that is faster than the hosts would send data that they could get from each other.
  */
 function withPriority({ hosts }: NetworkPlan, place: Place, niceness: number): Place {
-  return hosts.length > MAX_EQUAL_HOSTS ? { ...place, prefix: [...place.prefix, 'nice', `-n${niceness}`] } : place;
+  return hosts.length > MAX_PROMPT_HOSTS ? { ...place, prefix: [...place.prefix, 'nice', `-n${niceness}`] } : place;
 }
 
 /** Commands for the switches. `links` come first. */

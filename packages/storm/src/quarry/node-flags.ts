@@ -33,13 +33,13 @@ const PORT = 4747;
  * enough.
  */
 const DRAIN = '10m';
-/**
- * Time that a gateway waits for a silent download (`gateway.stallMs`). With many hosts on this machine it grows with
- * the square of their number: each daemon is slower, and so are the daemons that it waits for.
- */
-const STALL_SECONDS = 30;
 /** All seeders have the same address. Each uses two ports. */
 const PORTS_PER_SEEDER = 10;
+
+/** `gateway.stallMs` in seconds for hosts that have only a small share of a processor. Undefined: the default. */
+export function stallSecondsFor({ hosts }: Storm): number | undefined {
+  return hosts.length > MAX_PROMPT_HOSTS ? 4 * hosts.length : undefined;
+}
 
 /** Arguments of the daemon on a host. `publishers`: peer ids of the seeders. */
 export function nodeWords(
@@ -47,6 +47,7 @@ export function nodeWords(
   { host, publishers, ...plan }: DaemonPlan & { readonly host: number; readonly publishers: readonly string[] },
 ): readonly string[] {
   const { storm, glanceUrl } = cluster;
+  const stallSeconds = stallSecondsFor(storm);
   const { zone, upBytesPerSecond, downBytesPerSecond } = storm.hosts[host] ?? missing(host);
   return [
     ['node'],
@@ -56,9 +57,7 @@ export function nodeWords(
       ? ['--origin', 'glance', '--origin-url', glanceUrl, '--origin-token-file', cluster.tokenFile]
       : [],
     ['--link-rate', rateText(Math.min(upBytesPerSecond, downBytesPerSecond))],
-    storm.hosts.length > MAX_PROMPT_HOSTS
-      ? ['--gateway-stall', `${Math.round(STALL_SECONDS * (storm.hosts.length / MAX_PROMPT_HOSTS) ** 2)}s`]
-      : [],
+    stallSeconds === undefined ? [] : ['--gateway-stall', `${stallSeconds}s`],
     storm.zones.length > 1 ? ['--zone', storm.zones[zone]?.name ?? `zone ${zone}`] : [],
     publishers.flatMap((peer) => ['--trust', peer]),
   ].flat();

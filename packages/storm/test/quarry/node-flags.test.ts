@@ -56,8 +56,8 @@ test('gateways wait longer if many hosts share the processors', () => {
     const storm = expandScenario(loadScenario('same-image'), { seed: 1, nodes, link: 2.5e6 });
     return pairs(nodeWords({ ...of, storm }, { ...at, host: 0, publishers: [] }));
   };
-  expect(wordsOf(40).join()).not.toContain('--gateway-stall');
-  expect(wordsOf(200)).toContain('--gateway-stall 750s');
+  expect(wordsOf(20).join()).not.toContain('--gateway-stall');
+  expect(wordsOf(200)).toContain('--gateway-stall 800s');
 });
 
 test('a seeder without images has no origin, because it would read all images', () => {

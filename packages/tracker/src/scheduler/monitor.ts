@@ -19,6 +19,12 @@ const GIVE_UP_MS = 2500;
 const STALL = { ms: 5000, part: 0.02 };
 /** A host that does not name a stream for this long does not run it. */
 const SILENT_MS = 5000;
+/**
+ * The cluster is overloaded if most readers, and at least this many machines, report late. For `lastsMs` only streams
+ * that have stood still for `patienceMs` are then taken away: the next host would be no faster, and a root would send
+ * the bytes again.
+ */
+const OVERLOAD = { minMachines: 4, lateMs: 2 * REPORT_MS, lastsMs: 15_000, patienceMs: 30_000 };
 /** Hosts pass bytes on in blocks of this size, so progress comes in steps. */
 const BLOCK_BYTES = 256 * 1024;
 const LEAF_MS = 3000;
@@ -45,6 +51,15 @@ function hasFewHolders({ all: { sources }, streams }: Segment): boolean {
   return true;
 }
 
+function isOverloaded(hosts: readonly Host[]): boolean {
+  const [readers, late] = [new Set<string>(), new Set<string>()];
+  for (const { machine, receiving } of hosts) {
+    if (receiving.size > 0) readers.add(machine);
+    if (receiving.values().some(({ silentMs }) => silentMs >= OVERLOAD.lateMs)) late.add(machine);
+  }
+  return late.size >= OVERLOAD.minMachines && late.size > readers.size / 2;
+}
+
 /** Finds slow hosts, and takes streams away from them. It judges speeds only against speeds that it has measured. */
 export class Monitor {
   readonly #table: StreamTable;
@@ -52,6 +67,7 @@ export class Monitor {
   readonly #speeds = new Speeds();
   /** Most sources are slow at the moment, so none of them is to blame. */
   #isClusterSlow = false;
+  #overloadedUntilMs = -Infinity;
   #moveMs = Infinity;
   /** Streams from a seeder, with the node that they have replaced and its speed. */
   readonly #probes = new WeakMap<Stream, { readonly node: Host; readonly rate: number }>();
@@ -117,15 +133,18 @@ export class Monitor {
     const senders = hosts.filter((host) => host.sending.size > 0);
     const slow = senders.filter(({ sending }) => sending.values().some((s) => s.lag.ms > 0 || s.silentMs > REPORT_MS));
     this.#isClusterSlow = slow.length >= 2 && slow.length > senders.length / 2;
+    if (isOverloaded(hosts)) this.#overloadedUntilMs = nowMs + OVERLOAD.lastsMs;
+    const isPatient = nowMs < this.#overloadedUntilMs;
     for (const host of hosts) {
       if (host.leafUntilMs > 0) this.#checkLeaf(host, nowMs);
       for (const stream of host.receiving) stream.silentMs += Math.min(elapsedMs, 2 * REPORT_MS);
-      if (host.leafUntilMs === 0 && !this.#isClusterSlow && this.#isSlow(host))
+      if (host.leafUntilMs === 0 && !this.#isClusterSlow && !isPatient && this.#isSlow(host))
         this.#setLeaf(host, nowMs + LEAF_MS, nowMs);
     }
     for (const stream of hosts.flatMap((host) => [...host.receiving])) {
       if (stream.isBroken || stream.need.stream !== stream) continue;
       if (isOrphan(stream, nowMs)) this.#table.break(stream);
+      else if (isPatient && Math.max(stream.silentMs, stream.stall.ms) < OVERLOAD.patienceMs) continue;
       else if (stream.silentMs >= SILENT_MS) this.#dismiss(stream.need, nowMs);
       else if (this.#holdsUpOthers(stream, nowMs)) this.#dismiss(stream.need, nowMs);
       else if (stream.source?.isRoot !== true) this.#checkSource(stream, nowMs);

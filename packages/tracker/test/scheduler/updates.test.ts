@@ -264,3 +264,27 @@ describe('any sequence of updates', () => {
     expect(tables.flatMap((each) => [...each])).toEqual([table.origin]);
   });
 });
+
+describe('a reader that does not report', () => {
+  /** Eight hosts read a segment each from a seeder. Returns the notices of this time, while only some hosts report. */
+  function noticesWith(reporting: number, seconds: number): string[] {
+    const { send, decide, hold } = setUp();
+    hold('seeder', range(8));
+    for (const host of range(8)) send(`h${host}`, { needs: [needOf([host])] });
+    decide();
+    return range(4 * seconds).flatMap((permille) => {
+      for (const host of range(reporting))
+        send(`h${host}`, { progress: [{ ...from('seeder', host), isWhole: true, permille }] });
+      return decide();
+    });
+  }
+
+  it('loses its stream after five seconds', () => {
+    expect(noticesWith(7, 6)).toContain('h7 reads 7 from seeder');
+  });
+
+  it('keeps its stream for half a minute if most readers are late too', () => {
+    expect(noticesWith(2, 29)).toEqual([]);
+    expect(noticesWith(2, 31)).toContain('h7 reads 7 from seeder');
+  });
+});

@@ -21,7 +21,7 @@ import type { metrics } from './index.ts';
 import { ownDirectoryIn } from './placer/instance-files.ts';
 import type { BasePlacer, PlaceOptions } from './placer/placer.ts';
 import { createRecentFailures } from './recent-failures.ts';
-import { levelOf, PLAN_MS, runPreparation } from './run-preparation.ts';
+import { levelOf, PLAN_MS, runPreparation, searchInTime } from './run-preparation.ts';
 import type { RunOptions } from './run-preparation.ts';
 
 export interface BasePreparerDeps extends ManifestDeps {
@@ -34,6 +34,8 @@ export interface BasePreparerDeps extends ManifestDeps {
   readonly fetchLog: FetchLog;
   readonly labels: Pick<ImageLabels, 'note'>;
   readonly noteAsked: (image: ImageRef) => void;
+  /** See `planMsFor`. */
+  readonly planMs?: number;
 }
 
 export interface BaseSettings {
@@ -61,7 +63,7 @@ const LOG_AGAIN_MS = 60_000;
  * and the log has the reason.
  */
 export function createBasePreparer(deps: BasePreparerDeps, settings: BaseSettings): PreparedDisks {
-  const { placer, metrics, clock, logger } = deps;
+  const { placer, metrics, clock, logger, planMs = PLAN_MS } = deps;
   const failures = createRecentFailures(clock);
   /** Nova asks as soon as it has the lock. So the first client counts as Nova, until it is done or stays away. */
   const clients = new Map<ImageRef, { readonly request: string; readonly endMs: number }>();
@@ -121,14 +123,14 @@ export function createBasePreparer(deps: BasePreparerDeps, settings: BaseSetting
     if (client && clock.now() < client.endMs && (client.request !== request || client.endMs === Infinity))
       throw new Error('Nova fetches it with another request');
     if (outlook.isDownloading) throw new Error(outlook.obstacle);
-    setRecent(clients, ref, { request, endMs: clock.now() + PLAN_MS }, MAX_IMAGES);
+    setRecent(clients, ref, { request, endMs: clock.now() + planMs }, MAX_IMAGES);
     try {
       if (resolve(outlook.baseDirectory) !== settings.baseDirectory)
         throw new Error(`Nova keeps base files in ${outlook.baseDirectory}, not in ${settings.baseDirectory}`);
       const obstacle = outlook.obstacle ?? findBaseObstacle(image);
       if (obstacle !== undefined) throw new Error(obstacle);
       if (failures.has(ref)) throw new Error('an earlier attempt has failed');
-      const view = await findGuestView(deps, image, { searchMs: 0, ...waiting });
+      const view = await searchInTime(deps, () => findGuestView(deps, image, { searchMs: 0, ...waiting }));
       if (!view) throw new Error('no trusted seeder has made its guest view');
       if (await isBroughtWithoutView(deps, ref, view.manifest))
         throw new Error('the image is prefetched or pinned here, and its guest view is not');
@@ -142,7 +144,7 @@ export function createBasePreparer(deps: BasePreparerDeps, settings: BaseSetting
     async plan(image, { caller, signal }) {
       const request = caller.headers['x-openstack-request-id'];
       if (request === undefined) return undefined;
-      const planning = within(clock, PLAN_MS, signal, (waiting) => plan(image, request, waiting));
+      const planning = within(clock, planMs, signal, (waiting) => plan(image, request, waiting));
       const planned = await planning.catch((error: unknown) => explain(image, error));
       signal.throwIfAborted();
       return planned;

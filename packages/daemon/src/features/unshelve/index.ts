@@ -89,6 +89,7 @@ async function openDisks(node: UnshelveNode, placer: Placer): Promise<PreparedDi
   const { checkPlacer } = await import('./check-placer.ts');
   const { createNovaApi } = await import('./nova-api.ts');
   const { createPreparer } = await import('./preparer.ts');
+  const { planMsFor } = await import('./run-preparation.ts');
   if (novaUrl.startsWith('https:')) trustHostAuthorities();
   const nova = createNovaApi({ url: novaUrl });
   node.addCheck('unshelve', (waiting) => checkPlacer({ placer, nova, instancesPath }, waiting));
@@ -96,7 +97,8 @@ async function openDisks(node: UnshelveNode, placer: Placer): Promise<PreparedDi
   const directory = novaLazyDirectory(resolve(instancesPath));
   const beginBase: SenderDeps['beginBase'] =
     baseFiles === 'off' ? undefined : (view, waiting) => node.rawFiles.begin(view, { directory, ...waiting });
-  return createPreparer({ ...node, ...unlessCutOff(node.swarm), baseDigests, beginBase, placer, nova, instancesPath });
+  const parts = { baseDigests, beginBase, placer, nova, instancesPath, planMs: planMsFor(node.config.gateway) };
+  return createPreparer({ ...node, ...unlessCutOff(node.swarm), ...parts });
 }
 
 function addCommands(cli: Cli): void {

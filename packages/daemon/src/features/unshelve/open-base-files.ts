@@ -9,6 +9,7 @@ import { checkBaseFiles } from './check-base-files.ts';
 import type { UnshelveNode } from './index.ts';
 import { ownDirectoryIn } from './placer/instance-files.ts';
 import type { BasePlacer } from './placer/placer.ts';
+import { planMsFor } from './run-preparation.ts';
 
 /** Returns undefined if base files are off. The links of earlier lazy files are replaced in any case. */
 export async function openBaseFiles(node: UnshelveNode, placer: BasePlacer): Promise<PreparedDisks | undefined> {
@@ -32,5 +33,6 @@ export async function openBaseFiles(node: UnshelveNode, placer: BasePlacer): Pro
   const settings = { isLazy: baseFiles === 'lazy', readTimeoutMs, baseDirectory };
   const hasSeeder = node.role === 'seeder' || node.config.trust.publishers.length > 0;
   node.addCheck('base files', (waiting) => checkBaseFiles(placer, { ...settings, hasSeeder }, waiting));
-  return createBasePreparer({ ...node, ...unlessCutOff(node.swarm), placer }, settings);
+  const planMs = planMsFor(node.config.gateway);
+  return createBasePreparer({ ...node, ...unlessCutOff(node.swarm), placer, planMs }, settings);
 }

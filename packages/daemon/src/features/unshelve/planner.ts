@@ -6,9 +6,12 @@ import type { Abortable } from '@quarry/runtime';
 import { downloadOf, findObstacle, isStale, maxDiskBytesOf } from './decide.ts';
 import type { NovaApi } from './nova-api.ts';
 import type { Outlook, Placement, Placer } from './placer/placer.ts';
+import { searchInTime } from './run-preparation.ts';
 
 export interface PlannerDeps extends ManifestDeps {
   readonly placer: Placer;
+  /** See `planMsFor`. */
+  readonly planMs?: number;
   readonly nova: Pick<NovaApi, 'show'>;
 }
 
@@ -71,7 +74,7 @@ export async function findPlan(
   if (obstacle !== undefined) throw new Error(obstacle);
   const [shown, found, allowed] = await Promise.all([
     deps.nova.show(instance, caller, waiting),
-    findManifest(deps, image, { searchMs: SEARCH_MS, ...waiting }),
+    searchInTime(deps, () => findManifest(deps, image, { searchMs: SEARCH_MS, ...waiting })),
     original === undefined ? undefined : findAllowed(original as ImageRef, waiting),
   ]);
   const reason = findObstacle(image, shown);
@@ -83,6 +86,8 @@ export async function findPlan(
   const { imageBytes, hash } = image;
   const placement = { snapshot, instance, imageBytes, hash, maxDiskBytes: maxDiskBytesOf(shown) };
   if (!allowed) return { image, found, placement, originalPath: undefined };
-  const view = await findGuestView(deps, allowed, { searchMs: 0, ...waiting }).catch(() => undefined);
+  const view = await searchInTime(deps, () => findGuestView(deps, allowed, { searchMs: 0, ...waiting })).catch(
+    () => undefined,
+  );
   return { image, found, placement: { ...placement, original }, originalPath, view };
 }

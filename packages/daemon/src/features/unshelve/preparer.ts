@@ -24,7 +24,7 @@ export interface PreparerDeps extends Omit<PlannerDeps, 'swarm'>, SenderDeps {
  * snapshot, and the log has the reason.
  */
 export function createPreparer(deps: PreparerDeps): PreparedDisks {
-  const { metrics, fetchLog, clock, logger } = deps;
+  const { metrics, fetchLog, clock, logger, planMs = PLAN_MS } = deps;
   /** Snapshots that get the ordinary download, so that an action that has failed can be repeated. */
   const skipped = createRecentFailures(clock);
   const running = new Map<ImageRef, AbortController>();
@@ -61,10 +61,10 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     async plan(image, { signal, ...asker }) {
       let outlook: Outlook;
       try {
-        outlook = await within(clock, PLAN_MS, signal, (waiting) => clearStaleDisks(deps, image, asker, waiting));
+        outlook = await within(clock, planMs, signal, (waiting) => clearStaleDisks(deps, image, asker, waiting));
       } catch (error) {
         signal.throwIfAborted();
-        await within(clock, PLAN_MS, signal, (waiting) =>
+        await within(clock, planMs, signal, (waiting) =>
           refuseStaleDisk(image, deps.instancesPath, (instance) => deps.nova.show(instance, asker.caller, waiting)),
         );
         return image.instance === undefined ? undefined : skip(image, error);
@@ -72,7 +72,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
       if (outlook.isPlaced) return 'placed';
       if (!outlook.isSpawning || skipped.has(image.ref)) return undefined;
       try {
-        const plan = await within(clock, PLAN_MS, signal, (waiting) => findPlan(deps, image, outlook, asker, waiting));
+        const plan = await within(clock, planMs, signal, (waiting) => findPlan(deps, image, outlook, asker, waiting));
         return { image, run: (options) => run(plan, options) };
       } catch (error) {
         signal.throwIfAborted();

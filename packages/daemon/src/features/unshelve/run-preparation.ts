@@ -6,8 +6,10 @@ import { within } from '../../common/waiting.ts';
 
 export type RunOptions = Parameters<Preparation['run']>[0];
 
-/** Timeout for each step before Nova gets the metadata. */
+/** Default timeout for each step before Nova gets the metadata. */
 export const PLAN_MS = 10_000;
+/** A search in the cluster that takes this long has run into one of its timeouts. */
+const LATE_SEARCH_MS = 5000;
 /** Timeout for a preparation. Our haproxy.cfg closes connections that are silent for ten minutes. */
 const PREPARE_MS = 8 * 60_000;
 
@@ -41,6 +43,23 @@ export async function runPreparation(clock: Clock, { beginAnswer, signal }: RunO
     work.onFailed(error, isCut);
     if (isCut) throw error;
     return false;
+  }
+}
+
+/** The timeout for each step of a plan. An operator who allows downloads more time also allows it to their plans. */
+export function planMsFor({ stallMs }: { readonly stallMs: number }): number {
+  return Math.max(PLAN_MS, stallMs / 3);
+}
+
+/** Repeats a search that has timed out while the plan has time: on a busy host, the answer may only be late. */
+export async function searchInTime<T>(
+  { clock, planMs = PLAN_MS }: { readonly clock: Clock; readonly planMs?: number },
+  search: () => Promise<T | undefined>,
+): Promise<T | undefined> {
+  for (const lastMs = clock.now() + planMs - PLAN_MS; ; ) {
+    const beganMs = clock.now();
+    const found = await search();
+    if (found !== undefined || clock.now() - beganMs < LATE_SEARCH_MS || clock.now() > lastMs) return found;
   }
 }
 
