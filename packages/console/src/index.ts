@@ -244,7 +244,7 @@ export interface Overview {
    * finding for each kind, never `ok`. Show both lists as one.
    */
   readonly attention?: readonly FindingView[];
-  /** Set if the figures are those of one host only: a sentence that says so, and where to see the cluster. */
+  /** Set if the figures are those of one host only: a sentence with that fact, and where to see the cluster. */
   readonly onlyThisHost?: string;
 }
 

@@ -95,9 +95,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...section('Tracker', [trackerText(status)]),
     ...section('Problems', problemLines(problems, isVerbose)),
     ...section('Cluster', brokenHostLines(status.swarm.members)),
-    ...section('Console', [
-      status.console ?? 'run "quarry console" to open it in a browser',
-    ]),
+    ...section('Console', [status.console ?? 'run "quarry console" to open it in a browser']),
     ...(isVerbose
       ? ['', ...detailLines(status)]
       : ['', 'quarry status --verbose shows addresses, limits and the other hosts.']),

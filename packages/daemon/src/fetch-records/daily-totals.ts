@@ -1,4 +1,4 @@
-/** What this host has downloaded and taken from the image store on each of the last seven days. */
+/** The bytes that this host has downloaded and taken from the image store on each of the last seven days. */
 import type { BytesBySource, FetchSummary } from '@quarry/console';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { sumSources } from '../common/call-types.ts';
@@ -38,7 +38,7 @@ export function dayOf(wallMs: number): number {
   return Math.floor((wallMs - new Date(wallMs).getTimezoneOffset() * 60_000) / 86_400_000);
 }
 
-/** Whether somebody needs the image now, so that it would have left the store without Quarry, too. */
+/** Whether a caller needs the image now, so that it would have left the store without Quarry, too. */
 export function isDelivery({ via }: { readonly via: string }): boolean {
   return via !== 'prefetch' && via !== 'rehearsal';
 }
@@ -57,9 +57,9 @@ export function sumDays(days: readonly Partial<DayTotals>[]): Omit<DayTotals, 'd
 
 export interface DailyTotals {
   /** A day is a new object after each change. */
-  days(): readonly DayTotals[];
+  readonly days: () => readonly DayTotals[];
   /** Adds to today. */
-  add(more: Partial<DayTotals>): void;
+  readonly add: (more: Partial<DayTotals>) => void;
   addFetch(fetch: FetchSummary): void;
   today(): DownloadTotals;
 }

@@ -48,7 +48,7 @@ export async function openFetchHistory(
   const list = (): FetchSummary[] => records.list().map((record) => summarizeFetch(record, place));
   const totals = await openDailyTotals(deps, { path: join(options.directory, 'totals.json'), ended: list }, lifecycle);
   const running = new Set<RunningDownload>();
-  let onEnded = (_: FetchSummary): void => {};
+  let onEnded: (fetch: FetchSummary) => void = () => {};
   const recorder = createFetchRecorder({ ...options, clock: deps.clock }, (record, { traceparent, onlyExplain }) => {
     const summary = summarizeFetch(record, place);
     onEnded(summary);

@@ -107,23 +107,7 @@ export async function openGateway(
           }
         },
       },
-      observer: {
-        answered: (...answer) => observe((observer) => observer.answered(...answer)),
-        began(progress) {
-          let running: Disposable | undefined;
-          let isOver = false;
-          observe((observer) => void (running = isOver ? undefined : observer.began?.(progress)));
-          return {
-            [Symbol.dispose]() {
-              isOver = true;
-              running?.[Symbol.dispose]();
-            },
-          };
-        },
-        served: (entry, traceparent) => observe((observer) => observer.served(entry, traceparent)),
-        failedEarly: (entry, traceparent) => observe((observer) => observer.failedEarly?.(entry, traceparent)),
-        uploaded: (entry) => observe((observer) => observer.uploaded(entry)),
-      },
+      observer: laterObserver(observe),
       overflow,
       spool: spool ? overflow : undefined,
       preparedDisks: {
@@ -237,5 +221,26 @@ export function createBoundedLabel(maxValues: number): (value: string) => string
     if (seen.size >= maxValues || !WORD.test(value)) return 'other';
     seen.add(value);
     return value;
+  };
+}
+
+/** Passes each event to the observer of the node, which may not have started yet. */
+function laterObserver(observe: (tell: (observer: GatewayObserver) => void) => void): GatewayObserver {
+  return {
+    answered: (...answer) => observe((observer) => observer.answered(...answer)),
+    began(progress) {
+      let running: Disposable | undefined;
+      let isOver = false;
+      observe((observer) => void (running = isOver ? undefined : observer.began?.(progress)));
+      return {
+        [Symbol.dispose]() {
+          isOver = true;
+          running?.[Symbol.dispose]();
+        },
+      };
+    },
+    served: (entry, traceparent) => observe((observer) => observer.served(entry, traceparent)),
+    failedEarly: (entry, traceparent) => observe((observer) => observer.failedEarly?.(entry, traceparent)),
+    uploaded: (entry) => observe((observer) => observer.uploaded(entry)),
   };
 }

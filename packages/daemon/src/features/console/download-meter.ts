@@ -17,7 +17,7 @@ export interface MeterDeps {
   readonly isSeeder: boolean;
   readonly counters: () => Counters;
   readonly running: () => readonly RunningDownload[];
-  /** What the swarm is fetching. */
+  /** The running fetches of the swarm. */
   readonly fetches: () => readonly { readonly wantedBytes: number; readonly fetchedBytes: number }[];
   /** The main reason for the time of the streams since then. */
   readonly causeSince: (beganMs: number, bytesBySource: BytesBySource) => string;

@@ -24,8 +24,19 @@ const NONE = { local: 0, peer: 0, seeder: 0, origin: 0 };
 const quiet = reportChannel.update.decode(new Uint8Array());
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
 const ended = (clock: Clock, more: Partial<FetchSummary>): FetchSummary => ({
-  ...{ fetch: 'f', image: 'secret', node: '', zone: '', via: 'gateway', durationMs: 0, isOk: true, error: null },
-  ...{ imageBytes: 0, bytesBySource: NONE, cause: '', beganAtMs: clock.wallMs() - (more.durationMs ?? 0), ...more },
+  fetch: 'f',
+  image: 'secret',
+  node: '',
+  zone: '',
+  via: 'gateway',
+  durationMs: 0,
+  isOk: true,
+  error: null,
+  imageBytes: 0,
+  bytesBySource: NONE,
+  cause: '',
+  beganAtMs: clock.wallMs() - (more.durationMs ?? 0),
+  ...more,
 });
 
 async function scratch(): Promise<string> {
@@ -61,7 +72,11 @@ async function addHost({ clock, add }: LocalCluster, name: string, options: Host
   const sources = { counters: () => counters, running: () => [...running], fetches: () => [], causeSince: () => '' };
   const meter = createDownloadMeter({ ...sources, clock, isSeeder: false, onStoreBytes: totals.add });
   const stop = startReporter({
-    ...{ clock, logger: silentLogger, client: host.client, meter, days: totals.days },
+    clock,
+    logger: silentLogger,
+    client: host.client,
+    meter,
+    days: totals.days,
     onTracker: (tracker, days) => table.note(tracker, days),
     onReport: ({ days }) => void (days.length > 0 && tellTotals()),
     state: () => ({ ...quiet, warnings: ['secret is kept'], figures: { ...quiet.figures, rssBytes: clock.now() } }),
