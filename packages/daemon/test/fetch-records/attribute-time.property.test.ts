@@ -42,17 +42,15 @@ test('whatever happened, the causes add up to the duration, none is negative, an
     readerMs: fc.nat(20_000),
     linkBytesPerSecond: fc.constantFrom(undefined, 1e3, 1e9),
     isDirect: fc.boolean(),
-    pressure: fc
-      .array(fc.tuple(partArb, partArb, partArb), { maxLength: 12 })
-      .map((all) =>
-        all.map(([streamCpu, anyCpu, budget], i) => ({
-          fromMs: i * 900,
-          toMs: (i + 1) * 900,
-          streamCpu,
-          anyCpu,
-          budget,
-        })),
-      ),
+    pressure: fc.array(fc.tuple(partArb, partArb, partArb), { maxLength: 12 }).map((all) =>
+      all.map(([streamCpu, anyCpu, budget], i) => ({
+        fromMs: i * 900,
+        toMs: (i + 1) * 900,
+        streamCpu,
+        anyCpu,
+        budget,
+      })),
+    ),
   });
   fc.assert(
     fc.property(fc.array(streamArb, { maxLength: 30 }), factsArb, (streams, facts) => {
