@@ -1,3 +1,5 @@
+import type { IncomingMessage } from 'node:http';
+import { text } from 'node:stream/consumers';
 import type { GlanceCaller } from '@quarry/gateway';
 import type { Waiting } from '@quarry/runtime';
 
@@ -30,9 +32,14 @@ export type NovaApi = ReturnType<typeof createNovaApi>;
 /** `url` ends with the version of the API, as in "http://controller:8774/v2.1". */
 export function createNovaApi({ url }: { readonly url: string }) {
   const base = url.replace(/\/+$/, '');
+  // The first `fetch` would cost a daemon 0.2 s of CPU time and 28 MB.
+  const client = process.getBuiltinModule(base.startsWith('https:') ? 'node:https' : 'node:http');
   const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: Waiting) => {
     try {
-      return await fetch(`${base}${path}`, { headers, redirect: 'error', ...(signal && { signal }) });
+      const response = await new Promise<IncomingMessage>((resolve, reject) => {
+        client.get(`${base}${path}`, { headers, agent: false, signal }, resolve).on('error', reject);
+      });
+      return { status: response.statusCode, body: await text(response) };
     } catch (cause) {
       signal?.throwIfAborted();
       throw new Error(`Nova does not answer at ${base}`, { cause });
@@ -43,12 +50,9 @@ export function createNovaApi({ url }: { readonly url: string }) {
     async show(instance: string, { headers }: GlanceCaller, waiting: Waiting): Promise<NovaInstance | undefined> {
       const tokens = Object.fromEntries(Object.entries(headers).filter(([name]) => TOKENS.includes(name)));
       const response = await get(`/servers/${instance}`, { ...tokens, ...MICROVERSION }, waiting);
-      if (!response.ok) {
-        await response.body?.cancel();
-        if (response.status === 404) return undefined;
-        throw new Error(`Nova does not show the instance (HTTP ${response.status})`);
-      }
-      const { server } = (await response.json()) as ServerAnswer;
+      if (response.status === 404) return undefined;
+      if (response.status !== 200) throw new Error(`Nova does not show the instance (HTTP ${response.status})`);
+      const { server } = JSON.parse(response.body) as ServerAnswer;
       return {
         vmState: server?.['OS-EXT-STS:vm_state'],
         taskState: server?.['OS-EXT-STS:task_state'] ?? undefined,
@@ -59,7 +63,8 @@ export function createNovaApi({ url }: { readonly url: string }) {
     /** Rejects unless this is version 2.1 of the Nova API. Its version document needs no token. */
     async check(waiting: Waiting): Promise<void> {
       const response = await get('/', {}, waiting);
-      const answer = (await response.json().catch(() => undefined)) as { version?: { id?: string } } | undefined;
+      const parsing = Promise.resolve(response.body).then(JSON.parse);
+      const answer = (await parsing.catch(() => undefined)) as { version?: { id?: string } } | undefined;
       if (answer?.version?.id === 'v2.1') return;
       throw new Error(`${base} is not version 2.1 of the Nova API (HTTP ${response.status})`);
     },
