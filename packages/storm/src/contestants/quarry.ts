@@ -1,13 +1,14 @@
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { evictPacks, explainFetch, listFetches, showMetrics, showStatus } from '@quarry/daemon';
+import { evictPacks, showMetrics, showStatus } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
-import type { Attempt, AttemptAccount, Contestant, HostSources, ProcessFault, Stage } from '../contestant.ts';
+import type { Attempt, Contestant, ProcessFault, Stage } from '../contestant.ts';
 import { curl, curlArguments, deleteRequest, startCurl, unshelveRequests } from '../glance/nova-requests.ts';
 import type { NovaRequest, ReadyCurl } from '../glance/nova-requests.ts';
 import { MAX_PROMPT_HOSTS, placeOf } from '../network/storm-network.ts';
 import type { Place } from '../network/storm-network.ts';
+import { accountOf, type Via } from '../quarry/account-of.ts';
 import { bringHoldings, shelveImage } from '../quarry/bring-holdings.ts';
 import { watchDaemonCost } from '../quarry/daemon-cost.ts';
 import { runFetch } from '../quarry/fetch-command.ts';
@@ -22,9 +23,6 @@ import { chunksOf, writeRuns } from '../source-images.ts';
 
 /** A daemon that is still stalled does not answer. */
 const ACCOUNT_MS = 30_000;
-
-/** How a host downloads an image: through the gateway as Nova does, or to a file with `quarry fetch`. */
-type Via = 'gateway' | 'file';
 
 /** Real daemons: a node with a gateway on every host, and seeders next to Glance. See `ClusterOptions.bundle`. */
 export function createQuarry(bundle?: string, via: Via = 'gateway'): Contestant {
@@ -192,55 +190,6 @@ async function inflictFault(
     case 'slowCpu':
       return false;
   }
-}
-
-const EXPLAINED_HOSTS = 3;
-
-/**
- * Asks the daemons for their downloads since `startMs` (Unix time): where the data came from, and why the slowest hosts
- * needed their time. The slowest one explains it like `quarry explain`. Hosts that are dead at the end report nothing.
- */
-export async function accountOf(
-  { storm, network, glance }: Pick<Stage, 'storm' | 'network' | 'glance'>,
-  { nodes }: Pick<StormCluster, 'nodes'>,
-  startMs: number,
-  waiting: Abortable,
-  via: Via = 'gateway',
-): Promise<AttemptAccount> {
-  const names = new Map([
-    ...[network.origin, ...network.hosts].map(({ address, name }) => [address, name] as const),
-    ...storm.images.map(({ name }, image) => [glance.id(image) ?? name, name] as const),
-  ]);
-  const named = (text: string): string => text.replaceAll(/[\w.-]+\w/g, (word) => names.get(word) ?? word);
-  const fetches = await Promise.all(
-    nodes.map(async (node, host) => {
-      const ended = (await node?.client.call(listFetches, {}, waiting)) ?? [];
-      return ended.filter(({ beganAtMs }) => beganAtMs >= startMs).map((fetch) => ({ ...fetch, host }));
-    }),
-  );
-  const sourcesOf = (some: readonly { readonly bytesBySource: HostSources }[]): HostSources => {
-    const sources = { local: 0, peer: 0, seeder: 0, origin: 0 };
-    for (const { bytesBySource } of some)
-      for (const source of Object.keys(sources) as (keyof HostSources)[]) sources[source] += bytesBySource[source];
-    return sources;
-  };
-
-  const downloads = fetches
-    .flat()
-    .filter((fetch) => fetch.via === via)
-    .toSorted((a, b) => b.durationMs - a.durationMs);
-  const slowestOfHosts = downloads.filter(({ host }, i) => downloads.findIndex((each) => each.host === host) === i);
-  const [slowest, ...others] = slowestOfHosts.slice(0, EXPLAINED_HOSTS);
-  const explained = slowest && (await nodes[slowest.host]?.client.call(explainFetch, { rest: slowest.fetch }, waiting));
-  const shortly = others.map(
-    ({ host, durationMs, cause }) => `${network.hosts[host]?.name} took ${(durationMs / 1000).toFixed(2)} s: ${cause}`,
-  );
-  return {
-    sources: sourcesOf(fetches.flat()),
-    sourcesByHost: new Map(network.hosts.map(({ name }, host) => [name, sourcesOf(fetches[host] ?? [])])),
-    explanation: [...(explained?.words ?? []), ...shortly].map(named),
-    causes: downloads.map(({ host, image, cause }) => ({ host, image: named(image), cause: named(cause) })),
-  };
 }
 
 /** With many hosts each image would take ten minutes, and the result depends mostly on this machine anyway. */

@@ -1,12 +1,13 @@
 import { explainFetch } from '@quarry/daemon';
 import { expect, test } from 'vitest';
-import { accountOf } from '../../src/contestants/quarry.ts';
+import { accountOf } from '../../src/quarry/account-of.ts';
 import { smallStorm } from '../support/small-storm.ts';
 
 const place = (name: string): object => ({ name, address: `10.88.0.${name.slice(1)}` });
 const stage = {
   storm: smallStorm(),
   network: { origin: place('h9'), hosts: ['h1', 'h2', 'h3', 'h4', 'h5'].map(place) },
+  images: { files: [] },
   glance: { id: () => 'id-of-image' },
 } as unknown as Parameters<typeof accountOf>[0];
 

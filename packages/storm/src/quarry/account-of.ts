@@ -1,0 +1,59 @@
+import { explainFetch, listFetches } from '@quarry/daemon';
+import type { Abortable } from '@quarry/runtime';
+import type { AttemptAccount, HostSources, Stage } from '../contestant.ts';
+import type { StormCluster } from './start-cluster.ts';
+
+/** How a host downloads an image: through the gateway as Nova does, or to a file with `quarry fetch`. */
+export type Via = 'gateway' | 'file';
+
+const EXPLAINED_HOSTS = 3;
+
+/**
+ * Asks the daemons for their downloads since `startMs` (Unix time): where the data came from, and why the slowest hosts
+ * needed their time. The slowest one explains it like `quarry explain`. Hosts that are dead at the end report nothing.
+ */
+export async function accountOf(
+  { storm, network, glance, images }: Pick<Stage, 'storm' | 'network' | 'glance' | 'images'>,
+  { nodes }: Pick<StormCluster, 'nodes'>,
+  startMs: number,
+  waiting: Abortable,
+  via: Via = 'gateway',
+): Promise<AttemptAccount> {
+  const names = new Map([
+    ...[network.origin, ...network.hosts].map(({ address, name }) => [address, name] as const),
+    ...storm.images.map(({ name }, image) => [glance.id(image) ?? name, name] as const),
+  ]);
+  const named = (text: string): string => text.replaceAll(/[\w.-]+\w/g, (word) => names.get(word) ?? word);
+  const fetches = await Promise.all(
+    nodes.map(async (node, host) => {
+      const ended = (await node?.client.call(listFetches, {}, waiting)) ?? [];
+      return ended.filter(({ beganAtMs }) => beganAtMs >= startMs).map((fetch) => ({ ...fetch, host }));
+    }),
+  );
+  // The chunks that a host has of an original image were counted with the snapshot that it got before.
+  const originals = new Set(images.files.map(({ original }) => glance.id(original ?? -1)));
+  const sourcesOf = (some: readonly { readonly image: string; readonly bytesBySource: HostSources }[]): HostSources => {
+    const sources = { local: 0, peer: 0, seeder: 0, origin: 0 };
+    for (const { image, bytesBySource } of some)
+      for (const source of Object.keys(sources) as (keyof HostSources)[])
+        if (source !== 'local' || !originals.has(image)) sources[source] += bytesBySource[source];
+    return sources;
+  };
+
+  const downloads = fetches
+    .flat()
+    .filter((fetch) => [via, 'unshelve', 'base'].includes(fetch.via))
+    .toSorted((a, b) => b.durationMs - a.durationMs);
+  const slowestOfHosts = downloads.filter(({ host }, i) => downloads.findIndex((each) => each.host === host) === i);
+  const [slowest, ...others] = slowestOfHosts.slice(0, EXPLAINED_HOSTS);
+  const explained = slowest && (await nodes[slowest.host]?.client.call(explainFetch, { rest: slowest.fetch }, waiting));
+  const shortly = others.map(
+    ({ host, durationMs, cause }) => `${network.hosts[host]?.name} took ${(durationMs / 1000).toFixed(2)} s: ${cause}`,
+  );
+  return {
+    sources: sourcesOf(fetches.flat()),
+    sourcesByHost: new Map(network.hosts.map(({ name }, host) => [name, sourcesOf(fetches[host] ?? [])])),
+    explanation: [...(explained?.words ?? []), ...shortly].map(named),
+    causes: downloads.map(({ host, image, cause }) => ({ host, image: named(image), cause: named(cause) })),
+  };
+}
