@@ -23,6 +23,7 @@ const root = join(import.meta.dirname, '..');
 const report = join(root, 'storm-report.html');
 const POLL_MS = 1000;
 const TIMEOUT_MS = 90_000;
+const NOTICE_MS = 30_000;
 /** The browser starts when hosts have this part of their data. It needs some seconds, so this is less than half. */
 const PROGRESS = 0.35;
 /** Minimum duration of the storm before the picture, so that the chart of the store has a line. */
@@ -35,7 +36,14 @@ async function takePicture(url: string, name: string): Promise<boolean> {
     page.setDefaultTimeout(TIMEOUT_MS);
     await page.goto(url);
     await page.locator('.chart.tall canvas').waitFor();
-    await page.locator('.notice.loading').waitFor({ state: 'detached' });
+    // A busy daemon may miss a request. The page then has a notice until the next one succeeds.
+    await page
+      .locator('.notice, header .failed')
+      .first()
+      .waitFor({ state: 'detached', timeout: NOTICE_MS })
+      .catch(() => {
+        console.error(`docs/${name} shows a notice: the daemon answers slowly`);
+      });
     await page.screenshot({ path: join(root, 'docs', name), fullPage: true });
     console.error(`Wrote docs/${name}`);
     return true;

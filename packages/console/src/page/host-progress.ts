@@ -29,13 +29,13 @@ export function progressOf(host: HostProgress): number {
   return Math.min(1, sumOf(host.bytesBySource) / Math.max(1, host.totalBytes));
 }
 
-/** Without an estimate, a host continues at its average speed. */
+/** The time that a running host still needs, or that another one took. Without an estimate, its speed stays. */
 function expectedMs(host: HostProgress): number {
   if (!isRunning(host)) return host.elapsedMs;
-  return host.etaMs === null ? host.elapsedMs / Math.max(0.01, progressOf(host)) : host.elapsedMs + host.etaMs;
+  return host.etaMs ?? host.elapsedMs * (1 / Math.max(0.01, progressOf(host)) - 1);
 }
 
-/** Running hosts, then those with failed downloads, then the others. In each group the longest total time is first. */
+/** Running hosts, the last to finish first. Then hosts with failed downloads, then the others, each by their time. */
 export function slowestFirst(hosts: readonly HostProgress[]): readonly HostProgress[] {
   const group = (host: HostProgress): number => (isRunning(host) ? 2 : Math.sign(host.downloads.failed));
   return hosts.toSorted(

@@ -2,7 +2,7 @@ import type { VNode } from 'preact';
 import { viewPaths } from '../index.ts';
 import type { FindingView, HealthView, HostProgress, Overview, StoreTraffic } from '../index.ts';
 import type { Problem } from '../report.ts';
-import { counted, formatRate, formatTime, sentence, withShortPeers } from './format.ts';
+import { counted, formatPercent, formatRate, formatTime, sentence, withShortPeers } from './format.ts';
 import { isRunning, slowestFirst } from './host-progress.ts';
 import { HostsChart } from './hosts-chart.tsx';
 import { Shown, usePage, useView } from './page.tsx';
@@ -34,6 +34,9 @@ function Picture({ overview }: { overview: Overview }): VNode {
   const startMs = overview.atMs - store.sentBytes.length * store.everyMs;
   const use = ceiling ? [useText(sent, ceiling), `${ceiling.name}: ${formatRate(ceiling.bytesPerSecond)}`] : [];
   const need = ceiling && delivered > 0 ? [useText(delivered, ceiling).replace('its', 'the')] : [];
+  const saving = delivered > sent ? `Quarry saves ${formatPercent(1 - sent / delivered)} of it` : 'what hosts receive';
+  // Bytes from the store count at once, but a download counts only when it ends.
+  const least = hosts.some(isRunning) ? ', at least' : '';
   return (
     <div class="picture">
       <VerdictCard
@@ -46,9 +49,9 @@ function Picture({ overview }: { overview: Overview }): VNode {
         value={formatRate(sent)}
         notes={ceiling ? use : ['no limit, link speed not known']}
       />
-      <Tile title="Needed without Quarry" value={formatRate(delivered)} notes={[...need, 'what hosts receive now']} />
-      <SavedTile title="Saved today" savings={overview.saved?.today} />
-      <SavedTile title="Saved this week" savings={overview.saved?.week} />
+      <Tile title="Needed without Quarry" value={formatRate(delivered)} notes={[...need, saving]} />
+      <SavedTile title={`Saved today${least}`} savings={overview.saved?.today} />
+      <SavedTile title={`Saved this week${least}`} savings={overview.saved?.week} />
       <StoreChart store={store} ceiling={ceiling} timeText={(ms) => formatTime(startMs + ms)} />
       <Checks ofCluster={overview.attention ?? []} />
       <HostsChart hosts={hosts} />
@@ -72,7 +75,9 @@ function Checks({ ofCluster }: { ofCluster: readonly FindingView[] }): VNode {
   const paused = 'This host is paused and does not read from Glance. A paused seeder also sends no data.';
   const problems: Problem[] = [
     ...(session?.isPaused ? [{ level: 'warning', text: paused } as const] : []),
-    ...findings.flatMap(({ level, ...finding }) => (level === 'ok' ? [] : [{ level, text: findingText(finding) }])),
+    ...findings.flatMap(({ level, ...finding }) =>
+      level === 'ok' ? [] : [{ level, text: `${finding.check}: ${findingText(finding)}` }],
+    ),
   ];
   return (
     <Attention problems={problems} isComplete={health.value !== undefined}>

@@ -77,7 +77,7 @@ describe('the verdict', () => {
   });
 });
 
-test('the slowest host is the running one with the longest total time, and not one that has just begun', () => {
+test('the slowest host is the one that will finish last, and not one that has just begun', () => {
   const nothing = { local: 0, peer: 0, seeder: 0, origin: 0 };
   const hosts = [
     host({ host: 'stuck', bytesBySource: nothing }),

@@ -25,7 +25,9 @@ export function stormReport(
   const samplesOf = (each: ContestantResult | undefined): readonly number[] =>
     resample(recordings.get(each?.name ?? '')?.points ?? [], everyMs);
   const frames = (recording?.frames ?? []).filter(({ hosts }) => hosts.some(({ downloads }) => downloads.running > 0));
-  const delivered = frames.map(({ atMs, hosts }) => ({ atMs, bytes: sum(hosts.map(arrivedBytes)) }));
+  // The first frame can contain downloads from before the storm.
+  const before = sum(recording?.frames[0]?.hosts.map(arrivedBytes) ?? []);
+  const delivered = frames.map(({ atMs, hosts }) => ({ atMs, bytes: sum(hosts.map(arrivedBytes)) - before }));
   const finite = (rate: number): number | null => (rate < Infinity ? rate : null);
   return {
     title: `Storm "${result.scenario}": ${counted(quarry?.unshelves.length ?? 0, 'unshelve')} on ${counted(result.hosts, 'host')}`,

@@ -8,7 +8,7 @@ import type { Course } from './record-course.ts';
 
 const showOverview = { method: 'GET', path: viewPaths.overview, role: 'view', isWork: false } as const;
 
-/** What the report needs beside the result of a contestant. */
+/** Measurements for the report that the result of a contestant lacks. */
 export type Recording = Course & Pick<AttemptAccount, 'sourcesByHost'>;
 
 /**
