@@ -31,7 +31,8 @@ const MIN_ELAPSED_MS = 8000;
 
 async function takePicture(url: string, name: string): Promise<boolean> {
   try {
-    await using browser = await chromium.launch({ ...CHROMIUM_LAUNCH, timeout: TIMEOUT_MS });
+    const args = [...CHROMIUM_LAUNCH.args, '--disable-lcd-text']; // grey edges of letters make smaller files
+    await using browser = await chromium.launch({ ...CHROMIUM_LAUNCH, args, timeout: TIMEOUT_MS });
     const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, colorScheme: 'light' });
     page.setDefaultTimeout(TIMEOUT_MS);
     await page.goto(url);
