@@ -134,6 +134,7 @@ function sourceOf({ bytes, progress = () => 0 }: OpenedImage, from: number): Swa
     has: () => false,
     progress,
     spreads: () => 0,
+    waits: () => 0,
     failure: () => undefined,
     fetched: () => ({ local: 0, peer: 0, seeder: 0, origin: 0 }),
     async *readMissing(range, _, open) {
