@@ -82,10 +82,11 @@ export async function makeSourceImages(storm: Storm, options: SourceImagesOption
     options.onMade?.((made += 1));
     return file;
   });
-  // After a failure the caller removes the directory, so no command may still write to it.
-  const files = await Promise.all(making).finally(() => {
+  const files = await Promise.all(making).catch(async (error: unknown) => {
+    // The caller removes the directory, so no command may still write to it.
     failed.abort();
-    return Promise.allSettled(making);
+    await Promise.allSettled(making);
+    throw error;
   });
   return {
     files,

@@ -41,7 +41,7 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
   const clients = via === 'gateway' ? startClients(stage) : undefined;
   const fetchRssMiB = new Map<number | undefined, number>();
   const savedBefore = await savedBytesOf(cluster, stage);
-  const describeCost = await watchDaemonCost(cluster.processes);
+  const describeCost = await watchDaemonCost(() => cluster.processes());
   let startMs = Infinity;
   return {
     seeder: cluster.seeders[0],
