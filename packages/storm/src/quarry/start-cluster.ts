@@ -1,4 +1,4 @@
-import { mkdir, writeFile } from 'node:fs/promises';
+import { mkdir, statfs, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { showStatus } from '@quarry/daemon';
 import type { DaemonStatus } from '@quarry/daemon';
@@ -120,10 +120,13 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     return node;
   };
 
+  // The default size of a store can be more than is free here. The console would then warn about it.
+  const { bavail, bsize } = await statfs(directory);
+  const storeSize = ['--store-size', `${Math.ceil((bavail * bsize) / 2 / 2 ** 20)}MiB`];
   for (let index = 0; index < options.seeders; index += 1) {
     const seeder = await start(
       { name: `s${index}`, place: network.origin, host: undefined },
-      (at) => seederWords(plan, { index, images: options.seeded, bootstrap: bootstrap(), ...at }),
+      (at) => [...seederWords(plan, { index, images: options.seeded, bootstrap: bootstrap(), ...at }), ...storeSize],
       stage,
     );
     seeders.push(seeder);
