@@ -24,7 +24,11 @@ let seeder: Member;
 let [first, second, small] = [] as unknown as [Member, Member, Member];
 const at = (...path: string[]): string => join(cluster.root, ...path);
 const wordsFor = (member: Member, words: readonly string[]): string[] => [
-  ...['rehearse', ...words, '--json', '--socket', join(member.directory, 'control.sock')],
+  'rehearse',
+  ...words,
+  '--json',
+  '--socket',
+  join(member.directory, 'control.sock'),
 ];
 const startNode = (name: string, ...flags: string[]): Promise<Member> =>
   cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id, ...flags]);

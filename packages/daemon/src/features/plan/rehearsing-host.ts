@@ -55,7 +55,7 @@ interface Rehearsal {
   cancelExpiry: () => void;
 }
 
-export function createRehearsingHost(deps: RehearsingDeps): RehearsalHandlers & { close(): Promise<void> } {
+export function createRehearsingHost(deps: RehearsingDeps): RehearsalHandlers & { close: () => Promise<void> } {
   const { borrowed, clock, logger } = deps;
   let last: Rehearsal | undefined;
   /** The end of a rehearsal can overtake its first request. */

@@ -64,9 +64,18 @@ async function startHost(had: readonly number[]) {
     },
   };
   const host = createRehearsingHost({
-    ...{ ...base, borrowed, swarm, compute, random: createSeededRandom(1), signer: createSigner() },
-    ...{ trust: { publishers: [] }, history: { fetchEnded() {} }, trustsPeer: (peer) => peer === seeder },
-    ...{ takesImages: () => true, freeBytes: async () => Infinity, received: () => nothing },
+    ...base,
+    borrowed,
+    swarm,
+    compute,
+    random: createSeededRandom(1),
+    signer: createSigner(),
+    trust: { publishers: [] },
+    history: { fetchEnded() {} },
+    trustsPeer: (peer) => peer === seeder,
+    takesImages: () => true,
+    freeBytes: async () => Infinity,
+    received: () => nothing,
   });
   const ask = (isEnd = false, from = seeder) => host.rehearsalState({ rehearsal: 'a', isEnd }, from);
   const image = await imageOf('rehearsed', all);
