@@ -39,17 +39,17 @@ describe('a pack writer', () => {
     }
   });
 
-  test('begins with small packs where peers wait for them', async () => {
+  test.each(['off', 'zstd'] as const)('begins with small packs where peers wait, encoding %s', async (encoding) => {
     const store = createMemoryPackStore();
-    const writer = new PackWriter({ store, compute }, { ...options, beginsSmall: true, onPack: () => {} });
+    const writer = new PackWriter({ store, compute }, { ...options, encoding, beginsSmall: true, onPack: () => {} });
     for (let number = 0; number < 4000; number += 1) {
       const { key, bytes, digest } = chunk(number);
       writer.add(key, digest, bytes, 0);
     }
     const ids = await writer.finish();
     const counts = await Promise.all(ids.map(async (id) => (await store.findPack(id))?.chunkCount ?? 0));
-    expect(counts.slice(0, 10)).toEqual([256, 256, 256, 256, 256, 256, 256, 256, 256, 288]);
-    expect(counts.reduce((sum, count) => sum + count)).toBe(4000);
+    expect(counts).toEqual([...Array.from({ length: 9 }, () => 256), 288, 324, 364, 410, 310]);
+    expect(store.usage().presentBytes).toBe(4000 * 8);
   });
 
   test('knows a chunk until it is told that the store does', async () => {

@@ -122,7 +122,8 @@ export class PackWriter {
     } else if (pack.encoder) pack.encoder.add(bytes);
     else appendView(pack.unsent, bytes);
     this.#chunkCount += 1;
-    if (pack.lengths.length === pack.maxChunks) pack.isFull = true;
+    pack.isFull = pack.lengths.length === pack.maxChunks;
+    if (pack.isFull) pack.encoder?.end(); // a small pack may end within a group
     this.#wake?.();
     return location;
   }
