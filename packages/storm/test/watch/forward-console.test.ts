@@ -1,8 +1,10 @@
 import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { createServer } from 'node:http';
+import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { createLifecycle } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { forwardConsole } from '../../src/watch/forward-console.ts';
@@ -12,7 +14,9 @@ test('forwards only what the console reads, and survives the end of the daemon',
   const directory = await mkdtemp(join(tmpdir(), 'quarry-'));
   lifecycle.onClose('the directory', () => rm(directory, { recursive: true }));
   onTestFinished(() => lifecycle.close());
-  const daemon = createServer((request, response) => response.end(request.url));
+  const daemon = createServer(({ url, headers }, response) =>
+    response.end(url === '/v1/view/session' ? JSON.stringify({ mayControl: true, headers }) : url),
+  );
   await once(daemon.listen(join(directory, 's')), 'listening');
   const url = await forwardConsole(join(directory, 's'), lifecycle);
   const ask = (path: string, method = 'GET'): Promise<Response> => fetch(new URL(path, url), { method });
@@ -20,6 +24,13 @@ test('forwards only what the console reads, and survives the end of the daemon',
     expect(await (await ask(path)).text()).toBe(path);
   for (const path of ['/v1/tokens', '/v1/view/..%2ftokens', '/v1/images/a']) expect((await ask(path)).status).toBe(403);
   expect((await ask('/v1/images', 'POST')).status).toBe(403);
+  // Node refuses to send the header "trailer" without a body.
+  const stranger = connect(Number(new URL(url).port), '127.0.0.1');
+  stranger.write('GET /v1/view/session HTTP/1.0\r\nhost: a\r\norigin: b\r\nsec-fetch-site: c\r\ntrailer: d\r\n\r\n');
+  expect(JSON.parse((await text(stranger)).split('\r\n\r\n')[1] ?? '')).toMatchObject({
+    mayControl: false,
+    headers: { host: 'a', origin: 'b', 'sec-fetch-site': 'c' },
+  });
   await once(daemon.close(), 'close');
   await expect(ask('/')).rejects.toThrow('fetch failed');
 });
