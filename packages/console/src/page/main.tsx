@@ -4,6 +4,8 @@ import { App } from './app.tsx';
 import { browserClock } from './browser-clock.ts';
 
 const token = createTokenKeeper({ location, history, storage: sessionStorage });
+// A browser does not load an open page again if only the part after # is new.
+addEventListener('hashchange', () => location.hash.startsWith('#token=') && location.reload());
 const client = createApiClient({ fetch: (...what) => fetch(...what), token: token.get });
 const page = document.getElementById('page');
 if (page) {
