@@ -59,7 +59,8 @@ export function judgeNow(store: StoreTraffic, hosts: readonly HostProgress[], is
     const reason = 'one host cannot show whether the store is the bottleneck';
     return { kind: 'idle', claim: `This host is ${running.length > 0 ? '' : 'not '}downloading`, reason };
   }
-  if (running.length === 0)
+  // Hosts of an old version report no downloads, and a seeder also reads Glance without one.
+  if (running.length === 0 && !store.sentBytes.at(-1))
     return { kind: 'idle', claim: 'The store is not a bottleneck now', reason: 'no host is downloading' };
   const { sent, delivered } = ratesNow(store, hosts);
   const verdict = judge(store, sent, running, false);

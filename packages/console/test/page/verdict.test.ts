@@ -48,8 +48,12 @@ describe('the verdict', () => {
     expect(judgeNow(store([...steady(0), 100, 100], 100), [host({ elapsedMs: 2500 })]).kind).toBe('full');
   });
 
+  test('sees a full store also if no host reports a download', () => {
+    expect(judgeNow(store(steady(100), 100), []).kind).toBe('full');
+  });
+
   test('blames nothing without a download, and a node does not judge the store', () => {
-    expect(judgeNow(store(steady(100), 100), [ended()]).kind).toBe('idle');
+    expect(judgeNow(store([...steady(100), 0], 100), [ended()]).kind).toBe('idle');
     expect(judgeNow(store(steady(1), 100), [host()], false).claim).toBe('This host is downloading');
   });
 
