@@ -262,11 +262,14 @@ export interface StoreTraffic {
 }
 
 /**
- * Hosts delivered the sum of `bytesBySource`. Sharing saved that sum minus `plainSentBytes`, and compression saved
- * `plainSentBytes` minus `sentBytes`. Prefetches and rehearsals deliver nothing, so a saving can be below zero.
+ * Hosts delivered the sum of `bytesBySource` and `runningBytes`. Sharing saved that sum minus `plainSentBytes`, and
+ * compression saved `plainSentBytes` minus `sentBytes`. Prefetches and rehearsals deliver nothing, so a saving can be
+ * below zero.
  */
 export interface Savings {
   readonly bytesBySource: BytesBySource;
+  /** Bytes of downloads that still run. They move to `bytesBySource` at the end. Default: 0. */
+  readonly runningBytes?: number;
   /** Bytes that left the store, after compression. */
   readonly sentBytes: number;
   /** The same before compression. Default: `seeder` plus `origin`. */

@@ -35,8 +35,6 @@ function Picture({ overview }: { overview: Overview }): VNode {
   const use = ceiling ? [useText(sent, ceiling), `${ceiling.name}: ${formatRate(ceiling.bytesPerSecond)}`] : [];
   const need = ceiling && delivered > 0 ? [useText(delivered, ceiling).replace('its', 'the')] : [];
   const saving = delivered > sent ? `Quarry saves ${formatPercent(1 - sent / delivered)} of it` : 'what hosts receive';
-  // Bytes from the store count at once, but a download counts only when it ends.
-  const least = hosts.some(isRunning) ? ', at least' : '';
   return (
     <div class="picture">
       <VerdictCard
@@ -50,8 +48,8 @@ function Picture({ overview }: { overview: Overview }): VNode {
         notes={ceiling ? use : ['no limit, link speed not known']}
       />
       <Tile title="Needed without Quarry" value={formatRate(delivered)} notes={[...need, saving]} />
-      <SavedTile title={`Saved today${least}`} savings={overview.saved?.today} />
-      <SavedTile title={`Saved this week${least}`} savings={overview.saved?.week} />
+      <SavedTile title="Saved today" savings={overview.saved?.today} />
+      <SavedTile title="Saved this week" savings={overview.saved?.week} />
       <StoreChart store={store} ceiling={ceiling} timeText={(ms) => formatTime(startMs + ms)} />
       <Checks ofCluster={overview.attention ?? []} />
       <HostsChart hosts={hosts} />

@@ -3,7 +3,7 @@ import type { ComponentChildren, VNode } from 'preact';
 import type { HostProgress, Savings } from '../index.ts';
 import type { Problem } from '../report.ts';
 import { formatBytes, formatPercent } from './format.ts';
-import { causeText, isRunning, savedBytes, stateText, sumOf } from './host-progress.ts';
+import { causeText, deliveredBytes, isRunning, savedBytes, stateText } from './host-progress.ts';
 import type { Verdict } from './verdict.ts';
 
 export function VerdictCard(props: {
@@ -44,7 +44,7 @@ export function Tile({ title, value, notes }: { title: string; value: string; no
 
 export function SavedTile({ title, savings }: { title: string; savings: Savings | null | undefined }): VNode {
   if (!savings) return <Tile title={title} value="–" notes={['not counted']} />;
-  const delivered = sumOf(savings.bytesBySource);
+  const delivered = deliveredBytes(savings);
   if (delivered === 0) return <Tile title={title} value="–" notes={['no downloads yet']} />;
   const { sharing, compression } = savedBytes(savings);
   return (

@@ -121,6 +121,7 @@ export function createDownloadMeter(deps: MeterDeps): DownloadMeter {
         cause,
         bytesBySource,
         totalBytes: totalOf(bytesBySource) + missingBytes,
+        runningBytes: advanceBytes,
         ...times,
       };
     },

@@ -30,9 +30,10 @@ const NAMED_HOSTS = 5;
 export function makeOverview(facts: OverviewFacts): Overview {
   const { wallMs, hosts, members, limitBytesPerSecond: limit } = facts;
   const { agoMs, ...traffic } = facts.traffic;
+  const runningBytes = hosts.reduce((sum, { report }) => sum + (report?.progress?.runningBytes ?? 0), 0);
   const savings = (days: number): Savings => {
     const { bytesBySource, sentBytes, plainSentBytes } = totalsOf(hosts, wallMs, days);
-    return { bytesBySource, sentBytes, plainSentBytes };
+    return { bytesBySource, runningBytes, sentBytes, plainSentBytes };
   };
   const links = hosts
     .filter(({ peer }) => members.get(peer)?.role === 'seeder')

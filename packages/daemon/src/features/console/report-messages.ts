@@ -24,6 +24,8 @@ export interface Traffic {
 export interface Progress extends Omit<HostProgress, 'host' | 'zone' | 'downloads'>, Downloads {
   /** Time since the last one has ended. */
   readonly idleMs: number;
+  /** Delivered bytes that are not yet in the totals of a day. */
+  readonly runningBytes: number;
 }
 type Downloads = HostProgress['downloads'];
 
@@ -110,6 +112,7 @@ const progress = pb.message<Progress>('HostProgress', {
   idleMs: [7, amount],
   etaMs: [8, nullable(amount)],
   cause: [9, word],
+  runningBytes: [10, amount],
 });
 
 const transfer = pb.message<Transfer>('RunningDownload', {

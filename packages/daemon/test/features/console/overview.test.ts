@@ -122,6 +122,7 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
   expect(sum(store.sentBytes)).toBeCloseTo(6 * 3e6, -2);
   expect(sum(store.deliveredBytes)).toBeCloseTo(6 * 6e6, -2);
   expect(saved?.today).toMatchObject({ sentBytes: 18e6, bytesBySource: { local: 6e6, peer: 12e6, origin: 18e6 } });
+  expect(saved?.today.runningBytes).toBe(0);
   const each = { downloads: { running: 0, done: 3, failed: 0 }, totalBytes: 18e6 };
   expect(hosts).toMatchObject([each, each]);
   for (const { elapsedMs } of hosts) expect(Math.abs(elapsedMs - ms - 1500)).toBeLessThanOrEqual(1500);
@@ -156,6 +157,7 @@ test('prefetches and rehearsals take bytes from the store and deliver none; a la
   expect(seeder.overview().hosts).toMatchObject([
     { host: 'd', downloads: { running: 1 }, bytesBySource: { peer: 2e5 } },
   ]);
+  expect(seeder.overview().saved?.today.runningBytes).toBe(5e5);
   late.kill();
   await cluster.clock.advance(2000);
   expect(seeder.overview().hosts).toMatchObject([{ downloads: { running: 0, failed: 1 } }]);
