@@ -24,6 +24,8 @@ export function createDescriptorFiles(options: {
   const { packs, cacheBytes } = options;
   /** Sorted by last use. */
   const cache = new Map<PackId, PackDescriptor>();
+  /** Descriptors that callers still have. Without this, each step of a large download would load a copy of its own. */
+  const inUse = new Map<PackId, WeakRef<PackDescriptor>>();
   const loading = new Map<PackId, Promise<PackDescriptor>>();
   let cachedBytes = 0;
 
@@ -36,6 +38,7 @@ export function createDescriptorFiles(options: {
   const keep = (descriptor: PackDescriptor): void => {
     forget(descriptor.id);
     cache.set(descriptor.id, descriptor);
+    inUse.set(descriptor.id, new WeakRef(descriptor));
     cachedBytes += memoryBytes(descriptor);
     for (const id of cache.keys()) {
       if (cachedBytes <= cacheBytes) return;
@@ -48,7 +51,7 @@ export function createDescriptorFiles(options: {
       cache.delete(id);
       cache.set(id, known);
     }
-    return known;
+    return known ?? inUse.get(id)?.deref();
   };
   const read = async (id: PackId): Promise<PackDescriptor> => {
     const descriptor = decodePackDescriptor(await readFile(descriptorFile(packs, id)), id);
@@ -77,6 +80,7 @@ export function createDescriptorFiles(options: {
     },
     async remove(id) {
       forget(id);
+      inUse.delete(id);
       await rm(descriptorFile(packs, id), { force: true });
     },
   };
