@@ -26,13 +26,14 @@ export async function checkResources({ root, daemon }: ExaminedHost): Promise<re
   const memory = findingsOf('memory');
   // respects the memory limit of the cgroup, if there is one
   const available = process.availableMemory() + (daemon ? process.memoryUsage.rss() : 0);
+  const needs = `Quarry needs ${formatBytes(BUSY_BYTES)}, plus 1 MiB for each GiB that it downloads at once`;
   findings.push(
     available < BUSY_BYTES
       ? memory.warning(
-          `${formatBytes(available)} of memory are available, but Quarry needs up to ${formatBytes(BUSY_BYTES)}`,
+          `${formatBytes(available)} of memory are available, but ${needs}`,
           'Raise MemoryMax= of the unit, or raise reserved_host_memory_mb of Nova.',
         )
-      : memory.ok(`${formatBytes(available)} of memory are available. Quarry needs up to ${formatBytes(BUSY_BYTES)}`),
+      : memory.ok(`${formatBytes(available)} of memory are available. ${needs}`),
   );
   const cpu = findingsOf('cpu');
   const cores = availableParallelism();
