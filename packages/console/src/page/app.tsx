@@ -167,8 +167,8 @@ function SignIn({ refusal, enter }: { refusal: string; enter: (token: string) =>
         />
         <button type="submit">Open the console</button>
         <p class="quiet">
-          Run <code>quarry console{location.protocol === 'https:' && ' --name NAME'}</code> on the host, and open the
-          address that it prints. The browser keeps its token until this tab is closed.
+          Run {location.protocol === 'https:' ? <code>quarry console --name NAME</code> : <code>quarry console</code>}{' '}
+          on the host, and open the address that it prints. The browser keeps its token until this tab is closed.
         </p>
       </form>
     </main>
