@@ -15,7 +15,12 @@ const HOST_BYTES = { image: 60 * MIB, file: 60 * MIB, disk: 120 * MIB } as const
 function packagesFor({ content }: Storm, { until }: StormMode): Readonly<Record<string, string>> {
   return {
     ...(until === 'disk' && { 'qemu-img': 'qemu-utils', openssl: 'openssl', flock: 'util-linux' }),
-    ...(content === 'ext4' && { 'qemu-img': 'qemu-utils', mke2fs: 'e2fsprogs', debugfs: 'e2fsprogs' }),
+    ...(content === 'ext4' && {
+      'qemu-img': 'qemu-utils',
+      openssl: 'openssl',
+      mke2fs: 'e2fsprogs',
+      debugfs: 'e2fsprogs',
+    }),
   };
 }
 

@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
-import { link, mkdir, open, rm } from 'node:fs/promises';
+import { link, mkdir, open, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { limits } from '@quarry/content';
 import { createSemaphore, type Abortable } from '@quarry/runtime';
 import type { Storm, StormRun } from '@quarry/scenario';
-import { countChunks, readBlocks } from './images/count-chunks.ts';
+import { countChunks } from './images/count-chunks.ts';
 import type { ChunkCount, ChunkIndex } from './images/count-chunks.ts';
 import { makeChangedDisk, makeOriginalDisk } from './images/ext4-disks.ts';
 import type { OriginalDisk } from './images/ext4-disks.ts';
@@ -162,13 +162,11 @@ async function toCompressed(raw: RawDisk, waiting: Abortable): Promise<{ file: S
 async function toQcow2(raw: RawDisk, flags: readonly string[], { signal }: Abortable): Promise<SourceImage> {
   const path = `${raw.path}.qcow2`;
   await runToEnd(['qemu-img', 'convert', ...flags, '-f', 'raw', '-O', 'qcow2', raw.path, path], { signal });
-  const [hash, md5] = [createHash('sha512'), createHash('md5')];
-  let sizeBytes = 0;
-  for await (const block of readBlocks(path, { signal })) {
-    for (const each of [hash, md5]) each.update(block);
-    sizeBytes += block.length;
-  }
-  return { name: raw.name, path, sizeBytes, sha512: hash.digest('hex'), md5: md5.digest('hex') };
+  // Processes use the other cores.
+  const digest = async (name: string): Promise<string> =>
+    (await runToEnd(['openssl', 'dgst', `-${name}`, '-r', path], { signal })).stdout.split(' ')[0] ?? '';
+  const [sha512, md5, { size }] = await Promise.all([digest('sha512'), digest('md5'), stat(path)]);
+  return { name: raw.name, path, sizeBytes: size, sha512, md5 };
 }
 
 /** Compares what a guest reads from the qcow2 file `disk`. If that cannot be read, all bytes are wrong. */

@@ -33,9 +33,8 @@ export function untilDisk(contestant: Contestant): Contestant {
         for (const image of originals)
           if (hasRuns(storm, host, storm.images[image]?.runs ?? [])) await cache.add(host, image);
       // The placer recognizes Nova by its lock.
-      if (placers.processes.length > 0)
-        for (const { host, image } of downloads)
-          if (images.files[image]?.rawPath !== undefined) await holdLock(cache.pathOf(host, image), stage);
+      const locked = downloads.filter(({ image }) => placers.processes.length > 0 && images.files[image]?.rawPath);
+      await Promise.all(locked.map(({ host, image }) => holdLock(cache.pathOf(host, image), stage)));
       signal.throwIfAborted();
       return {
         ...attempt,

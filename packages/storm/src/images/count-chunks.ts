@@ -48,7 +48,7 @@ export async function countChunks(
 }
 
 /** Yields a file in blocks of 1 MiB. Each block overwrites the one before. */
-export async function* readBlocks(path: string, { signal }: Abortable): AsyncGenerator<Buffer, void, undefined> {
+async function* readBlocks(path: string, { signal }: Abortable): AsyncGenerator<Buffer, void, undefined> {
   await using file = await open(path, 'r');
   const buffer = Buffer.allocUnsafe(16 * CHUNK_BYTES);
   for (;;) {

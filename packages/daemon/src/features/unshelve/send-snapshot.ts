@@ -9,9 +9,12 @@ import { MAX_LISTED_BYTES, type BaseDigests } from './base-digests.ts';
 import { chooseSources } from './decide.ts';
 import { FROM_DAEMON, FROM_ORIGINAL, ZEROS, type ChunkSources, type Placer } from './placer/placer.ts';
 import type { Plan } from './planner.ts';
+import { PLAN_MS } from './run-preparation.ts';
 
 export interface SenderDeps extends DownloadDeps {
   readonly placer: Placer;
+  /** See `planMsFor`. */
+  readonly planMs?: number;
   readonly baseDigests: BaseDigests;
   /** Has the store write arriving chunks of a view into its base file. Undefined if base files are off. */
   readonly beginBase?: ((view: FoundManifest, waiting: Abortable) => Promise<void>) | undefined;
@@ -40,7 +43,9 @@ export async function sendSnapshot(
   { signal, onBuilt }: Abortable & { readonly onBuilt?: (() => void) | undefined },
 ): Promise<BytesBySource> {
   const ending = new AbortController();
-  const reading = { signal: AbortSignal.any([signal, ending.signal]) };
+  // Like an ordinary download, a read may be silent six times as long while other hosts receive the image.
+  const { planMs: stallMs = PLAN_MS } = deps;
+  const reading = { signal: AbortSignal.any([signal, ending.signal]), stallMs, spreadMs: 6 * stallMs };
   try {
     const [snapshot, { findDigests, path, view }] = await Promise.all([
       openChunkedImage(deps, plan.found, reading),
