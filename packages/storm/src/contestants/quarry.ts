@@ -72,7 +72,9 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
 function describeSharing(storm: Storm): readonly string[] {
   const seconds = stallSecondsFor(storm);
   if (seconds === undefined) return [];
-  return [`because the hosts share the processors, the origin had priority, and gateway.stallMs was ${seconds} s`];
+  return [
+    `because the hosts share the processors, the origin had priority, and downloads timed out after ${seconds} s`,
+  ];
 }
 
 /** Bytes that the seeders did not have to send because they compress. */

@@ -36,7 +36,7 @@ const DRAIN = '10m';
 /** All seeders have the same address. Each uses two ports. */
 const PORTS_PER_SEEDER = 10;
 
-/** `gateway.stallMs` in seconds for hosts that have only a small share of a processor. Undefined: the default. */
+/** `gateway.stallMs` and `limits.giveUpMs` for hosts with a small share of a processor. Undefined: the defaults. */
 export function stallSecondsFor({ hosts }: Storm): number | undefined {
   return hosts.length > MAX_PROMPT_HOSTS ? 4 * hosts.length : undefined;
 }
@@ -57,7 +57,7 @@ export function nodeWords(
       ? ['--origin', 'glance', '--origin-url', glanceUrl, '--origin-token-file', cluster.tokenFile]
       : [],
     ['--link-rate', rateText(Math.min(upBytesPerSecond, downBytesPerSecond))],
-    stallSeconds === undefined ? [] : ['--gateway-stall', `${stallSeconds}s`],
+    stallSeconds === undefined ? [] : ['--gateway-stall', '--give-up'].flatMap((flag) => [flag, `${stallSeconds}s`]),
     storm.zones.length > 1 ? ['--zone', storm.zones[zone]?.name ?? `zone ${zone}`] : [],
     publishers.flatMap((peer) => ['--trust', peer]),
   ].flat();
