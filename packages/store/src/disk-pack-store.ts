@@ -5,6 +5,7 @@ import { createCalls } from './calls.ts';
 import type { Calls } from './calls.ts';
 import { createChunkFiles } from './chunk-files.ts';
 import type { StoreSettings } from './disk-store.ts';
+import { dropUnused } from './drop-unused.ts';
 import { closedError } from './errors.ts';
 import { createSpaceCalls } from './evict-packs.ts';
 import { dropIfChanged, keepSource } from './files-to-packs.ts';
@@ -123,13 +124,14 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
         const strays = await findStrayFiles(directory, uses);
         return { ...report, strayFiles: strays.map(({ path }) => path) };
       }),
-    dropChunks: (id, chunks, { signal } = {}) =>
+    dropChunks: (id, chunks, { signal, punchHole } = {}) =>
       calls.run(signal, async () => {
         const pack = known.find(id);
         if (!pack) return;
         await lifecycle.using(pack, async () => {
           const descriptor = await lifecycle.descriptorOf(pack);
-          if (descriptor) await marks.drop(pack, descriptor, chunks);
+          if (descriptor && punchHole) await dropUnused(parts, pack, descriptor, { chunks, punchHole });
+          else if (descriptor) await marks.drop(pack, descriptor, chunks);
         });
       }),
     onPresent(listener) {

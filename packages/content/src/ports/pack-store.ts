@@ -149,8 +149,10 @@ export interface PackStore {
   /**
    * Marks chunks as absent that a reader found to be bad, so that they can be fetched again. If a chunk is part of a
    * frame, its whole piece becomes absent. Durable when resolved. Ignores chunks that are absent already.
+   * With `punchHole` the chunks are good, but unused. A frame with other chunks stays then, and the disk space of all
+   * absent chunks of the pack is freed.
    */
-  dropChunks(pack: PackId, chunks: ChunkSet, waiting?: Waiting): Promise<void>;
+  dropChunks(pack: PackId, chunks: ChunkSet, options?: Waiting & { readonly punchHole?: PunchHole }): Promise<void>;
   /**
    * Called after chunks became present, once per written piece. The listener must not throw. Returns a function that
    * removes the listener.
@@ -190,6 +192,9 @@ export interface PackStage {
   finish(descriptor: PackDescriptor, waiting?: Waiting): Promise<void>;
   discard(): Promise<void>;
 }
+
+/** Frees the blocks of a range of an open file. Never rejects. */
+export type PunchHole = (fd: number, position: number, bytes: number) => Promise<void>;
 
 export interface StageRoom {
   readonly fd: number;

@@ -1,4 +1,5 @@
 /** The options with which `plan`, `rehearse` and `prefetch` choose images and hosts. */
+import { InvalidArgumentError } from 'commander';
 import type { Command } from 'commander';
 import { listShelved } from '../control/control-api.ts';
 import type { SendCall } from '../control/control-client.ts';
@@ -62,5 +63,8 @@ export function chosenHosts(
 }
 
 function list(value: string, earlier: readonly string[] = []): readonly string[] {
-  return [...earlier, ...value.split(',').flatMap((one) => one.trim() || [])];
+  const names = value.split(',').flatMap((one) => one.trim() || []);
+  // For a prefetch, no host means all hosts.
+  if (names.length === 0) throw new InvalidArgumentError('It must not be empty.');
+  return [...earlier, ...names];
 }

@@ -2,12 +2,13 @@
  * Lends packs of the store to a rehearsal, and removes afterwards what it has added.
  *
  * A journal names the chunks that each pack had. It is durable before the first write, so the next start finishes the
- * removal after a crash. Each real download and upload leases its packs. In a pack that was leased meanwhile, the
- * chunks of the images in the catalog stay too. A rehearsal adds no image to the catalog.
+ * removal after a crash. Each real download and upload leases its packs, and a lazy file pins them. In such
+ * a pack, the chunks of the images in the catalog stay too. A rehearsal adds no image to the catalog.
  */
 import { rm } from 'node:fs/promises';
-import { addAll, chunkNeeds, createChunkSet, isEmpty, minus } from '@quarry/content';
+import { addAll, chunkNeeds, createChunkSet, minus, plainBytesOf } from '@quarry/content';
 import type { ChunkSet, ImageCatalog, PackDescriptor, PackId, PackLease, PackStore } from '@quarry/content';
+import { punchHole } from '@quarry/linux';
 import { createSemaphore } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { fits, listOf } from '../common/json.ts';
@@ -87,11 +88,13 @@ export async function openBorrowedPacks(
     return real.lease(packs);
   };
   const evict: PackStore['evict'] = async (maxBytes, options) => {
-    if (!options?.only && store.usage().storedBytes > maxBytes) {
-      await Promise.all([...shortages].map((giveUp) => giveUp()));
-      await restore();
-    }
-    return await store.evict(maxBytes, options);
+    if (options?.only || store.usage().storedBytes <= maxBytes) return await store.evict(maxBytes, options);
+    await Promise.all([...shortages].map((giveUp) => giveUp()));
+    await restore();
+    // No image must make room for chunks that go as soon as they have been sent to another host.
+    const going = [...entries.values()].filter(({ pack }) => !real.has(pack));
+    const sizes = await Promise.all(going.map((entry) => addedBytes(store, entry)));
+    return await store.evict(maxBytes + sizes.reduce((sum, bytes) => sum + bytes, 0), options);
   };
   const borrow: BorrowedPacks['borrow'] = (packs, onShortage) =>
     changing.run(async () => {
@@ -120,6 +123,14 @@ export async function openBorrowedPacks(
   };
 }
 
+/** Uncompressed bytes that the pack has got since it was borrowed. */
+async function addedBytes(store: PackStore, { pack, had }: Entry): Promise<number> {
+  const descriptor = await store.findPack(pack).catch(() => undefined);
+  const present = store.present(pack);
+  const added = present && had !== '' ? minus(present, { ...present, bits: Buffer.from(had, 'base64') }) : present;
+  return descriptor && added ? plainBytesOf(descriptor, added) : 0;
+}
+
 /** Restores the idle packs, and deletes their entries. Resolves to the number of deleted entries. */
 async function removeAdded(
   deps: BorrowDeps,
@@ -129,8 +140,9 @@ async function removeAdded(
   const { store } = deps;
   const idle = [...entries.values()].filter(({ pack }) => isIdle(pack)).map((entry) => ({ ...entry }));
   if (idle.length === 0) return 0;
-  const kept = await chunksOfImages(deps, new Set(idle.flatMap(({ pack, isUsed }) => (isUsed ? [pack] : []))));
   const pinned = new Set([...(await store.pins()).values()].flat());
+  const used = idle.flatMap(({ pack, isUsed }) => (isUsed || pinned.has(pack) ? [pack] : []));
+  const kept = await chunksOfImages(deps, new Set(used));
   const isUnchanged = ({ pack, isUsed }: Entry): boolean => isIdle(pack) && entries.get(pack)?.isUsed === isUsed;
   const isNew = ({ pack, had }: Entry): boolean => had === '' && !kept.has(pack) && !pinned.has(pack);
   // The store evicts no pack that is leased or being sent. If it is not open, this rejects, and the entries stay.
@@ -143,8 +155,7 @@ async function removeAdded(
     if (present) {
       const keep = kept.get(pack) ?? createChunkSet(present.chunkCount);
       if (had !== '') addAll(keep, { ...keep, bits: Buffer.from(had, 'base64') });
-      const added = minus(present, keep);
-      if (!isEmpty(added)) await store.dropChunks(pack, added);
+      await store.dropChunks(pack, minus(present, keep), { punchHole });
     }
     if (!present || !isNew(entry)) entries.delete(pack);
   }

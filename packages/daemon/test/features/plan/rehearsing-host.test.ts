@@ -144,3 +144,25 @@ test('a host keeps the data while its seeder asks, and while a real download use
   await host.rehearsalState({ rehearsal: 'c', isEnd: true }, seeder);
   expect(host.onRehearse(image, 'c').kind).toBe('refused');
 });
+
+test('a lazy file, which only pins its packs, keeps the chunks that it got during a rehearsal', async () => {
+  const { ask, present, store, catalog } = await startHost([1]);
+  const { record, manifest } = await imageOf('lazy', [1, 2, 5]);
+  await store.pin([pack], 'lazy');
+  await catalog.putManifest(manifest);
+  await catalog.putRecord(record);
+  await ask(true);
+  expect(present()).toEqual([1, 2, 5]);
+});
+
+test('no image is evicted for data of a rehearsal that is still being sent to another host', async () => {
+  const { store, borrowed, present } = await startHost([]);
+  const old = createPackDescriptor({ domain: publicDomain, digests: digestOf(bytesOf(99)), lengths: [CHUNK] });
+  await store.addPack(old);
+  await store.writePiece(verifyPiece(old, 0, 1, bytesOf(99)));
+  const sending = borrowed.swarmStore.lease([pack]);
+  expect(await store.evict(CHUNK)).toMatchObject({ evictedPacks: 0 });
+  sending.release();
+  await borrowed.restore();
+  expect(present()).toBeUndefined();
+});
