@@ -5,6 +5,8 @@ import type { NovaConfig } from './nova-config.ts';
 
 /** A line of proc_locks(5) for a write lock that is held: process, major and minor device number, inode. */
 const HELD = /^\d+: \w+ +\w+ +WRITE +(-?\d+) ([0-9a-f]+):([0-9a-f]+):(\d+) /gm;
+/** The kernel returns its list page by page. If a lock ends between two pages, the reader misses another lock. */
+const MAX_READS = 8;
 
 /**
  * The process that holds Nova's lock of a base file. Nova holds it while it fetches that file for an instance. Taking
@@ -18,7 +20,15 @@ export async function findLockHolder(
   const path = join(instancesPath, 'locks', `nova-${basename(base)}`);
   const file = await stat(path, { bigint: true }).catch(ignoreMissing);
   if (!file) return undefined;
-  for (const [, holder, major = '', minor = '', inode] of (await readFile('/proc/locks', 'latin1')).matchAll(HELD)) {
+  for (let reads = 0; reads < MAX_READS; reads += 1) {
+    const holder = holderIn(await readFile('/proc/locks', 'latin1'), file);
+    if (holder !== undefined) return holder;
+  }
+  return undefined;
+}
+
+function holderIn(locks: string, file: { readonly dev: bigint; readonly ino: bigint }): string | undefined {
+  for (const [, holder, major = '', minor = '', inode] of locks.matchAll(HELD)) {
     const [high, low] = [BigInt(`0x${major}`), BigInt(`0x${minor}`)];
     const device = ((low & ~0xffn) << 12n) | (high << 8n) | (low & 0xffn);
     // On btrfs and overlayfs, `stat` reports another device than this list, with the major number 0.
