@@ -21,7 +21,7 @@ import { CHROMIUM_LAUNCH } from '../test/browser/chromium-launch.ts';
 
 const root = join(import.meta.dirname, '..');
 const report = join(root, 'storm-report.html');
-const POLL_MS = 1000;
+const POLL_MS = 2000;
 const TIMEOUT_MS = 90_000;
 const NOTICE_MS = 30_000;
 /** The browser starts when hosts have this part of their data. It needs some seconds, so this is less than half. */

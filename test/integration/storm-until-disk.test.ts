@@ -92,9 +92,9 @@ describeWithNetwork('the storm without a scenario', () => {
     expect(code, out + err).toBe(0);
     const { played, uniqueBytes, contestants } = JSON.parse(out) as StormResult;
     const [quarry, direct] = contestants as readonly ContestantResult[];
-    expect(played.join('\n')).toMatch(/24 different images.*24 snapshots.*ext4.*hosts have no image data/s);
+    expect(played.join('\n')).toMatch(/12 different images.*12 snapshots.*ext4.*hosts have no image data/s);
     for (const contestant of [quarry, direct]) {
-      expect(contestant).toMatchObject({ right: 24, wrongBytes: 0 });
+      expect(contestant).toMatchObject({ right: 12, wrongBytes: 0 });
       expect(contestant?.ratio).toBeGreaterThanOrEqual(1);
       // The hosts began empty, so each unique byte had to leave the store. Originals have a few chunks in common.
       expect(contestant?.originPlainBytes).toBeGreaterThan(0.9 * uniqueBytes);

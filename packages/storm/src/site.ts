@@ -56,7 +56,9 @@ export async function onSite<T>(
   const directory = await workDirectory(note);
   lifecycle.onClose('the working directory', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
   const noteProgress = (): void => {
-    if (latest !== undefined) note(latest);
+    const text = latest;
+    if (text !== undefined) note(text);
+    latest = text;
     cancelNote = clock.after(PROGRESS_MS, noteProgress);
   };
   let cancelNote = clock.after(PROGRESS_MS, noteProgress);

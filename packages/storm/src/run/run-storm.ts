@@ -99,15 +99,13 @@ async function runContestant(contestant: Contestant, site: Site, logs: string | 
       originBytes: await network.originOutBytes({ signal }),
     };
     note(`${contestant.name}: the storm begins`);
+    const onEnded = (count: number): void =>
+      site.progress(`${contestant.name}: ${count} of ${storm.unshelves.length} unshelves are done`);
+    onEnded(0);
     const played = await playStorm(
       storm,
       { clock, network, glance: stage.glance, attempt },
-      {
-        fileOf,
-        limitMs: limitOf(site),
-        signal,
-        onEnded: (count) => site.progress(`${contestant.name}: ${count} of ${storm.unshelves.length} unshelves`),
-      },
+      { fileOf, limitMs: limitOf(site), signal, onEnded },
     );
     const machine = await readMachineTime();
     const cpuSeconds = (await cpuSecondsOfChildren(process.pid)) - before.cpuSeconds;
@@ -183,6 +181,8 @@ function unshelveResult(
 }
 
 const MIN_LIMIT_MS = 120_000;
+/** All hosts share the processors of this machine. */
+const LIMIT_MS_PER_HOST = 10_000;
 
 /**
  * Maximum duration: that of the scenario, but at least twice the time to send each image to each host over the link of
@@ -194,7 +194,10 @@ function limitOf(site: Site): number {
   const rate = Math.min(storm.origin.bytesPerSecond, storm.origin.budgetBytesPerSecond);
   const lastMs = Math.max(0, ...storm.unshelves.map(({ atMs }) => atMs));
   const directMs = rate < Infinity ? (bytes / rate) * 1000 : 0;
-  return Math.max(storm.limitMs, lastMs + MIN_LIMIT_MS + 2 * directMs);
+  return Math.max(
+    storm.limitMs,
+    lastMs + Math.max(MIN_LIMIT_MS, storm.hosts.length * LIMIT_MS_PER_HOST) + 2 * directMs,
+  );
 }
 
 /**
