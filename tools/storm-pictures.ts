@@ -62,7 +62,9 @@ function isInTheMiddle({ hosts }: Overview): boolean {
     needed += totalBytes - bytesBySource.local;
   }
   const isAdvanced = received >= PROGRESS * needed || running.length < 0.9 * hosts.length;
-  return isAdvanced && running.some(({ elapsedMs }) => elapsedMs >= MIN_ELAPSED_MS);
+  // Hosts learn what they need only from the manifests.
+  const hasBegun = hosts.filter(({ bytesBySource }) => bytesBySource.peer > 0).length > hosts.length / 2;
+  return hasBegun && isAdvanced && running.some(({ elapsedMs }) => elapsedMs >= MIN_ELAPSED_MS);
 }
 
 async function watch(url: string, signal: AbortSignal): Promise<boolean> {

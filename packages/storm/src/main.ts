@@ -87,7 +87,7 @@ Examples:
   npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2,direct
   npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2 --until file
   npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2 --until disk --compressed
-  npm run storm -- --scenario morning --scale 1/128 --against direct --json
+  npm run storm -- --hosts 20 --json
   npm run storm -- --scenario my-storm.toml --link file --scale 1
   npm run storm -- --soak 2h --hosts 8
 

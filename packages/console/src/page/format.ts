@@ -97,7 +97,8 @@ export function parseRate(text: string): number | null | undefined {
 }
 
 export function sentence(text: string): string {
-  const begun = text.charAt(0).toUpperCase() + text.slice(1);
+  const beginsWithName = /^\w+[._]\w/.test(text); // such as store.maxBytes
+  const begun = beginsWithName ? text : text.charAt(0).toUpperCase() + text.slice(1);
   return /[.!?…]$/.test(begun) ? begun : `${begun}.`;
 }
 

@@ -26,6 +26,8 @@ export interface DataProbesDeps {
   readonly self: Pick<Member, 'peer' | 'host' | 'zone'>;
   /** The other hosts with which this one may exchange data. Each call of another host calls this. */
   readonly hosts: () => readonly Member[];
+  /** Whether this daemon lacks CPU time. Its probes would then time out, which says nothing about the network. */
+  readonly isBusy: () => boolean;
   /** Called after each round. */
   readonly onFinding: (finding: DataFinding | undefined) => void;
   readonly clock: Clock;
@@ -58,6 +60,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     const hosts = deps.hosts();
     for (const group of probeGroups(hosts, { zone: self.zone, lastGood }, random)) {
       if (passes('received') && passes('sent')) break;
+      if (deps.isBusy()) return false;
       // Data moves, so the closed port is no reason to load the link of a seeder.
       if (exchanges.filter(usesControlPort).length > 2) break;
       exchanges.push(...(await Promise.all(group.map((member) => exchange(deps, member, { signal })))));
@@ -80,7 +83,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
       const isEarly = !finding && (isStuck || now.fallbacks > fallbacks);
       last = now;
       if (clock.now() - endedAtMs < Math.min(pauseMs, isEarly ? EARLY_MS : Infinity)) continue;
-      if (!finding && deps.hosts().length === 0) continue;
+      if (deps.isBusy() || (!finding && deps.hosts().length === 0)) continue;
       const isGood = await runRound().catch((error: unknown) => {
         signal.throwIfAborted();
         logger.warn('cannot test whether data moves. Quarry tries again later', { error });

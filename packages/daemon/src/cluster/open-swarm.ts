@@ -53,6 +53,8 @@ export interface SwarmDeps {
   readonly trustsKey: (publicKey: Uint8Array) => boolean;
   readonly savedSettings: readonly ClusterSetting[];
   readonly observe: (stream: StreamEvent) => void;
+  /** Whether this daemon has lacked CPU time in the last seconds. */
+  readonly isBusy: () => boolean;
   readonly warnings: Warnings;
   readonly clock: Clock;
   readonly random: Random;

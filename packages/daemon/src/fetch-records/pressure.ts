@@ -72,12 +72,15 @@ export interface PressureLog {
   sample(): void;
   /** The periods with pressure that end after this time of `Clock.now`. */
   since(atMs: number): readonly Pressure[];
+  /** Whether a thread lacked CPU time for most of a period in the last seconds. It takes no new sample. */
+  wasBusy(): boolean;
 }
 
 /** A shorter period shows only the time slices of the scheduler. */
 const MIN_PERIOD_MS = 200;
 /** About an hour of pressure. */
 const MAX_PERIODS = 4096;
+const BUSY = { part: 0.5, withinMs: 5000 };
 
 export function createPressureLog(clock: Clock, read: () => PressureSample): PressureLog {
   const periods: Pressure[] = [];
@@ -92,6 +95,8 @@ export function createPressureLog(clock: Clock, read: () => PressureSample): Pre
   };
   return {
     sample,
+    wasBusy: () =>
+      (periods.findLast(({ anyCpu }) => anyCpu > BUSY.part)?.toMs ?? -Infinity) > clock.now() - BUSY.withinMs,
     since(atMs) {
       sample();
       return periods.filter(({ toMs }) => toMs > atMs);

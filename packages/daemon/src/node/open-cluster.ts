@@ -58,6 +58,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     {
       ...deps,
       network,
+      isBusy: () => pressure.wasBusy(),
       rates: { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads },
       admits,
       isBanned,

@@ -15,7 +15,7 @@ type Links = (reader: string, source: string) => ProbeResult;
 /** `h0` is the seeder. */
 function startCluster(count: number, links: Links, zoneOf = (_host: string) => '') {
   const clock = createVirtualClock();
-  const state = { links, probes: 0, seederProbes: 0, plainBytes: () => 0, streams: 0 };
+  const state = { links, probes: 0, seederProbes: 0, plainBytes: () => 0, streams: 0, isBusy: false };
   const members = Array.from({ length: count }, (_, at): Member => {
     const unknown = {
       zone: zoneOf(`h${at}`),
@@ -47,6 +47,7 @@ function startCluster(count: number, links: Links, zoneOf = (_host: string) => '
       },
       self: { peer: self, host: self, zone },
       hosts: () => others,
+      isBusy: () => state.isBusy,
       onFinding() {},
       clock,
       random: createSeededRandom(at + 1),
@@ -80,6 +81,15 @@ describe('probes', () => {
       state.links = () => 'ok';
       expect(await problemsAfter(31_000)).toEqual({});
     }
+  });
+
+  test('pause while the hosts lack CPU time, so that their timeouts load no seeder', async () => {
+    const { state, problemsAfter } = startCluster(9, () => 'stalled');
+    state.isBusy = true;
+    expect(await problemsAfter(300_000)).toEqual({});
+    expect(state.probes).toBe(0);
+    [state.isBusy, state.links] = [false, faults['port-closed'] as Links];
+    expect(await problemsAfter(2000)).toEqual({ h1: 'port-closed' });
   });
 
   test('do not blame a good node among many broken ones', async () => {

@@ -45,8 +45,9 @@ async function sample<T>(
   let samples: { atMs: number; value: T }[] = [];
   let everyMs = FIRST_EVERY_MS;
   while (!signal.aborted) {
+    const atMs = clock.now(); // a busy harness may see the answer much later
     const value = await read({ signal }).catch(() => undefined);
-    if (value !== undefined) samples.push({ atMs: clock.now(), value });
+    if (value !== undefined) samples.push({ atMs, value });
     if (samples.length > max) [samples, everyMs] = [samples.filter((_, index) => index % 2 === 0), 2 * everyMs];
     await clock.sleep(everyMs, { signal }).catch(() => {});
   }
