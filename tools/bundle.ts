@@ -38,7 +38,10 @@ const FROM_SOURCE_ONLY = ['@quarry/console/build-page'];
 const lazyHttp: Plugin = {
   name: 'lazy exports of node:http',
   setup(bundling) {
-    bundling.onResolve({ filter: /^(node:)?http$/ }, () => ({ path: 'http', namespace: 'builtin' }));
+    // `import()` of the replacement would have only a default export.
+    bundling.onResolve({ filter: /^(node:)?http$/ }, ({ kind }) =>
+      kind === 'dynamic-import' ? undefined : { path: 'http', namespace: 'builtin' },
+    );
     bundling.onLoad({ filter: /^http$/, namespace: 'builtin' }, () => ({
       contents: "module.exports = process.getBuiltinModule('node:http');",
     }));

@@ -94,7 +94,8 @@ describeWithNetwork('Quarry in a storm', () => {
     expect(total).toBe(4 * 4 * 2 ** 20);
     expect(sources?.peer).toBeGreaterThan(0);
     expect(explanation?.[0]).toMatch(/^image \(4\.00 MiB\) was downloaded to h\d in .* Main reason for the time: /);
-    expect(explanation?.slice(-2)).toEqual(Array(2).fill(expect.stringMatching(/^h\d took .* s: ./)));
+    expect(explanation?.slice(-3, -1)).toEqual(Array(2).fill(expect.stringMatching(/^h\d took .* s: ./)));
+    expect(explanation?.at(-1)).toMatch(/^one daemon needed .* s of CPU time/);
     expect(causes?.map(({ host, image }) => `${host} ${image}`).toSorted()).toEqual(
       [0, 1, 2, 3].map((host) => `${host} image`),
     );
