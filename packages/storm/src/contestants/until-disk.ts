@@ -49,6 +49,7 @@ export function untilDisk(contestant: Contestant): Contestant {
           await link(disk, file);
         },
         async account(waiting) {
+          for (const count of cache.describe()) stage.note(`${contestant.name} ${count}`);
           const account = await attempt.account(waiting);
           const counts = placers.processes.length > 0 ? cache.describe() : [];
           return { ...account, explanation: [...(account.explanation ?? []), ...counts] };
