@@ -112,7 +112,9 @@ export function createDownloadMeter(deps: MeterDeps): DownloadMeter {
       if (!burst) return undefined;
       const { running, done, failed, cause, beganMs, endedMs } = burst;
       const bytesBySource = { ...burst.bytesBySource, local: burst.bytesBySource.local + localBytes };
-      const etaMs = running === 0 ? 0 : missingBytes > 0 && bytesPerMs >= 1 ? missingBytes / bytesPerMs : null;
+      // A pause between two segments must not add hours. A host that has stalled gets no estimate.
+      const rate = Math.max(bytesPerMs, totalOf(burst.bytesBySource) / Math.max(1, endedMs - beganMs));
+      const etaMs = running === 0 ? 0 : missingBytes > 0 && bytesPerMs >= 1 ? missingBytes / rate : null;
       const times = { elapsedMs: endedMs - beganMs, idleMs: clock.now() - endedMs, etaMs };
       return {
         running,

@@ -205,3 +205,21 @@ test('the totals of a host survive a crash, and cover seven days', async () => {
   expect(totals.today()).toMatchObject({ images: 2, bytesBySource: { peer: 109 } });
   expect(sumDays(totals.days()).bytesBySource.peer).toBe(3 + 4 + 5 + 6 + 7 + 8 + 109);
 });
+
+test.each([1, 5, 15])(
+  'a pause of %i s does not make the remaining time longer than the average says',
+  async (pause) => {
+    const clock = createVirtualClock();
+    const counters = { peer: 0, seeder: 0, origin: 0, sentBytes: 0, plainSentBytes: 0 };
+    const progress = () => ({ localBytes: 0, missingBytes: 40e6 - counters.peer });
+    const running = [{ via: 'gateway', beganMs: clock.now(), progress } as RunningDownload];
+    const sources = { counters: () => counters, running: () => running, fetches: () => [], causeSince: () => '' };
+    const meter = createDownloadMeter({ ...sources, clock, isSeeder: false, onStoreBytes() {} });
+    for (let second = 0; second < 20 + pause; second += 1) {
+      await clock.advance(1000);
+      if (second < 20) counters.peer += 1e6;
+      meter.sample();
+    }
+    expect(meter.progress()?.etaMs).toBeCloseTo((20 + pause) * 1000);
+  },
+);
