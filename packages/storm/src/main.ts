@@ -71,7 +71,7 @@ const MISSION: Partial<StormOptions> = {
 
 const text = `
 Without --scenario, the storm is "--scenario mission --until disk --against direct": 100 hosts unshelve 300 different snapshots,
-first with Quarry and then with Glance alone. That needs 12 GiB of memory, 10 GiB of disk space, and up to 15 minutes on two cores.
+first with Quarry and then with Glance alone. That needs 12 GiB of memory, 10 GiB of disk space, and about 15 minutes on two cores.
 It prints the address of a console that shows the storm, and writes its report to storm-report.html.
 
 Everything runs on this machine: each host is a network namespace with a link of limited speed and a real daemon. At the end,
