@@ -17,7 +17,10 @@ const { id, domain } = descriptor;
 /** The host has the piece 2 of four, each with four chunks. A rehearsal adds the others as frames. */
 async function rehearse() {
   const [temporary, lifecycle] = [await temporaryStore(), createLifecycle()];
-  onTestFinished(() => lifecycle.close().finally(temporary.dispose));
+  onTestFinished(async () => {
+    await lifecycle.close();
+    await temporary.dispose();
+  });
   const { packs, images: catalog } = temporary.store;
   const journal = join(temporary.directory, 'rehearsal.json');
   const { store, borrowed } = await openBorrowedPacks({ ...deps, store: packs, catalog }, journal, lifecycle);
