@@ -52,6 +52,21 @@ describe('a pack writer', () => {
     expect(store.usage().presentBytes).toBe(4000 * 8);
   });
 
+  test.each([256, 257, 2304, 2591, 2592, 2593, 2916, 2917, 3280])(
+    'stores all of %i compressed chunks, wherever the last small pack ends',
+    async (count) => {
+      const store = createMemoryPackStore();
+      const small = { ...options, encoding: 'zstd', beginsSmall: true, onPack: () => {} } as const;
+      const writer = new PackWriter({ store, compute }, small);
+      for (let number = 0; number < count; number += 1) {
+        const { key, bytes, digest } = chunk(number);
+        writer.add(key, digest, bytes, 0);
+      }
+      await writer.finish();
+      expect(store.usage().presentBytes).toBe(count * 8);
+    },
+  );
+
   test('knows a chunk until it is told that the store does', async () => {
     const store = createMemoryPackStore();
     const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });

@@ -51,6 +51,8 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
   const { signal } = closing;
   let finding: DataFinding | undefined;
   let lastGood: PeerId | undefined;
+  /** A host with a problem continues, because only a probe can show the repair. */
+  const isPaused = (): boolean => !finding && deps.isBusy();
 
   /** Resolves to whether data moved in both directions. */
   const runRound = async (): Promise<boolean> => {
@@ -60,7 +62,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     const hosts = deps.hosts();
     for (const group of probeGroups(hosts, { zone: self.zone, lastGood }, random)) {
       if (passes('received') && passes('sent')) break;
-      if (deps.isBusy()) return false;
+      if (isPaused()) return false;
       // Data moves, so the closed port is no reason to load the link of a seeder.
       if (exchanges.filter(usesControlPort).length > 2) break;
       exchanges.push(...(await Promise.all(group.map((member) => exchange(deps, member, { signal })))));
@@ -83,7 +85,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
       const isEarly = !finding && (isStuck || now.fallbacks > fallbacks);
       last = now;
       if (clock.now() - endedAtMs < Math.min(pauseMs, isEarly ? EARLY_MS : Infinity)) continue;
-      if (deps.isBusy() || (!finding && deps.hosts().length === 0)) continue;
+      if (isPaused() || (!finding && deps.hosts().length === 0)) continue;
       const isGood = await runRound().catch((error: unknown) => {
         signal.throwIfAborted();
         logger.warn('cannot test whether data moves. Quarry tries again later', { error });

@@ -92,6 +92,13 @@ describe('probes', () => {
     expect(await problemsAfter(2000)).toEqual({ h1: 'port-closed' });
   });
 
+  test('notice a repair also while the host lacks CPU time', async () => {
+    const { state, problemsAfter } = startCluster(9, faults['receives-nothing'] as Links);
+    expect(await problemsAfter(7000)).toEqual({ h1: 'receives-nothing' });
+    [state.isBusy, state.links] = [true, () => 'ok'];
+    expect(await problemsAfter(31_000)).toEqual({});
+  });
+
   test('do not blame a good node among many broken ones', async () => {
     const isGood = (host: string): boolean => host === 'h0' || host === 'h1';
     const { problemsAfter } = startCluster(12, (a, b) => (isGood(a) && isGood(b) ? 'ok' : 'stalled'));
