@@ -49,6 +49,23 @@ test('what Kolla is told to bring is what the daemon reads, as the user that it 
   expect(config_files.map(({ dest }) => dest)).toContain(command.split(' ').at(-1));
 });
 
+test('no socket of root or Nova lies in a directory of the daemon, which could put a link there', () => {
+  const files = readdirSync(join(deploy, 'systemd'));
+  const text = files.map((name) => readFileSync(join(deploy, 'systemd', name), 'utf8')).join('\n');
+  const valuesOf = (pattern: RegExp): string[] => [...text.matchAll(pattern)].map(([, value = '']) => value);
+  const ofDaemon = [
+    ...valuesOf(/^[dD] (\S+) \S+ quarry /gm),
+    ...valuesOf(/^StateDirectory=(\S+)/gm).map((name) => `/var/lib/${name}`),
+    ...valuesOf(/^RuntimeDirectory=(\S+)/gm).map((name) => `/run/${name}`),
+  ];
+  const sockets = valuesOf(/^Listen\w+=(\/\S+)/gm);
+  expect(ofDaemon).toContain('/run/quarry');
+  expect(sockets).toHaveLength(1);
+  const defaults = loadConfig({ file: join(deploy, 'quarry.toml'), flags: {} });
+  expect(defaults).toMatchObject({ unshelve: { placer: sockets[0] } });
+  expect(sockets.filter((socket) => ofDaemon.some((directory) => socket.startsWith(`${directory}/`)))).toEqual([]);
+});
+
 test('every daemon runs in the slice that gives way to instances, and has a memory limit', () => {
   const unit = (name: string): string => readFileSync(join(deploy, 'systemd', name), 'utf8');
   const services = readdirSync(join(deploy, 'systemd')).filter((name) => name.endsWith('.service'));

@@ -55,7 +55,7 @@ const settings = {
   },
   placer: {
     kind: text,
-    default: '/run/quarry/placer.sock',
+    default: '/run/quarry-placer.sock',
     flag: 'unshelve-placer',
     doc: 'Socket of `quarry placer`, which writes disks and base files as the user of Nova.',
   },
@@ -139,7 +139,7 @@ function addPlacerCommand(cli: Cli): void {
       'after',
       examples(
         'systemctl enable --now quarry-placer.socket',
-        'sudo -u nova quarry placer --listen /run/quarry/placer.sock',
+        'sudo -u nova quarry placer --listen /var/lib/nova/quarry-placer.sock',
       ),
     );
   cli.run(
