@@ -10,8 +10,8 @@ import type { Manifest } from '@quarry/content';
 import { rebuildImage, sendImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { createSeederWithViews } from '../../packages/daemon/test/images/view-maker/seeder-with-views.ts';
-import type { SeederWithViews } from '../../packages/daemon/test/images/view-maker/seeder-with-views.ts';
+import { createSeederWithViews } from '../../packages/seeder/test/views/seeder-with-views.ts';
+import type { SeederWithViews } from '../../packages/seeder/test/views/seeder-with-views.ts';
 import { describeWith } from '../setup/describe-with.ts';
 
 const MIB = 2 ** 20;

@@ -131,3 +131,8 @@ function statementOf(record: Omit<ImageRecord, 'signature'>): Uint8Array {
   writer.raw(record.publisher);
   return writer.finish();
 }
+
+/** Selects the records of an image by its size and hash: an id may have been used for another image before. */
+export function isOfImage(image: Pick<ImageRecord, 'imageBytes' | 'hash'>): (record: ImageRecord) => boolean {
+  return ({ imageBytes, hash }) => imageBytes === image.imageBytes && hash?.value === image.hash?.value;
+}

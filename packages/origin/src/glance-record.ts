@@ -128,6 +128,8 @@ export function imageOf(record: GlanceRecord): OriginImage {
         name,
         tags,
         isOfUser,
+        owner: record.owner,
+        baseImage: baseImageOf(record),
         imageBytes,
         hash,
         domain: whose,
@@ -144,6 +146,11 @@ export function imageOf(record: GlanceRecord): OriginImage {
     default:
       throw new OriginError('ORIGIN_NO_DATA', `image ${ref} has no data yet. Its status is ${status}`, { details });
   }
+}
+
+function baseImageOf({ properties }: GlanceRecord): ImageRef | undefined {
+  const id = properties.base_image_ref;
+  return id !== undefined && isGlanceId(id) ? imageRef(id) : undefined;
 }
 
 /** Returns the checksum in a version of `imageOf`. */

@@ -6,7 +6,7 @@ export { allocateBlock, BLOCK_OFFSET_BYTES, createBufferAllocator } from './buff
 export type { BufferPool, BufferAllocator } from './buffer-pool.ts';
 export { createClientConnections } from './client-connections.ts';
 export type { ClientConnections } from './client-connections.ts';
-export { CodedError, errorCode, isCodedError, messageOf } from './coded-error.ts';
+export { CodedError, codesOf, errorCode, isCodedError, messageOf } from './coded-error.ts';
 export type { CodedErrorOptions } from './coded-error.ts';
 export { createExpiringMap, setRecent } from './expiring-map.ts';
 export type { ExpiringMap } from './expiring-map.ts';
@@ -54,3 +54,4 @@ export { isSameName, normalName, printable, printableData } from './text.ts';
 export { createThreadPool } from './thread-pool.ts';
 export type { RunOptions, ThreadPool, ThreadPoolOptions } from './thread-pool.ts';
 export { counted, formatBytes, formatDuration, formatRate, parseBytes, parseDuration, parseRate } from './units.ts';
+export { isTimeout, within } from './within.ts';

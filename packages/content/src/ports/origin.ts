@@ -14,6 +14,10 @@ export interface OriginImage {
   readonly tags?: readonly string[] | undefined;
   /** Any user of the cloud may have chosen its name, tags and id, because it is not public in Glance. */
   readonly isOfUser?: boolean | undefined;
+  /** Id of the project that owns the image, also of a community image. Undefined if the origin states none. */
+  readonly owner?: string | undefined;
+  /** The image from which a snapshot's instance was started (`base_image_ref`). A user can state any image. */
+  readonly baseImage?: ImageRef | undefined;
   /** The domain of the image, if the origin states it. */
   readonly domain?: Domain | undefined;
   /** `raw`, `qcow2` and so on, as the origin states it. Never used to choose the cutter. */

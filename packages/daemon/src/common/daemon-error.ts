@@ -1,4 +1,4 @@
-import { CodedError, errorCode, isCodedError } from '@quarry/runtime';
+import { CodedError } from '@quarry/runtime';
 
 type DaemonErrorCode =
   /** This host does not know the image. */
@@ -21,8 +21,6 @@ type DaemonErrorCode =
   | 'DAEMON_STALE_DISK'
   /** The destination file exists. */
   | 'DAEMON_DESTINATION_EXISTS'
-  /** Another host did not answer in time. */
-  | 'DAEMON_MEMBER_STALLED'
   /** This host does not have the image, and no connected host could have it. */
   | 'DAEMON_NO_PEERS'
   /** The cluster has no compute hosts now. */
@@ -33,10 +31,6 @@ type DaemonErrorCode =
   | 'DAEMON_REHEARSAL_EXISTS'
   /** The store has no space for the image to seed. */
   | 'DAEMON_NO_ROOM'
-  /** Nova would refuse the image, or its conversion fails or exceeds a limit. It gets no guest view. */
-  | 'DAEMON_IMAGE_REFUSED'
-  /** A seeder cannot run qemu-img, which makes the guest views of all images that are not raw. */
-  | 'DAEMON_NO_QEMU_IMG'
   /** The data directory cannot be created or used. */
   | 'DAEMON_DIRECTORY_UNUSABLE'
   /** A file next to the store, such as the state of a prefetch, cannot be opened or written. */
@@ -44,13 +38,4 @@ type DaemonErrorCode =
 
 export class DaemonError extends CodedError<DaemonErrorCode> {}
 
-/** The codes of an error and of its causes, outermost first; across the control socket too. */
-export function codesOf(error: unknown): string[] {
-  const codes: string[] = [];
-  for (let cause = error, depth = 0; cause !== undefined && depth < 5; depth += 1) {
-    if (isCodedError(cause) && Array.isArray(cause.details.codes)) codes.push(...cause.details.codes.map(String));
-    else codes.push(...[errorCode(cause)].filter((code) => code !== undefined));
-    cause = cause instanceof Error ? cause.cause : undefined;
-  }
-  return codes;
-}
+export { codesOf } from '@quarry/runtime';

@@ -1,29 +1,7 @@
-import { createSemaphore } from '@quarry/runtime';
+import { createSemaphore, isTimeout, within } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-import { codesOf, DaemonError } from './daemon-error.ts';
 
-/** Aborts the work after `ms`, with DAEMON_MEMBER_STALLED. Rejects like the work does. */
-export async function within<T>(
-  clock: Clock,
-  ms: number,
-  signal: AbortSignal | undefined,
-  work: (options: Abortable) => Promise<T>,
-): Promise<T> {
-  const late = new AbortController();
-  const cancel = clock.after(ms, () =>
-    late.abort(new DaemonError('DAEMON_MEMBER_STALLED', `no answer within ${ms / 1000} s`, { canRetry: true })),
-  );
-  try {
-    return await work({ signal: signal ? AbortSignal.any([signal, late.signal]) : late.signal });
-  } finally {
-    cancel();
-  }
-}
-
-/** Whether `within` aborted the work. */
-export function isTimeout(error: unknown): boolean {
-  return codesOf(error).includes('DAEMON_MEMBER_STALLED');
-}
+export { isTimeout, within };
 
 /** Maximum number of hosts that are asked at the same time. */
 const CONCURRENT = 16;

@@ -1,5 +1,13 @@
 /** Finds images, gives copies of them to other nodes, and deletes them. */
-import { asImage, imageKeyOf, imageRef, possibleViewRef, publicDomain, viewedImageKey } from '@quarry/content';
+import {
+  isOfImage,
+  asImage,
+  imageKeyOf,
+  imageRef,
+  possibleViewRef,
+  publicDomain,
+  viewedImageKey,
+} from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore, Signer } from '@quarry/content';
 import { isAllPresent, removeImage, removeUnnamedPacks } from '@quarry/image';
 import { createSemaphore, setRecent } from '@quarry/runtime';
@@ -70,11 +78,6 @@ export interface ImageLifecycle {
   /** Starts to delete private images that are not requested, and chunks that belong to no image. */
   start(): void;
   close(): Promise<void>;
-}
-
-/** Selects the records of an image by its size and hash: an id may have been used for another image before. */
-export function isOfImage(image: Pick<ImageRecord, 'imageBytes' | 'hash'>): (record: ImageRecord) => boolean {
-  return ({ imageBytes, hash }) => imageBytes === image.imageBytes && hash?.value === image.hash?.value;
 }
 
 const SWEEP_EVERY_MS = 600_000;

@@ -14,11 +14,11 @@ import { ingestImage, openSparse } from '@quarry/image';
 import type { Compute, IngestDeps, IngestReport } from '@quarry/image';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
+import type { ViewMaker } from '@quarry/seeder/views';
 import type { OriginReadProgress, Progressing, SeedReport } from '../common/call-types.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import type { ImageLabels } from './image-names.ts';
-import { isShelved, type ViewMaker } from './view-maker/view-maker.ts';
 
 /** Where one image is read from when it is seeded. */
 export interface SeedSource {
@@ -217,7 +217,7 @@ export async function readImage(
   const { signal, pace, onProgress, confirm, discardOnFailure = false } = options;
   if (isGuestView(image.ref))
     throw new DaemonError('DAEMON_BAD_REQUEST', `the name ${image.ref} is reserved for a guest view. Rename the image`);
-  if (isShelved(image)) await deps.viewMaker?.awaitPublicViews({ signal });
+  await deps.viewMaker?.awaitOriginal(image, { signal });
   const pool = deps.compute.blocks.openPool();
   const { bytes, skipped } = await openSparse(origin, image, { signal, pool });
   const read = { image: image.ref, doneBytes: 0, totalBytes: image.imageBytes };

@@ -1,7 +1,6 @@
 /**
  * Opens the parts in `images/`.
  *   seed-images       reads images from an origin into the store
- *   view-maker        makes the guest views of the images that a seeder has read
  *   openstack-files   keeps the files of Glance and Nova out of the public domain
  *   unsafe-images     deletes images that an earlier version offered to too many hosts
  *   fetch-to-file     downloads an image into a file
@@ -19,6 +18,7 @@ import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { join, resolve } from 'node:path';
 import {
+  isOfImage,
   chooseEncoding,
   domain,
   publicDomain,
@@ -35,7 +35,7 @@ import { explainConnection } from '../cluster/explain-connection.ts';
 import { openDeletionCheck } from '../images/deletion-check.ts';
 import { createReplicas } from '../images/replicas.ts';
 import { openImageDemand } from '../images/image-demand.ts';
-import { createImageLifecycle, isOfImage } from '../images/image-lifecycle.ts';
+import { createImageLifecycle } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
 import { createImageReports } from '../images/image-reports.ts';
 import { withoutOpenStackFiles, withoutViewNames } from '../images/openstack-files.ts';
@@ -47,7 +47,8 @@ import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
 import { forgetUnsafeImages } from '../images/unsafe-images.ts';
-import type { ViewMaker, ViewMakerDeps } from '../images/view-maker/view-maker.ts';
+import { QEMU_IMG_TOPIC } from '../common/warnings.ts';
+import type { ViewMaker, ViewMakerDeps } from '@quarry/seeder/views';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { createGlanceCheck, openDirectory, openOrigin, seedSources } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
@@ -116,7 +117,7 @@ export async function openImages(
   const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
   const originReads: RunningOriginReads = new Set();
   const seededImages: SeededImages = { references: new Set(), isComplete: false };
-  const viewMaker = await openViews({ ...deps, encoding, images, labels, freeBytes, originReads }, lifecycle);
+  const viewMaker = await openViews({ ...deps, encoding, images, freeBytes, originReads }, lifecycle);
   const demand = await openImageDemand(deps, lifecycle);
   const sealed = await openSealedFiles(deps, join(config.node.dataDirectory, 'sealed'), {
     maxBytes: MAX_SEALED_BYTES,
@@ -184,7 +185,11 @@ export async function openImages(
 
 /** Undefined on a host that makes no guest views. */
 async function openViews(
-  deps: Base & Omit<ViewMakerDeps, 'directory' | 'openDirectory'>,
+  deps: Base &
+    Omit<ViewMakerDeps, 'directory' | 'openDirectory' | 'forget' | 'warnOfQemuImg' | 'arrivingBytes'> & {
+      readonly images: ReturnType<typeof createImageLifecycle>;
+      readonly originReads: RunningOriginReads;
+    },
   lifecycle: Lifecycle,
 ): Promise<ViewMaker | undefined> {
   const { config, role } = deps;
@@ -192,9 +197,19 @@ async function openViews(
   const directory = resolve(config.node.dataDirectory, 'converting');
   await rm(directory, { recursive: true, force: true }); // a crash leaves it
   if (!config.seeder.guestViews) return undefined;
-  const { openViewMaker } = await import('../images/view-maker/view-maker.ts');
+  const { openViewMaker } = await import('@quarry/seeder/views');
   const originReads: RunningOriginReads = config.origin.inPlace ? new Set() : deps.originReads; // they need no room
-  return openViewMaker({ ...deps, originReads, directory, openDirectory }, lifecycle);
+  return openViewMaker(
+    {
+      ...deps,
+      directory,
+      openDirectory,
+      forget: (view, which) => deps.images.forget(view, 'swept', which),
+      warnOfQemuImg: (message) => deps.warnings.set(QEMU_IMG_TOPIC, message),
+      arrivingBytes: () => originReads.values().reduce((sum, read) => sum + read.totalBytes - read.doneBytes, 0),
+    },
+    lifecycle,
+  );
 }
 
 /** Why this host has no peers. */

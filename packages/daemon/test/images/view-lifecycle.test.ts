@@ -1,5 +1,5 @@
 // For operators and for deletions, a guest view is a part of its image.
-import { domain, guestViewRef, imageRef } from '@quarry/content';
+import { isOfImage, domain, guestViewRef, imageRef } from '@quarry/content';
 import type { ImageKey, ImageRecord, Origin } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { ingestImage } from '@quarry/image';
@@ -7,7 +7,7 @@ import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger }
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { ImageReport } from '../../src/cluster/peer-calls.ts';
 import { createPinService } from '../../src/features/pins/pin-service.ts';
-import { createImageLifecycle, isOfImage } from '../../src/images/image-lifecycle.ts';
+import { createImageLifecycle } from '../../src/images/image-lifecycle.ts';
 import { createImageLabels } from '../../src/images/image-names.ts';
 import { createImageReports } from '../../src/images/image-reports.ts';
 import { listImages } from '../../src/images/list-images.ts';

@@ -8,7 +8,7 @@ import type { FoundManifest } from '@quarry/download';
 import { createSemaphore, makeDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
-import { findFormats, SIGNATURE_BYTES } from '../../common/disk-formats.ts';
+import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
 import { replaceFile } from '../../common/state-file.ts';
 import { explained } from '../../images/fetch-to-file.ts';
 import { nameInOrigin } from '../../images/image-names.ts';

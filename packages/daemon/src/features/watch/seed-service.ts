@@ -1,5 +1,5 @@
 /** Ingests images for the watcher, finds those that are here already, and drops those that are gone. */
-import { countChunks, imageKeyOf, publicDomain } from '@quarry/content';
+import { isOfImage, countChunks, imageKeyOf, publicDomain } from '@quarry/content';
 import type {
   ChunkSet,
   ImageRecord,
@@ -17,7 +17,6 @@ import type { Abortable, RateLimit } from '@quarry/runtime';
 import type { WatchedImage } from '@quarry/seeder';
 import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
-import { isOfImage } from '../../images/image-lifecycle.ts';
 import type { ImageLifecycle } from '../../images/image-lifecycle.ts';
 import { referenceSeeded, readImage } from '../../images/seed-images.ts';
 import type { ReadImageDeps } from '../../images/seed-images.ts';

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { open } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { createSemaphore, type AbortOptions } from '@quarry/runtime';
-import { findFormats, SIGNATURE_BYTES } from '../../../common/disk-formats.ts';
+import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
 import { refused } from './placer.ts';
 
 const PROBE_MS = 30_000;

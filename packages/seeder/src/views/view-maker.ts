@@ -2,16 +2,13 @@
  * A seeder keeps a guest view of each image that it seeds. It makes them in the background, one at a time. The catalog
  * is the only state: after a restart, the views that are complete are kept again, and the others are made.
  */
-import { countChunks, guestViewRef, imageOfGuestView, limits, possibleViewRef } from '@quarry/content';
-import { publicDomain, viewedImageKey } from '@quarry/content';
+import { isOfImage, countChunks, guestViewRef, imageOfGuestView, limits, possibleViewRef } from '@quarry/content';
+import { viewedImageKey } from '@quarry/content';
 import type { ImageRecord, ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
 import { isAllPresent } from '@quarry/image';
 import { createKeyedSemaphore, createSemaphore, errorCode, messageOf, unlessAborted } from '@quarry/runtime';
+import { isTimeout, within } from '@quarry/runtime';
 import type { Lifecycle, AbortOptions } from '@quarry/runtime';
-import { isTimeout, within } from '../../common/timeouts.ts';
-import { isOfImage } from '../image-lifecycle.ts';
-import type { ImageLifecycle } from '../image-lifecycle.ts';
-import type { ImageLabels } from '../image-names.ts';
 import { refusal } from './inspect-image.ts';
 import { makeView } from './make-view.ts';
 import type { MakeViewDeps } from './make-view.ts';
@@ -23,10 +20,13 @@ export interface ViewMaker {
    */
   keep(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackReference;
   /**
-   * Resolves when the attempts that run now to make views of public images have ended. A snapshot that is read earlier
-   * shares no chunk with its compressed original, so each host would get all of it from the seeder.
+   * Call it before an image is cut. Resolves when the attempt to make the view of its original has ended, or at once
+   * if none runs. A snapshot that is cut earlier shares no chunk with a compressed original, so each host would get
+   * all of it from the seeder. Rejects only with the signal's reason.
    */
-  awaitPublicViews(options: AbortOptions): Promise<void>;
+  awaitOriginal(image: OriginImage, options: AbortOptions): Promise<void>;
+  /** Whether an attempt to make the view of this image is queued or runs. False while it waits for a retry. */
+  isMaking(ref: ImageRef): boolean;
   /**
    * Deletes views, the largest first, until an image of this size fits into the store. They are made again when there
    * is room. If the image would not fit without them, they stay. Resolves to an upper bound of the space of views.
@@ -35,8 +35,8 @@ export interface ViewMaker {
 }
 
 export interface ViewMakerDeps extends MakeViewDeps {
-  readonly images: Pick<ImageLifecycle, 'forget'>;
-  readonly labels: Pick<ImageLabels, 'of'>;
+  /** Deletes the records of a view that `which` selects, and the packs that only they use. */
+  readonly forget: (view: ImageRef, which: (record: ImageRecord) => boolean) => Promise<unknown>;
 }
 
 type Turns = ReturnType<typeof createKeyedSemaphore>;
@@ -54,8 +54,8 @@ interface Kept {
   /** Number of failures and losses. */
   setbacks: number;
   cancelRetry?: (() => void) | undefined;
-  /** The latest attempt. Never rejects. */
-  providing?: Promise<unknown>;
+  /** The attempt that is queued or runs. Never rejects. */
+  providing?: Promise<unknown> | undefined;
 }
 
 /** The delay is four times as long after each setback. */
@@ -63,11 +63,6 @@ const FIRST_RETRY_MS = 1000;
 const MAX_RETRY_MS = 6 * 3_600_000;
 /** Time for one view: this much, and a millisecond for each KiB of the image. */
 const MIN_TIMEOUT_MS = 600_000;
-
-/** Whether an image has the name that Nova gives the snapshot of a shelved instance. */
-export function isShelved({ name }: { readonly name: string }): boolean {
-  return name.endsWith('-shelved');
-}
 
 export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMaker {
   const { store, catalog, clock, logger } = deps;
@@ -91,7 +86,10 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
       (view) => !signal.aborted && view && retain(kept, view),
       (error: unknown) => !signal.aborted && report(deps, kept, error) && retry(kept),
     );
-    kept.providing = providing.catch(() => {});
+    const attempt = Promise.allSettled([providing]).then(() => {
+      if (kept.providing === attempt) kept.providing = undefined;
+    });
+    kept.providing = attempt;
     background(providing.then(() => forgetStale(deps, kept.ref))); // the image may have been deleted meanwhile
   };
   const retain = (kept: Kept, view: Manifest | undefined): void => {
@@ -131,8 +129,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
 
   return {
     keep(ref, source, image) {
-      // A prepared disk needs only the view of its original.
-      if (lifecycle.signal.aborted || isShelved(deps.labels.of(ref))) return { release() {} };
+      if (lifecycle.signal.aborted || image?.name.endsWith('-shelved')) return { release() {} };
       const earlier = all.get(ref);
       if (earlier && earlier.source.id !== source.id) end(earlier);
       const kept = all.get(ref) ?? { ref, source, image, ending: new AbortController(), references: 0, setbacks: 0 };
@@ -148,10 +145,11 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
         },
       };
     },
-    async awaitPublicViews(options) {
-      const ofPublic = [...all.values()].filter(({ source }) => source.domain === publicDomain);
-      await unlessAborted(Promise.all(ofPublic.flatMap(({ providing }) => providing ?? [])), options);
+    async awaitOriginal({ baseImage }, options) {
+      const providing = baseImage && all.get(baseImage)?.providing;
+      if (providing) await unlessAborted(providing, options);
     },
+    isMaking: (ref) => all.get(ref)?.providing !== undefined,
     async giveWay(imageBytes) {
       const sized = Array.from(all.values(), (kept) => ({ kept, bytes: ownBytesOf(deps, kept) }));
       let viewBytes = sized.reduce((sum, { bytes }) => sum + bytes, 0);
@@ -163,7 +161,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
         logger.warn('the store is full, so a guest view is deleted', { image: kept.ref });
         retain(kept, undefined);
         retry(kept);
-        await deps.images.forget(guestViewRef(kept.ref), 'swept', (record) => isOwn(deps, record));
+        await deps.forget(guestViewRef(kept.ref), (record) => isOwn(deps, record));
       }
       return viewBytes;
     },
@@ -217,12 +215,12 @@ function ownBytesOf({ store }: ViewMakerDeps, { source, view }: Kept): number {
 /** Logs why an image has no view. Returns whether a later attempt can succeed. */
 function report({ logger }: ViewMakerDeps, { ref, setbacks }: Kept, error: unknown): boolean {
   const code = errorCode(error);
-  if (code === 'DAEMON_IMAGE_REFUSED' || isTimeout(error)) {
+  if (code === 'SEEDER_IMAGE_REFUSED' || isTimeout(error)) {
     const reason = isTimeout(error) ? 'the conversion took too long' : messageOf(error);
     logger.info('an image gets no guest view, so hosts download it as usual', { image: ref, reason });
     return false;
   }
-  if (setbacks === 0 && code !== 'DAEMON_NO_QEMU_IMG')
+  if (setbacks === 0 && code !== 'SEEDER_NO_QEMU_IMG')
     logger.warn('cannot make a guest view now. Quarry tries again later', { image: ref, error });
   return true;
 }
@@ -233,11 +231,7 @@ async function forgetStale(deps: ViewMakerDeps, ref: ImageRef): Promise<void> {
   const view = viewRef && (await findOwn(deps, viewRef));
   const image = view && (await findOwn(deps, ref));
   if (!view || (image && isViewOf(image, view))) return;
-  await deps.images.forget(
-    view.ref,
-    'swept',
-    (other) => isOwn(deps, other) && other.publishedAtMs === view.publishedAtMs,
-  );
+  await deps.forget(view.ref, (other) => isOwn(deps, other) && other.publishedAtMs === view.publishedAtMs);
 }
 
 function isViewOf(image: ImageRecord, view: ImageRecord): boolean {

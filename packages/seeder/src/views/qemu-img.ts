@@ -2,8 +2,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import type { Abortable } from '@quarry/runtime';
-import { DaemonError } from '../../common/daemon-error.ts';
-import { QEMU_IMG_TOPIC, type Warnings } from '../../common/warnings.ts';
+import { SeederError } from '../seeder-error.ts';
 import { refusal } from './inspect-image.ts';
 
 /** An image file whose header has passed the inspection. `path` is absolute. */
@@ -11,6 +10,9 @@ export interface InspectedFile {
   readonly path: string;
   readonly format: string;
 }
+
+/** Sets the warning that qemu-img does not work. Undefined ends it. */
+export type WarnOfQemuImg = (message: string | undefined) => void;
 
 interface Limits {
   readonly cpuSeconds: number;
@@ -28,24 +30,24 @@ const LIMITED = 'ulimit -c 0 && ulimit -t "$1" && ulimit -v "$2" && shift 2 && e
 
 /**
  * Sets or ends the warning that qemu-img does not work.
- * @throws DaemonError DAEMON_NO_QEMU_IMG; the signal's reason
+ * @throws SeederError SEEDER_NO_QEMU_IMG; the signal's reason
  */
-export async function requireQemuImg({ warnings }: { readonly warnings: Warnings }, options: Abortable): Promise<void> {
+export async function requireQemuImg(warn: WarnOfQemuImg, options: Abortable): Promise<void> {
   try {
     await run(['--version'], INFO_LIMITS, options);
-    warnings.set(QEMU_IMG_TOPIC, undefined);
+    warn(undefined);
   } catch (cause) {
     options.signal.throwIfAborted();
     const message =
       'this seeder cannot run qemu-img, so only raw images get a guest view. Install qemu-utils (qemu-img)';
-    warnings.set(QEMU_IMG_TOPIC, message);
-    throw new DaemonError('DAEMON_NO_QEMU_IMG', message, { cause });
+    warn(message);
+    throw new SeederError('SEEDER_NO_QEMU_IMG', message, { cause });
   }
 }
 
 /**
  * Makes the checks of Nova's `fetch_to_raw` that use qemu-img. Returns an upper bound of the data in the raw form.
- * @throws DaemonError DAEMON_IMAGE_REFUSED; the signal's reason
+ * @throws SeederError SEEDER_IMAGE_REFUSED; the signal's reason
  */
 export async function measureImage({ path, format }: InspectedFile, options: Abortable): Promise<number> {
   const file = ['--output=json', '-f', format, path];
@@ -65,7 +67,7 @@ export async function measureImage({ path, format }: InspectedFile, options: Abo
 
 /**
  * Writes the raw form as a sparse file. `dataBytes` is the result of `measureImage`.
- * @throws DaemonError DAEMON_IMAGE_REFUSED, DAEMON_NO_ROOM; the signal's reason
+ * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_ROOM; the signal's reason
  */
 export async function convertImage(
   { path, format }: InspectedFile,
@@ -101,6 +103,6 @@ async function run(words: readonly string[], limits: Limits, { signal }: Abortab
   signal.throwIfAborted();
   if (code === 0) return output.stdout;
   const reason = `qemu-img ${words[0]} failed: ${output.stderr.trim().slice(-300) || `it was ended by ${endedBy}`}`;
-  if (/(No space left on device|Disk quota exceeded)$/.test(reason)) throw new DaemonError('DAEMON_NO_ROOM', reason);
+  if (/(No space left on device|Disk quota exceeded)$/.test(reason)) throw new SeederError('SEEDER_NO_ROOM', reason);
   throw refusal(reason);
 }

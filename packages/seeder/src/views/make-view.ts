@@ -1,30 +1,36 @@
 import { mkdir, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { fixed64k, guestViewRef, imageRef } from '@quarry/content';
-import type { EncodingChoice, ImageKey, Manifest, Origin } from '@quarry/content';
+import { fixed64k, guestViewKey, guestViewRef, imageRef } from '@quarry/content';
+import type { Domain, EncodingChoice, ImageKey, Manifest, Origin } from '@quarry/content';
 import { dataBytesOf, ingestImage, openSparse, publishRawView, rebuildImage, sendImage } from '@quarry/image';
 import type { Compute, IngestDeps } from '@quarry/image';
 import { formatBytes } from '@quarry/runtime';
 import type { Abortable, Random } from '@quarry/runtime';
-import { DaemonError } from '../../common/daemon-error.ts';
-import { SIGNATURE_BYTES } from '../../common/disk-formats.ts';
-import type { Warnings } from '../../common/warnings.ts';
-import type { RunningOriginReads } from '../seed-images.ts';
+import { SeederError } from '../seeder-error.ts';
+import { SIGNATURE_BYTES } from '@quarry/content';
 import { INSPECTED_BYTES, inspectConverted, inspectImage, refusal } from './inspect-image.ts';
 import { convertImage, measureImage, requireQemuImg } from './qemu-img.ts';
+import type { WarnOfQemuImg } from './qemu-img.ts';
 
 export interface MakeViewDeps extends IngestDeps {
   readonly compute: Compute;
   readonly random: Random;
   readonly encoding: EncodingChoice;
-  readonly warnings: Warnings;
+  readonly warnOfQemuImg: WarnOfQemuImg;
   /** Bytes that the store can take without evicting anything, while other files take `otherBytes` more of its disk. */
   readonly freeBytes: (otherBytes?: number) => Promise<number>;
-  /** Images that are being copied into the store. A view leaves them the room that they still need. */
-  readonly originReads: RunningOriginReads;
+  /** Bytes that the images which are being copied into the store still need. A view leaves them this room. */
+  readonly arrivingBytes: () => number;
   /** Absolute path for temporary files. It exists only during a conversion. */
   readonly directory: string;
   readonly openDirectory: (directory: string) => Origin;
+  /**
+   * Takes over the view of another seeder. If it resolves to a manifest, that view is complete in the store, and this
+   * seeder has published it. `view` has the key of the view, not that of its image.
+   */
+  readonly adoptView?:
+    | ((view: ImageKey & { readonly domain: Domain }, options: Abortable) => Promise<Manifest | undefined>)
+    | undefined;
 }
 
 /** An image that this seeder has read, and compared with its hash. The caller keeps its packs from eviction. */
@@ -42,7 +48,7 @@ const RAW_NAME = imageRef('view');
 
 /**
  * Publishes the guest view of an image, which it reads from the store. Only one call may run at a time.
- * @throws DaemonError DAEMON_IMAGE_REFUSED, DAEMON_NO_ROOM, DAEMON_NO_QEMU_IMG; ImageError; the signal's reason
+ * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_ROOM, SEEDER_NO_QEMU_IMG; ImageError; the signal's reason
  */
 export async function makeView(deps: MakeViewDeps, source: ViewSource, { signal }: Abortable): Promise<Manifest> {
   const { directory } = deps;
@@ -53,7 +59,9 @@ export async function makeView(deps: MakeViewDeps, source: ViewSource, { signal 
   // An archive or a kernel in a directory would be stored twice, because its chunks have other boundaries.
   if (format === 'raw' && source.format === undefined)
     throw refusal('it has no known partition table or file system. If it is a disk, end its name with ".raw"');
-  if (format !== 'raw') await requireQemuImg(deps, { signal });
+  const adopted = await deps.adoptView?.({ ...guestViewKey(key), domain: manifest.domain }, { signal });
+  if (adopted) return adopted;
+  if (format !== 'raw') await requireQemuImg(deps.warnOfQemuImg, { signal });
   const sourceBytes = dataBytesOf(manifest);
   await requireRoom(deps, { temporaryBytes: sourceBytes, storedBytes: format === 'raw' ? sourceBytes : 1 });
   await mkdir(directory, { mode: 0o700, recursive: true });
@@ -79,13 +87,12 @@ export async function makeView(deps: MakeViewDeps, source: ViewSource, { signal 
 }
 
 async function requireRoom(
-  { freeBytes, originReads }: MakeViewDeps,
+  { freeBytes, arrivingBytes }: MakeViewDeps,
   { temporaryBytes, storedBytes }: Record<'temporaryBytes' | 'storedBytes', number>,
 ): Promise<void> {
-  const arrivingBytes = originReads.values().reduce((sum, read) => sum + read.totalBytes - read.doneBytes, 0);
-  if ((await freeBytes(temporaryBytes)) - arrivingBytes >= storedBytes) return;
+  if ((await freeBytes(temporaryBytes)) - arrivingBytes() >= storedBytes) return;
   const message = `the store has no room for ${formatBytes(temporaryBytes)}. Raise store.maxBytes, or free disk space`;
-  throw new DaemonError('DAEMON_NO_ROOM', message);
+  throw new SeederError('SEEDER_NO_ROOM', message);
 }
 
 async function readHead(deps: MakeViewDeps, manifest: Manifest, { signal }: Abortable): Promise<Buffer> {

@@ -6,14 +6,10 @@ import { createCompute, ingestImage, removeImage } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { Lifecycle, LogFields, VirtualClock } from '@quarry/runtime';
-import { streamOf } from '../../../../image/test/support/streams.ts';
-import { createWarnings } from '../../../src/common/warnings.ts';
-import type { Warnings } from '../../../src/common/warnings.ts';
-import { createImageLabels } from '../../../src/images/image-names.ts';
-import type { RunningOriginReads } from '../../../src/images/seed-images.ts';
-import { openViewMaker } from '../../../src/images/view-maker/view-maker.ts';
-import type { ViewMaker } from '../../../src/images/view-maker/view-maker.ts';
-import { createSigner } from '../../support/signer.ts';
+import { streamOf } from '../../../image/test/support/streams.ts';
+import { openViewMaker } from '../../src/views/index.ts';
+import type { ViewMaker, ViewMakerDeps } from '../../src/views/index.ts';
+import { createSigner } from '../../../daemon/test/support/signer.ts';
 
 interface SeedOptions {
   readonly format?: string | undefined;
@@ -27,10 +23,8 @@ export interface SeederWithViews {
   readonly catalog: ImageCatalog;
   readonly clock: VirtualClock;
   readonly logger: typeof silentLogger;
-  readonly warnings: Warnings;
   readonly lines: readonly (readonly [message: string, fields: LogFields | undefined])[];
-  readonly limits: { maxBytes: number };
-  readonly originReads: RunningOriginReads;
+  readonly limits: { maxBytes: number; arrivingBytes: number };
   maker(): ViewMaker;
   seed(
     name: string,
@@ -55,7 +49,8 @@ export function createSeederWithViews(directory: string): SeederWithViews {
     logged = Promise.withResolvers();
   };
   const logger = { ...silentLogger, info: log, warn: log, error: log };
-  const limits = { maxBytes: Infinity };
+  const limits = { maxBytes: Infinity, arrivingBytes: 0 };
+  let warning: string | undefined;
   const deps = {
     store,
     catalog,
@@ -67,17 +62,16 @@ export function createSeederWithViews(directory: string): SeederWithViews {
     compute: createCompute({ maxThreads: 0 }),
     encoding: 'off' as const,
     openDirectory: (path: string) => createDirectoryOrigin({ clock }, { directory: path }),
-    warnings: createWarnings({ logger }),
-    labels: createImageLabels(),
-    originReads: new Set() as RunningOriginReads,
+    warnOfQemuImg(message: string | undefined) {
+      if (message && message !== warning) log(message);
+      warning = message;
+    },
+    arrivingBytes: () => limits.arrivingBytes,
     freeBytes: async () => limits.maxBytes - store.usage().storedBytes,
   };
-  const forget: Parameters<typeof openViewMaker>[0]['images']['forget'] = async (ref, _, which) => {
-    const { packs, bytes } = await removeImage(deps, ref, { which });
-    return { packs: packs.length, bytes };
-  };
+  const forget: ViewMakerDeps['forget'] = (ref, which) => removeImage(deps, ref, { which });
   let lifecycle: Lifecycle = createLifecycle();
-  let maker = openViewMaker({ ...deps, images: { forget } }, lifecycle);
+  let maker = openViewMaker({ ...deps, forget }, lifecycle);
   const seen = new Set<unknown>();
   return {
     store,
@@ -86,8 +80,6 @@ export function createSeederWithViews(directory: string): SeederWithViews {
     logger,
     lines,
     limits,
-    warnings: deps.warnings,
-    originReads: deps.originReads,
     maker: () => maker,
     async seed(name, bytes, { format, domain = publicDomain, hasHash = true } = {}) {
       const [ref, imageBytes] = [imageRef(name), bytes.length];
@@ -127,7 +119,7 @@ export function createSeederWithViews(directory: string): SeederWithViews {
     async restart() {
       await lifecycle.close();
       lifecycle = createLifecycle();
-      maker = openViewMaker({ ...deps, images: { forget } }, lifecycle);
+      maker = openViewMaker({ ...deps, forget }, lifecycle);
     },
     close: () => lifecycle.close(),
   };

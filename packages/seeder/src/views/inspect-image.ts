@@ -3,8 +3,8 @@
  * an image must pass the inspection of all of them: `nova/image/format_inspector.py` in Zed, and the one of oslo.utils
  * later. All functions are pure. A refusal only means that hosts get the ordinary download.
  */
-import { findFormats } from '../../common/disk-formats.ts';
-import { DaemonError } from '../../common/daemon-error.ts';
+import { findFormats } from '@quarry/content';
+import { SeederError } from '../seeder-error.ts';
 
 /** Number of bytes that the inspection needs. The metadata of a VHDX file begins at 2 or 3 MiB. */
 export const INSPECTED_BYTES: number = 4 * 2 ** 20;
@@ -20,13 +20,13 @@ const CHECKS: Readonly<Record<string, (head: Buffer) => string | undefined>> = {
   vhdx: checkVhdx,
 };
 
-export function refusal(reason: string): DaemonError {
-  return new DaemonError('DAEMON_IMAGE_REFUSED', reason);
+export function refusal(reason: string): SeederError {
+  return new SeederError('SEEDER_IMAGE_REFUSED', reason);
 }
 
 /**
  * Returns the format of an image that names no other file. `declared` is undefined if the origin states no format.
- * @throws DaemonError DAEMON_IMAGE_REFUSED
+ * @throws SeederError SEEDER_IMAGE_REFUSED
  */
 export function inspectImage(head: Buffer, declared: string | undefined): string {
   const [format = 'raw', other] = findFormats(head);
@@ -44,7 +44,7 @@ export function inspectImage(head: Buffer, declared: string | undefined): string
 /**
  * Nova receives a guest view as a raw image, and inspects it as one. Without Quarry it would not look at the partition
  * table or at an ISO signature inside another format, and would start the instance.
- * @throws DaemonError DAEMON_IMAGE_REFUSED
+ * @throws SeederError SEEDER_IMAGE_REFUSED
  */
 export function inspectConverted(head: Buffer): void {
   const [format] = findFormats(head);

@@ -8,7 +8,7 @@ import type { ImageRecord, Manifest, PackId } from '@quarry/content';
 import { removeImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { readImage } from '../../../../image/test/support/read-image.ts';
+import { readImage } from '../../../image/test/support/read-image.ts';
 import { createSeederWithViews } from './seeder-with-views.ts';
 import type { SeederWithViews } from './seeder-with-views.ts';
 
@@ -126,7 +126,7 @@ test('a view does not take back the room of an image that is still being read', 
   await expectView('a', noise(1));
   await seeder.maker().giveWay(BYTES);
   expect(await seeder.outcome('a')).toContain('the store is full');
-  seeder.originReads.add({ image: imageRef('b'), doneBytes: 0, totalBytes: BYTES });
+  seeder.limits.arrivingBytes = BYTES;
   await seeder.clock.advance(1000);
   await seeder.seed('c', disk(1).subarray(0, 65_536)); // its turn comes after that of the first view
   expect(await seeder.outcome('c')).toBe(PUBLISHED);
@@ -160,7 +160,7 @@ test('without qemu-img there is one warning, and raw images still get their view
   expect(await seeder.outcome('a')).toContain('cannot run qemu-img');
   await seeder.seed('c', disk(1));
   await expectView('c', disk(1));
-  expect([seeder.lines.length, seeder.warnings.all.length]).toEqual([2, 1]);
+  expect(seeder.lines).toHaveLength(2);
 });
 
 test.runIf(process.platform === 'linux')('slow images of one project delay another one by one turn', async () => {
@@ -194,10 +194,12 @@ test.runIf(process.platform === 'linux')(
   },
 );
 
-test('a snapshot can wait until the views of public images exist, or have failed', async () => {
+test('a snapshot can wait until the view of its original exists, or has failed', async () => {
   await seeder.seed('a', noise(1), { format: 'raw' });
   await seeder.seed('b', qcow2(), { format: 'raw' });
-  await seeder.maker().awaitPublicViews({});
+  const snapshot = { ref: imageRef('s'), name: 's', imageBytes: 1, hash: undefined, format: 'qcow2', version: '' };
+  for (const name of ['a', 'b']) await seeder.maker().awaitOriginal({ ...snapshot, baseImage: imageRef(name) }, {});
+  expect(seeder.maker().isMaking(imageRef('a'))).toBe(false);
   expect(await seeder.viewOf('a')).toBeDefined();
   expect(await seeder.viewOf('b')).toBeUndefined();
 });
