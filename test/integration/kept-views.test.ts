@@ -49,8 +49,6 @@ test('a host finishes a deleted view after a restart of the seeder, and no other
   expect((await findGuestView(host, image, { searchMs: 60_000 }))?.manifest.id).toBe(view.manifest.id);
   const first = host.seederRefs.keep(view);
   await until(() => first.isKept());
-  await host.bootProfiles.share(view, Uint32Array.of(3, 1));
-  await until(async () => (await host.bootProfiles.find(view))?.join() === '3,1');
   expect(await host.swarm.requestReplica(seeder.self.peer, view)).toMatchObject({ kind: 'refused' });
 
   await seeder.images.publishTombstone(image);

@@ -129,24 +129,21 @@ lazy_row() {
   row "$1" "$(median "${lazy[@]}")" "$(median "${cached[@]}")" s 1000 + 1.5
 }
 
-# c1 boots the image for the first time in the cluster, and then from its complete file. c2 boots it second.
+# c1 boots the image from a lazy file, and then from its complete file.
 login_rows() {
-  local first local_ms
+  local lazy_ms local_ms
   on_each 'c1 c2' empty_caches
-  on_each 'c1 c2' slow_link $LAZY_LINK
+  slow_link c1 $LAZY_LINK
   timed_login "$debian" c1
-  first=$login_ms
+  lazy_ms=$login_ms
+  check_lazy c1 "$debian"
   fast_link c1
   wait_until $ACTION_SECONDS is_complete c1 "$debian"
   delete_server "$server"
   timed_login "$debian" c1
   local_ms=$login_ms
   delete_server "$server"
-  timed_login "$debian" c2
-  check_lazy c2 "$debian"
-  delete_server "$server"
-  row "login, lazy at $LAZY_LINK, first boot / local file" "$first" "$local_ms" s 1000 x ''
-  row "login, lazy at $LAZY_LINK, second boot / local file" "$login_ms" "$local_ms" s 1000 x 1.25
+  row "login, lazy at $LAZY_LINK / local file" "$lazy_ms" "$local_ms" s 1000 x ''
 }
 
 # measure_cold MODE: boots an instance on a host with empty caches and a slow link. Fills the array "measured".
@@ -186,7 +183,6 @@ read_rows() {
 lazy_rows() {
   use_mode lazy
   on_each 'c1 c2' warm_up
-  # The first boot in the cluster records the profile, so the logins come before the other instances.
   if wants login; then login_rows; fi
   if wants reads; then read_rows; fi
   if wants lazy; then lazy_row "create to ACTIVE, lazy at $LAZY_LINK / host has the image" "$debian"; fi

@@ -153,7 +153,7 @@ export const reportAnswer: Message<ReportAnswer> = pb.message<ReportAnswer>('Ima
   sealed: [1, locators],
 });
 
-/** Names a guest view in the calls `keep-view` and `boot-profile`. */
+/** Names a guest view in the call `keep-view`. */
 export interface ViewClaim {
   readonly ref: ImageRef;
   /** Proves that the caller has read the record: see `claimOf`. */
@@ -171,38 +171,6 @@ export const keepViewRequest: Message<KeepViewRequest> = pb.message<KeepViewRequ
   ref: [1, viewRef],
   token: [2, pb.id()],
   isRelease: [3, pb.bool],
-});
-
-/** Maximum number of chunks in a boot profile: 4 GiB. */
-export const MAX_PROFILE_CHUNKS = 65_536;
-
-/** The answer to `boot-profile`. */
-interface BootProfile {
-  /** Four bytes for each number, little-endian. Empty: no profile. */
-  readonly chunks: Uint32Array;
-}
-
-const chunkNumbers = pb.mapped<Uint32Array, Uint8Array>(pb.bytes(4 * MAX_PROFILE_CHUNKS), {
-  encode(chunks) {
-    const bytes = Buffer.alloc(4 * chunks.length);
-    for (const [at, chunk] of chunks.entries()) bytes.writeUInt32LE(chunk, 4 * at);
-    return bytes;
-  },
-  decode(bytes) {
-    const words = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
-    return Uint32Array.from({ length: bytes.length >>> 2 }, (_, at) => words.getUint32(4 * at, true));
-  },
-});
-
-export const bootProfile: Message<BootProfile> = pb.message<BootProfile>('BootProfile', { chunks: [1, chunkNumbers] });
-
-/** The call `boot-profile`. Without chunks it only asks for the profile. */
-export interface ProfileRequest extends ViewClaim, BootProfile {}
-
-export const profileRequest: Message<ProfileRequest> = pb.message<ProfileRequest>('BootProfileRequest', {
-  ref: [1, viewRef],
-  token: [2, pb.id()],
-  chunks: [3, chunkNumbers],
 });
 
 /** The call `view`. The query and the answer are JSON. */

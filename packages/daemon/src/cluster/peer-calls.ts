@@ -76,7 +76,6 @@ const noHandlers: PeerHandlers = {
   onRehearse: () => ({ kind: 'refused', reason: 'this host does not rehearse' }),
   rehearsalState: async () => ({ downloads: [], isRestored: false, peerBytes: 0, storeBytes: 0 }),
   onKeepView: async () => false,
-  onBootProfile: async () => new Uint32Array(),
   onView: async () => undefined,
   onMemberRequest: () => Promise.reject(new SwarmError('SWARM_REFUSED', 'this host takes no commands')),
 };

@@ -1,9 +1,7 @@
-/**
- * Downloads what no guest waits for: first the chunks of the boot profile, then the rest. The tracker names sources.
- */
-import { addPackSets, chunkNeeds, hasChunk, minus } from '@quarry/content';
+/** Downloads the chunks that no guest waits for. The tracker names their sources. */
+import { chunkNeeds, hasChunk, minus } from '@quarry/content';
 import type { ChunkSet, Manifest, PackDescriptor, PackId, PackStore, PackWant, Swarm } from '@quarry/content';
-import { dataBytesOf, rangeNeeds } from '@quarry/image';
+import { dataBytesOf } from '@quarry/image';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { SHORT_QUIET_MS } from './guest-priority.ts';
@@ -22,8 +20,6 @@ export interface FillDeps {
   readonly clock: Clock;
 }
 
-/** Chunks of a profile that are requested together, and arrive in any order: 0.2 s at 100 Mbit/s. */
-const PROFILE_CHUNKS = 32;
 /** One large segment, so one connection. */
 const SLICE_BYTES = 16 * 2 ** 20;
 /** A guest that has just missed a chunk will probably miss another one. */
@@ -35,11 +31,7 @@ const MAX_PAUSE_MS = 5000;
  * slice took, so it leaves half of any link and disk to the guests.
  * @throws the errors of `Swarm.fetch`. Chunks without a source do not prevent the others
  */
-export async function fillView(
-  deps: FillDeps,
-  { record, manifest }: GuestView,
-  { profile, signal }: Abortable & { readonly profile: Uint32Array | undefined },
-): Promise<void> {
+export async function fillView(deps: FillDeps, { record, manifest }: GuestView, { signal }: Abortable): Promise<void> {
   const { store, clock } = deps;
   const descriptors = new Map<PackId, PackDescriptor>();
   for (const pack of manifest.packs) descriptors.set(pack, await deps.descriptorOf(pack));
@@ -59,13 +51,6 @@ export async function fillView(
         return 0;
       });
 
-  const offsets = Array.from(profile ?? [], (chunk) => chunk * CHUNK_BYTES).filter((at) => at < manifest.imageBytes);
-  for (let at = 0; at < offsets.length && !noSource; at += PROFILE_CHUNKS) {
-    const needs = new Map<PackId, ChunkSet>();
-    for (const from of offsets.slice(at, at + PROFILE_CHUNKS))
-      addPackSets(needs, await rangeNeeds(manifest, descriptorOf, { from, to: from + 1 }));
-    await fetch(missing(needs), SHORT_QUIET_MS);
-  }
   const slices = createSlices(missing(chunkNeeds(manifest, descriptorOf)), descriptors);
   for (let pauseMs = 0; ; ) {
     const isPrioritised = await deps.isPrioritised();

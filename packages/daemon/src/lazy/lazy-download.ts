@@ -5,12 +5,9 @@ import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { sumSources } from '../common/call-types.ts';
 import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
-import type { BootProfiles } from '../images/boot-profiles.ts';
 import type { RawFiles } from '../images/raw-files.ts';
 import type { SeederRef, SeederRefs } from '../images/seeder-refs.ts';
 import type { Metrics } from '../metrics/metrics.ts';
-import { createBootRecorder } from './boot-recorder.ts';
-import type { BootRecorder } from './boot-recorder.ts';
 import { fillView, progressOf } from './fill-view.ts';
 import type { GuestPriority } from './guest-priority.ts';
 import { lazyId } from './lazy-state.ts';
@@ -21,10 +18,9 @@ import type { ViewReader } from './view-reader.ts';
 export interface LazyDownloadDeps {
   readonly store: PackStore;
   readonly catalog: Pick<ImageCatalog, 'findRecords'>;
-  readonly swarm: Pick<QuarrySwarm, 'fetch' | 'findDescriptor' | 'readChunks' | 'hasTombstone' | 'members'>;
+  readonly swarm: Pick<QuarrySwarm, 'fetch' | 'findDescriptor' | 'readChunks' | 'hasTombstone'>;
   readonly rawFiles: RawFiles;
   readonly seederRefs: SeederRefs;
-  readonly bootProfiles: BootProfiles;
   readonly priority: GuestPriority;
   readonly fetchLog?: FetchLog | undefined;
   readonly metrics: Pick<Metrics, 'count'>;
@@ -42,23 +38,17 @@ export interface LazyDownload {
   release(): Promise<void>;
 }
 
-const SEEDERS_MS = 3000;
-const POLL_MS = 50;
-
-/** `isNew`: no guest has read the file before, so its reads show a whole boot. */
+/** `isNew`: this run of the daemon has created the file. */
 export function createLazyDownload(
   deps: LazyDownloadDeps,
   { view, directory }: Pick<LazyState, 'view' | 'directory'>,
   { isNew, signal }: Abortable & { readonly isNew: boolean },
 ): LazyDownload {
-  const { store, swarm, rawFiles, bootProfiles, metrics } = deps;
+  const { store, swarm, rawFiles, metrics } = deps;
   const { manifest } = view;
   const reason = `lazy:${lazyId(manifest.id, directory)}`;
   let seederRef: SeederRef | undefined;
   let begun: Promise<unknown> | undefined;
-  let recorder: BootRecorder | undefined = isNew
-    ? createBootRecorder(deps.clock, (chunks) => recorder && void bootProfiles.share(view, chunks))
-    : undefined;
 
   /** Reads do not depend on the store, which may fail, or lose a descriptor in a power cut. */
   const findPack = async (pack: PackId) =>
@@ -76,7 +66,6 @@ export function createLazyDownload(
         await begun;
         await store.writePiece(piece, { signal });
       },
-      onRead: (chunk) => recorder?.note(chunk),
       onWait: (ms) => metrics.count('quarry_lazy_read_wait_seconds_total', ms / 1000),
     },
     manifest,
@@ -91,22 +80,16 @@ export function createLazyDownload(
       return ref;
     },
     async complete(isPrioritised) {
-      // A daemon that has just started knows no seeder that it could ask for the profile.
-      for (let ms = 0; !isNew && ms < SEEDERS_MS && swarm.members().length === 0; ms += POLL_MS)
-        await deps.clock.sleep(POLL_MS, { signal });
-      const profile = await bootProfiles.find(view, { signal });
-      if (profile) recorder = undefined;
       await countedFill(deps, view, isNew, (counting) =>
-        fillView({ ...deps, swarm: counting, descriptorOf, isPrioritised }, view, { profile, signal }),
+        fillView({ ...deps, swarm: counting, descriptorOf, isPrioritised }, view, { signal }),
       );
       const { path } = await rawFiles.complete(view, { directory, signal });
-      recorder?.end(); // later reads do not pass the daemon
       return path;
     },
     async release() {
       await store.unpin(reason);
       seederRef?.release();
-      [seederRef, recorder] = [undefined, undefined];
+      seederRef = undefined;
     },
   };
 }

@@ -2,9 +2,8 @@
  * Opens the parts in `lazy/`.
  *   lazy-socket      receives the reads of `quarry files` and `quarry mount`
  *   view-reader      answers a read, and reads ahead (`read-patterns`)
- *   fill-view        downloads the boot profile and the rest, while `guest-priority` allows it
- *   boot-recorder    records the profile of a first boot
- *   lazy-download    connects these three, and pins the chunks
+ *   fill-view        downloads the rest, while `guest-priority` allows it
+ *   lazy-download    connects these two, and pins the chunks
  *   lazy-file        completes a file, and gives it to its owners. `lazy-state` is what survives a restart
  */
 import { join } from 'node:path';

@@ -1,4 +1,4 @@
-/** Pure functions that predict the next reads, and recognise a boot. */
+/** Predicts the next reads of a guest. */
 import { fixed64k } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
 
@@ -24,14 +24,4 @@ export function createReadAhead(): (read: ImageRange, isMiss: boolean) => number
     runs = [run, ...runs.filter((other) => other !== before)].slice(0, MAX_RUNS);
     return before ? Math.min(MAX_AHEAD_BYTES, Math.floor((run.to - run.from) / 2)) : 0;
   };
-}
-
-const MIN_JUMPS = 8;
-/** A boot of Debian jumps back once in about ten chunks. */
-const MAX_CHUNKS_PER_JUMP = 200;
-
-/** Whether these first reads of chunks are those of a boot. A copy or a rebase hardly ever jumps back. */
-export function isBoot(chunks: readonly number[]): boolean {
-  const jumps = chunks.filter((chunk, i) => (chunks[i - 1] ?? 0) - chunk > (4 * REORDER_BYTES) / CHUNK_BYTES).length;
-  return jumps >= Math.max(MIN_JUMPS, chunks.length / MAX_CHUNKS_PER_JUMP);
 }

@@ -7,7 +7,7 @@ import { unlessAborted } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { DirectRead } from '../cluster/direct-reads.ts';
 import type { GuestPriority } from './guest-priority.ts';
-import { CHUNK_BYTES, createReadAhead, MAX_AHEAD_BYTES } from './read-patterns.ts';
+import { createReadAhead, MAX_AHEAD_BYTES } from './read-patterns.ts';
 
 export interface ViewReaderDeps {
   readonly store: PackStore;
@@ -15,8 +15,6 @@ export interface ViewReaderDeps {
   readonly readChunks: DirectRead;
   /** Stores chunks that came from another host. A failure does not fail the read. */
   readonly keep: (piece: VerifiedPiece) => Promise<void>;
-  /** Called with the number of each chunk of the image that is read, unless it has only zeros. */
-  readonly onRead: (chunk: number) => void;
   /** Called with the time that a read has waited for other hosts. */
   readonly onWait: (ms: number) => void;
   readonly priority: GuestPriority;
@@ -95,7 +93,6 @@ export function createViewReader(deps: ViewReaderDeps, manifest: Manifest, closi
     const { from, to } = range;
     const beganAtMs = clock.now();
     const runs = await runsOf(range);
-    for (const { offset, count } of runs) numbers(Math.floor(offset / CHUNK_BYTES), count).forEach(deps.onRead);
     const isMiss = !runs.every(isPresent);
     const result = new Uint8Array(to - from);
     const onBytes = (bytes: Uint8Array, offset: number): void =>

@@ -9,7 +9,7 @@
  *   image-reports     reports the images of this host to the seeders, whose `deletion-check` compares them with Glance
  *   replicas          images that this node keeps because a peer asked for it
  *   sealed-files      manifests of private images that this node keeps for peers, and cannot read
- *   seeder-refs       asks the seeders to keep guest views for lazy files (`kept-views`). See also `boot-profiles`
+ *   seeder-refs       asks the seeders to keep guest views for lazy files (`kept-views`)
  *   public-list       the images that clients without a token may read
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command

@@ -1,21 +1,17 @@
 // A seeder keeps a guest view exactly while a host needs it. Both halves run on a virtual clock.
-import { mkdtemp, readdir, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import type { PeerId } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { removeImage } from '@quarry/image';
 import { createLifecycle, createVirtualClock, silentLogger as logger } from '@quarry/runtime';
 import * as fc from 'fast-check';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { claimOf } from '../../src/cluster/guest-view-calls.ts';
 import { createWarnings } from '../../src/common/warnings.ts';
-import { createBootProfiles, openProfileFiles } from '../../src/images/boot-profiles.ts';
 import { openKeptViews } from '../../src/images/kept-views.ts';
 import { createSeederRefs } from '../../src/images/seeder-refs.ts';
 import type { SeederRef } from '../../src/images/seeder-refs.ts';
 import { createSigner } from '../support/signer.ts';
-import { publish, sourceKey, VIEW_CHUNKS } from '../support/view-host.ts';
+import { publish, sourceKey } from '../support/view-host.ts';
 
 const DAY_MS = 86_400_000;
 const signer = createSigner();
@@ -136,26 +132,4 @@ test('a seeder that sends the files of Glance does not promise chunks that go wi
   const other = await publish(world, 2, 'view');
   world.store.isInForeignFile = (pack) => other.manifest.packs.includes(pack);
   expect([await world.sendQuery('a'), await world.sendQuery('a', claimOf(other.record))]).toEqual([true, false]);
-});
-
-test('the first boot profile of a view stays on the seeder until the view goes, and has only its chunks', async () => {
-  const [world, directory] = [await start(), await mkdtemp(join(tmpdir(), 'quarry-profiles-'))];
-  let lifecycle = createLifecycle();
-  onTestFinished(() => lifecycle.close().then(() => rm(directory, { recursive: true })));
-  let answer = openProfileFiles(world, directory, lifecycle);
-  const { view } = world;
-  const deps = { ...world, seeders };
-  const profiles = createBootProfiles({ ...deps, exchangeProfile: (_, request) => answer(request) }, createLifecycle());
-  expect(await profiles.find(view)).toBeUndefined();
-  const hostile = Uint32Array.of(2, VIEW_CHUNKS, 2, 0, 2 ** 32 - 1);
-  await answer({ ...claimOf(view.record), chunks: hostile });
-  await profiles.share(view, Uint32Array.of(1));
-  await lifecycle.close();
-  answer = openProfileFiles(world, directory, (lifecycle = createLifecycle()));
-  expect(await profiles.find(view)).toEqual(Uint32Array.of(2, 0));
-  expect(await profiles.find({ ...view, record: { ...view.record, hash: sourceKey(2).hash } })).toBeUndefined();
-  const ofHostileSeeder = createBootProfiles({ ...deps, exchangeProfile: async () => hostile }, lifecycle);
-  expect(await ofHostileSeeder.find(view)).toEqual(Uint32Array.of(2, 0));
-  await world.deleteImage();
-  expect([await profiles.find(view), await readdir(directory)]).toEqual([undefined, []]);
 });

@@ -85,26 +85,21 @@ test('zeros and chunks that were read need no source, also after a deletion, an 
   expect(await host.daemon.catalog.findRecords(view.record.ref)).toEqual([]);
 });
 
-test('the chunks of the profile come first, and no chunk comes twice', async () => {
+test('no chunk comes twice', async () => {
   await using host = await createLazyHost(seeder);
-  host.world.profile = Uint32Array.of(70, 3, 41, 9999);
   host.world.mayFill = true;
   await open(host, plain);
   await untilGone(host);
-  expect(host.world.fetches[0]).toEqual([3, 41, 70]);
   expect(host.world.fetches.flat().toSorted((a, b) => a - b)).toEqual(numbers(0, 80));
 });
 
-test('a boot is shared as a profile, and its scattered reads fetch only their own chunks', async () => {
+test('the scattered reads of a boot fetch only their own chunks', async () => {
   await using host = await createLazyHost(seeder);
   const name = await open(host, plain);
   // Descending, so that no read continues another one.
   const boot = numbers(0, 10).flatMap((i) => [79 - i, 9 - i]);
   for (const chunk of [...boot, ...boot]) await host.read(name, chunk * CHUNK + 512, 512);
   expect(host.world.directChunks).toBe(boot.length);
-  host.world.mayFill = true;
-  await untilGone(host);
-  expect(host.world.shared).toEqual([Uint32Array.from(boot)]);
 });
 
 test.each([

@@ -40,12 +40,10 @@ export async function createLazyHost(seeder: TestNode) {
     minFree: 0,
     /** Whether this run of the daemon has asked for the rest of a file. */
     isFilling: false,
-    profile: undefined as Uint32Array | undefined,
     references: 0,
     directChunks: 0,
     /** For each request to the tracker, the numbers of its chunks within their packs. */
     fetches: [] as number[][],
-    shared: [] as Uint32Array[],
   };
   const orFail =
     <Args extends unknown[], T>(call: (...args: Args) => Promise<T>) =>
@@ -81,7 +79,7 @@ export async function createLazyHost(seeder: TestNode) {
       {
         ...deps,
         config: { node: { dataDirectory: root }, control: { socket: join(root, 'control.sock') }, store: world },
-        swarm: { ...deps.swarm, fetch, readChunks, hasTombstone: () => false, members: () => [] },
+        swarm: { ...deps.swarm, fetch, readChunks, hasTombstone: () => false },
         rawFiles: createRawFiles(deps),
         seederRefs: {
           keep() {
@@ -89,7 +87,6 @@ export async function createLazyHost(seeder: TestNode) {
             return { isKept: async () => world.isKept, release: () => void (world.references -= 1) };
           },
         },
-        bootProfiles: { find: async () => world.profile, share: async (_, chunks) => void world.shared.push(chunks) },
         images: { forget: (ref) => removeImage(deps, ref).then(({ bytes }) => ({ packs: 0, bytes })) },
         operator: { view: () => world },
         labels: { of: (name) => ({ name, tags: [] }) },

@@ -1,9 +1,8 @@
 import { createVirtualClock } from '@quarry/runtime';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { createBootRecorder } from '../../src/lazy/boot-recorder.ts';
 import { createGuestPriority } from '../../src/lazy/guest-priority.ts';
-import { CHUNK_BYTES, createReadAhead, isBoot, MAX_AHEAD_BYTES } from '../../src/lazy/read-patterns.ts';
+import { CHUNK_BYTES, createReadAhead, MAX_AHEAD_BYTES } from '../../src/lazy/read-patterns.ts';
 
 test('background work never runs during a read of a guest, and ends although the guest never pauses for long', async () => {
   const rhythm = fc.record({ readMs: fc.integer({ min: 1, max: 300 }), pauseMs: fc.integer({ min: 200, max: 3000 }) });
@@ -46,30 +45,4 @@ test('a scan reads ahead more and more, also among other reads, but only after a
       return ahead === (hasMissed ? MAX_AHEAD_BYTES : 0);
     }),
   );
-});
-
-test('a scan is no boot, also after an inspection and with reads that overtake each other', () => {
-  fc.assert(
-    fc.property(fc.array(fc.nat(16), { minLength: 100, maxLength: 2000 }), (shifts) => {
-      return !isBoot([0, 50_000, 1, ...shifts.map((shift, i) => 3 * i + shift)]);
-    }),
-  );
-});
-
-test('a recording survives the pause before a boot, and ends once: after the boot, or at its limit', async () => {
-  for (const [count, recorded] of [
-    [100, 100],
-    [20_000, 8191],
-  ] as const) {
-    const clock = createVirtualClock();
-    const lengths: number[] = [];
-    const recorder = createBootRecorder(clock, (chunks) => lengths.push(chunks.length));
-    recorder.note(0);
-    await clock.advance(60_000);
-    for (let i = 1; i <= count; i += 1) recorder.note(i % 2 === 0 ? i : 50_000 + i);
-    await clock.advance(30_000);
-    expect(lengths).toEqual([1 + recorded]);
-    recorder.end();
-    expect(lengths).toHaveLength(1);
-  }
 });

@@ -43,7 +43,6 @@ test('a read that still waits when its file is closed fails, so that its server 
       return undefined;
     },
     keep: async () => {},
-    onRead() {},
     onWait() {},
     priority: createGuestPriority(systemClock),
     clock: systemClock,
