@@ -1,15 +1,10 @@
 // No way of seeding offers a file of Glance or Nova as public.
 import { mkdir, readdir, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { domain, imageRef, publicDomain } from '@quarry/content';
-import type { Domain, ImageHash } from '@quarry/content';
-import { createCompute, ingestImage } from '@quarry/image';
-import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { fetchImage, listImages, seedImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
-import { createSigner } from '../../packages/daemon/test/support/signer.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
@@ -97,26 +92,4 @@ test('files may be seeded for one project, and scanned', async () => {
   const seeder = await cluster.startSeeder([at('glance/images')], ['--domain', 'project:alpha']);
   expect(await seeder.client.call(listImages, {})).toMatchObject([{ image: ID, domain: 'project:alpha' }]);
   expect((await cluster.run('scan', at('glance/images'))).code).toBe(0);
-});
-
-test('a daemon deletes the files of Glance that an earlier version has published, and no other image', async () => {
-  const base = { clock: systemClock, logger: silentLogger };
-  const disk = await createDiskStore(base, { directory: at('node', 'store') });
-  const compute = createCompute({ maxThreads: 0 });
-  const deps = { ...base, store: disk.packs, catalog: disk.images, signer: createSigner(), compute };
-  const images: readonly (readonly [string, Domain, ImageHash['algorithm']?])[] = [
-    [ID, publicDomain],
-    [`1${ID.slice(1)}`, publicDomain, 'sha512'],
-    [`2${ID.slice(1)}`, domain('project:alpha')],
-    ['debian.img', publicDomain],
-  ];
-  for (const [i, [ref, whose, hash]] of images.entries()) {
-    const bytes = ReadableStream.from([createSeededRandom(i).bytes(100_000)]);
-    await ingestImage(deps, { ref: imageRef(ref), domain: whose, hash, bytes });
-  }
-  await disk.close();
-
-  const node = await cluster.startNode('node');
-  expect(await offered(node)).toEqual(images.slice(1).map(([ref]) => ref));
-  expect((await node.client.call(showStatus)).store.presentBytes).toBe(300_000);
 });

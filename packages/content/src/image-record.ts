@@ -20,8 +20,6 @@ export interface ImageRecord {
   readonly manifest: ManifestId;
   /** Unix milliseconds; of two records of one publisher for one ref the later counts. */
   readonly publishedAtMs: number;
-  /** The Nova instance whose disk this image is. Only records of earlier builds have it. */
-  readonly instance?: string | undefined;
   /** Raw Ed25519 public key, 32 bytes: the publisher's node identity. */
   readonly publisher: Uint8Array;
   /** Ed25519 over the record's canonical bytes without this field, after a context string (FORMAT.md). 64 bytes. */
@@ -36,9 +34,6 @@ export interface Signer {
 }
 
 const MAGIC = 'QIR1';
-/** Magic of a record that names an instance. Versions of Quarry that do not know it reject such a record. */
-const INSTANCE_MAGIC = 'QIR2';
-const INSTANCE_ID = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 /** Stands before the signed bytes, so that no signature made for something else is ever one of a record. */
 const CONTEXT = Buffer.from('quarry image record v1\0', 'latin1');
 
@@ -60,8 +55,7 @@ export function encodeImageRecord(record: ImageRecord): Uint8Array {
 export function decodeImageRecord(bytes: Uint8Array): ImageRecord {
   checkEncodedBytes('image record', bytes, limits.maxImageRecordBytes);
   const reader = new ByteReader(bytes, 'image record');
-  const hasInstance = bytes[3] === INSTANCE_MAGIC.charCodeAt(3);
-  reader.magic(hasInstance ? INSTANCE_MAGIC : MAGIC);
+  reader.magic(MAGIC);
   const name = reader.text();
   const ref = reader.checked(() => imageRef(name));
   const domainText = reader.text();
@@ -72,7 +66,6 @@ export function decodeImageRecord(bytes: Uint8Array): ImageRecord {
     hash: readImageHash(reader),
     manifest: manifestIdFrom(reader.view(limits.digestBytes)),
     publishedAtMs: reader.varint(),
-    ...(hasInstance && { instance: readInstance(reader) }),
     publisher: reader.copy(PUBLIC_KEY_BYTES),
     signature: reader.copy(SIGNATURE_BYTES),
   };
@@ -103,16 +96,6 @@ export function verifyImageRecord(record: ImageRecord): void {
   );
 }
 
-export function isInstanceId(text: string): boolean {
-  return INSTANCE_ID.test(text);
-}
-
-function readInstance(reader: ByteReader): string {
-  const instance = reader.text();
-  if (!isInstanceId(instance)) throw reader.malformed('names an instance that is not a UUID');
-  return instance;
-}
-
 function signedBytes(record: Omit<ImageRecord, 'signature'>): Uint8Array {
   return Buffer.concat([CONTEXT, statementOf(record)]);
 }
@@ -120,14 +103,13 @@ function signedBytes(record: Omit<ImageRecord, 'signature'>): Uint8Array {
 /** The bytes of a record before its signature. */
 function statementOf(record: Omit<ImageRecord, 'signature'>): Uint8Array {
   const writer = new ByteWriter();
-  writer.magic(record.instance === undefined ? MAGIC : INSTANCE_MAGIC);
+  writer.magic(MAGIC);
   writer.text(record.ref);
   writer.text(record.domain);
   writer.varint(record.imageBytes);
   writeImageHash(writer, record.hash);
   writer.raw(idBytes(record.manifest));
   writer.varint(record.publishedAtMs);
-  if (record.instance !== undefined) writer.text(record.instance);
   writer.raw(record.publisher);
   return writer.finish();
 }

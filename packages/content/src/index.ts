@@ -18,7 +18,6 @@ export * from './image-key.ts';
 export {
   decodeImageRecord,
   encodeImageRecord,
-  isInstanceId,
   signImageRecord,
   verifyImageRecord,
 } from './image-record.ts';

@@ -14,7 +14,7 @@ import type { ImageHash } from './image-key.ts';
 // chunk used in this pack, the number of chunks minus one and, if the cutter does not fix it, the length. Most extents
 // need 3 bytes (FORMAT.md).
 const MAGIC = 'QMF1';
-/** A manifest with at least one private pack, which is listed with its secret. `QMF2` is no longer read. */
+/** A manifest with at least one private pack, which is listed with its secret. */
 const PRIVATE_MAGIC = 'QMF3';
 const KIND_ID = 0;
 const KIND_SECRET = 1;
@@ -148,7 +148,7 @@ function readPacks(reader: ByteReader, isPrivate: boolean): Pick<Manifest, 'pack
     if (kind === KIND_SECRET) secrets.set(pack, new Uint8Array(name));
   }
   if (new Set(packs).size !== count) throw reader.malformed('lists one pack twice');
-  if (isPrivate && secrets.size === 0) throw reader.malformed('names no private pack, and would do in the older form');
+  if (isPrivate && secrets.size === 0) throw reader.malformed('has the form for secrets, but names no private pack');
   return { packs, secrets };
 }
 

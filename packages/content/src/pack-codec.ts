@@ -7,13 +7,10 @@ import { chunksPerPieceFor } from './pack-descriptor.ts';
 import type { PackDescriptor } from './pack-descriptor.ts';
 import { packLocator } from './pack-secret.ts';
 
-/** A public pack, or a private one from an early version of Quarry, which nodes no longer announce or send. */
+/** A public pack. */
 const MAGIC = 'QPK1';
 /** A private pack with a salt. */
 const PRIVATE_MAGIC = 'QPK3';
-/** A private pack from a version in which several images shared it. Nodes no longer announce or send it. */
-const SHARED_MAGIC = 'QPK2';
-const SHARED_SALT_BYTES = 32;
 /** Every chunk but the last has 64 KiB. Only the length of the last chunk follows. */
 const UNIFORM = 0;
 /** The length of each chunk follows. */
@@ -55,7 +52,7 @@ export function createPackDescriptor(parts: {
   if (hasRepeatedDigest(digests, count)) {
     throw new ContentError('CONTENT_MALFORMED', 'a pack holds each chunk once, and these digests name one twice');
   }
-  return { ...namesOf(encodePackDescriptor(unnamed), magicOf(salt)), ...unnamed };
+  return { ...namesOf(encodePackDescriptor(unnamed), salt !== undefined), ...unnamed };
 }
 
 /** The canonical bytes, whose BLAKE3 digest identifies the pack. At most `limits.maxDescriptorBytes`. */
@@ -63,7 +60,7 @@ export function encodePackDescriptor(descriptor: Omit<PackDescriptor, 'id' | 'se
   const { chunkCount, digests, offsets, salt } = descriptor;
   const uniform = isUniform(offsets, chunkCount);
   const writer = new ByteWriter(352 + digests.length + (uniform ? 0 : 3 * chunkCount));
-  writer.magic(magicOf(salt));
+  writer.magic(salt ? PRIVATE_MAGIC : MAGIC);
   writer.text(descriptor.domain);
   if (salt) writer.raw(salt);
   writer.u16(chunkCount);
@@ -83,8 +80,8 @@ export function encodePackDescriptor(descriptor: Omit<PackDescriptor, 'id' | 'se
 export function decodePackDescriptor(bytes: Uint8Array, expectedId?: PackId): PackDescriptor {
   checkEncodedBytes('pack descriptor', bytes, limits.maxDescriptorBytes);
   const magic = Buffer.from(bytes.subarray(0, MAGIC.length)).toString('latin1');
-  const isPrivate = magic === PRIVATE_MAGIC || magic === SHARED_MAGIC;
-  const { id, secret } = namesOf(bytes, magic);
+  const isPrivate = magic === PRIVATE_MAGIC;
+  const { id, secret } = namesOf(bytes, isPrivate);
   if (expectedId !== undefined && id !== expectedId) {
     throw new ContentError('CONTENT_DIGEST_MISMATCH', `the data belongs to pack ${id}, not to ${expectedId}`, {
       details: { expected: expectedId, actual: id },
@@ -95,7 +92,8 @@ export function decodePackDescriptor(bytes: Uint8Array, expectedId?: PackId): Pa
   const text = reader.text();
   const domain = reader.checked(() => checkedDomain(text));
   if (isPrivate && domain === publicDomain) throw reader.malformed('has a salt although it is public');
-  const salt = isPrivate ? reader.copy(magic === SHARED_MAGIC ? SHARED_SALT_BYTES : limits.saltBytes) : undefined;
+  if (!isPrivate && domain !== publicDomain) throw reader.malformed('has no salt although it is private');
+  const salt = isPrivate ? reader.copy(limits.saltBytes) : undefined;
   const count = reader.u16();
   if (count < 1 || count > limits.maxChunksPerPack) {
     throw reader.malformed(`declares ${count} chunks instead of 1 to ${limits.maxChunksPerPack}`);
@@ -112,15 +110,10 @@ export function decodePackDescriptor(bytes: Uint8Array, expectedId?: PackId): Pa
   return { id, secret, domain, salt, digests, offsets, ...shapeOf(count) };
 }
 
-function magicOf(salt: Uint8Array | undefined): string {
-  if (!salt) return MAGIC;
-  return salt.length === SHARED_SALT_BYTES ? SHARED_MAGIC : PRIVATE_MAGIC;
-}
-
-function namesOf(encoded: Uint8Array, magic: string): Pick<PackDescriptor, 'id' | 'secret'> {
+function namesOf(encoded: Uint8Array, isPrivate: boolean): Pick<PackDescriptor, 'id' | 'secret'> {
   const digest = new Uint8Array(digestOf(encoded));
-  if (magic === PRIVATE_MAGIC) return { id: packLocator(digest), secret: digest };
-  return { id: magic === SHARED_MAGIC ? packLocator(digest) : packIdFrom(digest), secret: undefined };
+  if (isPrivate) return { id: packLocator(digest), secret: digest };
+  return { id: packIdFrom(digest), secret: undefined };
 }
 
 function checkSalt(domain: Domain, salt: Uint8Array | undefined): void {

@@ -1,6 +1,5 @@
 import { chunksOf } from './chunk-set.ts';
 import type { ChunkSet } from './chunk-set.ts';
-import { publicDomain } from './ids.ts';
 import type { Domain, PackId } from './ids.ts';
 import { limits } from './limits.ts';
 
@@ -12,14 +11,11 @@ import { limits } from './limits.ts';
 export interface PackDescriptor {
   readonly id: PackId;
   readonly domain: Domain;
-  /**
-   * Random-looking bytes that make the id of a private pack unguessable. Undefined for a public pack, and for a
-   * private pack from an early version of Quarry.
-   */
+  /** Random-looking bytes that make the id of a private pack unguessable. Undefined for a public pack. */
   readonly salt: Uint8Array | undefined;
   /**
    * A node that knows the secret may read the pack (FORMAT.md, "Private packs"). 32 bytes; undefined for a public
-   * pack, and for a private pack from an earlier version.
+   * pack.
    */
   readonly secret: Uint8Array | undefined;
   /** 1 to 4,096. */
@@ -34,21 +30,14 @@ export interface PackDescriptor {
   readonly pieceCount: number;
 }
 
-/**
- * Which nodes may read a pack from this node: all nodes, nodes that prove that they know its secret, or none. The last
- * is for private packs from earlier versions of Quarry: hosts that may not read them can know their id or secret.
- */
-export type PackAccess =
-  | { readonly kind: 'open' }
-  | { readonly kind: 'secret'; readonly secret: Uint8Array }
-  | { readonly kind: 'closed' };
+/** Which nodes may read a pack from this node: all nodes, or those that prove that they know its secret. */
+export type PackAccess = { readonly kind: 'open' } | { readonly kind: 'secret'; readonly secret: Uint8Array };
 
 const OPEN: PackAccess = Object.freeze({ kind: 'open' });
-const CLOSED: PackAccess = Object.freeze({ kind: 'closed' });
 
-export function packAccess({ domain, secret }: Pick<PackDescriptor, 'domain' | 'secret'>): PackAccess {
-  if (secret) return { kind: 'secret', secret };
-  return domain === publicDomain ? OPEN : CLOSED;
+/** Each private pack has a secret: the decoders of descriptors and of the store's records reject one without. */
+export function packAccess({ secret }: Pick<PackDescriptor, 'secret'>): PackAccess {
+  return secret ? { kind: 'secret', secret } : OPEN;
 }
 
 /** 4, 8 or 16. Small packs get small pieces, so that many peers can each send some of them. */

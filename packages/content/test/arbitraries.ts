@@ -10,7 +10,6 @@ import { createManifestBuilder } from '../src/manifest-builder.ts';
 import type { Manifest } from '../src/manifest.ts';
 import { createPackDescriptor } from '../src/pack-codec.ts';
 import type { PackDescriptor } from '../src/pack-descriptor.ts';
-import { unsalted } from './conformance/sample-pack.ts';
 
 export const anyDomain: fc.Arbitrary<Domain> = fc.oneof(
   fc.constant(publicDomain),
@@ -50,15 +49,14 @@ const anyLengths: fc.Arbitrary<number[]> = fc.oneof(
   }),
 );
 
-/** A public pack, a project's, or a project's as older builds made it. */
+/** A public pack, or that of a project. */
 export const anyDescriptor: fc.Arbitrary<PackDescriptor> = fc
-  .record({ domain: anyDomain, lengths: anyLengths, seed: fc.nat(), isOlder: fc.boolean() })
-  .map(({ domain: owner, lengths, seed, isOlder }) => packOf(owner, lengths, seed, isOlder));
+  .record({ domain: anyDomain, lengths: anyLengths, seed: fc.nat() })
+  .map(({ domain: owner, lengths, seed }) => packOf(owner, lengths, seed));
 
-function packOf(owner: Domain, lengths: readonly number[], seed: number, isOlder: boolean): PackDescriptor {
+function packOf(owner: Domain, lengths: readonly number[], seed: number): PackDescriptor {
   const salt = owner === publicDomain ? undefined : Buffer.alloc(256, `salt ${seed % 3}`);
-  const pack = createPackDescriptor({ domain: owner, lengths, digests: digests(lengths.length, seed), salt });
-  return isOlder ? unsalted(pack) : pack;
+  return createPackDescriptor({ domain: owner, lengths, digests: digests(lengths.length, seed), salt });
 }
 
 /** A manifest and the packs it fits. */
@@ -71,18 +69,17 @@ export const anyFitting: fc.Arbitrary<Fitting> = fc
   .record({
     cutter: fc.constantFrom(fixed64k, cdc64k),
     owner: anyDomain,
-    isOlder: fc.boolean(),
     hash: anyHash,
     packChunks: fc.array(fc.integer({ min: 1, max: 24 }), { minLength: 1, maxLength: 4 }),
     salt: fc.nat(),
     steps: fc.array(fc.tuple(fc.nat(5), fc.nat(), fc.nat(6)), { maxLength: 40 }),
     lastBytes: fc.option(fc.integer({ min: 1, max: 16383 })),
   })
-  .map(({ cutter, owner, isOlder, hash, packChunks, salt, steps, lastBytes }) => {
+  .map(({ cutter, owner, hash, packChunks, salt, steps, lastBytes }) => {
     const packs = packChunks.map((count, index) => {
       const lengths = Array.from({ length: count }, (_, i) => lengthOf(cutter, salt + index * 31 + i * 7));
       if (lastBytes !== null) lengths.push(lastBytes);
-      return packOf(index % 2 === 0 ? publicDomain : owner, lengths, salt + index, isOlder);
+      return packOf(index % 2 === 0 ? publicDomain : owner, lengths, salt + index);
     });
     const builder = createManifestBuilder({ domain: owner, cutter });
     for (const { id, secret } of packs) if (secret) builder.addSecret(id, secret);
@@ -126,7 +123,6 @@ export const anyRecordFields: fc.Arbitrary<ImageRecordFields> = fc.record({
   hash: anyHash,
   manifest: fc.uint8Array({ minLength: 32, maxLength: 32 }).map((bytes) => manifestIdFrom(bytes)),
   publishedAtMs: fc.nat({ max: Number.MAX_SAFE_INTEGER }),
-  instance: fc.option(fc.uuid(), { nil: undefined }),
 });
 
 /** Valid bytes with a few bytes changed, taken away or put in. */

@@ -156,13 +156,13 @@ describe('a manifest that names private packs', () => {
     expect(() => everybodys.addSecret(packLocator(secret(1)), secret(1))).toThrow(TypeError);
   });
 
-  test('of a project is written as before where it names none', () => {
+  test('of a project has the form without secrets where it names none', () => {
     const builder = createManifestBuilder({ domain: red, cutter: fixed64k });
     builder.addChunk(packA, 0, one);
     const manifest = builder.build();
-    const older = forged({ owner: 'project:red', imageBytes: one, packs: [packA], extents: [[NEXT, 0, 0]] });
-    expect(Buffer.from(encodeManifest(manifest))).toEqual(Buffer.from(older));
-    expect(decodeManifest(older, manifest.id)).toEqual(manifest);
+    const plain = forged({ owner: 'project:red', imageBytes: one, packs: [packA], extents: [[NEXT, 0, 0]] });
+    expect(Buffer.from(encodeManifest(manifest))).toEqual(Buffer.from(plain));
+    expect(decodeManifest(plain, manifest.id)).toEqual(manifest);
   });
 });
 

@@ -8,7 +8,6 @@ import { createPackDescriptor, decodePackDescriptor, encodePackDescriptor } from
 import { chunkLength, packAccess, packBytes } from '../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../src/pack-descriptor.ts';
 import { packLocator } from '../src/pack-secret.ts';
-import { unsalted } from './conformance/sample-pack.ts';
 import { anyDescriptor, bitFlips, damaged, digests, truncations } from './arbitraries.ts';
 import { allocatedBytes, refusal, unlessRefused } from './hostile.ts';
 
@@ -96,12 +95,9 @@ describe('the descriptor of a project’s pack', () => {
     expect(privatePack(1)).toEqual(privatePack(1));
   });
 
-  test('of an older build has no secret, and nobody may have the pack', () => {
-    const older = unsalted(privatePack());
-    const encoded = encodePackDescriptor(older);
-    expect(older).toMatchObject({ id: digestHex(encoded), salt: undefined, secret: undefined });
-    expect(decodePackDescriptor(encoded, older.id)).toEqual(older);
-    expect(packAccess(older)).toEqual({ kind: 'closed' });
+  test('is refused without its salt, because only a public pack is open to all nodes', () => {
+    const encoded = encodePackDescriptor({ ...privatePack(), salt: undefined });
+    expect(refusal(() => decodePackDescriptor(encoded))).toBe('CONTENT_MALFORMED');
     expect(packAccess(pack([5]))).toEqual({ kind: 'open' });
   });
 
@@ -141,8 +137,8 @@ describe('a pack descriptor that is not one', () => {
   });
 
   test.for([
-    ['another magic', changed(3, 0x33)],
-    ['a salt, of a public pack', Buffer.concat([changed(3, 0x32).subarray(0, 11), salt(1), good.subarray(11)])],
+    ['another magic', changed(3, 0x32)],
+    ['a salt, of a public pack', Buffer.concat([changed(3, 0x33).subarray(0, 11), salt(1), good.subarray(11)])],
     ['a domain that is none', changed(5, 0x50)],
     ['no chunks', changed(11, 0, 0)],
     ['more than 4,096 chunks', changed(11, 1, 16)],

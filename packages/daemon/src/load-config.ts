@@ -52,23 +52,7 @@ function knownKey(key: string, path: string): ConfigKey {
   return known;
 }
 
-/** Settings of earlier versions, and what has replaced each. */
-const removedSettings: ReadonlyMap<string, string> = new Map([
-  ['network.mdns', 'Hosts find each other through the tracker: list the seeders in network.bootstrap'],
-  ['network.dials', 'A host connects only to its tracker and to the sources of its downloads'],
-  ['limits.memoryBytes', 'Transfers use a small, fixed amount of memory'],
-]);
-
 function unknownKey(key: string, path: string): ConfigError {
-  const reason = removedSettings.get(key);
-  if (reason !== undefined)
-    return new ConfigError(
-      'CONFIG_UNKNOWN_KEY',
-      `${path}: the setting "${key}" no longer exists. Remove it. ${reason}`,
-      {
-        details: { path, key },
-      },
-    );
   const word = key.slice(key.lastIndexOf('.') + 1).toLowerCase();
   const similar = configKeys.find((candidate) => candidate.toLowerCase().endsWith(`.${word}`)) ?? findSimilar(key);
   const hint = similar === undefined ? '"quarry config docs" lists all settings' : `Did you mean "${similar}"?`;

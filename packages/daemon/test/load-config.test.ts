@@ -156,13 +156,6 @@ describe('configuration', () => {
     expect(origin.url).toBe('http://controller:9292');
   });
 
-  test.for(['network.mdns', 'network.dials', 'limits.memoryBytes'])('says that %s no longer exists', (key) => {
-    expect(errorOf(() => loadConfig({ set: [`${key}=1`] }))).toMatchObject({
-      code: 'CONFIG_UNKNOWN_KEY',
-      message: expect.stringContaining(`"${key}" no longer exists. Remove it`) as string,
-    });
-  });
-
   test.for(['z'.repeat(65), 'rack\n7'])('refuses a zone that no tracker would accept: %j', (zone) => {
     expect(errorOf(() => loadConfig({ flags: { 'node.zone': zone } }))).toMatchObject({ code: 'CONFIG_BAD_VALUE' });
   });

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { generateClusterKey } from '@quarry/network';
 import { silentLogger, systemRandom } from '@quarry/runtime';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { startDaemon } from '../src/compose.ts';
 import { loadConfig } from '../src/load-config.ts';
 import { version } from '../src/version.ts';
@@ -21,11 +21,11 @@ async function createData(files: Readonly<Record<string, string>>) {
     const names = ['.', ...(await readdir(data, { recursive: true }))].sort();
     return await Promise.all(names.map(async (name) => [name, (await stat(join(data, name))).ctimeMs]));
   };
-  return { data, list, start: () => startDaemon(config, { role: 'node', logger: silentLogger }) };
+  return { data, list, start: (logger = silentLogger) => startDaemon(config, { role: 'node', logger }) };
 }
 
 test.for([
-  ['store/FORMAT', 'quarry-store 3\n'],
+  ['store/FORMAT', 'quarry-store 4\n'],
   ['demand.json', '{"version":2}'],
   ['operator.json', '{"paused":[],"version":2}'],
   ['watch/state.json', '{"version":2}'],
@@ -45,4 +45,26 @@ test('a directory of a newer version with the same formats opens, and gets the v
   await (await start()).close();
   expect(await readFile(join(data, 'last-version'), 'utf8')).toBe(`${version}\n`);
   expect(await readFile(join(data, 'new-feature.json'), 'utf8')).toBe('{"version":1}');
+});
+
+test('an older store is deleted with the state that refers to it, the log says so, and the identity stays', async () => {
+  const { data, start } = await createData({});
+  await (await start()).close();
+  const identity = await readFile(join(data, 'identity.key'));
+  const stale = ['store/packs/ab/old', 'rehearsal.json', 'prefetch/old.json', 'sealed/old', 'watch/state.json'];
+  for (const name of stale) {
+    await mkdir(dirname(join(data, name)), { recursive: true });
+    await writeFile(join(data, name), '{"version":1}');
+  }
+  await writeFile(join(data, 'store/FORMAT'), 'quarry-store 2\n');
+  const warn = vi.fn();
+  const logger: typeof silentLogger = { ...silentLogger, warn, child: () => logger };
+  await (await start(logger)).close();
+  expect(warn.mock.calls).toContainEqual([
+    expect.stringContaining('older format'),
+    expect.objectContaining({ found: 2 }),
+  ]);
+  const names = await readdir(data, { recursive: true });
+  expect(names.filter((name) => stale.includes(name) || name.endsWith('.damaged'))).toEqual([]);
+  expect(await readFile(join(data, 'identity.key'))).toEqual(identity);
 });

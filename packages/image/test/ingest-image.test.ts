@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { domain, imageRef, limits, publicDomain, verifyImageRecord } from '@quarry/content';
 import type { PackStage, PackStore } from '@quarry/content';
-import { extentsOf, unsalted } from '@quarry/content/conformance';
+import { extentsOf } from '@quarry/content/conformance';
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { CodedError, createBufferAllocator } from '@quarry/runtime';
 import fc from 'fast-check';
@@ -170,21 +170,6 @@ describe('an ingested image', () => {
     const again = await ingestOn({ ...node, store: createMemoryPackStore() });
     expect(again.manifest).toEqual(manifest);
     expect((await ingestOn(other)).manifest.packs).not.toEqual(manifest.packs);
-  });
-
-  test('of a project uses no chunk of a pack of an older build, which nobody would be given', async () => {
-    const [node, other] = [createTestNode(), createTestNode()];
-    const image = diskImage(4, 1);
-    const source = { ref: anyRef, domain: domain('project:a') };
-    const { manifest } = await ingestImage(other, { ...source, bytes: streamOf(image) });
-    const [pack] = manifest.packs;
-    const descriptor = pack && (await other.store.findPack(pack));
-    if (!descriptor) throw new Error('the pack is there');
-    const stage = await node.store.stagePack();
-    await stage.append([image]);
-    await stage.finish(unsalted(descriptor));
-    const { report } = await ingestImage(node, { ...source, bytes: streamOf(image) });
-    expect(report).toMatchObject({ knownBytes: 0, newBytes: image.length });
   });
 
   test('does not count chunks as known that are not here', async () => {

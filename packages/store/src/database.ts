@@ -25,6 +25,8 @@ export interface Database {
   write(writes: readonly DatabaseWrite[], options: { readonly isDurable: boolean }): Promise<void>;
   /** Returns entries whose key begins with `prefix`, sorted by key. May or may not include later changes. */
   scan(prefix: Uint8Array): AsyncIterable<DatabaseEntry>;
+  /** Deletes all entries. Only a later `reopen` makes that durable: it writes the log into a synced table. */
+  clear(): Promise<void>;
   /**
    * Opens the database again to free memory: LevelDB keeps each file that it has read in memory. Other calls wait
    * meanwhile.
@@ -132,9 +134,6 @@ export async function openDatabase(
     }
   };
 
-  const readRange = (range: Range): Promise<[Uint8Array, Uint8Array][]> =>
-    level.iterator({ ...range, limit: SCAN_ENTRIES }).all();
-
   return {
     find: (key) => use('reading', async () => await level.get(key)),
     findMany: (keys) => use('reading', () => level.getMany([...keys])),
@@ -160,13 +159,14 @@ export async function openDatabase(
       let from: Omit<Range, 'lt'> = { gte: prefix };
       // Reads in batches, so that a slow reader does not keep an iterator open.
       for (;;) {
-        const entries = await use('reading', () => readRange({ ...from, lt: end }));
+        const entries = await use('reading', () => level.iterator({ ...from, lt: end, limit: SCAN_ENTRIES }).all());
         for (const [key, value] of entries) yield { key, value };
         const last = entries.at(-1);
         if (!last || entries.length < SCAN_ENTRIES) return;
         from = { gt: last[0] };
       }
     },
+    clear: () => use('clearing', () => level.clear()),
     async reopen() {
       if (isClosed) throw closedError(location);
       await reopen();

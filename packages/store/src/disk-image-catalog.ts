@@ -87,8 +87,6 @@ export function createDiskImageCatalog(deps: {
     findManifest: (id, { signal } = {}) =>
       calls.run(signal, async () => {
         const bytes = await database.find(manifestKey(id));
-        // A manifest `QMF2` is not damaged, but its secrets opened other images too.
-        if (bytes && Buffer.from(bytes.subarray(0, 4)).toString('latin1') === 'QMF2') return undefined;
         return bytes && parsed(() => decodeManifest(bytes, id), `manifest ${id}`);
       }),
     putRecord: (record, { signal, isDurable = true } = {}) =>

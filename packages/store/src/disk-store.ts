@@ -7,12 +7,12 @@ import { openDatabase, openFailure } from './database.ts';
 import type { Database, IndexDamage } from './database.ts';
 import { createDiskImageCatalog } from './disk-image-catalog.ts';
 import { openDiskPackStore } from './disk-pack-store.ts';
+import { emptyOlderStore } from './empty-older-store.ts';
 import { ioError, isDiskFull } from './errors.ts';
 import {
   listPackFiles,
   packFile,
   lockedError,
-  markFormat,
   namesIn,
   openStoreDirectory,
   removeLockHolder,
@@ -33,14 +33,18 @@ export interface DiskStore {
   close(): Promise<void>;
 }
 
+export interface DiskStoreDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Deletes the caller's state that refers to a store of an older format. Runs with the lock, again after a crash. */
+  readonly onOlderStoreEmptied?: () => Promise<void>;
+}
+
 /**
- * Opens the store in `options.directory`, or creates one.
+ * Opens the store in `options.directory`, or creates one. A store of an older format is emptied.
  * @throws StoreError STORE_LOCKED, STORE_VERSION, STORE_UNUSABLE, STORE_DISK_FULL or STORE_IO
  */
-export async function createDiskStore(
-  deps: { readonly clock: Clock; readonly logger: Logger },
-  options: StoreOptions,
-): Promise<DiskStore> {
+export async function createDiskStore(deps: DiskStoreDeps, options: StoreOptions): Promise<DiskStore> {
   const settings = storeSettings(options);
   const { clock } = deps;
   const logger = deps.logger.child({ store: settings.directory });
@@ -56,7 +60,7 @@ export async function createDiskStore(
     // From here on, this process has the lock.
     await writeLockHolder(directory, logger);
     lifecycle.onClose('the holder file', () => removeLockHolder(directory));
-    await markFormat(directory);
+    await emptyOlderStore(directory, database, { logger, onEmptied: deps.onOlderStoreEmptied });
     await clearStages(directory);
     const packs = await openDiskPackStore({ clock, logger, database, directory }, settings);
     lifecycle.onClose('the packs', () => packs.close());

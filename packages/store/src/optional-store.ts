@@ -1,7 +1,6 @@
 import type { ImageRecord, ImageRef, PackId, PackReference, PackStore } from '@quarry/content';
-import type { Clock, Logger } from '@quarry/runtime';
 import { createDiskStore } from './disk-store.ts';
-import type { DiskStore, StoreOptions } from './disk-store.ts';
+import type { DiskStore, DiskStoreDeps, StoreOptions } from './disk-store.ts';
 import { createDiskWatch, isStoreFault } from './disk-watch.ts';
 import type { DiskWatch } from './disk-watch.ts';
 import { StoreError } from './errors.ts';
@@ -17,9 +16,7 @@ export interface OptionalStore extends DiskStore {
   isFailing(): boolean;
 }
 
-interface OptionalStoreDeps {
-  readonly clock: Clock;
-  readonly logger: Logger;
+interface OptionalStoreDeps extends DiskStoreDeps {
   /** Called again and again with the current fault. Undefined: the store works. */
   readonly onFault: (fault: string | undefined) => void;
 }

@@ -8,6 +8,7 @@ import {
   limits,
   NOWHERE,
   pieceMask,
+  publicDomain,
 } from '@quarry/content';
 import type { ChunkSet, Domain } from '@quarry/content';
 import { createLastingFrameTable, frameBytes, frameCheck, piecesOf, setFrame } from './frame-table.ts';
@@ -19,7 +20,7 @@ export interface PackRecord {
   /** Names the pack in the chunk index, with 4 bytes instead of 32. Unique while the store is open. */
   readonly number: number;
   readonly domain: Domain;
-  /** From the descriptor. */
+  /** From the descriptor. Undefined if and only if the domain is public. */
   readonly secret: Uint8Array | undefined;
   readonly chunkCount: number;
   /** Plain size of the chunks in `bits`. */
@@ -36,14 +37,9 @@ export interface PackRecord {
   readonly source?: PackSource | undefined;
 }
 
-/** Version 1 has no frames. */
-const VERSION = 2;
-/** Version 2 with a secret. */
-const PRIVATE_VERSION = 6;
-/** The same layout, for a pack that several images shared. Its secret is ignored, so the pack is sent to no host. */
-const SHARED_VERSION = 3;
-/** Added to the version if the chunks are in another file. */
-const WITH_SOURCE = 2;
+/** The first byte of a record: whether the chunks are in the pack's own file, or in a source. */
+const OWN_FILE = 0;
+const WITH_SOURCE = 1;
 const MAX_PATH_BYTES = 4096;
 /** Position of chunks that the source does not contain. */
 const NO_PLACE = Number.MAX_SAFE_INTEGER;
@@ -52,16 +48,11 @@ const CHECK_BYTES = 8;
 const FRAME_BYTES = 8;
 const NO_FRAMES = new Uint8Array(0);
 
-/**
- * Format of version 2, with little-endian integers: version u8; number varint; domain text; in version 6 the secret, 32
- * bytes; chunks u16; present bytes, stored bytes and data end varint; bits; number of frames u16; each frame, sorted by
- * piece: piece u8, size u24, checksum u32; in versions 4 and 8 (like 2 and 6) the source; 8 bytes of the BLAKE3 of
- * everything before.
- */
+/** FORMAT.md, "The pack record", lists the fields. The record of a private pack must have its secret. */
 export function encodePackRecord(record: PackRecord): Uint8Array {
   const { frames, secret, source } = record;
   const writer = new ByteWriter(128 + record.bits.length + FRAME_BYTES * (frames ? piecesOf(frames) : 0));
-  writer.u8((secret ? PRIVATE_VERSION : VERSION) + (source ? WITH_SOURCE : 0));
+  writer.u8(source ? WITH_SOURCE : OWN_FILE);
   writer.varint(record.number);
   writer.text(record.domain);
   if (secret) writer.raw(secret);
@@ -103,25 +94,21 @@ export function decodePackRecord(bytes: Uint8Array): PackRecord {
     throw reader.malformed('has a wrong digest');
   }
   const fields = new ByteReader(body, 'pack record');
-  const written = fields.u8();
-  const hasSource = [VERSION, SHARED_VERSION, PRIVATE_VERSION].includes(written - WITH_SOURCE);
-  const version = hasSource ? written - WITH_SOURCE : written;
-  if (![1, VERSION, SHARED_VERSION, PRIVATE_VERSION].includes(version))
-    throw fields.malformed('has an unknown version');
+  const kind = fields.u8();
+  if (kind !== OWN_FILE && kind !== WITH_SOURCE) throw fields.malformed(`has the unknown kind ${kind}`);
   const number = fields.varint();
   const domainText = fields.text();
-  if (version === SHARED_VERSION) fields.view(limits.digestBytes);
-  const secret = version === PRIVATE_VERSION ? fields.copy(limits.digestBytes) : undefined;
+  const domain = fields.checked(() => checkedDomain(domainText));
+  const secret = domain === publicDomain ? undefined : fields.copy(limits.digestBytes);
   const chunkCount = fields.u16();
   if (chunkCount < 1 || chunkCount > limits.maxChunksPerPack) throw fields.malformed(`declares ${chunkCount} chunks`);
   const presentBytes = fields.varint();
-  const storedBytes = version === 1 ? presentBytes : fields.varint();
+  const storedBytes = fields.varint();
   const dataEnd = fields.varint();
   const bits = new Uint8Array(fields.view((chunkCount + 7) >> 3));
-  const frames = version === 1 ? undefined : readFrames(fields, { chunkCount, bits });
-  const source = hasSource ? readSource(fields, chunkCount) : undefined;
+  const frames = readFrames(fields, { chunkCount, bits });
+  const source = kind === WITH_SOURCE ? readSource(fields, chunkCount) : undefined;
   fields.end();
-  const domain = fields.checked(() => checkedDomain(domainText));
   return { number, domain, secret, chunkCount, presentBytes, storedBytes, dataEnd, bits, frames, source };
 }
 

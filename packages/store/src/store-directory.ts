@@ -8,7 +8,7 @@ import { StoreError, ioError, isDiskFull } from './errors.ts';
 
 /**
  * Files of a store:
- *   FORMAT          `quarry-store 2`
+ *   FORMAT          `quarry-store 3`
  *   holder          the process that uses the store, for an error message
  *   probe           exists for a moment, while the disk is tested
  *   index/          LevelDB with packs and images. Its lock protects the whole store
@@ -27,8 +27,8 @@ export interface StoreDirectory {
 }
 
 const FORMAT = /^quarry-store (\d{1,9})\n$/;
-/** Version 1 has no frames. This version reads it, and `markFormat` protects newer data from an older program. */
-const VERSION = 2;
+/** A store with a lower number is emptied, and one with a higher number is refused. */
+const VERSION = 3;
 const OWN_NAMES = new Set(
   'FORMAT FORMAT.new holder probe index index.damaged packs images directories stages lost+found'.split(' '),
 );
@@ -93,12 +93,22 @@ async function checkFormat(path: string): Promise<void> {
   }
 }
 
+interface OtherFormat {
+  readonly path: string;
+  readonly found: number;
+  readonly known: number;
+}
+
 /** Undefined unless a later version wrote the store in this directory. Only reads, and never rejects. */
-export async function findNewerFormat(
-  directory: string,
-): Promise<{ readonly path: string; readonly found: number; readonly known: number } | undefined> {
+export async function findNewerFormat(directory: string): Promise<OtherFormat | undefined> {
   const found = Number(FORMAT.exec(await readFile(join(directory, 'FORMAT'), 'utf8').catch(() => ''))?.[1]);
   return found > VERSION ? { path: directory, found, known: VERSION } : undefined;
+}
+
+/** Undefined unless the store in this directory has an older format. Rejects if its file FORMAT cannot be read. */
+export async function findOlderFormat(directory: string): Promise<OtherFormat | undefined> {
+  const found = Number(FORMAT.exec(await readFile(join(directory, 'FORMAT'), 'utf8'))?.[1]);
+  return found < VERSION ? { path: directory, found, known: VERSION } : undefined;
 }
 
 async function writeFormat(path: string, file: string): Promise<void> {
@@ -113,12 +123,9 @@ async function writeFormat(path: string, file: string): Promise<void> {
   await replaceFormat(file);
 }
 
-/** Writes the current version before data that older versions cannot read. The caller holds the lock. */
+/** Writes the current version. The caller holds the lock. */
 export async function markFormat({ path }: StoreDirectory): Promise<void> {
-  const file = join(path, 'FORMAT');
-  const version = FORMAT.exec(await readFile(file, 'utf8'))?.[1];
-  if (Number(version) === VERSION) return;
-  await replaceFormat(file);
+  await replaceFormat(join(path, 'FORMAT'));
   await syncDirectory(path);
 }
 

@@ -1,4 +1,4 @@
-import { addRun, ByteWriter, chunksPerPieceFor, ContentError, digestOf, domain, publicDomain } from '@quarry/content';
+import { addRun, chunksPerPieceFor, ContentError, digestOf, domain, publicDomain } from '@quarry/content';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { checkOfFrame, createFrameTable, setFrame } from '../src/frame-table.ts';
@@ -28,7 +28,6 @@ const record = fc.integer({ min: 1, max: 4096 }).chain((chunkCount) =>
   fc
     .record({
       number: fc.nat(0xffff_ffff),
-      domain: fc.constantFrom(publicDomain, domain('project:red')),
       secret: fc.option(fc.uint8Array({ minLength: 32, maxLength: 32 }), { nil: undefined }),
       chunkCount: fc.constant(chunkCount),
       presentBytes: fc.nat(2 ** 30),
@@ -38,7 +37,9 @@ const record = fc.integer({ min: 1, max: 4096 }).chain((chunkCount) =>
       frames: fc.array(frame, { maxLength: 300 }),
       source: fc.option(source(chunkCount), { nil: undefined }),
     })
-    .map((fields) => withFrames(fields, fields.frames)),
+    .map((fields) =>
+      withFrames({ ...fields, domain: fields.secret ? domain('project:red') : publicDomain }, fields.frames),
+    ),
 );
 
 /** The record in which these pieces are frames, and therefore wholly present. */
@@ -86,33 +87,6 @@ test('a record that was cut, or of which any bit is flipped, is refused', () => 
   );
 });
 
-function sealed(writer: ByteWriter): Uint8Array {
-  const body = writer.finish();
-  return Buffer.concat([body, digestOf(body).subarray(0, 8)]);
-}
-
-test('a record of version 1 is one without frames', () => {
-  const writer = new ByteWriter();
-  writer.u8(1);
-  writer.varint(7);
-  writer.text('public');
-  writer.u16(11);
-  writer.varint(5000);
-  writer.varint(9000);
-  writer.raw(Uint8Array.of(0xff, 0x01));
-  expect(decodePackRecord(sealed(writer))).toEqual({
-    number: 7,
-    domain: publicDomain,
-    secret: undefined,
-    chunkCount: 11,
-    presentBytes: 5000,
-    storedBytes: 5000,
-    dataEnd: 9000,
-    bits: Uint8Array.of(0xff, 0x01),
-    frames: undefined,
-  });
-});
-
 test('a record that names a frame of a piece that is not wholly present, or that the pack does not have, is refused', () => {
   const written: PackRecord = {
     number: 1,
@@ -133,12 +107,12 @@ test('a record that names a frame of a piece that is not wholly present, or that
 });
 
 test.for([
-  ['a public pack', publicDomain, undefined, '02 01 067075626c6963'],
+  ['a public pack', publicDomain, undefined, '00 01 067075626c6963'],
   [
     'a pack with a secret',
     domain('project:p'),
     new Uint8Array(32).fill(0xee),
-    `06 01 0970726f6a6563743a70 ${'ee'.repeat(32)}`,
+    `00 01 0970726f6a6563743a70 ${'ee'.repeat(32)}`,
   ],
 ] as const)('a record of %s is laid out as FORMAT.md says', ([, owner, secret, head]) => {
   const bytes = encodePackRecord({
@@ -161,8 +135,16 @@ test.for([
   );
 });
 
-test('the secret of a pack that several images shared is ignored, so no host gets the pack', () => {
-  const body = Buffer.from(`03010970726f6a6563743a70${'ee'.repeat(32)}0100050505010000`, 'hex');
-  const record = decodePackRecord(Buffer.concat([body, digestOf(body).subarray(0, 8)]));
-  expect(record).toMatchObject({ domain: 'project:p', secret: undefined, chunkCount: 1, presentBytes: 5 });
+test('a record of a private pack without its secret is refused, so the pack never counts as open', () => {
+  fc.assert(
+    fc.property(record, (written) => {
+      const bytes = encodePackRecord({
+        ...written,
+        domain: domain('project:red'),
+        secret: undefined,
+        source: undefined,
+      });
+      expect(() => decodePackRecord(bytes)).toThrow(ContentError);
+    }),
+  );
 });

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { samplePack } from '@quarry/content/conformance';
 import { createDiskStore } from '@quarry/store';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { startChild } from './processes/child.ts';
 import { deps } from './temporary-store.ts';
 
@@ -75,16 +75,39 @@ describe('the directory of a store', () => {
     await writeFile(join(directory, 'FORMAT'), 'quarry-store 7\n');
     await expect(createDiskStore(deps, { directory })).rejects.toMatchObject({
       code: 'STORE_VERSION',
-      details: { directory, found: 7, known: 2 },
+      details: { directory, found: 7, known: 3 },
     });
     expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-store 7\n');
   });
 
-  test('of an older format is opened, and marked so that the older version does not take it any more', async () => {
-    await (await createDiskStore(deps, { directory })).close();
-    await writeFile(join(directory, 'FORMAT'), 'quarry-store 1\n');
-    await (await createDiskStore(deps, { directory })).close();
-    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-store 2\n');
+  test('of an older format is emptied once, also if the first attempt fails', async () => {
+    const pack = samplePack({ seed: 1 });
+    const fill = async (): Promise<void> => {
+      const store = await createDiskStore(deps, { directory });
+      await store.packs.addPack(pack.descriptor);
+      await store.packs.writePiece(pack.piece(0));
+      await store.packs.pin([pack.descriptor.id], 'operator');
+      await store.close();
+    };
+    await fill();
+    await writeFile(join(directory, 'images', 'old.image'), 'data');
+    await writeFile(join(directory, 'FORMAT'), 'quarry-store 2\n');
+    const failing = { ...deps, onOlderStoreEmptied: () => Promise.reject(new Error('killed')) };
+    await expect(createDiskStore(failing, { directory })).rejects.toThrow('killed');
+
+    const onOlderStoreEmptied = vi.fn(async () => {});
+    const emptied = await createDiskStore({ ...deps, onOlderStoreEmptied }, { directory });
+    expect(onOlderStoreEmptied).toHaveBeenCalledOnce();
+    expect(emptied.indexDamage).toBeUndefined();
+    expect(emptied.packs.usage().packs).toBe(0);
+    expect([...(await emptied.packs.pins())]).toEqual([]);
+    await emptied.close();
+    for (const folder of ['packs', 'images']) expect(await readdir(join(directory, folder))).toEqual([]);
+
+    await fill();
+    const again = await createDiskStore(failing, { directory });
+    expect(again.packs.usage().packs).toBe(1);
+    await again.close();
   });
 
   test('of an older format that another holds is left as it is', async () => {
@@ -110,7 +133,7 @@ describe('the directory of a store', () => {
     const again = await createDiskStore(deps, { directory });
     expect(again.packs.usage().packs).toBe(1);
     await again.close();
-    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-store 2\n');
+    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-store 3\n');
   });
 
   test('with a mark that is not ours is refused', async () => {
@@ -133,7 +156,7 @@ describe('the directory of a store', () => {
     await mkdir(directory);
     await writeFile(join(directory, 'FORMAT.new'), 'quarry-st');
     await (await createDiskStore(deps, { directory })).close();
-    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-store 2\n');
+    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-store 3\n');
   });
 
   test('that is a file, or lies below one, is refused', async () => {

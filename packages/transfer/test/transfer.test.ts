@@ -8,7 +8,6 @@ import type { Duplex } from 'node:stream';
 import { execFileSync } from 'node:child_process';
 import { chunkOffset, domain, makePackProof } from '@quarry/content';
 import type { SendQuota } from '@quarry/content';
-import { unsalted } from '@quarry/content/sample-pack';
 import type { SamplePack } from '@quarry/content/sample-pack';
 import { createSeededRandom, fileState } from '@quarry/runtime';
 import { createTransfer } from '@quarry/transfer';
@@ -338,17 +337,13 @@ describe('damage', () => {
 describe('access', () => {
   test('a private pack needs a proof for this connection, and is otherwise like an unknown pack', async () => {
     const [pack, unknown] = [newPack({ domain: PROJECT }), newPack()];
-    const closed = unsalted(pack.descriptor);
     await a.put(pack);
-    await a.store.addPack(closed);
-    await a.store.writePiece({ ...pack.piece(0), descriptor: closed });
     expect(await fetchFrom(a, pack)).toMatchObject({ outcome: 'complete' });
 
     const own = await newCredentials();
     const { id, secret = new Uint8Array(0) } = pack.descriptor;
     const requests = [
       { pack: unknown.descriptor.id },
-      { pack: closed.id },
       { pack: id },
       { pack: id, segment: 50 },
       { pack: id, proof: makePackProof(secret, { requester: b.peer, server: a.peer }) },

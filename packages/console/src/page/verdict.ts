@@ -59,7 +59,7 @@ export function currentVerdict(origin: OriginTraffic, hosts: readonly HostProgre
     const reason = 'one host cannot show whether the store is the bottleneck';
     return { kind: 'idle', claim: `This host is ${running.length > 0 ? '' : 'not '}downloading`, reason };
   }
-  // Hosts of an old version report no downloads, and a seeder also reads Glance without one.
+  // A seeder also reads Glance while no host downloads.
   if (running.length === 0 && !origin.sentBytes.at(-1))
     return { kind: 'idle', claim: 'The store is not a bottleneck now', reason: 'no host is downloading' };
   const { sent, delivered } = ratesNow(origin, hosts);

@@ -3,7 +3,7 @@ import { digestOf } from '../../src/digest.ts';
 import { publicDomain } from '../../src/ids.ts';
 import type { Domain } from '../../src/ids.ts';
 import { limits } from '../../src/limits.ts';
-import { createPackDescriptor, decodePackDescriptor, encodePackDescriptor } from '../../src/pack-codec.ts';
+import { createPackDescriptor } from '../../src/pack-codec.ts';
 import { chunkOffset, pieceChunks } from '../../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../../src/pack-descriptor.ts';
 import { encodePiece } from '../../src/piece-encoding.ts';
@@ -83,11 +83,6 @@ export function samplePack(options: SamplePackOptions): SamplePack {
       return { ...piece(index), frame };
     },
   };
-}
-
-/** The same chunks in a private pack of an early version of Quarry, without a salt and a secret. */
-export function unsalted(descriptor: PackDescriptor): PackDescriptor {
-  return decodePackDescriptor(encodePackDescriptor({ ...descriptor, salt: undefined }));
 }
 
 /** The digests of some chunks, concatenated as `findChunks` expects them. */

@@ -23,7 +23,7 @@ export const replicaMessage: Message<ReplicaMessage> = pb.message<ReplicaMessage
   manifest: [2, pb.bytes(MAX_REPLICA_MESSAGE_BYTES)],
 });
 
-/** The answer to `hold` and `steer-hold`. */
+/** The answer to `hold` and `release-hold`. */
 interface ReplicaDecision {
   readonly isAccepted: boolean;
   readonly reason: string;
@@ -34,7 +34,7 @@ export const replicaDecision: Message<ReplicaDecision> = pb.message<ReplicaDecis
   reason: [2, pb.text(MAX_REASON_BYTES)],
 });
 
-/** The call `hold-status`. */
+/** The calls `hold-status` and `release-hold`. */
 interface ReplicaQuery {
   readonly manifest: ManifestId;
 }
@@ -54,23 +54,10 @@ export const replicaProgress: Message<ReplicaProgress> = pb.message<ReplicaProgr
   presentBytes: [3, pb.uint()],
 });
 
-/** The call `steer-hold`. */
-interface SteerRequest {
-  readonly manifest: ManifestId;
-  readonly isRelease: boolean;
-  readonly bytesPerSecond: number;
-}
-
-export const steerRequest: Message<SteerRequest> = pb.message<SteerRequest>('SteerRequest', {
-  manifest: [1, pb.id()],
-  isRelease: [2, pb.bool],
-  bytesPerSecond: [3, pb.limit],
-});
-
 /** Maximum number of images of one host in a rehearsal. */
 export const MAX_REHEARSED = 64;
 
-/** The call `rehearse`. It is not `hold`, because an earlier version would keep the image. */
+/** The call `rehearse`. */
 interface RehearseMessage extends ReplicaMessage {
   readonly rehearsal: string;
 }

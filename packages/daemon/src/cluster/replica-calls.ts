@@ -23,7 +23,6 @@ import {
   rehearsalQuery,
   rehearsalState,
   rehearseMessage,
-  steerRequest,
 } from './peer-call-messages.ts';
 import type { RehearsalQuery, RehearsalState } from './peer-call-messages.ts';
 
@@ -125,10 +124,8 @@ export function serveReplicaCalls(
     const state = callers.has(`${manifest} ${peer}`) ? await handlers.replicaState(manifest) : undefined;
     return replicaProgress.encode(state ?? { kind: 'absent', wantedBytes: 0, presentBytes: 0 });
   });
-  network.handle('steer-hold', { maxRequestBytes: MAX_SMALL_BYTES }, async ({ peer, bytes }) => {
-    const { manifest, isRelease } = steerRequest.decode(bytes);
-    // Earlier builds ask for a rate limit. After a refusal they leave this host out, so their limit holds.
-    if (!isRelease) throw new SwarmError('SWARM_REFUSED', 'this host cannot limit the rate of a prefetch');
+  network.handle('release-hold', { maxRequestBytes: MAX_SMALL_BYTES }, async ({ peer, bytes }) => {
+    const { manifest } = replicaQuery.decode(bytes);
     const isAccepted = callers.delete(`${manifest} ${peer}`) && handlers.onRelease(manifest, peer);
     return replicaDecision.encode({ isAccepted, reason: '' });
   });
@@ -165,8 +162,8 @@ export function createReplicaCalls(
       return kind === 'absent' ? undefined : { kind, ...bytes };
     },
     async releaseReplica(peer, manifest, abortOptions) {
-      const request = steerRequest.encode({ manifest, isRelease: true, bytesPerSecond: Infinity });
-      return replicaDecision.decode(await call(peer, 'steer-hold', request, small(abortOptions))).isAccepted;
+      const request = replicaQuery.encode({ manifest });
+      return replicaDecision.decode(await call(peer, 'release-hold', request, small(abortOptions))).isAccepted;
     },
   };
 }

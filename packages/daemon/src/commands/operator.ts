@@ -82,7 +82,7 @@ export function addDrain(cli: Cli): void {
     const question = (list: string): string => `The host will take no new images. Seeders copy ${list}`;
     if (!(await confirm(session, flags, () => send(api.previewDrain, { node }), question))) return;
     let view = await send(api.drain, { node });
-    while (wait && !view.isSafe && (view.underWay > 0 || view.lazyFiles?.length)) {
+    while (wait && !view.isSafe && (view.underWay > 0 || view.lazyFiles.length > 0)) {
       terminal.note(...drainText(view).split('\n'));
       await clock.sleep(ROUND_MS, { signal });
       view = await send(api.continueDrain, { node });
@@ -104,7 +104,7 @@ export function addDrain(cli: Cli): void {
   );
 }
 
-function drainText({ isSafe, underWay, untaken, orphanPacks, lazyFiles = [] }: DrainView): string {
+function drainText({ isSafe, underWay, untaken, orphanPacks, lazyFiles }: DrainView): string {
   if (isSafe) return 'Drained: seeders have everything that this host has.';
   if (lazyFiles.length > 0) return `Waiting for lazy files: ${lazyFileLines(printableData(lazyFiles)).join('; ')}`;
   return [

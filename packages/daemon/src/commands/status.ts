@@ -92,7 +92,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...wrap(`${headline(report, problems)} ${placeOf(status)}`, WIDTH),
     '',
     ...section('Now', activityLines(status)),
-    ...section('Lazy', lazyFileLines(status.lazyFiles ?? [])),
+    ...section('Lazy', lazyFileLines(status.lazyFiles)),
     ...(status.role === 'seeder' ? section('Sent', [sentText(status)]) : section('Today', savedLines(status))),
     ...section('Tracker', [trackerText(status)]),
     ...section('Versions', versionLines(groupByVersion([status, ...status.swarm.members]))),

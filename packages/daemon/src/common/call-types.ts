@@ -122,8 +122,8 @@ interface SeededImage {
 
 export interface DaemonStatus {
   readonly version: string;
-  /** The versions in the cluster, the latest first. Earlier versions do not send this field. */
-  readonly versions?: readonly VersionGroup[];
+  /** The versions in the cluster, the latest first. */
+  readonly versions: readonly VersionGroup[];
   /** Name of the host. */
   readonly host: string;
   readonly nodeId: string;
@@ -132,8 +132,8 @@ export interface DaemonStatus {
   readonly uptimeMs: number;
   /** What the daemon does now. */
   readonly activity: ActivityView;
-  /** The incomplete ones. Earlier versions do not send this field. */
-  readonly lazyFiles?: readonly LazyFileView[];
+  /** The incomplete ones. */
+  readonly lazyFiles: readonly LazyFileView[];
   /** Downloads that ended today. */
   readonly today: DownloadTotals;
   /** Address of the console in a browser. Null: it is off, because `control.listen` is not set. */
@@ -294,8 +294,8 @@ export interface DrainView {
   readonly untaken: number;
   /** Packs that belong to no known image, so no node can be asked to take them. */
   readonly orphanPacks: number;
-  /** The incomplete ones. Earlier versions do not send this field. */
-  readonly lazyFiles?: readonly LazyFileView[];
+  /** The incomplete ones. */
+  readonly lazyFiles: readonly LazyFileView[];
 }
 
 /** Answers of the members to a cluster setting. Hosts that are away receive it from the tracker when they return. */

@@ -67,10 +67,7 @@ export async function openImageLabels(
   const path = join(config.node.dataDirectory, 'image-names.json');
   const onDamage = (details: Readonly<Record<string, unknown>>): void =>
     logger.warn('the saved names of images were damaged. They are learnt again', details);
-  // Builds before 25 December 2026 saved them with the counts of requests.
-  const earlier =
-    (await readSaved(path, fromJson(labelsSchema), onDamage)) ??
-    (await readSaved(join(config.node.dataDirectory, 'demand.json'), fromJson(demandSchema), onDamage))?.labels;
+  const earlier = await readSaved(path, fromJson(labelsSchema), onDamage);
   const labels = createImageLabels(earlier, () => save());
   const save = createSaver({ clock, logger }, lifecycle, {
     path,
@@ -80,8 +77,7 @@ export async function openImageLabels(
   return labels;
 }
 
-const labelsSchema = v.array(v.tuple([v.string(), v.string(), v.array(v.string()), v.fallback(v.boolean(), false)]));
-const demandSchema = v.object({ labels: v.nullish(labelsSchema, []) });
+const labelsSchema = v.array(v.tuple([v.string(), v.string(), v.array(v.string()), v.boolean()]));
 
 interface NamedImage {
   readonly image: string;

@@ -2,9 +2,9 @@
  * Keeps this program away from a data directory that a later version has changed. A version that writes anything there
  * which its predecessor would misread must first raise the format of the store, or the `version` of that file.
  */
-import { readdir, readFile } from 'node:fs/promises';
+import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { printable } from '@quarry/runtime';
+import { printable, syncDirectory } from '@quarry/runtime';
 import { tryJson } from '@quarry/runtime/schema';
 import type { findNewerFormat } from '@quarry/store';
 import * as v from 'valibot';
@@ -16,6 +16,11 @@ const VERSION_FILE = 'last-version';
 /** The folders with state files that have a field `version`. */
 const STATE_FOLDERS = ['.', 'prefetch', 'watch'];
 const STATE_VERSION = 1;
+/**
+ * The state that refers to packs or images in the store. Lazy files are not in this list: guests still read them, and
+ * their state has its own record and manifest.
+ */
+const STATE_OF_STORE = ['rehearsal.json', 'prefetch', 'sealed', 'watch'];
 
 type NewerFormat = Awaited<ReturnType<typeof findNewerFormat>>;
 
@@ -32,6 +37,12 @@ export async function explainNewerData(directory: string, newerStore: NewerForma
     `${writer} wrote ${newer.path} in format ${newer.found}, but Quarry ${version} only reads format ${newer.known}. ` +
     'Nothing was changed. Install the newer version again, or use an empty data directory with the same identity.key'
   );
+}
+
+/** Call it with the lock of the store, when a store of an older format has been emptied. */
+export async function removeStateOfStore(directory: string): Promise<void> {
+  for (const name of STATE_OF_STORE) await rm(join(directory, name), { recursive: true, force: true });
+  await syncDirectory(directory);
 }
 
 /** Call it with the lock of the store. The file only improves an error message, so a failure is ignored. */

@@ -14,7 +14,7 @@ import { sparePath } from '../common/spare-path.ts';
 import { isTimeout, within } from '../common/timeouts.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
-import { explainNewerData, saveVersion } from './data-version.ts';
+import { explainNewerData, removeStateOfStore, saveVersion } from './data-version.ts';
 
 /** The parts that every part of the daemon uses. */
 export interface Base {
@@ -63,8 +63,14 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
       'store',
       fault && `the store does not work, so Nova gets its images from Glance until it does: ${fault}`,
     );
-  const optional = isStoreOptional ? await openOptionalStore({ ...base, onFault }, { ...options, hangMs }) : undefined;
-  const store = optional ?? (await createDiskStore(base, options));
+  const storeDeps = {
+    clock,
+    logger: base.logger,
+    onFault,
+    onOlderStoreEmptied: () => removeStateOfStore(dataDirectory),
+  };
+  const optional = isStoreOptional ? await openOptionalStore(storeDeps, { ...options, hangMs }) : undefined;
+  const store = optional ?? (await createDiskStore(storeDeps, options));
   lifecycle.onClose('the store', () => store.close());
   await saveVersion(dataDirectory);
   if (store.indexDamage) warnings.set(storeDirectory, damageText(store.indexDamage, storeDirectory));

@@ -2,7 +2,6 @@
  * Opens the parts in `images/`.
  *   seed-images       reads images from an origin into the store
  *   openstack-files   keeps the files of Glance and Nova out of the public domain
- *   unsafe-images     deletes images that an earlier version offered to too many hosts
  *   fetch-to-file     downloads an image into a file
  *   raw-files         downloads a guest view into a file that is the only copy of its chunks
  *   image-lifecycle   gives copies to other nodes (`choose-targets`), and deletes images
@@ -46,7 +45,6 @@ import type { RunningOriginReads, SeededImages } from '../images/seed-images.ts'
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
-import { forgetUnsafeImages } from '../images/unsafe-images.ts';
 import { QEMU_IMG_TOPIC } from '../common/warnings.ts';
 import type { ViewMaker, ViewMakerDeps } from '@quarry/seeder/views';
 import type { OperatorState } from '../operator/operator-state.ts';
@@ -112,7 +110,6 @@ export async function openImages(
     config.images,
   );
   lifecycle.onClose('images that are spread', () => images.close());
-  await forgetUnsafeImages({ ...deps, images });
   const labels = await openImageLabels(deps, lifecycle);
   const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
   const originReads: RunningOriginReads = new Set();

@@ -14,7 +14,6 @@ import type { Member } from '@quarry/tracker';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { viewRequest } from '../../src/cluster/peer-call-messages.ts';
 import { createPeerCalls } from '../../src/cluster/peer-calls.ts';
-import { steerRequest } from '../../src/cluster/peer-call-messages.ts';
 import type { ReplicaRequest, ReplicaState, PeerHandlers } from '../../src/cluster/peer-calls.ts';
 
 const clusterKey = parseClusterKey(generateClusterKey(systemRandom));
@@ -126,7 +125,7 @@ describe('a member that is asked to hold an image', () => {
     });
   });
 
-  test('is released once and only by the caller, and refuses the rate limit of an earlier build', async () => {
+  test('is released once and only by the caller', async () => {
     const released: string[] = [];
     const { caller, target, curious } = await start({
       onReplicate: () => ({ kind: 'accepted' }),
@@ -134,9 +133,6 @@ describe('a member that is asked to hold an image', () => {
     });
     const manifest = image.manifest.id;
     await caller.requestReplica(target.peer, image);
-    const limit = steerRequest.encode({ manifest, isRelease: false, bytesPerSecond: 5e6 });
-    const limiting = caller.network.call(target.peer, 'steer-hold', limit, { maxBytes: 1024 });
-    await expect(limiting).rejects.toMatchObject(code('REFUSED'));
     expect(await curious.releaseReplica(target.peer, manifest)).toBe(false);
     expect(await caller.releaseReplica(target.peer, manifest)).toBe(true);
     expect(await caller.releaseReplica(target.peer, manifest)).toBe(false);

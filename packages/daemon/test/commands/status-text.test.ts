@@ -14,6 +14,8 @@ const otherId = `12D3KooW${'b'.repeat(44)}`;
 
 /** A node that has just started. */
 const newNode: DaemonStatus = {
+  versions: [],
+  lazyFiles: [],
   version: '0.1.0',
   host: 'compute-07',
   nodeId: ownId,

@@ -38,7 +38,7 @@ export function serveBlobs(context: ImagesContext, local: LocalImages, handlers:
     const secret = stored ? (stored.kind === 'secret' ? stored.secret : undefined) : expected?.secret;
     // The proof is also checked for an unknown pack, so that a refusal takes the same time.
     const isProven = checkPackProof(proof, secret ?? new Uint8Array(32), { requester: peer, server: network.peerId });
-    if (!(stored ?? expected) || stored?.kind === 'closed' || (secret && !isProven)) return undefined;
+    if (!(stored ?? expected) || (secret && !isProven)) return undefined;
     if (!stored) return awaitBlob(context, descriptorName(pack, secret), signal);
     const found = await store.findPack(pack, { signal });
     return found && encodePackDescriptor(found);

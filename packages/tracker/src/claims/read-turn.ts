@@ -22,7 +22,7 @@ export function beginTurn(claim: OwnClaim, self: PeerId, deps: ClaimsDeps, wasAw
   const report = (): void => {
     const packs = ids.slice(-MAX_REPORTED_PACKS).flatMap((id): FinishedPack[] => {
       const access = store.access(id);
-      if (!access || access.kind === 'closed') return []; // it is still being written
+      if (!access) return []; // it is still being written
       return [{ id, secret: access.kind === 'secret' ? access.secret : undefined }];
     });
     [sequence, reportedPacks] = [Math.max(sequence + 1, Math.floor(clock.wallMs())), ids.length];

@@ -14,7 +14,7 @@ export interface Reporter {
 }
 
 export function createReporter(deps: {
-  readonly store: Pick<PackStore, 'inventory' | 'present' | 'access'>;
+  readonly store: Pick<PackStore, 'inventory' | 'present'>;
   readonly needOf: (pack: PackId) => PackNeed;
   readonly progress: () => readonly StreamProgress[];
   readonly send: (update: SegmentUpdate) => void;
@@ -27,7 +27,7 @@ export function createReporter(deps: {
   let [isDue, isProgressDue] = [false, false];
 
   const changeOf = (pack: PackId): PackHolding[] => {
-    const holding = holdingOf(pack, store.access(pack)?.kind === 'closed' ? undefined : store.present(pack));
+    const holding = holdingOf(pack, store.present(pack));
     const { whole = [], partial = [] } = reported.get(pack) ?? {};
     if (holding.whole.length + holding.partial.length > 0) reported.set(pack, holding);
     else reported.delete(pack);

@@ -92,7 +92,7 @@ describe('the signed form of a setting', () => {
     { kind: 'unlock' },
   ];
 
-  test('is the one that hosts of earlier versions have saved', async () => {
+  test('does not change, because hosts save it', async () => {
     const encoded = await Promise.all(changes.map(async (change) => encodeSetting(await signed(change, 1.75e12))));
     expect(createHash('sha256').update(Buffer.concat(encoded)).digest('hex')).toBe(
       '335bb51ca3e3720ed120752bd0f98967e4fb2ec95ec3a0e138b33eebb40f0980',

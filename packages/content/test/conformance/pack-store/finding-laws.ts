@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { domain, publicDomain } from '../../../src/ids.ts';
-import { digestsOf, samplePack, unsalted } from '../sample-pack.ts';
+import { digestsOf, samplePack } from '../sample-pack.ts';
 import { addWhole } from './subject.ts';
 import type { Laws } from './subject.ts';
 
@@ -62,15 +62,13 @@ export function findingLaws({ open }: Laws): void {
     ]);
   });
 
-  test('a pack is open, needs its secret, or is closed', async () => {
+  test('a pack is open, or needs its secret', async () => {
     const store = await open();
     const everybodys = samplePack({ seed: 1 }).descriptor;
     const secret = samplePack({ seed: 1, domain: red }).descriptor;
-    const closed = unsalted(secret);
-    for (const descriptor of [everybodys, secret, closed]) await store.addPack(descriptor);
+    for (const descriptor of [everybodys, secret]) await store.addPack(descriptor);
     expect(store.access(everybodys.id)).toEqual({ kind: 'open' });
     expect(store.access(secret.id)).toEqual({ kind: 'secret', secret: secret.secret });
-    expect(store.access(closed.id)).toEqual({ kind: 'closed' });
     expect(store.access(samplePack({ seed: 2, domain: red }).descriptor.id)).toBeUndefined();
   });
 

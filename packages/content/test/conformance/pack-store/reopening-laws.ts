@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { chunksOf, createChunkSet, fullChunkSet } from '../../../src/chunk-set.ts';
 import { domain, publicDomain } from '../../../src/ids.ts';
 import type { PackStore } from '../../../src/ports/pack-store.ts';
-import { digestsOf, samplePack, unsalted } from '../sample-pack.ts';
+import { digestsOf, samplePack } from '../sample-pack.ts';
 import { addWhole, expectBytes, knownIds } from './subject.ts';
 import type { Laws, PackStoreSubject } from './subject.ts';
 
@@ -35,13 +35,10 @@ export function reopeningLaws({ subject }: Laws): void {
   test('reopening keeps the access rule of a pack', async () => {
     const subjectStore = await subject();
     const ours = await addWhole(subjectStore.store, { seed: 1, domain: domain('project:red') });
-    const older = unsalted(ours.descriptor);
-    await subjectStore.store.addPack(older);
     const { secret } = ours.descriptor;
     const store = await reopened(subjectStore);
     expect(store.access(ours.descriptor.id)).toEqual({ kind: 'secret', secret });
     expect(await store.findPack(ours.descriptor.id)).toEqual(ours.descriptor);
-    expect(store.access(older.id)).toEqual({ kind: 'closed' });
     expectBytes(await store.readChunks(ours.descriptor.id, 0, 11), ours.bytes);
   });
 

@@ -117,6 +117,6 @@ function findProblems(facts: OverviewFacts): FindingView[] {
       'Run "quarry status" there.',
     );
   const mute = others.filter(({ report, seenAtMs }) => !report && wallMs - seenAtMs > FIRST_REPORT_MS);
-  add('old-hosts', mute, 'downloads are missing on this page', 'Install this version of Quarry there.');
+  add('no-reports', mute, 'downloads are missing on this page', 'Run "quarry status" there.');
   return findings;
 }

@@ -30,8 +30,6 @@ export const resumePrefetch = work<PrefetchReport, { id: string }>('/v1/prefetch
 /** The images, and the nodes that should get them. */
 export interface PrefetchRequest extends PrefetchTargets {
   readonly images: readonly string[];
-  /** The rate limit of earlier builds. A request with one is refused. */
-  readonly bytesPerSecond?: number | null | undefined;
 }
 
 /** One image on one node. */
@@ -59,8 +57,6 @@ export interface PrefetchReport {
   readonly createdAtMs: number;
   /** `incomplete`: the plan ended, and some nodes lack some of their images. */
   readonly state: PlanState;
-  /** The commands of earlier builds read this field. */
-  readonly bytesPerSecond: null;
   readonly nodes: readonly PrefetchedNode[];
   readonly coverage: readonly Coverage[];
 }

@@ -90,8 +90,6 @@ function progressOf(prefetch: PrefetchReport): PrefetchProgress {
 function requestOf(args: CallRequest<PrefetchRequest>['args']): PrefetchRequest {
   const images = textsOf(args, 'images');
   if (images.length === 0) throw new ControlError('CONTROL_BAD_REQUEST', '"images" must have at least one entry');
-  if (args.bytesPerSecond)
-    throw new ControlError('CONTROL_BAD_REQUEST', 'a prefetch has no rate limit of its own. Use "quarry limits"');
   const replicas = findAmount(args, 'replicasPerZone');
   return {
     images,

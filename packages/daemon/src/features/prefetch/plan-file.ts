@@ -66,7 +66,6 @@ const planSchema = (id: string) =>
       nodes: v.array(v.string()),
       zones: v.array(v.string()),
       percent: v.number(),
-      bytesPerSecond: v.nullish(v.number()),
     }),
     tasks: v.array(taskSchema),
   });

@@ -93,8 +93,6 @@ export function createPrefetchPlans(deps: PrefetchDeps): PrefetchPlans {
     async open() {
       for (const stored of await files.load()) {
         const plan = add(plans, stored);
-        // An earlier build has started it with a rate limit. Only the operator may continue it without one.
-        if (plan.state === 'running' && plan.request.bytesPerSecond) plan.state = 'incomplete';
         if (plan.state === 'running') begin(plan);
         else if (plan.state === 'cancelled' && plan.tasks.some(isOpenTask)) release(plans, plan, () => {});
       }
@@ -294,7 +292,7 @@ function forgetOldest({ deps, all }: Plans): void {
 
 function reportOf({ id, createdAtMs, state, tasks }: Plan): PrefetchReport {
   const nodes = tasks.map(({ manifest: _manifest, ...node }) => node);
-  return { id, createdAtMs, state, bytesPerSecond: null, nodes, coverage: coverageOf(nodes) };
+  return { id, createdAtMs, state, nodes, coverage: coverageOf(nodes) };
 }
 
 function tasksOf(

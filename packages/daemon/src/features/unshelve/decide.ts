@@ -1,9 +1,16 @@
-import { isInstanceId, limits } from '@quarry/content';
+import { limits } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
 import { MAX_FILE_BYTES } from '@quarry/qcow2';
 import type { NovaInstance } from './nova-api.ts';
 import { FROM_DAEMON, FROM_ORIGINAL, TOO_LARGE, ZEROS } from './placer/placer.ts';
 import type { ChunkSources, Download } from './placer/placer.ts';
+
+const UUID = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
+
+/** Whether the text is a UUID in lower case, as Nova and Glance write their ids. */
+export function isInstanceId(text: string): boolean {
+  return UUID.test(text);
+}
 
 /** The ids that an image names. Users can set these properties, so they only say where to look. */
 export function downloadOf({ ref, instance, baseImage }: GlanceImage): Download {

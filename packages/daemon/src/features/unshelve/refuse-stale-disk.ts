@@ -1,9 +1,8 @@
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { isInstanceId } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
 import { DaemonError } from '../../common/daemon-error.ts';
-import { downloadOf, isStale } from './decide.ts';
+import { downloadOf, isInstanceId, isStale } from './decide.ts';
 import type { NovaInstance } from './nova-api.ts';
 import { baseFilesOf, exists, findDisks, instanceFilesOf } from './placer/instance-files.ts';
 import type { InstanceFiles } from './placer/instance-files.ts';

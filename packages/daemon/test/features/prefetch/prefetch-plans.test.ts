@@ -269,18 +269,6 @@ describe('a prefetch plan', () => {
     expect((await readdir(directory)).toSorted()).toEqual(['half.json', 'other.json']);
     expect(() => plans.show('half')).toThrow(expect.objectContaining({ code: 'DAEMON_PLAN_NOT_FOUND' }));
   });
-
-  test('that an earlier build has started with a rate limit continues only when the operator says so', async () => {
-    const before = subject({ a1: { states: [fetching] } });
-    const id = await before.plans.start({ ...everywhere, bytesPerSecond: 1e6 }, {});
-    await before.plans.close();
-    const after = subject({ a1: { states: [complete] } });
-    const { plans, said } = after;
-    await plans.open();
-    expect([plans.show(id).state, said]).toEqual(['incomplete', []]);
-    await plans.resume(id);
-    expect((await after.run(plans.watch(id, {}))).state).toBe('complete');
-  });
 });
 
 test('coverage counts reported bytes, in total and by zone, and is complete if nothing is needed', () => {
