@@ -114,7 +114,12 @@ function statementOf(record: Omit<ImageRecord, 'signature'>): Uint8Array {
   return writer.finish();
 }
 
+interface ImageContent {
+  readonly imageBytes: number | undefined;
+  readonly hash?: ImageHash | undefined;
+}
+
 /** Selects the records of an image by its size and hash: an id may have been used for another image before. */
-export function isOfImage(image: Pick<ImageRecord, 'imageBytes' | 'hash'>): (record: ImageRecord) => boolean {
+export function isOfImage(image: ImageContent): (other: ImageContent) => boolean {
   return ({ imageBytes, hash }) => imageBytes === image.imageBytes && hash?.value === image.hash?.value;
 }

@@ -43,8 +43,6 @@ export {
   encodePiece,
 } from './piece-encoding.ts';
 export type { ChosenEncoding, EncodingChoice, EncodingConditions, Encoding } from './piece-encoding.ts';
-export { openParts, SEAL_NONCE_BYTES, sealParts } from './sealed-parts.ts';
-export type { ImageParts } from './sealed-parts.ts';
 export * from './segment.ts';
 export { sealPiece, verifyPiece } from './verified-piece.ts';
 export { isZero } from './chunk-bytes.ts';

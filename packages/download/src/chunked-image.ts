@@ -25,14 +25,13 @@ export interface ChunkedImage {
 }
 
 /**
- * Opens an image by its manifest. The caller must compare the image's hash. Peers are asked for what this host does not
- * have, the origin never. The signal also ends reads. Undefined if the image was cut in another way, as compressed
- * images are.
+ * Opens an image by its signed manifest. Peers are asked for what this host does not have, the origin never. The signal
+ * also ends reads. Undefined if the image was cut in another way, as compressed images are.
  * @throws ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST, IMAGE_STORE_FAILED, IMAGE_NO_SPACE; the signal's reason
  */
 export async function openChunkedImage(
   deps: DownloadDeps,
-  { record, manifest }: Pick<FoundManifest, 'record' | 'manifest'>,
+  { record, manifest }: FoundManifest,
   { signal, ...numbers }: { readonly signal?: AbortSignal | undefined } & Partial<DownloadNumbers> = {},
 ): Promise<ChunkedImage | undefined> {
   if (manifest.cutter.name !== fixed64k.name) return undefined;
@@ -55,7 +54,7 @@ export async function openChunkedImage(
         format: undefined,
         version: '',
       };
-      const find = async (): Promise<FoundManifest> => ({ record, manifest, mustMatch: undefined });
+      const find = async (): Promise<FoundManifest> => ({ record, manifest });
       const stream = await createDownload(deps, numbers).open(image, {}, { selection, find, signal });
       for await (const bytes of stream.bytes) {
         yield bytes;
@@ -74,7 +73,7 @@ export async function openChunkedImage(
  */
 export async function openDescriptors(
   deps: DownloadDeps,
-  { record, manifest }: Pick<FoundManifest, 'record' | 'manifest'>,
+  { record, manifest }: FoundManifest,
   { signal, searchMs = downloadDefaults.searchMs }: { readonly signal?: AbortSignal | undefined; searchMs?: number },
 ): Promise<(pack: PackId) => PackDescriptor> {
   const descriptors = await getDescriptors(deps, manifest, { searchMs, signal });

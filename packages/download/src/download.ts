@@ -1,58 +1,47 @@
 import { guestViewRef, imageKeyOf, possibleViewKey, publicDomain, viewedImageKey } from '@quarry/content';
-import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage, Signer } from '@quarry/content';
+import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
 import { limitedOrigin, type OriginReader } from './direct/limited-origin.ts';
 import { Driver, type DriverDeps } from './driver.ts';
 import { downloadDefaults, type DownloadNumbers } from './options.ts';
-import { awaitClaim, OWN_CLAIM, type ClaimDeps } from './resolving/await-claim.ts';
-import { findImage, withOwnTrust, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
-import { noteWrong, provenFirst, provenLast, withEarlierProof, type ProofDeps } from './swarming/hash-proof.ts';
+import { findImage, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 import type { ClusterPort } from './resolver.ts';
 import { openSwarmSource, type StoreOptions, type SwarmSourceDeps } from './swarming/swarm-source.ts';
 
-export interface ManifestDeps extends Omit<FindImageDeps, 'origin'>, Pick<ProofDeps, 'wrongManifests'> {
-  /** This node's own records are trusted: see `withOwnTrust`. */
-  readonly signer: Pick<Signer, 'publicKey'>;
-}
+export type ManifestDeps = Omit<FindImageDeps, 'origin'>;
 
 export interface DownloadDeps
   extends SwarmSourceDeps,
-    Omit<ManifestDeps, 'swarm'>,
-    Pick<ClaimDeps, 'hasRoom'>,
+    Omit<ManifestDeps, 'swarm' | 'store'>,
     Pick<DriverDeps, 'originLimit'> {
-  /** The limit on reads from an origin, and the claims. A download with an origin needs it. */
+  /** The limit on reads from an origin. A download with an origin needs it. */
   readonly reads?: ImageReads | undefined;
+  /** Whether the store has room for a part of an image of this size, if necessary after eviction. Default: it has. */
+  readonly hasRoom?: ((imageBytes: number) => Promise<boolean>) | undefined;
 }
 
 export interface OpenOptions extends AbortOptions, StoreOptions, Pick<DriverDeps, 'onTrouble' | 'storeLoss'> {
   /** The origin as the caller may read it. The download applies the limit. Default: only the cluster is used. */
   readonly origin?: OriginReader | undefined;
-  /** The caller ingests the whole image into this domain if the download returns a claim. Default: it does not. */
-  readonly ingestInto?: Domain | undefined;
+  /** If no seeder has signed the image, ask one to read it, and wait for that. Default: read the origin at once. */
+  readonly awaitsSeeder?: boolean | undefined;
   /** Looks for the manifest once. Default: `findManifest`. */
   readonly find?: ((abortOptions: Abortable) => Promise<FoundManifest | undefined>) | undefined;
-  /**
-   * If no trusted publisher vouches for the image, hash all of it before the first byte is returned. Default: the hash
-   * is checked while the caller reads, so a wrong image breaks off before its end.
-   */
-  readonly isHashedFirst?: boolean | undefined;
 }
 
 export interface OpenedDownload extends OpenedImage {
-  /** Buffers must not be changed. With `into` they are empty, unless there is a claim. */
+  /** Buffers must not be changed. With `into` they are empty. */
   readonly bytes: AsyncIterableIterator<Uint8Array>;
   /** The manifest with which the download began. */
   readonly found: FoundManifest | undefined;
-  /** Whether the image is verified only with its last bytes. */
-  readonly isProvenLast: boolean;
 }
 
 export interface Download {
   /**
    * Returns a range of an image from the store, the swarm or the origin: see `states.ts`. `image` is the origin's
    * current description. Resolves when the first bytes are ready. Fetched chunks, the record and the manifest are kept.
-   * @throws ImageError IMAGE_BAD_RANGE, IMAGE_NOT_FOUND, IMAGE_STALLED, IMAGE_HASH_MISMATCH, IMAGE_ORIGIN_DIFFERS; the
+   * @throws ImageError IMAGE_BAD_RANGE, IMAGE_NOT_FOUND, IMAGE_STALLED, IMAGE_ORIGIN_DIFFERS; the
    * origin's errors; without an origin also those of the store and the swarm; the signal's reason
    */
   open(
@@ -68,7 +57,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
   return {
     async open(image, wanted, options = {}) {
       const range = rangeOf(image.imageBytes, wanted);
-      const { signal, into, ingestInto: domain, isHashedFirst, storeLoss } = options;
+      const { signal, into, storeLoss, onTrouble } = options;
       if (options.origin && !reads) throw new TypeError('a download may read an origin only within the limit');
       const origin = options.origin && reads && limitedOrigin(options.origin, reads);
       const key = imageKeyOf(image);
@@ -76,33 +65,23 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
         options.find ??
         (async (abortOptions) =>
           key && findManifest(deps, { ...key, domain: image.domain }, { ...abortOptions, searchMs: 0 }));
-      const isWhole = range.from === 0 && range.to === image.imageBytes;
+      const awaitSignature = async (wantedKey: ImageKey, abortOptions: Abortable): Promise<boolean> => {
+        // A host that cannot store the image gains nothing from a seeder.
+        if ((await deps.hasRoom?.(image.imageBytes)) === false) return false;
+        await deps.swarm.awaitSignature(wantedKey, { ...abortOptions, stallMs: numbers.originStallMs });
+        return true;
+      };
       const cluster: ClusterPort = {
         async findSource(at, abortOptions) {
           storeLoss?.().throwIfAborted();
-          const offered = await find(abortOptions);
-          const found = offered && (into ? offered : await withEarlierProof(deps, offered));
-          const unproven = into ? undefined : found?.mustMatch;
-          if (!found || (unproven && (at > 0 || !isWhole))) return undefined;
+          const found = await find(abortOptions);
           const rest = { image, origin, numbers, range: { from: at, to: range.to } };
-          const source = await openSwarmSource(deps, found, { ...options, ...rest, ...abortOptions });
-          return unproven && isHashedFirst ? provenFirst(deps, source, unproven) : source;
+          return found && (await openSwarmSource(deps, found, { ...options, ...rest, ...abortOptions }));
         },
-        awaitClaim:
-          origin && isWhole && domain !== undefined
-            ? async (abortOptions) =>
-                key ? awaitClaim({ ...deps, reads }, { ...key, domain }, abortOptions) : OWN_CLAIM
-            : undefined,
+        awaitSignature: key && options.awaitsSeeder ? (abortOptions) => awaitSignature(key, abortOptions) : undefined,
       };
-      const onWrong = ({ manifest }: FoundManifest): void => noteWrong(deps, manifest.id);
-      const parts = { cluster, origin, image, clock, numbers, signal, originLimit, onWrong, storeLoss };
-      const driver = new Driver({ ...parts, onTrouble: options.onTrouble, isStoreOnly: into !== undefined }, range);
-      const opened = await openDriver(driver);
-      const { source } = driver;
-      const mustMatch = into || isHashedFirst ? undefined : source?.found.mustMatch;
-      if (!source || !mustMatch) return opened;
-      const bytes = provenLast(deps, { ...source.found, mustMatch }, opened.bytes, () => driver.source === source);
-      return { ...opened, isProvenLast: true, bytes: await withFirst(bytes, () => driver.close()) };
+      const parts = { cluster, origin, image, clock, numbers, signal, originLimit, storeLoss, onTrouble };
+      return await openDriver(new Driver({ ...parts, isStoreOnly: into !== undefined }, range));
     },
   };
 }
@@ -119,9 +98,8 @@ export async function openDriver(driver: Driver): Promise<OpenedDownload> {
   return {
     bytes: await withFirst(read(), () => driver.close()),
     found: driver.source?.found,
-    claim: driver.claim,
+    isSigned: driver.source !== undefined,
     isFromCluster: driver.isFromCluster,
-    isProvenLast: false,
     bytesBySource: () => driver.bytesBySource(),
     recycle: (bytes) => driver.source?.recycle(bytes),
   };
@@ -146,9 +124,8 @@ async function withFirst(
 }
 
 /**
- * Finds a record and a manifest of the image on this host or at a peer. Records of peers for another domain are
- * ignored. Undefined if no host knows them within `searchMs`. The manifest may be wrong unless `mustMatch` is
- * undefined.
+ * Finds the signed manifest of the image on this host or at a peer. Records of peers for another domain are ignored.
+ * Undefined if no host knows it within `searchMs`.
  */
 export async function findManifest(
   deps: ManifestDeps,
@@ -156,9 +133,7 @@ export async function findManifest(
   { searchMs, signal }: AbortOptions & { readonly searchMs: number },
 ): Promise<FoundManifest | undefined> {
   const described: OriginImage = { ref, name: ref, imageBytes, hash, format: undefined, version: hash.value };
-  const trust = withOwnTrust(deps, ref);
-  const options = { signal, searchMs, exceptManifests: deps.wrongManifests, described, domain };
-  return (await findImage({ ...deps, trust }, ref, options)).found;
+  return (await findImage(deps, ref, { signal, searchMs, described, domain })).found;
 }
 
 /**
@@ -181,7 +156,7 @@ export async function findPublicView(
   { signal }: AbortOptions,
 ): Promise<FoundManifest | undefined> {
   const ref = guestViewRef(image);
-  const finder = { ...deps, origin: undefined, trust: withOwnTrust(deps, ref) };
+  const finder = { ...deps, origin: undefined };
   const { found } = await findImage(finder, ref, { signal, searchMs: 0, domain: publicDomain });
   return found?.manifest.domain === publicDomain ? found : undefined;
 }
@@ -191,26 +166,23 @@ export async function findPublicView(
  * @throws ImageError IMAGE_NOT_FOUND, IMAGE_UNTRUSTED
  */
 export async function findGuestViewOf(
-  deps: FindImageDeps & ManifestDeps,
+  deps: FindImageDeps,
   ref: ImageRef,
   options: AbortOptions & { readonly searchMs: number },
 ): Promise<FoundManifest | undefined> {
-  const { found, described, reason } = await findImage({ ...deps, trust: withOwnTrust(deps, ref) }, ref, options);
+  const { found, described, reason } = await findImage(deps, ref, options);
   if (reason && !described) throw reason;
   const image = described?.hash ? described : found?.record;
   const key = (image && imageKeyOf(image)) ?? (found && viewedImageKey(found.record));
   return key && (await findGuestView(deps, { ...key, domain: image?.domain }, options));
 }
 
-/** Finds an image whose chunks can be used one by one, because a trusted publisher has signed its manifest. */
-export async function findTrustedImage(
-  deps: FindImageDeps & ManifestDeps,
+/** Finds the signed manifest of an image by its reference, with the format that the origin declares. */
+export async function findSignedImage(
+  deps: FindImageDeps,
   ref: ImageRef,
   { signal }: AbortOptions,
 ): Promise<(FoundManifest & Pick<OriginImage, 'format'>) | undefined> {
-  const { found, described } = await findImage({ ...deps, trust: withOwnTrust(deps, ref) }, ref, {
-    signal,
-    searchMs: 0,
-  });
-  return found && !found.mustMatch ? { ...found, format: described?.format } : undefined;
+  const { found, described } = await findImage(deps, ref, { signal, searchMs: 0 });
+  return found && { ...found, format: described?.format };
 }

@@ -1,4 +1,4 @@
-import type { BytesBySource, OriginImage, ReadTurn } from '@quarry/content';
+import type { BytesBySource, OriginImage } from '@quarry/content';
 import { ImageError, imageDefaults, type ImageRange, type VerifiedStep } from '@quarry/image';
 import { errorCode, isCodedError, unlessAborted, type Clock } from '@quarry/runtime';
 import { DirectRead } from './direct/direct-read.ts';
@@ -17,7 +17,7 @@ export interface DriverDeps {
   readonly clock: Clock;
   readonly numbers: DownloadNumbers;
   readonly signal: AbortSignal | undefined;
-  /** Whether the caller needs the chunks in the store, and no bytes unless it ingests the image. */
+  /** Whether the caller needs the chunks in the store, and no bytes. */
   readonly isStoreOnly?: boolean | undefined;
   /** The limit on reads from the origin in bytes per second, if it is known. */
   readonly originLimit?: (() => number) | undefined;
@@ -25,15 +25,11 @@ export interface DriverDeps {
   readonly storeLoss?: (() => AbortSignal) | undefined;
   /** Called with the reason why a source failed or was left: a code, or `unknown-image`. */
   readonly onTrouble?: ((reason: string) => void) | undefined;
-  /** Called with an unproven manifest that the origin contradicts. */
-  readonly onWrong?: ((found: SwarmSource['found']) => void) | undefined;
 }
 
 const ZEROS = new Uint8Array(imageDefaults.stepBytes);
 /** A read of the origin that is further behind the store is replaced by a new one. */
 const MAX_BEHIND_BYTES = 8 * 2 ** 20;
-/** After these errors of a lookup the image can still be ingested. */
-const UNUSABLE = new Set<string | undefined>(['IMAGE_UNKNOWN_PARTS', 'IMAGE_BAD_MANIFEST']);
 
 /** Runs the states of one download: takes each next byte from the store or from the origin, whichever has it. */
 export class Driver {
@@ -59,6 +55,7 @@ export class Driver {
     this.#resolver = new Resolver({
       ...deps,
       retryMs: deps.numbers.retryMs,
+      stallMs: deps.numbers.stallMs,
       position: () => this.#at,
       onChange: this.#onChange,
       onFound: (source) => this.#adopt(source),
@@ -71,10 +68,6 @@ export class Driver {
 
   get source(): SwarmSource | undefined {
     return this.#resolver.source;
-  }
-
-  get claim(): ReadTurn | undefined {
-    return this.#resolver.claim;
   }
 
   /** Whether any bytes so far came from the store. */
@@ -96,7 +89,8 @@ export class Driver {
       if (this.#closed) throw new Error('the download was closed');
       const isEmpty = this.#range.from === this.#range.to;
       if (this.#at === this.#range.to && (!isEmpty || this.source || this.#resolver.offer() === 'none')) return;
-      if (this.#deps.isStoreOnly) this.#checkStorable();
+      // Without a manifest no chunk can be stored.
+      if (this.#deps.isStoreOnly && !this.source && this.#lookupError !== undefined) throw this.#lookupError;
       if (!this.source || this.#meter.silentMs >= numbers.trialMs) this.#leaveLostStore();
       const offer = this.#observe(waitedMs);
       const step = isEmpty ? undefined : (this.#fromStore() ?? this.#fromOrigin(offer));
@@ -112,14 +106,13 @@ export class Driver {
     }
   }
 
-  /** Ends all work. A claim ends too, unless the caller has received bytes to ingest. */
+  /** Ends all work. */
   close(): Promise<void> {
     if (this.#closed) return this.#closed;
     this.#onChange();
     this.#deps.signal?.removeEventListener('abort', this.#onAbort);
     this.#cancelTick?.();
     this.#closeDirect();
-    if (this.#at === this.#range.from && this.#at < this.#range.to) this.#resolver.endClaim();
     const signal = this.#deps.storeLoss?.();
     return (this.#closed = unlessAborted(this.#resolver.close(), { signal }).catch((error: unknown) => {
       if (!signal?.aborted) throw error;
@@ -131,16 +124,12 @@ export class Driver {
   /** Deferred, so that a change that `next` itself causes wakes the wait that follows. */
   readonly #onChange = (): void => queueMicrotask(() => this.#wake());
 
-  #adopt(source: SwarmSource): boolean {
+  #adopt(source: SwarmSource): void {
     if (this.#at === this.#range.from) {
       this.#closeDirect();
-      this.#resolver.endClaim();
       this.#state = this.#state.name === 'direct' ? initialState : this.#state;
     }
-    // A manifest that is proven only at the end must not continue other bytes. An ingest needs bytes.
-    else if (source.found.mustMatch || (this.#deps.isStoreOnly && this.claim)) return false;
     this.#sources.push(source);
-    return true;
   }
 
   #observe(waitedMs: number): Observations['source'] {
@@ -163,7 +152,7 @@ export class Driver {
     if (!loss?.aborted) return;
     if (this.source) this.#drop(loss.reason);
     this.#resolver.hasMissed = true;
-    if (this.#resolver.offer() === 'reader') this.#resolver.readAlone();
+    this.#resolver.stopWaiting();
   }
 
   #fromStore(): VerifiedStep | undefined {
@@ -192,11 +181,9 @@ export class Driver {
     if (!this.#direct && this.#state.isTrial) this.#deps.onTrouble?.('IMAGE_STALLED');
     if (clock.now() < (this.#originFailure?.retryAtMs ?? -Infinity)) return;
     const onBytes = (bytes: number): void => void (this.#meter.originBytes += bytes);
-    const onRequest = (): void => void (at === this.#range.from && this.claim?.progress([]));
-    const deps = { origin, image, source, onBytes, onRequest, onChange: this.#onChange };
+    const deps = { origin, image, source, onBytes, onChange: this.#onChange };
     this.#direct ??= new DirectRead(deps, { from: at, to: this.#range.to });
-    // A trial beside a reader only measures: this host may still become the reader, who must begin at the first byte.
-    const step = this.#direct.take(offer === 'reader' ? Infinity : at);
+    const step = this.#direct.take(at);
     if (step) this.#originFailure = undefined;
     return step;
   }
@@ -204,17 +191,8 @@ export class Driver {
   /** Whether a read of the origin may continue. If not, it prepares what follows. */
   #isUsable(direct: DirectRead, offer: Observations['source']): boolean {
     const { origin, image, numbers } = this.#deps;
-    const { originMs, queuedMs } = this.#meter;
-    if (offer === 'reader') {
-      // If the limit has no room or the origin fails, the origin is not faster than the reader.
-      if (direct.failure || queuedMs >= numbers.trialMs) this.#state = initialState;
-      else if (direct.isEnded || !this.#state.isTrial) this.#resolver.readAlone();
-      else return true;
-    } else if (this.#at === this.#range.from && queuedMs >= numbers.claimMs && this.claim?.isAwaited()) {
-      this.#resolver.claimAfter(numbers.claimMs / 3); // this host may be paused, so another one reads
-      this.#state = initialState;
-    } else if (direct.failure) this.#noteFailure(direct.failure.error, offer);
-    else if (direct.hasBytes && originMs >= numbers.originStallMs) this.#deps.onTrouble?.('IMAGE_STALLED');
+    if (direct.failure) this.#noteFailure(direct.failure.error, offer);
+    else if (direct.hasBytes && this.#meter.originMs >= numbers.originStallMs) this.#deps.onTrouble?.('IMAGE_STALLED');
     else {
       const isBehind = this.#at - direct.position > MAX_BEHIND_BYTES && origin?.canRange(image) === true;
       return !isBehind && !direct.isEnded && !direct.hasPassed(this.#at);
@@ -223,11 +201,7 @@ export class Driver {
   }
 
   #noteFailure(error: unknown, offer: Observations['source']): void {
-    const { clock, numbers, isStoreOnly, onWrong, onTrouble } = this.#deps;
-    if (errorCode(error) === 'IMAGE_ORIGIN_DIFFERS' && this.source?.found.mustMatch && !isStoreOnly) {
-      onWrong?.(this.source.found);
-      return this.#drop(error);
-    }
+    const { clock, numbers, isStoreOnly, onTrouble } = this.#deps;
     // The origin can still be read without the manifest, whose parts are in the store.
     if (this.source && !isStoreOnly && isOfStore(error)) return this.#drop(error);
     onTrouble?.(errorCode(error) ?? 'unknown');
@@ -255,16 +229,9 @@ export class Driver {
     if (queuedMs >= numbers.queueMs && this.#at > this.#range.from && !isStoreOnly) throw stalled(queuedMs, this.#at);
   }
 
-  /** Without a manifest, only an ingest gets an image into the store. */
-  #checkStorable(): void {
-    const error = this.#lookupError;
-    if (this.source || error === undefined || (this.#at > 0 && this.claim)) return;
-    if (this.#at > 0 || !this.#deps.cluster.awaitClaim || !UNUSABLE.has(errorCode(error))) throw error;
-  }
-
   #deliver(step: VerifiedStep): Uint8Array {
     const { offset, bytes } = step;
-    const isHidden = this.#deps.isStoreOnly === true && !this.claim;
+    const isHidden = this.#deps.isStoreOnly === true;
     const from = this.#at;
     const to = Math.min(offset + step.length, this.#range.to, bytes || isHidden ? Infinity : from + ZEROS.length);
     if (step === this.#stored?.step)
@@ -277,7 +244,6 @@ export class Driver {
   #drop(error: unknown): void {
     this.#closeDirect();
     this.#resolver.drop(error);
-    if (this.#at === this.#range.from) this.#state = initialState; // this host may still wait for a reader
     this.#onChange();
   }
 

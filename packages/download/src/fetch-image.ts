@@ -1,15 +1,17 @@
-import { isGuestView } from '@quarry/content';
-import type { Domain, ImageHash, ImageRecord, ImageRef, Manifest, ManifestId, OriginImage } from '@quarry/content';
+import { imageKeyOf, isGuestView } from '@quarry/content';
+import type { Domain, ImageRecord, ImageRef, Manifest, OriginImage } from '@quarry/content';
 import { ingestImage, type IngestDeps } from '@quarry/image';
-import { errorCode, type Abortable } from '@quarry/runtime';
-import { createDownload, type DownloadDeps, type OpenedDownload } from './download.ts';
+import { errorCode, type AbortOptions } from '@quarry/runtime';
+import { createDownload, findManifest, type DownloadDeps } from './download.ts';
 import { downloadDefaults } from './options.ts';
-import { OWN_CLAIM } from './resolving/await-claim.ts';
-import { findImage, withOwnTrust, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
+import { findImage, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 import { NO_BYTES, totalOf, type ChunkCounts } from './swarming/fetch-chunks.ts';
 
-/** The signer signs an image that is ingested from the origin because no host had it. */
+/** The signer signs an image that this host cuts itself. On a node that record is only an offer to the seeders. */
 export type FetchImageDeps = DownloadDeps & IngestDeps & Pick<FindImageDeps, 'origin'>;
+
+/** After these errors of a signed manifest, the image can still be read from the origin. */
+const UNUSABLE = new Set<string | undefined>(['IMAGE_UNKNOWN_PARTS', 'IMAGE_BAD_MANIFEST']);
 
 export interface FetchImageOptions {
   readonly signal?: AbortSignal | undefined;
@@ -20,10 +22,6 @@ export interface FetchImageOptions {
    * If it rejects, so does the fetch. Not called where the image has to be ingested.
    */
   readonly onFound?: ((manifest: Manifest) => Promise<void>) | undefined;
-  /** The hash that the image must have. Replaces trust in a publisher, and the origin's description. */
-  readonly expectedHash?: ImageHash | undefined;
-  /** Manifests not to use: those that turned out wrong. */
-  readonly exceptManifests?: ReadonlySet<ManifestId>;
   /** Domain for an ingest, if the origin names no owner. Undefined: nothing is ingested. */
   readonly ingestInto?: Domain | undefined;
   /** Compression of new packs if the image has to be ingested. Default 'off'. */
@@ -45,20 +43,19 @@ export interface FetchImageProgress {
 
 export interface FetchImageReport extends Readonly<ChunkCounts> {
   readonly imageBytes: number;
-  /** `packs`: chunks from all sources. `ingest`: the whole image from the origin, because no host knew its manifest. */
+  /** `packs`: chunks from all sources. `ingest`: the whole image from the origin, because no seeder has signed it. */
   readonly route: 'packs' | 'ingest';
 }
 
-/** The rebuilt image must have the hash `mustMatch`, if that is set, before it is used. */
 export interface FetchedImage extends FoundManifest {
-  /** How many other images trusted publishers have under this name. The latest was fetched. */
+  /** How many other images the seeders have under this name. The latest was fetched. */
   readonly rivals?: number;
   readonly report: FetchImageReport;
 }
 
 /**
  * Downloads an image into the store by its name. Chunks that came before an abort or a kill are not fetched again. If
- * no peer knows the image, it is ingested from the origin and published for the next node.
+ * no seeder signs the image, it is ingested from the origin.
  * @throws ImageError IMAGE_NOT_FOUND, IMAGE_UNTRUSTED, IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST, IMAGE_CHUNKS_ABSENT,
  * IMAGE_ORIGIN_DIFFERS, those of ingestImage; the signal's reason
  */
@@ -67,89 +64,104 @@ export async function fetchImage(
   target: ImageRef | ImageRecord,
   options: FetchImageOptions = {},
 ): Promise<FetchedImage> {
-  const { signal, expectedHash, onProgress, searchMs = downloadDefaults.searchMs } = options;
-  const [ref, record] = typeof target === 'string' ? [target] : [target.ref, target];
-  const finder = { ...deps, trust: withOwnTrust(deps, ref), origin: isGuestView(ref) ? undefined : deps.origin };
-  const search = { signal, expectedHash, exceptManifests: options.exceptManifests, searchMs, record };
-  const { found: first, described, reason, rivals } = await findImage(finder, ref, search);
-  const origin = described && deps.origin;
-  const ingestInto = origin && options.ingestInto && (described.domain ?? options.ingestInto);
-  if (!first && !ingestInto) throw reason;
+  const { signal, searchMs = downloadDefaults.searchMs } = options;
+  const record = typeof target === 'string' ? undefined : target;
+  const ref = typeof target === 'string' ? target : target.ref;
+  const finder = { ...deps, origin: isGuestView(ref) ? undefined : deps.origin };
+  const search = { signal, searchMs, record };
+  const { found: known, described, reason, rivals } = await findImage(finder, ref, search);
+  const domain = options.ingestInto && (described?.domain ?? options.ingestInto);
+  const fromOrigin = described && domain ? () => ingest(deps, { ...described, domain }, options) : undefined;
+  const found = known ?? (described && (await findWhenSigned(deps, described, { signal })));
+  if (!found && fromOrigin) return await fromOrigin();
+  if (!found) throw reason;
 
-  const fetch = async (found: FoundManifest | undefined): Promise<FetchedImage> => {
-    const offers = [found];
-    const exceptManifests = new Set([...(options.exceptManifests ?? []), ...(found ? [found.manifest.id] : [])]);
-    // Later lookups follow a manifest that could not be used, or wait for the host that reads the image.
-    const again = { ...search, described, exceptManifests, searchMs: 0 };
-    const find = async (abortOptions: Abortable): Promise<FoundManifest | undefined> => {
-      const next =
-        offers.length > 0 ? offers.pop() : (await findImage(finder, ref, { ...again, ...abortOptions })).found;
-      if (next) await options.onFound?.(next.manifest);
-      return next;
-    };
-    const imageBytes = found?.manifest.imageBytes ?? 0;
-    const image = described ?? { ref, name: ref, imageBytes, hash: undefined, format: undefined, version: '' };
-    let counts: ChunkCounts | undefined;
-    const onCounts = (latest: ChunkCounts): void => {
-      const { wantedBytes, presentBytes, bytesBySource } = (counts = latest);
-      onProgress?.({
-        phase: 'fetching',
-        wantedBytes,
-        presentBytes: presentBytes + totalOf(bytesBySource),
-        bytesBySource,
-      });
-    };
-    const into = options.isForFile ? 'file' : 'store';
-    const download = createDownload(deps, { searchMs });
-    const opened = await download.open(image, {}, { origin, signal, ingestInto, find, into, onCounts });
-    if (opened.claim && ingestInto) return await ingest(deps, image, opened, { ...options, ingestInto });
-    for await (const _ of opened.bytes);
-    if (!opened.found || !counts) throw new TypeError('a download into the store has a manifest or a claim');
-    return { ...opened.found, rivals, report: { ...counts, imageBytes: image.imageBytes, route: 'packs' } };
-  };
   try {
-    return await fetch(first);
+    return { ...(await fetchManifest(deps, found, described, options)), rivals };
   } catch (error) {
-    if (errorCode(error) !== 'IMAGE_CHUNKS_ABSENT' || record || !first) throw error;
+    if (fromOrigin && UNUSABLE.has(errorCode(error))) return await fromOrigin();
+    if (errorCode(error) !== 'IMAGE_CHUNKS_ABSENT' || record) throw error;
     // No node has all chunks of this version. Its seeder may have read the image again, and published a new version.
-    const { found: newer } = await findImage(finder, ref, { ...search, publishedAfterMs: first.record.publishedAtMs });
+    const { found: newer } = await findImage(finder, ref, { ...search, publishedAfterMs: found.record.publishedAtMs });
     if (!newer) throw error;
-    return await fetch(newer);
+    return { ...(await fetchManifest(deps, newer, described, options)), rivals };
   }
+}
+
+/** Asks the seeders to sign the image, and finds its manifest then. Undefined if no seeder signs it. */
+export async function findWhenSigned(
+  deps: Parameters<typeof findManifest>[0] & { readonly swarm: Pick<DownloadDeps['swarm'], 'awaitSignature'> },
+  image: Pick<OriginImage, 'ref' | 'imageBytes' | 'hash' | 'domain'>,
+  { signal }: AbortOptions,
+): Promise<FoundManifest | undefined> {
+  const key = imageKeyOf(image);
+  if (!key) return undefined;
+  const { originStallMs: stallMs, searchMs } = downloadDefaults;
+  try {
+    await deps.swarm.awaitSignature(key, { signal, stallMs });
+  } catch (error) {
+    if (errorCode(error) === 'SWARM_NOT_SIGNED') return undefined;
+    throw error;
+  }
+  return await findManifest(deps, { ...key, domain: image.domain }, { signal, searchMs });
+}
+
+async function fetchManifest(
+  deps: FetchImageDeps,
+  found: FoundManifest,
+  described: OriginImage | undefined,
+  { signal, onProgress, onFound, isForFile, searchMs = downloadDefaults.searchMs }: FetchImageOptions,
+): Promise<FetchedImage> {
+  await onFound?.(found.manifest);
+  const { ref } = found.record;
+  const { imageBytes } = found.manifest;
+  const image = described ?? { ref, name: ref, imageBytes, hash: undefined, format: undefined, version: '' };
+  let counts: ChunkCounts | undefined;
+  const onCounts = (latest: ChunkCounts): void => {
+    counts = latest;
+    const { wantedBytes, presentBytes, bytesBySource } = latest;
+    onProgress?.({
+      phase: 'fetching',
+      wantedBytes,
+      presentBytes: presentBytes + totalOf(bytesBySource),
+      bytesBySource,
+    });
+  };
+  const origin = described && deps.origin;
+  const into = isForFile ? 'file' : 'store';
+  const download = createDownload(deps, { searchMs });
+  const opened = await download.open(image, {}, { origin, signal, find: async () => found, into, onCounts });
+  for await (const _ of opened.bytes);
+  if (!counts) throw new TypeError('a download into the store counts its chunks');
+  return { ...found, report: { ...counts, imageBytes, route: 'packs' } };
 }
 
 async function ingest(
   deps: FetchImageDeps,
-  { ref, imageBytes, hash }: OriginImage,
-  { bytes, claim }: OpenedDownload,
-  {
-    signal,
-    onProgress,
-    encoding,
-    ingestInto,
-    expectedHash = hash,
-  }: FetchImageOptions & { readonly ingestInto: Domain },
+  image: OriginImage & { readonly domain: Domain },
+  { signal, onProgress, encoding }: FetchImageOptions,
 ): Promise<FetchedImage> {
+  const { ref, domain, imageBytes, hash } = image;
   deps.logger.info('image read from the origin', { image: ref, origin: deps.origin?.kind });
+  const { bytes } = await createDownload(deps).open(
+    image,
+    {},
+    { origin: deps.origin, signal, find: async () => undefined },
+  );
   try {
-    const source = { ref, domain: ingestInto, bytes, imageBytes, expectedHash };
+    const source = { ref, domain, bytes, imageBytes, expectedHash: hash };
     const { record, manifest, report } = await ingestImage(deps, source, {
       signal,
       encoding,
-      isAwaited: claim !== OWN_CLAIM,
-      onProgress({ readBytes, newPacks }) {
-        claim?.progress(newPacks);
-        onProgress?.({ phase: 'ingesting', wantedBytes: imageBytes, presentBytes: readBytes });
-      },
+      onProgress: ({ readBytes }) =>
+        onProgress?.({ phase: 'ingesting', wantedBytes: imageBytes, presentBytes: readBytes }),
     });
-    claim?.end({ isPublished: true });
     const { newBytes, knownBytes: presentBytes } = report;
     const sums = { wantedBytes: newBytes + presentBytes, presentBytes, badChunks: 0, imageBytes };
     const bytesBySource = { ...NO_BYTES, origin: newBytes };
     const counts = { ...sums, bytesBySource, wireBytesBySource: { ...NO_BYTES, origin: imageBytes } };
-    return { record, manifest, mustMatch: undefined, report: { ...counts, route: 'ingest' } };
+    return { record, manifest, report: { ...counts, route: 'ingest' } };
   } finally {
-    claim?.end({ isPublished: false });
     await bytes.return?.();
   }
 }

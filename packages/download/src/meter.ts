@@ -27,7 +27,7 @@ export class Meter {
     const now = (this.#seen = { swarmBytes: this.#localBytes + fetchedBytes, originBytes: this.originBytes, spreads });
     const [swarmBytes, originBytes] = [now.swarmBytes - before.swarmBytes, now.originBytes - before.originBytes];
     const hasMoved = Math.floor(now.swarmBytes / MOVE_BYTES) > Math.floor(before.swarmBytes / MOVE_BYTES);
-    if (!isQueued && source !== 'reader') this.silentMs += waitedMs;
+    if (!isQueued && source !== 'seeder') this.silentMs += waitedMs;
     this[isQueued ? 'queuedMs' : 'originMs'] += waitedMs;
     if (originBytes > 0) [this.originMs, this.queuedMs] = [0, 0];
     if (originBytes > 0 || hasMoved) this.silentMs = 0;

@@ -3,7 +3,10 @@ import { stateDefaults, type StateNumbers } from './states.ts';
 export interface DownloadNumbers extends StateNumbers {
   /** Pause before the manifest is looked up again, and before a failed read of the origin or fetch is repeated. */
   readonly retryMs: number;
-  /** How long the origin may send nothing in the middle of a read, and how long it may fail again and again. */
+  /**
+   * How long the origin may send nothing in the middle of a read, and how long it may fail again and again. A seeder
+   * that reads the origin for this host gets the same time.
+   */
   readonly originStallMs: number;
   /**
    * Time without data from any source after which a download fails. It is long because a full link can starve a
@@ -12,8 +15,6 @@ export interface DownloadNumbers extends StateNumbers {
   readonly cutMs: number;
   /** How long a download that has begun may wait for the limit on reads from the origin, beside `cutMs`. */
   readonly queueMs: number;
-  /** How long a host may keep a claim that others wait for, while the limit allows it no read. */
-  readonly claimMs: number;
   /** How long peers are asked for a record, manifest or descriptor: a node that starts has no peers yet. */
   readonly searchMs: number;
 }
@@ -24,6 +25,5 @@ export const downloadDefaults: DownloadNumbers = {
   originStallMs: 30_000,
   cutMs: 300_000,
   queueMs: 900_000,
-  claimMs: 60_000,
   searchMs: 5_000,
 };

@@ -3,10 +3,10 @@
  *
  * How to drive it: begin with `initialState`. While the download waits for its next bytes, call `nextState` at least
  * every `stateDefaults.tickMs` with what happened since the last call. Then act on `name`:
- * - `resolving`: look for the manifest, or wait for the host that reads the image from the origin.
+ * - `resolving`: look for the manifest, or wait for the seeder that reads the image and signs it.
  * - `swarming`: read from the store what the swarm brings. Close a read from the origin.
  * - `direct`: also read the missing bytes from the limited origin. The swarm's fetch continues, so that both rates are
- *   measured at the same time. While `isTrial` is set and `source` is `reader`, drop the bytes: they only measure.
+ *   measured at the same time.
  *
  * The stall timer is `lagMs`: the time waited, minus `slowFactor` times the time that the origin would have needed for
  * the bytes that arrived. So a silent swarm and a slow one are the same case, and a download takes at most `stallMs`
@@ -14,7 +14,7 @@
  *
  * A storm must not move to the origin, where each host would get a small part of one link. These rules prevent that:
  * - `direct` begins as a trial, and ends as soon as the swarm is not much slower than the measured origin.
- * - While other hosts receive or read the same image, the timer needs `spreadMs` instead of `stallMs`. The download also
+ * - While other hosts receive the same image, the timer needs `spreadMs` instead of `stallMs`. The download also
  *   waits `slowFactor` times as long as the origin would need for the rest, which outlasts the pause of a seeder.
  * - Such hosts begin their trials at the same time of day. So each measures the share that it would get in a stampede,
  *   and all trials together take the origin's link for `trialMs`, however many hosts there are.
@@ -52,10 +52,10 @@ export const stateDefaults: StateNumbers = {
 
 export interface Observations {
   /**
-   * What the cluster offers now. `searching`: no answer yet. `reader`: another host has the claim to read the image.
-   * `swarm`: the manifest is known and its fetch runs. `none`: this host has the claim, or the fetch has failed.
+   * What the cluster offers now. `searching`: no answer yet. `seeder`: a seeder is reading the image to sign it.
+   * `swarm`: the manifest is known and its fetch runs. `none`: no seeder signs the image, or the fetch has failed.
    */
-  readonly source: 'searching' | 'reader' | 'swarm' | 'none';
+  readonly source: 'searching' | 'seeder' | 'swarm' | 'none';
   /** Time since the last call in which the download waited for bytes. Time that a slow client takes does not count. */
   readonly waitedMs: number;
   /** Bytes that the swarm has brought since the last call, in any order. */
@@ -76,7 +76,7 @@ export interface DownloadState {
   readonly isTrial: boolean;
   /** The stall timer. */
   readonly lagMs: number;
-  /** Total time waited while other hosts received or read the image. */
+  /** Total time waited while other hosts received the image. */
   readonly sharedMs: number;
   /** Time waited since `onSpread` was last called. */
   readonly sinceSpreadMs: number;
@@ -116,12 +116,14 @@ export function nextState(
   wallMs: number,
   numbers: StateNumbers = stateDefaults,
 ): DownloadState {
+  // That wait ends by itself when the seeder makes no progress.
+  if (seen.source === 'seeder') return initialState;
   const state = advance(before, seen, numbers);
   if (seen.source === 'none') return { ...state, name: 'direct', isTrial: false, lagging: EMPTY, sample: EMPTY };
   if (state.name === 'direct') return measure(state, seen, numbers);
   const name = seen.source === 'swarm' ? 'swarming' : 'resolving';
-  const isInSlot = !isShared(state, seen) || wallMs % numbers.slotMs < Math.max(seen.waitedMs, 2 * numbers.tickMs);
-  const isSlow = seen.source === 'reader' || (seen.source === 'swarm' && state.lagMs >= numbers.stallMs);
+  const isInSlot = !isShared(state) || wallMs % numbers.slotMs < Math.max(seen.waitedMs, 2 * numbers.tickMs);
+  const isSlow = seen.source === 'swarm' && state.lagMs >= numbers.stallMs;
   const isLate = isSlow && !waitsForOthers(state, seen, numbers);
   return isLate && isInSlot ? { ...state, name: 'direct', isTrial: true, sample: EMPTY } : { ...state, name };
 }
@@ -130,14 +132,12 @@ export function nextState(
 function advance(state: DownloadState, seen: Observations, numbers: StateNumbers): DownloadState {
   const { waitedMs } = seen;
   const sinceSpreadMs = seen.hasSpread ? 0 : state.sinceSpreadMs + waitedMs;
-  const isStorm = isShared({ ...state, sinceSpreadMs }, seen);
+  const isStorm = isShared({ sinceSpreadMs });
   const measured = state.originBytesPerSecond;
   const growth = isStorm ? 1 : 2 ** (waitedMs / numbers.doublingMs);
   const originBytesPerSecond =
     measured && Math.max(measured, Math.min(numbers.assumedBytesPerSecond, measured * growth));
   const aged = { ...state, sinceSpreadMs, originBytesPerSecond, sharedMs: state.sharedMs + (isStorm ? waitedMs : 0) };
-  // The packs of a reader do not show its speed, because zeros and known chunks make none. Only the total time does.
-  if (seen.source === 'reader') return { ...aged, lagMs: 0 };
   const speed = isStorm ? Math.min(1, numbers.stallMs / numbers.spreadMs) : 1;
   const lateMs = waitedMs - allowedMs(state, seen, seen.swarmBytes, numbers);
   const lagMs = Math.min(numbers.stallMs, Math.max(0, state.lagMs + speed * lateMs));
@@ -151,14 +151,14 @@ function allowedMs(state: DownloadState, seen: Observations, bytes: number, numb
   return rate === 0 ? Infinity : (numbers.slowFactor * 1000 * bytes) / rate;
 }
 
-function isShared(state: DownloadState, seen: Observations): boolean {
-  return seen.source === 'reader' || state.sinceSpreadMs < SPREAD_LASTS_MS;
+function isShared(state: Pick<DownloadState, 'sinceSpreadMs'>): boolean {
+  return state.sinceSpreadMs < SPREAD_LASTS_MS;
 }
 
 /** The more hosts share the origin's link in a trial, the longer each of them waits. */
 function waitsForOthers(state: DownloadState, seen: Observations, numbers: StateNumbers): boolean {
   const deadlineMs = numbers.spreadMs + allowedMs(state, seen, seen.remainingBytes, numbers);
-  return isShared(state, seen) && state.sharedMs < deadlineMs;
+  return isShared(state) && state.sharedMs < deadlineMs;
 }
 
 /** Compares the origin with the cluster, once in each `trialMs`. */

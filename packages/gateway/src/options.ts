@@ -58,10 +58,6 @@ export const gatewayDefaults = {
   publishMs: 250,
   /** The answer does not wait if more than this is not ingested yet: hashing it takes longer than `publishMs`. */
   publishBytes: 134_217_728,
-  /** How long a slow client may delay a read of Glance for which other hosts wait, in addition to `clientShare`. */
-  clientGraceMs: 2_000,
-  /** Fraction of the time for which a slow client may delay a read of Glance that other hosts wait for. */
-  clientShare: 0.2,
   /** How long a spooled upload is tried again where Glance cannot be reached, breaks off, or answers 503. */
   spoolRetryMs: 600_000,
   /** Upper end of the first pause between two tries; doubles each time. */

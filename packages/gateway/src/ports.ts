@@ -1,5 +1,5 @@
 import type { ByteRange, BytesBySource, Domain, ImageHash, ImageRef, OpenedImage } from '@quarry/content';
-import type { Origin, ReadTurn } from '@quarry/content';
+import type { Origin } from '@quarry/content';
 
 /**
  * Headers that identify the caller. They are sent to Glance only, and never written to a log or a file, or sent to a
@@ -52,11 +52,10 @@ export type GlanceOrigin = Pick<Origin, 'kind' | 'open' | 'canRange'>;
  * - A method other than `limit` is called only after Glance has just allowed this caller to read the image.
  * - `open` resolves when the first bytes are ready, so that earlier errors are rejections. It decides whether the
  *   cluster or `origin` sends them, and applies the limit.
- * - `ingest` reads `bytes` to the end and publishes the image when `confirm` has resolved, which is called with the
- * size
- *   and hash of all bytes. If `confirm` or `bytes` reject, or the signal aborts, nothing of the image remains. It must
- *   not delay the reader before it for longer than the disk needs.
- * - `forget` makes the whole cluster forget the image.
+ * - `ingest` reads an upload to its end, and offers the image to the seeders when `confirm` has resolved. `confirm` gets
+ *   the size and hash of all bytes. If `confirm` or `bytes` reject, or the signal aborts, nothing of the image remains.
+ *   It must not delay the reader before it for longer than the disk needs.
+ * - `forget` deletes the image on this host, and reports the deletion to the seeders.
  * - `limit` passes on data that Glance sends past `open`, as fast as the limit on reads from Glance allows.
  */
 export interface ImageService {
@@ -68,8 +67,8 @@ export interface ImageService {
       readonly offset: number;
       readonly length: number;
       readonly signal: AbortSignal;
-      /** Whether the gateway calls `ingest` if it gets a claim. */
-      readonly willIngest: boolean;
+      /** Whether the download waits for a seeder to read and sign an image that none has signed yet. */
+      readonly awaitsSeeder: boolean;
       /** Called with the reason why a source failed or was left. Must not throw. */
       readonly onTrouble: (reason: string) => void;
     },
@@ -78,8 +77,6 @@ export interface ImageService {
     image: PendingImage,
     bytes: AsyncIterable<Uint8Array>,
     options: {
-      /** The claim from `open`, which `ingest` ends. Undefined for an upload. */
-      readonly claim?: ReadTurn | undefined;
       /** Glance's hash algorithm if it is known, otherwise sha512. */
       readonly algorithm: ImageHash['algorithm'];
       readonly confirm: (seen: SeenImage) => Promise<void>;

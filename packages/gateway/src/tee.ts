@@ -22,8 +22,6 @@ export interface TeeOptions {
   readonly maxAheadBytes: number;
   /** Timeout for each wait for the file. Needs the clock. */
   readonly diskWaitMs?: number;
-  /** Whether the second reader must continue although the host is busy. */
-  readonly isUrgent?: (() => boolean) | undefined;
   /** Called with each buffer of the source that both readers have released. */
   readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
 }
@@ -146,7 +144,7 @@ export class Tee {
    */
   async #rest(): Promise<void> {
     const { openFile, load } = this.#deps;
-    while (openFile && !this.#isEnded && !this.#dropped && this.#options.isUrgent?.() !== true) {
+    while (openFile && !this.#isEnded && !this.#dropped) {
       await nextTurn();
       if ((await load?.isBusy()) !== true) return;
     }

@@ -8,6 +8,7 @@
 export { createChunkReader, type ChunkReaderDeps } from './chunk-reader.ts';
 export { checkRoom, findDestination, refuseForeignLinks } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
+export { checkImageHash } from './file/rebuild-image.ts';
 export { beginImageFile, handOverImage, readOnlyImage, rebuildImage, sendImage } from './file/rebuild-image.ts';
 export type { RebuildDeps, RebuildOptions, RebuildProgress, RebuildReport } from './file/rebuild-image.ts';
 export { ImageError, storeFailure, type ImageErrorCode } from './image-error.ts';
@@ -16,7 +17,7 @@ export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './im
 export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-steps.ts';
 export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/cut-image.ts';
 export { openSparse, type SparseSource } from './ingest/open-sparse.ts';
-export { ingestImage } from './ingest/ingest-image.ts';
+export { ingestImage, keepShared, nextPublishTime } from './ingest/ingest-image.ts';
 export { publishRawView } from './ingest/publish-raw-view.ts';
 export type {
   ImageSource,
@@ -28,7 +29,13 @@ export type {
   IngestedData,
 } from './ingest/ingest-image.ts';
 export { imageDefaults } from './options.ts';
-export { packsUsedOnlyBy, removeImage, removeUnnamedPacks, type RemovedImage } from './remove-image.ts';
+export {
+  packsUsedOnlyBy,
+  removeImage,
+  removeUnnamedPacks,
+  withoutThoseInUse,
+  type RemovedImage,
+} from './remove-image.ts';
 export { createStepReader, type StepReader, type StepReaderDeps } from './step-reader.ts';
 export { createCompute, type Compute, type ComputeOptions } from './threads/compute.ts';
 export { createImageHasher } from './threads/image-hasher.ts';

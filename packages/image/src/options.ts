@@ -39,11 +39,9 @@ export const imageDefaults = {
   concurrentWrites: 2,
   /** Bytes that another thread writes per task, in writes of `writeBytes`. */
   threadWriteBytes: (4 * 448 * KIB) as number,
-  /** Bytes per message to the thread that hashes a whole image, and how many are under way for all images. */
+  /** Bytes per message to the thread that hashes a whole image, and how many are under way for each thread. */
   hashBlockBytes: (1 * MIB) as number,
-  maxUnhashedBlocks: 8,
-  /** Threads that hash whole images. Two keep up with a link of 10 Gbit/s. */
-  maxHashThreads: 2,
+  unhashedBlocksPerThread: 4,
   /** A rebuild reads, hashes and writes about this many bytes in one step. Several steps overlap. */
   stepBytes: (1 * MIB) as number,
   concurrentSteps: 3,

@@ -28,6 +28,8 @@ export interface GlanceOrigin extends Origin {
   withHeaders(headers: Readonly<Record<string, string>>): Origin;
   /** Lists the images that every user finds in Glance and may download: public, active and not hidden. */
   listPublic(abortOptions?: AbortOptions): AsyncIterable<OriginImage>;
+  /** The record of one image in any status. Rejects like `describe` if Glance does not show it. */
+  showRecord(ref: ImageRef, abortOptions?: AbortOptions): Promise<GlanceListing>;
   /** Finds out whether Glance has an image, even if the token may not see it. Rejects if no answer shows that. */
   presenceOf(ref: ImageRef, abortOptions?: AbortOptions): Promise<GlancePresence>;
   /**
@@ -98,12 +100,13 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
       if (response.status !== httpStatus.ok) throw await failed(response, what, { url: client.url });
       return await readJson(response, what, 'Glance');
     };
-    const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => {
+    const show = async (ref: ImageRef, call: Call): Promise<GlanceRecord> => {
       checkId(ref);
       const record = parseGlanceRecord(await getJson(`/${ref}`, `image ${ref} of Glance`, call));
       if (record.ref !== ref) throw notARecord(`asked for ${ref}, it is that of ${record.ref}`);
-      return imageOf(record);
+      return record;
     };
+    const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => imageOf(await show(ref, call));
     const records = (filter: Readonly<Record<string, string>>, call: Call, onSkipped: ListOptions['onSkipped']) =>
       listGlanceRecords((query) => getJson(query, 'the image list of Glance', call), filter, onSkipped);
     const canRange = ({ ref }: OriginImage): boolean => ranges.find(ref) !== false;
@@ -119,6 +122,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
     return {
       kind,
       describe: (ref, { signal } = {}) => scope.run(signal, (call) => describe(ref, call)),
+      showRecord: (ref, { signal } = {}) => scope.run(signal, async (call) => listingOf(await show(ref, call))),
       presenceOf: (ref, { signal } = {}) =>
         scope.run(signal, (call) => findPresence(ref, (path, what) => get(path, what, {}, call))),
       list: ({ signal, onSkipped } = {}) =>
@@ -137,10 +141,8 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
       listRecords: ({ signal, changedSinceMs, onSkipped } = {}) =>
         scope.stream(signal, async function* list(call) {
           const since = changedSinceMs === undefined ? undefined : new Date(changedSinceMs).toISOString().slice(0, 19);
-          for await (const record of records(since ? { updated_at: `gte:${since}Z` } : {}, call, onSkipped)) {
-            const canBeRead = record.status === 'active' && record.problem === undefined;
-            yield { record, image: canBeRead ? imageOf(record) : undefined };
-          }
+          for await (const record of records(since ? { updated_at: `gte:${since}Z` } : {}, call, onSkipped))
+            yield listingOf(record);
         }),
       open(image, { offset, length, signal, onSkip } = {}) {
         const range = rangeOf(image, { offset, length });
@@ -182,6 +184,11 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
 type Headers = Readonly<Record<string, string>>;
 /** Returns headers for authentication. `refused`: headers that Glance has rejected. */
 type Credentials = (call: Call, refused?: Headers) => Promise<Headers>;
+
+function listingOf(record: GlanceRecord): GlanceListing {
+  const canBeRead = record.status === 'active' && record.problem === undefined;
+  return { record, image: canBeRead ? imageOf(record) : undefined };
+}
 
 function tokenHeader(token: string): Readonly<Record<string, string>> {
   if (/^[\x21-\x7e]+$/.test(token)) return { 'x-auth-token': token };

@@ -6,21 +6,41 @@ export function projectOf({ visibility, owner }: WatchedImage): string | undefin
   return visibility === 'public' ? undefined : owner;
 }
 
-/** Returns the projects that may start no further read, because they have half of `maxReads`. */
-export function projectsAtLimit(reading: readonly WatchedImage[], maxReads: number): ReadonlySet<string> {
-  const byProject = Map.groupBy(reading, projectOf);
-  return new Set([...byProject].flatMap(([project, { length }]) => (project && 2 * length >= maxReads ? project : [])));
+/**
+ * Whether a read may start beside the running ones. One project can use all `maxReads`. So that it delays no other, an
+ * image may exceed that number if nothing of its kind is running: the operator's always, others up to twice the number.
+ */
+export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], maxReads: number): boolean {
+  if (reading.length < maxReads) return true;
+  const project = projectOf(image);
+  const isAsUrgent = (other: WatchedImage): boolean => other.isAwaited === true || image.isAwaited !== true;
+  const rivals = reading.filter(isAsUrgent);
+  if (rivals.some((other) => projectOf(other) === project)) return false;
+  return project === undefined || rivals.length < (image.isAwaited === true ? maxReads : 2 * maxReads);
 }
 
-/**
- * Images that fail again and again come last. Otherwise it sorts by priority, then by time, then by size, so that many
- * small images come before a large one.
- */
-export function isBefore(a: WatchedImage, b: WatchedImage): boolean {
-  if (a.attempts > 1 !== b.attempts > 1) return b.attempts > 1;
-  if (a.priority !== b.priority) return a.priority > b.priority;
-  if (a.queuedAtMs !== b.queuedAtMs) return a.queuedAtMs < b.queuedAtMs;
-  return a.imageBytes < b.imageBytes;
+/** What the projects have got so far. The operator's images are under `undefined`. */
+export interface Shares {
+  /** Number of running reads. */
+  readonly running: ReadonlyMap<string | undefined, number>;
+  /** The number of the project's last read, counted over all projects. */
+  readonly lastTurn: ReadonlyMap<string | undefined, number>;
+}
+
+/** The order of the queue. Projects take turns, and within one list small images come before a large one. */
+export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }: Shares): boolean {
+  const ranksOf = (image: WatchedImage): readonly number[] => [
+    Number(image.attempts > 1),
+    Number(image.isAwaited !== true),
+    running.get(projectOf(image)) ?? 0,
+    -image.priority,
+    lastTurn.get(projectOf(image)) ?? 0,
+    image.queuedAtMs,
+    image.imageBytes,
+  ];
+  const ofB = ranksOf(b);
+  const differences = ranksOf(a).map((rank, at) => rank - (ofB[at] ?? 0));
+  return (differences.find((difference) => difference !== 0) ?? 0) < 0;
 }
 
 /**

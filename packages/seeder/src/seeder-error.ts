@@ -1,6 +1,8 @@
 import { CodedError } from '@quarry/runtime';
 
 export type SeederErrorCode =
+  /** A host has offered a manifest that is not that of the image, or has not sent it in time. */
+  | 'SEEDER_BAD_OFFER'
   /** The rules in `watch.policyFile` are incomplete or contradict each other. */
   | 'SEEDER_BAD_POLICY'
   /** Nova would refuse the image, or its conversion fails or exceeds a limit. It gets no guest view. */
@@ -9,6 +11,10 @@ export type SeederErrorCode =
   | 'SEEDER_NO_QEMU_IMG'
   /** The store of a seeder has no space for an image or its guest view. */
   | 'SEEDER_NO_ROOM'
+  /** Two files that should be seeded have the same name. */
+  | 'SEEDER_SAME_NAME'
+  /** The image was deleted or deactivated, so the seeder does not sign it. */
+  | 'SEEDER_WITHDRAWN'
   /** The state file of the seeder cannot be read or written. */
   | 'SEEDER_STATE_UNUSABLE';
 

@@ -8,7 +8,8 @@ import type { ListedImage } from './watch-state.ts';
 /** Conditions for an image. All of them must be true. An empty list is always true. */
 export interface WatchRule {
   readonly name: string;
-  readonly action: 'take' | 'skip';
+  /** `on-request`: the image is read only when a host asks for it or offers it. */
+  readonly action: 'take' | 'on-request' | 'skip';
   /** Images with a higher priority are read first. */
   readonly priority: number;
   readonly visibility: readonly string[];
@@ -53,20 +54,32 @@ export const anyImage: Omit<WatchRule, 'name'> = Object.freeze({
   maxAgeMs: Infinity,
 });
 
-/** Default rules: public images, snapshots that hosts may unshelve, and community images, which any user can create. */
-export const defaultPolicy: WatchPolicy = Object.freeze({
+/**
+ * Default rules: public images, snapshots that hosts may unshelve, and community images, which any user can create.
+ * Other private images are read when a host needs them.
+ */
+export const defaultPolicy: WatchPolicy = Object.freeze<WatchPolicy>({
   rules: [
     { ...anyImage, name: 'public', priority: 10, visibility: ['public'] },
     { ...anyImage, name: 'shelved', priority: 5, names: ['*-shelved'] },
     { ...anyImage, name: 'snapshots', properties: { image_type: 'snapshot' } },
     { ...anyImage, name: 'community', visibility: ['community'] },
+    { ...anyImage, name: 'others', action: 'on-request' },
   ],
 });
 
 /** For stores that know only names. A file is in such a directory because it should be seeded. */
 export const selectAll: WatchPolicy = Object.freeze({ rules: [{ ...anyImage, name: 'all' }] });
 
-export function evaluateImage({ rules }: WatchPolicy, image: ListedImage, wallMs: number): PolicyDecision {
+const EFFECTS = { take: 'selects it', 'on-request': 'selects it when a host needs it', skip: 'skips it' } as const;
+
+/** `isRequested`: a host has asked for the image, or has offered it. */
+export function evaluateImage(
+  { rules }: WatchPolicy,
+  image: ListedImage,
+  wallMs: number,
+  isRequested = false,
+): PolicyDecision {
   if (image.unreadable !== undefined) return skipped(image.unreadable);
   if (image.status === 'deactivated') return skipped('it is deactivated in Glance');
   if (image.status !== 'active' || image.imageBytes === undefined || image.content === undefined)
@@ -76,8 +89,8 @@ export function evaluateImage({ rules }: WatchPolicy, image: ListedImage, wallMs
   for (const rule of rules) {
     const misses = missesOf(rule, image, wallMs);
     if (misses.length === 0) {
-      const isSelected = rule.action === 'take';
-      const reason = `rule "${rule.name}" ${isSelected ? 'selects' : 'skips'} it`;
+      const isSelected = rule.action === 'take' || (rule.action === 'on-request' && isRequested);
+      const reason = `rule "${rule.name}" ${EFFECTS[rule.action]}`;
       return { isSelected, rule: rule.name, priority: rule.priority, reason };
     }
     if (rule.action === 'take' && misses.length < (nearest?.misses.length ?? Infinity)) nearest = { rule, misses };
@@ -151,7 +164,7 @@ const properties = described(
 const ruleSchema: Schema<WatchRule> = v.pipe(
   strictTable({
     name: described('a string that is not empty', v.pipe(v.string(), v.regex(/\S/))),
-    action: v.optional(choice('take', 'skip'), anyImage.action),
+    action: v.optional(choice('take', 'on-request', 'skip'), anyImage.action),
     priority: v.optional(described('a number', finite), anyImage.priority),
     visibility: v.optional(v.array(choice('public', 'community', 'shared', 'private'), 'a list of strings'), []),
     names: texts,
@@ -193,7 +206,7 @@ export function parsePolicy(document: unknown, where: string): WatchPolicy {
       throw bad(`rule ${index + 1}: an earlier rule already has the name "${rule.name}"`);
     rules.push(rule);
   }
-  if (!rules.some(({ action }) => action === 'take'))
+  if (!rules.some(({ action }) => action !== 'skip'))
     throw bad('no rule has action = "take", so it would select no image');
   return { rules };
 }

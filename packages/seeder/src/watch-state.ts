@@ -59,6 +59,10 @@ export interface WatchedImage {
   /** The version that this host has, which may be older than that of the store. */
   readonly seeded: SeededContent | undefined;
   readonly queuedAtMs: number;
+  /** Whether a host has asked for this content, or has offered it. */
+  readonly isRequested?: boolean | undefined;
+  /** Whether a download waits for the image. It ends when the image leaves the queue. */
+  readonly isAwaited?: boolean | undefined;
   /** Failed reads since it was queued. */
   readonly attempts: number;
   /** Unix time before which it is not read again. */
@@ -110,6 +114,7 @@ const imageSchema: Schema<WatchedImage> = v.looseObject({
   domain: orNone(textAs<Domain>()),
   visibility: orNone(v.string()),
   owner: v.optional(v.string()),
+  isRequested: v.optional(v.boolean()),
   updatedAtMs: orNone(finite),
   seeded: orNone(v.object({ content: v.string(), domain: orNone(textAs<Domain>()), atMs: finite })),
 });

@@ -3,8 +3,9 @@
  * delete. The caller reports results, and saves the state after each of them. After a crash, the next list leads to the
  * same decisions.
  */
+import { publicDomain } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
-import { displacedBy, isBefore, projectOf, projectsAtLimit } from './fair-share.ts';
+import { displacedBy, isBefore, mayStart, projectOf, type Shares } from './fair-share.ts';
 import { createSettling } from './settling.ts';
 import type { Settling } from './settling.ts';
 import { evaluateImage } from './watch-policy.ts';
@@ -21,6 +22,8 @@ export interface ListOutcome {
    * calls `dropped` for each, unless `suspended` is set.
    */
   readonly absent: readonly WatchedImage[];
+  /** Private images that are seeded here, and deactivated now. The caller treats them like `absent` ones. */
+  readonly deactivated: readonly WatchedImage[];
   /**
    * Set if a suspicious number of images is missing: the seeder may have lost its permissions. The caller then
    * deletes only images whose deletion the store remembers, until an operator confirms the others.
@@ -36,18 +39,36 @@ export interface SuspendedDeletion {
   readonly reason: string;
 }
 
+export interface ReadSlots {
+  /** The images that are being read. */
+  readonly busy: ReadonlySet<ImageRef>;
+  /** See `mayStart`. Default: no limit. */
+  readonly maxReads?: number;
+  /** Whether only images may start for which a download waits. */
+  readonly isOnlyAwaited?: boolean;
+}
+
 export interface WatchTable {
   /** `isWhole`: the list is complete, so missing images are deleted. Otherwise it contains only changes. */
   list(
     images: readonly ListedImage[],
     facts: { readonly isWhole: boolean; readonly wallMs: number; readonly areDeletionsConfirmed?: boolean },
   ): ListOutcome;
-  /** Returns the next image to read that is not in `busy`. One project gets at most half of `maxReads`. */
-  next(wallMs: number, busy: ReadonlySet<ImageRef>, maxReads?: number): WatchedImage | undefined;
+  /** Takes the record of one image that a host has named. `isRequested`: see `evaluateImage`. */
+  show(image: ListedImage, facts: { readonly wallMs: number; readonly isRequested: boolean }): void;
+  /**
+   * Reports that a host waits for a queued image, or has made a new offer for it. The image waits no longer for an
+   * offer or for another seeder. Returns whether that changes the queue.
+   */
+  request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
+  /** Takes the next image to read. See `fair-share.ts`. */
+  next(wallMs: number, slots: ReadSlots): WatchedImage | undefined;
+  /** Reports that another seeder is about to sign the image. It is tried again after a pause. */
+  deferred(ref: ImageRef, wallMs: number): void;
   /** Unix time at which a file that is still being written may be complete. The caller then lists the store again. */
   listAgainAtMs(): number | undefined;
   /** Unix time at which the next waiting image can be read. */
-  dueAtMs(busy: ReadonlySet<ImageRef>, maxReads?: number): number | undefined;
+  dueAtMs(slots: ReadSlots): number | undefined;
   /** Reports that an image was read. If it has changed meanwhile, it stays in the queue. */
   seeded(read: WatchedImage, wallMs: number): void;
   /**
@@ -74,8 +95,14 @@ export interface WatchTable {
   state(): WatchState;
 }
 
+/** After this many failed reads, hosts do not wait for an image any more. */
+export const AWAITED_ATTEMPTS = 2;
 /** Failed reads after which an image is skipped. */
 const MAX_ATTEMPTS = 8;
+const OFFER_DELAY_MS = 5000;
+/** Limits of the pause before another seeder is asked again. It grows with the time in the queue. */
+const MIN_DEFER_MS = 500;
+const MAX_DEFER_MS = 60_000;
 /** Doubles after each failure. */
 const FIRST_BACK_OFF_MS = 10_000;
 const MAX_BACK_OFF_MS = 3_600_000;
@@ -92,6 +119,8 @@ const MIN_ROLE_LOSS = 4;
 export function createWatchTable(initial: WatchState, policy: WatchPolicy): WatchTable {
   const images = new Map(initial.images.map((image) => [image.ref, image]));
   const settling = createSettling();
+  const lastTurn = new Map<string | undefined, number>();
+  let turns = 0;
   let { markMs, listedAtMs } = initial;
   const put = (image: WatchedImage): void => void images.set(image.ref, image);
 
@@ -99,44 +128,53 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     list(listed, { isWhole, wallMs, areDeletionsConfirmed = false }) {
       let [added, changed] = [0, 0];
       const refs = new Set<ImageRef>();
+      const deactivated: WatchedImage[] = [];
       settling.beginList();
       for (const image of listed) {
         refs.add(image.ref);
         if (image.updatedAtMs !== undefined) markMs = Math.max(markMs ?? 0, image.updatedAtMs);
         const known = images.get(image.ref);
-        const now = evaluated(image, known, { policy, settling, wallMs });
+        const now = evaluated(image, known, { policy, settling, wallMs, isRequested: false });
+        if (known?.seeded && image.status === 'deactivated' && image.domain !== publicDomain) deactivated.push(known);
         if (!known) added += 1;
         else if (now.content !== known.content || now.domain !== known.domain || now.stage !== known.stage)
           changed += 1;
         put(now);
       }
-      if (!isWhole) return { listed: refs.size, added, changed, absent: [], suspended: undefined };
+      if (!isWhole) return { listed: refs.size, added, changed, absent: [], deactivated, suspended: undefined };
       listedAtMs = wallMs;
       settling.endList(refs);
-      const all = [...images.values()];
-      const missing = all.filter(({ ref }) => !refs.has(ref));
-      // Other nodes may have any image with a hash, even if this seeder never read it.
-      const isAround = ({ seeded, hash }: WatchedImage): boolean => seeded !== undefined || hash !== undefined;
-      for (const image of missing) if (!isAround(image)) images.delete(image.ref);
-      const absent = missing.filter(isAround);
-      const suspended = areDeletionsConfirmed
-        ? undefined
-        : suspendDeletion(absent, all.filter(isAround), { listed: refs.size });
-      // Images that are not in the list cannot be read, even if they are not deleted.
-      for (const image of absent)
-        if (image.stage === 'queued')
-          put({ ...image, stage: 'skipped', reason: 'it is missing in the list of images' });
-      return { listed: refs.size, added, changed, absent, suspended };
+      const { absent, suspended } = findAbsent(images, refs, { wallMs, areDeletionsConfirmed });
+      return { listed: refs.size, added, changed, absent, deactivated, suspended };
     },
-    next(wallMs, busy, maxReads) {
-      let best: WatchedImage | undefined;
-      for (const image of waiting(images, busy, maxReads))
-        if (image.notBeforeMs <= wallMs && (!best || isBefore(image, best))) best = image;
+    show: (image, facts) => put(evaluated(image, images.get(image.ref), { policy, settling, ...facts })),
+
+    request(ref, demand) {
+      const known = images.get(ref);
+      if (known?.stage !== 'queued') return false;
+      const isAwaited = known.isAwaited === true || demand === 'await';
+      const notBeforeMs = demand === 'offer' || known.attempts < AWAITED_ATTEMPTS ? 0 : known.notBeforeMs;
+      put({ ...known, isRequested: true, isAwaited, notBeforeMs });
+      return isAwaited !== known.isAwaited || notBeforeMs !== known.notBeforeMs;
+    },
+
+    next(wallMs, slots) {
+      const best = firstOf(images, slots, { wallMs, lastTurn });
+      turns += 1;
+      if (best) lastTurn.set(projectOf(best), turns);
       return best;
     },
+
+    deferred(ref, wallMs) {
+      const known = images.get(ref);
+      if (known?.stage !== 'queued' || known.isRequested) return;
+      const pauseMs = Math.min(MAX_DEFER_MS, Math.max(MIN_DEFER_MS, (wallMs - known.queuedAtMs) / 4));
+      put({ ...known, notBeforeMs: wallMs + pauseMs });
+    },
+
     listAgainAtMs: () => settling.dueAtMs,
-    dueAtMs(busy, maxReads) {
-      const atMs = waiting(images, busy, maxReads).reduce((ms, image) => Math.min(ms, image.notBeforeMs), Infinity);
+    dueAtMs(slots) {
+      const atMs = waiting(images, slots).reduce((ms, image) => Math.min(ms, image.notBeforeMs), Infinity);
       return atMs === Infinity ? undefined : atMs;
     },
     seeded(read, wallMs) {
@@ -147,7 +185,9 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       put({
         ...known,
         seeded,
-        ...(isLatest && known.stage === 'queued' ? { stage: 'seeded', attempts: 0, notBeforeMs: 0 } : {}),
+        ...(isLatest && known.stage === 'queued'
+          ? { stage: 'seeded', attempts: 0, notBeforeMs: 0, isAwaited: false }
+          : {}),
       });
     },
     failed(read, why) {
@@ -193,19 +233,58 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
   };
 }
 
-/** The queued images that may be read next to those in `busy`. */
-function waiting(
+/** Finds the images that a whole list lacks. Changes their entries in `images`. */
+function findAbsent(
+  images: Map<ImageRef, WatchedImage>,
+  refs: ReadonlySet<ImageRef>,
+  { wallMs, areDeletionsConfirmed }: { readonly wallMs: number; readonly areDeletionsConfirmed: boolean },
+): Pick<ListOutcome, 'absent' | 'suspended'> {
+  const all = [...images.values()];
+  // A host can name an image that is newer than the list.
+  const missing = all.filter(
+    ({ ref, queuedAtMs, isRequested }) => !refs.has(ref) && !(isRequested && queuedAtMs > wallMs),
+  );
+  // Other nodes may have any image with a hash, even if this seeder never read it.
+  const isAround = ({ seeded, hash }: WatchedImage): boolean => seeded !== undefined || hash !== undefined;
+  for (const image of missing) if (!isAround(image)) images.delete(image.ref);
+  const absent = missing.filter(isAround);
+  const suspended = areDeletionsConfirmed
+    ? undefined
+    : suspendDeletion(absent, all.filter(isAround), { listed: refs.size });
+  // Images that are not in the list cannot be read, even if they are not deleted.
+  for (const image of absent)
+    if (image.stage === 'queued')
+      images.set(image.ref, { ...image, stage: 'skipped', reason: 'it is missing in the list of images' });
+  return { absent, suspended };
+}
+
+function firstOf(
   images: ReadonlyMap<ImageRef, WatchedImage>,
-  busy: ReadonlySet<ImageRef>,
-  maxReads = Infinity,
-): WatchedImage[] {
-  const atLimit = projectsAtLimit(
-    [...busy].flatMap((ref) => images.get(ref) ?? []),
-    maxReads,
-  );
-  return [...images.values()].filter(
-    (image) => image.stage === 'queued' && !busy.has(image.ref) && !atLimit.has(projectOf(image) ?? ''),
-  );
+  slots: ReadSlots,
+  { wallMs, lastTurn }: Pick<Shares, 'lastTurn'> & { readonly wallMs: number },
+): WatchedImage | undefined {
+  const byProject = Map.groupBy(readingOf(images, slots), projectOf);
+  const shares = {
+    running: new Map(Array.from(byProject, ([project, { length }]) => [project, length])),
+    lastTurn,
+  };
+  let best: WatchedImage | undefined;
+  for (const image of waiting(images, slots))
+    if (image.notBeforeMs <= wallMs && (!best || isBefore(image, best, shares))) best = image;
+  return best;
+}
+
+function readingOf(images: ReadonlyMap<ImageRef, WatchedImage>, { busy }: ReadSlots): WatchedImage[] {
+  return [...busy].flatMap((ref) => images.get(ref) ?? []);
+}
+
+/** The queued images that may start now, apart from their own pauses. */
+function waiting(images: ReadonlyMap<ImageRef, WatchedImage>, slots: ReadSlots): WatchedImage[] {
+  const { busy, maxReads = Infinity, isOnlyAwaited = false } = slots;
+  const reading = readingOf(images, slots);
+  return [...images.values()]
+    .filter(({ stage, ref, isAwaited }) => stage === 'queued' && !busy.has(ref) && (isAwaited || !isOnlyAwaited))
+    .filter((image) => mayStart(image, reading, maxReads));
 }
 
 function afterFailure(
@@ -219,19 +298,28 @@ function afterFailure(
   return { ...image, attempts, reason: `reading failed: ${message}`, notBeforeMs: wallMs + delayMs };
 }
 
+interface EvaluationFacts {
+  readonly policy: WatchPolicy;
+  readonly settling: Settling;
+  readonly wallMs: number;
+  readonly isRequested: boolean;
+}
+
 /** Decides the state of an image after a list. */
 function evaluated(
   listed: ListedImage,
   known: WatchedImage | undefined,
-  { policy, settling, wallMs }: { readonly policy: WatchPolicy; readonly settling: Settling; readonly wallMs: number },
+  { policy, settling, wallMs, ...asked }: EvaluationFacts,
 ): WatchedImage {
-  const { isSelected, rule, priority, reason } = evaluateImage(policy, listed, wallMs);
+  const isRequested = asked.isRequested || (known?.isRequested === true && known.content === listed.content);
+  const { isSelected, rule, priority, reason } = evaluateImage(policy, listed, wallMs, isRequested);
   const { ref, name, imageBytes = 0, content = '', hash, domain, visibility, owner, updatedAtMs } = listed;
   const facts = { ref, name, rule, priority, imageBytes, content, hash, domain, visibility, owner, updatedAtMs };
   const base: WatchedImage = {
     ...facts,
     stage: 'skipped',
     reason,
+    isRequested,
     seeded: known?.seeded,
     queuedAtMs: known?.queuedAtMs ?? wallMs,
     attempts: known?.attempts ?? 0,
@@ -244,10 +332,16 @@ function evaluated(
   const reasonToWait = settling.reasonToWait(listed, wallMs);
   if (reasonToWait !== undefined) return { ...base, reason: reasonToWait, attempts: 0 };
   const isSame = known?.content === content && known.domain === domain;
-  if (isSame && known.stage === 'queued') return { ...base, stage: 'queued' };
+  if (isSame && known.stage === 'queued') return { ...base, stage: 'queued', isAwaited: known.isAwaited };
   // the same data would fail again
   if (isSame && known.attempts >= MAX_ATTEMPTS) return { ...base, reason: known.reason };
-  return queuedWith(base, reason, wallMs);
+  return { ...queuedWith(base, reason, wallMs), notBeforeMs: offerDueAtMs(listed, wallMs) };
+}
+
+/** A host offers a snapshot a moment after Glance has activated it. Until then, reading Glance would be wasted. */
+function offerDueAtMs({ properties, updatedAtMs }: ListedImage, wallMs: number): number {
+  if (properties.instance_uuid === undefined || updatedAtMs === undefined) return 0;
+  return Math.min(updatedAtMs, wallMs) + OFFER_DELAY_MS;
 }
 
 /** Decides whether missing images must not be deleted yet, because the list looks wrong. */

@@ -10,7 +10,6 @@ import type { Domain, ImageRef, ManifestId, PackId } from '@quarry/content';
 //   P  pack          pack id                                                →  pack record
 //   R  image record  ref, 0, publisher                                      →  its canonical bytes
 //   U  pin           reason                                                 →  pack ids
-//   V  verified      manifest id                                            →  the hash of the image
 //   W  waiting       pack id, if some of its chunks are not in the index    →  nothing
 // Keys contain only 192 bits of a digest, which is enough against collisions and makes the index a fifth smaller.
 
@@ -85,10 +84,6 @@ export function reasonOfKey(key: Uint8Array): string {
 
 export function manifestKey(manifest: ManifestId): Uint8Array {
   return Buffer.concat([Uint8Array.of(kind('M')), idBytes(manifest)]);
-}
-
-export function verifiedKey(manifest: ManifestId): Uint8Array {
-  return Buffer.concat([Uint8Array.of(kind('V')), idBytes(manifest)]);
 }
 
 /** Prefix of all records of a ref. A ref contains no control characters, so 0 ends it. */

@@ -1,27 +1,9 @@
-import {
-  ByteReader,
-  ByteWriter,
-  ContentError,
-  decodeImageRecord,
-  decodeManifest,
-  encodeImageRecord,
-  encodeManifest,
-  readImageHash,
-  writeImageHash,
-} from '@quarry/content';
-import type { ImageCatalog, ImageHash, ImageRecord, ImageRef, ManifestId } from '@quarry/content';
+import { ContentError, decodeImageRecord, decodeManifest, encodeImageRecord, encodeManifest } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, ManifestId } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { createCalls } from './calls.ts';
-import {
-  manifestKey,
-  namedByKey,
-  namedByPrefix,
-  recordKey,
-  recordPrefix,
-  refPrefix,
-  verifiedKey,
-} from './database-keys.ts';
+import { manifestKey, namedByKey, namedByPrefix, recordKey, recordPrefix, refPrefix } from './database-keys.ts';
 import type { Database, DatabaseWrite } from './database.ts';
 import { closedError } from './errors.ts';
 
@@ -138,18 +120,6 @@ export function createDiskImageCatalog(deps: {
       listeners.add(listener);
       return () => void listeners.delete(listener);
     },
-    markVerified: (id, hash, { signal, isDurable = true } = {}) =>
-      calls.run(signal, () =>
-        changing.run(async () => {
-          if (!(await database.find(manifestKey(id)))) return;
-          await database.write([{ key: verifiedKey(id), value: encodeHash(hash) }], { isDurable });
-        }),
-      ),
-    findVerified: (id, { signal } = {}) =>
-      calls.run(signal, async () => {
-        const bytes = await database.find(verifiedKey(id));
-        return bytes && parsed(() => decodeHash(bytes), `verified hash of manifest ${id}`);
-      }),
     close() {
       closing ??= calls.stop();
       return closing;
@@ -169,21 +139,7 @@ async function removalOf(database: Database, records: readonly StoredRecord[]): 
     let named = 0;
     for await (const _ of database.scan(namedByPrefix(manifest))) named += 1;
     if (named > removed) continue;
-    writes.push({ key: manifestKey(manifest), value: undefined }, { key: verifiedKey(manifest), value: undefined });
+    writes.push({ key: manifestKey(manifest), value: undefined });
   }
   return writes;
-}
-
-function encodeHash(hash: ImageHash): Uint8Array {
-  const writer = new ByteWriter(80);
-  writeImageHash(writer, hash);
-  return writer.finish();
-}
-
-/** A damaged hash belongs to no image, so the image is then compared with its real hash again. */
-function decodeHash(bytes: Uint8Array): ImageHash | undefined {
-  const reader = new ByteReader(bytes, 'verified hash');
-  const hash = readImageHash(reader);
-  reader.end();
-  return hash;
 }

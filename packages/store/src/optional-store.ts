@@ -177,8 +177,6 @@ function optionalImages(slot: Slot, opened: () => DiskStore, { observe, limit }:
     },
     findRecords: async (...args) => (slot.store ? limit(images().findRecords(...args)) : []),
     findManifest: async (...args) => slot.store && limit(images().findManifest(...args)),
-    findVerified: async (...args) => slot.store && limit(images().findVerified(...args)),
-    markVerified: async (...args) => limit(images().markVerified(...args)),
     // These may sync, which takes long on a busy disk. An upload would be discarded if they gave up.
     putManifest: async (...args) => observe(images().putManifest(...args)),
     putRecord: async (...args) => observe(images().putRecord(...args)),

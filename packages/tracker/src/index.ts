@@ -7,8 +7,6 @@ export type { QuotaClient, QuotaStatus } from './quota/quota-client.ts';
 export type { OriginLimit } from './quota/quota-messages.ts';
 export { serveQuota } from './quota/quota-service.ts';
 export type { QuotaService } from './quota/quota-service.ts';
-export { createClaimsClient } from './claims/claims-client.ts';
-export { serveClaims } from './claims/claims-service.ts';
 export { imageChannel, MAX_IMAGE_ITEMS } from './images/image-messages.ts';
 export type * from './images/image-messages.ts';
 export { serveImages } from './images/image-service.ts';

@@ -13,10 +13,9 @@ export const channelNumbers = {
   members: 1,
   segments: 2,
   quota: 3,
-  claims: 4,
-  images: 5,
-  settings: 6,
-  reports: 7,
+  images: 4,
+  settings: 5,
+  reports: 6,
 } as const;
 
 /** An update goes from a host to the tracker, and a notice goes back. One of them may have at most 1 MiB. */

@@ -1,6 +1,5 @@
 import type { AbortOptions } from '@quarry/runtime';
 import type { ImageRef, ManifestId } from '../ids.ts';
-import type { ImageHash } from '../image-key.ts';
 import type { ImageRecord } from '../image-record.ts';
 import type { Manifest } from '../manifest.ts';
 import type {} from './pack-store.ts';
@@ -35,13 +34,6 @@ export interface ImageCatalog {
     ref: ImageRef,
     options?: AbortOptions & { readonly where?: ((record: ImageRecord) => boolean) | undefined },
   ): Promise<number>;
-  /**
-   * Records that the whole image was checked and has this hash. Removed with the manifest. Does nothing if the manifest
-   * is unknown.
-   */
-  markVerified(id: ManifestId, hash: ImageHash, options?: PutOptions): Promise<void>;
-  /** The hash from the last check of the whole image on this host; undefined if it was never checked. */
-  findVerified(id: ManifestId, abortOptions?: AbortOptions): Promise<ImageHash | undefined>;
 }
 
 export interface PutOptions extends AbortOptions {

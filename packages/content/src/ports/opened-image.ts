@@ -1,4 +1,4 @@
-import type { BytesBySource, ReadTurn } from './swarm.ts';
+import type { BytesBySource } from './swarm.ts';
 
 /** An image whose bytes are read in order while its missing chunks arrive. The gateway sends it to Nova. */
 export interface OpenedImage {
@@ -9,8 +9,8 @@ export interface OpenedImage {
   readonly bytes: AsyncIterable<Uint8Array>;
   /** Whether the first bytes came from this host or the swarm, and not from the origin. */
   readonly isFromCluster: boolean;
-  /** Set if no host knew the image, and this one reads it from the origin. The caller ingests it and ends the claim. */
-  readonly claim?: ReadTurn | undefined;
+  /** Whether the download began with a manifest that a seeder has signed. */
+  readonly isSigned: boolean;
   /** The bytes of the image so far, by source. */
   bytesBySource(): BytesBySource;
   /** Reuses a buffer that is not read any more. Ignores buffers of other sources. */

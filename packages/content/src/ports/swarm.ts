@@ -70,29 +70,27 @@ export interface Swarm {
       readonly onSpread?: (() => void) | undefined;
       /** Called four times a second while the fetch waits for its turn, and other fetches of this node receive data. */
       readonly onQueued?: (() => void) | undefined;
+      /** Called four times a second while no host has some of the chunks, and there is no origin. */
+      readonly onNoSource?: (() => void) | undefined;
       /** Name of the fetch for lists of running fetches: an image. */
       readonly label?: string | undefined;
     },
   ): Promise<FetchReport>;
+  /**
+   * Asks the seeders to read an image and sign its manifest, and waits while a seeder makes progress. Resolves when
+   * the record can be found. Rejects with SWARM_NOT_SIGNED, whose message has the reason of each seeder.
+   * `stallMs`: how long a seeder may make no progress.
+   */
+  awaitSignature(image: ImageKey, options: AbortOptions & { readonly stallMs: number }): Promise<void>;
+  /**
+   * Reports that no host has some chunks of a signed manifest. A seeder that has the same image with another manifest
+   * then serves both. May be called often.
+   */
+  reportNoSource(record: ImageRecord): void;
 }
 
-/** Coordinates reads from the origin: one node at a time reads an image for all nodes that want it. */
+/** The limit on reads from the origin, which all hosts share. */
 export interface ImageReads {
-  /**
-   * Resolves when this node may read the image: immediately if no other node reads it. While another node does,
-   * `onPack` is called for each pack that it has finished, so that this node can fetch the pack. If the reading node
-   * fails, one of the waiting nodes is next. Meanwhile the caller looks for the published image, and aborts when it has
-   * found it. Rejects only with the signal's reason.
-   */
-  awaitTurn(
-    image: ImageKey,
-    options: {
-      readonly signal: AbortSignal;
-      readonly onPack: (pack: FinishedPack) => void;
-      /** Number of bytes of these packs that have arrived here. If none arrive, another node replaces the reader. */
-      readonly arrivedBytes: () => number;
-    },
-  ): Promise<ReadTurn>;
   /**
    * Resolves when the origin budget of the cluster allows this node one more read: immediately if there is no budget.
    * Reads for different values of `caller` take turns. Rejects with the signal's reason.
@@ -111,26 +109,6 @@ export interface OriginRead {
   awaitConsumer?(bytes: number): () => void;
   /** Ends the read. Further calls do nothing. */
   release(): void;
-}
-
-/** A pack of an image that is still being read. */
-export interface FinishedPack {
-  readonly id: PackId;
-  /** Only for a private pack. */
-  readonly secret: Uint8Array | undefined;
-}
-
-/** The caller must always call `end`, even if the read fails. */
-export interface ReadTurn {
-  /**
-   * Reports progress. `packs` lists all finished packs in order. Call it first when the request is sent to the origin.
-   * A reader without progress is replaced after 30 seconds, or after 90 seconds if no bytes have arrived yet.
-   */
-  progress(packs: readonly PackId[]): void;
-  /** Whether other nodes wait for the image. */
-  isAwaited(): boolean;
-  /** `isPublished`: peers can find the image now. */
-  end(outcome: { readonly isPublished: boolean }): void;
 }
 
 export interface PackWant {

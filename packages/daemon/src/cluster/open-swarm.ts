@@ -1,16 +1,15 @@
 /** Connects the parts that work with other hosts: the tracker, its client, the transfer and the calls. */
-import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
-import { createClusterImages } from '@quarry/download';
+import type { ImageCatalog, ImageRecord, PackStore, PeerId } from '@quarry/content';
+import { createClusterImages, isTrusted, type Trust } from '@quarry/download';
 import { parsePeerId, peerOfPublicKey, SwarmError } from '@quarry/network';
 import type { ClusterKey, Identity, Network } from '@quarry/network';
+import { errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
 import {
-  createClaimsClient,
   createFetcher,
   createQuotaClient,
   createSettingsClient,
   openTracker,
-  serveClaims,
   serveImages,
   serveQuota,
   serveSegments,
@@ -19,7 +18,7 @@ import {
 import type { ClusterSetting, Member, StreamEvent } from '@quarry/tracker';
 import { createTransfer } from '@quarry/transfer';
 import type { TransferOptions } from '@quarry/transfer';
-import type { Warnings } from '../common/warnings.ts';
+import { UNSIGNED_TOPIC, type Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { version } from '../version.ts';
 import { admittedTransfer } from './admitted-transfer.ts';
@@ -49,6 +48,8 @@ export interface SwarmDeps {
   /** False for a banned peer, and for a new one while the cluster is locked. */
   readonly admits: (peer: PeerId) => boolean;
   readonly isBanned: (peer: PeerId) => boolean;
+  readonly trust: Trust;
+  /** Whether a cluster setting of this key counts: that of a trusted seeder, or of this host. */
   readonly trustsKey: (publicKey: Uint8Array) => boolean;
   readonly savedSettings: readonly ClusterSetting[];
   readonly observe: (stream: StreamEvent) => void;
@@ -60,13 +61,15 @@ export interface SwarmDeps {
   readonly logger: Logger;
 }
 
+const UNSIGNED_WARNING_MS = 3_600_000;
+
 type OwnHandlers = Omit<SwarmHandlers, keyof PeerHandlers>;
 
 const noHandlers: OwnHandlers = {
   mayServe: async () => true,
   onTombstoned() {},
-  onDoubted() {},
-  sealed: undefined,
+  onSignRequest: async () => ({ state: 'refused', reason: 'its origin is not Glance', workedBytes: 0 }),
+  onNoSource() {},
   onSetting: async () => {},
   onBanned() {},
 };
@@ -109,13 +112,17 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     listRecords: (abortOptions) => images.listRecords(abortOptions),
     publishTombstone: (key) => images.publishTombstone(key),
     hasTombstone: (image) => images.hasTombstone(image),
-    shareSealed: (image, abortOptions) => images.shareSealed(image, abortOptions),
+    seedersFor: images.seedersFor,
+    askSeeder: images.askSeeder,
+    requestManifest: (...request) => images.requestManifest(...request),
+    requestDescriptor: (...request) => images.requestDescriptor(...request),
+    reportNoSource: (record) => images.reportNoSource(record),
+    awaitSignature: (image, options) => explainUnsigned(deps.warnings, images.awaitSignature(image, options)),
     fetch: (wants, options) => fetcher.fetch(wants, options),
     fetches: () => fetcher.fetches(),
     runningStreams: () => fetcher.runningStreams(),
     originWaitMs: () => quota.originWaitMs(),
     readChunks: (want, options) => readChunks(want, { ...options, ...untilClosed(options) }),
-    awaitTurn: (image, options) => parts.claims.awaitTurn(image, { ...options, ...untilClosed(options) }),
     openOriginRead: (abortOptions) => quota.openOriginRead(abortOptions),
     originLimit: () => quota.status()?.limit.bytesPerSecond ?? Infinity,
     issueSetting: (change, abortOptions) => parts.settings.issue(change, abortOptions),
@@ -171,6 +178,18 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
       return { sentBytes, receivedBytes, originEgressBytes: egressOf(sentBytes) };
     },
   };
+}
+
+/** Shows in `quarry status` why the last image that needed a signature got none. */
+async function explainUnsigned(warnings: Warnings, signing: Promise<void>): Promise<void> {
+  try {
+    await signing;
+    warnings.set(UNSIGNED_TOPIC, undefined);
+  } catch (error) {
+    const message = `${messageOf(error)}, so this host read it from Glance and shares nothing of it. Run "quarry doctor" on the seeder`;
+    if (errorCode(error) === 'SWARM_NOT_SIGNED') warnings.set(UNSIGNED_TOPIC, message, { forMs: UNSIGNED_WARNING_MS });
+    throw error;
+  }
 }
 
 /** Every host runs a tracker with all services, and the client of each service. */
@@ -229,19 +248,17 @@ async function openParts(
   );
   lifecycle.onClose('running downloads', () => fetcher.close());
   const imageDeps = { network, tracker: client, fetcher, store, catalog, signer, peerOfPublicKey, ban };
-  const images = createClusterImages({ ...base, ...imageDeps, trustsKey: deps.trustsKey });
+  const images = createClusterImages({ ...base, ...imageDeps, trust: deps.trust });
   lifecycle.onClose('the images of the cluster', () => images.close());
   const hasTombstone: typeof images.hasTombstone = (image) => images.hasTombstone(image);
-  const limit = () => quota.status()?.limit;
-  const claims = createClaimsClient(client, { clock, random, store, limit, isDeleted: hasTombstone });
   const trust = { signer, trustsIssuer: deps.trustsKey };
   const onSetting: OwnHandlers['onSetting'] = (setting) => handlers.onSetting(setting);
   const settings = createSettingsClient(client, { ...trust, clock, logger, saved: deps.savedSettings, onSetting });
-  const calls = createPeerCalls({ network, client, clock, logger, hasTombstone });
+  const isSigned = (record: ImageRecord): boolean => isTrusted(deps.trust, record);
+  const calls = createPeerCalls({ network, client, clock, logger, hasTombstone, isSigned });
 
   const scheduler = serveSegments(tracker, { network });
   const granting = serveQuota(tracker, { limit: () => quota.ownLimit() });
-  serveClaims(tracker);
   serveImages(tracker);
   serveSettings(tracker, trust);
   const setRates = (changed: Partial<SwarmRates>): void => {
@@ -249,7 +266,7 @@ async function openParts(
     transfer.setRates(rates);
     quota.setLimit(limitOf());
   };
-  const clients = { client, quota, transfer, sources, fetcher, images, claims, settings, calls };
+  const clients = { client, quota, transfer, sources, fetcher, images, settings, calls };
   return { ...clients, opened, scheduler, granting, ban, rates: (): SwarmRates => rates, setRates };
 }
 

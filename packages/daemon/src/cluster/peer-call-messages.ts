@@ -1,6 +1,6 @@
 /** The requests and answers of the calls between daemons. */
 import { imageRef, limits } from '@quarry/content';
-import type { ImageLocator, ImageRef, ManifestId } from '@quarry/content';
+import type { ImageRef, ManifestId } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
 import type { ProbeResult } from '@quarry/transfer';
@@ -111,33 +111,6 @@ export const rehearsalState: Message<RehearsalState> = pb.message<RehearsalState
   isRestored: [2, pb.bool],
   peerBytes: [3, pb.uint()],
   storeBytes: [4, pb.uint()],
-});
-
-/** Maximum number of items in each list of the call `report-images`. */
-export const MAX_REPORTED = 1024;
-
-/** The call `report-images`. */
-interface ReportMessage {
-  /** Each key has the encoding of `@quarry/content`. */
-  readonly held: readonly Uint8Array[];
-  readonly deleted: readonly Uint8Array[];
-  readonly sealed: readonly ImageLocator[];
-}
-
-const keys = pb.repeated(pb.bytes(128), MAX_REPORTED);
-const locators = pb.repeated(pb.id<ImageLocator>(), MAX_REPORTED);
-
-export const reportMessage: Message<ReportMessage> = pb.message<ReportMessage>('ImageReport', {
-  held: [1, keys],
-  deleted: [2, keys],
-  sealed: [3, locators],
-});
-
-/** The answer to `report-images`: the sealed copies whose images were deleted. */
-type ReportAnswer = Pick<ReportMessage, 'sealed'>;
-
-export const reportAnswer: Message<ReportAnswer> = pb.message<ReportAnswer>('ImageReportAnswer', {
-  sealed: [1, locators],
 });
 
 /** Names a guest view in the call `keep-view`. */

@@ -1,5 +1,5 @@
 import type { ImageReads, PeerId, Swarm } from '@quarry/content';
-import type { ClusterImages, ImageHandlers } from '@quarry/download';
+import type { ClusterImages, ImageHandlers, SeederCalls } from '@quarry/download';
 import type { AbortOptions } from '@quarry/runtime';
 import type { ClusterSetting, CurrentTracker, Fetcher, Member, OpenedTracker, SettingsClient } from '@quarry/tracker';
 import type { DataFinding } from './data-problems.ts';
@@ -14,7 +14,8 @@ export interface QuarrySwarm
   extends Swarm,
     ImageReads,
     Omit<PeerCalls, 'handle'>,
-    Pick<ClusterImages, 'listRecords' | 'publishTombstone' | 'hasTombstone' | 'shareSealed'>,
+    Pick<ClusterImages, 'listRecords' | 'publishTombstone' | 'hasTombstone'>,
+    Omit<SeederCalls, keyof Swarm>,
     Pick<Fetcher, 'fetches' | 'runningStreams'> {
   /** Registers what this host does when another one calls it or reports something. Only before `start`. */
   handle(handlers: Partial<SwarmHandlers>): void;

@@ -26,7 +26,7 @@ import {
 } from './peer-call-messages.ts';
 import type { RehearsalQuery, RehearsalState } from './peer-call-messages.ts';
 
-/** The record is signed and fits the manifest. Whether its publisher is trusted has not been checked. */
+/** A trusted seeder has signed the record, and it fits the manifest. */
 export interface ReplicaRequest {
   readonly record: ImageRecord;
   readonly manifest: Manifest;
@@ -85,6 +85,7 @@ export function serveReplicaCalls(
     readonly network: Pick<Network, 'handle'>;
     readonly clock: Clock;
     readonly logger: Logger;
+    readonly isSigned: (record: ImageRecord) => boolean;
     readonly hasTombstone: (record: ImageRecord) => boolean;
   },
   handlers: ReplicaHandlers,
@@ -96,7 +97,9 @@ export function serveReplicaCalls(
   const decide = async (from: PeerId, bytes: Uint8Array, rehearsal?: string): Promise<ReplicaAnswer> => {
     if (!admits(from)) return { kind: 'refused', reason: 'too many requests. Try again later' };
     const { record, manifest } = decodeImage(bytes);
-    // A host would sign the record again, or keep a view that its image has outlived.
+    if (!deps.isSigned(record))
+      return { kind: 'refused', reason: 'no seeder that this host trusts has signed the image' };
+    // A host would keep a view that has outlived its image.
     if (isGuestView(record.ref)) return { kind: 'refused', reason: 'a guest view is not stored for other hosts' };
     if (!fits(record, manifest)) return { kind: 'refused', reason: 'the record is not that of this manifest' };
     if (deps.hasTombstone(record)) return { kind: 'refused', reason: 'the image was withdrawn' };

@@ -18,7 +18,7 @@ export function unlessCutOff(swarm: QuarrySwarm): { readonly swarm: QuarrySwarm;
     findManifest: (id, abortOptions) => guard(() => swarm.findManifest(id, abortOptions)),
     findDescriptor: (id, options) => guard(() => swarm.findDescriptor(id, options)),
     fetch: (wants, options) => guard(() => swarm.fetch(wants, options)),
-    awaitTurn: (image, options) => guard(() => swarm.awaitTurn(image, options)),
+    awaitSignature: (image, options) => guard(() => swarm.awaitSignature(image, options)),
   };
   return { swarm: guarded, reads: guarded };
 }

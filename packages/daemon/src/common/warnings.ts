@@ -1,25 +1,38 @@
-import type { Logger } from '@quarry/runtime';
+import { systemClock } from '@quarry/runtime';
+import type { Clock, Logger } from '@quarry/runtime';
 
 /** The topic of the warning that a seeder needs qemu-img, and cannot run it. */
 export const QEMU_IMG_TOPIC = 'qemu-img';
+
+/** The topic of the warning that no seeder has signed an image, which this host then read from Glance. */
+export const UNSIGNED_TOPIC = 'unsigned';
+/** The topic of the warning that Glance hides an image from a seeder. */
+export const HIDDEN_TOPIC = 'account';
 
 export type Warnings = ReturnType<typeof createWarnings>;
 
 /**
  * What is wrong with this daemon now, for people: each warning is logged once, and `quarry status` shows all of them.
  */
-export function createWarnings({ logger }: { readonly logger: Logger }) {
-  const messages = new Map<string, string>();
+export function createWarnings({ logger, clock = systemClock }: { readonly logger: Logger; readonly clock?: Clock }) {
+  const warnings = new Map<string, { readonly message: string; readonly untilMs: number }>();
+  const find = (topic: string): string | undefined => {
+    const warning = warnings.get(topic);
+    return warning && clock.now() < warning.untilMs ? warning.message : undefined;
+  };
   return {
     get all(): readonly string[] {
-      return [...messages.values()];
+      return [...warnings.keys()].flatMap((topic) => find(topic) ?? []);
     },
-    find: (topic: string): string | undefined => messages.get(topic),
-    /** `topic` names what the warning is about; a later one replaces it, and undefined ends it. */
-    set(topic: string, message: string | undefined): void {
-      if (message === undefined) messages.delete(topic);
-      else if (!messages.has(topic)) logger.warn(message, { topic });
-      if (message !== undefined) messages.set(topic, message);
+    find,
+    /**
+     * `topic` names what the warning is about; a later one replaces it, and undefined ends it. A warning about an
+     * event ends after `forMs`.
+     */
+    set(topic: string, message: string | undefined, { forMs = Infinity }: { readonly forMs?: number } = {}): void {
+      if (message === undefined) return void warnings.delete(topic);
+      if (find(topic) === undefined) logger.warn(message, { topic });
+      warnings.set(topic, { message, untilMs: clock.now() + forMs });
     },
   };
 }

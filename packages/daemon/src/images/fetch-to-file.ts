@@ -52,8 +52,6 @@ export interface FetchToFileDeps extends FetchImageDeps {
 
 /** Errors of a download for which other hosts are missing. */
 const NEEDS_PEERS = new Set<string | undefined>(['IMAGE_NOT_FOUND', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHUNKS_ABSENT']);
-/** Limit on tries with another manifest after an untrusted manifest produced wrong bytes. */
-const MAX_MANIFESTS = 3;
 /** How long a fetch waits for a first peer. Without one it uses what this host and the origin have. */
 const MEET_WITHIN_MS = 8_000;
 /** Each report of progress wakes the process that asked for the image. */
@@ -126,7 +124,6 @@ async function fetchAndRebuild(
   const startMs = clock.now();
   const onProgress = reportSometimes(clock, onAnyProgress);
   const reading: RebuildDeps = { ...deps, refetch: (wants, abortOptions) => deps.swarm.fetch(wants, abortOptions) };
-  const exceptManifests = new Set<ManifestId>();
   let foundId: ManifestId | undefined;
   /** Before anything is fetched where the manifest is known; after an ingest where it had to be made. */
   const found = async (manifest: Manifest): Promise<void> => {
@@ -136,86 +133,67 @@ async function fetchAndRebuild(
     if (destination !== undefined) await checkRoom(destination, dataBytes);
     await onFound?.({ imageBytes: manifest.imageBytes, dataBytes });
   };
-  let mismatch: unknown;
-  for (;;) {
-    const fetched = await fetchImage(deps, ref, {
-      signal,
-      expectedHash,
-      exceptManifests,
-      ingestInto: deps.domain,
-      encoding: deps.encoding,
-      isForFile: isForFile && !keepsFrames,
-      onFound: found,
-      ...(isAlone && { searchMs: 0 }),
-      onProgress: ({ phase, presentBytes, wantedBytes, bytesBySource }) =>
-        onProgress({
-          step: phase,
-          image: ref,
-          doneBytes: presentBytes,
-          totalBytes: wantedBytes,
-          ...(bytesBySource && { bytesBySource }),
-        }),
-    }).catch((error: unknown) => {
-      // The wrong hash of the last manifest is the more useful error.
-      if (mismatch !== undefined && signal?.aborted !== true) throw mismatch;
-      throw deps.peers() === 0 && deps.expectsPeers && !deps.origin && NEEDS_PEERS.has(errorCode(error))
-        ? noPeers(ref, error, deps.whyAlone())
-        : error;
-    });
-    const fetchedMs = clock.now();
-    const mustMatch =
-      fetched.mustMatch ?? expectedHash ?? (request.checkHash === true ? fetched.manifest.hash : undefined);
-    if (request.checkHash === true && mustMatch === undefined) {
-      throw new DaemonError(
-        'DAEMON_BAD_REQUEST',
-        `the hash of image ${ref} is unknown. Give it with --expect-hash, or omit --check-hash. Quarry checks every chunk in any case`,
-      );
-    }
-    let file: string | undefined;
-    try {
-      const { manifest } = fetched;
-      await found(manifest);
-      const rebuilding = {
-        signal,
-        expectedHash: mustMatch,
-        onProgress: ({ rebuiltBytes, imageBytes }: RebuildProgress) =>
-          onProgress({ step: 'rebuilding', image: ref, doneBytes: rebuiltBytes, totalBytes: imageBytes }),
-      };
-      if (destination !== undefined)
-        await rebuildImage(reading, manifest, destination, { ...rebuilding, mayOverwrite: request.overwrite === true });
-      else {
-        if (isForFile) file = await handOverImage(reading, manifest, rebuilding);
-        if (file === undefined) await sendImage(reading, manifest, { signal, expectedHash: mustMatch, onData });
-      }
-    } catch (error) {
-      const isOthersFault = fetched.mustMatch !== undefined && errorCode(error) === 'IMAGE_HASH_MISMATCH';
-      exceptManifests.add(fetched.manifest.id);
-      mismatch = error;
-      if (!isOthersFault || exceptManifests.size >= MAX_MANIFESTS) throw error;
-      logger.warn('an untrusted host offers an image with the wrong hash. Trying the next host', {
+  const fetched = await fetchImage(deps, ref, {
+    signal,
+    ingestInto: deps.domain,
+    encoding: deps.encoding,
+    isForFile: isForFile && !keepsFrames,
+    onFound: found,
+    ...(isAlone && { searchMs: 0 }),
+    onProgress: ({ phase, presentBytes, wantedBytes, bytesBySource }) =>
+      onProgress({
+        step: phase,
         image: ref,
-        manifest: fetched.manifest.id,
-      });
-      continue;
-    }
-    const { report } = fetched;
-    const result: FetchToFileReport = {
-      image: ref,
-      destination: destination ?? '-',
-      ...(fetched.rivals ? { rivals: fetched.rivals } : {}),
-      imageBytes: report.imageBytes,
-      // chunks that were already in the store count as local
-      bytesBySource: { ...report.bytesBySource, local: report.bytesBySource.local + report.presentBytes },
-      wireBytesBySource: report.wireBytesBySource,
-      badChunks: report.badChunks,
-      fetchMs: fetchedMs - startMs,
-      rebuildMs: clock.now() - fetchedMs,
-      isHashChecked: mustMatch !== undefined,
-      ...(file !== undefined && { file }),
-    };
-    logger.info('image downloaded', { ...result });
-    return result;
+        doneBytes: presentBytes,
+        totalBytes: wantedBytes,
+        ...(bytesBySource && { bytesBySource }),
+      }),
+  }).catch((error: unknown) => {
+    throw deps.peers() === 0 && deps.expectsPeers && !deps.origin && NEEDS_PEERS.has(errorCode(error))
+      ? noPeers(ref, error, deps.whyAlone())
+      : error;
+  });
+  const fetchedMs = clock.now();
+  const mustMatch = expectedHash ?? (request.checkHash === true ? fetched.manifest.hash : undefined);
+  if (request.checkHash === true && mustMatch === undefined) {
+    throw new DaemonError(
+      'DAEMON_BAD_REQUEST',
+      `the hash of image ${ref} is unknown. Give it with --expect-hash, or omit --check-hash. Quarry checks every chunk in any case`,
+    );
   }
+  let file: string | undefined;
+  const { manifest } = fetched;
+  await found(manifest);
+  const rebuilding = {
+    signal,
+    expectedHash: mustMatch,
+    onProgress: ({ rebuiltBytes, imageBytes }: RebuildProgress) =>
+      onProgress({ step: 'rebuilding', image: ref, doneBytes: rebuiltBytes, totalBytes: imageBytes }),
+  };
+  if (destination !== undefined)
+    await rebuildImage(reading, manifest, destination, { ...rebuilding, mayOverwrite: request.overwrite === true });
+  else {
+    if (isForFile) file = await handOverImage(reading, manifest, rebuilding);
+    if (file === undefined) await sendImage(reading, manifest, { signal, expectedHash: mustMatch, onData });
+  }
+
+  const { report } = fetched;
+  const result: FetchToFileReport = {
+    image: ref,
+    destination: destination ?? '-',
+    ...(fetched.rivals ? { rivals: fetched.rivals } : {}),
+    imageBytes: report.imageBytes,
+    // chunks that were already in the store count as local
+    bytesBySource: { ...report.bytesBySource, local: report.bytesBySource.local + report.presentBytes },
+    wireBytesBySource: report.wireBytesBySource,
+    badChunks: report.badChunks,
+    fetchMs: fetchedMs - startMs,
+    rebuildMs: clock.now() - fetchedMs,
+    isHashChecked: mustMatch !== undefined,
+    ...(file !== undefined && { file }),
+  };
+  logger.info('image downloaded', { ...result });
+  return result;
 }
 
 /** Reports at most every `REPORT_EVERY_MS`, and each new step at once. */
@@ -259,7 +237,7 @@ export function explained(error: unknown, peerOfKey: (publicKey: Uint8Array) => 
   if (!isCodedError(error) || error.code !== 'IMAGE_UNTRUSTED') return error;
   const { ref, publishers } = error.details;
   const peers = (Array.isArray(publishers) ? publishers : []).map((key) => peerOfKey(Buffer.from(String(key), 'hex')));
-  const message = `this host does not trust the publisher of image ${String(ref)} (${peers.join(', ')}). If that is your seeder, add its peer id to trust.publishers. Otherwise give the hash of the image with --expect-hash`;
+  const message = `this host does not trust the publisher of image ${String(ref)} (${peers.join(', ')}). If that is your seeder, add its peer id to trust.publishers`;
   return new DaemonError('DAEMON_PUBLISHER_UNTRUSTED', message, { cause: error, details: { image: ref, peers } });
 }
 

@@ -1,4 +1,4 @@
-/** Finds images, gives copies of them to other nodes, and deletes them. */
+/** Finds images, and deletes them. */
 import {
   isOfImage,
   asImage,
@@ -8,15 +8,14 @@ import {
   publicDomain,
   viewedImageKey,
 } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore, Signer } from '@quarry/content';
-import { isAllPresent, removeImage, removeUnnamedPacks } from '@quarry/image';
+import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore } from '@quarry/content';
+import { usableRecords, type Trust } from '@quarry/download';
+import { removeImage, removeUnnamedPacks } from '@quarry/image';
 import { createSemaphore, setRecent } from '@quarry/runtime';
 import type { Abortable, Clock, Logger, AbortOptions } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
-import { replicateToSeeder, rankSeeders } from './choose-targets.ts';
-import type { DeletionCheck } from './deletion-check.ts';
 import type { Replicas } from './replicas.ts';
 import { pinReason, rulePinReason } from './store-budget.ts';
 
@@ -25,17 +24,13 @@ interface ImageLifecycleDeps {
   readonly catalog: ImageCatalog;
   /** Packs are then kept although they belong to no known image: downloads find them again. */
   readonly hasLostRecords: () => boolean;
-  readonly signer: Signer;
-  readonly swarm: Pick<
-    QuarrySwarm,
-    'findRecords' | 'findManifest' | 'publishTombstone' | 'shareSealed' | 'members' | 'requestReplica'
-  >;
+  readonly swarm: Pick<QuarrySwarm, 'findRecords' | 'findManifest' | 'publishTombstone'>;
+  readonly trust: Trust;
   readonly peerReplicas: Replicas;
-  /** Gets the chunks of an image that this host lacks from its peers. */
-  readonly fetchMissing: (record: ImageRecord, abortOptions: AbortOptions) => Promise<unknown>;
   /** Glance with a token of this node's own. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
-  readonly deletionCheck: Pick<DeletionCheck, 'isInGlance' | 'publishTombstone'> | undefined;
+  /** Whether this seeder serves the image now. It stays then, also without requests. */
+  readonly isSeeded: (ref: ImageRef) => boolean;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly metrics: Metrics;
@@ -55,21 +50,9 @@ export interface ImageLifecycle {
     /** Default: all records. */
     which?: (record: ImageRecord) => boolean,
   ): Promise<{ readonly packs: number; readonly bytes: number }>;
-  /**
-   * Handles a deletion that another node reports, in a cluster without seeders. No host can ask Glance there, so a
-   * private image is deleted here if it is not requested within an hour.
-   */
-  doubt(ref: ImageRef): void;
-  /** Makes every member forget an image. An image without a hash has no key, so no member can be asked. */
+  /** Makes every member forget an image, if this host is a seeder. An image without a hash has no key, so no member can be asked. */
   publishTombstone(image: Parameters<typeof imageKeyOf>[0]): Promise<void>;
-  /**
-   * Makes sure that the chunks of an image are still of use when this host dies: a few nodes keep its manifest, sealed.
-   * Of an uploaded image, `replicas` seeders also keep the chunks. A downloaded image is on other hosts already.
-   * If this host lacks chunks that an upload shares with a guest view, they must outlive that view: at least one seeder
-   * keeps the image, or this host fetches them.
-   */
-  spread(record: ImageRecord, manifest: Manifest, way: 'upload' | 'download'): void;
-  /** Finds the manifest of an image on this node, otherwise on members. */
+  /** Finds the signed manifest of an image on this node, otherwise on members. */
   find(
     image: string,
     abortOptions: AbortOptions,
@@ -81,11 +64,9 @@ export interface ImageLifecycle {
 }
 
 const SWEEP_EVERY_MS = 600_000;
-const DOUBTED_TTL_MS = 3_600_000;
 const MAX_REQUESTED = 65_536;
 
 interface ImageLifecycleOptions {
-  readonly replicas: number;
   /** A private image is deleted here after this time without a request. */
   readonly privateTtlMs: number;
 }
@@ -93,7 +74,6 @@ interface ImageLifecycleOptions {
 export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLifecycleOptions): ImageLifecycle {
   const { store, catalog, swarm, peerReplicas, logger, metrics } = deps;
   const closing = new AbortController();
-  const running = new Set<Promise<void>>();
 
   /** Two deletions at once would each keep the packs that their images share. */
   const deleting = createSemaphore(1);
@@ -125,51 +105,22 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
   };
   const publishTombstone: ImageLifecycle['publishTombstone'] = async (image) => {
     const key = imageKeyOf(asImage(image));
-    if (key) await (deps.deletionCheck ?? swarm).publishTombstone(key);
+    if (key) await swarm.publishTombstone(key);
   };
-  const background = (work: Promise<void>): void => {
-    const done = work.finally(() => running.delete(done));
-    running.add(done);
-  };
-
-  const spread = async (record: ImageRecord, manifest: Manifest, replicas: number): Promise<void> => {
-    const { signal } = closing;
-    const descriptors = await Promise.all([...manifest.secrets.keys()].map((pack) => store.findPack(pack, { signal })));
-    const known = descriptors.filter((descriptor) => descriptor !== undefined);
-    await swarm.shareSealed({ record, manifest, descriptors: known }, { signal });
-    const isWhole = isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes });
-    const wanted = Math.max(replicas, isWhole ? 0 : 1);
-    let missing = wanted;
-    for (const peer of rankSeeders(swarm.members(), record.ref)) {
-      if (missing === 0 || signal.aborted) return;
-      if (await replicateToSeeder(deps, peer, { record, manifest }, { signal })) missing -= 1;
-    }
-    if (!isWhole && missing === wanted) await deps.fetchMissing(record, { signal });
-    if (missing > wanted - replicas)
-      logger.warn('too few seeders have a copy of an image', { image: record.ref, missing });
-  };
-
   const sweeps = createSweeps(deps, { ...options, forget, signal: closing.signal });
 
   return {
     forget,
     publishTombstone,
-    doubt: (ref) => sweeps.doubt(asImage({ ref }).ref),
-    spread: (record, manifest, way) =>
-      background(
-        spread(record, manifest, way === 'upload' ? options.replicas : 0).catch((error: unknown) => {
-          if (!closing.signal.aborted) logger.warn('no other host has the image', { image: record.ref, error });
-        }),
-      ),
     async find(image, { signal }) {
       const ref = imageRef(image);
-      const here = await catalog.findRecords(ref, { signal });
+      const here = usableRecords(await catalog.findRecords(ref, { signal }), deps.trust, { ref });
       // A private image is only found with its size and hash.
       const described =
         here.length > 0 ? undefined : await deps.glance?.describe(ref, { signal }).catch(() => undefined);
       const records =
         here.length > 0 ? here : await swarm.findRecords(ref, { signal, ...described, domain: undefined });
-      for (const record of records) {
+      for (const record of usableRecords(records, deps.trust, { ref })) {
         const manifest =
           (await catalog.findManifest(record.manifest, { signal })) ??
           (await swarm.findManifest(record.manifest, { signal }));
@@ -185,7 +136,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLif
     start: () => sweeps.start(),
     async close() {
       closing.abort(new Error('the daemon stops'));
-      await Promise.all([...running, sweeps.close()]);
+      await sweeps.close();
     },
   };
 }
@@ -199,21 +150,16 @@ function createSweeps(
     privateTtlMs,
   }: Pick<ImageLifecycle, 'forget'> & Pick<ImageLifecycleOptions, 'privateTtlMs'> & Abortable,
 ) {
-  const { store, catalog, signer, clock, logger } = deps;
+  const { store, catalog, clock, logger } = deps;
   const requestedAtMs = new Map<ImageRef, number>();
-  /** Private images that were perhaps deleted. */
-  const doubted = new Set<ImageRef>();
   const startedWallMs = clock.wallMs();
   let cancel = (): void => {};
   let running: Promise<void> = Promise.resolve();
 
   const hasExpired = (record: ImageRecord): boolean => {
-    const { ref, domain, publisher, publishedAtMs } = record;
+    const { ref, domain, publishedAtMs } = record;
     const unusedMs = clock.wallMs() - Math.max(publishedAtMs, requestedAtMs.get(ref) ?? startedWallMs);
-    const ttlMs = doubted.has(ref) ? Math.min(DOUBTED_TTL_MS, privateTtlMs) : privateTtlMs;
-    if (domain === publicDomain || unusedMs <= ttlMs) return false;
-    const key = Buffer.compare(publisher, signer.publicKey) === 0 && imageKeyOf(record);
-    return !(key && deps.deletionCheck?.isInGlance(key));
+    return domain !== publicDomain && unusedMs > privateTtlMs && !deps.isSeeded(ref);
   };
   const sweep = async (): Promise<void> => {
     try {
@@ -240,13 +186,11 @@ function createSweeps(
 
   return {
     start: sweepLater,
-    doubt: (ref: ImageRef): void => void doubted.add(ref),
     noteRequested(ref: ImageRef): void {
       setRecent(requestedAtMs, ref, clock.wallMs(), MAX_REQUESTED);
     },
     forget(ref: ImageRef): void {
       requestedAtMs.delete(ref);
-      doubted.delete(ref);
     },
     async close(): Promise<void> {
       cancel();

@@ -8,13 +8,13 @@ import type { ImageCatalog, ImageRecord, ImageRef, OriginImage, Signer } from '@
 import type { GlanceOrigin } from '@quarry/origin';
 import { errorCode, normalName, unlessAborted } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import type { SeededImages } from '@quarry/seeder/signing';
 import * as v from 'valibot';
 import type { MemberViews } from '../cluster/member-views.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { within } from '../common/timeouts.ts';
 import { UUID } from './image-names.ts';
-import type { SeededImages } from './seed-images.ts';
 
 export interface PublicEntry {
   /** See `normalName`. */

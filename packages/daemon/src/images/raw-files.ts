@@ -60,7 +60,7 @@ export function createRawFiles(deps: DownloadDeps & Pick<RebuildDeps, 'compute'>
       bytesBySource = { ...counts.bytesBySource, local: counts.bytesBySource.local + counts.presentBytes };
       options.onCounts?.(counts);
     };
-    const find = async (): Promise<FoundManifest> => ({ record, manifest, mustMatch: undefined });
+    const find = async (): Promise<FoundManifest> => ({ record, manifest });
     const opened = await createDownload(deps).open(image, {}, { find, into: 'store', signal, onCounts });
     for await (const _ of opened.bytes);
     const path = await handOverImage(reading, manifest, { readOnly, signal });

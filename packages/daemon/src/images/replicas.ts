@@ -1,5 +1,5 @@
-/** Images that this node fetches and keeps because another node asks for it: for a prefetch plan, or a copy. */
-import { packBytes, publicDomain, signImageRecord } from '@quarry/content';
+/** Images that this node fetches and keeps because another node asks for it: for a prefetch plan, or a drain. */
+import { packBytes, publicDomain } from '@quarry/content';
 import type {
   EncodingChoice,
   ImageCatalog,
@@ -37,10 +37,8 @@ interface ReplicasDeps {
   readonly swarm: Swarm;
   readonly signer: Signer;
   /**
-   * A seeder keeps copies of private images for all nodes, as long as nothing must be evicted for them. It signs no
-   * record of another node, because other nodes trust its signature. It takes public images only from peers that it
-   * trusts: all hosts would find a false record of a popular image there. A node keeps images only for peers that it
-   * trusts.
+   * A seeder keeps copies of private images for all nodes, as long as nothing must be evicted for them. Public images
+   * are in the origin. A node keeps images only for peers that it trusts.
    */
   readonly isSeeder: boolean;
   readonly trustsPeer: (peer: string) => boolean;
@@ -184,7 +182,7 @@ function whyRefused(
   return arrivingBytes + wantedBytes > freeBytes ? 'the store of this seeder is full' : undefined;
 }
 
-/** Fetches and publishes an image for another host. Never rejects. */
+/** Fetches an image for another host. Never rejects. */
 async function fetchReplica(
   deps: ReplicasDeps,
   image: { readonly record: ImageRecord; readonly manifest: Manifest; readonly wantedBytes: number },
@@ -204,8 +202,6 @@ async function fetchReplica(
     await catalog.putManifest(manifest);
     const { report } = await fetchImage(deps, record, {
       signal,
-      // the file is not read here: the host that reads it checks Glance's hash
-      ...(record.hash ? { expectedHash: record.hash } : {}),
       onProgress(progress) {
         ({ wantedBytes, presentBytes } = progress);
         onState({ kind: 'fetching', wantedBytes, presentBytes });
@@ -213,7 +209,7 @@ async function fetchReplica(
     });
     const { local, ...fetched } = report.bytesBySource;
     notify({ isOk: true, bytesBySource: { ...fetched, local: local + report.presentBytes } });
-    await publish(deps, record);
+    await catalog.putRecord(record);
     onState({ kind: 'complete', wantedBytes, presentBytes: wantedBytes });
     logger.info('stored an image for another host', { image: record.ref, manifest: manifest.id, wantedBytes });
   } catch (error) {
@@ -223,23 +219,6 @@ async function fetchReplica(
   } finally {
     await deps.stayWithinBudget();
   }
-}
-
-/**
- * Signs the record in this node's own name, so that the image can be found here when its first publisher is dead. A
- * record of the same image that this node has signed before stays: the chunks that it names would belong to no image.
- */
-async function publish({ catalog, signer, isSeeder, clock }: ReplicasDeps, record: ImageRecord): Promise<void> {
-  const { ref, domain, imageBytes, hash, manifest } = record;
-  const hasOwn = (await catalog.findRecords(ref)).some(
-    (known) =>
-      Buffer.compare(known.publisher, signer.publicKey) === 0 &&
-      known.manifest !== manifest &&
-      known.hash?.value === hash?.value,
-  );
-  if (isSeeder || hasOwn) return void (await catalog.putRecord(record));
-  const publishedAtMs = Math.floor(clock.wallMs());
-  await catalog.putRecord(await signImageRecord({ ref, domain, imageBytes, hash, manifest, publishedAtMs }, signer));
 }
 
 /** A fetch under way, or waiting for its turn. */

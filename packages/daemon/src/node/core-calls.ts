@@ -16,7 +16,6 @@ import { explained, fetchToFile } from '../images/fetch-to-file.ts';
 import { nameInOrigin } from '../images/image-names.ts';
 import { findLocalManifest, findLocalView, listImages } from '../images/list-images.ts';
 import { affectedImages, isGroup, previewPurge, purgeImages } from '../images/purge-images.ts';
-import { createSeeding } from '../images/seed-images.ts';
 import { pinReason } from '../images/store-budget.ts';
 import { setFigures } from '../metrics/open-metrics.ts';
 import { version } from '../version.ts';
@@ -133,8 +132,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
 }
 
 function imageRoutes(deps: Core): readonly ControlRoute[] {
-  const { store, swarm, images, operator, logger } = deps;
-  const seeding = createSeeding(deps);
+  const { store, swarm, images, operator, seeding, logger } = deps;
   const findImage = async (text: string, abortOptions: AbortOptions): Promise<string> => {
     const named = await deps.names.find(text, abortOptions);
     const image = named === text ? await nameInOrigin(deps.origin, text, abortOptions) : named;
@@ -190,6 +188,7 @@ function imageRoutes(deps: Core): readonly ControlRoute[] {
       stoppable.get(textOf(args, 'id'))?.abort(new ControlError('CONTROL_LOST', textOf(args, 'message'), { details }));
     }),
     routeOf(api.seedImages, async ({ args, ...options }) => {
+      if (!seeding) throw new DaemonError('DAEMON_BAD_REQUEST', 'only a seeder can seed images');
       const report = await seeding.seed(await deps.seedSources(textsOf(args, 'what'), options), options);
       await deps.storeBudget.keep();
       deps.storeBudget.start();
@@ -211,8 +210,13 @@ function imageRoutes(deps: Core): readonly ControlRoute[] {
       await store.unpin(pinReason(image));
       return { image, name: nameOf(image), packs: packs.length };
     }),
-    routeOf(api.purgeImages, async ({ args, signal }) =>
-      purgeImages(
+    routeOf(api.purgeImages, async ({ args, signal }) => {
+      if (args.isClusterWide === true && deps.self.role !== 'seeder')
+        throw new DaemonError(
+          'DAEMON_BAD_REQUEST',
+          'only a seeder deletes images in the whole cluster. Run the command there',
+        );
+      return await purgeImages(
         {
           ...deps,
           forget: (ref) => images.forget(ref, 'purged'),
@@ -220,8 +224,8 @@ function imageRoutes(deps: Core): readonly ControlRoute[] {
         },
         { what: await findPurged(args), isClusterWide: args.isClusterWide === true },
         { signal },
-      ),
-    ),
+      );
+    }),
     routeOf(api.previewPurge, async ({ args, signal }) => previewPurge(deps, await findPurged(args), { signal })),
   ];
 }

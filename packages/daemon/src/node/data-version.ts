@@ -20,7 +20,7 @@ const STATE_VERSION = 1;
  * The state that refers to packs or images in the store. Lazy files are not in this list: guests still read them, and
  * their state has its own record and manifest.
  */
-const STATE_OF_STORE = ['rehearsal.json', 'prefetch', 'sealed', 'watch'];
+const STATE_OF_STORE = ['rehearsal.json', 'prefetch', 'watch'];
 
 type NewerFormat = Awaited<ReturnType<typeof findNewerFormat>>;
 

@@ -21,11 +21,11 @@ import {
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
 import { createLifecycle, messageOf, systemClock, systemRandom } from '@quarry/runtime';
 import type { Abortable, Lifecycle, AbortOptions } from '@quarry/runtime';
+import type { SeedSource } from '@quarry/seeder/signing';
 import { DaemonError } from '../common/daemon-error.ts';
 import { ConfigError } from '../config/config.ts';
 import type { Config } from '../config/config.ts';
 import { nameInOrigin } from '../images/image-names.ts';
-import type { SeedSource } from '../images/seed-images.ts';
 import type { SkippedItems } from '../images/skipped-items.ts';
 import type { ScanDeps, ScanSource } from '../scan/scan-images.ts';
 

@@ -42,6 +42,8 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const options = { ...host, directory: config.node.dataDirectory, traces };
   const history = await openFetchHistory(deps, options, lifecycle);
   const publishers = config.trust.publishers.map((peer) => publicKeyOfPeer(parsePeerId(peer)));
+  // A node also signs records, but these are only offers to the seeders.
+  const trust = { publishers: self.role === 'seeder' ? [...publishers, signer.publicKey] : publishers };
   const trustsPeer = (peer: string): boolean => config.trust.publishers.includes(peer);
   const trustsKey = (key: Uint8Array): boolean =>
     [signer.publicKey, ...publishers].some((known) => Buffer.compare(known, key) === 0);
@@ -62,6 +64,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
       rates: { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads },
       admits,
       isBanned,
+      trust,
       trustsKey,
       savedSettings: operator.settings.all,
       observe(stream) {
@@ -118,7 +121,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     history,
     /** Lets the heap grow for some seconds. */
     growHeap,
-    trust: { publishers },
+    trust,
     trustsPeer,
     trustsKey,
     peerOfKey: peerOfPublicKey,

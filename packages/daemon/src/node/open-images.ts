@@ -1,21 +1,17 @@
 /**
  * Opens the parts in `images/`.
- *   seed-images       reads images from an origin into the store
  *   openstack-files   keeps the files of Glance and Nova out of the public domain
  *   fetch-to-file     downloads an image into a file
  *   raw-files         downloads a guest view into a file that is the only copy of its chunks
- *   image-lifecycle   gives copies to other nodes (`choose-targets`), and deletes images
- *   image-reports     reports the images of this host to the seeders, whose `deletion-check` compares them with Glance
+ *   image-lifecycle   finds and deletes images
+ *   offers            offers the images that this node has cut to the seeders
  *   replicas          images that this node keeps because a peer asked for it
- *   sealed-files      manifests of private images that this node keeps for peers, and cannot read
  *   seeder-refs       asks the seeders to keep guest views for lazy files (`kept-views`)
  *   public-list       the images that clients without a token may read
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */
-import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
-import { join, resolve } from 'node:path';
 import {
   isOfImage,
   chooseEncoding,
@@ -27,34 +23,28 @@ import {
 } from '@quarry/content';
 import type { EncodingChoice, ImageRecord, ImageRef, Origin } from '@quarry/content';
 import { formatRate } from '@quarry/runtime';
-import { fetchImage, limitedOrigin } from '@quarry/download';
+import { limitedOrigin } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
 import type { Lifecycle, AbortOptions } from '@quarry/runtime';
+import type { RunningOriginReads, SeededImages } from '@quarry/seeder/signing';
 import { explainConnection } from '../cluster/explain-connection.ts';
-import { openDeletionCheck } from '../images/deletion-check.ts';
 import { createReplicas } from '../images/replicas.ts';
 import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
-import { createImageReports } from '../images/image-reports.ts';
 import { withoutOpenStackFiles, withoutViewNames } from '../images/openstack-files.ts';
 import { createPublicList } from '../images/public-list.ts';
 import { createRawFiles } from '../images/raw-files.ts';
-import { openSealedFiles } from '../images/sealed-files.ts';
-import type { RunningOriginReads, SeededImages } from '../images/seed-images.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
-import { QEMU_IMG_TOPIC } from '../common/warnings.ts';
-import type { ViewMaker, ViewMakerDeps } from '@quarry/seeder/views';
 import type { OperatorState } from '../operator/operator-state.ts';
-import { createGlanceCheck, openDirectory, openOrigin, seedSources } from './image-sources.ts';
+import { createGlanceCheck, openOrigin, seedSources } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base, Disk } from './open-disk.ts';
+import { createPeerCheck, openSeeder } from './open-seeder.ts';
 import { openGuestViews } from './open-guest-views.ts';
 
-/** Maximum size of the sealed parts that this node keeps for others: about a thousandth of the images. */
-const MAX_SEALED_BYTES = 2 ** 30;
 const DRAINING = { kind: 'refused', reason: 'this host takes no new images' } as const;
 
 /**
@@ -94,45 +84,29 @@ export async function openImages(
     { maxBytes: config.images.heldMaxBytes },
   );
   lifecycle.onClose('images that are held for others', () => peerReplicas.close());
-  const deletionCheck =
-    self.role === 'seeder' && glance
-      ? await openDeletionCheck({ ...deps, glance }, join(config.node.dataDirectory, 'deleted.json'), lifecycle)
-      : undefined;
-  const fetchMissing = async (record: ImageRecord, options: AbortOptions): Promise<unknown> => {
-    try {
-      return await fetchImage(deps, record, options);
-    } finally {
-      await stayWithinBudget();
-    }
-  };
+  const seededImages: SeededImages = { references: new Set(), isComplete: false };
+  const isSeeded = (image: ImageRef): boolean => seededImages.references.values().some(({ ref }) => ref === image);
+  const isSeeder = self.role === 'seeder';
   const images = createImageLifecycle(
-    { ...deps, peerReplicas, fetchMissing, glance: deletionCheck && glance, deletionCheck },
+    { ...deps, peerReplicas, isSeeded, glance: isSeeder ? glance : undefined },
     config.images,
   );
-  lifecycle.onClose('images that are spread', () => images.close());
+  lifecycle.onClose('the regular check of images', () => images.close());
   const labels = await openImageLabels(deps, lifecycle);
   const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
   const originReads: RunningOriginReads = new Set();
-  const seededImages: SeededImages = { references: new Set(), isComplete: false };
-  const viewMaker = await openViews({ ...deps, encoding, images, freeBytes, originReads }, lifecycle);
+  const hasPeers = createPeerCheck(deps);
+  const reading = { domain: domain(config.origin.domain), isInPlace: config.origin.inPlace, encoding, hasPeers };
+  const seederDeps = { ...deps, ...reading, images, labels, freeBytes, originReads, seededImages };
+  const seeder = isSeeder ? await openSeeder(seederDeps, lifecycle) : undefined;
   const demand = await openImageDemand(deps, lifecycle);
-  const sealed = await openSealedFiles(deps, join(config.node.dataDirectory, 'sealed'), {
-    maxBytes: MAX_SEALED_BYTES,
-    keepMs: config.images.privateTtlMs,
-  });
-  const imageReports = createImageReports({ ...deps, sealed, deletionCheck }, lifecycle);
+
   swarm.handle({
     mayServe: self.role === 'seeder' && origin?.kind === 'glance' ? createGlanceCheck(origin) : async () => true,
     onReplicate: (request) => (operator.view().isDraining ? DRAINING : peerReplicas.replicate(request)),
     replicaState: (manifest) => peerReplicas.state(manifest),
     onRelease: (manifest, from) => peerReplicas.release(manifest, from),
-    sealed,
-    onReport: (report, from) => deletionCheck?.handle(report, from),
-    onDoubted(ref) {
-      if (config.trust.publishers.length === 0) images.doubt(ref);
-    },
     onTombstoned(ref, key, publishers) {
-      deletionCheck?.noteTombstone(key);
       const isMeant = (record: ImageRecord): boolean =>
         isOfImage(key)(record) && publishers.some((other) => Buffer.compare(other, record.publisher) === 0);
       images
@@ -148,17 +122,18 @@ export async function openImages(
     seededImages,
     findPublic: createPublicList({ ...deps, glance, seededImages }),
     glance,
-    deletionCheck,
-    imageReports,
     skipped,
-    encoding,
+    ...reading,
     storeBudget,
     stayWithinBudget,
     rawFiles: createRawFiles(deps),
     images,
     peerReplicas,
     labels,
-    viewMaker,
+    /** These three are undefined on a node. */
+    signing: seeder?.signing,
+    seeding: seeder?.seeding,
+    viewMaker: seeder?.viewMaker,
     demand,
     names: createImageNames({ ...deps, labels }),
     /** Called when an image is requested on this host. */
@@ -168,8 +143,6 @@ export async function openImages(
     },
     seedSources: (what: readonly string[], { signal }: AbortOptions) =>
       seedSources(what, origin, { lifecycle, signal, skipped, guard }),
-    domain: domain(config.origin.domain),
-    isInPlace: config.origin.inPlace,
     expectsPeers: config.network.bootstrap.length > 0,
     ...explainIsolation(deps),
     reads: swarm,
@@ -178,35 +151,6 @@ export async function openImages(
     peers: () => swarm.members().length,
     fetchLog: history,
   };
-}
-
-/** Undefined on a host that makes no guest views. */
-async function openViews(
-  deps: Base &
-    Omit<ViewMakerDeps, 'directory' | 'openDirectory' | 'forget' | 'warnOfQemuImg' | 'arrivingBytes'> & {
-      readonly images: ReturnType<typeof createImageLifecycle>;
-      readonly originReads: RunningOriginReads;
-    },
-  lifecycle: Lifecycle,
-): Promise<ViewMaker | undefined> {
-  const { config, role } = deps;
-  if (role !== 'seeder') return undefined;
-  const directory = resolve(config.node.dataDirectory, 'converting');
-  await rm(directory, { recursive: true, force: true }); // a crash leaves it
-  if (!config.seeder.guestViews) return undefined;
-  const { openViewMaker } = await import('@quarry/seeder/views');
-  const originReads: RunningOriginReads = config.origin.inPlace ? new Set() : deps.originReads; // they need no room
-  return openViewMaker(
-    {
-      ...deps,
-      directory,
-      openDirectory,
-      forget: (view, which) => deps.images.forget(view, 'swept', which),
-      warnOfQemuImg: (message) => deps.warnings.set(QEMU_IMG_TOPIC, message),
-      arrivingBytes: () => originReads.values().reduce((sum, read) => sum + read.totalBytes - read.doneBytes, 0),
-    },
-    lifecycle,
-  );
 }
 
 /** Why this host has no peers. */

@@ -1,15 +1,5 @@
 /** The gateway's interface to a node: opens, ingests and forgets images, using fresh metadata from Glance. */
-import type {
-  EncodingChoice,
-  ImageReads,
-  ImageRecord,
-  ImageRef,
-  Manifest,
-  ManifestId,
-  OriginImage,
-  PackId,
-  PackReference,
-} from '@quarry/content';
+import type { EncodingChoice, ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
 import { createDownload, findManifest, findPublicView, limitedBytes, openChunkedImage } from '@quarry/download';
 import type { DownloadDeps } from '@quarry/download';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
@@ -18,14 +8,12 @@ import { errorCode, messageOf, type Abortable, type BufferPool, type Logger } fr
 import { within } from '../common/timeouts.ts';
 import { findLocalManifest } from '../images/list-images.ts';
 
-interface GatewayImagesDeps extends Omit<DownloadDeps, 'signer' | 'compute'>, IngestDeps {
+interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps {
   readonly reads: ImageReads;
   readonly encoding: EncodingChoice;
-  /** Called when an image that passed through this host is published. */
-  readonly onIngested: (record: ImageRecord, manifest: Manifest, way: 'upload' | 'download') => void;
   /** Called when an image is asked for. */
   readonly onRequested: (image: GlanceImage) => void;
-  /** Has the whole cluster forget an image. */
+  /** Deletes an image on this host, and reports the deletion to the seeders. */
   readonly forget: (image: GlanceImage) => Promise<void>;
   /** The result is aborted while the store cannot be used. */
   readonly storeLoss?: (() => AbortSignal) | undefined;
@@ -43,26 +31,20 @@ const STALLS = 3;
 
 /**
  * How long a node that has just started waits for peers that know an image, and how long it asks for parts of an image.
- * Nova waits meanwhile. Peers that do not know an image are asked again while this node waits for its turn to read
- * Glance.
+ * Nova waits meanwhile. Peers that do not know an image are asked again while this node waits for a seeder.
  */
 const SEARCH_MS = 1000;
 const GROW_EVERY_MS = 5000;
 
 export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { readonly stallMs: number }): ImageService {
   const { store, catalog } = deps;
-  /**
-   * Each false manifest makes a download of Nova fail at its end, and a compromised node can create any number. After
-   * the first, Nova receives the image only if a trusted publisher signed it or its complete hash was checked.
-   */
-  const wrongManifests = new Set<ManifestId>();
   const reads = failingOpen(deps.reads, deps.logger);
-  const parts = { ...deps, reads, wrongManifests };
+  const parts = { ...deps, reads };
   const numbers = { stallMs: stallMs / STALLS, originStallMs: stallMs, cutMs: 10 * stallMs, searchMs: SEARCH_MS };
   const download = createDownload(parts, numbers);
 
   return {
-    open(image, { offset, length, willIngest, ...options }) {
+    open(image, { offset, length, ...options }) {
       deps.onRequested(image);
       return download.open(
         originImageOf(image),
@@ -70,16 +52,14 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         {
           ...options,
           storeLoss: deps.storeLoss,
-          ingestInto: willIngest ? image.domain : undefined,
           find: (abortOptions) =>
             findManifest(parts, image, { ...abortOptions, searchMs: deps.isLonely() ? SEARCH_MS : 0 }),
-          isHashedFirst: deps.trust.publishers.length === 0 || wrongManifests.size > 0,
         },
       );
     },
     limit: (bytes, { signal, caller }) =>
       limitedBytes(reads, { signal, caller: caller?.headers['x-auth-token'] }, () => bytes),
-    async ingest(image, bytes, { claim, algorithm, confirm, signal, onDone }) {
+    async ingest(image, bytes, { algorithm, confirm, signal, onDone }) {
       let reference: PackReference | undefined;
       let cancelGrowth = (): void => {};
       const growHeap = (): void => {
@@ -94,12 +74,13 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         if (original) reference = store.reference(original.packs);
         const { ref, domain, baseImage } = image;
         const remotePacks =
-          baseImage && !claim && deps.hasSeeder()
+          baseImage && deps.hasSeeder()
             ? await within(deps.clock, numbers.stallMs, signal, (abortOptions) =>
                 findViewPacks(parts, baseImage, abortOptions),
               ).catch(() => undefined) // the snapshot then has its own copy of these chunks
             : undefined;
-        const { record, manifest } = await ingestImage(
+        // The record is this host's offer. See `images/offers.ts`.
+        await ingestImage(
           deps,
           { ref, domain, bytes, hash: algorithm, ...(onDone && { pool: givingTo(onDone) }) },
           {
@@ -109,18 +90,13 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
             discardOnFailure: true,
             // Glance keeps the image. After a crash it is read from Glance again, so Nova need not wait for this disk.
             isDurable: false,
-            isAwaited: claim !== undefined,
-            onProgress: ({ newPacks }) => claim?.progress(newPacks),
             async confirm({ hash, imageBytes }) {
               if (hash) await confirm({ hash, imageBytes });
             },
           },
         );
-        claim?.end({ isPublished: true });
-        deps.onIngested(record, manifest, claim ? 'download' : 'upload');
       } finally {
         cancelGrowth();
-        claim?.end({ isPublished: false });
         reference?.release();
         await deps.stayWithinBudget();
       }
@@ -147,7 +123,6 @@ function originImageOf({ ref, imageBytes, hash, domain }: GlanceImage): OriginIm
 /** The limit only protects Glance from load. If the limit itself fails, Nova must still get its image. */
 function failingOpen(reads: ImageReads, logger: Logger): ImageReads {
   return {
-    awaitTurn: (image, options) => reads.awaitTurn(image, options),
     openOriginRead: (abortOptions) =>
       reads.openOriginRead(abortOptions).catch((error: unknown) => {
         abortOptions?.signal?.throwIfAborted();

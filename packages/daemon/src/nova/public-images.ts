@@ -12,11 +12,11 @@ import { withReadAhead, type RangeSource } from './read-ahead.ts';
 const MAX_MANIFESTS = 8;
 
 export function createPublicImages(deps: Core, lifecycle: Lifecycle): PublicImages {
-  const { store, signer, config } = deps;
+  const { store, config } = deps;
   const { stallMs } = config.gateway;
   // No origin can replace the swarm, so a download waits for it as long as one of Nova waits for any source.
   const download = createDownload(deps, { stallMs: 10 * stallMs, spreadMs: 10 * stallMs });
-  const finder = { ...deps, origin: undefined, trust: { publishers: [...deps.trust.publishers, signer.publicKey] } };
+  const finder = { ...deps, origin: undefined };
   const manifests = new Map<ManifestId, FoundManifest>();
   const searches = createSingleFlight<FoundManifest>();
   /** The image of each running request. The store cannot evict these images. */

@@ -5,6 +5,7 @@
  * These are not features. The gateway listens before the node exists. Both use the disks that a feature prepares, so
  * they start after all features, and stop before them.
  */
+import { isOfImage } from '@quarry/content';
 import type { PreparedDisks } from '@quarry/gateway';
 import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
@@ -34,16 +35,19 @@ export async function serveNova(
     const service = createGatewayImages(
       {
         ...deps,
-        onIngested: (record, manifest, way) => images.spread(record, manifest, way),
         onRequested(image) {
           labels.note(image.ref, image);
           noteRequested(image.ref);
         },
         isLonely: () => deps.expectsPeers && deps.peers() === 0,
         hasSeeder: () => swarm.members().some(({ role }) => role === 'seeder'),
-        async forget(image) {
-          deps.imageReports.noteDeleted(image);
-          await swarm.publishTombstone(image); // on this node, too: the swarm calls `onTombstoned`
+        async forget({ ref, imageBytes, hash }) {
+          const key = { ref, imageBytes, hash };
+          // A seeder that misses the report finds the deletion in its next list.
+          const logMiss = (error: unknown): void => deps.logger.debug('a seeder missed a deletion', { error });
+          for (const seeder of swarm.seedersFor(ref))
+            swarm.askSeeder(seeder, { kind: 'deleted', key }, {}).catch(logMiss);
+          await images.forget(ref, 'deleted', isOfImage(key));
         },
       },
       config.gateway,

@@ -23,8 +23,6 @@ export interface DirectReadDeps {
   readonly source: KnownImage | undefined;
   /** Called with the number of further bytes received, including those that are skipped. */
   readonly onBytes: (bytes: number) => void;
-  /** Called when the limit has allowed the request. */
-  readonly onRequest: () => void;
   /** Called when `take` has something new. */
   readonly onChange: () => void;
 }
@@ -82,7 +80,7 @@ export class DirectRead {
 
   /** Holds the last block back until the stream has ended: some origins report a changed image only then. */
   async *#open({ from, to }: ImageRange): AsyncGenerator<VerifiedStep, void, undefined> {
-    const { origin, image, onBytes, onRequest } = this.#deps;
+    const { origin, image, onBytes } = this.#deps;
     const count = (bytes: number): void => {
       this.hasBytes = true;
       onBytes(bytes);
@@ -94,7 +92,6 @@ export class DirectRead {
       onSkip: async (bytes) => count(bytes),
       onQueued: (isQueued) => {
         this.isQueued = isQueued;
-        if (!isQueued && !this.hasBytes) onRequest();
       },
     });
     let offset = from;

@@ -1,15 +1,14 @@
 /** The calls for records, manifests and descriptors. An empty answer means "unknown", and also "not allowed". */
 import { decodeImageRecord, encodeImageRecord, limits, verifyImageRecord } from '@quarry/content';
-import type { ImageLocator, ImageRecord } from '@quarry/content';
+import type { ImageRecord } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
-import type { Message } from '@quarry/network/messages';
+import type { FieldType, Message } from '@quarry/network/messages';
 
 export const MAX_RECORDS = 16;
 export const MAX_LISTED = 1024;
-export const MAX_SEALED_BYTES: number = 8 * 1024 * 1024;
 
 export interface BlobRequest {
-  /** The image, for `records`, `manifest` and `sealed`. For `list`, the last topic of the previous page. */
+  /** The image, for `records` and `manifest`. For `list`, the last topic of the previous page. */
   readonly topic?: string | undefined;
   /** A pack, or the name of a manifest (`manifestName`). */
   readonly id?: string | undefined;
@@ -17,8 +16,6 @@ export interface BlobRequest {
   readonly proof?: Uint8Array | undefined;
   /** Another host has not answered the same request yet. */
   readonly isHedge?: boolean | undefined;
-  /** For `sealed`: which of the copies. */
-  readonly index?: number | undefined;
 }
 
 export const blobRequest: Message<BlobRequest> = pb.message<BlobRequest>('BlobRequest', {
@@ -26,24 +23,22 @@ export const blobRequest: Message<BlobRequest> = pb.message<BlobRequest>('BlobRe
   id: [2, pb.optional(pb.id())],
   proof: [3, pb.optional(pb.bytes(limits.digestBytes))],
   isHedge: [4, pb.optional(pb.bool)],
-  index: [5, pb.optional(pb.uint(255))],
 });
 
-const signedRecord = pb.mapped<ImageRecord, Uint8Array>(pb.bytes(limits.maxImageRecordBytes), {
-  encode: encodeImageRecord,
-  decode(bytes) {
-    const record = decodeImageRecord(bytes);
-    verifyImageRecord(record);
-    return record;
+/** Decoding verifies the signature. */
+export const signedRecord: FieldType<ImageRecord> = pb.mapped<ImageRecord, Uint8Array>(
+  pb.bytes(limits.maxImageRecordBytes),
+  {
+    encode: encodeImageRecord,
+    decode(bytes) {
+      const record = decodeImageRecord(bytes);
+      verifyImageRecord(record);
+      return record;
+    },
   },
-});
+);
 
 /** Decoding verifies the signatures. */
 export const recordsAnswer: Message<{ readonly records: readonly ImageRecord[] }> = pb.message('RecordsAnswer', {
   records: [1, pb.repeated(signedRecord, MAX_LISTED + MAX_RECORDS)],
 });
-
-export const keepRequest: Message<{ readonly locator: ImageLocator; readonly sealed: Uint8Array }> = pb.message(
-  'KeepRequest',
-  { locator: [1, pb.id<ImageLocator>()], sealed: [2, pb.bytes(MAX_SEALED_BYTES)] },
-);

@@ -2,6 +2,7 @@ import { imageKeyOf, imageLocator, possibleViewKey, signTombstone } from '@quarr
 import type { ImageRecord } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { unlessAborted } from '@quarry/runtime';
+import { isTrusted as isSignedByOneOf } from '../resolving/usable-records.ts';
 import { createRequestFromPeer } from './peer-requests.ts';
 import type { ImagesContext } from './context.ts';
 import { createBlobFinder } from './find-blobs.ts';
@@ -9,24 +10,21 @@ import { createRecordFinder, listRecords } from './find-records.ts';
 import type { ClusterImages, ClusterImagesDeps, ImageHandlers } from './images-port.ts';
 import { createLocalImages } from './local-images.ts';
 import { createRecent } from './recent.ts';
-import { shareSealed } from './sealed-copies.ts';
+import { createSeederCalls, serveSeederCalls } from './seeder-calls.ts';
 import { serveBlobs } from './serve-blobs.ts';
 import { createTombstones } from './tombstones.ts';
 import { openTrackerChannel } from './tracker-channel.ts';
 
 export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
-  const { network, tracker, clock, trustsKey } = deps;
+  const { network, tracker, clock, trust } = deps;
   const closing = new AbortController();
   let handlers: ImageHandlers | undefined;
 
-  // Other hosts do not trust a record only because this host has signed it.
-  const isTrusted = ({ publisher }: ImageRecord): boolean =>
-    Buffer.compare(publisher, deps.signer.publicKey) !== 0 && trustsKey(publisher);
+  const isTrusted = (record: Pick<ImageRecord, 'publisher'>): boolean => isSignedByOneOf(trust, record);
   const recent = createRecent(clock, closing.signal);
   const tombstones = createTombstones(deps, {
     recordsOf: (locator) => local.byTopic.get(locator) ?? [],
     onTombstoned: (ref, key, publishers) => handlers?.onTombstoned(ref, key, publishers),
-    onDoubted: (ref, key) => handlers?.onDoubted(ref, key),
   });
   const local = createLocalImages({
     isTrusted,
@@ -38,7 +36,7 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
     onTombstone({ locator, signed }) {
       const [[record] = [], search] = [local.byTopic.get(locator), recent.searches.get(locator)];
       const key = record ? imageKeyOf(record) : search?.key;
-      if (key && !closing.signal.aborted) tombstones.receive(key, signed, [...(search?.found.keys() ?? [])]);
+      if (key && !closing.signal.aborted) tombstones.receive(key, signed);
     },
   });
   const context: ImagesContext = {
@@ -47,6 +45,7 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
     tombstones,
     recent,
     isTrusted,
+    isSeeder: isTrusted({ publisher: deps.signer.publicKey }),
     requestFromPeer: createRequestFromPeer(deps, closing.signal),
     seeders: () => [...tracker.members().keys()].filter((peer) => tracker.isTrustedSeeder(peer)),
     connectedFirst(peers) {
@@ -72,14 +71,15 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
 
   return {
     ...createBlobFinder(context),
+    ...createSeederCalls(context, () => handlers, closing.signal),
     findRecords: createRecordFinder(context),
     listRecords: (options = {}) => listRecords(context, options),
-    shareSealed: (parts, options = {}) => shareSealed(context, parts, options),
     hasTombstone: tombstones.covers,
     figures: () => ({ announced: local.byTopic.size, tombstones: tombstones.all().length }),
     async start(given) {
       handlers = given;
-      for (const stop of serveBlobs(context, local, given)) closing.signal.addEventListener('abort', stop);
+      const stops = [...serveBlobs(context, local, given), ...serveSeederCalls(context, given)];
+      for (const stop of stops) closing.signal.addEventListener('abort', stop);
       await local.follow(deps.catalog, closing.signal);
     },
     async publishTombstone(image) {

@@ -13,6 +13,8 @@ export interface ImagesContext extends ClusterImagesDeps {
   readonly recent: Recent;
   readonly requestFromPeer: RequestFromPeer;
   readonly isTrusted: (record: ImageRecord) => boolean;
+  /** Whether this host is a seeder. */
+  readonly isSeeder: boolean;
   /** The trusted seeders among the members. */
   readonly seeders: () => PeerId[];
   /** Puts the connected peers first, because a dial is expensive. */

@@ -6,7 +6,7 @@ import {
   limits,
   makeImageProof,
 } from '@quarry/content';
-import { makePackProof, openParts } from '@quarry/content';
+import { makePackProof } from '@quarry/content';
 import type { ImageKey, ImageRecord, Manifest, PackDescriptor, PackId, PeerId, Swarm } from '@quarry/content';
 import { createSingleFlight, shuffled } from '@quarry/runtime';
 import { createWaves, HEAD_START_MS } from './peer-requests.ts';
@@ -22,10 +22,10 @@ const SEEDER_MS = 60_000;
 /** Maximum time for which a host delays a hedge, or a request for a blob that it is still fetching. */
 export const MAX_DELAY_MS = 5000;
 const PARENT_MS_PER_PACK = 100;
-/** A reader can report a finished pack before the tracker knows that it has the pack. */
+/** A host can name a pack before the tracker knows that it has the pack. */
 const HOLDINGS_PAUSES_MS = [0, 100, 300, 600];
 
-interface Blob<T> {
+export interface Blob<T> {
   readonly name: 'manifest' | 'descriptor';
   /** The name in `recent`. */
   readonly cached: string;
@@ -36,7 +36,7 @@ interface Blob<T> {
   /** Throws if the bytes are wrong. */
   open(bytes: Uint8Array): T;
   /** Further peers, for when those of the search give nothing. */
-  others(signal: AbortSignal): AsyncIterable<readonly (PeerId | undefined)[]> | Iterable<readonly PeerId[]>;
+  others?(signal: AbortSignal): AsyncIterable<readonly (PeerId | undefined)[]>;
 }
 
 /** Asks the parent, then the trusted seeders, then the other hosts that have the image. */
@@ -63,11 +63,11 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
       });
       silent.delete(peer);
     };
-    const { seeders = [], trusted = [], record = [], hasMore } = search?.hosts ?? {};
+    const { seeders = [], holders: nodes = [], hasMore } = search?.hosts ?? {};
     const untilMs = search ? (search.parentUntilMs ??= clock.now() + MAX_DELAY_MS + blob.extraMs) : 0;
     const parent =
       clock.now() < untilMs + PARENT_MS_PER_PACK * (search?.packs.size ?? 0) ? search?.hosts?.parent : undefined;
-    const holders = [...(search?.found.values() ?? []), ...connectedFirst([...seeders, ...trusted, ...record])];
+    const holders = [...(search?.found.values() ?? []), ...connectedFirst([...seeders, ...nodes])];
     const isSeeder = (peer: PeerId): boolean => tracker.isTrustedSeeder(peer);
     const headStartMs = (peer: PeerId): number => {
       // In a storm the seeder is busy, but the hosts that it would be replaced with are no faster.
@@ -77,9 +77,9 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
     await waves.sendQuery([parent, ...holders.filter(isSeeder), ...holders], sendQuery, headStartMs);
     if (search && hasMore && value === undefined) {
       const many = await context.channel.lookUp({ topic: search.topic, wants: 'many' }, { signal });
-      await waves.sendQuery(connectedFirst([...many.trusted, ...many.record]), sendQuery, headStartMs);
+      await waves.sendQuery(connectedFirst(many.holders), sendQuery, headStartMs);
     }
-    for await (const peers of value === undefined ? blob.others(signal) : []) {
+    for await (const peers of (value === undefined && blob.others?.(signal)) || []) {
       await waves.sendQuery(peers, sendQuery, headStartMs);
       if (value !== undefined) return;
     }
@@ -88,43 +88,57 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
   return value;
 }
 
+/** How `requester` asks for the manifest of a record. `topic` is one of the record's topics. */
+export function manifestBlob(record: ImageRecord, topic: string, requester: PeerId): Blob<Manifest> {
+  const key = isPublic(record) ? undefined : (record as ImageKey);
+  // A chunk has at least 16 KiB, and needs less than 128 bytes of the manifest.
+  const imageBytes = isGuestView(record.ref) ? Infinity : record.imageBytes;
+  return {
+    name: 'manifest',
+    cached: cachedName(record),
+    maxBytes: Math.min(limits.maxManifestBytes, imageBytes / 128) + 65_536,
+    // A fragmented image has a manifest of 0.01 % of its size, which is assumed to arrive at 10 MB/s.
+    extraMs: Math.min(limits.maxManifestBytes, record.imageBytes / 10_000) / 10_000,
+    request: (peer) => ({
+      topic,
+      id: manifestName(record),
+      proof: key && makeImageProof(imageSecret(key), requester, peer),
+    }),
+    open(bytes) {
+      const manifest = decodeManifest(bytes, record.manifest);
+      if (manifest.domain === record.domain) return manifest;
+      throw new Error('it is another manifest');
+    },
+  };
+}
+
+/** How `requester` asks for the descriptor of a pack. */
+export function descriptorBlob(pack: PackId, secret: Uint8Array | undefined, requester: PeerId): Blob<PackDescriptor> {
+  return {
+    name: 'descriptor',
+    cached: descriptorName(pack, secret),
+    maxBytes: limits.maxDescriptorBytes,
+    extraMs: 0,
+    request: (server) => ({ id: pack, proof: secret && makePackProof(secret, { requester, server }) }),
+    open: (bytes) => decodePackDescriptor(bytes, pack),
+  };
+}
+
 export function createBlobFinder(context: ImagesContext): Pick<Swarm, 'findManifest' | 'findDescriptor'> {
   const { network, recent, clock, connectedFirst, seeders } = context;
   const manifests = createSingleFlight<Manifest | undefined>();
   const descriptors = createSingleFlight<PackDescriptor | undefined>();
 
-  /** `record`: undefined if only the id is known. Then the manifest must be public. */
-  const manifestBlob = (id: Manifest['id'], record?: ImageRecord, topic?: string): Blob<Manifest> => {
-    const key = record && !isPublic(record) ? (record as ImageKey) : undefined;
-    const name = record ? manifestName(record) : id;
-    // A chunk has at least 16 KiB, and needs less than 128 bytes of the manifest.
-    const imageBytes = record && !isGuestView(record.ref) ? record.imageBytes : Infinity;
-    const maxBytes = Math.min(limits.maxManifestBytes, imageBytes / 128) + 65_536;
-    return {
-      name: 'manifest',
-      cached: record ? cachedName(record) : id,
-      maxBytes,
-      // A fragmented image has a manifest of 0.01 % of its size, which is assumed to arrive at 10 MB/s.
-      extraMs: Math.min(limits.maxManifestBytes, (record?.imageBytes ?? 0) / 10_000) / 10_000,
-      request: (peer) => ({ topic, id: name, proof: key && makeImageProof(imageSecret(key), network.peerId, peer) }),
-      open(bytes) {
-        const manifest = key ? openParts(bytes, key).manifest : decodeManifest(bytes, id);
-        if (manifest.id === id && isPublic(manifest) === !key) return manifest;
-        throw new Error('it is another manifest');
-      },
-      others: () => (record ? [] : [seeders()]),
-    };
-  };
   const findManifest = async (id: Manifest['id'], signal: AbortSignal): Promise<Manifest | undefined> => {
     const named = recent.searches
       .values()
       .flatMap((search) => [...search.found.keys()].map((record) => ({ search, record })))
       .filter(({ record }) => record.manifest === id);
-    if (named.length === 0) return findBlob(context, manifestBlob(id), undefined, signal);
-    const live = named.reverse().filter(({ record }) => !context.tombstones.covers(record));
-    live.sort((a, b) => Number(context.isTrusted(b.record)) - Number(context.isTrusted(a.record)));
+    const live = named
+      .reverse()
+      .filter(({ record }) => context.isTrusted(record) && !context.tombstones.covers(record));
     for (const { search, record } of live.slice(0, 2)) {
-      const manifest = await findBlob(context, manifestBlob(id, record, search.topic), search, signal);
+      const manifest = await findBlob(context, manifestBlob(record, search.topic, network.peerId), search, signal);
       for (const pack of manifest?.packs ?? []) search.packs.set(pack, manifest?.secrets.get(pack));
       if (manifest) return manifest;
     }
@@ -148,18 +162,8 @@ export function createBlobFinder(context: ImagesContext): Pick<Swarm, 'findManif
   const findDescriptor = (pack: PackId, secret: Uint8Array | undefined, signal: AbortSignal) => {
     const search = recent.searches.values().findLast(({ packs }) => packs.has(pack));
     if (!search) recent.packs.set(pack, { secret });
-    const blob: Blob<PackDescriptor> = {
-      name: 'descriptor',
-      cached: descriptorName(pack, secret),
-      maxBytes: limits.maxDescriptorBytes,
-      extraMs: 0,
-      request: (server) => ({
-        id: pack,
-        proof: secret && makePackProof(secret, { requester: network.peerId, server }),
-      }),
-      open: (bytes) => decodePackDescriptor(bytes, pack),
-      others: (ending) => holdersOf(pack, !search, ending),
-    };
+    const others = (ending: AbortSignal) => holdersOf(pack, !search, ending);
+    const blob = { ...descriptorBlob(pack, secret, network.peerId), others };
     return findBlob(context, blob, search, signal);
   };
 

@@ -1,4 +1,4 @@
-import { imageKeyOf, imageLocator, imageSecret, isGuestView, limits, makeImageProof } from '@quarry/content';
+import { imageKeyOf, imageLocator, imageSecret, limits, makeImageProof } from '@quarry/content';
 import type { ImageKey, ImageRecord, PeerId, Swarm } from '@quarry/content';
 import { within } from '@quarry/network/messages';
 import { createSingleFlight, shuffled } from '@quarry/runtime';
@@ -9,33 +9,27 @@ import { MAX_LISTED, MAX_RECORDS, recordsAnswer } from './blob-messages.ts';
 import type { ImagesContext } from './context.ts';
 import type { Search } from './recent.ts';
 import { isPublic, latestFirst, topicOfRef, topicsOf } from './records.ts';
-import { openSealedCopy } from './sealed-copies.ts';
 
 /** Timeouts in milliseconds of the whole search, of the trusted seeders, and of the last other peer. */
 const TIMEOUTS = { search: 10_000, seeder: 5000, peer: 2000 } as const;
 const RECORD_BYTES = limits.maxImageRecordBytes + 4;
 
 export function createRecordFinder(context: ImagesContext): Swarm['findRecords'] {
-  const { recent, tombstones, isTrusted, limited } = context;
+  const { recent, tombstones, limited } = context;
   const flights = createSingleFlight<ImageRecord[]>();
 
-  const find = (
-    topic: string,
-    key: ImageKey | undefined,
-    wanted: number,
-    options: AbortOptions,
-  ): Promise<ImageRecord[]> => {
+  const find = (topic: string, key: ImageKey | undefined, options: AbortOptions): Promise<ImageRecord[]> => {
     const run = async (outer: AbortSignal): Promise<ImageRecord[]> => {
       const known = recent.searches.get(topic) ?? { topic, key, found: new Map(), packs: new Map(), slow: new Set() };
       const [search, found] = [recent.searches.set(topic, known), new Map<ImageRecord, PeerId>()];
-      const work = (signal: AbortSignal): Promise<void> => collect(context, search, { found, wanted, signal });
+      const work = (signal: AbortSignal): Promise<void> => collect(context, search, { found, signal });
       search.running = limited(TIMEOUTS.search, { signal: outer }, work).then(
         () => found.size && (search.found = found),
       );
       await search.running;
       return [...found.keys()].filter((record) => !tombstones.covers(record));
     };
-    return flights.run(`${topic} ${wanted}`, run, options);
+    return flights.run(topic, run, options);
   };
 
   return async (ref, { imageBytes, hash, domain, signal } = {}) => {
@@ -43,31 +37,22 @@ export function createRecordFinder(context: ImagesContext): Swarm['findRecords']
     const isOfPublic = domain && isPublic({ domain });
     if (isOfPublic === false && (!key || tombstones.covers(key))) return [];
     const topic = key ? imageLocator(key) : topicOfRef(ref);
-    // A caller that asks again may have rejected the untrusted records, so more peers are asked each time.
-    const wanted = recent.wanted.get(topic) ?? 1;
-    const found = await find(topic, key, wanted, { signal });
-    const records = found.filter((record) => isPublic(record) === (isOfPublic ?? isPublic(record)));
-    if (records.some(isTrusted) || isGuestView(ref)) return latestFirst(records);
-    if (found.length > 0) recent.wanted.set(topic, Math.min(3 * wanted, 256));
-    // Only the reference finds a record without a hash. If no tracker has answered, the caller has waited enough.
-    if (key && (isOfPublic ?? records.every(isPublic)) && recent.searches.get(topic)?.hosts) {
-      records.push(...(await find(topicOfRef(ref), undefined, records.length > 0 ? 0 : 1, { signal })));
-    }
-    return latestFirst(records);
+    const found = await find(topic, key, { signal });
+    return latestFirst(found.filter((record) => isPublic(record) === (isOfPublic ?? isPublic(record))));
   };
 }
 
-/** Fills `found` until it has a trusted record, or records from `wanted` peers. */
+/** Fills `found` until it has a record of a trusted seeder. Other records only explain why an image cannot be used. */
 async function collect(
   context: ImagesContext,
   search: Search,
-  { found, wanted, signal }: { found: Map<ImageRecord, PeerId>; wanted: number; signal: AbortSignal },
+  { found, signal }: { found: Map<ImageRecord, PeerId>; signal: AbortSignal },
 ): Promise<void> {
   const { channel, clock, tracker, tombstones, isTrusted, connectedFirst } = context;
   const { topic, key } = search;
   // The tracker may not trust the seeders of this host, and then it can leave them out of a long list.
-  const seedersOf = ({ seeders, trusted, record, hasMore }: LookupAnswer): PeerId[] => {
-    const listed = [...seeders, ...trusted, ...record].filter((peer) => tracker.isTrustedSeeder(peer));
+  const seedersOf = ({ seeders, holders, hasMore }: LookupAnswer): PeerId[] => {
+    const listed = [...seeders, ...holders].filter((peer) => tracker.isTrustedSeeder(peer));
     return listed.length === 0 && hasMore ? context.seeders() : listed;
   };
   const suffices = (answer: LookupAnswer): boolean => seedersOf(answer).length > 0;
@@ -83,7 +68,7 @@ async function collect(
     };
     for (const record of records.slice(0, MAX_RECORDS)) {
       const own = imageKeyOf(record);
-      if (own) for (const signed of await signedOf(own).catch(() => [])) tombstones.receive(own, signed, [record]);
+      if (own) for (const signed of await signedOf(own).catch(() => [])) tombstones.receive(own, signed);
       if (!signal.aborted && !tombstones.covers(record)) found.set(record, peer);
     }
   };
@@ -96,14 +81,7 @@ async function collect(
     );
   };
   const hasTrusted = (): boolean => found.keys().some(isTrusted);
-  let isDone = hasTrusted;
-  const waves = createWaves(clock, () => isDone(), { signal });
-  const requestFromAll = async (kind: 'trusted' | 'record' | 'sealed', attempt: typeof sendQuery): Promise<void> => {
-    await waves.sendQuery(connectedFirst(hosts[kind]), attempt);
-    if (hosts.hasMore && !isDone())
-      hosts = { ...(await channel.lookUp({ topic, wants: 'many' }, { signal })), hasMore: false };
-    await waves.sendQuery(connectedFirst(hosts[kind]), attempt);
-  };
+  const waves = createWaves(clock, hasTrusted, { signal });
 
   const fromSeeders = new Map(seedersOf(hosts).map((peer) => [peer, sendQuery(peer)]));
   await waves.sendQuery(
@@ -114,16 +92,12 @@ async function collect(
   await waves.linger(TIMEOUTS.seeder);
   if (hasTrusted()) return void (await within(clock, HEAD_START_MS, Promise.all(fromSeeders.values())));
   if (hosts.isIncomplete) hosts = await channel.lookUp({ topic, wants: 'few' }, { signal });
-  // A peer that announces a trusted record and sends another one does not end the search.
-  if (hosts.trusted.length > 0)
-    await waves.sendQuery([parent], sendQuery).then(() => requestFromAll('trusted', sendQuery));
-  // Other records of a guest view are of no use, and Nova waits for the answer.
-  if (key && isGuestView(key.ref)) return await waves.linger(hosts.trusted.length > 0 ? TIMEOUTS.peer : 0);
-  isDone = () => hasTrusted() || new Set(found.values()).size >= wanted;
-  await waves.sendQuery([parent, ...hosts.seeders], sendQuery);
-  await requestFromAll('record', sendQuery);
-  if (key)
-    await requestFromAll('sealed', async (peer) => accept(peer, await openSealedCopy(context, peer, key, { signal })));
+  // A peer that announces a signed record and sends another one does not end the search.
+  await waves.sendQuery([parent, ...connectedFirst([...hosts.seeders, ...hosts.holders])], sendQuery);
+  if (hosts.hasMore && !hasTrusted()) {
+    const { holders } = await channel.lookUp({ topic, wants: 'many' }, { signal });
+    await waves.sendQuery(connectedFirst(holders), sendQuery);
+  }
   await waves.linger(TIMEOUTS.peer);
 }
 

@@ -9,12 +9,12 @@ import type { ClusterImagesDeps } from './images-port.ts';
 /** Time after which further peers are asked. */
 export const HEAD_START_MS = 500;
 
-export type CallName = 'records' | 'list' | 'manifest' | 'descriptor' | 'sealed' | 'keep';
+export type CallName = 'records' | 'list' | 'manifest' | 'descriptor';
 
 /** Resolves to undefined if the peer gives nothing. If `open` throws, the peer is banned. */
 export type RequestFromPeer = <T>(
   peer: PeerId,
-  call: { readonly name: CallName; readonly request: BlobRequest | Uint8Array; readonly maxBytes: number } & Abortable,
+  call: { readonly name: CallName; readonly request: BlobRequest; readonly maxBytes: number } & Abortable,
   open: (answer: Uint8Array) => T,
 ) => Promise<T | undefined>;
 
@@ -23,7 +23,7 @@ export function createRequestFromPeer(
   closing: AbortSignal,
 ): RequestFromPeer {
   return async (peer, { name, request, maxBytes, signal }, open) => {
-    const bytes = request instanceof Uint8Array ? request : blobRequest.encode(request);
+    const bytes = blobRequest.encode(request);
     // A slow dial continues, so that the next request finds a connection.
     const dialled = network.dial(peer, tracker.members().get(peer)?.addresses ?? [], { signal: closing });
     const answer = await unlessAborted(dialled, { signal })

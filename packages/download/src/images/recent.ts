@@ -30,8 +30,6 @@ export interface Recent {
   readonly searches: ExpiringMap<string, Search>;
   /** Packs that were requested without a manifest. */
   readonly packs: ExpiringMap<PackId, { readonly secret: Uint8Array | undefined }>;
-  /** The number of peers whose records the next search for a topic collects. Kept for an hour. */
-  readonly wanted: ExpiringMap<string, number>;
   get(name: string): Uint8Array | undefined;
   put(name: string, blob: Uint8Array): void;
   /** Resolves when the blob is put. */
@@ -43,8 +41,8 @@ export const descriptorName = (pack: PackId, secret: Uint8Array | undefined): st
   `pack ${pack} ${secret ? hexOf(secret) : ''}`;
 
 export function createRecent(clock: Clock, closing: AbortSignal): Recent {
-  const map = <K, V>(maxWeight: number, keepMs = KEEP_MS): ExpiringMap<K, V> => {
-    const entries = createExpiringMap<K, V>(clock, { keepMs, maxWeight });
+  const map = <K, V>(maxWeight: number): ExpiringMap<K, V> => {
+    const entries = createExpiringMap<K, V>(clock, { keepMs: KEEP_MS, maxWeight });
     closing.addEventListener('abort', entries.clear);
     return entries;
   };
@@ -53,7 +51,6 @@ export function createRecent(clock: Clock, closing: AbortSignal): Recent {
   return {
     searches: map(1024),
     packs: map(8192),
-    wanted: map(4096, 60 * KEEP_MS),
     get: blobs.get,
     put: (name, blob) => void arrivals.emit(name, blobs.set(name, blob, blob.length + 1024)),
     next: async (name, { signal }) => (await once(arrivals, name, { signal }))[0],

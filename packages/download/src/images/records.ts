@@ -17,7 +17,7 @@ export function manifestName(record: ImageRecord): string {
   return digestHex(Buffer.concat([imageSecret(record as ImageKey), Buffer.from(record.manifest)]));
 }
 
-/** The name of a manifest in `Recent`. A public record cannot name a sealed one. */
+/** The name of a manifest in `Recent`. A public record cannot name a private one. */
 export const cachedName = (record: ImageRecord): string => `${record.domain} ${manifestName(record)}`;
 
 /** Keeps the latest record of each publisher and reference. */

@@ -1,11 +1,11 @@
 import { checkPackProof, encodeManifest, encodePackDescriptor, imageKeyOf, imageSecret } from '@quarry/content';
-import { isGuestView, isImageProof, SEAL_NONCE_BYTES, sealParts } from '@quarry/content';
-import type { ImageLocator, ImageRecord, PackId, PeerId } from '@quarry/content';
+import { isGuestView, isImageProof } from '@quarry/content';
+import type { ImageRecord, PackId, PeerId } from '@quarry/content';
 import { createRequestLimit } from '@quarry/network/messages';
 import { createExpiringMap, createSingleFlight, createTokenBucket, unlessAborted } from '@quarry/runtime';
 import type { TokenBucket } from '@quarry/runtime';
 import type { CallName } from './peer-requests.ts';
-import { blobRequest, keepRequest, MAX_LISTED, MAX_RECORDS, MAX_SEALED_BYTES, recordsAnswer } from './blob-messages.ts';
+import { blobRequest, MAX_LISTED, MAX_RECORDS, recordsAnswer } from './blob-messages.ts';
 import type { BlobRequest } from './blob-messages.ts';
 import type { ImagesContext } from './context.ts';
 import { MAX_DELAY_MS } from './find-blobs.ts';
@@ -23,11 +23,10 @@ const HEDGES = { burst: 12, tokensPerSecond: 2 } as const;
 /** Answers the calls of peers. Returns the functions that remove the handlers. */
 export function serveBlobs(context: ImagesContext, local: LocalImages, handlers: ImageHandlers): (() => void)[] {
   const { network, store, recent, clock } = context;
-  const { sealed } = handlers;
   const images = createImageServer(context, local, handlers);
   const hedges = createExpiringMap<string, TokenBucket>(clock, { keepMs: 10_000, maxWeight: 8192 });
 
-  /** Limits the calls that are expensive and rare. */
+  /** Limits the requests for lists, which are expensive and rare. */
   const admits = createRequestLimit(clock, { burst: 256, perSecond: 8 });
 
   const descriptor = async ({ id, proof, peer, signal }: Request): Promise<Uint8Array | undefined> => {
@@ -46,8 +45,7 @@ export function serveBlobs(context: ImagesContext, local: LocalImages, handlers:
   const handle = (name: CallName, answer: (request: Request) => Promise<Uint8Array | undefined>): (() => void) =>
     network.handle(`images/${name}`, { maxRequestBytes: 1024 }, async ({ peer, bytes, signal }) => {
       const request = { ...blobRequest.decode(bytes), peer, signal };
-      const isExpensive = name === 'list' || name === 'sealed' || (name === 'manifest' && !request.topic);
-      const blob = isExpensive && !admits(peer) ? undefined : await answer(request);
+      const blob = name === 'list' && !admits(peer) ? undefined : await answer(request);
       if (blob && request.isHedge && request.id) {
         const bucket =
           hedges.get(request.id) ?? hedges.set(request.id, createTokenBucket({ ...HEDGES, nowMs: clock.now() }));
@@ -56,19 +54,11 @@ export function serveBlobs(context: ImagesContext, local: LocalImages, handlers:
       return blob ?? NOTHING;
     });
 
-  local.setKept(sealed?.list() ?? []);
   return [
     handle('records', async (request) => recordsAnswer.encode({ records: await images.records(request) })),
     handle('list', async ({ topic }) => recordsAnswer.encode({ records: images.list(topic ?? '') })),
     handle('manifest', (request) => images.manifest(request)),
     handle('descriptor', descriptor),
-    handle('sealed', async ({ topic = '', index }) => sealed?.find(topic as ImageLocator, index ?? 0)),
-    network.handle('images/keep', { maxRequestBytes: MAX_SEALED_BYTES + 1024 }, async ({ peer, bytes }) => {
-      const request = keepRequest.decode(bytes);
-      if (!sealed || !admits(peer) || !(await sealed.put(request.locator, peer, request.sealed))) return NOTHING;
-      local.setKept(sealed.list());
-      return Uint8Array.of(1);
-    }),
     hedges.clear,
   ];
 }
@@ -92,16 +82,14 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages, han
       );
     return verdicts.get(manifestName(record)) ?? verdicts.set(manifestName(record), check());
   };
-  const rank = (record: ImageRecord): number =>
-    Number(isTrusted(record) || Buffer.compare(record.publisher, context.signer.publicKey) === 0);
-  /** Trusted and own records come first, because other hosts can publish any number of records with any date. */
-  const best = (all: readonly ImageRecord[]): ImageRecord[] => {
-    const live = all.filter((record) => !tombstones.covers(record));
-    return live.sort((a, b) => rank(b) - rank(a)).slice(0, MAX_RECORDS);
-  };
+  const signed = (all: readonly ImageRecord[]): ImageRecord[] =>
+    all.filter((record) => isTrusted(record) && !tombstones.covers(record)).slice(0, MAX_RECORDS);
 
   /** The records that the peer may have. Without the key it gets the same answer as for an unknown image. */
-  const records = async ({ topic = '', proof = NOTHING, peer, signal }: Request): Promise<ImageRecord[]> => {
+  const records = async (
+    { topic = '', proof = NOTHING, peer, signal }: Request,
+    withOffers = false,
+  ): Promise<ImageRecord[]> => {
     const [own, search] = [byTopic.get(topic), recent.searches.get(topic)];
     const key = (own?.[0] && imageKeyOf(own[0])) ?? search?.key;
     const isProven = isImageProof(proof, key ? imageSecret(key) : NOTHING, peer, network.peerId);
@@ -110,32 +98,27 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages, han
         search.running.catch(() => {}),
         { signal },
       );
-    const known = best([...(own ?? search?.found.keys() ?? [])].filter((record) => isProven || isPublic(record)));
+    const all = [...(own ?? search?.found.keys() ?? [])].filter((record) => isProven || isPublic(record));
+    // Only a seeder gets the manifest of an offer.
+    const known = withOffers && context.tracker.isTrustedSeeder(peer) ? all : signed(all);
     const allowed = await Promise.all(known.map(async (record) => isPublic(record) || mayServe(record)));
     return known.filter((_, at) => allowed[at]);
   };
   const load = async (record: ImageRecord, signal: AbortSignal): Promise<Uint8Array | undefined> => {
     const manifest = await catalog.findManifest(record.manifest, { signal });
-    // Any host can sign a record that names the private manifest of another image.
-    const isOfImage = isGuestView(record.ref)
-      ? rank(record) > 0
-      : manifest?.imageBytes === record.imageBytes && manifest.hash?.value === record.hash?.value;
-    if (manifest?.domain !== record.domain || !(isOfImage || isPublic(record))) return undefined;
-    const bytes = isPublic(record)
-      ? encodeManifest(manifest)
-      : sealParts({ record, manifest, descriptors: [] }, context.random.bytes(SEAL_NONCE_BYTES));
+    if (manifest?.domain !== record.domain) return undefined;
+    const bytes = encodeManifest(manifest);
     recent.put(cachedName(record), bytes);
     return bytes;
   };
   return {
     records,
     async manifest(request: Request): Promise<Uint8Array | undefined> {
-      const { topic, id = '', signal } = request;
-      const byId = (): ImageRecord[] =>
-        best([...byTopic.values()].flat().filter((one) => isPublic(one) && one.manifest === id));
-      const record = (topic ? await records(request) : byId()).find((one) => manifestName(one) === id);
+      const { topic = '', id = '', signal } = request;
+      const record = (await records(request, true)).find((one) => manifestName(one) === id);
       if (!record) return undefined;
-      const [name, isOwn] = [cachedName(record), !topic || byTopic.has(topic)];
+      const name = cachedName(record);
+      const isOwn = byTopic.has(topic);
       const mayLoad = !recent.get(name) && (isOwn || isPublic(record));
       const loaded = mayLoad ? await loads.run(name, (shared) => load(record, shared), { signal }) : recent.get(name);
       return loaded ?? (isOwn ? undefined : awaitBlob(context, name, signal));
@@ -145,7 +128,7 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages, han
       for (const topic of [...byTopic.keys()].filter((other) => other > after).sort()) {
         if (page.length >= MAX_LISTED) break;
         page.push(
-          ...best((byTopic.get(topic) ?? []).filter(({ ref }) => !isGuestView(ref) && topicOfRef(ref) === topic)),
+          ...signed((byTopic.get(topic) ?? []).filter(({ ref }) => !isGuestView(ref) && topicOfRef(ref) === topic)),
         );
       }
       return page;

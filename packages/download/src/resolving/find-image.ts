@@ -1,22 +1,12 @@
 import { fixed64k, isGuestView } from '@quarry/content';
-import type {
-  Domain,
-  ImageCatalog,
-  ImageHash,
-  ImageRecord,
-  ImageRef,
-  Manifest,
-  ManifestId,
-  Origin,
-  OriginImage,
-  Signer,
-  Swarm,
-} from '@quarry/content';
+import type { Domain, ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
+import type { PackStore, Swarm } from '@quarry/content';
 import { errorCode, messageOf, type Clock, type Logger, type Random } from '@quarry/runtime';
 import { ImageError } from '@quarry/image';
-import { chooseRecord, rivalsOf, type Candidate, type Choice, type Expectation, type Trust } from './choose-record.ts';
+import { isCurrent, isTrusted, rivalsOf, usableRecords, type Expectation, type Trust } from './usable-records.ts';
 
 export interface FindImageDeps {
+  readonly store: Pick<PackStore, 'present'>;
   readonly catalog: ImageCatalog;
   readonly swarm: Pick<Swarm, 'findRecords' | 'findManifest'>;
   readonly origin?: Origin | undefined;
@@ -24,30 +14,16 @@ export interface FindImageDeps {
   readonly random: Random;
   readonly logger: Logger;
   readonly trust: Trust;
-  /** This node. It also signs records of images that peers ask it to keep, and has not checked those. */
-  readonly signer?: Pick<Signer, 'publicKey'> | undefined;
-  /** Only a seeder trusts its own signature on a guest view. Default: node. */
-  readonly role?: 'node' | 'seeder' | undefined;
 }
 
-/** The configured publishers, and this host if its own signature counts for the image. */
-export function withOwnTrust({ trust, signer, role }: FindImageDeps, ref: ImageRef): Trust {
-  const counts = signer && (role === 'seeder' || !isGuestView(ref));
-  return counts ? { publishers: [...trust.publishers, signer.publicKey] } : trust;
-}
-
-export interface FindImageOptions {
+export interface FindImageOptions extends Pick<Expectation, 'publishedAfterMs'> {
   readonly signal?: AbortSignal | undefined;
-  readonly expectedHash?: ImageHash | undefined;
-  readonly exceptManifests?: ReadonlySet<ManifestId> | undefined;
-  /** Only records that were published later count. Unix milliseconds. */
-  readonly publishedAfterMs?: number | undefined;
   readonly searchMs: number;
   /** The description of the image, if the caller knows it for certain. Then the origin is not asked. */
   readonly described?: OriginImage | undefined;
   /** Ignore records of peers for other domains: they could show the image to the wrong users. Default: any domain. */
   readonly domain?: Domain | undefined;
-  /** A record that the caller has already; otherwise the catalog and the peers are asked. */
+  /** A record that the caller has already. Only its manifest is found. */
   readonly record?: ImageRecord | undefined;
 }
 
@@ -57,113 +33,68 @@ export interface FoundImage {
   readonly found: FoundManifest | undefined;
   /** The origin's description. Undefined if there is no origin, or it does not answer. */
   readonly described: OriginImage | undefined;
-  /** How many other images trusted publishers have under this name. The latest was chosen. */
+  /** How many other images the seeders have under this name. The latest was chosen. */
   readonly rivals: number;
   /** Why `found` is undefined. */
   readonly reason: ImageError | undefined;
 }
 
-export interface FoundManifest extends Candidate {
+/** A manifest, and the record with which a trusted seeder has signed it. */
+export interface FoundManifest {
+  readonly record: ImageRecord;
   readonly manifest: Manifest;
 }
 
-/** Gets the current description from the origin, then a matching record and manifest from this host or a peer. */
+/** Gets the current description from the origin, then a signed record and its manifest from this host or a peer. */
 export async function findImage(deps: FindImageDeps, ref: ImageRef, options: FindImageOptions): Promise<FoundImage> {
-  const { catalog, swarm } = deps;
-  const { signal, searchMs, exceptManifests = new Set<ManifestId>() } = options;
+  const { store, catalog, swarm, trust } = deps;
+  const { signal, searchMs, publishedAfterMs, record } = options;
   const { described, error } = options.described
     ? { described: options.described, error: undefined }
     : await describe(deps, ref, signal);
-  const { expectedHash, publishedAfterMs } = options;
-  const validator = createRecordValidator(deps, { ref, described, expectedHash, exceptManifests, publishedAfterMs });
-  const finish = (found: FoundManifest | undefined): FoundImage => ({
-    found,
-    described,
-    rivals: found ? noteRivals(deps, ref, validator.lastChoice.candidates) : 0,
-    reason: found ? undefined : reasonFor(ref, validator.lastChoice, error),
-  });
-  const withManifest = (candidates: readonly Candidate[]): Promise<FoundManifest | undefined> =>
-    findManifestOf(deps, candidates, signal);
+  const expected = { ref, imageBytes: described?.imageBytes, hash: described?.hash, publishedAfterMs };
+  const here = record ? [record] : await catalog.findRecords(ref, { signal });
 
-  const here = options.record ? [options.record] : await catalog.findRecords(ref, { signal });
-  // A local record with the origin's hash is current. Otherwise a peer may know a later version.
-  const certain = validator
-    .choose(here)
-    .filter(({ record }) => options.record || (described?.hash && record.hash?.value === described.hash.value));
-  const found = certain.length > 0 ? await withManifest(certain) : undefined;
-  if (found) return finish(found);
+  // A local record with the origin's hash is current. If its packs are gone, peers may have another manifest.
+  const [certain] = record || described?.hash ? usableRecords(here, trust, expected) : [];
+  const known = certain && (await catalog.findManifest(certain.manifest, { signal }));
+  if (certain && known && fits(certain, known) && (record || known.packs.every((pack) => store.present(pack))))
+    return { found: { record: certain, manifest: known }, described, rivals: 0, reason: undefined };
+
+  let seen = here;
   const request = async (): Promise<FoundManifest | undefined> => {
     // Only those who may read an image know its size and hash. Peers show a private image to no other host.
-    const { imageBytes, hash = options.expectedHash } = described ?? {};
-    const whose = options.domain ?? described?.domain;
-    const there = options.record ? [] : await swarm.findRecords(ref, { signal, imageBytes, hash, domain: whose });
-    const usable = there.filter(({ domain }) => domain === (options.domain ?? domain));
-    return withManifest(validator.choose([...here, ...usable]));
+    const { imageBytes, hash, domain } = record ?? { ...expected, domain: options.domain ?? described?.domain };
+    const there = await swarm.findRecords(ref, { signal, imageBytes, hash, domain });
+    if (!record) seen = [...here, ...there.filter((other) => other.domain === (options.domain ?? other.domain))];
+    return await findManifestOf(deps, usableRecords(seen, trust, expected), signal);
   };
-  return finish(await retryUntilFound(deps, request, { signal, searchMs }));
+  const found = await retryUntilFound(deps, request, { signal, searchMs });
+  if (!found) return { found, described, rivals: 0, reason: reasonFor(deps, seen, expected, error) };
+  return { found, described, rivals: noteRivals(deps, ref, usableRecords(seen, trust, expected)), reason: undefined };
 }
 
-function noteRivals({ logger }: FindImageDeps, image: ImageRef, candidates: readonly Candidate[]): number {
-  const publishers = rivalsOf(candidates).map(({ publisher }) => hexOf(publisher));
+function noteRivals({ logger }: FindImageDeps, image: ImageRef, records: readonly ImageRecord[]): number {
+  const publishers = rivalsOf(records).map(({ publisher }) => hexOf(publisher));
   if (publishers.length > 0)
     logger.warn('several seeders publish an image with this name. The latest one is used', { image, publishers });
   return publishers.length;
 }
 
-interface RecordValidator {
-  choose(records: readonly ImageRecord[]): readonly Candidate[];
-  readonly lastChoice: Choice;
-}
-
-/** chooseRecord, with each refusal logged once however often the peers are asked. */
-function createRecordValidator(deps: FindImageDeps, expectation: Expectation): RecordValidator {
-  const logged = new Set<string>();
-  let lastChoice: Choice = { candidates: [], refused: [] };
-  return {
-    choose(records) {
-      lastChoice = chooseRecord(records, deps.trust, expectation);
-      for (const { record, why } of lastChoice.refused) {
-        const publisher = hexOf(record.publisher);
-        const key = `${publisher} ${record.manifest} ${why}`;
-        if (why === 'excluded' || logged.has(key)) continue;
-        logged.add(key);
-        deps.logger.warn('image record rejected', { image: record.ref, why, manifest: record.manifest, publisher });
-      }
-      return lastChoice.candidates;
-    },
-    get lastChoice() {
-      return lastChoice;
-    },
-  };
-}
-
 async function findManifestOf(
-  deps: FindImageDeps,
-  candidates: readonly Candidate[],
+  { catalog, swarm, logger }: FindImageDeps,
+  records: readonly ImageRecord[],
   signal: AbortSignal | undefined,
 ): Promise<FoundManifest | undefined> {
-  const { catalog, swarm, logger } = deps;
-  for (const candidate of candidates) {
-    const { record } = candidate;
+  for (const record of records) {
     const manifest =
       (await catalog.findManifest(record.manifest, { signal })) ??
       (await swarm.findManifest(record.manifest, { signal }));
     if (!manifest) continue;
-    if (fits(record, manifest)) return { ...candidate, manifest, mustMatch: await mustMatch(deps, candidate) };
+    if (fits(record, manifest)) return { record, manifest };
     logger.warn('image record does not match its manifest', { image: record.ref, manifest: manifest.id });
   }
   return undefined;
-}
-
-/** The hash that the whole image must have; undefined if a trusted publisher or this node has checked it. */
-async function mustMatch(
-  { catalog, signer }: FindImageDeps,
-  { record, mustMatch: expected }: Candidate,
-): Promise<ImageHash | undefined> {
-  const isOwn = signer !== undefined && Buffer.compare(signer.publicKey, record.publisher) === 0;
-  if (expected || !record.hash || !isOwn || isGuestView(record.ref)) return expected;
-  const verified = await catalog.findVerified(record.manifest);
-  return verified?.value === record.hash.value ? undefined : record.hash;
 }
 
 export function fits(record: ImageRecord, manifest: Manifest): boolean {
@@ -194,20 +125,25 @@ async function describe(
   }
 }
 
-function reasonFor(ref: ImageRef, { candidates, refused }: Choice, cause: unknown): ImageError {
-  const manifests = candidates.map(({ record }) => record.manifest);
+function reasonFor(
+  { trust }: FindImageDeps,
+  seen: readonly ImageRecord[],
+  expected: Expectation,
+  cause: unknown,
+): ImageError {
+  const { ref } = expected;
+  const manifests = usableRecords(seen, trust, expected).map(({ manifest }) => manifest);
   if (manifests.length > 0) {
     const message = `no connected host has the manifest of image ${ref}. Try again when more hosts are running`;
     return new ImageError('IMAGE_UNKNOWN_PARTS', message, { details: { ref, manifests }, cause, canRetry: true });
   }
-  const publishers = refused.filter(({ why }) => why === 'untrusted').map(({ record }) => hexOf(record.publisher));
+  const untrusted = seen.filter((record) => !isTrusted(trust, record) && isCurrent(record, expected));
+  const publishers = untrusted.map(({ publisher }) => hexOf(publisher));
   if (publishers.length > 0) {
-    const message =
-      `only publishers that this node does not trust have image ${ref} (${publishers.join(', ')}). ` +
-      'Trust one of them, configure an origin that has the hash of the image, or give the expected hash';
+    const message = `no trusted seeder has signed image ${ref}. It is signed only by ${publishers.join(', ')}`;
     return new ImageError('IMAGE_UNTRUSTED', message, { details: { ref, publishers }, cause });
   }
-  const stale = refused.filter(({ why }) => why === 'stale').length;
+  const stale = seen.filter((record) => !isCurrent(record, { ...expected, publishedAfterMs: undefined })).length;
   const known =
     stale > 0 ? `only an earlier version of image ${ref} exists` : `no host in the cluster has image ${ref}`;
   const origin = cause === undefined ? '' : `. The origin answered: ${messageOf(cause)}`;

@@ -44,12 +44,13 @@ export interface FetchPlan {
  * Decides for each chunk of an image whether it is here, can be copied from another pack of this host, or must be
  * fetched. Copies come only from public packs, and from private packs that the author of the pack may read too. Changes
  * nothing. Call it before the packs are added to the store: a chunk that the index lacks is cheaper to look up.
+ * `sameImage`: the packs of another manifest of the same image. Their readers may read these chunks, too.
  */
 export async function planFetch(
   deps: { readonly store: Pick<PackStore, 'present' | 'findChunks' | 'access'> },
   needs: ReadonlyMap<PackId, ChunkSet>,
   descriptorOf: (pack: PackId) => PackDescriptor,
-  options: AbortOptions = {},
+  options: AbortOptions & { readonly sameImage?: ReadonlySet<PackId> | undefined } = {},
 ): Promise<FetchPlan> {
   const { store } = deps;
   const copies: PackCopies[] = [];
@@ -64,7 +65,7 @@ export async function planFetch(
     wantedBytes += neededBytes;
     presentBytes += neededBytes - plainBytesOf(descriptor, missing);
     if (isEmpty(missing)) continue;
-    const found = await findElsewhere(store, descriptor, missing, options.signal);
+    const found = await findElsewhere(store, descriptor, missing, options);
     for (const { chunk } of found) removeChunk(missing, chunk);
     if (found.length > 0) copies.push({ pack, copies: found });
     if (!isEmpty(missing)) wants.push({ pack, chunks: missing });
@@ -96,11 +97,12 @@ async function findElsewhere(
   store: Pick<PackStore, 'findChunks' | 'access'>,
   descriptor: PackDescriptor,
   missing: ChunkSet,
-  signal: AbortSignal | undefined,
+  { signal, sameImage }: AbortOptions & { readonly sameImage?: ReadonlySet<PackId> | undefined },
 ): Promise<readonly LocalCopy[]> {
   const domains = descriptor.domain === publicDomain ? [publicDomain] : [descriptor.domain, publicDomain];
   const [isProven, verdicts] = [provenSources(descriptor), new Map<PackId, boolean>()];
   const where = (pack: PackId): boolean => {
+    if (sameImage?.has(pack)) return true;
     const access = store.access(pack);
     if (access?.kind !== 'secret') return access?.kind === 'open';
     if (!verdicts.has(pack)) verdicts.set(pack, isProven(access.secret));
@@ -113,7 +115,7 @@ async function findElsewhere(
     );
   };
   const chunks = [...chunksOf(missing)];
-  if (chunks.length > SAMPLED_FROM) {
+  if (chunks.length > SAMPLED_FROM && !sameImage) {
     const sample = await find(chunks.filter((_, i) => i % SAMPLE_STEP === 0));
     if (sample.length === 0) return sample;
   }

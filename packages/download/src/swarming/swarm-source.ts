@@ -132,9 +132,10 @@ class FetchedSource implements SwarmSource {
       if (into === 'file') await beginImageFile(this.#deps, this.#manifest, parts.descriptorOf, { signal });
       this.#report();
     } else {
-      // The chunks may be here before the manifest is: this host fetched the packs while another one read the image.
+      // The chunks may be here before the signed record is: this host has uploaded the image.
       const records = await catalog.findRecords(this.found.record.ref, { signal });
-      if (!records.some(({ manifest }) => manifest === this.#manifest.id))
+      const { signature } = this.found.record;
+      if (!records.some((record) => Buffer.compare(record.signature, signature) === 0))
         await noteParts(this.#deps, this.found, new Map(), { signal });
     }
     this.#keepFetching(parts).catch(() => {}); // rejects only when the source closes
@@ -214,6 +215,7 @@ class FetchedSource implements SwarmSource {
         onBytes: (bytes) => void (this.#receivedBytes += bytes),
         onSpread: () => void (this.#spreads += 1),
         onQueued: () => void (this.#waits += 1),
+        onNoSource: () => this.#deps.swarm.reportNoSource(this.found.record),
         onCounted: () => this.#report(),
       });
     for (let round = 0, pauseMs = 4 * retryMs; ; round += 1) {

@@ -11,7 +11,6 @@ import { GatewayError } from '../gateway-error.ts';
 import { createCallersOrigin, type CallersOrigin } from './callers-origin.ts';
 import { decideByProbe, decideRead, isExpected, lengthOf, servedHead, type AllowedRead } from './decide-read.ts';
 import { checkedBytes, enterDownload, excludeOthers, takePreparation } from './prepared-disks.ts';
-import { seedDownload, withoutSlowClient, type SeededDownload } from './seed-download.ts';
 
 /** A download that Glance has allowed. `requestId` is that of Glance's answer. */
 type Allowed = AllowedRead & { readonly requestId: string | undefined };
@@ -23,7 +22,6 @@ type Allowed = AllowedRead & { readonly requestId: string | undefined };
 export class FileRequest {
   readonly #deps: HandlerDeps;
   readonly #exchange: Exchange;
-  readonly #opened: OpenedImage[] = [];
   /** Values for the audit log. See ServedDownload. */
   readonly #audit = {
     domain: 'unknown',
@@ -36,7 +34,7 @@ export class FileRequest {
   };
   #isAllowed = false;
   #imageBytes: number | undefined;
-  #seeded: SeededDownload | undefined;
+  #opened: OpenedImage | undefined;
 
   constructor(deps: HandlerDeps, exchange: Exchange) {
     this.#deps = deps;
@@ -56,7 +54,6 @@ export class FileRequest {
     } finally {
       this.#report();
     }
-    await this.#seeded?.ended;
   }
 
   /** Resolves to undefined if Glance has answered the client instead. */
@@ -91,7 +88,7 @@ export class FileRequest {
     using _running = this.#deps.observer.began?.(() => {
       const { local, peer, seeder, origin } = this.#bytesBySource();
       const missingBytes = Math.max(0, allowed.range.length - local - peer - seeder - origin);
-      return { localBytes: local, missingBytes: this.#opened.length > 0 ? missingBytes : 0 };
+      return { localBytes: local, missingBytes: this.#opened ? missingBytes : 0 };
     });
     const reserved = reserveAnswer(this.#deps, this.#exchange, {
       ...allowed.range,
@@ -113,45 +110,38 @@ export class FileRequest {
     const { response, signal } = this.#exchange;
     let opened: OpenedImage;
     try {
-      opened = await this.#open(allowed, origin, { willIngest: allowed.range.isWhole });
+      opened = await this.#open(allowed, origin);
     } catch (error) {
       const isGlanceDown = error instanceof GatewayError && error.canRetry && error.details.status === undefined;
       if (signal.aborted || isGlanceDown || errorCode(error) === 'IMAGE_STALLED') throw error;
       return await this.#passOn(errorCode(error) ?? 'unknown');
     }
-    const { bytes, claim } = opened;
     const recycle = (block: Uint8Array): void => {
       opened.recycle(block);
       origin.recycle(block);
     };
-    const seeded = (this.#seeded = claim && seedDownload(this.#deps, allowed.image, bytes, { claim, signal, recycle }));
     const answer = opened.isFromCluster ? undefined : origin.firstAnswer();
     if (answer?.header('content-length') !== undefined) writeHeadOf(response, answer);
     else this.#writeHead(allowed);
-    if (!seeded) return await this.#writeBody(bytes, recycle);
-    const open = (at: number): Promise<OpenedImage> => this.#open(allowed, origin, { at });
-    const rest = async function* (at: number): AsyncGenerator<Uint8Array, void, undefined> {
-      if (at < allowed.range.length) yield* (await open(at)).bytes;
-    };
-    const { clientGraceMs: graceMs, clientShare: maxDelayShare, stallMs } = this.#deps.numbers;
-    const ingest = { stored: seeded.ended, storeMs: stallMs };
-    const slowClient = { graceMs, maxDelayShare, ...ingest, isAwaited: () => claim.isAwaited(), rest };
-    await this.#writeBody(withoutSlowClient(seeded.bytes, this.#deps, slowClient), seeded.done);
+    await this.#writeBody(opened.bytes, recycle);
   }
 
-  /** Opens the requested range from its byte `at` on. */
-  async #open({ image, range }: Allowed, origin: CallersOrigin, { at = 0, willIngest = false }): Promise<OpenedImage> {
+  async #open({ image, range }: Allowed, origin: CallersOrigin): Promise<OpenedImage> {
+    const { offset, length, isWhole } = range;
+    const { signal } = this.#exchange;
     const onTrouble = (reason: string): void => void (this.#audit.reason ??= reason);
-    const rest = { offset: range.offset + at, length: range.length - at, signal: this.#exchange.signal };
-    const opened = await this.#deps.images.open(image, { ...rest, origin, willIngest, onTrouble });
-    if (this.#opened.push(opened) === 1 && opened.isFromCluster) this.#audit.served = 'quarry';
-    return opened;
+    // A client that wants a small range must not wait until a seeder has read the whole image.
+    const options = { offset, length, signal, origin, awaitsSeeder: isWhole, onTrouble };
+    this.#opened = await this.#deps.images.open(image, options);
+    if (this.#opened.isFromCluster) this.#audit.served = 'quarry';
+    return this.#opened;
   }
 
   /**
    * Sends an empty body if the files of Nova can be prepared, else the image. The headers wait for that result,
    * because the client got no hash: with the image it gets `Content-Md5`, by which it notices a download that breaks
-   * off behind a proxy. The gateway compares the real hash, and cuts the connection before the end of a wrong image.
+   * off behind a proxy. Unless a seeder has signed the image, the gateway compares the real hash, and cuts the
+   * connection before the end of a wrong image.
    */
   async #serveWithoutHash(allowed: Allowed, origin: CallersOrigin, preparation: Preparation): Promise<void> {
     const { response, signal } = this.#exchange;
@@ -166,8 +156,9 @@ export class FileRequest {
       return writeBody(this.#exchange, []);
     }
     this.#writeHead(allowed);
-    const opened = await this.#open(allowed, origin, {});
-    await this.#writeBody(checkedBytes(allowed.image, opened.bytes), (block) => opened.recycle(block));
+    const opened = await this.#open(allowed, origin);
+    const bytes = opened.isSigned ? opened.bytes : checkedBytes(allowed.image, opened.bytes);
+    await this.#writeBody(bytes, (block) => opened.recycle(block));
   }
 
   async #passOn(reason: string): Promise<undefined> {
@@ -204,10 +195,7 @@ export class FileRequest {
   }
 
   #bytesBySource(): ReturnType<OpenedImage['bytesBySource']> {
-    const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: this.#opened.length > 0 ? 0 : this.#audit.sentBytes };
-    for (const bytes of this.#opened.map((opened) => opened.bytesBySource()))
-      for (const kind of ['local', 'peer', 'seeder', 'origin'] as const) bytesBySource[kind] += bytes[kind];
-    return bytesBySource;
+    return this.#opened?.bytesBySource() ?? { local: 0, peer: 0, seeder: 0, origin: this.#audit.sentBytes };
   }
 
   /** Does not report downloads that Glance refused: they are in Glance's own log. */

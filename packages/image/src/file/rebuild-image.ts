@@ -28,8 +28,7 @@ export interface RebuildOptions {
   /** Called once per step (about 1 MiB of data, or a hole); must not throw. */
   readonly onProgress?: ((progress: RebuildProgress) => void) | undefined;
   /**
-   * The expected hash of the whole image. Checking it reads every byte again: for images whose publisher is not
-   * trusted, or on request.
+   * The expected hash of the whole image. Checking it reads every byte again.
    */
   readonly expectedHash?: ImageHash | undefined;
   /** Whether an existing file may be replaced. Default false. */
@@ -86,6 +85,18 @@ export async function rebuildImage(
     reference.release();
     if (!deps.compute) await compute.close();
   }
+}
+
+/**
+ * Compares an image in the store with its hash. The caller keeps its packs from eviction.
+ * @throws ImageError IMAGE_HASH_MISMATCH, IMAGE_CHUNK_BAD, IMAGE_CHUNKS_ABSENT, IMAGE_BAD_MANIFEST; the signal's reason
+ */
+export async function checkImageHash(
+  deps: ChunkReaderDeps,
+  manifest: Manifest,
+  options: Omit<RebuildOptions, 'mayOverwrite'> & { readonly expectedHash: ImageHash },
+): Promise<void> {
+  await readSteps(deps, manifest, options);
 }
 
 /** Describes the file of an image for a new owner that only reads it. */

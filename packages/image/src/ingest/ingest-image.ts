@@ -84,8 +84,6 @@ export interface IngestOptions {
    * the same error, and nothing of the image remains.
    */
   readonly confirm?: ((seen: IngestedData) => Promise<void>) | undefined;
-  /** Whether peers fetch the image while it is ingested: the first packs are small then. Default false. */
-  readonly isAwaited?: boolean | undefined;
   /**
    * Whether new packs are also deleted after any other failure: for images that the caller may not have been allowed to
    * read. Default false: a second try finds them.
@@ -109,8 +107,6 @@ export interface IngestProgress {
   readonly readBytes: number;
   readonly imageBytes: number | undefined;
   readonly newBytes: number;
-  /** Packs that the ingest has added to the store, in order; the last one may still be being written. */
-  readonly newPacks: readonly PackId[];
 }
 
 export interface IngestReport {
@@ -162,12 +158,12 @@ export async function ingestImage(
   const earlierPacks = seed && (await findEarlierPacks(catalog, source, { signal }));
   const compute = deps.compute ?? createCompute({ maxThreads: threadsForIngest(encoding) });
   const file = store.referPack && source.file;
-  const packOptions = { domain: source.domain, seed, encoding, file, beginsSmall: options.isAwaited, signal };
+  const packOptions = { domain: source.domain, seed, encoding, file, signal };
   // Lazy files need the chunks of a guest view also after the origin has deleted the file of its image.
   const needsOwnCopy = source.viewOf !== undefined;
   const placer = new ChunkPlacer({ store, compute }, { ...packOptions, earlierPacks, remotePacks, needsOwnCopy });
   const onBatch = (readBytes: number): void =>
-    onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: placer.newBytes, newPacks: placer.newPacks });
+    onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: placer.newBytes });
   const hasher = algorithm === undefined ? undefined : createImageHasher(algorithm, source.imageBytes);
   let isRefused = false;
   try {
@@ -201,8 +197,6 @@ export async function ingestImage(
     try {
       await syncing;
       await catalog.putManifest(manifest, { signal });
-      // The mark only saves hashing. It may give up on a busy disk, where the record still succeeds.
-      if (hash) await catalog.markVerified(manifest.id, hash, { signal, isDurable: false }).catch(() => {});
       await catalog.putRecord(record, { signal });
       await keepShared(store, manifest);
     } catch (error) {
@@ -263,7 +257,7 @@ export async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, cloc
 }
 
 /** Adds packs again that were discarded with another image during this ingest. The reference has kept their data. */
-async function keepShared(store: PackStore, { packs }: Manifest): Promise<void> {
+export async function keepShared(store: PackStore, { packs }: Manifest): Promise<void> {
   for (const pack of packs) {
     const descriptor = store.present(pack) ? undefined : await store.findPack(pack);
     if (descriptor) await store.addPack(descriptor);

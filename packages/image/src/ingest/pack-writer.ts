@@ -27,7 +27,6 @@ export interface NewPack {
   readonly isCertain: boolean;
   /** Where the chunks lie in the image. */
   readonly positions: number[];
-  readonly maxChunks: number;
   /** No chunk is added any more. */
   isFull: boolean;
 }
@@ -50,14 +49,7 @@ export interface PackWriterOptions {
   readonly encoding?: 'off' | 'zstd' | undefined;
   /** How many chunks may still be added, at most. */
   readonly maxChunksToCome: () => number;
-  /**
-   * Whether the first packs are small, so that peers can fetch them early. Each pack then has an eighth as many chunks
-   * as all earlier packs together, but at least 256.
-   */
-  readonly beginsSmall?: boolean | undefined;
 }
-
-const SMALL_PACK_CHUNKS = 256;
 
 /**
  * Writes an ingest's new chunks into new packs, in the order in which they are added. Adding only notes the bytes. A
@@ -79,7 +71,6 @@ export class PackWriter {
   #wakeCaller: (() => void) | undefined;
   readonly #waitingForWrites: { readonly addedBytes: number; readonly callback: () => void }[] = [];
   #packCount = 0;
-  #chunkCount = 0;
   #addedBytes = 0;
   #writtenBytes = 0;
   /** Number of compressed pieces, and all bytes passed to the store. */
@@ -121,9 +112,8 @@ export class PackWriter {
       this.#writtenBytes += bytes.length;
     } else if (pack.encoder) pack.encoder.add(bytes);
     else appendView(pack.unsent, bytes);
-    this.#chunkCount += 1;
-    pack.isFull = pack.lengths.length === pack.maxChunks;
-    if (pack.isFull) pack.encoder?.end(); // a small pack may end within a group
+    pack.isFull = pack.lengths.length === limits.maxChunksPerPack;
+    if (pack.isFull) pack.encoder?.end();
     this.#wake?.();
     return location;
   }
@@ -163,12 +153,8 @@ export class PackWriter {
   }
 
   #start(): NewPack {
-    const { file, encoding, beginsSmall, maxChunksToCome } = this.#options;
-    const { maxChunksPerPack } = limits;
-    const maxChunks = beginsSmall
-      ? Math.min(maxChunksPerPack, Math.max(SMALL_PACK_CHUNKS, this.#chunkCount >> 3))
-      : maxChunksPerPack;
-    const groupChunks = chunksPerPieceFor(Math.min(maxChunksToCome(), maxChunks));
+    const { file, encoding, maxChunksToCome } = this.#options;
+    const groupChunks = chunksPerPieceFor(Math.min(maxChunksToCome(), limits.maxChunksPerPack));
     const pack: NewPack = {
       packNumber: this.#packCount,
       digests: new Uint8Array(limits.maxChunksPerPack * limits.digestBytes),
@@ -179,7 +165,6 @@ export class PackWriter {
       groupChunks,
       isCertain: groupChunks === chunksPerPieceFor(1),
       positions: [],
-      maxChunks,
       isFull: false,
     };
     this.#packCount += 1;

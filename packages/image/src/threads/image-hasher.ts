@@ -24,13 +24,17 @@ export interface ImageHasher {
 
 const MAX_ZEROS_PER_TASK = 16 * 1024 * 1024;
 
+/** A thread starts only when the others are busy. A seeder can thus hash one image on each core. */
+const MAX_THREADS = availableParallelism();
+const MAX_UNHASHED_BLOCKS = imageDefaults.unhashedBlocksPerThread * Math.max(2, MAX_THREADS);
+
 const threads = createSharedThreads<string, HashTask | 'finish', ArrayBuffer | string | undefined>({
   start: () => startThread('hash-worker'),
-  maxThreads: Math.min(availableParallelism(), imageDefaults.maxHashThreads),
+  maxThreads: MAX_THREADS,
   diedError,
 });
 /** A block is taken only while a thread has it, so an image whose source or reader stalls holds none. */
-const blocks = createSemaphore(imageDefaults.maxUnhashedBlocks);
+const blocks = createSemaphore(MAX_UNHASHED_BLOCKS);
 const free: ArrayBuffer[] = [];
 
 /** Bytes that wait in all hashers that do not know yet whether their image is small. */
@@ -56,7 +60,7 @@ function hashUnknownSize(algorithm: ImageHash['algorithm']): ImageHasher {
   };
   return {
     async update(bytes) {
-      const maxBytes = imageDefaults.maxUnhashedBlocks * imageDefaults.hashBlockBytes;
+      const maxBytes = MAX_UNHASHED_BLOCKS * imageDefaults.hashBlockBytes;
       if (chosen || bufferedBytes + bytes.length > maxBytes) return (await choose(Infinity)).update(bytes);
       bufferedBytes += bytes.length;
       buffered.push(new Uint8Array(bytes));

@@ -11,8 +11,8 @@ export const MAX_ANSWERED = 128;
 
 export interface Announcement {
   readonly topic: string;
-  /** `sealed`: a copy that the host cannot read. `trusted`: a record of a trusted publisher. `record`: another one. */
-  readonly has: 'nothing' | 'sealed' | 'record' | 'trusted';
+  /** Whether the host has a record of the image that a seeder has signed. */
+  readonly hasRecord: boolean;
 }
 
 /** Only a host with the key of the image can verify `signed`. The tracker does not read it. */
@@ -24,12 +24,16 @@ export interface RelayedTombstone {
 export interface Lookup {
   readonly id: number;
   readonly topic: string;
-  /** `few` hosts of each kind and a parent, `many` hosts, or only the `parent` for a pack, or only `tombstones`. */
+  /** `few` holders and a parent, `many` holders, only the `parent` for a pack, or only `tombstones`. */
   readonly wants: 'few' | 'many' | 'parent' | 'tombstones';
 }
 
-export interface LookupAnswer extends Readonly<Record<'seeders' | 'trusted' | 'record' | 'sealed', readonly PeerId[]>> {
+export interface LookupAnswer {
   readonly id: number;
+  /** The trusted seeders that have the image. */
+  readonly seeders: readonly PeerId[];
+  /** Other hosts that have announced the image. */
+  readonly holders: readonly PeerId[];
   /** An earlier requester. It is fetching the same manifest and descriptors. */
   readonly parent: PeerId | undefined;
   readonly tombstones: readonly Uint8Array[];
@@ -55,7 +59,7 @@ const hosts = pb.repeated(pb.peerId, MAX_ANSWERED);
 const tombstone = pb.message<RelayedTombstone>('RelayedTombstone', { locator: [1, pb.id()], signed: [2, signed] });
 const announcement = pb.message<Announcement>('Announcement', {
   topic: [1, pb.id()],
-  has: [2, pb.oneOf(['nothing', 'sealed', 'record', 'trusted'])],
+  hasRecord: [2, pb.bool],
 });
 const lookup = pb.message<Lookup>('Lookup', {
   id: [1, pb.uint()],
@@ -65,13 +69,11 @@ const lookup = pb.message<Lookup>('Lookup', {
 const answer = pb.message<LookupAnswer>('LookupAnswer', {
   id: [1, pb.uint()],
   seeders: [2, hosts],
-  trusted: [3, hosts],
-  record: [4, hosts],
-  sealed: [5, hosts],
-  parent: [6, pb.optional(pb.peerId)],
-  tombstones: [7, pb.repeated(signed, MAX_ANSWERED)],
-  hasMore: [8, pb.bool],
-  isIncomplete: [9, pb.bool],
+  holders: [3, hosts],
+  parent: [4, pb.optional(pb.peerId)],
+  tombstones: [5, pb.repeated(signed, MAX_ANSWERED)],
+  hasMore: [6, pb.bool],
+  isIncomplete: [7, pb.bool],
 });
 
 export const imageChannel: Channel<ImageUpdate, ImageNotice> = {

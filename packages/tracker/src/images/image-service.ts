@@ -8,7 +8,7 @@ import type { Announcement, ImageNotice, ImageUpdate, Lookup, LookupAnswer } fro
 
 /** Every machine may announce `guaranteed` topics. More than that needs room within `total`, or a trusted seeder. */
 const TOPICS = { guaranteed: 1024, perMachine: 65_536, total: 2 ** 19 } as const;
-/** Number of hosts of each kind in the answer to a lookup of `few`. */
+/** Number of holders in the answer to a lookup of `few`. */
 const FEW = 4;
 
 /** Adds the service that knows which host has, or has deleted, which image. */
@@ -19,7 +19,7 @@ export function serveImages(tracker: Tracker): void {
 function createImageService(context: TrackerContext<ImageNotice>): TrackerService<ImageUpdate> {
   const { clock, sessions } = context;
   const hosts = new Map<PeerId, { readonly topics: Set<string>; readonly budget: TokenBucket }>();
-  const holders = new Map<string, Map<PeerId, Announcement['has']>>();
+  const holders = new Map<string, Set<PeerId>>();
   const tombstones = createTombstoneTable();
   const trees = createRequesterTrees(sessions);
   const counts = new Map<string, number>();
@@ -33,38 +33,33 @@ function createImageService(context: TrackerContext<ImageNotice>): TrackerServic
     total += change;
     if (counts.set(machine, (counts.get(machine) ?? 0) + change).get(machine) === 0) counts.delete(machine);
   };
-  const announce = (session: Session, topics: Set<string>, { topic, has }: Announcement): void => {
+  const announce = (session: Session, topics: Set<string>, { topic, hasRecord }: Announcement): void => {
     const { peer, machine, isTrustedSeeder } = session;
     if (topics.delete(topic)) count(machine, -1);
     if (holders.get(topic)?.delete(peer) && holders.get(topic)?.size === 0) holders.delete(topic);
-    if (has === 'nothing') return;
-    if (has !== 'sealed') notify(peer, topic, tombstones.find(topic));
+    if (!hasRecord) return;
+    notify(peer, topic, tombstones.find(topic));
     const most = isTrustedSeeder || total < TOPICS.total ? TOPICS.perMachine : TOPICS.guaranteed;
     if ((isTrustedSeeder ? topics.size : (counts.get(machine) ?? 0)) >= most) return;
     topics.add(topic);
     count(machine, 1);
-    holders.set(topic, (holders.get(topic) ?? new Map()).set(peer, has));
+    holders.set(topic, (holders.get(topic) ?? new Set<PeerId>()).add(peer));
   };
   const answer = (requester: Session, { id, topic, wants }: Lookup, isAllowed: boolean): LookupAnswer => {
-    const known =
-      (isAllowed && (wants === 'few' || wants === 'many') && holders.get(topic)) || new Map<PeerId, never>();
-    const kindOf = (peer: PeerId) =>
-      known.get(peer) !== 'sealed' && sessions.get(peer)?.isTrustedSeeder ? 'seeders' : (known.get(peer) ?? 'nothing');
-    const others = known.keys().filter((peer) => peer !== requester.peer);
-    const { seeders = [], trusted = [], record = [], sealed = [] } = Object.groupBy(others, kindOf);
+    const known = isAllowed && (wants === 'few' || wants === 'many') ? holders.get(topic) : undefined;
+    const others = [...(known ?? [])].filter((peer) => peer !== requester.peer);
+    const kindOf = (peer: PeerId) => (sessions.get(peer)?.isTrustedSeeder ? 'seeders' : 'nodes');
+    const { seeders = [], nodes = [] } = Object.groupBy(others, kindOf);
     const size = wants === 'many' ? MAX_ANSWERED : FEW;
     const sample = (peers: PeerId[], most = size): PeerId[] => shuffled(peers, context.random).slice(0, most);
-    const hasHolders = seeders.length + trusted.length + record.length > 0;
-    const joins = wants === 'parent' ? isAllowed : wants === 'few' && hasHolders;
+    const joins = wants === 'parent' ? isAllowed : wants === 'few' && others.length > 0;
     return {
       id,
       seeders: sample(seeders, MAX_ANSWERED),
-      trusted: sample(trusted),
-      record: sample(record),
-      sealed: sample(sealed),
+      holders: sample(nodes),
       parent: joins ? trees.join(topic, requester, clock.now()) : undefined,
       tombstones: isAllowed ? tombstones.find(topic) : [],
-      hasMore: Math.max(trusted.length, record.length, sealed.length) > size,
+      hasMore: nodes.length > size,
       isIncomplete: !isAllowed || context.isSettling(),
     };
   };
@@ -93,7 +88,7 @@ function createImageService(context: TrackerContext<ImageNotice>): TrackerServic
     },
     leave(session) {
       const topics = hosts.get(session.peer)?.topics ?? new Set();
-      for (const topic of topics) announce(session, topics, { topic, has: 'nothing' });
+      for (const topic of topics) announce(session, topics, { topic, hasRecord: false });
       hosts.delete(session.peer);
     },
     tick(nowMs) {

@@ -356,9 +356,13 @@ class SegmentFetcher {
   /** A host has only a few streams. A fetch that has none, although its segments have sources, waits for its turn. */
   #isQueued(fetch: RunningFetch): boolean {
     const isStreamed = [...this.#streams.unfinished()].some(({ pack, segment }) => fetch.needs(pack, segment));
-    const lacksSource = (pack: PackId): boolean =>
+    return !isStreamed && !this.#lacksSource(fetch);
+  }
+
+  #lacksSource(fetch: RunningFetch): boolean {
+    const isUnavailable = (pack: PackId): boolean =>
       [...(this.#unavailable.get(pack) ?? [])].some((segment) => fetch.needs(pack, segment));
-    return !isStreamed && !fetch.packs.keys().some(lacksSource);
+    return fetch.packs.keys().some(isUnavailable);
   }
 
   #tick(): void {
@@ -371,6 +375,7 @@ class SegmentFetcher {
     this.#moved(queued, (fetch) => fetch.options.onQueued?.());
     this.#hasReceived = false;
     for (const fetch of this.fetches) {
+      if (fetch.options.onNoSource && this.#lacksSource(fetch)) fetch.options.onNoSource();
       if (clock.now() - fetch.movedAtMs >= this.#giveUpMs) {
         this.#giveUp(fetch, `Gave up after ${this.#giveUpMs / 1000} s without progress`);
       } else if (clock.now() >= (fetch.originFailure?.untilMs ?? Infinity)) {

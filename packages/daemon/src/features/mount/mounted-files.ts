@@ -3,7 +3,7 @@ import { readFile, rm } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { digestHex, digestOf, imageRef } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
-import { createDownload, findGuestViewOf, findTrustedImage } from '@quarry/download';
+import { createDownload, findGuestViewOf, findSignedImage } from '@quarry/download';
 import type { FoundManifest } from '@quarry/download';
 import { createSemaphore, makeDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -71,7 +71,7 @@ export function createMountedFiles(node: MountNode): MountedFiles {
 /** A raw disk or an ISO needs no conversion, so it can stand in for a missing guest view. */
 async function findRawImage(node: MountNode, ref: ImageRef, { signal }: Abortable): Promise<FoundManifest | undefined> {
   const isRaw = (format = 'raw'): boolean => format === 'raw' || format === 'iso';
-  const found = await findTrustedImage(node, ref, { signal });
+  const found = await findSignedImage(node, ref, { signal });
   if (!found || !isRaw(found.format) || found.manifest.imageBytes === 0) return undefined;
   const { imageBytes } = found.manifest;
   const image = { ref, name: ref, imageBytes, hash: undefined, format: undefined, version: '' };

@@ -143,7 +143,7 @@ async function download(
   const beganMs = clock.now();
   const progress = () => ({ localBytes: 0, missingBytes: state.wantedBytes - state.presentBytes });
   using _running = deps.history.fetchBegan?.({ via: 'rehearsal', progress });
-  const unsaved = { putManifest: async () => {}, putRecord: async () => false, markVerified: async () => {} };
+  const unsaved = { putManifest: async () => {}, putRecord: async () => false };
   const catalog: ImageCatalog = { ...deps.catalog, ...unsaved };
   const parts = { ...deps, store: borrowed.swarmStore, catalog, logger: silentLogger };
   let bytesBySource = sumSources([]);
@@ -159,7 +159,7 @@ async function download(
       {},
       {
         signal,
-        find: async () => ({ record, manifest, mustMatch: undefined }),
+        find: async () => ({ record, manifest }),
         onCounts({ wantedBytes, presentBytes, bytesBySource: { local, peer, seeder } }) {
           note({ wantedBytes, presentBytes: presentBytes + local + peer + seeder });
         },

@@ -1,7 +1,7 @@
 import { fixed64k } from '@quarry/content';
-import type { ImageRef } from '@quarry/content';
+import type { ImageRef, Swarm } from '@quarry/content';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
-import { findGuestView, findManifest, type FoundManifest, type ManifestDeps } from '@quarry/download';
+import { findGuestView, findManifest, findWhenSigned, type FoundManifest, type ManifestDeps } from '@quarry/download';
 import type { Abortable } from '@quarry/runtime';
 import { downloadOf, findObstacle, isStale, maxDiskBytesOf } from './decide.ts';
 import type { NovaApi } from './nova-api.ts';
@@ -9,6 +9,7 @@ import type { Outlook, Placement, Placer } from './placer/placer.ts';
 import { searchInTime } from './run-preparation.ts';
 
 export interface PlannerDeps extends ManifestDeps {
+  readonly swarm: ManifestDeps['swarm'] & Pick<Swarm, 'awaitSignature'>;
   readonly placer: Placer;
   /** See `planMsFor`. */
   readonly planMs?: number;
@@ -21,7 +22,7 @@ export type Requester = Omit<Parameters<PreparedDisks['plan']>[1], 'signal'>;
 export interface Plan {
   readonly image: GlanceImage;
   readonly placement: Omit<Placement, 'waitsForNova'>;
-  /** Says which chunks the snapshot is made of. It may be false; the placer compares the hash. */
+  /** The chunks of the snapshot, as a seeder has signed them. */
   readonly found: FoundManifest;
   /** The original image in Nova's `_base`, if it is there and Glance lets the caller read it. */
   readonly originalPath: string | undefined;
@@ -72,14 +73,15 @@ export async function findPlan(
 ): Promise<Plan> {
   const { snapshot, instance = '', original } = downloadOf(image);
   if (obstacle !== undefined) throw new Error(obstacle);
-  const [details, found, allowed] = await Promise.all([
+  const [details, signed, allowed] = await Promise.all([
     deps.nova.show(instance, caller, options),
     searchInTime(deps, () => findManifest(deps, image, { searchMs: SEARCH_MS, ...options })),
     original === undefined ? undefined : findAllowed(original as ImageRef, options),
   ]);
   const reason = findObstacle(image, details);
   if (reason !== undefined || !details) throw new Error(reason);
-  if (!found) throw new Error('no seeder has it, and Nova did not upload it through Quarry');
+  const found = signed ?? (await findWhenSigned(deps, image, options));
+  if (!found) throw new Error('no seeder has signed it');
   if (found.manifest.cutter.name !== fixed64k.name) throw new Error('it is compressed');
   if (!allowed && originalPath === undefined)
     throw new Error('its original image is gone, so Nova copies all its data into the disk');

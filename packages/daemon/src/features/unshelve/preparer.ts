@@ -13,7 +13,7 @@ import { refuseStaleDisk } from './refuse-stale-disk.ts';
 import { levelOf, PLAN_MS, runPreparation, type RunOptions } from './run-preparation.ts';
 import { sendSnapshot, type SenderDeps } from './send-snapshot.ts';
 
-export interface PreparerDeps extends Omit<PlannerDeps, 'swarm'>, SenderDeps {
+export interface PreparerDeps extends Omit<PlannerDeps, 'swarm' | 'store'>, SenderDeps {
   readonly instancesPath: string;
   readonly metrics: Pick<Metrics<keyof typeof metrics>, 'count' | 'observe'>;
   readonly fetchLog: FetchLog;

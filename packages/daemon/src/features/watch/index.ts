@@ -4,39 +4,51 @@
  */
 import type { FindingView } from '@quarry/console';
 import { counted, formatBytes, formatDuration } from '@quarry/runtime';
+import type { PassView, WatchView } from '@quarry/seeder';
+import type { Watcher } from '@quarry/seeder/watch';
 import { Argument } from 'commander';
 import { CliError } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
+import { HIDDEN_TOPIC } from '../../common/warnings.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
 import { confirmDeletions, listNow, metrics, showWatch } from './api.ts';
-import type { PassView, WatchView } from './api.ts';
-import type { Watcher } from './watcher.ts';
 
 const STAGES = ['queued', 'seeded', 'skipped'] as const;
 const MAX_IMAGES = 10_000;
 /** Number of failed reads of one image after which the seeder reports a problem. */
 const FAILING_ATTEMPTS = 2;
 
+const HIDDEN_WARNING_MS = 3_600_000;
+
+const describeHidden = (image: string): string =>
+  `Glance hides image ${image} from the account of this seeder, so each host reads it from Glance. Give the account a role that reads all images (docs/openstack.md)`;
+
 /** The section `[watch]` is among the settings of the core, because `quarry seed` reads it, too. */
 export const watch: Feature<{}, typeof metrics> = {
   name: 'watch',
   metrics,
   addCommands,
-  async open({ config, self, origin, operator, ...node }) {
+  async open({ config, origin, operator, signing, ...node }) {
     let opened: Watcher | undefined;
-    if (config.watch.everyMs > 0 && self.role === 'seeder' && origin) {
+    const isListing = config.watch.everyMs > 0;
+    // Without lists, a seeder still reads the images of Glance that hosts need.
+    if (signing && origin && (isListing || node.glance)) {
       const { openWatcher } = await import('./open-watcher.ts');
-      const watcher = await openWatcher({ ...node, origin, isPaused: () => operator.view().isPaused }, config);
+      const isPaused = (): boolean => operator.view().isPaused;
+      const onHidden = (ref: string): void =>
+        node.warnings.set(HIDDEN_TOPIC, describeHidden(ref), { forMs: HIDDEN_WARNING_MS });
+      const watcher = await openWatcher({ ...node, origin, signing, isPaused, onHidden }, config);
       opened = watcher;
-      node.deletionCheck?.watchWith(watcher);
+      if (watcher.answer) node.swarm.handle({ onSignRequest: watcher.answer });
       node.addCheck('watch', async () => watchFindings(watcher.view({ stage: 'queued', limit: MAX_IMAGES })));
       let isClosing = false;
       const onChecked = (): void => {
+        if (!isListing || isClosing) return; // `quarry seed` is still reading its images
         node.seededImages.isComplete = true;
-        if (!isClosing) node.storeBudget.start();
+        node.storeBudget.start();
       };
       node.onStart(() => void watcher.start().then(onChecked));
       node.onClose(() => {

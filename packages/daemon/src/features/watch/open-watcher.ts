@@ -1,4 +1,5 @@
 import { mkdir } from 'node:fs/promises';
+import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { GlanceOrigin } from '@quarry/origin';
 import { createRateLimit } from '@quarry/runtime';
@@ -14,16 +15,16 @@ import {
   selectAll,
 } from '@quarry/seeder';
 import type { HourSpan, WatchState } from '@quarry/seeder';
+import { createSeedService, createWatcher, listGlance, listOrigin } from '@quarry/seeder/watch';
+import type { SeedServiceDeps, Watcher, WatcherDeps } from '@quarry/seeder/watch';
 import { readSaved, replaceFile } from '../../common/state-file.ts';
 import { readToml } from '../../config/config-files.ts';
 import { ConfigError } from '../../config/config.ts';
 import type { Config } from '../../config/config.ts';
 import type { SkippedItems } from '../../images/skipped-items.ts';
-import { listGlance, listOrigin } from './image-lister.ts';
-import { createSeedService } from './seed-service.ts';
-import type { SeedServiceDeps } from './seed-service.ts';
-import { createWatcher } from './watcher.ts';
-import type { Watcher, WatcherDeps } from './watcher.ts';
+
+/** One read can wait for the store while another one hashes. */
+const MIN_READS = 2;
 
 /**
  * Opens the watcher with its policy and saved state.
@@ -52,7 +53,7 @@ export async function openWatcher(
     : listOrigin(origin, deps.domain, deps.skipped);
   return createWatcher(
     { ...deps, table, file, lister, seedService },
-    { store: kind, everyMs: watch.everyMs, reads: watch.reads, hours },
+    { store: kind, everyMs: watch.everyMs, reads: watch.reads || Math.max(MIN_READS, availableParallelism()), hours },
   );
 }
 
@@ -65,8 +66,6 @@ function spanOf(text: string): HourSpan {
     { details: { key: 'watch.hours', value: text } },
   );
 }
-
-export type WatchFile = ReturnType<typeof createWatchFile>;
 
 export function createWatchFile({ logger }: { readonly logger: Logger }, path: string) {
   let writing: Promise<void> | undefined;

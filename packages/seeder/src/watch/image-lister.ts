@@ -1,9 +1,13 @@
 /** Lists the images of a watched store with the properties that policies use. */
 import type { Domain, ImageRef, Origin, OriginImage, SkippedItem } from '@quarry/content';
 import { imageRef, publicDomain } from '@quarry/content';
-import type { GlanceOrigin } from '@quarry/origin';
-import type { ListedImage } from '@quarry/seeder';
-import type { SkippedItems } from '../../images/skipped-items.ts';
+import type { GlanceListing, GlanceOrigin } from '@quarry/origin';
+import type { ListedImage } from '../watch-state.ts';
+
+/** Collects the items that a list has skipped, for `quarry status`. */
+export interface SkippedItems {
+  during<T>(place: string, list: (onSkipped: (item: SkippedItem) => void) => AsyncIterable<T>): AsyncIterable<T>;
+}
 
 export interface ListedEntry {
   readonly listed: ListedImage;
@@ -21,6 +25,10 @@ export interface ImageLister {
     readonly signal: AbortSignal;
     readonly changedSinceMs: number | undefined;
   }): AsyncIterable<ListedEntry>;
+}
+
+export function entryOf({ record, image }: GlanceListing): ListedEntry {
+  return { listed: { ...record, content: image?.version, unreadable: record.problem }, image };
 }
 
 /** `isReadHere`: whether images are read from Glance, and not from its file store. */
@@ -41,7 +49,7 @@ export function listGlance(
           const { ref, name, problem } = record;
           if (problem === undefined) unusable.delete(ref);
           else unusable.set(ref, { name: name === ref ? name : `${name} (${ref})`, reason: problem });
-          yield { listed: { ...record, content: image?.version, unreadable: problem }, image };
+          yield entryOf({ record, image });
         }
         for (const item of unusable.values()) onSkipped(item);
       });

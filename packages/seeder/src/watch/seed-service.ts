@@ -1,54 +1,55 @@
-/** Ingests images for the watcher, finds those that are here already, and drops those that are gone. */
-import { isOfImage, countChunks, imageKeyOf, publicDomain } from '@quarry/content';
-import type {
-  ChunkSet,
-  ImageRecord,
-  ImageRef,
-  Manifest,
-  ManifestId,
-  Origin,
-  OriginImage,
-  PackId,
-  PackReference,
-} from '@quarry/content';
+/** Signs images for the watcher, finds those that are here already, and drops those that are gone. */
+import { imageKeyOf, isOfImage, publicDomain } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageRef, Manifest, ManifestId, Origin, OriginImage } from '@quarry/content';
+import type { PackId, PackReference } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable, RateLimit } from '@quarry/runtime';
-import type { WatchedImage } from '@quarry/seeder';
-import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
-import { DaemonError } from '../../common/daemon-error.ts';
-import type { ImageLifecycle } from '../../images/image-lifecycle.ts';
-import { referenceSeeded, readImage } from '../../images/seed-images.ts';
-import type { ReadImageDeps } from '../../images/seed-images.ts';
+import { SeederError } from '../seeder-error.ts';
+import { isComplete } from '../signing/adopt-manifest.ts';
+import type { Offer, SignedImage, Signing, SigningDeps } from '../signing/signing-port.ts';
+import type { WatchedImage } from '../watch-state.ts';
 
-export interface SeedServiceDeps extends ReadImageDeps {
+export interface SeedServiceDeps
+  extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'domain' | 'isInPlace' | 'viewMaker'> {
+  readonly signing: Signing;
   readonly origin: Origin;
   readonly glance?: Pick<GlanceOrigin, 'presenceOf'> | undefined;
-  readonly images: Pick<ImageLifecycle, 'forget' | 'publishTombstone'>;
-  readonly swarm: Pick<QuarrySwarm, 'hasTombstone'>;
-  /** Shared by all reads. */
+  readonly images: {
+    /** Deletes the selected records on this seeder, and the packs that only they use. */
+    forget(ref: ImageRef, why: 'swept', which: (record: ImageRecord) => boolean): Promise<unknown>;
+    publishTombstone(image: Pick<ImageRecord, 'ref' | 'imageBytes' | 'hash'>): Promise<void>;
+  };
+  readonly swarm: { hasTombstone(image: ImageKey): boolean };
+  /** Shared by all reads for which no download waits. */
   readonly rate: RateLimit;
   readonly storeMaxBytes: number;
 }
 
+export interface SeedOptions extends Abortable {
+  readonly offers: readonly Offer[];
+  readonly isAwaited: () => boolean;
+  /** Called with the number of further bytes from the origin. */
+  readonly onRead: (bytes: number) => void;
+}
+
 export interface SeedService {
   /** Returns whether the same image is complete here and published by this node. Then it is kept. */
-  adopt(image: OriginImage): Promise<boolean>;
+  keepSame(image: OriginImage): Promise<boolean>;
   /**
-   * Like `adopt`, for an image that was seeded before, by its id alone. Answers from memory if the image is kept
+   * Like `keepSame`, for an image that was seeded before, by its id alone. Answers from memory if the image is kept
    * already. A missing guest view is made only with `listed`.
    */
   keep(ref: ImageRef, listed?: OriginImage): Promise<boolean>;
   /** Allows the image to be evicted. */
   letGo(ref: ImageRef): void;
   /**
-   * Reads and publishes an image. An older image with the same id is dropped first.
-   * Rejects with DAEMON_NO_ROOM if it does not fit into the store.
+   * Signs an image, and keeps it. An older image with the same id is dropped first.
+   * Rejects with SEEDER_NO_ROOM if it does not fit into the store.
    */
-  seed(
-    image: OriginImage,
-    options: { readonly signal: AbortSignal; readonly onRead: (bytes: number) => void },
-  ): Promise<void>;
+  seed(image: OriginImage, options: SeedOptions): Promise<SignedImage['way']>;
+  /** Whether this seeder has signed the image with this key. */
+  hasSigned(key: ImageKey): Promise<boolean>;
   describe(ref: ImageRef, options: Abortable): Promise<OriginImage>;
   /**
    * Whether the origin does not have the image. With `needsProof`, Glance must also remember the deletion. Rejects if
@@ -75,11 +76,11 @@ interface KeptImage {
 }
 
 export function createSeedService(deps: SeedServiceDeps): SeedService {
-  const { store, catalog, signer, origin, images, rate } = deps;
+  const { store, catalog, signer, origin, images, rate, signing } = deps;
   const kept = new Map<ImageRef, KeptImage>();
   const retain = (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): void => {
     const earlier = kept.get(ref);
-    const reference = referenceSeeded(deps, ref, manifest, image);
+    const reference = signing.retain(ref, manifest, image);
     kept.set(ref, { manifest: manifest.id, reference, packs: manifest.packs, isWhole: true, isDescribed: !!image });
     earlier?.reference.release();
   };
@@ -104,7 +105,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
     const manifest = await catalog.findManifest(record.manifest);
     if (!manifest) return false;
     const reference = store.reference(manifest.packs); // before looking: what is looked at stays
-    const isWhole = manifest.packs.every((pack) => isFull(store.present(pack)));
+    const isWhole = isComplete(deps, manifest);
     if (isWhole) retain(record.ref, manifest, image);
     reference.release();
     return isWhole;
@@ -136,7 +137,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
   };
 
   return {
-    async adopt(image) {
+    async keepSame(image) {
       const record = await ownRecord(image.ref);
       return record !== undefined && isSame(record, image) && (await keepRecord(record, image));
     },
@@ -147,33 +148,26 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
       return record !== undefined && (await keepRecord(record, listed));
     },
     letGo: release,
-    async seed(image, { signal, onRead }) {
+    async seed(image, { onRead, ...options }) {
       refuseTombstoned(deps, image);
       await dropOther(image);
       if (!deps.isInPlace || !origin.fileOf?.(image)) await makeRoom(deps, image);
-      const { manifest } = await readImage(deps, origin, image, {
-        signal,
+      const { manifest, way } = await signing.signImage(origin, image, {
+        ...options,
         async pace(bytes) {
-          await rate.take(bytes, { signal });
+          if (!options.isAwaited()) await rate.take(bytes, options);
           onRead(bytes);
         },
       });
       retain(image.ref, manifest, image);
+      return way;
+    },
+    async hasSigned(key) {
+      const record = await ownRecord(key.ref);
+      return record !== undefined && isOfImage(key)(record);
     },
     describe: (ref, options) => origin.describe(ref, options),
-    async isDeleted({ ref, domain }, { needsProof, ...options }) {
-      const presence = await deps.glance?.presenceOf(ref, options);
-      if (needsProof) return presence?.kind === 'deleted';
-      // An image that became private must not stay public in the cluster.
-      if (presence) return presence.kind === 'hidden' ? domain === publicDomain : presence.kind !== 'present';
-      try {
-        await origin.describe(ref, options);
-        return false;
-      } catch (error) {
-        if (['ORIGIN_NOT_FOUND', 'ORIGIN_GONE'].includes(errorCode(error) ?? '')) return true;
-        throw error;
-      }
-    },
+    isDeleted: (image, options) => isDeleted(deps, image, options),
     async drop(image) {
       const { ref } = image;
       release(ref);
@@ -193,15 +187,32 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
   };
 }
 
+async function isDeleted(
+  { glance, origin }: SeedServiceDeps,
+  ...[{ ref, domain }, { needsProof, ...options }]: Parameters<SeedService['isDeleted']>
+): Promise<boolean> {
+  const presence = await glance?.presenceOf(ref, options);
+  if (needsProof) return presence?.kind === 'deleted';
+  // An image that became private must not stay public in the cluster.
+  if (presence) return presence.kind === 'hidden' ? domain === publicDomain : presence.kind !== 'present';
+  try {
+    await origin.describe(ref, options);
+    return false;
+  } catch (error) {
+    if (['ORIGIN_NOT_FOUND', 'ORIGIN_GONE'].includes(errorCode(error) ?? '')) return true;
+    throw error;
+  }
+}
+
 /** The tombstone of a private image would delete it again after each read, also if Glance has reactivated it. */
 function refuseTombstoned({ swarm, domain }: SeedServiceDeps, image: OriginImage): void {
   const key = imageKeyOf(image);
   if ((image.domain ?? domain) === publicDomain || !key || !swarm.hasTombstone(key)) return;
   const message = 'the image was deactivated or withdrawn. The seeder reads it again within a day';
-  throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', message, { details: { image: image.ref } });
+  throw new SeederError('SEEDER_WITHDRAWN', message, { details: { image: image.ref } });
 }
 
-/** Evicts data until the image fits. Rejects with DAEMON_NO_ROOM if too little can be evicted. */
+/** Evicts data until the image fits. Rejects with SEEDER_NO_ROOM if too little can be evicted. */
 async function makeRoom(deps: SeedServiceDeps, image: OriginImage): Promise<void> {
   const { store, storeMaxBytes: maxBytes } = deps;
   const viewBytes = (await deps.viewMaker?.giveWay(image.imageBytes)) ?? 0;
@@ -213,11 +224,7 @@ async function makeRoom(deps: SeedServiceDeps, image: OriginImage): Promise<void
   }
   const message = 'the store is full of images that this seeder serves. Raise store.maxBytes';
   const missingBytes = heldBytes - viewBytes + image.imageBytes - maxBytes;
-  throw new DaemonError('DAEMON_NO_ROOM', message, {
+  throw new SeederError('SEEDER_NO_ROOM', message, {
     details: { image: image.ref, heldBytes, maxBytes, missingBytes },
   });
-}
-
-function isFull(present: ChunkSet | undefined): boolean {
-  return present !== undefined && countChunks(present) === present.chunkCount;
 }

@@ -1,13 +1,13 @@
-import type { ImageRef, OriginImage } from '@quarry/content';
-import { isCodedError, messageOf } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
-import { mayReadAt, minutesToNextEdge } from '@quarry/seeder';
-import type { HourSpan, WatchTable, WatchedImage } from '@quarry/seeder';
-import { codesOf } from '../../common/daemon-error.ts';
-import type { MetricName } from '../../metrics/core-metrics.ts';
-import type { Metrics } from '../../metrics/metrics.ts';
-import type { metrics, WatchView } from './api.ts';
+import { imageKeyOf } from '@quarry/content';
+import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
+import { codesOf, isCodedError, messageOf } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import type { Offer } from '../signing/signing-port.ts';
+import { mayReadAt, minutesToNextEdge, type HourSpan } from '../watch-policy.ts';
+import type { WatchedImage } from '../watch-state.ts';
+import type { WatchTable } from '../watch-table.ts';
 import type { SeedService } from './seed-service.ts';
+import type { WatchMetrics, WatchView } from './watch-view.ts';
 
 interface SeedQueueDeps {
   readonly table: WatchTable;
@@ -15,7 +15,9 @@ interface SeedQueueDeps {
   /** The image as last listed, if that is enough to read it. */
   readonly findListed: (ref: ImageRef) => OriginImage | undefined;
   readonly save: () => Promise<void>;
-  readonly metrics: Metrics<MetricName | keyof typeof metrics>;
+  /** Whether another seeder is about to sign the image, so that this one can adopt its manifest later. */
+  readonly isComing: (key: ImageKey, abortOptions: Abortable) => Promise<boolean>;
+  readonly metrics: WatchMetrics;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -27,22 +29,40 @@ interface Read {
 }
 
 /** Errors of the store, of this host or of the cluster, not of a single image. */
-const NOT_ITS_OWN = /^(ORIGIN_(UNAVAILABLE|UNAUTHORIZED|STALLED|CLOSED|BAD_CREDENTIALS)|STORE_|DAEMON_IMAGE_NOT_FOUND)/;
+const NOT_ITS_OWN = /^(ORIGIN_(UNAVAILABLE|UNAUTHORIZED|STALLED|CLOSED|BAD_CREDENTIALS)|STORE_|SEEDER_WITHDRAWN)/;
 /** A large table is not saved after each read. After a crash, the seeder finds such images in its store. */
 const IMAGES_PER_UNSAVED_READ = 200;
 /** Minimum time between two warnings about a full store. */
 const FULL_WARNING_MS = 60_000;
 
-export type SeedQueue = ReturnType<typeof createSeedQueue>;
+/** Maximum number of hosts whose offers for one image are tried. It bounds the work that false offers cause. */
+const MAX_OFFERS = 3;
 
-/** Reads the queued images of the watch table, a few at a time, in the hours in which this is allowed. */
+export interface SeedQueue {
+  /** Starts reading the queued images. Nothing is read before the first call. */
+  start(): void;
+  /** Keeps an offer for the next read of its image. Returns false if its host has one already, or there are enough. */
+  addOffer(offer: Offer): boolean;
+  mayRead(): boolean;
+  isReading(ref: ImageRef): boolean;
+  reads(): WatchView['reads'];
+  /** Bytes read from the origin since the start. */
+  readBytes(): number;
+  /** Resolves when no image is being read. The signal must be aborted before. */
+  close(): Promise<void>;
+}
+
+/** Reads the queued images of the watch table, a few at a time. Outside of the hours it reads only awaited images. */
 export function createSeedQueue(
-  { table, seedService, findListed, save, metrics, clock, logger }: SeedQueueDeps,
+  { table, seedService, findListed, save, isComing, metrics, clock, logger }: SeedQueueDeps,
   options: { readonly reads: number; readonly hours: readonly HourSpan[]; readonly signal: AbortSignal },
-) {
+): SeedQueue {
   const { hours, signal } = options;
   const reads = new Map<ImageRef, Read & { readonly done: Promise<void> }>();
-  let [readBytes, unsaved, warnedAtMs] = [0, 0, -Infinity];
+  const offers = new Map<ImageRef, readonly Offer[]>();
+  let readBytes = 0;
+  let unsaved = 0;
+  let warnedAtMs = -Infinity;
   let cancelWake = (): void => {};
   const minuteOfDay = (): number => {
     const time = new Date(clock.wallMs());
@@ -63,21 +83,25 @@ export function createSeedQueue(
     const { ref, name, reason, imageBytes } = image;
     try {
       const described = findListed(ref) ?? (await seedService.describe(ref, { signal }));
-      if (!(await seedService.adopt(described))) {
+      if (!(await seedService.keepSame(described))) {
+        const key = image.isRequested ? undefined : imageKeyOf(described);
+        if (key && (await isComing(key, { signal }))) return table.deferred(ref, clock.wallMs());
         const onRead = (bytes: number): void => {
           read.doneBytes += bytes;
           readBytes += bytes;
           metrics.count('quarry_watch_read_bytes_total', bytes);
         };
-        await seedService.seed(described, { signal, onRead });
-        logger.info('image seeded', { image: ref, name, reason, bytes: imageBytes });
+        const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
+        const way = await seedService.seed(described, { signal, onRead, isAwaited, offers: offers.get(ref) ?? [] });
+        metrics.count('quarry_watch_signed_images_total', 1, { way });
+        logger.info('image seeded', { image: ref, name, reason, way, bytes: imageBytes });
       }
       table.seeded(image, clock.wallMs());
     } catch (error) {
       if (signal.aborted) return;
       const codes = codesOf(error);
       const message = messageOf(error);
-      if (codes.includes('DAEMON_NO_ROOM')) return postpone(image, error);
+      if (codes.includes('SEEDER_NO_ROOM')) return postpone(image, error);
       metrics.count('quarry_ingested_images_total', 1, { result: 'failed' });
       const isItsOwn = !codes.some((code) => NOT_ITS_OWN.test(code));
       table.failed(image, { message, isItsOwn, wallMs: clock.wallMs() });
@@ -91,31 +115,36 @@ export function createSeedQueue(
   const start = (): void => {
     cancelWake();
     if (signal.aborted) return;
-    if (!mayRead()) {
-      cancelWake = clock.after(minutesToNextEdge(hours, minuteOfDay()) * 60_000, start);
-      return;
-    }
     const busy = new Set(reads.keys());
-    while (reads.size < options.reads) {
-      const image = table.next(clock.wallMs(), busy, options.reads);
-      if (!image) break;
-      busy.add(image.ref);
+    const slots = { busy, maxReads: options.reads, isOnlyAwaited: !mayRead() };
+    for (let image = table.next(clock.wallMs(), slots); image; image = table.next(clock.wallMs(), slots)) {
+      const { ref } = image;
+      busy.add(ref);
       const read: Read = { image, begunMs: clock.now(), doneBytes: 0 };
       const done = readOne(read)
         .catch((error: unknown) => logger.error('cannot save what was read from the origin', { error }))
         .finally(() => {
-          reads.delete(image.ref);
+          reads.delete(ref);
+          offers.delete(ref);
           start();
         });
-      reads.set(image.ref, Object.assign(read, { done }));
+      reads.set(ref, Object.assign(read, { done }));
     }
-    if (reads.size >= options.reads) return;
-    const dueAtMs = table.dueAtMs(busy, options.reads);
-    if (dueAtMs !== undefined) cancelWake = clock.after(Math.max(1, dueAtMs - clock.wallMs()), start);
+    const dueMs = (table.dueAtMs(slots) ?? Infinity) - clock.wallMs();
+    const hoursMs = slots.isOnlyAwaited ? minutesToNextEdge(hours, minuteOfDay()) * 60_000 : Infinity;
+    const pauseMs = Math.min(dueMs, hoursMs);
+    if (pauseMs < Infinity) cancelWake = clock.after(Math.max(1, pauseMs), start);
   };
+
   return {
-    /** Starts reading the queued images. Nothing is read before the first call. */
     start,
+    addOffer(offer) {
+      const { ref } = offer.record;
+      const known = offers.get(ref) ?? [];
+      if (known.length >= MAX_OFFERS || known.some(({ peer }) => peer === offer.peer)) return false;
+      offers.set(ref, [...known, offer]);
+      return true;
+    },
     mayRead,
     isReading: (ref: ImageRef): boolean => reads.has(ref),
     reads: (): WatchView['reads'] =>
@@ -126,9 +155,7 @@ export function createSeedQueue(
         totalBytes: image.imageBytes,
         tookMs: clock.now() - begunMs,
       })),
-    /** Bytes read since the start. */
     readBytes: (): number => readBytes,
-    /** Resolves when no image is being read. The signal must be aborted before. */
     async close(): Promise<void> {
       cancelWake();
       await Promise.all([...reads.values()].map(({ done }) => done));

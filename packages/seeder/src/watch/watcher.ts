@@ -1,48 +1,56 @@
 /**
- * Lists the image store, feeds the result to the watch table (packages/seeder), and does what the table decides.
+ * Lists the image store, feeds the result to the watch table, and does what the table decides.
  * The process may be killed at any time. The table is saved after each action, and an action that was not saved is
  * found again by the next list, without reading an image twice.
  */
-import type { ImageRef, OriginImage } from '@quarry/content';
-import { messageOf } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
-import type { SuspendedDeletion, HourSpan, WatchTable, WatchedImage, WatchStage } from '@quarry/seeder';
-import type { ImageLabels } from '../../images/image-names.ts';
-import type { GlanceWatch } from '../../images/deletion-check.ts';
-import type { MetricName } from '../../metrics/core-metrics.ts';
-import type { Metrics } from '../../metrics/metrics.ts';
-import type { metrics, PassView, WatchView } from './api.ts';
+import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
+import type { SeederCalls } from '@quarry/download';
+import { messageOf, unlessAborted } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import type { HourSpan } from '../watch-policy.ts';
+import type { ListedImage, WatchedImage, WatchStage, WatchState } from '../watch-state.ts';
+import type { SuspendedDeletion, WatchTable } from '../watch-table.ts';
 import type { ImageLister, ListedEntry } from './image-lister.ts';
-import type { WatchFile } from './open-watcher.ts';
+import { createSeedQueue, type SeedQueue } from './seed-queue.ts';
 import type { SeedService } from './seed-service.ts';
-import { createSeedQueue } from './seed-queue.ts';
-import type { SeedQueue } from './seed-queue.ts';
+import { createSignRequests, isSignedEarlier, type AnswerRequest, type SignRequestsDeps } from './sign-requests.ts';
+import type { PassView, WatchMetrics, WatchView } from './watch-view.ts';
 
-export interface WatcherDeps {
+export interface WatcherDeps extends Pick<SignRequestsDeps, 'signing' | 'viewMaker' | 'onHidden'> {
   readonly table: WatchTable;
-  readonly file: WatchFile;
+  /** `save` resolves when this state or a later one is durable, and never rejects. */
+  readonly file: { save(state: () => WatchState): Promise<void> };
   readonly lister: ImageLister;
   readonly seedService: SeedService;
-  readonly labels: ImageLabels;
+  /** Undefined if the origin is not Glance. Hosts cannot ask for its images then. */
+  readonly glance: SignRequestsDeps['glance'] | undefined;
+  readonly self: { readonly peer: PeerId };
+  readonly swarm: Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
+  /** See `AdoptDeps`. */
+  readonly hasPeers: (abortOptions: Abortable) => Promise<boolean>;
+  readonly labels: { note(ref: ImageRef, image: ListedImage): void };
   /** Whether `quarry pause` is in force. */
   readonly isPaused: () => boolean;
-  readonly metrics: Metrics<MetricName | keyof typeof metrics>;
+  readonly metrics: WatchMetrics;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
 interface WatcherOptions {
   readonly store: string;
+  /** 0: the store is listed only on command, and images are read only for hosts. */
   readonly everyMs: number;
   readonly reads: number;
   readonly hours: readonly HourSpan[];
 }
 
-export interface Watcher extends GlanceWatch {
+export interface Watcher {
   /** Resolves when the images that were seeded before can no longer be evicted. Never rejects. */
   start(): Promise<void>;
   /** Lists the whole store now. With `areDeletionsConfirmed` all missing images are dropped, however many. */
   passNow(options?: { readonly areDeletionsConfirmed?: boolean; readonly retriesFailed?: boolean }): Promise<void>;
+  /** Undefined if the origin is not Glance. */
+  readonly answer: AnswerRequest | undefined;
   view(options?: { readonly stage?: WatchStage | undefined; readonly limit?: number }): WatchView;
   close(): Promise<void>;
 }
@@ -77,19 +85,23 @@ interface Watch {
 }
 
 export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watcher {
-  const { table, file, seedService, metrics, clock, logger } = deps;
+  const { table, file, seedService, glance, swarm, self, metrics, clock, logger } = deps;
   const closing = new AbortController();
   const { signal } = closing;
   const save = (): Promise<void> => file.save(() => table.state());
   const listed = new Map<ImageRef, OriginImage>();
   const running = new Set<Promise<void>>();
+  const retained = Promise.withResolvers<void>();
+  const findListed = (ref: ImageRef): OriginImage | undefined => (deps.lister.isReadHere ? listed.get(ref) : undefined);
+  const isComing: Parameters<typeof createSeedQueue>[0]['isComing'] = async (key, abortOptions) =>
+    (await deps.hasPeers(abortOptions)) && isSignedEarlier({ swarm, self: self.peer }, key, abortOptions);
+  const queue = createSeedQueue({ ...deps, save, findListed, isComing }, { ...options, signal });
+  const onShown = (entry: ListedEntry): void => noteListed(watch, entry);
+  const answer = glance && createSignRequests({ ...deps, glance, queue, onShown }, { signal });
   const watch: Watch = {
     deps,
     options,
-    queue: createSeedQueue(
-      { ...deps, save, findListed: (ref) => (deps.lister.isReadHere ? listed.get(ref) : undefined) },
-      { ...options, signal },
-    ),
+    queue,
     closing,
     running,
     listed,
@@ -111,29 +123,20 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
       const retaining = retainSelected(watch).catch((error: unknown) =>
         logger.warn('cannot check the images that were seeded before', { error }),
       );
-      background(
-        watch,
-        retaining.then(() => pass(watch, true)),
-      );
+      retained.resolve(retaining);
+      if (options.everyMs > 0)
+        background(
+          watch,
+          retaining.then(() => pass(watch, true)),
+        );
       return retaining;
     },
     async passNow({ areDeletionsConfirmed = false, retriesFailed = false } = {}) {
       if (retriesFailed) table.retryFailed(clock.wallMs());
       await pass(watch, true, areDeletionsConfirmed);
     },
-    findKnown(ref) {
-      // Deletions must not wait for a list that fails, or that runs only rarely.
-      if (deps.clock.now() - watch.wholeAtMs > 2 * MAX_WHOLE_MS) return undefined;
-      // An image that is listed without content may be deactivated.
-      return watch.held || !table.find(ref)?.content ? listed.get(ref) : table.find(ref);
-    },
-    hasListed: () => watch.lastPass !== undefined,
-    isSuspended: () => watch.held !== undefined,
-    noteDeleted({ ref, hash }) {
-      if (table.find(ref)?.hash?.value !== hash.value) return;
-      table.dropped(ref);
-      listed.delete(ref);
-    },
+    // A read that starts earlier could evict the images that were seeded before.
+    answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
     view: (what) => viewOf(watch, what),
     async close() {
       closing.abort(new Error('the daemon stops'));
@@ -164,7 +167,7 @@ function pass(watch: Watch, isForced: boolean, areDeletionsConfirmed = false): P
     try {
       await passOnce(watch, isForced, areDeletionsConfirmed);
     } finally {
-      if (!closing.signal.aborted) {
+      if (!closing.signal.aborted && options.everyMs > 0) {
         const listAgainAtMs = watch.lastPass?.error === undefined ? deps.table.listAgainAtMs() : undefined;
         const settledInMs = (listAgainAtMs ?? Infinity) - deps.clock.wallMs();
         const pauseMs = Math.min(options.everyMs, Math.max(MIN_PAUSE_MS, settledInMs));
@@ -178,7 +181,7 @@ function pass(watch: Watch, isForced: boolean, areDeletionsConfirmed = false): P
 }
 
 async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: boolean): Promise<void> {
-  const { table, file, lister, labels, metrics, clock, logger } = watch.deps;
+  const { table, file, lister, metrics, clock, logger } = watch.deps;
   const { signal } = watch.closing;
   const [begunMs, atMs] = [clock.now(), clock.wallMs()];
   // Only a full listing shows deletions. The faster Glance answers it, the more often it runs.
@@ -205,14 +208,11 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
     watch.wholeAtMs = begunMs;
     watch.wholeTookMs = clock.now() - begunMs;
   }
-  for (const { listed: entry, image } of entries) {
-    if (image) watch.listed.set(entry.ref, image);
-    else watch.listed.delete(entry.ref);
-    labels.note(entry.ref, entry);
-  }
+  for (const entry of entries) noteListed(watch, entry);
   const all = entries.map(({ listed }) => listed);
   const {
     absent,
+    deactivated,
     suspended: suspicion,
     listed,
     added,
@@ -221,7 +221,7 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   if (isWhole || added + changed > 0) await file.save(() => table.state());
   const before = watch.held;
   if (isWhole) watch.held = suspicion;
-  const dropped = await drop(watch, absent);
+  const dropped = (await drop(watch, deactivated, false)) + (await drop(watch, absent, watch.held !== undefined));
   if (isWhole) {
     const held = absent.some(({ ref }) => table.find(ref)) ? suspicion : undefined;
     if (held && !before)
@@ -237,6 +237,12 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   watch.queue.start();
 }
 
+function noteListed({ listed, deps }: Watch, { listed: entry, image }: ListedEntry): void {
+  if (image) listed.set(entry.ref, image);
+  else listed.delete(entry.ref);
+  deps.labels.note(entry.ref, entry);
+}
+
 /** Keeps the images that a rule selects, and queues them again if chunks are missing. Others may be evicted. */
 async function retainSelected({ deps: { table, seedService, clock }, closing, listed }: Watch): Promise<void> {
   for (const { ref, stage } of table.images()) {
@@ -247,12 +253,13 @@ async function retainSelected({ deps: { table, seedService, clock }, closing, li
 }
 
 /**
- * Deletes images that the store no longer has. Resolves to their number. While the watch is held, it stops at the first
+ * Deletes images that the store no longer has. Resolves to their number. With `needsProof`, it stops at the first
  * one whose deletion Glance does not remember. So a mass unshelve, or a user who deletes much, needs no operator.
  */
 async function drop(
-  { deps, closing: { signal }, queue, held }: Watch,
+  { deps, closing: { signal }, queue }: Watch,
   absent: readonly WatchedImage[],
+  needsProof: boolean,
 ): Promise<number> {
   const { table, seedService, metrics, logger } = deps;
   let dropped = 0;
@@ -261,8 +268,8 @@ async function drop(
     signal.throwIfAborted();
     if (queue.isReading(ref)) continue; // the next list finds it gone again
     try {
-      if (!(await seedService.isDeleted(image, { signal, needsProof: held !== undefined }))) {
-        if (held) break;
+      if (!(await seedService.isDeleted(image, { signal, needsProof }))) {
+        if (needsProof) break;
         logger.warn('an image that was missing in a list still exists in Glance, so it is kept', { image: ref, name });
         continue;
       }

@@ -1,0 +1,63 @@
+/** Connects the parts of the package `seeder` that every seeder has: signing, guest views and `quarry seed`. */
+import { rm } from 'node:fs/promises';
+import { resolve } from 'node:path';
+import type { Abortable, Lifecycle } from '@quarry/runtime';
+import { adoptView, createSeeding, createSigning, openRestorer } from '@quarry/seeder/signing';
+import type { RunningOriginReads } from '@quarry/seeder/signing';
+import { openViewMaker, type ViewMaker, type ViewMakerDeps } from '@quarry/seeder/views';
+import { QEMU_IMG_TOPIC } from '../common/warnings.ts';
+import type { ImageLifecycle } from '../images/image-lifecycle.ts';
+import type { ImageLabels } from '../images/image-names.ts';
+import { openDirectory } from './image-sources.ts';
+import type { Cluster } from './open-cluster.ts';
+import type { Base, Disk } from './open-disk.ts';
+
+type SeederDeps = Base &
+  Disk &
+  Cluster &
+  Parameters<typeof createSigning>[0] &
+  Pick<ViewMakerDeps, 'freeBytes'> & { readonly images: ImageLifecycle; readonly labels: ImageLabels };
+
+/** Time after its start for which a seeder waits for the other seeders, so that it can adopt their manifests. */
+const MEET_MS = 5000;
+const POLL_MS = 50;
+
+export async function openSeeder(deps: SeederDeps, lifecycle: Lifecycle) {
+  deps.swarm.handle({ onNoSource: openRestorer(deps, lifecycle) });
+  const viewMaker = await openViews(deps, lifecycle);
+  const signing = createSigning({ ...deps, viewMaker });
+  return { viewMaker, signing, seeding: createSeeding({ ...deps, viewMaker, signing }) };
+}
+
+/** See `AdoptDeps.hasPeers`. */
+export function createPeerCheck({ config, self, swarm, clock }: Base & Disk & Cluster) {
+  const others = config.trust.publishers.filter((peer) => peer !== self.peer);
+  const isMember = (other: string): boolean => swarm.members().some(({ peer }) => peer === other);
+  let untilMs: number | undefined;
+  return async ({ signal }: Abortable): Promise<boolean> => {
+    untilMs ??= clock.now() + MEET_MS;
+    while (clock.now() < untilMs && !others.every(isMember)) await clock.sleep(POLL_MS, { signal });
+    return swarm.members().length > 0;
+  };
+}
+
+/** Undefined on a seeder that makes no guest views. */
+async function openViews(deps: SeederDeps, lifecycle: Lifecycle): Promise<ViewMaker | undefined> {
+  const { config } = deps;
+  const directory = resolve(config.node.dataDirectory, 'converting');
+  await rm(directory, { recursive: true, force: true }); // a crash leaves it
+  if (!config.seeder.guestViews) return undefined;
+  const originReads: RunningOriginReads = config.origin.inPlace ? new Set() : deps.originReads; // they need no room
+  return openViewMaker(
+    {
+      ...deps,
+      directory,
+      openDirectory,
+      forget: (view, which) => deps.images.forget(view, 'swept', which),
+      adoptView: (view, abortOptions) => adoptView(deps, view, abortOptions),
+      warnOfQemuImg: (message) => deps.warnings.set(QEMU_IMG_TOPIC, message),
+      arrivingBytes: () => originReads.values().reduce((sum, read) => sum + read.totalBytes - read.doneBytes, 0),
+    },
+    lifecycle,
+  );
+}

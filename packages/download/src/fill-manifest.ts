@@ -1,0 +1,102 @@
+/** Gets the chunks of a manifest into the store, without a record and without a reader. Seeders and offers use this. */
+import { chunkNeeds } from '@quarry/content';
+import type { Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
+import { imageSteps, type VerifiedStep } from '@quarry/image';
+import type { Abortable, Logger } from '@quarry/runtime';
+import { verifiedSteps } from './direct/verified-steps.ts';
+import { copyLocal } from './swarming/copy-local.ts';
+import { fetchChunks, NO_BYTES } from './swarming/fetch-chunks.ts';
+import { planFetch } from './swarming/plan-fetch.ts';
+
+/** A manifest with the descriptors of all its packs. The caller keeps the packs from eviction. */
+export interface DescribedManifest {
+  readonly manifest: Manifest;
+  readonly descriptors: ReadonlyMap<PackId, PackDescriptor>;
+}
+
+interface FillDeps {
+  readonly store: PackStore;
+  readonly logger: Logger;
+}
+
+type FetchOptions = Abortable & Omit<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onProgress' | 'origin'>;
+
+/**
+ * Takes the missing chunks from other packs of this host, and from other hosts. `onBytes` counts both.
+ * @throws ContentError CONTENT_MALFORMED; ImageError IMAGE_CHUNKS_ABSENT; the errors of the store
+ */
+export async function fillFromSwarm(
+  deps: FillDeps & { readonly swarm: Pick<Swarm, 'fetch'> },
+  image: DescribedManifest,
+  options: FetchOptions,
+): Promise<void> {
+  const descriptorOf = descriptorsOf(image);
+  const plan = await planFetch(deps, chunkNeeds(image.manifest, descriptorOf), descriptorOf, options);
+  await addPacks(deps, image.descriptors.values(), options);
+  const { wantedBytes, presentBytes } = plan;
+  const counts = { wantedBytes, presentBytes, badChunks: 0, bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES };
+  let copiedBytes = 0;
+  const onCounted = (): void => {
+    options.onBytes?.(counts.bytesBySource.local - copiedBytes);
+    copiedBytes = counts.bytesBySource.local;
+  };
+  await fetchChunks(deps, { plan, descriptorOf }, counts, { ...options, onCounted });
+}
+
+/**
+ * Copies the missing chunks that this host has for another manifest of the same image. Others stay absent.
+ * @throws ContentError CONTENT_MALFORMED; the errors of the store
+ */
+export async function fillFromManifest(
+  deps: FillDeps,
+  image: DescribedManifest,
+  source: Manifest,
+  { signal }: Abortable,
+): Promise<void> {
+  const descriptorOf = descriptorsOf(image);
+  const needs = chunkNeeds(image.manifest, descriptorOf);
+  const reference = deps.store.reference(source.packs);
+  try {
+    const plan = await planFetch(deps, needs, descriptorOf, { signal, sameImage: new Set(source.packs) });
+    await addPacks(deps, image.descriptors.values(), { signal });
+    for (const copies of plan.copies)
+      await copyLocal(deps, descriptorOf(copies.pack), copies, { signal, onCopied() {} });
+  } finally {
+    reference.release();
+  }
+}
+
+/**
+ * Compares each chunk and each run of zeros of the manifest with `blocks`, which are the whole image in order. A block
+ * without bytes is a hole. Stores the missing chunks of all packs except `skippedPacks`.
+ * @throws ImageError IMAGE_ORIGIN_DIFFERS; ContentError CONTENT_MALFORMED; the errors of `blocks` and of the store
+ */
+export async function fillFromBlocks(
+  deps: Pick<FillDeps, 'store'>,
+  image: DescribedManifest,
+  blocks: AsyncIterable<VerifiedStep>,
+  { signal, skippedPacks }: Abortable & { readonly skippedPacks: ReadonlySet<PackId> },
+): Promise<void> {
+  const descriptorOf = descriptorsOf(image);
+  chunkNeeds(image.manifest, descriptorOf);
+  const stored = image.descriptors.values().filter(({ id }) => !skippedPacks.has(id));
+  await addPacks(deps, stored, { signal });
+  const range = { from: 0, to: image.manifest.imageBytes };
+  const steps = await Array.fromAsync(imageSteps(image.manifest, descriptorOf, range));
+  for await (const { pieces } of verifiedSteps(steps, range, () => blocks)) {
+    const kept = pieces.filter(({ descriptor }) => !skippedPacks.has(descriptor.id));
+    await Promise.all(kept.map((piece) => deps.store.writePiece(piece, { signal })));
+  }
+}
+
+function descriptorsOf({ descriptors }: DescribedManifest): (pack: PackId) => PackDescriptor {
+  return (pack) => descriptors.get(pack) as PackDescriptor;
+}
+
+async function addPacks(
+  { store }: Pick<FillDeps, 'store'>,
+  descriptors: Iterable<PackDescriptor>,
+  { signal }: Abortable,
+): Promise<void> {
+  for (const descriptor of descriptors) await store.addPack(descriptor, { signal });
+}

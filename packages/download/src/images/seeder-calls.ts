@@ -1,0 +1,108 @@
+/** Both halves of the calls in `sign-messages.ts`. */
+import { asImage, digestHex, imageKeyOf } from '@quarry/content';
+import type { ImageRef, PeerId } from '@quarry/content';
+import { createRequestLimit, SwarmError } from '@quarry/network/messages';
+import { createExpiringMap, unlessAborted } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import { awaitSignature } from './await-signature.ts';
+import type { ImagesContext } from './context.ts';
+import { descriptorBlob, manifestBlob, type Blob } from './find-blobs.ts';
+import type { ImageHandlers, SeederCalls } from './images-port.ts';
+import { topicsOf } from './records.ts';
+import { MAX_REASON_LENGTH, MAX_SIGN_MESSAGE_BYTES, noSourceReport, signAnswer, signRequest } from './sign-messages.ts';
+
+/** Limit on the requests of one peer. A host polls each image that it waits for or offers. */
+const REQUEST_LIMIT = { burst: 1024, perSecond: 128 };
+/** Minimum time between two reports that a manifest has no source. */
+const REPORT_EVERY_MS = 2000;
+/** Maximum size of a manifest that a seeder requests from one host. That is more than a million extents. */
+const MAX_HOST_MANIFEST_BYTES = 16 * 2 ** 20;
+
+export function createSeederCalls(
+  context: ImagesContext,
+  ownHandlers: () => ImageHandlers | undefined,
+  closing: AbortSignal,
+): SeederCalls {
+  const { network, tracker, clock, logger } = context;
+  const reported = createExpiringMap<string, true>(clock, { keepMs: REPORT_EVERY_MS, maxWeight: 1024 });
+  closing.addEventListener('abort', reported.clear);
+
+  const call = async (peer: PeerId, name: string, bytes: Uint8Array, { signal }: Abortable): Promise<Uint8Array> => {
+    // A slow dial continues, so that the next request finds a connection.
+    const dialled = network.dial(peer, tracker.members().get(peer)?.addresses ?? [], { signal: closing });
+    await unlessAborted(dialled, { signal });
+    return await network.call(peer, `images/${name}`, bytes, { maxBytes: MAX_SIGN_MESSAGE_BYTES, signal });
+  };
+
+  const seedersFor = (ref: ImageRef): PeerId[] => {
+    const seeders = new Set([...context.seeders(), ...(context.isSeeder ? [network.peerId] : [])]);
+    const rankOf = (peer: PeerId): string => digestHex(Buffer.from(`${ref} ${peer}`));
+    return [...seeders].sort((a, b) => rankOf(a).localeCompare(rankOf(b), 'en'));
+  };
+
+  const askSeeder: SeederCalls['askSeeder'] = async (seeder, request, options) => {
+    const signal = options.signal ? AbortSignal.any([options.signal, closing]) : closing;
+    const own = seeder === network.peerId ? ownHandlers() : undefined;
+    if (own) return await own.onSignRequest(request, { peer: seeder, signal });
+    return signAnswer.decode(await call(seeder, 'sign', signRequest.encode(request), { signal }));
+  };
+
+  const requestBlob = <T>(peer: PeerId, blob: Blob<T>, { signal }: Abortable): Promise<T | undefined> => {
+    const maxBytes = Math.min(blob.maxBytes, MAX_HOST_MANIFEST_BYTES);
+    const request = { name: blob.name, request: blob.request(peer), maxBytes, signal };
+    return context.requestFromPeer(peer, request, (bytes) => blob.open(bytes));
+  };
+
+  return {
+    seedersFor,
+    askSeeder,
+    awaitSignature(key, options) {
+      const nameOf = (peer: PeerId): string => tracker.members().get(peer)?.host || peer;
+      return awaitSignature({ clock, seedersFor, askSeeder, nameOf }, key, options);
+    },
+    reportNoSource(record) {
+      if (closing.aborted || reported.get(record.manifest)) return;
+      reported.set(record.manifest, true);
+      const options = { signal: closing };
+      const logFailure = (error: unknown): void => logger.debug('a seeder did not take a report', { error });
+      const image = asImage(record);
+      const key = imageKeyOf(image);
+      const seeders = seedersFor(image.ref);
+      // A seeder that has lost the image reads it again.
+      if (key && seeders[0]) askSeeder(seeders[0], { kind: 'await', key }, options).catch(logFailure);
+      for (const seeder of seeders.filter((peer) => peer !== network.peerId))
+        call(seeder, 'no-source', noSourceReport.encode({ record }), options).catch(logFailure);
+    },
+    requestManifest: (peer, record, options) =>
+      requestBlob(peer, manifestBlob(record, topicsOf(record)[0] ?? '', network.peerId), options),
+    requestDescriptor: (peer, pack, { secret, signal }) =>
+      requestBlob(peer, descriptorBlob(pack, secret, network.peerId), { signal }),
+  };
+}
+
+/** Answers the calls of hosts. Returns the functions that remove the handlers. */
+export function serveSeederCalls(context: ImagesContext, handlers: ImageHandlers): (() => void)[] {
+  const { network, tombstones } = context;
+  const admits = createRequestLimit(context.clock, REQUEST_LIMIT);
+  const admit = (peer: PeerId): void => {
+    if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
+  };
+  const limit = { maxRequestBytes: MAX_SIGN_MESSAGE_BYTES };
+  return [
+    network.handle('images/sign', limit, async ({ peer, bytes, signal }) => {
+      admit(peer);
+      const answer = await handlers.onSignRequest(signRequest.decode(bytes), { peer, signal });
+      const reason = answer.reason
+        .replaceAll(/\p{Cc}/gu, ' ')
+        .slice(0, MAX_REASON_LENGTH)
+        .toWellFormed();
+      return signAnswer.encode({ ...answer, reason });
+    }),
+    network.handle('images/no-source', limit, async ({ peer, bytes }) => {
+      admit(peer);
+      const { record } = noSourceReport.decode(bytes);
+      if (context.isTrusted(record) && !tombstones.covers(record)) handlers.onNoSource(record, peer);
+      return new Uint8Array();
+    }),
+  ];
+}

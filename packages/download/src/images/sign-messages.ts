@@ -1,0 +1,49 @@
+/** The calls with which a host turns to a seeder. Only trusted seeders get them, because they contain image keys. */
+import { decodeImageKey, encodeImageKey } from '@quarry/content';
+import type { ImageKey, ImageRecord } from '@quarry/content';
+import { pb } from '@quarry/network/messages';
+import type { Message } from '@quarry/network/messages';
+import { signedRecord } from './blob-messages.ts';
+
+export const MAX_SIGN_MESSAGE_BYTES = 4096;
+/** Maximum length of a reason in characters. A character has at most 4 bytes. */
+export const MAX_REASON_LENGTH = 500;
+
+/** A request proves nothing. It only chooses the image about which the seeder asks Glance. */
+export interface SignRequest {
+  /**
+   * `await`: a download waits for the image. `offer`: the host has cut the image, and sends its own record.
+   * `follow`: another seeder asks whether this one signs the image. `deleted`: the host has seen the image deleted.
+   */
+  readonly kind: 'await' | 'offer' | 'follow' | 'deleted';
+  readonly key: ImageKey;
+  readonly offer?: ImageRecord | undefined;
+}
+
+export interface SignAnswer {
+  /** `working`: the image is queued or being read. `gone`: Glance has no image with this key. */
+  readonly state: 'signed' | 'working' | 'refused' | 'gone';
+  /** For operators, with `refused` and `gone`. */
+  readonly reason: string;
+  /** Bytes that the seeder has read or hashed since its start, of all images. */
+  readonly workedBytes: number;
+}
+
+const key = pb.mapped<ImageKey, Uint8Array>(pb.bytes(512), { encode: encodeImageKey, decode: decodeImageKey });
+
+export const signRequest: Message<SignRequest> = pb.message<SignRequest>('SignRequest', {
+  kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted'])],
+  key: [2, key],
+  offer: [3, pb.optional(signedRecord)],
+});
+
+export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswer', {
+  state: [1, pb.oneOf(['signed', 'working', 'refused', 'gone'])],
+  reason: [2, pb.text(4 * MAX_REASON_LENGTH)],
+  workedBytes: [3, pb.uint()],
+});
+
+/** A signed record for whose chunks a host finds no source. The answer is empty. */
+export const noSourceReport: Message<{ readonly record: ImageRecord }> = pb.message('NoSourceReport', {
+  record: [1, signedRecord],
+});

@@ -1,0 +1,7 @@
+/** Gives each image one manifest, and signs it. Start at `sign-image.ts`. */
+export { adoptView } from './adopt-manifest.ts';
+export { openRestorer } from './restore-manifest.ts';
+export { createSeeding } from './seed-sources.ts';
+export type { Seeding, SeedSource } from './seed-sources.ts';
+export { createSigning } from './sign-image.ts';
+export type { RunningOriginReads, SeededImages, Signing } from './signing-port.ts';

@@ -1,0 +1,65 @@
+import { NOWHERE } from '@quarry/content';
+import type { ForeignFile, ImageHash, PackStore } from '@quarry/content';
+import { fillFromBlocks, type DescribedManifest } from '@quarry/download';
+import { chunkPlaces, createImageHasher, hasRun, type SparseSource, type VerifiedStep } from '@quarry/image';
+import type { Abortable } from '@quarry/runtime';
+import { badOffer } from './check-offer.ts';
+
+export interface MapOptions extends Abortable {
+  /** The file with the bytes of `source`, if the seeder serves it in place. */
+  readonly file: ForeignFile | undefined;
+  /** The hash that the bytes must have. Undefined if a seeder has signed the manifest. */
+  readonly expectedHash: ImageHash | undefined;
+}
+
+/**
+ * Compares each chunk and each run of zeros of a manifest with the origin's bytes, and stores the missing chunks. A
+ * pack that lies wholly in `file` is not copied: the store refers to the file after the whole image has passed.
+ * @throws ImageError IMAGE_ORIGIN_DIFFERS; SeederError SEEDER_BAD_OFFER; the errors of the origin and of the store
+ */
+export async function mapManifest(
+  { store }: { readonly store: PackStore },
+  image: DescribedManifest,
+  source: SparseSource,
+  { signal, file, expectedHash }: MapOptions,
+): Promise<void> {
+  const places = file && store.referPack ? chunkPlaces(image.manifest, (pack) => image.descriptors.get(pack)) : [];
+  const referred = [...places.values()].filter(
+    ({ descriptor, positions }) =>
+      !positions.includes(NOWHERE) && !hasRun(store.present(descriptor.id), 0, descriptor.chunkCount),
+  );
+  const hasher = expectedHash && createImageHasher(expectedHash.algorithm, image.manifest.imageBytes);
+  async function* hashed(): AsyncGenerator<VerifiedStep, void, undefined> {
+    for await (const block of blocksOf(source)) {
+      await (block.bytes ? hasher?.update(block.bytes) : hasher?.updateZeros(block.length));
+      yield block;
+    }
+  }
+  try {
+    const skippedPacks = new Set(referred.map(({ descriptor }) => descriptor.id));
+    await fillFromBlocks({ store }, image, hashed(), { signal, skippedPacks });
+    if ((await hasher?.finish())?.value !== expectedHash?.value) throw badOffer('the file has another hash');
+  } finally {
+    await hasher?.discard();
+  }
+  if (!file) return;
+  for (const { descriptor, positions } of referred)
+    await store.referPack?.(descriptor, { ...file, positions }, { signal });
+}
+
+/** The stream with its holes put back, as blocks without bytes. */
+async function* blocksOf({ bytes, skipped }: SparseSource): AsyncGenerator<VerifiedStep, void, undefined> {
+  const holes = [...skipped];
+  let offset = 0;
+  let streamedBytes = 0;
+  for await (const block of bytes) {
+    yield { offset, length: block.length, bytes: block };
+    offset += block.length;
+    streamedBytes += block.length;
+    const [hole] = holes;
+    if (!hole || streamedBytes < hole.afterBytes) continue;
+    holes.shift();
+    yield { offset, length: hole.length, bytes: undefined };
+    offset += hole.length;
+  }
+}

@@ -1,0 +1,181 @@
+import { imageRef } from '@quarry/content';
+import type { ImageRef, ManifestId, Origin, OriginImage, PackId, PackReference } from '@quarry/content';
+import { errorCode, messageOf } from '@quarry/runtime';
+import type { AbortOptions } from '@quarry/runtime';
+import { SeederError, type SeederErrorCode } from '../seeder-error.ts';
+import type { Signing, SigningDeps } from './signing-port.ts';
+
+/** Where one image is read from when it is seeded. */
+export interface SeedSource {
+  readonly origin: Origin;
+  readonly ref: string;
+}
+
+export interface SeedReport {
+  readonly images: readonly SeededSource[];
+  readonly failures: readonly { readonly image: string; readonly code: string; readonly message: string }[];
+}
+
+interface SeededSource {
+  readonly image: string;
+  readonly name: string;
+  readonly imageBytes: number;
+  readonly newBytes: number;
+  readonly durationMs: number;
+}
+
+interface SeedOptions extends AbortOptions {
+  readonly onProgress?: ((progress: SeedProgress) => void) | undefined;
+}
+
+interface SeedProgress {
+  readonly step: 'ingesting';
+  readonly image: string;
+  readonly doneBytes: number;
+  readonly totalBytes: number;
+}
+
+interface SeedDeps
+  extends Pick<
+    SigningDeps,
+    'store' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'seededImages' | 'isInPlace' | 'viewMaker'
+  > {
+  readonly signing: Signing;
+  readonly labels: { note(ref: ImageRef, image: OriginImage & { readonly tags: readonly string[] }): void };
+}
+
+export interface Seeding {
+  /** An image that fails is in the report. Rejects only with the signal's reason. */
+  seed(sources: readonly SeedSource[], options: SeedOptions): Promise<SeedReport>;
+}
+
+const SAME_NAME: SeederErrorCode = 'SEEDER_SAME_NAME';
+/** Nodes notice lost chunks one after another. */
+const READ_AGAIN_AFTER_MS = 1000;
+/** Doubles with each time that the image is read again. */
+const MAX_READ_AGAIN_MS = 3_600_000;
+
+interface Seeded {
+  readonly source: SeedSource;
+  readonly manifest: ManifestId;
+  readonly reference: PackReference;
+  readonly packs: ReadonlySet<PackId>;
+  /** How often it was read again, or could not be. */
+  losses: number;
+  /** Chunks were lost since it was last read, and a timer is set. */
+  isLost: boolean;
+}
+
+/**
+ * Signs the images that an operator names, one after another. A seeded image is not evicted while this process runs. One that is deleted or
+ * purged is let go. An image whose chunks are lost, because a disk damaged them or the file was changed, is read again.
+ */
+export function createSeeding(deps: SeedDeps): Seeding {
+  const { store, catalog, metrics, logger, clock, seededImages, signing } = deps;
+  const seeded = new Map<string, Seeded>();
+  catalog.onChange((ref, records) => {
+    const image = seeded.get(ref);
+    if (!image || records.some(({ manifest }) => manifest === image.manifest)) return;
+    seeded.delete(ref);
+    image.reference.release();
+  });
+
+  const seedOne = async (
+    source: SeedSource,
+    { signal, onProgress }: SeedOptions,
+    again?: Seeded,
+  ): Promise<SeededSource> => {
+    const { origin, ref } = source;
+    const image = await origin.describe(imageRef(ref), { signal });
+    deps.labels.note(image.ref, { ...image, tags: image.tags ?? [] });
+    if (!deps.isInPlace && !(await catalog.findRecords(image.ref)).length)
+      await deps.viewMaker?.giveWay(image.imageBytes);
+    const begunMs = clock.now();
+    const { manifest, newBytes } = await signing.signImage(origin, image, {
+      signal,
+      discardOnFailure: again !== undefined,
+      async confirm() {
+        if (again && seeded.get(ref) !== again)
+          throw new SeederError('SEEDER_WITHDRAWN', 'the image was deleted while Quarry read it again');
+      },
+      onProgress: (readBytes) =>
+        onProgress?.({ step: 'ingesting', image: image.ref, doneBytes: readBytes, totalBytes: image.imageBytes }),
+    });
+    const earlier = seeded.get(ref);
+    const packs = new Set(manifest.packs);
+    seeded.set(ref, {
+      source,
+      manifest: manifest.id,
+      reference: signing.retain(image.ref, manifest, image),
+      packs,
+      losses: again?.losses ?? 0,
+      isLost: false,
+    });
+    earlier?.reference.release();
+    return {
+      image: image.ref,
+      name: image.name,
+      imageBytes: image.imageBytes,
+      newBytes,
+      durationMs: clock.now() - begunMs,
+    };
+  };
+
+  const readAgain = async (image: Seeded): Promise<void> => {
+    const { ref } = image.source;
+    if (seeded.get(ref) !== image) return; // purged, or seeded again
+    logger.warn('chunks of an image are lost, so it is read again', { image: ref });
+    image.isLost = false;
+    image.losses += 1;
+    try {
+      await seedOne(image.source, {}, image);
+      const latest = seeded.get(ref);
+      if (image.isLost && latest) readLater(latest); // more was lost meanwhile
+    } catch (error) {
+      if (seeded.get(ref) !== image) return;
+      logger.error('chunks of an image are lost, and it cannot be read again', { image: ref, error });
+      if (errorCode(error) !== 'ORIGIN_NOT_FOUND') readLater(image);
+    }
+  };
+  const readLater = (image: Seeded): void => {
+    if (image.isLost) return;
+    image.isLost = true;
+    const delayMs = Math.min(MAX_READ_AGAIN_MS, READ_AGAIN_AFTER_MS * 2 ** image.losses);
+    clock.after(delayMs, () => void readAgain(image));
+  };
+  store.onAbsent((pack) => {
+    for (const image of seeded.values()) if (image.packs.has(pack)) readLater(image);
+  });
+
+  return {
+    async seed(sources: readonly SeedSource[], options: SeedOptions): Promise<SeedReport> {
+      const images: SeededSource[] = [];
+      const failures: SeedReport['failures'][number][] = [];
+      const names = new Set<string>();
+      for (const source of sources) {
+        const { ref } = source;
+        if (names.has(ref)) {
+          const message = 'two files have this name. Rename one of them';
+          logger.error('image not seeded: two files have the same name', { image: ref });
+          failures.push({ image: ref, code: SAME_NAME, message });
+          continue;
+        }
+        names.add(ref);
+        try {
+          images.push(await seedOne(source, options));
+        } catch (error) {
+          options.signal?.throwIfAborted();
+          metrics.count('quarry_ingested_images_total', 1, { result: 'failed' });
+          logger.error('image not seeded', { image: source.ref, error });
+          failures.push({
+            image: source.ref,
+            code: errorCode(error) ?? 'INTERNAL',
+            message: messageOf(error),
+          });
+        }
+      }
+      seededImages.isComplete = true;
+      return { images, failures };
+    },
+  };
+}

@@ -1,0 +1,180 @@
+import { chunkNeeds, imageKeyOf, minus, plainBytesOf, refuseViewName } from '@quarry/content';
+import type { Domain, ForeignFile, Origin, OriginImage, PackDescriptor, PackId } from '@quarry/content';
+import { fillFromSwarm, type DescribedManifest } from '@quarry/download';
+import { checkImageHash, ingestImage, openSparse, removeUnnamedPacks, type SparseSource } from '@quarry/image';
+import { codesOf, createKeyedSemaphore, errorCode, messageOf, type BufferPool } from '@quarry/runtime';
+import { isComplete, signedManifests, signManifest, takeFromHosts } from './adopt-manifest.ts';
+import { checkOffer } from './check-offer.ts';
+import { mapManifest } from './map-manifest.ts';
+import type { Offer, SignedImage, Signing, SigningDeps, SignOptions } from './signing-port.ts';
+import { MAX_SLACK_MS, withinSlack, type Slack } from './slack.ts';
+
+/** One call of `signImage`. */
+interface Job extends Omit<SignOptions, 'signal'> {
+  readonly origin: Origin;
+  readonly image: OriginImage & { readonly domain: Domain };
+  /** The file of the image, if the seeder serves it in place. */
+  readonly file: ForeignFile | undefined;
+  readonly slack: Slack;
+  readonly signal: AbortSignal;
+  /** Counts further bytes for `workedBytes`. */
+  readonly onBytes: (bytes: number) => void;
+}
+
+export function createSigning(deps: SigningDeps): Signing {
+  const { store, viewMaker, seededImages, metrics } = deps;
+  const inTurn = createKeyedSemaphore(1);
+  let workedBytes = 0;
+  const onBytes = (bytes: number): void => void (workedBytes += bytes);
+
+  return {
+    async signImage(origin, image, { signal = new AbortController().signal, ...options }) {
+      refuseViewName(image.ref);
+      const job: Job = {
+        ...options,
+        origin,
+        image: { ...image, domain: image.domain ?? deps.domain },
+        file: deps.isInPlace ? origin.fileOf?.(image) : undefined,
+        slack: { leftMs: MAX_SLACK_MS, isAwaited: options.isAwaited ?? (() => false) },
+        signal,
+        onBytes,
+      };
+      const signed = await inTurn(image.ref, () => sign(deps, job), { signal });
+      metrics.count('quarry_ingested_images_total', 1, { result: 'ok' });
+      metrics.count('quarry_ingested_bytes_total', image.imageBytes);
+      return signed;
+    },
+    retain(ref, manifest, image) {
+      const references = [store.reference(manifest.packs), viewMaker?.keep(ref, manifest, image)];
+      const entry = { ref };
+      seededImages.references.add(entry);
+      return {
+        release() {
+          seededImages.references.delete(entry);
+          for (const reference of references.splice(0)) reference?.release();
+        },
+      };
+    },
+    workedBytes: () => workedBytes,
+  };
+}
+
+async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
+  for await (const signed of signedManifests(deps, job.image, job)) {
+    const newBytes = missingBytesOf(deps, signed);
+    if (await adopt(deps, job, signed)) return { manifest: signed.manifest, way: 'adopted', newBytes };
+  }
+  for (const offer of job.offers ?? []) {
+    const signed = await signOffer(deps, job, offer).catch((error: unknown) => rejectOffer(deps, job, offer, error));
+    if (signed) return signed;
+  }
+  return await cut(deps, job);
+}
+
+/** Resolves to false if the origin has other bytes. Without a hash, only the bytes show that it is the same image. */
+async function adopt(deps: SigningDeps, job: Job, signed: DescribedManifest): Promise<boolean> {
+  const { image, file, signal } = job;
+  const isTaken =
+    image.hash && (file ? isComplete(deps, signed.manifest) : await takeFromHosts(deps, image, signed, job));
+  try {
+    const options = { signal, file, expectedHash: undefined };
+    if (!isTaken) await readOrigin(deps, job, undefined, (source) => mapManifest(deps, signed, source, options));
+  } catch (error) {
+    if (errorCode(error) === 'IMAGE_ORIGIN_DIFFERS') return false;
+    throw error;
+  }
+  await job.confirm?.();
+  await signManifest(deps, image, signed.manifest, job);
+  return true;
+}
+
+/** Computes the origin's hash over the offered chunks, and signs the manifest if it is equal. */
+async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<SignedImage | undefined> {
+  const { store, clock } = deps;
+  const { image, file, slack, signal } = job;
+  const key = imageKeyOf(image);
+  if (!key) return undefined;
+  const wanted = { ...key, domain: image.domain };
+  const offered = await withinSlack(clock, slack, job, (paced) => checkOffer(deps, offer, wanted, paced));
+  const { manifest } = offered;
+  const reference = store.reference(manifest.packs);
+  try {
+    const newBytes = missingBytesOf(deps, offered);
+    const options = { signal, file, expectedHash: key.hash };
+    if (file) await readOrigin(deps, job, undefined, (source) => mapManifest(deps, offered, source, options));
+    else {
+      await withinSlack(clock, slack, job, (paced) => fillFromSwarm(deps, offered, { ...paced, label: image.ref }));
+      let hashedBytes = 0;
+      await checkImageHash(deps, manifest, {
+        ...options,
+        onProgress({ rebuiltBytes }) {
+          job.onBytes(rebuiltBytes - hashedBytes);
+          hashedBytes = rebuiltBytes;
+        },
+      });
+    }
+    await job.confirm?.();
+    await signManifest(deps, image, manifest, job);
+    return { manifest, way: 'offered', newBytes };
+  } finally {
+    reference.release();
+  }
+}
+
+/** Deletes what the offer has brought. An error of the origin is passed on, because no other way can succeed then. */
+async function rejectOffer(deps: SigningDeps, job: Job, { peer }: Offer, error: unknown): Promise<undefined> {
+  job.signal.throwIfAborted();
+  await removeUnnamedPacks(deps, job);
+  if (codesOf(error).some((code) => /^(ORIGIN_|SEEDER_WITHDRAWN)/.test(code))) throw error;
+  deps.logger.warn('offer rejected', { image: job.image.ref, peer, code: errorCode(error), reason: messageOf(error) });
+  return undefined;
+}
+
+async function cut(deps: SigningDeps, job: Job): Promise<SignedImage> {
+  const { image, file, signal, confirm, discardOnFailure } = job;
+  const { ref, domain, imageBytes, hash: expectedHash } = image;
+  await deps.viewMaker?.awaitOriginal(image, { signal });
+  const pool = deps.compute.blocks.openPool();
+  const options = { signal, encoding: deps.encoding, discardOnFailure, ...(confirm && { confirm }) };
+  const { manifest, report } = await readOrigin(deps, job, pool, (source) =>
+    ingestImage(deps, { ...source, ref, domain, imageBytes, expectedHash, pool, file }, options),
+  );
+  return { manifest, way: 'cut', newBytes: report.newBytes };
+}
+
+/** Opens the whole image for `use`, at the job's pace. `quarry status` shows the read meanwhile. */
+async function readOrigin<T>(
+  { originReads }: SigningDeps,
+  { origin, image, signal, pace, onProgress, onBytes }: Job,
+  pool: BufferPool | undefined,
+  use: (source: SparseSource) => Promise<T>,
+): Promise<T> {
+  const { bytes, skipped } = await openSparse(origin, image, { signal, pool });
+  const holeBytes = skipped.reduce((sum, { length }) => sum + length, 0);
+  const read = { image: image.ref, doneBytes: holeBytes, totalBytes: image.imageBytes };
+  async function* paced(): AsyncGenerator<Uint8Array, void, undefined> {
+    for await (const buffer of bytes) {
+      await pace?.(buffer.length);
+      read.doneBytes += buffer.length;
+      onBytes(buffer.length);
+      onProgress?.(read.doneBytes);
+      yield buffer;
+    }
+  }
+  originReads.add(read);
+  try {
+    return await use({ bytes: paced(), skipped });
+  } finally {
+    originReads.delete(read);
+  }
+}
+
+function missingBytesOf({ store }: SigningDeps, { manifest, descriptors }: DescribedManifest): number {
+  const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
+  let bytes = 0;
+  for (const [pack, needed] of chunkNeeds(manifest, descriptorOf)) {
+    const present = store.present(pack);
+    bytes += plainBytesOf(descriptorOf(pack), present ? minus(needed, present) : needed);
+  }
+  return bytes;
+}
