@@ -157,7 +157,7 @@ groups:
           summary: "{{ $labels.instance }} needs data that no other host has"
           description: "{{ $value }} segments are missing. Neither other hosts nor Glance send them."
           runbook: |
-            1. Did the only host with this snapshot stop? See QuarryNodeDown. With images.replicas, seeders keep copies.
+            1. Did the only host with this snapshot stop? See QuarryNodeDown. Is the seeder that signed it running?
             2. Does Glance answer (quarry_received_streams_total{source="origin"})? Does it still have the image?
 
       - alert: QuarryFetchesSlow

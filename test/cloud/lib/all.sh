@@ -55,7 +55,8 @@ run_scenario() {
 }
 
 for file in "$HERE"/lib/{hosts,build,openstack,quarry,base-files}.sh \
-  "$HERE"/scenarios/{lifecycle,cases,disturbances,faults,upgrade,cinder,rehearse,base-files,timings,boot-timings}.sh; do
+  "$HERE"/scenarios/{lifecycle,shelved-copy,cases,disturbances,faults,upgrade,cinder,rehearse,base-files}.sh \
+  "$HERE"/scenarios/{timings,boot-timings}.sh; do
   # shellcheck disable=SC1090
   . "$file"
 done

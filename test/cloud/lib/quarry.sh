@@ -58,6 +58,15 @@ configure_node() {
   [ "$2" = lazy ] || on "$1" systemctl disable -q quarry-files
 }
 
+# configure_seeder SETTINGS: they win over seeder.toml. The seeder restarts if they have changed.
+configure_seeder() {
+  local file=$CLOUD/controller/etc/quarry/seeder.d/scenario.toml
+  [ "$1" != "$(cat "$file" 2> /dev/null)" ] || return 0
+  install -D -m 0644 <(echo "$1") "$file"
+  on controller systemctl restart quarry-seeder
+  on_each "${COMPUTES[*]}" wait_for_node
+}
+
 is_connected() { on "$1" quarry status 2>&1 | tr '\n' ' ' | grep -q 'with 2 other hosts'; }
 wait_for_node() { POLL_SECONDS=1 wait_until 180 is_connected "$1"; }
 start_node() { on "$1" systemctl start quarry-node; }
@@ -96,6 +105,7 @@ reset_cloud() {
     move_gateway "$host" 9293 9292
     start_node "$host"
   done
+  configure_seeder ''
   delete_everything
   use_mode "$1"
 }
