@@ -1,7 +1,6 @@
 import { afterEach, describe, expect, test } from 'vitest';
 import type { ImageCatalog } from '../../src/ports/image-catalog.ts';
 import { imageRef, manifestId } from '../../src/ids.ts';
-import type { ImageHash } from '../../src/image-key.ts';
 import type { ImageRecord } from '../../src/image-record.ts';
 import { expectCode } from './pack-store/subject.ts';
 import { sampleManifest, sampleRecord } from './sample-image.ts';
@@ -20,7 +19,6 @@ export interface ImageCatalogHarness {
   readonly capabilities: { readonly isDurable: boolean };
 }
 
-const anyHash: ImageHash = { algorithm: 'sha512', value: 'cd'.repeat(64) };
 
 /** Tests the rules of the ImageCatalog port. */
 export function imageCatalogSuite(name: string, harness: ImageCatalogHarness): void {
@@ -154,22 +152,6 @@ function removingLaws(subject: () => Promise<ImageCatalogSubject>): void {
     expect(await catalog.removeRecords(kept.ref, { where: isOthers })).toBe(0);
   });
 
-  test('what an image was found to hash to is remembered as long as its manifest', async () => {
-    const { catalog } = await subject();
-    const manifest = sampleManifest(1);
-    const hash = anyHash;
-    await catalog.markVerified(manifest.id, hash);
-    expect(await catalog.findVerified(manifest.id)).toBeUndefined();
-    await catalog.putManifest(manifest);
-    expect(await catalog.findVerified(manifest.id)).toBeUndefined();
-    await catalog.markVerified(manifest.id, hash);
-    expect(await catalog.findVerified(manifest.id)).toEqual(hash);
-    await catalog.putRecord(sampleRecord({ manifest: 1 }));
-    await catalog.removeRecords(imageRef('image'));
-    await catalog.putManifest(manifest);
-    expect(await catalog.findVerified(manifest.id)).toBeUndefined();
-  });
-
   test('a manifest whose last record was replaced goes too, one that never had a record stays', async () => {
     const { catalog } = await subject();
     const [replaced, unnamed] = [sampleManifest(1), sampleManifest(3)];
@@ -218,8 +200,6 @@ function closingLaws(
     await expectCode(catalog.putRecord(record), 'STORE_CLOSED');
     await expectCode(catalog.findRecords(record.ref), 'STORE_CLOSED');
     await expectCode(catalog.removeRecords(record.ref), 'STORE_CLOSED');
-    await expectCode(catalog.markVerified(record.manifest, anyHash), 'STORE_CLOSED');
-    await expectCode(catalog.findVerified(record.manifest), 'STORE_CLOSED');
     await expectCode(collect(catalog.listRecords()), 'STORE_CLOSED');
   });
 
@@ -233,8 +213,6 @@ function closingLaws(
     await expect(catalog.putRecord(record, options)).rejects.toBe(reason);
     await expect(catalog.findRecords(record.ref, options)).rejects.toBe(reason);
     await expect(catalog.removeRecords(record.ref, options)).rejects.toBe(reason);
-    await expect(catalog.markVerified(record.manifest, anyHash, options)).rejects.toBe(reason);
-    await expect(catalog.findVerified(record.manifest, options)).rejects.toBe(reason);
     await expect(collect(catalog.listRecords(options))).rejects.toBe(reason);
   });
 
@@ -245,13 +223,11 @@ function closingLaws(
       const record = sampleRecord({ manifest: 1 });
       await catalog.putManifest(manifest);
       await catalog.putRecord(record);
-      await catalog.markVerified(manifest.id, anyHash);
       await catalog.putRecord(sampleRecord({ ref: 'gone' }));
       await catalog.removeRecords(imageRef('gone'));
       const reopened = await reopen?.();
       if (!reopened) throw new TypeError('a durable catalog can be reopened');
       expect(await reopened.findManifest(manifest.id)).toEqual(manifest);
-      expect(await reopened.findVerified(manifest.id)).toEqual(anyHash);
       expect(await collect(reopened.listRecords())).toEqual([record]);
     });
   }

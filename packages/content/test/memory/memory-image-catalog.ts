@@ -1,5 +1,4 @@
 import type { ImageRef, ManifestId } from '../../src/ids.ts';
-import type { ImageHash } from '../../src/image-key.ts';
 import type { ImageRecord } from '../../src/image-record.ts';
 import type { Manifest } from '../../src/manifest.ts';
 import type { ImageCatalog } from '../../src/ports/image-catalog.ts';
@@ -12,7 +11,6 @@ export interface MemoryImageCatalog extends ImageCatalog {
 /** An ImageCatalog in memory, for tests. */
 export function createMemoryImageCatalog(): MemoryImageCatalog {
   const manifests = new Map<ManifestId, Manifest>();
-  const verified = new Map<ManifestId, ImageHash>();
   /** The latest record of each publisher, by ref. */
   const records = new Map<ImageRef, Map<string, ImageRecord>>();
   const listeners = new Set<(ref: ImageRef, records: readonly ImageRecord[]) => void>();
@@ -27,7 +25,6 @@ export function createMemoryImageCatalog(): MemoryImageCatalog {
       for (const record of published.values()) if (record.manifest === id) return;
     }
     manifests.delete(id);
-    verified.delete(id);
   };
   const latestFirst = (ref: ImageRef): ImageRecord[] =>
     [...(records.get(ref)?.values() ?? [])].sort(
@@ -83,14 +80,6 @@ export function createMemoryImageCatalog(): MemoryImageCatalog {
     onChange(listener) {
       listeners.add(listener);
       return () => void listeners.delete(listener);
-    },
-    async markVerified(id, hash, { signal } = {}) {
-      enter(signal);
-      if (manifests.has(id)) verified.set(id, hash);
-    },
-    async findVerified(id, { signal } = {}) {
-      enter(signal);
-      return verified.get(id);
     },
     async close() {
       isClosed = true;

@@ -1,11 +1,10 @@
 import { createHash } from 'node:crypto';
 import type { OriginRead } from '@quarry/content';
-import { systemClock, type Clock, type AbortOptions } from '@quarry/runtime';
+import { CodedError, systemClock, type Abortable, type Clock, type AbortOptions } from '@quarry/runtime';
 import { limitedBytes, limitedOrigin } from '../../../download/src/direct/limited-origin.ts';
 import { openDriver } from '../../../download/src/download.ts';
 import { Driver } from '../../../download/src/driver.ts';
 import { downloadDefaults, type DownloadNumbers } from '../../../download/src/options.ts';
-import { OWN_CLAIM } from '../../../download/src/resolving/await-claim.ts';
 import type { ClusterPort } from '../../../download/src/resolver.ts';
 import type { SwarmSource } from '../../../download/src/swarming/swarm-source.ts';
 import type { GlanceImage, ImageService, PendingImage } from '../../src/index.ts';
@@ -27,15 +26,17 @@ export interface Taken {
   readonly ended: Promise<void>;
 }
 
-/** The real states of a download before a cluster in memory, which knows the images that a test gives it, and takes in what passes by. */
+/** The real states of a download before a cluster in memory, which knows the images that a test gives it. */
 export interface MemoryImages extends ImageService {
   /** Resolves to undefined if no node knows the image. */
   onOpen: (image: GlanceImage, options: OpenOptions) => Promise<OpenedImage | undefined>;
+  /** Resolves when a seeder has signed the image. Default: the seeders refuse. */
+  onAwaitSignature: (image: GlanceImage, abortOptions: Abortable) => Promise<void>;
   onOriginRead: (signal: AbortSignal) => Promise<OriginRead>;
   readonly opened: { readonly image: GlanceImage; readonly offset: number; readonly length: number }[];
   readonly taken: Taken[];
-  /** The images that this host has claimed to read for all hosts. */
-  readonly sharedReads: GlanceImage[];
+  /** The images for which this host has asked the seeders. */
+  readonly awaited: GlanceImage[];
   /** Of reads of Glance: how many are held now, and all bytes that were asked for. */
   readonly origin: { held: number; takenBytes: number };
 }
@@ -44,14 +45,17 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
   const reads = { openOriginRead: ({ signal }: AbortOptions = {}) => memory.onOriginRead(signal as AbortSignal) };
   const opened: MemoryImages['opened'] = [];
   const taken: Taken[] = [];
-  const sharedReads: MemoryImages['sharedReads'] = [];
+  const awaited: MemoryImages['awaited'] = [];
   const origin = { held: 0, takenBytes: 0 };
   const memory: MemoryImages = {
     opened,
     taken,
-    sharedReads,
+    awaited,
     origin,
     onOpen: async () => undefined,
+    onAwaitSignature: async ({ ref }) => {
+      throw new CodedError('SWARM_NOT_SIGNED', `no seeder has signed image ${ref}`, { canRetry: true });
+    },
     onOriginRead: async () => {
       origin.held += 1;
       return {
@@ -64,7 +68,12 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
         },
       };
     },
-    open(image, { offset, length, signal, willIngest, onTrouble, ...options }) {
+    open(image, { offset, length, signal, awaitsSeeder, onTrouble, ...options }) {
+      const awaitSignature = async (abortOptions: Abortable): Promise<boolean> => {
+        awaited.push(image);
+        await memory.onAwaitSignature(image, abortOptions);
+        return true;
+      };
       const cluster: ClusterPort = {
         async findSource(at, abortOptions) {
           opened.push({ image, offset: at, length: offset + length - at });
@@ -75,7 +84,7 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
           });
           return found && sourceOf(found, at);
         },
-        awaitClaim: willIngest ? async () => (sharedReads.push(image), OWN_CLAIM) : undefined,
+        awaitSignature: awaitsSeeder ? awaitSignature : undefined,
       };
       const deps = { cluster, clock, signal, onTrouble, origin: limitedOrigin(options.origin, reads) };
       const described = { ...image, format: undefined, version: '' };
@@ -129,7 +138,7 @@ function sourceOf({ bytes, progress = () => 0 }: OpenedImage, from: number): Swa
     return step;
   };
   return {
-    found: { mustMatch: undefined } as SwarmSource['found'],
+    found: {} as SwarmSource['found'],
     read: (at) => (last = last.then(() => read(at))),
     has: () => false,
     progress,

@@ -12,9 +12,8 @@ export interface FetchNode extends TestNode, Pick<ChunkReaderDeps, 'refetch'> {
   readonly peers: readonly Peer[];
 }
 
-/** No limit, and no other reader. */
+/** No limit on reads from the origin. */
 export const reads: ImageReads = {
-  awaitTurn: async () => ({ progress() {}, isAwaited: () => false, end() {} }),
   openOriginRead: async () => ({ take: async () => {}, release() {} }),
 };
 

@@ -25,7 +25,10 @@ export interface StoreBackedSwarm extends Swarm {
   readonly banned: ReadonlySet<Peer>;
 }
 
-/** A Swarm that reads the stores of other nodes. Verifies all data, and stops asking a peer that sent a bad chunk. */
+/**
+ * A Swarm that reads the stores of other nodes. Verifies all data, and stops asking a peer that sent a bad chunk. No
+ * seeder signs an image on request.
+ */
 export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[]): StoreBackedSwarm {
   const banned = new Set<Peer>();
   const honest = (): Peer[] => peers.filter((peer) => !banned.has(peer));
@@ -51,6 +54,11 @@ export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[])
           access?.kind === 'open' || (access?.kind === 'secret' && secret && digestEquals(access.secret, secret));
         return isGiven ? await peer.store.findPack(id, { signal }) : undefined;
       }),
+    async awaitSignature({ ref }, { signal }) {
+      signal?.throwIfAborted();
+      throw new CodedError('SWARM_NOT_SIGNED', `no seeder has signed image ${ref}`, { canRetry: true });
+    },
+    reportNoSource() {},
     async fetch(wants, { signal, origin, onProgress } = {}) {
       const bytesBySource: Record<SourceKind, number> = { local: 0, peer: 0, seeder: 0, origin: 0 };
       let [wantedBytes, fetchedBytes, badChunks] = [0, 0, 0];
