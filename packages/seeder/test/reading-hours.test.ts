@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { mayReadAt, minutesToNextEdge, parseHourSpan } from '../src/index.ts';
+import { mayReadAt, minutesToNextEdge, parseHourSpan } from '../src/reading-hours.ts';
 
 describe('hours of the day', () => {
   test('a night that goes past midnight is one span', () => {

@@ -5,35 +5,25 @@
  */
 import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
 import type { SeederCalls } from '@quarry/download';
-import { messageOf, unlessAborted } from '@quarry/runtime';
-import type { Abortable, Clock, Logger } from '@quarry/runtime';
-import type { HourSpan } from '../watch-policy.ts';
-import type { ListedImage, WatchedImage, WatchStage, WatchState } from '../watch-state.ts';
-import type { SuspendedDeletion, WatchTable } from '../watch-table.ts';
-import type { ImageLister, ListedEntry } from './image-lister.ts';
-import { createSeedQueue, type SeedQueue } from './seed-queue.ts';
-import type { SeedService } from './seed-service.ts';
+import { unlessAborted } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import type { HourSpan } from '../reading-hours.ts';
+import type { WatchStage } from '../watch-state.ts';
+import type { ListedEntry } from './image-lister.ts';
+import { createSeedQueue } from './seed-queue.ts';
 import { createSignRequests, isSignedEarlier, type AnswerRequest, type SignRequestsDeps } from './sign-requests.ts';
-import type { PassView, WatchMetrics, WatchView } from './watch-view.ts';
+import { background, noteListed, pass, retainSelected, type PassDeps, type Watch } from './watch-pass.ts';
+import type { WatchView } from './watch-view.ts';
 
-export interface WatcherDeps extends Pick<SignRequestsDeps, 'signing' | 'viewMaker' | 'onHidden'> {
-  readonly table: WatchTable;
-  /** `save` resolves when this state or a later one is durable, and never rejects. */
-  readonly file: { save(state: () => WatchState): Promise<void> };
-  readonly lister: ImageLister;
-  readonly seedService: SeedService;
+export interface WatcherDeps extends PassDeps, Pick<SignRequestsDeps, 'signing' | 'viewMaker' | 'onHidden'> {
   /** Undefined if the origin is not Glance. Hosts cannot ask for its images then. */
   readonly glance: SignRequestsDeps['glance'] | undefined;
   readonly self: { readonly peer: PeerId };
   readonly swarm: Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
   /** See `AdoptDeps`. */
   readonly hasPeers: (abortOptions: Abortable) => Promise<boolean>;
-  readonly labels: { note(ref: ImageRef, image: ListedImage): void };
   /** Whether `quarry pause` is in force. */
   readonly isPaused: () => boolean;
-  readonly metrics: WatchMetrics;
-  readonly clock: Clock;
-  readonly logger: Logger;
 }
 
 interface WatcherOptions {
@@ -55,34 +45,8 @@ export interface Watcher {
   close(): Promise<void>;
 }
 
-/** Each short list starts this much earlier, because of late clocks and long transactions of Glance. */
-const OVERLAP_MS = 60_000;
-/** Minimum time between two lists, however soon a file may be complete. */
-const MIN_PAUSE_MS = 1000;
-/** Minimum and maximum time between two whole lists of a store that can also list what has changed. */
-const MIN_WHOLE_MS = 30_000;
-const MAX_WHOLE_MS = 600_000;
-/** Minimum pause after a full listing, as a multiple of its duration. */
-const WHOLE_PAUSE = 20;
 /** Maximum number of reasons in the status. Each skipped image can have its own. */
 const MAX_REASONS = 20;
-
-/** What is known of the lists of the store, and the tasks in the background. */
-interface Watch {
-  readonly deps: WatcherDeps;
-  readonly options: WatcherOptions;
-  readonly queue: SeedQueue;
-  readonly closing: AbortController;
-  readonly running: Set<Promise<void>>;
-  readonly listed: Map<ImageRef, OriginImage>;
-  wholeAtMs: number;
-  wholeTookMs: number;
-  nextPassAtMs: number | undefined;
-  lastPass: PassView | undefined;
-  held: SuspendedDeletion | undefined;
-  cancelPass: () => void;
-  passing: Promise<void>;
-}
 
 export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watcher {
   const { table, file, seedService, glance, swarm, self, metrics, clock, logger } = deps;
@@ -100,7 +64,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
   const answer = glance && createSignRequests({ ...deps, glance, queue, onShown }, { signal });
   const watch: Watch = {
     deps,
-    options,
+    everyMs: options.everyMs,
     queue,
     closing,
     running,
@@ -137,7 +101,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     },
     // A read that starts earlier could evict the images that were seeded before.
     answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
-    view: (what) => viewOf(watch, what),
+    view: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...viewOf(watch, what) }),
     async close() {
       closing.abort(new Error('the daemon stops'));
       watch.cancelPass();
@@ -148,148 +112,10 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
   };
 }
 
-function background({ running, closing, deps }: Watch, work: Promise<void>): void {
-  const done = work
-    .catch((error: unknown) => {
-      if (!closing.signal.aborted) deps.logger.error('cannot process the changes of the origin', { error });
-    })
-    .finally(() => running.delete(done));
-  running.add(done);
-}
-
-/** Lists the store, one list at a time. The timer for the next list starts at the end. */
-function pass(watch: Watch, isForced: boolean, areDeletionsConfirmed = false): Promise<void> {
-  const { closing, deps, options } = watch;
-  const result = watch.passing.then(async () => {
-    if (closing.signal.aborted) return;
-    watch.cancelPass();
-    watch.nextPassAtMs = undefined;
-    try {
-      await passOnce(watch, isForced, areDeletionsConfirmed);
-    } finally {
-      if (!closing.signal.aborted && options.everyMs > 0) {
-        const listAgainAtMs = watch.lastPass?.error === undefined ? deps.table.listAgainAtMs() : undefined;
-        const settledInMs = (listAgainAtMs ?? Infinity) - deps.clock.wallMs();
-        const pauseMs = Math.min(options.everyMs, Math.max(MIN_PAUSE_MS, settledInMs));
-        watch.nextPassAtMs = deps.clock.now() + pauseMs;
-        watch.cancelPass = deps.clock.after(pauseMs, () => background(watch, pass(watch, false)));
-      }
-    }
-  });
-  watch.passing = result.catch(() => {}); // one that fails does not keep the next from being made
-  return result;
-}
-
-async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: boolean): Promise<void> {
-  const { table, file, lister, metrics, clock, logger } = watch.deps;
-  const { signal } = watch.closing;
-  const [begunMs, atMs] = [clock.now(), clock.wallMs()];
-  // Only a full listing shows deletions. The faster Glance answers it, the more often it runs.
-  const wholeEveryMs = Math.min(MAX_WHOLE_MS, Math.max(MIN_WHOLE_MS, watch.wholeTookMs * WHOLE_PAUSE));
-  const isDue = isForced || !lister.knowsChanges || begunMs - watch.wholeAtMs >= wholeEveryMs;
-  const { markMs } = table.state();
-  const changedSinceMs = isDue || markMs === undefined ? undefined : markMs - OVERLAP_MS;
-  const isWhole = changedSinceMs === undefined;
-  const finish = (counts: Pick<PassView, 'listed' | 'added' | 'changed' | 'dropped'>, error?: string): void => {
-    watch.lastPass = { isWhole, atMs, tookMs: clock.now() - begunMs, ...counts, error };
-    metrics.count('quarry_watch_passes_total', 1, { result: error === undefined ? 'ok' : 'failed' });
-  };
-  const entries: ListedEntry[] = [];
-  try {
-    for await (const entry of lister.list({ signal, changedSinceMs })) entries.push(entry);
-  } catch (error) {
-    if (signal.aborted) return;
-    finish({ listed: 0, added: 0, changed: 0, dropped: 0 }, messageOf(error));
-    logger.warn('cannot list the images of the origin. Quarry keeps all images, and tries again later', { error });
-    return;
-  }
-  if (isWhole) {
-    watch.listed.clear();
-    watch.wholeAtMs = begunMs;
-    watch.wholeTookMs = clock.now() - begunMs;
-  }
-  for (const entry of entries) noteListed(watch, entry);
-  const all = entries.map(({ listed }) => listed);
-  const {
-    absent,
-    deactivated,
-    suspended: suspicion,
-    listed,
-    added,
-    changed,
-  } = table.list(all, { isWhole, wallMs: atMs, areDeletionsConfirmed });
-  if (isWhole || added + changed > 0) await file.save(() => table.state());
-  const before = watch.held;
-  if (isWhole) watch.held = suspicion;
-  const dropped = (await drop(watch, deactivated, false)) + (await drop(watch, absent, watch.held !== undefined));
-  if (isWhole) {
-    const held = absent.some(({ ref }) => table.find(ref)) ? suspicion : undefined;
-    if (held && !before)
-      logger.error(
-        'many images are missing in Glance, so this seeder keeps them. To delete them, run "quarry watch confirm"',
-        { ...held },
-      );
-    watch.held = held;
-  }
-  await retainSelected(watch);
-  if (dropped > 0) await file.save(() => table.state());
-  finish({ listed, added, changed, dropped });
-  watch.queue.start();
-}
-
-function noteListed({ listed, deps }: Watch, { listed: entry, image }: ListedEntry): void {
-  if (image) listed.set(entry.ref, image);
-  else listed.delete(entry.ref);
-  deps.labels.note(entry.ref, entry);
-}
-
-/** Keeps the images that a rule selects, and queues them again if chunks are missing. Others may be evicted. */
-async function retainSelected({ deps: { table, seedService, clock }, closing, listed }: Watch): Promise<void> {
-  for (const { ref, stage } of table.images()) {
-    closing.signal.throwIfAborted();
-    if (stage === 'skipped') seedService.letGo(ref);
-    else if (stage === 'seeded' && !(await seedService.keep(ref, listed.get(ref)))) table.lost(ref, clock.wallMs());
-  }
-}
-
-/**
- * Deletes images that the store no longer has. Resolves to their number. With `needsProof`, it stops at the first
- * one whose deletion Glance does not remember. So a mass unshelve, or a user who deletes much, needs no operator.
- */
-async function drop(
-  { deps, closing: { signal }, queue }: Watch,
-  absent: readonly WatchedImage[],
-  needsProof: boolean,
-): Promise<number> {
-  const { table, seedService, metrics, logger } = deps;
-  let dropped = 0;
-  for (const image of absent) {
-    const { ref, name } = image;
-    signal.throwIfAborted();
-    if (queue.isReading(ref)) continue; // the next list finds it gone again
-    try {
-      if (!(await seedService.isDeleted(image, { signal, needsProof }))) {
-        if (needsProof) break;
-        logger.warn('an image that was missing in a list still exists in Glance, so it is kept', { image: ref, name });
-        continue;
-      }
-      await seedService.drop(image);
-      table.dropped(ref);
-      dropped += 1;
-      metrics.count('quarry_watch_dropped_images_total', 1);
-      logger.info('an image was deleted in Glance, so the cluster deletes it too', { image: ref, name });
-    } catch (error) {
-      const message = 'could not delete an image that was deleted in Glance. The next list tries again';
-      logger.warn(message, { image: ref, error });
-    }
-  }
-  return dropped;
-}
-
 function viewOf(
-  { deps: { table, clock, isPaused }, options, queue, lastPass, nextPassAtMs, held }: Watch,
+  { deps: { table, clock }, queue, lastPass, nextPassAtMs, held }: Watch,
   { stage, limit = 0 }: { readonly stage?: WatchStage | undefined; readonly limit?: number } = {},
-): WatchView {
+): Omit<WatchView, 'store' | 'isPaused'> {
   const all = table.images();
   const bytesOf = (of: WatchStage): number =>
     all.reduce((sum, image) => sum + (image.stage === of ? image.imageBytes : 0), 0);
@@ -297,8 +123,6 @@ function viewOf(
   for (const image of all)
     if (image.stage === 'skipped') reasons.set(image.reason, (reasons.get(image.reason) ?? 0) + 1);
   return {
-    store: options.store,
-    isPaused: isPaused(),
     mayRead: queue.mayRead(),
     counts: table.counts(),
     queuedBytes: bytesOf('queued'),

@@ -1,0 +1,43 @@
+/** Applies the rules of `fair-share.ts` to the queued images. */
+import type { ImageRef } from '@quarry/content';
+import { isBefore, mayStart, projectOf, type Shares } from './fair-share.ts';
+import type { WatchedImage } from './watch-state.ts';
+
+export interface ReadSlots {
+  /** The images that are being read. */
+  readonly busy: ReadonlySet<ImageRef>;
+  /** See `mayStart`. Default: no limit. */
+  readonly maxReads?: number;
+  /** Whether only images may start for which a download waits. */
+  readonly isOnlyAwaited?: boolean;
+}
+
+/** The image to read next, if one may start now. */
+export function firstOf(
+  images: ReadonlyMap<ImageRef, WatchedImage>,
+  slots: ReadSlots,
+  { wallMs, lastTurn }: Pick<Shares, 'lastTurn'> & { readonly wallMs: number },
+): WatchedImage | undefined {
+  const byProject = Map.groupBy(readingOf(images, slots), projectOf);
+  const shares = {
+    running: new Map(Array.from(byProject, ([project, { length }]) => [project, length])),
+    lastTurn,
+  };
+  let best: WatchedImage | undefined;
+  for (const image of waiting(images, slots))
+    if (image.notBeforeMs <= wallMs && (!best || isBefore(image, best, shares))) best = image;
+  return best;
+}
+
+function readingOf(images: ReadonlyMap<ImageRef, WatchedImage>, { busy }: ReadSlots): WatchedImage[] {
+  return [...busy].flatMap((ref) => images.get(ref) ?? []);
+}
+
+/** The queued images that may start now, apart from their own pauses. */
+export function waiting(images: ReadonlyMap<ImageRef, WatchedImage>, slots: ReadSlots): WatchedImage[] {
+  const { busy, maxReads = Infinity, isOnlyAwaited = false } = slots;
+  const reading = readingOf(images, slots);
+  return [...images.values()]
+    .filter(({ stage, ref, isAwaited }) => stage === 'queued' && !busy.has(ref) && (isAwaited || !isOnlyAwaited))
+    .filter((image) => mayStart(image, reading, maxReads));
+}

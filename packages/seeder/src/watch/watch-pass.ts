@@ -1,0 +1,190 @@
+/** One pass of the watch: lists the image store, deletes what is gone, and starts the queue. */
+import type { ImageRef, OriginImage } from '@quarry/content';
+import { messageOf } from '@quarry/runtime';
+import type { Clock, Logger } from '@quarry/runtime';
+import type { SuspendedDeletion } from '../absent-images.ts';
+import type { ListedImage, WatchedImage, WatchState } from '../watch-state.ts';
+import type { WatchTable } from '../watch-table.ts';
+import type { ImageLister, ListedEntry } from './image-lister.ts';
+import type { SeedQueue } from './seed-queue.ts';
+import type { SeedService } from './seed-service.ts';
+import type { PassView, WatchMetrics } from './watch-view.ts';
+
+export interface PassDeps {
+  readonly table: WatchTable;
+  /** `save` resolves when this state or a later one is durable, and never rejects. */
+  readonly file: { save(state: () => WatchState): Promise<void> };
+  readonly lister: ImageLister;
+  readonly seedService: SeedService;
+  readonly labels: { note(ref: ImageRef, image: ListedImage): void };
+  readonly metrics: WatchMetrics;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/** Each short list starts this much earlier, because of late clocks and long transactions of Glance. */
+const OVERLAP_MS = 60_000;
+/** Minimum time between two lists, however soon a file may be complete. */
+const MIN_PAUSE_MS = 1000;
+/** Minimum and maximum time between two whole lists of a store that can also list what has changed. */
+const MIN_WHOLE_MS = 30_000;
+const MAX_WHOLE_MS = 600_000;
+/** Minimum pause after a full listing, as a multiple of its duration. */
+const WHOLE_PAUSE = 20;
+
+/** What is known of the lists of the store, and the tasks in the background. */
+export interface Watch {
+  readonly deps: PassDeps;
+  /** Pause between two lists. 0: no list follows by itself. */
+  readonly everyMs: number;
+  readonly queue: SeedQueue;
+  readonly closing: AbortController;
+  readonly running: Set<Promise<void>>;
+  readonly listed: Map<ImageRef, OriginImage>;
+  wholeAtMs: number;
+  wholeTookMs: number;
+  nextPassAtMs: number | undefined;
+  lastPass: PassView | undefined;
+  held: SuspendedDeletion | undefined;
+  cancelPass: () => void;
+  passing: Promise<void>;
+}
+
+export function background({ running, closing, deps }: Watch, work: Promise<void>): void {
+  const done = work
+    .catch((error: unknown) => {
+      if (!closing.signal.aborted) deps.logger.error('cannot process the changes of the origin', { error });
+    })
+    .finally(() => running.delete(done));
+  running.add(done);
+}
+
+/** Lists the store, one list at a time. The timer for the next list starts at the end. */
+export function pass(watch: Watch, isForced: boolean, areDeletionsConfirmed = false): Promise<void> {
+  const { closing, deps, everyMs } = watch;
+  const result = watch.passing.then(async () => {
+    if (closing.signal.aborted) return;
+    watch.cancelPass();
+    watch.nextPassAtMs = undefined;
+    try {
+      await passOnce(watch, isForced, areDeletionsConfirmed);
+    } finally {
+      if (!closing.signal.aborted && everyMs > 0) {
+        const listAgainAtMs = watch.lastPass?.error === undefined ? deps.table.listAgainAtMs() : undefined;
+        const settledInMs = (listAgainAtMs ?? Infinity) - deps.clock.wallMs();
+        const pauseMs = Math.min(everyMs, Math.max(MIN_PAUSE_MS, settledInMs));
+        watch.nextPassAtMs = deps.clock.now() + pauseMs;
+        watch.cancelPass = deps.clock.after(pauseMs, () => background(watch, pass(watch, false)));
+      }
+    }
+  });
+  watch.passing = result.catch(() => {}); // one that fails does not keep the next from being made
+  return result;
+}
+
+async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: boolean): Promise<void> {
+  const { table, file, lister, metrics, clock, logger } = watch.deps;
+  const { signal } = watch.closing;
+  const begunMs = clock.now();
+  const atMs = clock.wallMs();
+  // Only a full listing shows deletions. The faster Glance answers it, the more often it runs.
+  const wholeEveryMs = Math.min(MAX_WHOLE_MS, Math.max(MIN_WHOLE_MS, watch.wholeTookMs * WHOLE_PAUSE));
+  const isDue = isForced || !lister.knowsChanges || begunMs - watch.wholeAtMs >= wholeEveryMs;
+  const { markMs } = table.state();
+  const changedSinceMs = isDue || markMs === undefined ? undefined : markMs - OVERLAP_MS;
+  const isWhole = changedSinceMs === undefined;
+  const finish = (counts: Pick<PassView, 'listed' | 'added' | 'changed' | 'dropped'>, error?: string): void => {
+    watch.lastPass = { isWhole, atMs, tookMs: clock.now() - begunMs, ...counts, error };
+    metrics.count('quarry_watch_passes_total', 1, { result: error === undefined ? 'ok' : 'failed' });
+  };
+  const entries: ListedEntry[] = [];
+  try {
+    for await (const entry of lister.list({ signal, changedSinceMs })) entries.push(entry);
+  } catch (error) {
+    if (signal.aborted) return;
+    finish({ listed: 0, added: 0, changed: 0, dropped: 0 }, messageOf(error));
+    logger.warn('cannot list the images of the origin. Quarry keeps all images, and tries again later', { error });
+    return;
+  }
+  if (isWhole) {
+    watch.listed.clear();
+    watch.wholeAtMs = begunMs;
+    watch.wholeTookMs = clock.now() - begunMs;
+  }
+  for (const entry of entries) noteListed(watch, entry);
+  const all = entries.map(({ listed }) => listed);
+  const {
+    absent,
+    deactivated,
+    suspended: suspicion,
+    listed,
+    added,
+    changed,
+  } = table.list(all, { isWhole, wallMs: atMs, areDeletionsConfirmed });
+  if (isWhole || added + changed > 0) await file.save(() => table.state());
+  const before = watch.held;
+  if (isWhole) watch.held = suspicion;
+  const dropped = (await drop(watch, deactivated, false)) + (await drop(watch, absent, watch.held !== undefined));
+  if (isWhole) {
+    const held = absent.some(({ ref }) => table.find(ref)) ? suspicion : undefined;
+    if (held && !before)
+      logger.error(
+        'many images are missing in Glance, so this seeder keeps them. To delete them, run "quarry watch confirm"',
+        { ...held },
+      );
+    watch.held = held;
+  }
+  await retainSelected(watch);
+  if (dropped > 0) await file.save(() => table.state());
+  finish({ listed, added, changed, dropped });
+  watch.queue.start();
+}
+
+export function noteListed({ listed, deps }: Watch, { listed: entry, image }: ListedEntry): void {
+  if (image) listed.set(entry.ref, image);
+  else listed.delete(entry.ref);
+  deps.labels.note(entry.ref, entry);
+}
+
+/** Keeps the images that a rule selects, and queues them again if chunks are missing. Others may be evicted. */
+export async function retainSelected({ deps: { table, seedService, clock }, closing, listed }: Watch): Promise<void> {
+  for (const { ref, stage } of table.images()) {
+    closing.signal.throwIfAborted();
+    if (stage === 'skipped') seedService.letGo(ref);
+    else if (stage === 'seeded' && !(await seedService.keep(ref, listed.get(ref)))) table.lost(ref, clock.wallMs());
+  }
+}
+
+/**
+ * Deletes images that the store no longer has. Resolves to their number. With `needsProof`, it stops at the first
+ * one whose deletion Glance does not remember. So a mass unshelve, or a user who deletes much, needs no operator.
+ */
+async function drop(
+  { deps, closing: { signal }, queue }: Watch,
+  absent: readonly WatchedImage[],
+  needsProof: boolean,
+): Promise<number> {
+  const { table, seedService, metrics, logger } = deps;
+  let dropped = 0;
+  for (const image of absent) {
+    const { ref, name } = image;
+    signal.throwIfAborted();
+    if (queue.isReading(ref)) continue; // the next list finds it gone again
+    try {
+      if (!(await seedService.isDeleted(image, { signal, needsProof }))) {
+        if (needsProof) break;
+        logger.warn('an image that was missing in a list still exists in Glance, so it is kept', { image: ref, name });
+        continue;
+      }
+      await seedService.drop(image);
+      table.dropped(ref);
+      dropped += 1;
+      metrics.count('quarry_watch_dropped_images_total', 1);
+      logger.info('an image was deleted in Glance, so the cluster deletes it too', { image: ref, name });
+    } catch (error) {
+      const message = 'could not delete an image that was deleted in Glance. The next list tries again';
+      logger.warn(message, { image: ref, error });
+    }
+  }
+  return dropped;
+}
