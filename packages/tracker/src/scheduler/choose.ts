@@ -1,6 +1,7 @@
 /** Chooses the next segment of a host, and its source. */
-import { PARTIAL, STREAMS, canFeed, holds } from './model.ts';
-import type { Host, Need, Pool, Segment } from './model.ts';
+import { PARTIAL, STREAMS, canFeed, holds, isFree, trusts } from './model.ts';
+import type { Choice, Host, Need, Pool, Segment } from './model.ts';
+import { fromSoleHolder } from './sole-holders.ts';
 
 /** A host reads one of this many next segments from other nodes, so that an image arrives roughly in order. */
 const AHEAD = 16;
@@ -8,9 +9,9 @@ const AHEAD = 16;
 const CANDIDATES = 8;
 /** A host that needs this share of a segment takes all of it, and can then pass it on. */
 const NEARLY_ALL = 0.75;
-/** A host tries this many holders of a part of a segment before it reads from the origin. */
+/** A host tries this many holders of a part of a segment before it reads from a seeder or the origin. */
 const PARTIAL_TRIES = 3;
-/** A host without an origin tries this many. */
+/** A host that has neither tries this many. */
 export const MAX_TRIED = 64;
 
 /** Maximum number of streams from the origin for one group of hosts. They cannot be relayed before they end. */
@@ -19,15 +20,10 @@ const ORIGIN_STREAMS = 6;
 const MAX_NEW_DEPTH = 6;
 /** After this time without a stream a host may read from a busy source, whose slots slow readers may have taken. */
 const STARVED_MS = 1000;
+/** A source sends this many streams above its slots to such hosts. */
+const STARVED_SLOTS = 2 * STREAMS;
 
-export interface Choice {
-  readonly need: Need;
-  readonly source: Host;
-}
-
-const isFree = (host: Host): boolean => host.sending.size < host.slots;
 const isGood = (host: Host): boolean => host.leafUntilMs === 0 && !host.isSetAside && host.slots > STREAMS / 2;
-const trusts = ({ host }: Need, source: Host): boolean => !host.avoided.has(source.account);
 
 /** Each segment leaves a root once and enters each zone once. Otherwise the rarest one in the zone comes first. */
 export function choose(host: Host, origin: Host | undefined): Choice | undefined {
@@ -61,13 +57,15 @@ export function choose(host: Host, origin: Host | undefined): Choice | undefined
   const maxFlowing = shared?.source === origin ? ORIGIN_STREAMS : STREAMS;
   const first = shared !== undefined && (flowing < maxFlowing || !shared.source.isRoot) ? shared : own;
   if (first !== undefined && fromRoots === 0) return first;
+  const sole = fromSoleHolder(host);
+  if (sole !== undefined) return sole;
   for (const need of rare.sort((a, b) => a.zonePool.sources.size - b.zonePool.sources.size)) {
     const source = cheapest(poolFor(need) ?? need.zonePool, need);
     if (source !== undefined) return { need, source };
   }
   if (first !== undefined || host.receiving.size > 0 || host.starvedMs < STARVED_MS) return first;
   const need = host.queue.find((each) => each.zonePool.sources.size > 0) ?? host.queue.find(poolFor);
-  const source = need && otherSource(need, 2 * STREAMS);
+  const source = need && otherSource(need, STARVED_SLOTS);
   return need && source && { need, source };
 }
 
@@ -156,13 +154,16 @@ function leavesToOthers({ host }: Need, { waiting }: Pool, mustHaveOrigin = fals
   return !isGood(host) && waiting.values().take(64).some(canFetch);
 }
 
-/** The source of a segment that no usable node has whole: a seeder, a holder of a part, or the given origin. */
+/** The source of a segment that no usable node has whole: a holder of a part, a seeder, or the given origin. */
 export function firstSource(need: Need, origin: Host | undefined): Host | undefined {
   const { segment } = need;
   if (isComing(need)) return undefined;
-  if (hasSeeder(need)) return leavesToOthers(need, segment.all) ? undefined : freeSeeder(need);
   const holder = lastHolder(need);
-  if (holder !== undefined) return isFree(holder) ? holder : undefined;
+  if (holder !== undefined && isFree(holder)) return holder;
+  // A holder can pretend to be busy for ever, so a host that has nothing else to do does not wait for it.
+  if (holder !== undefined && !(hasSeeder(need) && need.host.starvedMs >= STARVED_MS)) return undefined;
+  if (holder !== undefined && holder.sending.size < holder.slots + STARVED_SLOTS) return holder;
+  if (hasSeeder(need)) return leavesToOthers(need, segment.all) ? undefined : freeSeeder(need);
   if (!need.hasOrigin || origin === undefined || !trusts(need, origin)) return undefined;
   return admits(origin, need) && !leavesToOthers(need, segment.all, true) ? origin : undefined;
 }
@@ -186,18 +187,19 @@ export function freeSeeder(need: Need): Host | undefined {
 /** Segments that several hosts need do not wait behind those that only one host needs. */
 const admits = (root: Host, { segment }: Need): boolean => root.sending.size < root.slots * (segment.isShared ? 2 : 1);
 
-/** A holder of a part. Without an origin also a holder that is set aside, because its accusers may have lied. */
+/** A holder of a part. Without a root also a holder that is set aside, because its accusers may have lied. */
 export function lastHolder(need: Need): Host | undefined {
   const { pack, index } = need.segment;
+  const hasRoot = need.hasOrigin || hasSeeder(need);
   let busy: Host | undefined;
-  for (const holder of need.tried.length < (need.hasOrigin ? PARTIAL_TRIES : MAX_TRIED) ? pack.holders : []) {
+  for (const holder of need.tried.length < (hasRoot ? PARTIAL_TRIES : MAX_TRIED) ? pack.holders : []) {
     const isPartial = holds(holder, pack.id, index, PARTIAL) && !need.tried.includes(holder.peer);
-    const has = holder.isSetAside ? !need.hasOrigin && (isPartial || holds(holder, pack.id, index)) : isPartial;
+    const has = holder.isSetAside ? !hasRoot && (isPartial || holds(holder, pack.id, index)) : isPartial;
     if (!has || !trusts(need, holder) || holder === need.host || need.segment.streams.has(holder.peer)) continue;
     if (isFree(holder)) return holder;
     busy = holder;
   }
-  return need.hasOrigin && need.failures > 0 ? undefined : busy;
+  return hasRoot && need.failures > 0 ? undefined : busy;
 }
 
 /** Whether the host has nothing to wait for. A source that it tries again within a second still counts. */

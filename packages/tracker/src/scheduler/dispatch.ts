@@ -1,7 +1,6 @@
 import { choose, firstSource, otherSource, takesWhole } from './choose.ts';
-import type { Choice } from './choose.ts';
 import { STREAMS, canFeed } from './model.ts';
-import type { Host, Need, Pool } from './model.ts';
+import type { Choice, Host, Need, Pool } from './model.ts';
 import type { StreamTable } from './stream-table.ts';
 
 /** Fills the free slots of hosts. It looks only at hosts for which something has changed. */

@@ -45,6 +45,9 @@ export class Host {
   receivedBytes = 0;
   receiveRate = 0;
   peakRate = 0;
+  /** The same for what the host sends, as its readers report it. */
+  sentBytes = 0;
+  sendRate = 0;
   /** For how long the host has had needs, and for how long it has had at most one stream for them. */
   busyMs = 0;
   starvedMs = 0;
@@ -158,6 +161,14 @@ export class Stream {
     return this.from === undefined ? undefined : this.need.segment.streams.get(this.from);
   }
 }
+
+export interface Choice {
+  readonly need: Need;
+  readonly source: Host;
+}
+
+export const isFree = (host: Host): boolean => host.sending.size < host.slots;
+export const trusts = ({ host }: Need, source: Host): boolean => !host.avoided.has(source.account);
 
 /** A holding has 64 bits for each kind. A segment is `SEEN` if it is whole and this tracker saw its stream end. */
 export const WHOLE = 0;

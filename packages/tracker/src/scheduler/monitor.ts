@@ -1,11 +1,12 @@
-import { MAX_MEMBERS_PER_MACHINE } from '../members/roster.ts';
 import { REPORT_MS } from '../segments/segment-messages.ts';
-import { freeSeeder, lastHolder, otherSource, takesWhole } from './choose.ts';
+import { lastHolder, otherSource, takesWhole } from './choose.ts';
 import { STREAMS, canFeed, holds } from './model.ts';
-import type { Host, Need, Segment, Stream } from './model.ts';
+import type { Host, Need, Stream } from './model.ts';
 import type { StreamTable } from './stream-table.ts';
 import { AVOID_MS } from './reputation.ts';
 import type { Reputation } from './reputation.ts';
+import { PROBE_AFTER_MS, SeederProbes, SLOW_FACTOR } from './seeder-probes.ts';
+import type { Probe } from './seeder-probes.ts';
 import { Speeds, rateOf, setRootSlots } from './speeds.ts';
 
 /** A stream lags below this part of the usual speed of a stream. */
@@ -30,25 +31,12 @@ const BLOCK_BYTES = 256 * 1024;
 const LEAF_MS = 3000;
 /** The first readers of a segment are replaced on trial if they gain less than this part in `STALL.ms`. */
 const TRIAL = { part: 0.3, everyMs: 60_000 };
-/** When a seeder is compared with a node, how much faster it must be, and the gap until the next comparison. */
-const PROBE = { afterMs: 2500, minRemainingMs: 5000, factor: 2, gapSegments: 64, maxGapMs: 600_000, everyMs: 3000 };
-/** One small segment measures mostly the latency of a busy seeder, so the first comparisons follow each other. */
-const MIN_PROBE_BYTES = 4 * 2 ** 20;
 
 /** An adopted stream may read from a relay whose own stream ended before this tracker took over. */
 function isOrphan({ isWhole, source, parent, need: { segment } }: Stream, nowMs: number): boolean {
   if (!isWhole || source === undefined || parent !== undefined || nowMs - source.joinedAtMs < REPORT_MS / 2)
     return false;
   return !holds(source, segment.pack.id, segment.index);
-}
-
-/** Whether at most two machines have the segment. Each of them may have many identities. */
-function hasFewHolders({ all: { sources }, streams }: Segment): boolean {
-  const count = sources.size - streams.size;
-  if (count <= 2 || count > 2 * MAX_MEMBERS_PER_MACHINE) return count <= 2;
-  const machines = new Set<string>();
-  for (const { peer, machine } of sources) if (!streams.has(peer) && machines.add(machine).size > 2) return false;
-  return true;
 }
 
 function isOverloaded(hosts: readonly Host[]): boolean {
@@ -69,11 +57,8 @@ export class Monitor {
   #isClusterSlow = false;
   #overloadedUntilMs = -Infinity;
   #moveMs = Infinity;
-  /** Streams from a seeder, with the node that they have replaced and its speed. */
-  readonly #probes = new WeakMap<Stream, { readonly node: Host; readonly rate: number }>();
+  readonly #probes = new SeederProbes();
   #trialAtMs = -Infinity;
-  /** The earliest time for the next comparison of a segment that many nodes have. */
-  #widerProbeAtMs = -Infinity;
 
   constructor(table: StreamTable, reputation: Reputation) {
     [this.#table, this.#reputation] = [table, reputation];
@@ -88,6 +73,7 @@ export class Monitor {
     const elapsedMs = nowMs - stream.reportedAtMs;
     if (bytes > 0) need.segment.pack.advancedAtMs = nowMs;
     host.receivedBytes += bytes;
+    if (source !== undefined) source.sentBytes += bytes;
     need.permille = Math.max(need.permille, permille);
     stream.reportedAtMs = nowMs;
     stream.silentMs = 0;
@@ -106,22 +92,22 @@ export class Monitor {
     }
     if (permille === 1000 && source?.isRoot === true)
       source.lastSent = { machine: host.machine, rate: rateOf(total), atMs: nowMs };
-    const probe = this.#probes.get(stream);
-    if (probe === undefined || rateOf(total) <= PROBE.factor * probe.rate || !this.#probes.delete(stream)) return;
+    const lost = this.#probes.takeLoser(stream, nowMs);
+    if (lost !== undefined) this.#replaceSlowNodes(stream, lost, nowMs);
+  }
+
+  /** The seeder of this stream has been much faster than the node that it replaced. */
+  #replaceSlowNodes(stream: Stream, lost: Probe, nowMs: number): void {
+    const { host, segment } = stream.need;
     // The comparison was with all streams of the reader together, so its other sources are as slow.
-    const others = [...host.receiving].filter((each) => each.total.ms >= PROBE.afterMs && !each.parent);
-    for (const node of new Set([probe.node, ...others.map((each) => each.source)]))
+    const others = [...host.receiving].filter((each) => each.total.ms >= PROBE_AFTER_MS && !each.parent);
+    for (const node of new Set([lost.node, ...others.map((each) => each.source)]))
       if (node?.isRoot === false) this.#giveUp(node, host, nowMs);
-    probe.node.nextProbeAtMs = this.#widerProbeAtMs = nowMs;
     // Other readers of this segment get no comparison of their own, because it leaves the seeder only once.
-    for (const other of need.segment.streams.values().take(STREAMS + 1))
-      if (
-        other !== stream &&
-        !other.parent &&
-        rateOf(other.total) <= PROBE.factor * probe.rate &&
-        canFeed(host, other.need)
-      )
-        this.#move(other.need, host, nowMs);
+    for (const other of segment.streams.values().take(STREAMS + 1)) {
+      const isSlow = other !== stream && !other.parent && rateOf(other.total) <= SLOW_FACTOR * lost.rate;
+      if (isSlow && canFeed(host, other.need)) this.#move(other.need, host, nowMs);
+    }
   }
 
   /** Call it every `REPORT_MS`. */
@@ -149,6 +135,7 @@ export class Monitor {
       else if (this.#delaysOthers(stream, nowMs)) this.#dismiss(stream.need, nowMs);
       else if (stream.source?.isRoot !== true) this.#checkSource(stream, nowMs);
     }
+    this.#probes.startNext((need, seeder) => this.#move(need, seeder, nowMs), nowMs);
   }
 
   /** The reader is the cause if it is silent, or if three different sources lag. */
@@ -178,12 +165,13 @@ export class Monitor {
     const { need, source, lag, stall } = stream;
     const { host, segment } = need;
     const mayBlame = !this.#isClusterSlow && host.leafUntilMs === 0;
-    // A reader that has never been faster may have a slow link.
-    const isTooSlow = lag.ms >= this.#moveMs + GIVE_UP_MS && rateOf(lag) < (LAG_FACTOR * host.peakRate) / STREAMS;
+    // A busy source divides its link among its streams. A reader that has never been faster may have a slow link.
+    const sourceRate = rateOf(lag) * Math.max(STREAMS, source?.sending.size ?? 0);
+    const isTooSlow = lag.ms >= this.#moveMs + GIVE_UP_MS && SLOW_FACTOR * sourceRate < host.peakRate;
     const isHopeless = stall.ms >= STALL.ms || (mayBlame && isTooSlow);
     const other = isHopeless || (mayBlame && lag.ms >= this.#moveMs) ? otherSource(need) : undefined;
     if (other === undefined && !(isHopeless && (segment.seeders.size > 0 || need.hasOrigin || lastHolder(need))))
-      return this.#probe(stream, nowMs);
+      return this.#probes.consider(stream, nowMs);
     if (++need.failures >= 3) this.#table.breakReaders(host, segment);
     if (other === undefined) this.#table.break(stream);
     this.#move(need, other, nowMs);
@@ -237,33 +225,5 @@ export class Monitor {
 
   #move(need: Need, source: Host | undefined, nowMs: number): Stream | undefined {
     return source && this.#table.start(need, source.peer, takesWhole({ need, source }), nowMs);
-  }
-
-  /**
-   * If all nodes that feed the others are slow, no measurement shows that. So a seeder sends one segment. With many
-   * such nodes, the whole cluster makes only one comparison in `PROBE.everyMs`.
-   */
-  #probe({ need, source: node, parent }: Stream, nowMs: number): void {
-    const { host, segment } = need;
-    if (!node || nowMs < node.nextProbeAtMs || host.busyMs < PROBE.afterMs || segment.rootStreams > 0) return;
-    // The small rest of a segment would measure only the latency of the seeder.
-    if (need.permille > 500 || (parent && parent.source?.machine !== node.machine)) return;
-    const isWider = !hasFewHolders(segment);
-    if (isWider && nowMs < this.#widerProbeAtMs) return;
-    // Two comparisons at once would halve the speed of each.
-    if (host.receiving.values().some((each) => this.#probes.has(each))) return;
-    const sumOf = (streams: Set<Stream>): number => streams.values().reduce((sum, { total }) => sum + rateOf(total), 0);
-    const rate = Math.max(sumOf(node.sending), host.receiveRate);
-    const bytes = host.needs
-      .values()
-      .reduce((sum, each) => sum + each.bytes * each.share * (1 - each.permille / 1000), 0);
-    const seeder = freeSeeder(need);
-    if (seeder === undefined || bytes * 1000 < rate * PROBE.minRemainingMs) return;
-    const stream = this.#move(need, seeder, nowMs);
-    if (stream !== undefined) this.#probes.set(stream, { node, rate });
-    if (isWider) return void (this.#widerProbeAtMs = nowMs + PROBE.everyMs);
-    node.probedBytes += need.bytes;
-    const gapSegments = node.probedBytes < MIN_PROBE_BYTES ? 1 : PROBE.gapSegments;
-    node.nextProbeAtMs = nowMs + Math.min(PROBE.maxGapMs, (gapSegments * need.bytes * 1000) / rate);
   }
 }

@@ -22,6 +22,8 @@ export class Speeds {
       host.receiveRate += weight * ((host.receivedBytes * 1000) / elapsedMs - host.receiveRate);
       host.peakRate = Math.max(host.peakRate, host.receiveRate);
       host.receivedBytes = 0;
+      host.sendRate += weight * ((host.sentBytes * 1000) / elapsedMs - host.sendRate);
+      host.sentBytes = 0;
       host.busyMs = host.needs.size > 0 ? host.busyMs + Math.min(elapsedMs, SMOOTH_MS) : 0;
       host.starvedMs = host.receiving.size < 2 ? Math.min(host.busyMs, host.starvedMs + elapsedMs) : 0;
     }

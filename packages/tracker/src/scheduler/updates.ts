@@ -55,9 +55,10 @@ function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: Stream
     const rest = (host.holdings.get(pack) ?? 0n) & ~bitOf(PARTIAL, segment);
     if (outcome === 'whole') table.setHolding(host, pack, rest | whole);
     if (outcome === 'partial' && need) table.setHolding(host, pack, rest | bitOf(PARTIAL, segment));
-    // The host has more of the segment now. A reader with an origin does not depend on it.
+    // The host has more of the segment now. A reader with an origin or a seeder does not depend on it.
     for (const other of outcome === 'partial' && stream ? stream.need.segment.all.waiting : [])
-      if (!other.hasOrigin) other.tried = other.tried.filter((peer) => peer !== host.peer);
+      if (!other.hasOrigin && other.segment.seeders.size === 0)
+        other.tried = other.tried.filter((peer) => peer !== host.peer);
     if (need !== undefined && host.needs.has(need.segment)) table.removeNeed(need);
     return;
   }

@@ -61,6 +61,19 @@ describe('an honest cluster', () => {
     expect(copies()).toBe(0);
   });
 
+  it.each([1, 0.5, 0.3].flatMap((speed) => [1, 6].map((readers) => ({ speed, readers }))))(
+    'prefers a node at $speed of the speed of its $readers readers to a seeder, except for 2 % of the bytes',
+    ({ speed, readers }) => {
+      const cluster = new ModelCluster(2 * MIB, GBIT / 8);
+      const seeder = cluster.add({ isSeeder: true, has: range(300), up: 10 * GBIT });
+      cluster.add({ has: range(300), up: (speed * GBIT) / 8 });
+      const each = 300 / readers;
+      const hosts = cluster.addMany(readers, (index) => ({ needs: range(each, each * index) }));
+      expect(cluster.run(hosts)).toBeLessThan((1.1 * 1000 * 600 * MIB) / ((speed * GBIT) / 8));
+      expect(seeder.sentBytes / (600 * MIB)).toBeLessThanOrEqual(0.02);
+    },
+  );
+
   it('does not send a host with a slow link to the seeder', () => {
     const { cluster, hosts, seeder } = storm(2);
     cluster.run(hosts);
@@ -143,6 +156,8 @@ describe('a slow source', () => {
     [GBIT / 10, 10],
   ])('that sends %i bytes per second to %i hosts is replaced by the seeder', (up, count) => {
     const { cluster, hosts } = storm(count, [{ has: image, up }]);
+    // In the model a slow stream keeps its share of the reader's link. So that link is wider here.
+    for (const host of hosts) host.down = 4 * GBIT;
     expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 10_000);
   });
 
@@ -159,7 +174,7 @@ describe('a slow source', () => {
   });
 
   it.each([1, 3, 6].flatMap((slow) => [1, 5].map((readers) => ({ slow, readers }))))(
-    'costs at most 12 s at any speed, with $slow slow hosts and $readers readers',
+    'costs at most 12 s, or four times the time, with $slow slow hosts and $readers readers',
     ({ slow, readers }) => {
       for (const [segmentBytes, segments] of [
         [2 * MIB, 4],
@@ -172,8 +187,12 @@ describe('a slow source', () => {
           cluster.addMany(slow, () => ({ has: range(segments), up }));
           // In the model a slow stream keeps its share of the reader's link. So that link is wider here.
           const hosts = cluster.addMany(readers, () => ({ needs: range(segments), down: 4 * GBIT }));
-          const lateMs = cluster.run(hosts) - (1000 * segments * segmentBytes) / GBIT;
-          expect(lateMs, `${segments} segments of ${segmentBytes} bytes at ${up} B/s`).toBeLessThan(12_000);
+          const boundMs = (1000 * segments * segmentBytes) / GBIT;
+          const mayStay = 4 * slow * up >= GBIT;
+          const limitMs = Math.max(boundMs + 12_000, mayStay ? 4 * boundMs : 0);
+          expect(cluster.run(hosts), `${segments} segments of ${segmentBytes} bytes at ${up} B/s`).toBeLessThan(
+            limitMs,
+          );
         }
     },
   );

@@ -51,6 +51,29 @@ describe('a segment that no host has whole', () => {
     expect(decide()).toEqual(['a reads 0 from origin']);
   });
 
+  it('is tried at three holders of a part before a seeder', () => {
+    const { send, decide, hold, end } = setUp();
+    hold('seeder', [0]);
+    for (const name of ['p', 'q', 'r', 's']) hold(name, [], [0]);
+    send('a', { needs: [needOf([0])] });
+    for (const name of ['p', 'q', 'r']) {
+      expect(decide()).toEqual([`a reads 0 from ${name}`]);
+      end('a', name, 'absent');
+    }
+    expect(decide()).toEqual(['a reads 0 from seeder']);
+  });
+
+  it('waits a second for a busy holder of a part, and then reads from it anyway', () => {
+    const { send, decide, hold } = setUp();
+    hold('seeder', [0]);
+    hold('p', [1, 2, 3, 4], [0]);
+    send('b', { needs: [needOf([1, 2, 3, 4])] });
+    expect(decide()).toHaveLength(4);
+    send('a', { needs: [needOf([0])] });
+    expect([...decide(), ...decide()]).toEqual([]);
+    expect(range(3).flatMap(() => decide())).toEqual(['a reads 0 from p']);
+  });
+
   it('is read from a holder of a part again when that has all of it', () => {
     const { send, decide, hold, end } = setUp();
     hold('b', [], [0]);
