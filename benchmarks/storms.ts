@@ -22,11 +22,11 @@ const rows = [
     row('same-image', '--nodes', nodes),
     row('same-image', '--nodes', nodes, ...fast),
   ]),
-  ...['fast-origin', 'distinct-snapshots', 'shelved-here-cold', 'killed', 'no-seeder'].flatMap((scenario) => [
+  ...['fast-origin', 'distinct-snapshots', 'shelved', 'killed', 'unread-image'].flatMap((scenario) => [
     row(scenario),
     row(scenario, ...fast),
   ]),
-  ...['warm-base', 'shelved-here-warm', 'staggered', 'mixed-speed', 'rack-aware'].map((scenario) => row(scenario)),
+  ...['warm-base', 'shelved-dead-hosts', 'staggered', 'mixed-speed', 'rack-aware'].map((scenario) => row(scenario)),
   ...['small-image', 'origin-down', 'liars', 'morning'].map((scenario) => row(scenario)),
   // As `npm run storm` plays it with real daemons.
   row('same-image', '--nodes', '20', '--link', '20Mbit/s', '--scale', '1/32'),

@@ -6,6 +6,8 @@
 export type * from './storm.ts';
 export { awaitedUnshelves, bindingPart, boundOf } from './bound/bound-of.ts';
 export type { Bound, BoundParts } from './bound/bound-of.ts';
+export { describeShelved, shelvedBytesOf } from './bound/shelved-bytes.ts';
+export type { ShelvedBytes } from './bound/shelved-bytes.ts';
 export * from './command-line.ts';
 export { expandScenario } from './expand/expand-scenario.ts';
 export type { ExpandOptions } from './expand/expand-scenario.ts';

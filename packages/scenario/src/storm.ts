@@ -43,7 +43,7 @@ export interface StormZone {
 /** The link of the image store, for data from seeders and for reads from Glance. It is outside of all zones. */
 export interface StormOrigin {
   readonly bytesPerSecond: number;
-  /** Number of seeders. Each has all images from the start. */
+  /** Number of seeders. Each has all images from the start, except the unread ones. */
   readonly seeders: number;
   /** Whether nodes can read images from Glance. */
   readonly isReadable: boolean;
@@ -76,6 +76,10 @@ export interface StormPack {
 export interface StormImage {
   readonly name: string;
   readonly runs: readonly StormRun[];
+  /** No seeder has read the image, so it has no manifest at the start. */
+  readonly isUnread?: boolean;
+  /** The host that shelved the image before the start. A seeder has signed it. `holdings` has its changed chunks. */
+  readonly shelvedOn?: number;
 }
 
 export interface StormRun {

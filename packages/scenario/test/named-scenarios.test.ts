@@ -6,8 +6,8 @@ describe('the scenarios that come with Quarry', () => {
   const names = scenarioNames().map(({ name }) => name);
 
   test('hold those of the table of what must be shown', () => {
-    const displayed = ['same-image', 'fast-origin', 'distinct-snapshots', 'warm-base', 'shelved-here-cold'];
-    displayed.push('shelved-here-warm', 'staggered', 'mixed-speed', 'rack-aware', 'killed', 'no-seeder', 'small-image');
+    const displayed = ['same-image', 'fast-origin', 'distinct-snapshots', 'warm-base', 'shelved'];
+    displayed.push('unread-image', 'staggered', 'mixed-speed', 'rack-aware', 'killed', 'no-seeder', 'small-image');
     expect(names).toEqual(expect.arrayContaining([...displayed, 'origin-down', 'liars', 'morning']));
   });
 

@@ -1,5 +1,5 @@
 import { formatBytes } from '@quarry/runtime';
-import { bindingPart } from '@quarry/scenario';
+import { bindingPart, describeShelved } from '@quarry/scenario';
 import type { Bound } from '@quarry/scenario';
 import type { ChaosOutcome, ChaosSummary } from './chaos/run-chaos.ts';
 import type { SimulationReport, SimulationResult } from './simulation.ts';
@@ -32,11 +32,12 @@ const MAX_LISTED_PER_SEED = 5;
 
 /** The object that `--json` prints. Infinite numbers become null. */
 export function jsonReport(result: SimulationResult, realSeconds: number): Record<string, unknown> {
-  const { regives, events, notes, broken, unshelves } = result;
+  const { regives, events, notes, broken, unshelves, shelved } = result;
   const report: SimulationReport = { ...result.report, realSeconds };
   const failed = unshelves.filter(({ endedMs, why }) => endedMs === undefined || why !== undefined);
   return {
     ...Object.fromEntries(promisedFields.map((field) => [field, report[field]])),
+    shelved,
     regives,
     events,
     notes,
@@ -60,6 +61,7 @@ export function textReport({ report, ...result }: SimulationResult, bound: Bound
       'origin',
       `${formatBytes(report.originBytes)} for ${formatBytes(report.uniqueBytes)}: × ${report.originAmplification.toFixed(4)}`,
     ],
+    ...(result.shelved ? [['shelved', describeShelved(result.shelved, report.originBytes)] as const] : []),
     ['again', again.length === 0 ? 'no chunk left the origin twice' : `${again.join(', ')} chunks`],
     ['duplicates', formatBytes(report.duplicateBytes)],
     ['cross-zone', formatBytes(report.crossZoneBytes)],

@@ -1,4 +1,4 @@
-import type { Storm } from '@quarry/scenario';
+import type { ShelvedBytes, Storm } from '@quarry/scenario';
 import type { TraceSink } from './trace.ts';
 
 /**
@@ -21,6 +21,8 @@ export interface SimulationResult {
   readonly broken: readonly BrokenInvariant[];
   /** Chunks that left the image store again, by their way: `seeder`, `origin` or `direct`. */
   readonly regives: Readonly<Record<string, number>>;
+  /** Undefined if no host unshelves an image that was shelved before the start. */
+  readonly shelved: ShelvedBytes | undefined;
   /** Number of simulated events. */
   readonly events: number;
   /** Other counters, for people and for `--json`. */

@@ -23,17 +23,19 @@ export function withFiles(storm: Storm, files: readonly SourceImage[]): Storm {
       return { pack: packs.push({ chunks: chunkCount, compressedShare }) - 1, firstChunk: 0, chunkCount };
     });
   const images: Storm['images'][number][] = [];
-  const holdings = [...storm.holdings];
-  for (const [image, { name, runs }] of storm.images.entries()) {
+  const holdings = files.some(({ count }) => count) ? [] : [...storm.holdings];
+  for (const [image, planned] of storm.images.entries()) {
+    const { runs, shelvedOn } = planned;
     const { count, original, sizeBytes = 0 } = files[image] ?? {};
     if (count) {
       const own = addPacks(count.own, Math.min(count.compressedBytes, sizeBytes) / (count.own * CHUNK));
-      images.push({ name, runs: [...selectRuns(images[original ?? -1]?.runs ?? [], count.shared), ...own] });
+      images.push({ ...planned, runs: [...selectRuns(images[original ?? -1]?.runs ?? [], count.shared), ...own] });
+      if (shelvedOn !== undefined) holdings.push(...own.map((run) => ({ host: shelvedOn, run })));
       continue;
     }
     // The tables of a qcow2 file come first, and are nearly empty. A host that has the end of a snapshot has them too.
     const tables = addPacks(Math.ceil(sizeBytes / CHUNK) - chunksOf(runs), 0);
-    images.push({ name, runs: [...tables, ...runs] });
+    images.push({ ...planned, runs: [...tables, ...runs] });
     for (const host of storm.hosts.keys())
       if (tables.length > 0 && hasRuns(storm, host, runs.slice(-1)))
         holdings.push(...tables.map((run) => ({ host, run })));
@@ -93,10 +95,10 @@ export function plainShareOf(played: Played): number {
 /** The storm for the bound and the simulator: each image has all chunks that an unshelve of it needs. */
 export function neededStorm({ storm, images, until }: Played): Storm {
   if (until !== 'disk') return storm;
-  const needed = storm.images.map(({ name, runs }, image) => {
+  const needed = storm.images.map((planned, image) => {
     const original = storm.images[images.files[image]?.original ?? -1]?.runs ?? [];
-    const own = runs.filter(({ pack }) => !original.some((run) => run.pack === pack));
-    return { name, runs: [...original, ...own] };
+    const own = planned.runs.filter(({ pack }) => !original.some((run) => run.pack === pack));
+    return { ...planned, runs: [...original, ...own] };
   });
   return { ...storm, images: needed };
 }
@@ -135,6 +137,15 @@ export function describePlayed(played: Played): readonly string[] {
       (originals > 0 ? `. For that, Nova also downloads an original image ${originals} times` : ''),
     `${files.join(' and ')} with ${data}, ${formatBytes(images.files.reduce((sum, file) => sum + file.sizeBytes, 0))} together`,
     `at the start ${holders === 0 ? 'the hosts have no image data' : `${holders} hosts have ${stored} of image data together`}` +
-      (storm.origin.seeders > 0 ? ', and the seeders of Quarry have read their images from Glance' : ''),
+      describeSeeders(storm),
   ];
+}
+
+function describeSeeders({ origin, images }: Storm): string {
+  if (origin.seeders === 0) return '';
+  const unread = images.filter(({ isUnread }) => isUnread).length;
+  if (unread > 0) return `, and no seeder of Quarry has read ${unread === 1 ? 'the image' : `${unread} images`}`;
+  const shelved = images.filter(({ shelvedOn }) => shelvedOn !== undefined).length;
+  if (shelved > 0) return `. With Quarry, they have shelved ${shelved} snapshots through their gateways`;
+  return ', and the seeders of Quarry have read their images from Glance';
 }

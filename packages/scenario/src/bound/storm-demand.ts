@@ -49,11 +49,20 @@ export function demandOf(storm: Storm): StormDemand[] {
   return demands;
 }
 
-/** For each host, what it has at the start. */
+/** For each host, what it has at the start. A host that is dead during the whole storm has nothing. */
 export function holdingsOf(storm: Storm): PackSets[] {
   const stored: PackSets[] = storm.hosts.map(() => new Map());
-  for (const { host, run } of storm.holdings) addPackRun(stored[host] ?? new Map(), run, storm.packs);
+  const lost = lostHosts(storm);
+  for (const { host, run } of storm.holdings)
+    if (!lost.has(host)) addPackRun(stored[host] ?? new Map(), run, storm.packs);
   return stored;
+}
+
+/** The hosts that die at the start and never restart. */
+function lostHosts({ faults }: Storm): ReadonlySet<number> {
+  const lost = new Set(faults.flatMap((fault) => (fault.kind === 'kill' && fault.atMs === 0 ? [fault.host] : [])));
+  for (const fault of faults) if (fault.kind === 'restart') lost.delete(fault.host);
+  return lost;
 }
 
 /** Whether the host was killed and has not restarted. */

@@ -9,13 +9,13 @@ import type { Scales } from './scales.ts';
 export function expandWave(
   wave: WaveTable,
   members: readonly number[],
-  hostCount: number,
+  { hostCount, livingCount }: { readonly hostCount: number; readonly livingCount: number },
   scales: Scales,
   random: Random,
 ): StormUnshelve[] {
   const requesterCount = Math.min(wave.hosts ?? hostCount, hostCount);
   const count = wave.count ?? requesterCount;
-  const hosts = dealtHosts(count, requesterCount, random);
+  const hosts = dealtHosts(count, Math.min(requesterCount, livingCount), random);
   const times = arrivals(wave, count, scales, random);
   const zipf = zipfSums(members.length);
   return hosts.map((host, i) => ({
@@ -65,9 +65,17 @@ function zipfSums(count: number): number[] {
   return Array.from({ length: count }, (_, n) => (sum += 1 / (n + 1)));
 }
 
+/** Number of hosts that live at the start. They are the first ones. */
+export function livingCountOf(scenario: Scenario, hostCount: number): number {
+  const { dead } = scenario.hosts;
+  const count = hostCount - (dead === undefined ? 0 : countOf(dead, hostCount));
+  if (count < 1) throw impossible(scenario, `hosts.dead leaves none of the ${hostCount} hosts alive`);
+  return count;
+}
+
 /** The faults of a storm, ordered by time. A restart follows its kill. */
 export function expandFaults(scenario: Scenario, hostCount: number, scales: Scales, seed: number): StormFault[] {
-  const alive = new Set(Array.from({ length: hostCount }, (_, host) => host));
+  const alive = new Set(Array.from({ length: livingCountOf(scenario, hostCount) }, (_, host) => host));
   const faults = scenario.faults.flatMap((fault, i) => {
     const random = scenarioRandom(seed, `faults ${i}`);
     const draw = (share: HostShare): number[] => {

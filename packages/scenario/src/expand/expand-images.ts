@@ -11,15 +11,10 @@ import { impossible, randomIndex, scenarioRandom } from './scales.ts';
 export interface ExpandedImages {
   readonly packs: readonly StormPack[];
   readonly images: readonly StormImage[];
-  /** For each image, the part from its base, and the rest. They are in different packs. */
-  readonly parts: readonly ImageRuns[];
+  /** For each image, the part that its base lacks. It has packs of its own. */
+  readonly own: readonly (readonly StormRun[])[];
   /** The images of each set, by its name. */
   readonly sets: ReadonlyMap<string, readonly number[]>;
-}
-
-export interface ImageRuns {
-  readonly common: readonly StormRun[];
-  readonly own: readonly StormRun[];
 }
 
 const chunksPerMiB = 2 ** 20 / limits.fixedChunkBytes;
@@ -32,7 +27,7 @@ export function expandImages(
   const unit = Math.max(1, Math.round(chunksPerMiB * scale));
   const packs: StormPack[] = [];
   const images: StormImage[] = [];
-  const parts: ImageRuns[] = [];
+  const ownRuns: StormRun[][] = [];
   const sets = new Map<string, number[]>();
   for (const given of scenario.images) {
     const table = scaled(given, scale);
@@ -47,12 +42,13 @@ export function expandImages(
       const common = firstChunks(base?.runs ?? [], Math.min(chunks, wanted));
       const own = newPacks(chunks - lengthOf(common), packs);
       members.push(images.length);
-      images.push({ name: count === 1 ? table.name : `${table.name}-${i}`, runs: [...common, ...own] });
-      parts.push({ common, own });
+      const name = count === 1 ? table.name : `${table.name}-${i}`;
+      images.push({ name, runs: [...common, ...own], ...(table.state === 'unread' && { isUnread: true }) });
+      ownRuns.push(own);
     }
     sets.set(table.name, members);
   }
-  return { packs, images, parts, sets };
+  return { packs, images, own: ownRuns, sets };
 }
 
 export function lengthOf(runs: readonly StormRun[]): number {
@@ -95,20 +91,51 @@ function newPacks(chunks: number, packs: StormPack[]): StormRun[] {
   return out;
 }
 
+/**
+ * Chooses the host that has shelved each image of the state "shelved": of those that do not unshelve it, a random one
+ * with the fewest shelves.
+ */
+export function withShelvingHosts(
+  scenario: Scenario,
+  of: ExpandedImages,
+  unshelves: readonly StormUnshelve[],
+  { hostCount, seed }: { readonly hostCount: number; readonly seed: number },
+): ExpandedImages {
+  const random = scenarioRandom(seed, 'shelved');
+  const shelved = new Set(
+    scenario.images.flatMap(({ name, state }) => (state === 'shelved' ? (of.sets.get(name) ?? []) : [])),
+  );
+  const unshelvesOf = Map.groupBy(unshelves, ({ image }) => image);
+  const loads = Array.from({ length: hostCount }, (_, host) => ({ host, shelves: 0 }));
+  const images = of.images.map((image, index) => {
+    if (!shelved.has(index)) return image;
+    const takers = new Set(unshelvesOf.get(index)?.map(({ host }) => host));
+    const others = loads.filter(({ host }) => !takers.has(host));
+    const [chosen] = shuffled(others, random).toSorted((a, b) => a.shelves - b.shelves);
+    if (!chosen) throw impossible(scenario, `all hosts unshelve "${image.name}", so no other host can have shelved it`);
+    chosen.shelves += 1;
+    return { ...image, shelvedOn: chosen.host };
+  });
+  return { ...of, images };
+}
+
 /** The data on the hosts at the start, as separate runs in ascending order. */
 export function expandHoldings(
   scenario: Scenario,
   of: ExpandedImages,
-  unshelves: readonly StormUnshelve[],
   hostCount: number,
   seed: number,
 ): StormHolding[] {
   const stored: PackSets[] = Array.from({ length: hostCount }, () => new Map());
   for (const [i, table] of scenario.cached.entries()) {
     const random = scenarioRandom(seed, `cached ${i}`);
-    for (const { run, hosts } of placements(scenario, table, of, unshelves, hostCount, random)) {
+    for (const { run, hosts } of placements(scenario, table, of, hostCount, random)) {
       for (const host of hosts) addPackRun(stored[host] ?? new Map(), run, of.packs);
     }
+  }
+  for (const [image, { shelvedOn }] of of.images.entries()) {
+    const sets = shelvedOn === undefined ? undefined : stored[shelvedOn];
+    if (sets) for (const run of of.own[image] ?? []) addPackRun(sets, run, of.packs);
   }
   return stored.flatMap((sets, host) => [...runsOf(sets)].map((run) => ({ host, run })));
 }
@@ -122,39 +149,25 @@ function* placements(
   scenario: Scenario,
   table: CachedTable,
   of: ExpandedImages,
-  unshelves: readonly StormUnshelve[],
   hostCount: number,
   random: Random,
 ): Generator<Placement> {
   const members = of.sets.get(table.images) ?? [];
   const all = Array.from({ length: hostCount }, (_, host) => host);
-  const draw = (from: readonly number[]): number[] => {
-    if (from.length >= table.copies) return shuffled(from, random).slice(0, table.copies);
-    const problem = `"${table.images}" shall be cached ${table.where} in ${table.copies} copies, but only ${from.length} of the storm’s ${hostCount} hosts can hold one`;
-    throw impossible(scenario, problem, { images: table.images, copies: table.copies, hosts: from.length });
-  };
-  if (table.where === 'elsewhere') {
-    for (const image of members) {
-      const takers = new Set(unshelves.filter((unshelve) => unshelve.image === image).map(({ host }) => host));
-      const hosts = draw(all.filter((host) => !takers.has(host)));
-      for (const run of runsOfPart(table, of, image)) yield { run, hosts };
-    }
-    return;
+  if (table.where === 'scattered' && table.copies > hostCount) {
+    const problem = `"${table.images}" shall be cached in ${table.copies} copies, but the storm has only ${hostCount} hosts`;
+    throw impossible(scenario, problem, { images: table.images, copies: table.copies, hosts: hostCount });
   }
+  const draw = (): number[] => shuffled(all, random).slice(0, table.copies);
   // Data that several images share is placed once.
   const union = packSetsOf(
-    members.flatMap((image) => runsOfPart(table, of, image)),
+    members.flatMap((image) => of.images[image]?.runs ?? []),
     of.packs,
   );
   for (const run of runsOf(union)) {
     if (table.where === 'everywhere') yield { run, hosts: all };
-    else for (const segment of segmentsOf(run, of.packs)) yield { run: segment, hosts: draw(all) };
+    else for (const segment of segmentsOf(run, of.packs)) yield { run: segment, hosts: draw() };
   }
-}
-
-function runsOfPart(table: CachedTable, of: ExpandedImages, image: number): readonly StormRun[] {
-  if (table.part === 'all') return of.images[image]?.runs ?? [];
-  return of.parts[image]?.[table.part] ?? [];
 }
 
 function* segmentsOf(run: StormRun, packs: readonly StormPack[]): Generator<StormRun> {

@@ -3,8 +3,8 @@ import { shuffled } from '@quarry/runtime';
 import { boundOf } from '../bound/bound-of.ts';
 import type { Scenario } from '../format/scenario.ts';
 import type { Storm, StormControl, StormFault, StormHost, StormOrigin, StormUnshelve, StormZone } from '../storm.ts';
-import { expandFaults, expandWave } from './expand-events.ts';
-import { expandHoldings, expandImages, lengthOf } from './expand-images.ts';
+import { expandFaults, expandWave, livingCountOf } from './expand-events.ts';
+import { expandHoldings, expandImages, lengthOf, withShelvingHosts } from './expand-images.ts';
 import { byTime, countOf, impossible, linkRateOf, linkScales, msOf, plainRateOf, scenarioRandom } from './scales.ts';
 import type { Scales } from './scales.ts';
 
@@ -40,13 +40,17 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
   const largest = Math.max(...of.images.map((image) => lengthOf(image.runs))) * limits.fixedChunkBytes;
   const scales: Scales = { ...links, downloadMs: (largest / links.link) * 1000 };
 
+  const counts = { hostCount: count, livingCount: livingCountOf(scenario, count) };
   const waves = (name: 'unshelves' | 'shelves'): StormUnshelve[] =>
     scenario[name]
       .flatMap((wave, i) =>
-        expandWave(wave, of.sets.get(wave.images) ?? [], count, scales, scenarioRandom(seed, `${name} ${i}`)),
+        expandWave(wave, of.sets.get(wave.images) ?? [], counts, scales, scenarioRandom(seed, `${name} ${i}`)),
       )
       .toSorted(byTime);
   const unshelves = waves('unshelves');
+  const shelved = withShelvingHosts(scenario, of, unshelves, { hostCount: count, seed });
+  const deaths: StormFault[] = [];
+  for (let host = counts.livingCount; host < count; host += 1) deaths.push({ kind: 'kill', host, atMs: 0 });
   const calm: Storm = {
     name: scenario.name,
     about: scenario.about,
@@ -57,11 +61,11 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
     origin: expandOrigin(scenario, scales),
     control: MESSAGES,
     packs: of.packs,
-    images: of.images,
+    images: shelved.images,
     unshelves,
     shelves: waves('shelves'),
-    holdings: expandHoldings(scenario, of, unshelves, count, seed),
-    faults: [],
+    holdings: expandHoldings(scenario, shelved, count, seed),
+    faults: deaths,
     limitMs: Infinity,
   };
   const { boundMs } = boundOf(calm);
@@ -71,7 +75,7 @@ export function expandScenario(scenario: Scenario, options: ExpandOptions): Stor
       'no host has all of the unshelved images. Add a seeder or a readable origin, or cache the images',
     );
   const withBound = { ...scales, boundMs };
-  const faults = expandFaults(scenario, count, withBound, seed);
+  const faults = [...deaths, ...expandFaults(scenario, count, withBound, seed)];
   return { ...calm, faults, limitMs: limitOf(scenario, calm, faults, withBound) };
 }
 

@@ -142,11 +142,7 @@ function checkScenario(scenario: Scenario): void {
       if (!names.includes(entry.images)) throw bad(at(top, `${list}[${i}].images`), isNoSet(entry.images, names));
     }
   }
-  for (const [i, cached] of scenario.cached.entries()) {
-    const set = scenario.images.find((images) => images.name === cached.images);
-    if (cached.part === 'common' && set?.base === undefined)
-      throw bad(at(top, `cached[${i}].part`), `is "common", but the images of "${cached.images}" have no base`);
-  }
+  for (const [i, images] of scenario.images.entries()) checkState(scenario, images, at(top, `images[${i}].state`));
   if (scenario.content === 'ext4' && !hasOnlySnapshots(scenario))
     throw bad(at(top, 'content'), 'is "ext4", so hosts can only shelve and unshelve snapshots, and nothing is cached');
   const part = scenario.groups.reduce((sum, { hosts }) => sum + (hosts.unit === 'part' ? hosts.amount : 0), 0);
@@ -160,6 +156,17 @@ function checkScenario(scenario: Scenario): void {
         'is "originFails", but no host reads the origin. Set origin.isReadable = true',
       );
   }
+}
+
+function checkState({ origin, cached, shelves }: Scenario, { name, state }: ImagesTable, place: Place): void {
+  const isIn = (tables: readonly { readonly images: string }[]): boolean =>
+    tables.some(({ images }) => images === name);
+  if (state !== 'seeded' && (isIn(cached) || isIn(shelves)))
+    throw bad(place, `is "${state}", so [[cached]] and [[shelves]] cannot name "${name}"`);
+  if (state === 'unread' && !origin.isReadable)
+    throw bad(place, 'is "unread", but no host reads the origin. Set origin.isReadable = true');
+  if (state === 'seeded' && origin.seeders === 0 && origin.isReadable && !isIn(cached))
+    throw bad(place, 'is "seeded", but no seeder or host has a manifest. Set it to "unread"');
 }
 
 function hasOnlySnapshots({ images, unshelves, shelves, cached }: Scenario): boolean {

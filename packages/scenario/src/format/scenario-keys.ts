@@ -51,6 +51,11 @@ const hosts: Keys<s.HostsTable> = {
     default: 'unlimited',
     doc: 'Write speed of the disk of a host. `--link` changes it only if it is written as "4x".',
   },
+  dead: {
+    schema: hostShare,
+    absent: 'none',
+    doc: 'Part of the hosts that die just before the start: the last ones. The other hosts make all requests.',
+  },
 };
 
 const groups: Keys<s.GroupTable> = {
@@ -75,7 +80,7 @@ const origin: Keys<s.OriginTable> = {
   seeders: {
     schema: integer(0, 16),
     default: 1,
-    doc: 'Number of seeders. They have every image from the start.',
+    doc: 'Number of seeders. They have every image from the start, unless it is "unread".',
   },
   isReadable: { schema: flag, default: false, doc: 'Whether nodes can read images from Glance.' },
   readDelay: { schema: span, default: '18ms', doc: 'Time until Glance sends the first byte of a read.' },
@@ -110,6 +115,11 @@ const images: Keys<s.ImagesTable> = {
     absent: 'must stand with `base`, and only there',
     doc: 'Part of the image that it shares with its base.',
   },
+  state: {
+    schema: choice('seeded', 'shelved', 'unread'),
+    default: 'seeded',
+    doc: '"seeded": the seeders have read the images. "shelved": for each image, a host that does not unshelve it has shelved it, and keeps the part that the base lacks. "unread": only Glance has the images.',
+  },
 };
 
 const wave = (what: string): Keys<s.WaveTable> => ({
@@ -136,14 +146,9 @@ const wave = (what: string): Keys<s.WaveTable> => ({
 
 const cached: Keys<s.CachedTable> = {
   images: { schema: text, doc: 'Name of the set of images.' },
-  part: {
-    schema: choice('all', 'common', 'own'),
-    default: 'all',
-    doc: 'The whole image, the part that it shares with its base, or the rest.',
-  },
   where: {
-    schema: choice('everywhere', 'elsewhere', 'scattered'),
-    doc: '"everywhere": on each host. "elsewhere": each image on `copies` random hosts that do not unshelve it. "scattered": each segment on `copies` random hosts.',
+    schema: choice('everywhere', 'scattered'),
+    doc: '"everywhere": on each host. "scattered": each segment on `copies` random hosts.',
   },
   copies: { schema: integer(1, 1000), default: 1, doc: 'Number of copies.' },
 };

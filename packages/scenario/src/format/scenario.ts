@@ -32,6 +32,7 @@ export interface HostsTable {
   /** Bytes per second. */
   readonly link: number;
   readonly diskWrite: Rate;
+  readonly dead: HostShare | undefined;
 }
 
 export interface GroupTable {
@@ -62,6 +63,7 @@ export interface ImagesTable {
   readonly maxSize: number | undefined;
   readonly base: string | undefined;
   readonly common: number | undefined;
+  readonly state: 'seeded' | 'shelved' | 'unread';
 }
 
 /** Unshelves or shelves of one set of images. */
@@ -79,8 +81,7 @@ export interface WaveTable {
 
 export interface CachedTable {
   readonly images: string;
-  readonly part: 'all' | 'common' | 'own';
-  readonly where: 'everywhere' | 'elsewhere' | 'scattered';
+  readonly where: 'everywhere' | 'scattered';
   readonly copies: number;
 }
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { boundOf, expandScenario, scenarioFrom } from '../../src/index.ts';
+import { boundOf, expandScenario, scenarioFrom, shelvedBytesOf } from '../../src/index.ts';
 import type { ExpandOptions, Storm, StormRun } from '../../src/index.ts';
 
 const image = '[[images]]\nname = "image"\nsize = "100 pieces"\n';
@@ -111,19 +111,35 @@ describe('what is cached', () => {
     expect(new Set(names).size).toBeGreaterThan(20);
   });
 
-  test('elsewhere is on hosts that do not unshelve it', () => {
-    const toml = `${image.replace('size', 'count = "perHost"\nsize')}${all}choose = "own"\n[[cached]]\nimages = "image"\nwhere = "elsewhere"\ncopies = 2\n`;
-    const storm = stormFrom(toml);
-    expect(storm.holdings).toHaveLength(80);
-    expect(storm.holdings.every(({ host, run }) => host !== run.pack)).toBe(true);
+  const shelved = `${image.replace('size', 'count = "perHost"\nstate = "shelved"\nsize')}${all}choose = "each"\n`;
+
+  test('a shelved image is on one host that does not unshelve it, and the hosts have shelved equally many', () => {
+    const { images, holdings, unshelves } = stormFrom(shelved);
+    expect(images.map(({ shelvedOn }) => shelvedOn)).toEqual(
+      images.map((_, pack) => holdings.find(({ run }) => run.pack === pack)?.host),
+    );
+    expect(holdings).toHaveLength(40);
+    expect(unshelves.filter(({ host, image }) => images[image]?.shelvedOn === host)).toEqual([]);
+    expect(new Set(holdings.map(({ host }) => host)).size).toBeGreaterThanOrEqual(39);
+  });
+
+  test('dead hosts have shelved images, the others unshelve all, and only that data is unique', () => {
+    const storm = stormFrom(`dead = "25%"\n${shelved}`);
+    const lost = storm.images.filter(({ shelvedOn = 0 }) => shelvedOn >= 30).length;
+    expect(storm.faults).toEqual(Array.from({ length: 10 }, (_, at) => ({ kind: 'kill', host: 30 + at, atMs: 0 })));
+    expect(storm.unshelves.filter(({ host }) => host < 30)).toHaveLength(40);
+    expect(lost).toBeGreaterThanOrEqual(10);
+    const imageBytes = 1600 * 65_536;
+    expect(boundOf(storm).uniqueBytes).toBe(lost * imageBytes);
+    expect(shelvedBytesOf(storm)).toMatchObject({ changedBytes: 40 * imageBytes, lostBytes: lost * imageBytes });
   });
 
   test('what takes more hosts than there are is refused with the numbers', () => {
     const scattered = cached('where = "scattered"\ncopies = 3');
     expect(() => stormFrom(scattered, { nodes: 2 })).toThrow(
-      /mine\.toml: "image" .* 3 copies, but only 2 of .* 2 hosts/,
+      /mine\.toml: "image" .* 3 copies, but the storm has only 2 hosts/,
     );
-    expect(() => stormFrom(cached('where = "elsewhere"'))).toThrow(/only 0 of/);
+    expect(() => stormFrom(shelved, { nodes: 1 })).toThrow(/no other host can have shelved it/);
     expect(() => stormFrom(image + all, { nodes: 0 })).toThrow(/at least one host, not 0/);
     expect(() => stormFrom(image + all, { link: 0 })).toThrow(/rate above 0 and below Infinity, not 0/);
     expect(() => stormFrom(`${image}${all}[origin]\nseeders = 0\n`)).toThrow(/no host has all of the unshelved images/);

@@ -131,10 +131,10 @@ describe('loadScenario', () => {
       /images\[1\]\.name/,
     ],
     [
-      'a part that the images do not have',
-      smallest + '[[cached]]\nimages = "image"\npart = "common"\nwhere = "everywhere"\n',
+      'an unread image that no host can read',
+      smallest + '[[images]]\nname = "new"\nsize = "1MiB"\nstate = "unread"\n',
       'SCENARIO_BAD_VALUE',
-      /cached\[0\]\.part/,
+      /images\[1\]\.state/,
     ],
     [
       'a failing origin that nobody reads',

@@ -39,6 +39,11 @@ function findDescriptor(host: SimHost, pack: SimPack, bytes: number, onDone: () 
   const { wire, requesters, candidates } = host.world;
   const { order, waiting } = requesters.get(pack) ?? { order: [], waiting: new Map<SimHost, (() => void)[]>() };
   requesters.set(pack, { order, waiting });
+  if (host.store.descriptors.has(pack)) return onDone();
+  const running = host.descriptorSearches.get(pack);
+  if (running) return void running.push(onDone);
+  const callers = [onDone];
+  host.descriptorSearches.set(pack, callers);
   const { life } = host;
   let isDone = false;
   const arrive = (): void => {
@@ -46,13 +51,14 @@ function findDescriptor(host: SimHost, pack: SimPack, bytes: number, onDone: () 
     isDone = true;
     host.store.descriptors.add(pack);
     for (const answer of waiting.get(host)?.splice(0) ?? []) answer();
-    onDone();
+    host.descriptorSearches.delete(pack);
+    for (const caller of callers) caller();
   };
   const isUsable = (other: SimHost): boolean => other.isAlive && !wire.isBlocked(other.endpoint, host.endpoint);
   const request = (parent: SimHost | undefined, timeoutMs: number): void => {
     if (isDone) return;
     const source = parent ?? candidates.find((other) => isUsable(other) && other.store.descriptors.has(pack));
-    // The first read of a new image is not simulated: an image always has a manifest.
+    // The model assumes that a host can always get a signed manifest from somewhere.
     if (!source || host.store.descriptors.has(pack)) return arrive();
     const answer = (): void => void (source.isAlive && wire.send(source.endpoint, host.endpoint, bytes, arrive));
     wire.send(host.endpoint, source.endpoint, LOOKUP_BYTES, () => {

@@ -102,7 +102,8 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
       measure();
       const chunks = [...leftSegments].reduce((sum, { count }) => sum + count, 0);
       const copies = topology.origin.flowBytes / (Math.max(MIN_CALM_CHUNKS, chunks) * CHUNK_BYTES);
-      if (storm.faults.length === 0 && copies > MAX_CALM_COPIES)
+      const isShared = storm.origin.seeders > 0 || storm.images.every(({ isUnread }) => isUnread !== true);
+      if (storm.faults.length === 0 && isShared && copies > MAX_CALM_COPIES)
         fail('tooManyCopies', `${copies.toFixed(2)} copies left the image store, although there was no fault`);
       // In the smaller part of a split cluster, a read waits five minutes for each read before it.
       const mayWaitForSlot = storm.origin.isReadable && budgetReads < storm.hosts.length + storm.origin.seeders;

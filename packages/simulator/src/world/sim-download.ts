@@ -1,12 +1,13 @@
 import { UNTRUSTED_SPREAD_MS } from '@quarry/tracker/decisions';
 import { initialState, nextState, stateDefaults } from '@quarry/download/states';
-import type { DownloadState } from '@quarry/download/states';
+import type { DownloadState, Observations } from '@quarry/download/states';
 import { findDescriptors } from './descriptors.ts';
 import { OriginRead } from './origin-read.ts';
 import type { Fetch } from './sim-fetcher.ts';
 import type { SimHost } from './sim-host.ts';
 import { CHUNK_BYTES, packsOf } from './sim-packs.ts';
 import type { Segment, SegmentChunks } from './sim-packs.ts';
+import { requestSeeding, SEEDING_POLL_MS } from './sim-seeding.ts';
 
 /** As in the daemon: a fetch fails after this time without progress. */
 const GIVE_UP_MS = 60_000;
@@ -26,11 +27,15 @@ interface DirectRead {
 export class SimDownload {
   readonly #host: SimHost;
   readonly #unshelve: number;
+  readonly #image: number;
   readonly #wants: SegmentChunks;
   readonly #span: number | undefined;
   #state: DownloadState = initialState;
   #fetch: Fetch | undefined;
   #hasFetchFailed = false;
+  #isUnsigned = false;
+  /** Whether a seeder has accepted the last request to read the image. */
+  #hasSeeder = false;
   #direct: DirectRead | undefined;
   /** The chunks of the image in their order. Only a direct download needs them. */
   #chunks: (readonly [Segment, number])[] | undefined;
@@ -51,6 +56,7 @@ export class SimDownload {
     const image = storm.unshelves[unshelve]?.image ?? 0;
     this.#host = host;
     this.#unshelve = unshelve;
+    this.#image = image;
     this.#wants = packs.chunksOfImage(image);
     this.#span = trace?.begin(queue.nowMs, host.endpoint, 'unshelve', storm.images[image]?.name ?? '', { unshelve });
     host.downloads.add(this);
@@ -64,10 +70,31 @@ export class SimDownload {
     this.#position = this.#seenBytes = this.#retryAtMs = 0;
     this.#failsSinceMs = Infinity;
     this.#tickedAtMs = this.#progressAtMs = this.#swarmedAtMs = host.world.queue.nowMs;
-    findDescriptors(host, packsOf(this.#wants.keys()), () => {
-      if (host.downloads.has(this)) this.#fetch = host.fetcher.fetch(this.#wants, () => this.#end());
-    });
+    this.#resolve();
     host.after(stateDefaults.tickMs, () => this.#tick());
+  }
+
+  /** Starts the fetch if the image is signed. Otherwise asks a seeder to read it, and repeats that until it is. */
+  #resolve(): void {
+    const host = this.#host;
+    if (!host.downloads.has(this)) return;
+    this.#isUnsigned = !host.world.signed.has(this.#image);
+    if (this.#isUnsigned) {
+      this.#hasSeeder = requestSeeding(host, this.#image);
+      host.after(SEEDING_POLL_MS, () => this.#resolve());
+      return;
+    }
+    findDescriptors(host, packsOf(this.#wants.keys()), () => {
+      if (!host.downloads.has(this)) return;
+      this.#progressAtMs = host.world.queue.nowMs;
+      this.#fetch = host.fetcher.fetch(this.#wants, () => this.#end());
+    });
+  }
+
+  #source(): Observations['source'] {
+    if (this.#hasFetchFailed || (this.#isUnsigned && !this.#hasSeeder)) return 'none';
+    if (this.#isUnsigned) return 'seeder';
+    return this.#fetch ? 'swarm' : 'searching';
   }
 
   /** The process has died. */
@@ -97,11 +124,11 @@ export class SimDownload {
     }
     host.after(stateDefaults.tickMs, () => this.#tick());
     if (!storm.origin.isReadable) return;
-    const source = this.#hasFetchFailed ? 'none' : this.#fetch ? 'swarm' : 'searching';
+    const source = this.#source();
     const tracker = host.client.session?.tracker.host;
     const isTrusted = tracker === host || tracker?.isSeeder === true;
     const isBelieved = hasSpread && (isTrusted || nowMs < (this.#believesUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS));
-    // The states use the remaining bytes only while another host reads a new image.
+    // Without remaining bytes, the states turn to Glance earlier than in the daemon.
     const seen = { waitedMs, swarmBytes, originBytes, hasSpread: isBelieved, remainingBytes: 0 };
     const before = this.#state.name;
     const limitBytesPerSecond = limit.bytesPerSecond;

@@ -3,7 +3,9 @@ import type { StormFault } from '@quarry/scenario';
 import { SimClient } from './sim-client.ts';
 import type { SimDownload } from './sim-download.ts';
 import { SimFetcher } from './sim-fetcher.ts';
+import type { SimPack } from './sim-packs.ts';
 import { SimQuota } from './sim-quota.ts';
+import { SimSeeding } from './sim-seeding.ts';
 import { SimStore } from './sim-store.ts';
 import { SimTracker } from './sim-tracker.ts';
 import type { World } from './world.ts';
@@ -19,9 +21,13 @@ export class SimHost {
   readonly isSeeder: boolean;
   readonly store: SimStore = new SimStore();
   readonly downloads: Set<SimDownload> = new Set();
+  /** The downloads that wait for the descriptor of each pack. They share one request. */
+  readonly descriptorSearches: Map<SimPack, (() => void)[]> = new Map();
   client: SimClient = new SimClient(this);
   fetcher: SimFetcher = new SimFetcher(this);
   quota: SimQuota;
+  /** Only seeders use it. They do not restart. */
+  readonly seeding: SimSeeding = new SimSeeding(this);
   lie: Extract<StormFault, { readonly kind: 'lie' }>['lie'] | undefined;
   isAlive = true;
   /** Grows with each death. */
@@ -86,6 +92,7 @@ export class SimHost {
     this.client.session = undefined;
     this.runningTracker?.sessions.clear();
     this.runningTracker = undefined;
+    this.descriptorSearches.clear();
     this.#connections.clear();
     this.#late = [];
   }

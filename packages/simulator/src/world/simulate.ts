@@ -1,4 +1,4 @@
-import { boundOf } from '@quarry/scenario';
+import { boundOf, shelvedBytesOf } from '@quarry/scenario';
 import type { Bound, Storm } from '@quarry/scenario';
 import type { Simulate, SimulationOptions, SimulationResult } from '../simulation.ts';
 import type { Link } from '../engine/flow-network.ts';
@@ -46,6 +46,7 @@ function summarize(world: World, bound: Bound, events: number): SimulationResult
     unshelves: world.unshelves,
     broken: checked.broken,
     regives: checked.regives,
+    shelved: shelvedBytesOf(storm),
     events,
     notes: { ...notes, messages: wire.messages, messageBytes: wire.messageBytes },
   };

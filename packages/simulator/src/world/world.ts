@@ -12,6 +12,7 @@ import type { Requesters } from './descriptors.ts';
 import { createInvariants } from './invariants.ts';
 import type { Invariants } from './invariants.ts';
 import { SimHost } from './sim-host.ts';
+import { unreadPacks } from './sim-seeding.ts';
 import { createSimPacks } from './sim-packs.ts';
 import type { Segment, SimPacks } from './sim-packs.ts';
 import { createTopology } from './topology.ts';
@@ -37,6 +38,8 @@ export interface World {
   readonly topology: Topology;
   readonly wire: Wire;
   readonly requesters: Requesters;
+  /** The images that have a signed manifest. */
+  readonly signed: Set<number>;
   /** The time of day at the start of the storm. */
   readonly timeOfDayMs: number;
   /** The limit on the link of the image store. */
@@ -79,6 +82,7 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
     wire: new Wire(queue, random, storm.control, topology),
     limit: defects.ignoresLimit === true ? { bytesPerSecond: Infinity, reads: Infinity } : { bytesPerSecond, reads },
     requesters: new Map(),
+    signed: new Set([...storm.images.keys()].filter((image) => storm.images[image]?.isUnread !== true)),
     timeOfDayMs: Math.floor(86_400_000 * random.next()),
     glance: { fails: undefined },
     counts: { streams: 0, replaced: 0, connections: 0, takeovers: 0, directReads: 0, wastedBytes: 0, finished: 0 },
@@ -104,8 +108,9 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
   for (let endpoint = 0; endpoint < topology.glance; endpoint += 1) hosts.push(new SimHost(world, endpoint));
   for (const host of hosts) byPeer.set(host.peer, host);
   candidates.push(...hosts.slice(storm.hosts.length), ...hosts.slice(0, storm.hosts.length));
+  const unread = unreadPacks(storm);
   const everything = packs.chunksOfRuns(
-    storm.packs.map(({ chunks }, pack) => ({ pack, firstChunk: 0, chunkCount: chunks })),
+    storm.packs.flatMap(({ chunks }, pack) => (unread.has(pack) ? [] : [{ pack, firstChunk: 0, chunkCount: chunks }])),
   );
   for (const host of hosts) if (host.isSeeder) host.store.add(everything, -Infinity);
   for (const { host, run } of storm.holdings) hosts[host]?.store.add(packs.chunksOfRuns([run]), -Infinity);

@@ -1,4 +1,4 @@
-import { readFile, rm } from 'node:fs/promises';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { evictPacks, showMetrics, showStatus } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
@@ -9,6 +9,7 @@ import type { NovaRequest, ReadyCurl } from '../glance/nova-requests.ts';
 import { MAX_PROMPT_HOSTS, placeOf } from '../network/storm-network.ts';
 import type { Place } from '../network/storm-network.ts';
 import { accountOf, type Via } from '../quarry/account-of.ts';
+import { awaitLogged } from '../quarry/await-logged.ts';
 import { bringHoldings, shelveImage } from '../quarry/bring-holdings.ts';
 import { watchDaemonCost } from '../quarry/daemon-cost.ts';
 import { runFetch } from '../quarry/fetch-command.ts';
@@ -17,7 +18,6 @@ import { planHoldings } from '../quarry/plan-holdings.ts';
 import type { HoldingsPlan } from '../quarry/plan-holdings.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
 import type { StormCluster } from '../quarry/start-cluster.ts';
-import { StormError } from '../storm-error.ts';
 import { pollUntilSolved, within } from '../toolkit/timeouts.ts';
 import { chunksOf, writeRuns } from '../source-images.ts';
 
@@ -92,12 +92,16 @@ export async function prepareCluster(stage: Stage, bundle: string | undefined, v
   const plan = planHoldings(storm);
   // If the storm has no seeder, the preparation may still need one.
   const isSeederLent = storm.origin.seeders === 0 && needsSeeder(plan);
-  const warmUpImages = await makeWarmUpImages(stage);
+  const warmUpImages: string[] = [];
+  for (let image = 0; image < imagesFor(storm); image += 1) warmUpImages.push(await uploadSmallImage(stage, image));
+  const seeded = [...seededImages(storm).flatMap((image) => glance.id(image) ?? []), ...warmUpImages];
+  // A seeder that is given no image reads all images of Glance.
+  if (seeded.length === 0) seeded.push(await uploadSmallImage(stage, 0));
   const cluster = await startCluster(stage, {
     bundle,
     hasOrigin: via === 'file',
     seeders: isSeederLent ? 1 : storm.origin.seeders,
-    seeded: [...seededImages(storm, plan).flatMap((image) => glance.id(image) ?? []), ...warmUpImages],
+    seeded,
   });
   note(`the cluster is complete after ${seconds()}`);
   await awaitViews(stage, cluster);
@@ -110,21 +114,12 @@ export async function prepareCluster(stage: Stage, bundle: string | undefined, v
   return cluster;
 }
 
-const VIEWS_WITHIN_MS = 600_000;
-
 /** Seeders make the guest views of compressed images in the background. In a cloud that is done long before a storm. */
 async function awaitViews(stage: Stage, { seeders }: StormCluster): Promise<void> {
-  const { images, glance, signal } = stage;
-  const ids = images.files.flatMap(({ rawPath }, image) => (rawPath === undefined ? [] : [glance.requireId(image)]));
-  for (const { name, directory } of ids.length > 0 ? seeders : [])
-    await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: VIEWS_WITHIN_MS }, async () => {
-      const log = await readFile(join(directory, 'daemon.log'), { encoding: 'utf8', signal });
-      const refusal = log.split('\n').find((line) => line.includes('gets no guest view'));
-      if (refusal) throw new StormError('STORM_PART_FAILED', `${name}: ${refusal}`);
-      const published = log.split('\n').filter((line) => line.includes('guest view published'));
-      const missing = ids.find((id) => !published.some((line) => line.includes(id)));
-      return missing && `${name} has no guest view of image ${missing}; see its daemon.log`;
-    });
+  const { storm, images, glance } = stage;
+  const ids = seededImages(storm).flatMap((image) => (images.files[image]?.rawPath ? [glance.requireId(image)] : []));
+  for (const seeder of seeders)
+    await awaitLogged(stage, seeder, { message: 'guest view published', refusal: 'gets no guest view', ids });
 }
 
 /** Starts a client for each unshelve in advance. Each client works once. */
@@ -142,14 +137,16 @@ function startClients({ storm, network, lifecycle }: Stage): { clientOf(unshelve
   };
 }
 
-/** Images that seeders have from the start: all but those that hosts shelve before or during the storm. */
-function seededImages({ images, shelves }: Storm, plan: HoldingsPlan): readonly number[] {
-  const shelved = new Set([...shelves, ...plan.shelves].map(({ image }) => image));
-  return [...images.keys()].filter((image) => !shelved.has(image));
+/** Images that seeders read from Glance at their start. */
+function seededImages({ images, shelves }: Storm): readonly number[] {
+  const shelvedLater = new Set(shelves.map(({ image }) => image));
+  return images.flatMap(({ isUnread, shelvedOn }, image) =>
+    isUnread || shelvedOn !== undefined || shelvedLater.has(image) ? [] : [image],
+  );
 }
 
-function needsSeeder({ prefetches, reads }: HoldingsPlan): boolean {
-  return prefetches.length > 0 || reads.length > 0;
+function needsSeeder({ prefetches, shelves, reads }: HoldingsPlan): boolean {
+  return prefetches.length + shelves.length + reads.length > 0;
 }
 
 /**
@@ -210,24 +207,20 @@ function chunksFor({ images }: Storm): number {
   return Math.min(MAX_CHUNKS, Math.ceil(Math.max(...sizes) / 4));
 }
 
-/** Uploads the images for `warmUp` to Glance, and returns their ids. @throws StormError STORM_PART_FAILED */
-async function makeWarmUpImages(stage: Stage): Promise<readonly string[]> {
+/** Uploads the n-th small public image to Glance, and returns its id. @throws StormError STORM_PART_FAILED */
+async function uploadSmallImage(stage: Stage, image: number): Promise<string> {
   const { storm, network, glance, directory, signal } = stage;
-  const ids: string[] = [];
-  for (let image = 0; image < imagesFor(storm); image += 1) {
-    const file = join(directory, `warm-up-${image}.img`);
-    const run = { pack: FIRST_PACK + image, firstChunk: 0, chunkCount: chunksFor(storm) };
-    await writeRuns(file, [run], { seed: 0, signal });
-    const json = { name: `warm-up-${image}`, disk_format: 'raw', container_format: 'bare', visibility: 'public' };
-    const create: NovaRequest = { method: 'POST', path: '/v2/images', body: { type: 'application/json', json } };
-    const options = { url: glance.url, token: glance.token, file, printsLast: true };
-    const created = await curl(network.origin, curlArguments([create], options), { signal });
-    const { id } = JSON.parse(created) as { readonly id: string };
-    const upload: NovaRequest = { method: 'PUT', path: `/v2/images/${id}/file`, file: 'sent' };
-    await curl(network.origin, curlArguments([upload], options), { signal });
-    ids.push(id);
-  }
-  return ids;
+  const file = join(directory, `warm-up-${image}.img`);
+  const run = { pack: FIRST_PACK + image, firstChunk: 0, chunkCount: chunksFor(storm) };
+  await writeRuns(file, [run], { seed: 0, signal });
+  const json = { name: `warm-up-${image}`, disk_format: 'raw', container_format: 'bare', visibility: 'public' };
+  const create: NovaRequest = { method: 'POST', path: '/v2/images', body: { type: 'application/json', json } };
+  const options = { url: glance.url, token: glance.token, file, printsLast: true };
+  const created = await curl(network.origin, curlArguments([create], options), { signal });
+  const { id } = JSON.parse(created) as { readonly id: string };
+  const upload: NovaRequest = { method: 'PUT', path: `/v2/images/${id}/file`, file: 'sent' };
+  await curl(network.origin, curlArguments([upload], options), { signal });
+  return id;
 }
 
 /**

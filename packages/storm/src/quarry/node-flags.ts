@@ -72,9 +72,8 @@ export function seederWords(
   return [
     ['seed', ...images],
     commonWords(cluster, plan, PORT + index * PORTS_PER_SEEDER),
-    // A seeder with an origin and no images would read all images.
-    images.length === 0 ? [] : ['--origin', 'glance-store', '--origin-path', storeDirectory, '--origin-url', glanceUrl],
-    images.length === 0 ? [] : ['--origin-token-file', tokenFile],
+    ['--origin', 'glance-store', '--origin-path', storeDirectory, '--origin-url', glanceUrl],
+    ['--origin-token-file', tokenFile],
     ['--link-rate', rateText(storm.origin.bytesPerSecond), '--drain', DRAIN],
     storm.zones.length > 1 ? ['--zone', 'store'] : [],
   ].flat();

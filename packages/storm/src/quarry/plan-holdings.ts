@@ -1,10 +1,9 @@
 /**
- * Plans how hosts get the data that they have at the start, with operations of a real cluster. For each image, the
- * first that fits:
+ * Plans how hosts get the data that they have at the start, with operations of a real cluster:
  *
  * - All hosts have the whole image: an operator copies it to them.
- * - Some hosts have the whole image: the first of them shelves it, the others get copies.
- * - Hosts have parts of the image: they read these ranges through their gateways.
+ * - The image was shelved: its host uploads it through the gateway.
+ * - Hosts have other parts of an image: they read these ranges through their gateways.
  */
 import { limits, type ByteRange } from '@quarry/content';
 import type { Storm, StormRun } from '@quarry/scenario';
@@ -19,8 +18,6 @@ export interface HoldingsPlan {
 export interface PlannedShelve {
   readonly image: number;
   readonly host: number;
-  /** Other hosts that have the image. */
-  readonly copies: readonly number[];
 }
 
 export interface PlannedRead {
@@ -41,15 +38,11 @@ export function planHoldings(storm: Storm): HoldingsPlan {
   const shelves: PlannedShelve[] = [];
   for (const [image, keys] of chunks.entries()) {
     const mine = own[image] ?? new Set();
-    if (mine.size === 0) continue;
-    const holders = hosts.flatMap((_, host) => (includesAll(rest[host], mine) ? [host] : []));
-    const whole = holders.filter((host) => includesAll(stored[host], keys));
-    if (whole.length === 0) continue;
-    const [host = 0, ...copies] = whole;
-    if (whole.length === hosts.length) prefetches.push(image);
-    else if (whole.length === holders.length) shelves.push({ image, host, copies });
+    const host = images[image]?.shelvedOn;
+    if (host !== undefined) shelves.push({ image, host });
+    else if (mine.size > 0 && stored.every((ofHost) => includesAll(ofHost, keys))) prefetches.push(image);
     else continue;
-    for (const holder of whole) for (const key of mine) rest[holder]?.delete(key);
+    for (const ofHost of rest) for (const key of mine) ofHost.delete(key);
   }
   const reads = hosts.flatMap((_, host) => readsOf(storm, host, rest[host] ?? new Set()));
   return { prefetches, shelves, reads };
@@ -97,8 +90,8 @@ function extend(ranges: ByteRange[], offset: number): void {
   else ranges.push({ offset, length });
 }
 
-function includesAll(set: ReadonlySet<string> | undefined, keys: ReadonlySet<string>): boolean {
-  if (!set || set.size < keys.size) return false;
+function includesAll(set: ReadonlySet<string>, keys: ReadonlySet<string>): boolean {
+  if (set.size < keys.size) return false;
   for (const key of keys) if (!set.has(key)) return false;
   return true;
 }

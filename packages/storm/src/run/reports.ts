@@ -1,4 +1,5 @@
 import { formatBytes } from '@quarry/runtime';
+import { describeShelved } from '@quarry/scenario';
 import type { ContestantResult, StormResult } from './storm-result.ts';
 
 /** If less of the machine is idle, the processors may have been the limit instead of the network. */
@@ -91,11 +92,12 @@ function ratioText(ratio: number): string {
 }
 
 /** Explains the figures of a contestant in the table. */
-function summary(contestant: ContestantResult, { boundSeconds }: StormResult): string[] {
+function summary(contestant: ContestantResult, { boundSeconds, shelved }: StormResult): string[] {
   const { right, finished, expectedToFinish, originBytes, originPlainBytes } = contestant;
   const [wire, plain] = [formatBytes(originBytes), formatBytes(originPlainBytes)];
   return [
     `${right} of ${Math.max(finished, expectedToFinish)} unshelves are right`,
+    ...(shelved && contestant.name === 'quarry' ? [describeShelved(shelved, originPlainBytes)] : []),
     ...(wire === plain
       ? []
       : [`${wire} left the origin. Without compression that is ${plain}, which "× unique" counts`]),

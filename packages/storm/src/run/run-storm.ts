@@ -1,7 +1,7 @@
 import { cp, mkdir, readdir, rm } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
 import { createLifecycle, createSemaphore, errorCode, messageOf } from '@quarry/runtime';
-import { awaitedUnshelves, bindingPart } from '@quarry/scenario';
+import { awaitedUnshelves, bindingPart, shelvedBytesOf } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
 import { expectedToFinish, simulate } from '@quarry/simulator';
 import type { AttemptAccount, Contestant, Stage } from '../contestant.ts';
@@ -40,6 +40,7 @@ export async function runStorm(
     about: storm.about,
     played: describePlayed(site),
     uniqueBytes: bound.uniqueBytes,
+    shelved: shelvedBytesOf(neededStorm(site)),
     seed: storm.seed,
     hosts: storm.hosts.length,
     linkBytesPerSecond: Math.max(...storm.hosts.map(({ downBytesPerSecond }) => downBytesPerSecond)),

@@ -1,3 +1,4 @@
+import type { ShelvedBytes } from '@quarry/scenario';
 import type { HostSources } from '../contestant.ts';
 
 /** The result of `npm run storm`, as `--json` prints it. There may be more fields. */
@@ -8,6 +9,8 @@ export interface StormResult {
   readonly played: readonly string[];
   /** Plain bytes that have to leave the origin once. */
   readonly uniqueBytes: number;
+  /** Undefined if no host has shelved an image before the start. */
+  readonly shelved?: ShelvedBytes | undefined;
   readonly seed: number;
   readonly hosts: number;
   readonly linkBytesPerSecond: number;

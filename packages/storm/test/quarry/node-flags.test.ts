@@ -59,8 +59,3 @@ test('gateways wait longer if many hosts share the processors', () => {
   expect(wordsOf(20).join()).not.toContain('--gateway-stall');
   expect(wordsOf(200)).toContain('--gateway-stall 800s');
 });
-
-test('a seeder without images has no origin, because it would read all images', () => {
-  const storm = expandScenario(loadScenario('same-image'), { seed: 1, nodes: 2 });
-  expect(seederWords({ ...of, storm }, { ...at, index: 0, images: [] })).not.toContain('--origin');
-});

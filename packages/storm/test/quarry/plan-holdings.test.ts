@@ -1,10 +1,9 @@
-import { expandScenario, loadScenario, scenarioFrom } from '@quarry/scenario';
+import { expandScenario, loadScenario } from '@quarry/scenario';
 import type { Storm } from '@quarry/scenario';
 import { expect, test } from 'vitest';
 import { planHoldings } from '../../src/quarry/plan-holdings.ts';
 import type { HoldingsPlan } from '../../src/quarry/plan-holdings.ts';
 
-const MIB = 2 ** 20;
 const small = { seed: 5, scale: 1 / 64, link: 2.5e6 };
 const storm = (name: string, nodes: number): Storm => expandScenario(loadScenario(name), { ...small, nodes });
 
@@ -12,21 +11,13 @@ const storm = (name: string, nodes: number): Storm => expandScenario(loadScenari
 function bytesAfter({ images, hosts }: Storm, plan: HoldingsPlan): number[] {
   const bytes = (image: number): number =>
     (images[image]?.runs ?? []).reduce((sum, { chunkCount }) => sum + chunkCount * 65_536, 0);
-  const packsOf = (image: number): Set<number> => new Set(images[image]?.runs.map(({ pack }) => pack));
-  const shared = (image: number): number =>
-    (images[image]?.runs ?? [])
-      .filter(({ pack }) => plan.prefetches.some((base) => packsOf(base).has(pack)))
-      .reduce((sum, { chunkCount }) => sum + chunkCount * 65_536, 0);
   return hosts.map((_, host) => {
     const prefetched = plan.prefetches.reduce((sum, image) => sum + bytes(image), 0);
-    const shelved = plan.shelves
-      .filter((shelve) => shelve.host === host || shelve.copies.includes(host))
-      .reduce((sum, { image }) => sum + bytes(image) - shared(image), 0);
     const read = plan.reads
       .filter((each) => each.host === host)
       .flatMap(({ ranges }) => ranges)
       .reduce((sum, { length }) => sum + length, 0);
-    return prefetched + shelved + read;
+    return prefetched + read;
   });
 }
 const heldBytes = ({ holdings, hosts }: Storm): number[] =>
@@ -41,24 +32,13 @@ test('every host downloads a base image that is cached everywhere', () => {
   expect(bytesAfter(warm, plan)).toEqual(heldBytes(warm));
 });
 
-test('a host that has the base and a snapshot’s own data shelved the snapshot', () => {
-  const warm = storm('shelved-here-warm', 6);
-  const plan = planHoldings(warm);
-  expect(plan.prefetches).toEqual([0]);
-  expect(plan.shelves.map(({ image }) => image)).toEqual([1, 2, 3, 4, 5, 6]);
-  for (const { image, host, copies } of plan.shelves) {
-    expect(warm.unshelves.find((unshelve) => unshelve.image === image)?.host).not.toBe(host);
-    expect(copies).toEqual([]);
-  }
-  expect(plan).toMatchObject({ reads: [] });
-  expect(bytesAfter(warm, plan)).toEqual(heldBytes(warm));
-});
-
-test('a host that has a snapshot’s own data without the base reads that part', () => {
-  const cold = storm('shelved-here-cold', 8);
-  const plan = planHoldings(cold);
-  expect(plan).toMatchObject({ prefetches: [], shelves: [] });
-  expect(bytesAfter(cold, plan)).toEqual(heldBytes(cold));
+test('each shelved snapshot is uploaded by a host that does not unshelve it, and nothing else is needed', () => {
+  const shelved = storm('shelved', 6);
+  const plan = planHoldings(shelved);
+  expect(plan).toMatchObject({ prefetches: [], reads: [] });
+  expect(new Set(plan.shelves.map(({ image }) => image))).toEqual(new Set(shelved.unshelves.map(({ image }) => image)));
+  for (const { image, host } of plan.shelves)
+    expect(shelved.unshelves.find((unshelve) => unshelve.image === image)?.host).not.toBe(host);
 });
 
 test('scattered chunks are read in ranges, each chunk once by each host that has it', () => {
@@ -70,26 +50,4 @@ test('scattered chunks are read in ranges, each chunk once by each host that has
     const ends = ranges.map(({ offset, length }) => offset + length);
     for (const [i, { offset }] of ranges.entries()) expect(offset).toBeGreaterThan(ends[i - 1] ?? -1);
   }
-});
-
-test('a host that shelved an image keeps its copy', () => {
-  const text = `about = "Copies."
-[hosts]
-count = 8
-[[images]]
-name = "image"
-size = "4 pieces"
-[[unshelves]]
-images = "image"
-count = 2
-[[cached]]
-images = "image"
-where = "elsewhere"
-copies = 3`;
-  const copies = expandScenario(scenarioFrom(text, 'copies.toml'), { seed: 1 });
-  const plan = planHoldings(copies);
-  expect(plan).toMatchObject({ prefetches: [], reads: [], shelves: [{ image: 0 }] });
-  expect(plan.shelves[0]?.copies).toHaveLength(2);
-  expect(bytesAfter(copies, plan)).toEqual(heldBytes(copies));
-  expect(heldBytes(copies).reduce((a, b) => a + b, 0)).toBe(12 * MIB);
 });

@@ -33,8 +33,8 @@ test('hosts that have the original download only snapshots', () => {
   expect(boundFor(played, 'quarry').uniqueBytes).toBe(CHUNK * 6 * (26 + TABLES));
 });
 
-test('nothing is unique if other hosts have the snapshots', () => {
-  expect(boundFor(play('shelved-here-warm'), 'quarry').uniqueBytes).toBe(0);
+test('only the original is unique if other hosts have shelved the snapshots', () => {
+  expect(boundFor(play('shelved'), 'quarry').uniqueBytes).toBe(CHUNK * 256);
 });
 
 test('compression shortens the bound, but not the unique bytes', () => {

@@ -1,0 +1,59 @@
+import { addPackSets, minusPackSets } from '@quarry/content';
+import { formatBytes } from '@quarry/runtime';
+import { bytesOf, commonPackSets, packSetsOf } from '../pack-sets.ts';
+import type { PackSets } from '../pack-sets.ts';
+import type { Storm } from '../storm.ts';
+import { demandOf } from './storm-demand.ts';
+
+/** What hosts need in a storm with shelved snapshots, and what the link of the store may carry for that. */
+export interface ShelvedBytes {
+  /** One copy of the needed data that no host has: the originals of the snapshots. */
+  readonly originalBytes: number;
+  /** The needed data that the shelving hosts have kept. */
+  readonly changedBytes: number;
+  /** The part of `changedBytes` that only dead hosts have. */
+  readonly lostBytes: number;
+  /** The promise: 1.05 copies of the original and of the lost bytes, and 2 % of the other changed bytes. */
+  readonly allowedBytes: number;
+}
+
+const ALLOWED_COPIES = 1.05;
+const ALLOWED_CHANGED_PART = 0.02;
+
+/** Plain bytes. Undefined if no host needs data of an image that was shelved before the start. */
+export function shelvedBytesOf(storm: Storm): ShelvedBytes | undefined {
+  const shelved = storm.images.filter(({ shelvedOn }) => shelvedOn !== undefined);
+  if (shelved.length === 0) return undefined;
+  const needed: PackSets = new Map();
+  const fromStore: PackSets = new Map();
+  for (const { fresh, unique } of demandOf(storm)) {
+    addPackSets(needed, fresh);
+    addPackSets(fromStore, unique);
+  }
+  const setsOf = (images: Storm['images']): PackSets =>
+    packSetsOf(
+      images.flatMap(({ runs }) => runs),
+      storm.packs,
+    );
+  const originals = setsOf(storm.images.filter(({ shelvedOn }) => shelvedOn === undefined));
+  const changed = commonPackSets(needed, minusPackSets(setsOf(shelved), originals));
+  const changedBytes = bytesOf(changed);
+  if (changedBytes === 0) return undefined;
+  const lostBytes = bytesOf(commonPackSets(changed, fromStore));
+  const originalBytes = bytesOf(fromStore) - lostBytes;
+  const allowedBytes = ALLOWED_COPIES * (originalBytes + lostBytes) + ALLOWED_CHANGED_PART * (changedBytes - lostBytes);
+  return { originalBytes, changedBytes, lostBytes, allowedBytes: Math.floor(allowedBytes) };
+}
+
+/** Compares the bytes that have left the store, including messages, with the promise. */
+export function describeShelved(shelved: ShelvedBytes, storeBytes: number): string {
+  const { originalBytes, changedBytes, lostBytes, allowedBytes } = shelved;
+  const lost = lostBytes > 0 ? `, the ${formatBytes(lostBytes)} of dead hosts` : '';
+  const percent = ((100 * (storeBytes - originalBytes - lostBytes)) / changedBytes).toFixed(2);
+  const verdict = storeBytes <= allowedBytes ? 'within' : 'MORE than';
+  return (
+    `the store sent ${formatBytes(storeBytes)}, ${verdict} the allowed ${formatBytes(allowedBytes)}: ` +
+    `one copy of the original (${formatBytes(originalBytes)})${lost}, ` +
+    `and ${percent} % of the ${formatBytes(changedBytes)} that guests have changed`
+  );
+}

@@ -1,0 +1,55 @@
+// The promises of docs/simulator-and-storm.md for shelved snapshots and for images that no seeder has read.
+import { expandScenario, loadScenario } from '@quarry/scenario';
+import type { ExpandOptions, StormFault } from '@quarry/scenario';
+import { describe, expect, test } from 'vitest';
+import type { SimulationResult } from '../../src/simulation.ts';
+import { simulate } from '../../src/world/simulate.ts';
+
+const MIB = 2 ** 20;
+/** The links and sizes of `npm run storm`. */
+const small = { link: 2.5e6, scale: 1 / 32 };
+
+/** Plays a scenario, in which all unshelves must finish. */
+async function play(name: string, options: Partial<ExpandOptions>, more: StormFault[] = []): Promise<SimulationResult> {
+  const storm = expandScenario(loadScenario(name), { seed: 1, ...options });
+  const result = await simulate({ ...storm, faults: [...storm.faults, ...more] }, {});
+  expect(result.broken).toEqual([]);
+  expect(result.report.finished).toBe(storm.unshelves.length);
+  return result;
+}
+
+describe('when hosts unshelve what other hosts have shelved', () => {
+  test('300 hosts need 1.1 T*, and the store sends the original and 2 % of the changes at most', async () => {
+    const { report, shelved } = await play('shelved', { nodes: 300 });
+    const changedBytes = 300 * (123 + 205 + 328) * MIB;
+    expect(shelved).toMatchObject({ originalBytes: 901 * MIB, changedBytes, lostBytes: 0 });
+    expect(report.originBytes).toBeLessThan(1.05 * 901 * MIB + 0.02 * changedBytes);
+    expect(report.ratio).toBeGreaterThan(1);
+    expect(report.ratio).toBeLessThan(1.1);
+  }, 600_000);
+
+  test.each([1, 2, 3])('the store sends only the part of dead hosts in addition (seed %i)', async (seed) => {
+    for (const name of ['shelved', 'shelved-dead-hosts']) {
+      const { report, shelved } = await play(name, { ...small, seed });
+      const { lostBytes = 0, changedBytes = 0, allowedBytes = 0 } = shelved ?? {};
+      expect(lostBytes / changedBytes).toBeCloseTo(name === 'shelved' ? 0 : 0.25, 1);
+      expect(report.originBytes).toBeLessThan(allowedBytes);
+    }
+  });
+});
+
+describe('an image that no seeder has read', () => {
+  test.each([{}, small])('leaves the store once, in 2.2 T* (%o)', async (options) => {
+    const { report } = await play('unread-image', options);
+    expect(report.originAmplification).toBeLessThan(1.05);
+    expect(report.ratio).toBeGreaterThan(2);
+    expect(report.ratio).toBeLessThan(2.2);
+  });
+
+  test('is read from Glance by each host if there is no seeder, or if it dies before it has signed', async () => {
+    const dies: StormFault = { kind: 'seedersLeave', atMs: 5000, isOrderly: false };
+    const options = { ...small, nodes: 5 };
+    for (const { report } of [await play('no-seeder', options), await play('unread-image', options, [dies])])
+      expect(report.originAmplification).toBeCloseTo(5, 1);
+  });
+});

@@ -1,0 +1,30 @@
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { Stage } from '../contestant.ts';
+import { StormError } from '../storm-error.ts';
+import { pollUntilSolved } from '../toolkit/timeouts.ts';
+import type { ClusterDaemon } from './start-cluster.ts';
+
+const POLL_MS = 500;
+const LOGGED_WITHIN_MS = 600_000;
+
+/**
+ * Resolves when the daemon has logged the message for each of these image ids.
+ * @throws StormError STORM_PART_FAILED after ten minutes, or if the daemon logs `refusal`
+ */
+export async function awaitLogged(
+  stage: Pick<Stage, 'clock' | 'signal'>,
+  { name, directory }: ClusterDaemon,
+  { message, refusal, ids }: { readonly message: string; readonly refusal?: string; readonly ids: readonly string[] },
+): Promise<void> {
+  if (ids.length === 0) return;
+  await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: LOGGED_WITHIN_MS }, async () => {
+    const log = await readFile(join(directory, 'daemon.log'), { encoding: 'utf8', signal: stage.signal });
+    const lines = log.split('\n');
+    const refused = refusal !== undefined && lines.find((line) => line.includes(refusal));
+    if (refused) throw new StormError('STORM_PART_FAILED', `${name}: ${refused}`);
+    const logged = lines.filter((line) => line.includes(message));
+    const missing = ids.find((id) => !logged.some((line) => line.includes(id)));
+    return missing && `${name} has not logged "${message}" for image ${missing}; see its daemon.log`;
+  });
+}
