@@ -6,12 +6,14 @@ import { mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promise
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { domain, fixed64k, imageRef, publicDomain } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import { rebuildImage, sendImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import { createSeederWithViews } from '../../packages/seeder/test/views/seeder-with-views.ts';
 import type { SeederWithViews } from '../../packages/seeder/test/views/seeder-with-views.ts';
+import { writeQcow2 } from '../../packages/seeder/test/views/write-qcow2.ts';
 import { describeWith } from '../setup/describe-with.ts';
 
 const MIB = 2 ** 20;
@@ -19,6 +21,8 @@ const MUTANTS = Number(process.env.QUARRY_VIEW_MUTANTS ?? 16);
 const PUBLISHED = 'guest view published';
 const ORACLE = join(import.meta.dirname, '../openstack/fetch-to-raw.py');
 const random = createSeededRandom(49_152);
+const below = (limit: number): number => Buffer.from(random.bytes(4)).readUInt32LE() % limit;
+const CHUNK = 65_536;
 
 /** Where the headers and tables of each format are, as start and length. */
 const HEADERS: Readonly<Record<string, readonly (readonly [number, number])[]>> = {
@@ -49,6 +53,30 @@ function diskBytes(): Buffer {
   return disk.fill('text ', 900_000).fill(0x83, 450, 451).fill(Uint8Array.of(0x55, 0xaa), 510, 512);
 }
 
+/** Data, zeros, or both. A few chunks occur in many files, so that views also use parts of the packs of others. */
+function drawCluster(clusterBytes: number): Buffer {
+  const cluster = Buffer.alloc(clusterBytes);
+  for (let count = below(4); count > 0; count -= 1) {
+    const bytes = below(2) ? random.bytes(CHUNK) : Buffer.alloc(CHUNK, 1 + below(5));
+    cluster.set(bytes, below(clusterBytes / CHUNK) * CHUNK);
+  }
+  return cluster.fill(7, clusterBytes - below(2) * 1000);
+}
+
+/** A file with its clusters and tables in any order. The disk and the file can end inside a cluster. */
+function drawLayout(): Buffer {
+  const clusterBytes = CHUNK * 2 ** (below(2) ? 0 : below(6));
+  const count = 1 + below(clusterBytes === CHUNK && below(2) ? 20_000 : 12);
+  const drawNumber = (): number => (below(3) ? below(count) : count - 1);
+  const numbers = Array.from({ length: 1 + below(6) }, drawNumber);
+  const clusters = new Map(numbers.map((number) => [number, drawCluster(clusterBytes)]));
+  const virtualBytes = count * clusterBytes - below(2) * below(clusterBytes / 512) * 512;
+  const zeroed = Array.from({ length: below(3) }, drawNumber);
+  const file = writeQcow2({ virtualBytes, clusters, zeroed, clusterBytes, tablesAfter: below(2) * below(4) });
+  const cuts = [0, count * clusterBytes - virtualBytes, below(clusterBytes)];
+  return file.subarray(0, file.length - (cuts[below(cuts.length)] ?? 0));
+}
+
 function patched(bytes: Buffer, at: number, text: string): Buffer {
   const copy = Buffer.from(bytes);
   copy.write(text, at, 'latin1');
@@ -58,6 +86,7 @@ function patched(bytes: Buffer, at: number, text: string): Buffer {
 describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
   let root: string;
   let seeder: SeederWithViews;
+  let withoutQemu: SeederWithViews;
   let usual: Image[];
   const run = (file: string, ...words: string[]) => promisify(execFile)(file, words, { cwd: root });
   const convert = async (disk: Buffer, format: string, ...options: string[]): Promise<Buffer> => {
@@ -104,6 +133,7 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
   beforeAll(async () => {
     root = await mkdtemp(join(tmpdir(), 'quarry-view-oracle-'));
     seeder = createSeederWithViews(join(root, 'converting'));
+    withoutQemu = createSeederWithViews(join(root, 'unused'));
     const disk = diskBytes();
     usual = [
       ['raw', 'raw', disk],
@@ -119,13 +149,12 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
     ];
   });
   afterAll(async () => {
-    await seeder.close();
+    await Promise.all([seeder.close(), withoutQemu.close()]);
     expect(await readdir(root)).not.toContain('converting');
     await rm(root, { recursive: true });
   });
 
   test('all usual images get the bytes of Nova, and no image with a damaged header gets other bytes', async () => {
-    const below = (limit: number): number => Buffer.from(random.bytes(4)).readUInt32LE() % limit;
     const mutants = Array.from({ length: MUTANTS }, (_, index): Image => {
       const [name, format, bytes] = usual[index % usual.length] as Image;
       const [start, length] = HEADERS[format]?.[below(HEADERS[format].length)] ?? [0, 128];
@@ -136,6 +165,81 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
     });
     const outcomes = await compare([...usual, ...mutants]);
     expect(usual.filter(([name]) => outcomes[name] !== PUBLISHED).map(([name]) => outcomes[name])).toEqual([]);
+  });
+
+  /** A file as QEMU leaves it after writes of a guest, or as Nova then extracts it for a snapshot. */
+  async function drawWritten(): Promise<Buffer> {
+    const clusterBytes = CHUNK * 2 ** (below(2) ? 0 : below(6));
+    const variants = ['compat=1.1', 'compat=0.10', 'preallocation=metadata', 'preallocation=full', 'lazy_refcounts=on'];
+    const options = `cluster_size=${clusterBytes},${variants[below(variants.length)]}`;
+    const virtualBytes = 3 * MIB + below(2) * below(4096) * 512;
+    await run('qemu-img', 'create', '-f', 'qcow2', '-o', options, 'written', `${virtualBytes}`);
+    const writes = Array.from({ length: 5 }, (_, index) => {
+      const at = 512 * (1 + below(virtualBytes / 512 - 1));
+      const kind = index < 4 && below(3) === 0 ? '-z' : `-P ${1 + below(255)}`;
+      return `write ${kind} ${at} ${Math.min(virtualBytes - at, 512 * (1 + below(1000)))}`;
+    });
+    await run('qemu-io', ...writes.flatMap((write) => ['-c', write]), 'written');
+    if (below(2)) return await readFile(join(root, 'written'));
+    await run('qemu-img', 'convert', '-O', 'qcow2', 'written', 'made');
+    return await readFile(join(root, 'made'));
+  }
+
+  /** If a seeder without qemu-img makes a view, that has the disk of qemu-img, and nearly no new data. */
+  async function checkFromTables(name: string, file: Buffer): Promise<{ isFixed: boolean; hasView: boolean }> {
+    vi.stubEnv('PATH', '');
+    const owner = below(2) ? publicDomain : domain('project:a');
+    const seeded = await withoutQemu.seed(name, file, { format: 'qcow2', domain: owner });
+    const before = withoutQemu.store.usage().presentBytes;
+    await vi.waitUntil(() => !withoutQemu.maker().isMaking(imageRef(name)), { timeout: 60_000, interval: 1 });
+    vi.unstubAllEnvs();
+    const view = await withoutQemu.viewOf(name);
+    if (view) {
+      expect(withoutQemu.store.usage().presentBytes - before, name).toBeLessThanOrEqual(2 * CHUNK);
+      await writeFile(join(root, 'drawn'), file);
+      await run('qemu-img', 'convert', '-f', 'qcow2', '-O', 'raw', 'drawn', 'drawn.raw');
+      await rebuildImage({ ...withoutQemu, random }, view, join(root, `${name}.view`));
+      await expectSame(join(root, `${name}.view`), join(root, 'drawn.raw'));
+      await rm(join(root, `${name}.view`));
+    }
+    seeded.release();
+    if (withoutQemu.store.usage().storedBytes > 64 * MIB) await withoutQemu.store.evict(0);
+    return { isFixed: seeded.manifest.cutter.name === fixed64k.name, hasView: view !== undefined };
+  }
+
+  test('each file that QEMU has written without compression gets its view from its tables', async () => {
+    for (let index = 0; index < MUTANTS; index += 1)
+      expect((await checkFromTables(`written-${index}`, await drawWritten())).hasView, `${index}`).toBe(true);
+  });
+
+  test('so does each layout of clusters that is cut every 64 KiB', async () => {
+    let views = 0;
+    for (let index = 0; index < 3 * MUTANTS; index += 1) {
+      const { isFixed, hasView } = await checkFromTables(`layout-${index}`, drawLayout());
+      expect(hasView, `${index}`).toBe(isFixed);
+      views += Number(hasView);
+    }
+    expect(views).toBeGreaterThan(2 * MUTANTS);
+  });
+
+  test('a damaged header or table gives a view only if qemu-img reads the same disk', async () => {
+    const file = bytesOf('qcow2');
+    const places = [
+      [0, 128],
+      [0, 128],
+      [496, 16],
+      [3 * CHUNK, 8],
+      [4 * CHUNK, 24],
+    ] as const;
+    let views = 0;
+    for (let index = 0; index < 10 * MUTANTS; index += 1) {
+      const [start, length] = places[below(places.length)] ?? places[0];
+      const mutant = Buffer.from(file);
+      const at = start + below(length);
+      mutant[at] = (mutant[at] ?? 0) ^ (1 << below(8));
+      views += Number((await checkFromTables(`damaged-${index}`, mutant)).hasView);
+    }
+    expect(views).toBeGreaterThan(MUTANTS / 2);
   });
 
   test('an image that names another file, or that Nova would not take as it is, gets none', async () => {

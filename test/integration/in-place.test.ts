@@ -28,7 +28,7 @@ describeWithGlance('a seeder without a second copy', () => {
       ids.push(id);
     }
     const store = ['--origin', 'glance-store', '--origin-path', glance.imagesDir, '--origin-url', glance.url];
-    seeder = await cluster.startSeeder([], [...store, '--in-place', 'true', '--watch', '1h', '--guest-views', 'false']);
+    seeder = await cluster.startSeeder([], [...store, '--in-place', 'true', '--watch', '1h']);
   });
   afterAll(async () => {
     await glance.stop();

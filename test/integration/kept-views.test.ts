@@ -1,11 +1,13 @@
 // A host can finish a private guest view that was deleted. The cores of real daemons run in this process, on loopback.
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { mkdtemp, rm, stat, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
+import { imageRef, publicDomain, viewedImageKey } from '@quarry/content';
+import { ingestImage } from '@quarry/image';
 import { findGuestView, openChunkedImage } from '@quarry/download';
 import { generateClusterKey } from '@quarry/network';
-import { createLifecycle, silentLogger as logger, systemClock, systemRandom } from '@quarry/runtime';
+import { createLifecycle, fileState, silentLogger as logger, systemClock, systemRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { metricCatalogue } from '../../packages/daemon/src/catalogue.ts';
 import { createWarnings } from '../../packages/daemon/src/common/warnings.ts';
@@ -15,9 +17,11 @@ import { openDisk } from '../../packages/daemon/src/node/open-disk.ts';
 import { openImages } from '../../packages/daemon/src/node/open-images.ts';
 import { openOperatorState } from '../../packages/daemon/src/operator/operator-state.ts';
 import { publish, rawBytes, sourceKey, VIEW_CHUNKS } from '../../packages/daemon/test/support/view-host.ts';
+import { streamOf } from '../../packages/image/test/support/streams.ts';
+import { writeQcow2 } from '../../packages/seeder/test/views/write-qcow2.ts';
 import { until } from './support/until.ts';
 
-test('a host finishes a deleted view after a restart of the seeder, and no other host finds it', async () => {
+async function createCores() {
   const root = await mkdtemp(join(tmpdir(), 'quarry-kept-'));
   onTestFinished(() => rm(root, { recursive: true, force: true }));
   await writeFile(join(root, 'key'), generateClusterKey(systemRandom), { mode: 0o600 });
@@ -39,6 +43,11 @@ test('a host finishes a deleted view after a restart of the seeder, and no other
     await core.swarm.start();
     return core;
   };
+  return { root, open };
+}
+
+test('a host finishes a deleted view after a restart of the seeder, and no other host finds it', async () => {
+  const { open } = await createCores();
   const openNode = (name: string) =>
     open(name, { 'network.bootstrap': seeder.network.addresses(), 'trust.publishers': [seeder.self.peer] });
   let seeder = await open('seeder');
@@ -66,4 +75,31 @@ test('a host finishes a deleted view after a restart of the seeder, and no other
   expect(bytes?.equals(rawBytes(1))).toBe(true);
   second.release();
   await until(async () => seeder.store.usage().storedBytes === 0);
+});
+
+test('a view that has the chunks of a file of the origin outlives that file, once a host has asked to keep it', async () => {
+  const { root, open } = await createCores();
+  const seeder = await open('seeder');
+  const host = await open('host', {
+    'network.bootstrap': seeder.network.addresses(),
+    'trust.publishers': [seeder.self.peer],
+  });
+  const data = systemRandom.bytes(65_536);
+  const bytes = writeQcow2({ virtualBytes: 2 ** 20, clusters: new Map([[3, data]]) });
+  const path = join(root, 'image');
+  await writeFile(path, bytes);
+  const file = { path, state: fileState(await stat(path, { bigint: true })) };
+  const image = { ref: imageRef('a'), domain: publicDomain, imageBytes: bytes.length };
+  const { record, manifest } = await ingestImage(seeder, { ...image, bytes: streamOf(bytes), file, hash: 'sha512' });
+  seeder.viewMaker?.keep(image.ref, manifest, { ...image, name: 'a', hash: record.hash, format: 'qcow2', version: '' });
+  await until(async () => !seeder.viewMaker?.isMaking(image.ref));
+  const view = await findGuestView(host, { ...viewedImageKey(record), domain: publicDomain }, { searchMs: 60_000 });
+  if (!view) throw new Error('the image has no view');
+  expect(seeder.store.usage().storedBytes).toBe(0);
+
+  const reference = host.seederRefs.keep(view);
+  await until(() => reference.isKept());
+  await rm(path);
+  const chunked = await openChunkedImage(host, view, { searchMs: 60_000 });
+  expect(chunked && (await buffer(chunked.read(Uint32Array.of(3)))).equals(data)).toBe(true);
 });

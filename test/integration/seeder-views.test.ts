@@ -51,7 +51,7 @@ describeWith(['qemu-utils'], 'a seeder that watches a compressed image', () => {
 
     const seeder = await start();
     await expect.poll(() => presentBytes(seeder)).toBe(imageBytes + DISK_BYTES);
-    await expect.poll(() => readdir(seeder.directory)).not.toContain('converting');
+    await expect.poll(() => readdir(join(seeder.directory, 'converting'))).toEqual([]);
     expect((await seeder.client.call(showWatch, { limit: 0 })).readBytes).toBe(0);
 
     await rm(at('images', 'a.img'));

@@ -89,7 +89,7 @@ describeWithOpenStack('a snapshot whose original has a guest view', () => {
     await deleteAndUnshelve(shelved);
 
     const before = (await seeder.client().call(showStatus)).store.presentBytes;
-    await seeder.seed(shelved.id, { getsView: false });
+    await seeder.seed(shelved.id, { getsView: true });
     expect((await seeder.client().call(showStatus)).store.presentBytes).toBe(before);
 
     expect(await (await shelve('private')).storedBytes()).toBeGreaterThanOrEqual(9 * MIB);

@@ -100,9 +100,8 @@ async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
       const { owner, isRefused } = itemOf(world.model.images, step.image);
       const id = itemOf(world.imageIds, step.image);
       const { name } = await cloud.as(world.identityOf(owner)).getImage(id);
-      const getsView = !isRefused && !name.endsWith('-shelved');
-      await seeder?.seed(id, { getsView });
-      if (getsView) world.viewed.add(step.image);
+      await seeder?.seed(id, { getsView: !isRefused });
+      if (!isRefused && !name.endsWith('-shelved')) world.viewed.add(step.image);
       return DONE;
     }
     case 'clean': {

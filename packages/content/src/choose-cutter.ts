@@ -31,7 +31,7 @@ const DISK_SIGNATURES: readonly { readonly what: string; readonly at: number; re
  */
 export function chooseCutter(head: Uint8Array, imageBytes: number): CutterSpec {
   const seen = head.subarray(0, limits.cutterHeadBytes);
-  if (isQcow2(seen)) return hasUncompressedClusters(seen, imageBytes) ? fixed64k : cdc64k;
+  if (isQcow2(seen)) return hasLargeClusters(seen) || hasUncompressedClusters(seen, imageBytes) ? fixed64k : cdc64k;
   return isRawDisk(seen, imageBytes) ? fixed64k : cdc64k;
 }
 
@@ -61,6 +61,8 @@ const ENTRY_BYTES = 8;
 const MIN_CLUSTER_BITS = Math.log2(limits.fixedChunkBytes);
 /** QEMU's own limit: 2 MiB. */
 const MAX_CLUSTER_BITS = 21;
+/** QEMU writes the header, two clusters of reference counts and the L1 table first. */
+const FIRST_L2_CLUSTER = 4;
 const DIRTY = 1;
 const CORRUPT = 2;
 const EXTERNAL_DATA = 4;
@@ -85,6 +87,15 @@ interface Layout {
 export function isQcow2(head: Uint8Array): boolean {
   const view = viewOf(head);
   return view.byteLength >= 8 && view.getUint32(0) === MAGIC && (view.getUint32(4) === 2 || view.getUint32(4) === 3);
+}
+
+/**
+ * Whether the clusters are so large that the head cannot show a table of QEMU. Such files are rarely compressed, and
+ * only fixed chunks can also be those of their guest view.
+ */
+function hasLargeClusters(head: Uint8Array): boolean {
+  const clusterBits = head.length < V2_HEADER_BYTES ? 0 : viewOf(head).getUint32(20);
+  return clusterBits <= MAX_CLUSTER_BITS && FIRST_L2_CLUSTER * 2 ** clusterBits >= limits.cutterHeadBytes;
 }
 
 /**

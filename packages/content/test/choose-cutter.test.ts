@@ -47,6 +47,8 @@ describe('a qcow2 is cut at 64 KiB', () => {
     ['as qemu-img writes it', qcow2()],
     ['of version 2', qcow2({ version: 2, features: 0xff })],
     ['with clusters of 128 KiB', qcow2({ clusterBits: 17 })],
+    ['with clusters of 256 KiB', qcow2({ clusterBits: 18 })],
+    ['with clusters of 2 MiB', qcow2({ clusterBits: 21 })],
     ['that was not closed', qcow2({ features: 1 })],
     ['whose compression is zstd, where nothing is compressed', qcow2({ features: 8 })],
     [
@@ -74,7 +76,6 @@ describe('a qcow2 is cut by content', () => {
     ['with clusters of 4 KiB', qcow2({ clusterBits: 12 })],
     ['with clusters of 4 MiB', qcow2({ clusterBits: 22 })],
     ['with a cluster size beyond sense', qcow2({ clusterBits: 0xffffffff })],
-    ['whose L1 table is behind the head', qcow2({ clusterBits: 21 })],
     ['whose L1 table is nowhere', qcow2({ l1Offset: 0xffffffffffff0000n })],
     ['whose L1 table begins within a cluster', qcow2({ l1Offset: 3n * cluster + 8n })],
     ['without an L1 entry', qcow2({ l1: [0n] })],
@@ -139,7 +140,7 @@ describe('the choice of a cutter', () => {
   test('does not look behind the first MiB', () => {
     const long = Buffer.concat([new Uint8Array(HEAD), noise()]);
     expect(chosen(long)).toBe('fixed-64k');
-    const l1Behind = Buffer.concat([qcow2({ clusterBits: 21 }), qcow2(), qcow2()]);
+    const l1Behind = Buffer.concat([qcow2({ l1Offset: 19n * cluster }), qcow2(), qcow2()]);
     expect(chosen(l1Behind)).toBe('cdc-64k');
   });
 

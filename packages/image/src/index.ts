@@ -18,7 +18,7 @@ export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-step
 export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/cut-image.ts';
 export { openSparse, type SparseSource } from './ingest/open-sparse.ts';
 export { ingestImage, keepShared, nextPublishTime } from './ingest/ingest-image.ts';
-export { publishRawView } from './ingest/publish-raw-view.ts';
+export { publishView } from './ingest/publish-view.ts';
 export type {
   ImageSource,
   IngestDeps,

@@ -8,7 +8,7 @@ import type { StoreSettings } from './disk-store.ts';
 import { dropUnused } from './drop-unused.ts';
 import { closedError } from './errors.ts';
 import { createSpaceCalls } from './evict-packs.ts';
-import { dropIfChanged, keepSource } from './files-to-packs.ts';
+import { copyFromForeignFile, isInForeignFile, dropIfChanged, keepSource } from './files-to-packs.ts';
 import { createPackStages } from './pack-stage.ts';
 import { openPackStoreParts } from './pack-store-parts.ts';
 import type { PackStorePartsDeps, PackStoreParts } from './pack-store-parts.ts';
@@ -97,10 +97,8 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
           if (added !== 0 && !pack.isHidden) onPresent.emit(pack.id, piece.piece, added);
         });
       }),
-    isInForeignFile(id) {
-      const source = known.find(id)?.presence.source;
-      return source !== undefined && !parts.directories.hasFile(source.path);
-    },
+    isInForeignFile: (id) => isInForeignFile(parts, id),
+    copyFromForeignFile: (id, { signal } = {}) => calls.run(signal, () => copyFromForeignFile(parts, id)),
     referPack: (descriptor, source, { signal } = {}) =>
       calls.run(signal, () => keepSource(parts, descriptor, packSource(source, descriptor, source.positions))),
     beginImage: (image, packs, { signal } = {}) =>

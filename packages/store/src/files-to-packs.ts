@@ -10,7 +10,7 @@ import {
   maskedBytes,
   verifyPiece,
 } from '@quarry/content';
-import type { PackDescriptor, VerifiedPiece } from '@quarry/content';
+import type { PackDescriptor, PackId, VerifiedPiece } from '@quarry/content';
 import { allocateBlock } from '@quarry/runtime';
 import { ioError, StoreError } from './errors.ts';
 import { frameBytes, frameCheck } from './frame-table.ts';
@@ -137,6 +137,23 @@ export async function keepSource(parts: PackStoreParts, descriptor: PackDescript
   } finally {
     lifecycle.leave(pack);
   }
+}
+
+export function isInForeignFile({ known, directories }: PackStoreParts, id: PackId): boolean {
+  const source = known.find(id)?.presence.source;
+  return source !== undefined && !directories.hasFile(source.path);
+}
+
+/** Gives a pack in the file of another program a file of its own. */
+export async function copyFromForeignFile(parts: PackStoreParts, id: PackId): Promise<void> {
+  const { known, lifecycle, mover } = parts;
+  const pack = known.find(id);
+  const isDue = (): boolean => isInForeignFile(parts, id);
+  if (!pack || !isDue()) return;
+  await lifecycle.using(pack, async () => {
+    const descriptor = await lifecycle.descriptorOf(pack);
+    if (descriptor) await mover.move(pack, descriptor, undefined, isDue);
+  });
 }
 
 /** Drops a pack if its source file has changed or was deleted. */

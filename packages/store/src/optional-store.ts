@@ -137,6 +137,7 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
     findChunks: async (...args) => observe(packs().findChunks(...args)),
     writePiece: async (...args) => observe(packs().writePiece(...args)),
     isInForeignFile: (pack) => slot.store?.packs.isInForeignFile(pack) ?? false,
+    copyFromForeignFile: async (...args) => observe(packs().copyFromForeignFile(...args)),
     referPack: async (...args) => observe(packs().referPack(...args)),
     beginImage: async (...args) => observe(packs().beginImage(...args)),
     handOverImage: async (...args) => observe(packs().handOverImage(...args)),

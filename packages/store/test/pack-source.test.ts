@@ -45,6 +45,18 @@ const refer = (store: PackStore): Promise<void> | undefined => store.referPack?.
 const readAll = (store: PackStore): Promise<Uint8Array> => store.readChunks(id, 0, descriptor.chunkCount);
 
 describe('a pack in a file of others', () => {
+  test('outlives that file once it is copied, and is never absent meanwhile', async () => {
+    const before = subject.store.packs;
+    await refer(before);
+    const losses: string[] = [];
+    before.onAbsent((lost) => losses.push(lost));
+    await Promise.all([before.copyFromForeignFile?.(id), before.copyFromForeignFile?.(id), readAll(before)]);
+    expect([losses, before.isInForeignFile?.(id), before.usage().storedBytes]).toEqual([[], false, plain.length]);
+    await rm(file.path);
+    const { packs } = await subject.reopen();
+    expect(Buffer.compare(await readAll(packs), plain)).toBe(0);
+  });
+
   test('is read from there by every way, takes no room, and is there after a restart', async () => {
     await refer(subject.store.packs);
     const { packs } = await subject.reopen();

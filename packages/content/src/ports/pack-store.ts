@@ -59,6 +59,11 @@ export interface PackStore {
   /** Whether the chunks of a pack are in a file of another program, as after `referPack`. */
   isInForeignFile?(pack: PackId): boolean;
   /**
+   * Copies the chunks of such a pack into the store. They stay readable meanwhile, unless the file has changed. Does
+   * nothing for other packs. Durable when resolved. Missing in stores without files.
+   */
+  copyFromForeignFile?(pack: PackId, abortOptions?: AbortOptions): Promise<void>;
+  /**
    * Adds a pack whose chunks are at these places in a file of another program. The store reads them from there, so they
    * use no disk space. If the file changes or disappears, the chunks become absent. Chunks that are already stored here
    * remain, and the others are copied. Missing in stores without files.

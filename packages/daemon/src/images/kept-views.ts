@@ -4,10 +4,10 @@
  * hosts that have the manifest already can still read the chunks.
  */
 import { imageOfGuestView, isGuestView } from '@quarry/content';
-import type { ImageCatalog, ImageRef, PackId, PackStore } from '@quarry/content';
+import type { ImageCatalog, ImageRef, Manifest, PackId } from '@quarry/content';
 import { isAllPresent, removeUnnamedPacks } from '@quarry/image';
 import { createSemaphore } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
+import type { Lifecycle } from '@quarry/runtime';
 import { textAs, tryJson } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
@@ -15,16 +15,15 @@ import { claimOf } from '../cluster/guest-view-calls.ts';
 import type { GuestViewHandlers } from '../cluster/guest-view-calls.ts';
 import type { ViewClaim } from '../cluster/peer-call-messages.ts';
 import type { Warnings } from '../common/warnings.ts';
+import { openForeignPacks } from './foreign-packs.ts';
+import type { ForeignPacksDeps } from './foreign-packs.ts';
 import { HOST_PIN } from './store-budget.ts';
 
-interface KeptViewsDeps {
-  readonly store: PackStore;
+interface KeptViewsDeps extends ForeignPacksDeps {
   readonly catalog: ImageCatalog;
   readonly hasLostRecords: () => boolean;
   readonly hostNames: () => ReadonlyMap<string, string>;
   readonly warnings: Warnings;
-  readonly clock: Clock;
-  readonly logger: Logger;
 }
 
 interface Reference extends ViewClaim {
@@ -60,6 +59,7 @@ export async function openKeptViews(
     if (reference) references.set(reason, { ...reference, packs });
     else logger.warn('cannot read the pin of a guest view, so its data stays in the store', { packs: packs.length });
   }
+  const copyForeignPacks = openForeignPacks(deps, lifecycle);
   const changing = createSemaphore(1);
   const today = (): number => Math.floor(clock.wallMs() / DAY_MS);
   const isDeleted = async ({ ref, token }: ViewClaim): Promise<boolean> =>
@@ -106,23 +106,27 @@ export async function openKeptViews(
   let cancel = sweepLater();
   lifecycle.onClose('guest views that are kept for hosts', () => changing.run(async () => cancel()));
 
-  return ({ ref, token, isRelease }, { peer, machine }) =>
-    changing.run(async () => {
+  return async ({ ref, token, isRelease }, { peer, machine }) => {
+    const isNew = !isRelease && !references.values().some((other) => other.token === token);
+    if (isNew) await copyForeignPacks((await findWhole(deps, { ref, token }))?.packs ?? []);
+    return await changing.run(async () => {
       if (!isRelease) return await add({ ref, token, peer, machine, day: today() });
       await remove((other) => other.token === token && other.peer === peer);
       return false;
     }, lifecycle);
+  };
 }
 
 /** Undefined unless this seeder has the whole view, and can keep it when the image is deleted. */
-async function findPacks(
-  { store, catalog }: KeptViewsDeps,
-  { ref, token }: ViewClaim,
-): Promise<readonly PackId[] | undefined> {
+async function findPacks(deps: KeptViewsDeps, claim: ViewClaim): Promise<readonly PackId[] | undefined> {
+  const packs = (await findWhole(deps, claim))?.packs;
+  return packs?.some((pack) => deps.store.isInForeignFile?.(pack)) ? undefined : packs;
+}
+
+async function findWhole({ store, catalog }: KeptViewsDeps, { ref, token }: ViewClaim): Promise<Manifest | undefined> {
   const record = isGuestView(ref) && (await catalog.findRecords(ref)).find((one) => claimOf(one).token === token);
   const manifest = record && (await catalog.findManifest(record.manifest));
-  if (!manifest || !isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes })) return undefined;
-  return manifest.packs.some((pack) => store.isInForeignFile?.(pack)) ? undefined : manifest.packs;
+  return manifest && isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes }) ? manifest : undefined;
 }
 
 function describeKept(references: readonly Reference[], names: ReadonlyMap<string, string>): string {

@@ -9,7 +9,7 @@ import type { Cluster } from './open-cluster.ts';
 import type { Base, Disk } from './open-disk.ts';
 
 export async function openGuestViews(
-  deps: Base & Disk & Cluster,
+  deps: Base & Disk & Cluster & { readonly freeBytes: () => Promise<number> },
   lifecycle: Lifecycle,
 ): Promise<{ readonly seederRefs: SeederRefs }> {
   const { self, swarm, clock, logger } = deps;

@@ -116,7 +116,7 @@ export async function openImages(
   });
 
   return {
-    ...(await openGuestViews(deps, lifecycle)),
+    ...(await openGuestViews({ ...deps, freeBytes }, lifecycle)),
     origin,
     originReads,
     seededImages,

@@ -20,8 +20,19 @@ const seeders = () => ['seeder' as PeerId];
 async function start() {
   const [store, catalog, clock] = [createMemoryPackStore(), createMemoryImageCatalog(), createVirtualClock()];
   const warnings = createWarnings({ logger });
+  const room = { freeBytes: Infinity };
   const hostNames = () => new Map([['a', 'compute-1']]);
-  const deps = { store, catalog, clock, signer, logger, warnings, hostNames, hasLostRecords: () => false };
+  const deps = {
+    store,
+    catalog,
+    clock,
+    signer,
+    logger,
+    warnings,
+    hostNames,
+    hasLostRecords: () => false,
+    freeBytes: async () => room.freeBytes,
+  };
   const view = await publish(deps, 1, 'view');
   let lifecycle = createLifecycle();
   let answer = await openKeptViews(deps, lifecycle);
@@ -30,6 +41,7 @@ async function start() {
   return {
     ...deps,
     view,
+    room,
     sendQuery,
     stopSeeder: () => lifecycle.close(),
     async restartSeeder() {
@@ -132,4 +144,27 @@ test('a seeder that sends the files of Glance does not promise chunks that go wi
   const other = await publish(world, 2, 'view');
   world.store.isInForeignFile = (pack) => other.manifest.packs.includes(pack);
   expect([await world.sendQuery('a'), await world.sendQuery('a', claimOf(other.record))]).toEqual([true, false]);
+});
+
+test('a view in the file of the origin is copied once if it fits, and is promised only after that', async () => {
+  const world = await start();
+  const foreign = new Set(world.view.manifest.packs);
+  const disk = Promise.withResolvers<void>();
+  let copies = 0;
+  world.store.isInForeignFile = (pack) => foreign.has(pack);
+  world.store.copyFromForeignFile = async (pack) => {
+    copies += 1;
+    await disk.promise;
+    foreign.delete(pack);
+  };
+  world.room.freeBytes = 1;
+  expect([await world.sendQuery('a'), copies]).toEqual([false, 0]);
+  world.room.freeBytes = Infinity;
+  const early = Promise.all([world.sendQuery('a'), world.sendQuery('b')]);
+  await expect.poll(() => copies).toBe(1);
+  await world.clock.advance(4000);
+  expect(await early).toEqual([false, false]);
+  const later = world.sendQuery('a');
+  disk.resolve();
+  expect([await later, copies]).toEqual([true, world.view.manifest.packs.length]);
 });

@@ -89,7 +89,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
     const image = await origin.describe(imageRef(ref), { signal });
     deps.labels.note(image.ref, { ...image, tags: image.tags ?? [] });
     if (!deps.isInPlace && !(await catalog.findRecords(image.ref)).length)
-      await deps.viewMaker?.giveWay(image.imageBytes);
+      await deps.viewMaker?.giveWay(image.imageBytes, image);
     const begunMs = clock.now();
     const { manifest, newBytes } = await signing.signImage(origin, image, {
       signal,

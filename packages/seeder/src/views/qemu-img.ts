@@ -14,6 +14,11 @@ export interface InspectedFile {
 /** Sets the warning that qemu-img does not work. Undefined ends it. */
 export type WarnOfQemuImg = (message: string | undefined) => void;
 
+interface RunOptions extends Abortable {
+  /** Whether the process leaves the processor to others. */
+  readonly isNice: boolean;
+}
+
 interface Limits {
   readonly cpuSeconds: number;
   readonly addressBytes: number;
@@ -26,20 +31,21 @@ const CONVERT_ADDRESS_BYTES = 2 * 2 ** 30;
 /** A conversion gets one more second of CPU time for this much data. zlib is ten times as fast. */
 const BYTES_PER_CPU_SECOND = 10 * 2 ** 20;
 const MAX_OUTPUT_CHARACTERS = 2 ** 20;
-const LIMITED = 'ulimit -c 0 && ulimit -t "$1" && ulimit -v "$2" && shift 2 && exec nice qemu-img "$@"';
+const LIMITED = 'ulimit -c 0 && ulimit -t "$1" && ulimit -v "$2" && shift 2 && exec nice -n "$0" qemu-img "$@"';
+const NICENESS = 10;
 
 /**
  * Sets or ends the warning that qemu-img does not work.
  * @throws SeederError SEEDER_NO_QEMU_IMG; the signal's reason
  */
-export async function requireQemuImg(warn: WarnOfQemuImg, options: Abortable): Promise<void> {
+export async function requireQemuImg(warn: WarnOfQemuImg, options: RunOptions): Promise<void> {
   try {
     await run(['--version'], INFO_LIMITS, options);
     warn(undefined);
   } catch (cause) {
     options.signal.throwIfAborted();
     const message =
-      'this seeder cannot run qemu-img, so only raw images get a guest view. Install qemu-utils (qemu-img)';
+      'this seeder cannot run qemu-img, so compressed images get no guest view. Install qemu-utils (qemu-img)';
     warn(message);
     throw new SeederError('SEEDER_NO_QEMU_IMG', message, { cause });
   }
@@ -49,7 +55,7 @@ export async function requireQemuImg(warn: WarnOfQemuImg, options: Abortable): P
  * Makes the checks of Nova's `fetch_to_raw` that use qemu-img. Returns an upper bound of the data in the raw form.
  * @throws SeederError SEEDER_IMAGE_REFUSED; the signal's reason
  */
-export async function measureImage({ path, format }: InspectedFile, options: Abortable): Promise<number> {
+export async function measureImage({ path, format }: InspectedFile, options: RunOptions): Promise<number> {
   const file = ['--output=json', '-f', format, path];
   // This command does not open a backing file.
   const info = JSON.parse(await run(['info', ...file], INFO_LIMITS, options)) as {
@@ -72,19 +78,19 @@ export async function measureImage({ path, format }: InspectedFile, options: Abo
 export async function convertImage(
   { path, format }: InspectedFile,
   destination: string,
-  { dataBytes, signal }: Abortable & { readonly dataBytes: number },
+  { dataBytes, ...options }: RunOptions & { readonly dataBytes: number },
 ): Promise<void> {
   const cpuSeconds = INFO_LIMITS.cpuSeconds + Math.ceil(dataBytes / BYTES_PER_CPU_SECOND);
   const limits = { cpuSeconds, addressBytes: CONVERT_ADDRESS_BYTES };
-  await run(['convert', '-f', format, '-O', 'raw', path, destination], limits, { signal });
+  await run(['convert', '-f', format, '-O', 'raw', path, destination], limits, options);
 }
 
 /** Settles only after the process has ended, so that it writes no file afterwards. */
-async function run(words: readonly string[], limits: Limits, { signal }: Abortable): Promise<string> {
+async function run(words: readonly string[], limits: Limits, { signal, isNice }: RunOptions): Promise<string> {
   signal.throwIfAborted();
   const child = spawn(
     '/bin/sh',
-    ['-c', LIMITED, 'sh', `${limits.cpuSeconds}`, `${limits.addressBytes / 1024}`, ...words],
+    ['-c', LIMITED, `${isNice ? NICENESS : 0}`, `${limits.cpuSeconds}`, `${limits.addressBytes / 1024}`, ...words],
     {
       // The environment of the daemon can contain the password of Keystone.
       env: { PATH: process.env.PATH, LC_ALL: 'C', MALLOC_ARENA_MAX: '1' },

@@ -1,76 +1,91 @@
 /**
- * A seeder keeps a guest view of each image that it seeds. It makes them in the background, one at a time. The catalog
- * is the only state: after a restart, the views that are complete are kept again, and the others are made.
+ * A seeder keeps a guest view of each image that it seeds, and makes them in the background. The catalog is the only
+ * state: after a restart, the views that are complete are kept again, and the others are made.
  */
-import { isOfImage, countChunks, guestViewRef, imageOfGuestView, limits, possibleViewRef } from '@quarry/content';
-import { viewedImageKey } from '@quarry/content';
-import type { ImageRecord, ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
-import { isAllPresent } from '@quarry/image';
-import { createKeyedSemaphore, createSemaphore, errorCode, messageOf, unlessAborted } from '@quarry/runtime';
-import { isTimeout, within } from '@quarry/runtime';
-import type { Lifecycle, AbortOptions } from '@quarry/runtime';
-import { refusal } from './inspect-image.ts';
-import { makeView } from './make-view.ts';
-import type { MakeViewDeps } from './make-view.ts';
+import { rm } from 'node:fs/promises';
+import { availableParallelism } from 'node:os';
+import { countChunks, guestViewRef, imageOfGuestView, limits, publicDomain } from '@quarry/content';
+import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
+import { errorCode, isTimeout, messageOf, unlessAborted } from '@quarry/runtime';
+import type { AbortOptions, Lifecycle } from '@quarry/runtime';
+import { SeederError } from '../seeder-error.ts';
+import { projectOf, waitsFor } from './decide-shares.ts';
+import type { Ownership, Project } from './decide-shares.ts';
+import { createFairTurns } from './fair-turns.ts';
+import { forgetStale, isOwn } from './own-views.ts';
+import { provideView } from './provide-view.ts';
+import type { Attempt, ProvideViewDeps } from './provide-view.ts';
+import { createViewSpace } from './view-space.ts';
+import type { Holder, ViewSpaceDeps } from './view-space.ts';
 
 export interface ViewMaker {
   /**
    * Keeps a view of a seeded image until the reference is released. A missing view is made as soon as a call gives
-   * `image`, which has the declared format.
+   * `image`, which has the declared format and the owner. Until then, a community image counts as the operator's.
    */
   keep(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackReference;
   /**
-   * Call it before an image is cut. Resolves when the attempt to make the view of its original has ended, or at once
-   * if none runs. A snapshot that is cut earlier shares no chunk with a compressed original, so each host would get
-   * all of it from the seeder. Rejects only with the signal's reason.
+   * Call it before an image is cut. It waits for the view of the image's original (see `waitsFor`). A snapshot that
+   * is cut earlier shares no chunk with a compressed original, so each host would get all of it from the seeder.
+   * Rejects only with the signal's reason.
    */
   awaitOriginal(image: OriginImage, options: AbortOptions): Promise<void>;
   /** Whether an attempt to make the view of this image is queued or runs. False while it waits for a retry. */
   isMaking(ref: ImageRef): boolean;
   /**
-   * Deletes views, the largest first, until an image of this size fits into the store. They are made again when there
-   * is room. If the image would not fit without them, they stay. Resolves to an upper bound of the space of views.
+   * Deletes views until an image of this size and owner fits into the store. They are made again when there is room. If
+   * the image would not fit without them, they stay. Resolves to an upper bound of the bytes that could still give way.
    */
-  giveWay(imageBytes: number): Promise<number>;
+  giveWay(imageBytes: number, ownership: Ownership): Promise<number>;
 }
 
-export interface ViewMakerDeps extends MakeViewDeps {
-  /** Deletes the records of a view that `which` selects, and the packs that only they use. */
-  readonly forget: (view: ImageRef, which: (record: ImageRecord) => boolean) => Promise<unknown>;
+export interface ViewMakerDeps extends ProvideViewDeps, Omit<ViewSpaceDeps, 'store'> {
+  /** Number of conversions for the operator at a time, and as many for all users. Default: the cores, from 2 to 8. */
+  readonly maxConversions?: number | undefined;
 }
 
-type Turns = ReturnType<typeof createKeyedSemaphore>;
+/** Without the extents, which can take megabytes for each image. */
+type Outline = Pick<Manifest, 'id' | 'imageBytes' | 'domain' | 'packs'>;
 
 interface Kept {
   readonly ref: ImageRef;
-  readonly source: Manifest;
+  readonly source: Outline;
   readonly ending: AbortController;
   image: OriginImage | undefined;
   references: number;
   /** Undefined while the view is missing or incomplete. */
-  view?: Manifest | undefined;
+  view?: Outline | undefined;
   /** Stays after a loss of chunks, so that the others need not be stored again. */
   viewReference?: PackReference | undefined;
   /** Number of failures and losses. */
   setbacks: number;
   cancelRetry?: (() => void) | undefined;
-  /** The attempt that is queued or runs. Never rejects. */
-  providing?: Promise<unknown> | undefined;
+  /** The attempt that is queued or runs. `ended` never rejects. */
+  making?: { readonly attempt: Attempt; readonly stopping: AbortController; readonly ended: Promise<void> } | undefined;
 }
 
 /** The delay is four times as long after each setback. */
 const FIRST_RETRY_MS = 1000;
 const MAX_RETRY_MS = 6 * 3_600_000;
-/** Time for one view: this much, and a millisecond for each KiB of the image. */
-const MIN_TIMEOUT_MS = 600_000;
+/** With two, a project cannot take all places. More than eight would only wait for the disk. */
+const MIN_CONVERSIONS = 2;
+const MAX_CONVERSIONS = 8;
+/** Inspections run on the main thread, and each has two manifests in memory. */
+const MAX_INSPECTIONS = 2;
+/** A view from tables has at most this much data of its own. Deleting it is no gain. */
+const NEGLIGIBLE_BYTES = 2 * limits.fixedChunkBytes;
 
 export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMaker {
   const { store, catalog, clock, logger } = deps;
+  const { maxConversions = Math.min(MAX_CONVERSIONS, Math.max(MIN_CONVERSIONS, availableParallelism())) } = deps;
   const all = new Map<ImageRef, Kept>();
   const running = new Set<Promise<void>>();
-  const [ofDomain, ofAll] = [createKeyedSemaphore(1), createSemaphore(1)];
-  // Each project has one place in the queue, because a small image can take minutes.
-  const inTurn: Turns = (domain, work, options) => ofDomain(domain, () => ofAll.run(work, options), options);
+  const space = createViewSpace(
+    deps,
+    () => Array.from(all.values(), (kept) => ({ ...holdingOf(deps, kept), giveWay: () => giveWay(kept) })),
+    () => [...all.values()].flatMap(({ making }) => making?.attempt.reserved ?? []),
+  );
+  const queues = { inspections: createFairTurns(MAX_INSPECTIONS), conversions: createFairTurns(maxConversions), space };
 
   const background = (work: Promise<void>): void => {
     const done = work
@@ -81,18 +96,24 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
   const begin = (kept: Kept): void => {
     kept.cancelRetry?.();
     kept.cancelRetry = undefined;
-    const { signal } = kept.ending;
-    const providing = provide(deps, kept, inTurn).then(
-      (view) => !signal.aborted && view && retain(kept, view),
-      (error: unknown) => !signal.aborted && report(deps, kept, error) && retry(kept),
-    );
-    const attempt = Promise.allSettled([providing]).then(() => {
-      if (kept.providing === attempt) kept.providing = undefined;
-    });
-    kept.providing = attempt;
-    background(providing.then(() => forgetStale(deps, kept.ref))); // the image may have been deleted meanwhile
+    const { ref, source, image, ending } = kept;
+    const stopping = new AbortController();
+    const signal = AbortSignal.any([ending.signal, stopping.signal]);
+    const project = projectOfKept(kept);
+    const attempt = { ref, source: source.id, image, project, signal, reserved: undefined, isConverting: false };
+    const ended = provideView(deps, queues, attempt)
+      .then(
+        (view) => !ending.signal.aborted && view && retain(kept, outlineOf(view)),
+        (error: unknown) => !ending.signal.aborted && report(deps, kept, error) && retry(kept),
+      )
+      .catch((error: unknown) => logger.error('could not keep a guest view', { image: ref, error }))
+      .then(() => {
+        if (kept.making?.attempt === attempt) kept.making = undefined;
+      });
+    kept.making = { attempt, stopping, ended };
+    background(ended.then(() => forgetStale(deps, ref))); // the image may have been deleted meanwhile
   };
-  const retain = (kept: Kept, view: Manifest | undefined): void => {
+  const retain = (kept: Kept, view: Outline | undefined): void => {
     const earlier = kept.viewReference;
     kept.view = view;
     kept.viewReference = view && store.reference(view.packs);
@@ -100,6 +121,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
   };
   const retry = (kept: Kept): void => {
     kept.view = undefined;
+    kept.cancelRetry?.();
     kept.cancelRetry = clock.after(Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 4 ** kept.setbacks), () => begin(kept));
     kept.setbacks += 1;
   };
@@ -108,6 +130,15 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
     kept.cancelRetry?.();
     retain(kept, undefined);
     if (all.get(kept.ref) === kept) all.delete(kept.ref);
+  };
+  const giveWay = async (kept: Kept): Promise<void> => {
+    kept.making?.stopping.abort(new SeederError('SEEDER_NO_ROOM', 'another image needs the room in the store'));
+    await kept.making?.ended;
+    if (!kept.view) return;
+    logger.warn('the store is full, so a guest view is deleted', { image: kept.ref });
+    retain(kept, undefined);
+    retry(kept);
+    await deps.forget(guestViewRef(kept.ref), (record) => isOwn(deps, record));
   };
   const stopListening = store.onAbsent((pack) => {
     for (const kept of all.values()) if (kept.view?.packs.includes(pack)) retry(kept);
@@ -125,13 +156,15 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
     stopWatching();
     for (const kept of all.values()) end(kept);
     await Promise.all(running);
+    await rm(deps.directory, { recursive: true, force: true });
   });
 
   return {
-    keep(ref, source, image) {
-      if (lifecycle.signal.aborted || image?.name.endsWith('-shelved')) return { release() {} };
+    keep(ref, manifest, image) {
+      if (lifecycle.signal.aborted) return { release() {} };
       const earlier = all.get(ref);
-      if (earlier && earlier.source.id !== source.id) end(earlier);
+      if (earlier && earlier.source.id !== manifest.id) end(earlier);
+      const source = outlineOf(manifest);
       const kept = all.get(ref) ?? { ref, source, image, ending: new AbortController(), references: 0, setbacks: 0 };
       all.set(ref, kept);
       const isDue = kept !== earlier || kept.cancelRetry || (image && !kept.image);
@@ -145,71 +178,34 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
         },
       };
     },
-    async awaitOriginal({ baseImage }, options) {
-      const providing = baseImage && all.get(baseImage)?.providing;
-      if (providing) await unlessAborted(providing, options);
+    async awaitOriginal(image, options) {
+      const original = image.baseImage && all.get(image.baseImage);
+      if (!original?.making) return;
+      const { attempt, ended } = original.making;
+      const isPublic = original.source.domain === publicDomain;
+      if (waitsFor(projectOf(image), { ...attempt, isPublic })) await unlessAborted(ended, options);
     },
-    isMaking: (ref) => all.get(ref)?.providing !== undefined,
-    async giveWay(imageBytes) {
-      const sized = Array.from(all.values(), (kept) => ({ kept, bytes: ownBytesOf(deps, kept) }));
-      let viewBytes = sized.reduce((sum, { bytes }) => sum + bytes, 0);
-      for (const { kept, bytes } of sized.sort((a, b) => b.bytes - a.bytes)) {
-        const missingBytes = bytes > 0 ? imageBytes - (await roomFor(deps, imageBytes)) : 0;
-        if (missingBytes <= 0 || missingBytes > viewBytes) break;
-        viewBytes -= bytes;
-        if (!kept.view) continue;
-        logger.warn('the store is full, so a guest view is deleted', { image: kept.ref });
-        retain(kept, undefined);
-        retry(kept);
-        await deps.forget(guestViewRef(kept.ref), (record) => isOwn(deps, record));
-      }
-      return viewBytes;
-    },
+    isMaking: (ref) => all.get(ref)?.making !== undefined,
+    giveWay: (imageBytes, ownership) => space.giveWay(imageBytes, projectOf(ownership)),
   };
 }
 
-/** Finds the complete view of an image, or makes it. Resolves to undefined if the image is gone or not described. */
-async function provide(deps: ViewMakerDeps, kept: Kept, inTurn: Turns): Promise<Manifest | undefined> {
-  const { store, catalog, clock, logger } = deps;
-  const { ref, source, image } = kept;
-  const { signal } = kept.ending;
-  const record = await findOwn(deps, ref);
-  if (record?.manifest !== source.id) return undefined;
-  const key = viewedImageKey(record);
-  const viewRef = possibleViewRef(ref);
-  if (!viewRef) throw refusal('its name is too long');
-  const known = await findOwn(deps, viewRef);
-  const found = known && isViewOf(record, known) ? await catalog.findManifest(known.manifest, { signal }) : undefined;
-  if (found && isAllPresent(store, found, { from: 0, to: found.imageBytes })) return found;
-  if (!image) return undefined;
-  if (!isOfImage(image)(record)) throw refusal('the origin has another image with this id now');
-  const { format, imageBytes } = image;
-  return await inTurn(
-    source.domain,
-    async () => {
-      const begunMs = clock.now();
-      const view = await within(clock, MIN_TIMEOUT_MS + imageBytes / 1024, signal, (options) =>
-        makeView(deps, { key, manifest: source, format }, options),
-      );
-      logger.info('guest view published', { image: ref, bytes: view.imageBytes, durationMs: clock.now() - begunMs });
-      return view;
-    },
-    { signal },
-  );
+function outlineOf({ id, imageBytes, domain, packs }: Manifest): Outline {
+  return { id, imageBytes, domain, packs };
 }
 
-/** Free space, and the space of packs that can be evicted. */
-async function roomFor({ store, freeBytes }: ViewMakerDeps, imageBytes: number): Promise<number> {
-  const free = await freeBytes();
-  if (free >= imageBytes) return free;
-  const { keptBytes, heldBytes } = await store.evict(Infinity); // evicts nothing
-  return free + keptBytes - heldBytes;
+function projectOfKept({ image, source }: Kept): Project {
+  return projectOf({ ...image, domain: source.domain });
 }
 
-/** The plain size of the packs that a view does not share with its image. */
-function ownBytesOf({ store }: ViewMakerDeps, { source, view }: Kept): number {
+/** A view counts with the plain size of the packs that it does not share with its image. */
+function holdingOf({ store }: ViewMakerDeps, kept: Kept): Omit<Holder, 'giveWay'> {
+  const { source, view, making } = kept;
   const sets = view?.packs.flatMap((pack) => (source.packs.includes(pack) ? [] : (store.present(pack) ?? [])));
-  return (sets ?? []).reduce((sum, set) => sum + countChunks(set) * limits.fixedChunkBytes, 0);
+  const ownBytes = (sets ?? []).reduce((sum, set) => sum + countChunks(set) * limits.fixedChunkBytes, 0);
+  const { temporaryBytes = 0, storedBytes = 0 } = making?.attempt.reserved ?? {};
+  const viewBytes = (ownBytes > NEGLIGIBLE_BYTES ? ownBytes : 0) + temporaryBytes + storedBytes;
+  return { project: projectOfKept(kept), imageBytes: source.imageBytes, viewBytes };
 }
 
 /** Logs why an image has no view. Returns whether a later attempt can succeed. */
@@ -223,25 +219,4 @@ function report({ logger }: ViewMakerDeps, { ref, setbacks }: Kept, error: unkno
   if (setbacks === 0 && code !== 'SEEDER_NO_QEMU_IMG')
     logger.warn('cannot make a guest view now. Quarry tries again later', { image: ref, error });
   return true;
-}
-
-/** Deletes the view of an image that this seeder has deleted, or has replaced with another one. */
-async function forgetStale(deps: ViewMakerDeps, ref: ImageRef): Promise<void> {
-  const viewRef = possibleViewRef(ref);
-  const view = viewRef && (await findOwn(deps, viewRef));
-  const image = view && (await findOwn(deps, ref));
-  if (!view || (image && isViewOf(image, view))) return;
-  await deps.forget(view.ref, (other) => isOwn(deps, other) && other.publishedAtMs === view.publishedAtMs);
-}
-
-function isViewOf(image: ImageRecord, view: ImageRecord): boolean {
-  return isOfImage(viewedImageKey(image))(view) && view.domain === image.domain;
-}
-
-async function findOwn(deps: ViewMakerDeps, ref: ImageRef): Promise<ImageRecord | undefined> {
-  return (await deps.catalog.findRecords(ref)).find((record) => isOwn(deps, record));
-}
-
-function isOwn({ signer }: ViewMakerDeps, { publisher }: ImageRecord): boolean {
-  return Buffer.compare(publisher, signer.publicKey) === 0;
 }

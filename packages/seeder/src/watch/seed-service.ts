@@ -215,7 +215,7 @@ function refuseTombstoned({ swarm, domain }: SeedServiceDeps, image: OriginImage
 /** Evicts data until the image fits. Rejects with SEEDER_NO_ROOM if too little can be evicted. */
 async function makeRoom(deps: SeedServiceDeps, image: OriginImage): Promise<void> {
   const { store, storeMaxBytes: maxBytes } = deps;
-  const viewBytes = (await deps.viewMaker?.giveWay(image.imageBytes)) ?? 0;
+  const viewBytes = (await deps.viewMaker?.giveWay(image.imageBytes, image)) ?? 0;
   if (store.usage().storedBytes + image.imageBytes <= maxBytes) return;
   const { heldBytes } = await store.evict(Infinity); // evicts nothing, and tells what has to stay
   if (heldBytes + image.imageBytes <= maxBytes) {

@@ -15,6 +15,8 @@ interface SeedOptions {
   readonly format?: string | undefined;
   readonly domain?: Domain;
   readonly hasHash?: boolean;
+  /** The project of a community image. */
+  readonly owner?: string;
 }
 
 /** A store in memory with a view maker. Its clock is virtual, so no attempt is repeated or ended by itself. */
@@ -38,7 +40,7 @@ export interface SeederWithViews {
   close(): Promise<void>;
 }
 
-export function createSeederWithViews(directory: string): SeederWithViews {
+export function createSeederWithViews(directory: string, more: Partial<ViewMakerDeps> = {}): SeederWithViews {
   const [store, catalog, clock] = [createMemoryPackStore(), createMemoryImageCatalog(), createVirtualClock()];
   const lines: [string, LogFields | undefined][] = [];
   let logged = Promise.withResolvers<void>();
@@ -68,6 +70,8 @@ export function createSeederWithViews(directory: string): SeederWithViews {
     },
     arrivingBytes: () => limits.arrivingBytes,
     freeBytes: async () => limits.maxBytes - store.usage().storedBytes,
+    maxConversions: 2,
+    ...more,
   };
   const forget: ViewMakerDeps['forget'] = (ref, which) => removeImage(deps, ref, { which });
   let lifecycle: Lifecycle = createLifecycle();
@@ -81,7 +85,7 @@ export function createSeederWithViews(directory: string): SeederWithViews {
     lines,
     limits,
     maker: () => maker,
-    async seed(name, bytes, { format, domain = publicDomain, hasHash = true } = {}) {
+    async seed(name, bytes, { format, domain = publicDomain, hasHash = true, owner } = {}) {
       const [ref, imageBytes] = [imageRef(name), bytes.length];
       const hash = hasHash
         ? ({ algorithm: 'sha512', value: createHash('sha512').update(bytes).digest('hex') } as const)
@@ -93,7 +97,16 @@ export function createSeederWithViews(directory: string): SeederWithViews {
         expectedHash: hash,
         bytes: streamOf(bytes),
       });
-      const image: OriginImage = { ref, name, imageBytes, hash, format, version: '' };
+      const image: OriginImage = {
+        ref,
+        name,
+        imageBytes,
+        hash,
+        format,
+        version: '',
+        owner,
+        isOfUser: owner !== undefined,
+      };
       const references = [store.reference(manifest.packs), maker.keep(ref, manifest, image)];
       const release = (): void => {
         for (const reference of references) reference.release();

@@ -112,8 +112,8 @@ test('a view gives way to an image that then fits, and comes back when there is 
   seeder.limits.maxBytes = 2.5 * BYTES;
   await seeder.seed('a', noise(1), { format: 'raw' });
   await expectView('a', noise(1));
-  for (const imageBytes of [0.5 * BYTES, 2 * BYTES]) expect(await seeder.maker().giveWay(imageBytes)).toBe(BYTES);
-  expect(await seeder.maker().giveWay(BYTES)).toBe(0);
+  for (const imageBytes of [0.5 * BYTES, 2 * BYTES]) expect(await seeder.maker().giveWay(imageBytes, {})).toBe(BYTES);
+  expect(await seeder.maker().giveWay(BYTES, {})).toBe(0);
   expect(await seeder.outcome('a')).toContain('the store is full');
   expect([await seeder.viewOf('a'), seeder.store.usage().storedBytes]).toEqual([undefined, BYTES]);
   await seeder.clock.advance(1000);
@@ -124,18 +124,17 @@ test('a view does not take back the room of an image that is still being read', 
   seeder.limits.maxBytes = 2.5 * BYTES;
   await seeder.seed('a', noise(1), { format: 'raw' });
   await expectView('a', noise(1));
-  await seeder.maker().giveWay(BYTES);
+  await seeder.maker().giveWay(BYTES, {});
   expect(await seeder.outcome('a')).toContain('the store is full');
   seeder.limits.arrivingBytes = BYTES;
   await seeder.clock.advance(1000);
-  await seeder.seed('c', disk(1).subarray(0, 65_536)); // its turn comes after that of the first view
-  expect(await seeder.outcome('c')).toBe(PUBLISHED);
+  await expect.poll(() => seeder.maker().isMaking(imageRef('a'))).toBe(false);
   expect(await seeder.viewOf('a')).toBeUndefined();
 });
 
 test('a view waits for room, and evicts nothing', async () => {
   seeder.limits.maxBytes = 2.5 * BYTES;
-  (await seeder.seed('b-shelved', noise(2), { format: 'raw' })).release();
+  (await seeder.seed('b', disk(2), { format: 'raw' })).release();
   await seeder.seed('a', noise(1), { format: 'raw' });
   expect(await seeder.outcome('a')).toContain('tries again later');
   expect(seeder.store.usage().storedBytes).toBe(2 * BYTES);
@@ -144,8 +143,7 @@ test('a view waits for room, and evicts nothing', async () => {
   await expectView('a', noise(1));
 });
 
-test('a refusal is logged once with its reason, and a shelved instance gets no view', async () => {
-  await seeder.seed('vm-shelved', disk(1), { format: 'raw' });
+test('a refusal is logged once with its reason', async () => {
   await seeder.seed('a', qcow2(), { format: 'raw' });
   expect(await seeder.outcome('a')).toContain('declared as "raw", but its content is qcow2');
   await seeder.clock.advance(DAY_MS);
@@ -161,19 +159,6 @@ test('without qemu-img there is one warning, and raw images still get their view
   await seeder.seed('c', disk(1));
   await expectView('c', disk(1));
   expect(seeder.lines).toHaveLength(2);
-});
-
-test.runIf(process.platform === 'linux')('slow images of one project delay another one by one turn', async () => {
-  const program = join(root, 'qemu-img');
-  await writeFile(program, '#!/bin/sh\nexec sleep 600\n', { mode: 0o700 });
-  vi.stubEnv('PATH', `${root}:${process.env.PATH}`);
-  for (const name of ['a', 'b', 'c'])
-    await seeder.seed(name, qcow2(), { format: 'qcow2', domain: domain('project:a') });
-  await seeder.seed('d', disk(1), { domain: domain('project:b') });
-  await new Promise(setImmediate);
-  await seeder.clock.advance(700_000);
-  await expect.poll(() => seeder.viewOf('d')).toBeDefined();
-  await rm(program);
 });
 
 test.runIf(process.platform === 'linux')(
@@ -202,4 +187,22 @@ test('a snapshot can wait until the view of its original exists, or has failed',
   expect(seeder.maker().isMaking(imageRef('a'))).toBe(false);
   expect(await seeder.viewOf('a')).toBeDefined();
   expect(await seeder.viewOf('b')).toBeUndefined();
+});
+
+test('the view of another seeder replaces a conversion, but no view that needs none', async () => {
+  const asked: unknown[] = [];
+  const adopting = createSeederWithViews(join(root, 'adopting'), {
+    async adoptView(view) {
+      asked.push(view);
+      return await viewOf('a');
+    },
+  });
+  await seeder.seed('a', noise(1), { format: 'raw' });
+  await expectView('a', noise(1));
+  await adopting.seed('a', noise(1), { format: 'raw' });
+  await adopting.seed('b', disk(1));
+  expect([await adopting.outcome('a'), await adopting.outcome('b')]).toEqual([PUBLISHED, PUBLISHED]);
+  expect(asked).toEqual([{ ...guestViewKey(viewedImageKey(await recordOf('a'))), domain: publicDomain }]);
+  expect(adopting.store.usage().storedBytes).toBe(2 * BYTES);
+  await adopting.close();
 });

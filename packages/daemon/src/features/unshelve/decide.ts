@@ -35,7 +35,9 @@ const SIGNED = 'it has a signature, which Nova may verify';
 const DISK_FORMATS: readonly unknown[] = ['qcow2', 'raw', 'vmdk', 'vdi', 'vhd', 'vhdx'];
 
 /** Why Quarry cannot write the base file of this image, as a clause. Undefined: it can. */
-export function findBaseObstacle({ diskFormat, isSigned }: GlanceImage): string | undefined {
+export function findBaseObstacle({ name, diskFormat, isSigned }: GlanceImage): string | undefined {
+  // An unshelve gets a prepared disk or the ordinary download. A false name only costs its owner the base file.
+  if (name.endsWith('-shelved')) return 'it is the snapshot of a shelved instance';
   if (!DISK_FORMATS.includes(diskFormat)) return `its format is ${diskFormat ?? 'unknown'}`;
   return isSigned ? SIGNED : undefined;
 }

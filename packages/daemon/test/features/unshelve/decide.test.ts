@@ -4,7 +4,13 @@ import { domain, imageRef } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
 import fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
-import { chooseSources, findObstacle, isStale, maxDiskBytesOf } from '../../../src/features/unshelve/decide.ts';
+import {
+  chooseSources,
+  findBaseObstacle,
+  findObstacle,
+  isStale,
+  maxDiskBytesOf,
+} from '../../../src/features/unshelve/decide.ts';
 import type { NovaInstance } from '../../../src/features/unshelve/nova-api.ts';
 import { FROM_DAEMON, FROM_ORIGINAL, ZEROS } from '../../../src/features/unshelve/placer/placer.ts';
 import { refuseStaleDisk } from '../../../src/features/unshelve/refuse-stale-disk.ts';
@@ -46,6 +52,11 @@ test.for([
     expect(findObstacle({ ...snapshot, name }, displayed) === undefined).toBe(isPrepared);
   expect(isStale(instance, displayed, { snapshot: snapshot.ref, instance })).toBe(isLeftOver);
   expect(isStale(instance, displayed, { snapshot: snapshot.ref }) === true).toBe(isPrepared);
+});
+
+test('the guest view of a shelved instance becomes no base file, unlike that of another snapshot', () => {
+  expect(findBaseObstacle(snapshot)).toContain('shelved instance');
+  expect(findBaseObstacle({ ...snapshot, name: 'backup' })).toBeUndefined();
 });
 
 test('an instance that Nova does not show is left alone', () => {

@@ -4,21 +4,20 @@ import type { AbortOptions } from '@quarry/runtime';
 import { nextPublishTime, type IngestDeps } from './ingest-image.ts';
 
 /**
- * Publishes the guest view of a raw image that is cut every 64 KiB. The view has the chunks of the image, so no data is
- * read or written. `source` must be the manifest of the image with this key.
+ * Publishes a manifest as the guest view of the image with this key. No data is read or written: the chunks must be in
+ * the store. A hash in `disk` is left out, so it can be the manifest of a raw image.
  */
-export async function publishRawView(
+export async function publishView(
   { catalog, signer, clock }: IngestDeps,
   image: ImageKey,
-  source: Manifest,
+  disk: Manifest,
   options: AbortOptions,
 ): Promise<Manifest> {
-  if (source.cutter.name !== fixed64k.name)
-    throw new TypeError(`a guest view cannot be cut with ${source.cutter.name}`);
-  const manifest = decodeManifest(encodeManifest({ ...source, hash: undefined }));
+  if (disk.cutter.name !== fixed64k.name) throw new TypeError(`a guest view cannot be cut with ${disk.cutter.name}`);
+  const manifest = decodeManifest(encodeManifest({ ...disk, hash: undefined }));
   const key = guestViewKey(image);
   const publishedAtMs = await nextPublishTime(catalog, key.ref, clock);
-  const record = await signImageRecord({ ...key, domain: source.domain, manifest: manifest.id, publishedAtMs }, signer);
+  const record = await signImageRecord({ ...key, domain: disk.domain, manifest: manifest.id, publishedAtMs }, signer);
   await catalog.putManifest(manifest, options);
   await catalog.putRecord(record, options);
   return manifest;

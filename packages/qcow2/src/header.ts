@@ -1,0 +1,117 @@
+/** Reads the header of a qcow2 file, which may be hostile. All functions throw Qcow2Error QCOW2_UNSUPPORTED. */
+import { ENTRY_BYTES, MAGIC, unsupported } from './format.ts';
+
+export interface Header {
+  readonly version: number;
+  readonly clusterBytes: number;
+  /** Size of the guest's disk. */
+  readonly virtualBytes: number;
+  readonly l1Offset: number;
+  readonly l1Entries: number;
+}
+
+/** The places of the fields. Version 2 ends before `incompatibleFeatures`. */
+const AT = {
+  version: 4,
+  backingFile: 8,
+  clusterBits: 20,
+  virtualBytes: 24,
+  encryption: 32,
+  l1Entries: 36,
+  l1Offset: 40,
+  refcountOffset: 48,
+  refcountClusters: 56,
+  snapshots: 60,
+  snapshotsOffset: 64,
+  incompatibleFeatures: 72,
+  autoclearFeatures: 88,
+  refcountOrder: 96,
+  headerBytes: 100,
+  compressionType: 104,
+} as const;
+
+const SECTOR_BYTES = 512;
+
+/** Incompatible features that do not change where data is: lazy refcounts, and the kind of compression. */
+const HARMLESS_FEATURES = 0b1001;
+const FEATURES: readonly (readonly [bit: number, name: string])[] = [
+  [0b10, 'it is marked as corrupt'],
+  [0b100, 'its data is in another file'],
+  [0b10000, 'it has subclusters'],
+];
+
+/** Accepts files that have all their data in themselves, without encryption. */
+export function parseHeader(view: DataView): Header {
+  const version = view.getUint32(AT.version);
+  if (view.getUint32(0) !== MAGIC) throw unsupported('it is not a qcow2 image');
+  if (version !== 2 && version !== 3) throw unsupported(`it has version ${version}`);
+  if (view.getBigUint64(AT.backingFile) !== 0n) throw unsupported('it has a backing file');
+  if (view.getUint32(AT.encryption) !== 0) throw unsupported('it is encrypted');
+  const features = version === 2 ? 0n : view.getBigUint64(AT.incompatibleFeatures);
+  for (const [bit, reason] of FEATURES) if ((features & BigInt(bit)) !== 0n) throw unsupported(reason);
+  if ((features & ~BigInt(HARMLESS_FEATURES)) !== 0n) throw unsupported('it has unknown features');
+  return {
+    version,
+    clusterBytes: 2 ** view.getUint32(AT.clusterBits),
+    virtualBytes: Number(view.getBigUint64(AT.virtualBytes)),
+    l1Offset: Number(view.getBigUint64(AT.l1Offset)),
+    l1Entries: view.getUint32(AT.l1Entries),
+  };
+}
+
+export function checkDiskSize({ virtualBytes, clusterBytes, l1Entries }: Header): void {
+  if (virtualBytes === 0 || virtualBytes % SECTOR_BYTES !== 0) throw unsupported('its disk has no whole sectors');
+  const entriesPerTable = clusterBytes / ENTRY_BYTES;
+  if (l1Entries * entriesPerTable * clusterBytes < virtualBytes) throw unsupported('its L1 table is too short');
+}
+
+/** QEMU's own limits. */
+const MAX_L1_BYTES = 32 * 2 ** 20;
+const MAX_REFCOUNT_TABLE_BYTES = 8 * 2 ** 20;
+const MAX_REFCOUNT_ORDER = 6;
+
+const VERSION_2_BYTES = 72;
+/** Sizes of the header of version 3, without and with the type of compression. */
+const SHORT_HEADER_BYTES = 104;
+const LONG_HEADER_BYTES = 112;
+const COMPRESSION_FEATURE = 0b1000n;
+const ZLIB = 0;
+const ZSTD = 1;
+/** An extension begins with its type and its length, and is padded to a multiple of this size. */
+const EXTENSION_HEAD_BYTES = 8;
+const FEATURE_NAMES = 0x6803f857;
+
+/**
+ * Accepts only headers that QEMU certainly opens. It also checks fields that do not say where the data is, and a file
+ * that QEMU refuses has no disk. `view` has at least the first 64 KiB of the first cluster.
+ */
+export function checkQemuOpens(view: DataView, header: Header, fileBytes: number): void {
+  const { clusterBytes } = header;
+  const checkTable = (offset: number, bytes: number, maxBytes: number): void => {
+    if (offset === 0 || offset % clusterBytes !== 0 || bytes === 0 || bytes > maxBytes || offset + bytes > fileBytes)
+      throw unsupported('its header names a table with an invalid place or size');
+  };
+  checkTable(header.l1Offset, header.l1Entries * ENTRY_BYTES, MAX_L1_BYTES);
+  const refcountBytes = view.getUint32(AT.refcountClusters) * clusterBytes;
+  checkTable(Number(view.getBigUint64(AT.refcountOffset)), refcountBytes, MAX_REFCOUNT_TABLE_BYTES);
+  if (view.getUint32(AT.snapshots) !== 0 || view.getBigUint64(AT.snapshotsOffset) !== 0n)
+    throw unsupported('it has internal snapshots');
+  if (header.version === 3) checkVersion3(view);
+  let at = header.version === 3 ? view.getUint32(AT.headerBytes) : VERSION_2_BYTES;
+  if (view.getUint32(at) === FEATURE_NAMES)
+    at += EXTENSION_HEAD_BYTES * (1 + Math.ceil(view.getUint32(at + 4) / EXTENSION_HEAD_BYTES));
+  if (at + EXTENSION_HEAD_BYTES > view.byteLength || view.getBigUint64(at) !== 0n)
+    throw unsupported('its header has extensions');
+}
+
+function checkVersion3(view: DataView): void {
+  const headerBytes = view.getUint32(AT.headerBytes);
+  const compression = headerBytes === LONG_HEADER_BYTES ? view.getUint8(AT.compressionType) : ZLIB;
+  const statesCompression = (view.getBigUint64(AT.incompatibleFeatures) & COMPRESSION_FEATURE) !== 0n;
+  const isUsual =
+    (headerBytes === SHORT_HEADER_BYTES || headerBytes === LONG_HEADER_BYTES) &&
+    compression === (statesCompression ? ZSTD : ZLIB) &&
+    view.getBigUint64(AT.autoclearFeatures) === 0n &&
+    view.getUint32(AT.refcountOrder) <= MAX_REFCOUNT_ORDER;
+  if (!isUsual) throw unsupported('its header has unusual values');
+}

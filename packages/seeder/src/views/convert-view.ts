@@ -1,0 +1,108 @@
+/** Makes the views that need chunks of their own: with qemu-img, or by cutting a raw image at other boundaries. */
+import { mkdir, mkdtemp, open, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { guestViewKey, guestViewRef, imageRef, SIGNATURE_BYTES } from '@quarry/content';
+import type { Domain, EncodingChoice, ImageKey, Manifest, Origin } from '@quarry/content';
+import { dataBytesOf, ingestImage, openSparse, rebuildImage } from '@quarry/image';
+import type { Compute, IngestDeps } from '@quarry/image';
+import { formatBytes } from '@quarry/runtime';
+import type { Abortable, Random } from '@quarry/runtime';
+import { inspectConverted, refusal } from './inspect-image.ts';
+import { convertImage, measureImage, requireQemuImg } from './qemu-img.ts';
+import type { WarnOfQemuImg } from './qemu-img.ts';
+import type { ViewSource } from './share-chunks.ts';
+
+export interface ConvertViewDeps extends IngestDeps {
+  readonly compute: Compute;
+  readonly random: Random;
+  readonly encoding: EncodingChoice;
+  readonly warnOfQemuImg: WarnOfQemuImg;
+  /** Absolute path for temporary files. Each conversion has a directory in it while it runs. */
+  readonly directory: string;
+  readonly openDirectory: (directory: string) => Origin;
+  /**
+   * Takes over the view of another seeder. If it resolves to a manifest, that view is complete in the store, and this
+   * seeder has published it. `view` has the key of the view, not that of its image.
+   */
+  readonly adoptView?:
+    | ((view: ImageKey & { readonly domain: Domain }, options: Abortable) => Promise<Manifest | undefined>)
+    | undefined;
+}
+
+/** The space that a conversion will still take: in temporary files, and in the store. */
+export interface NeededSpace {
+  readonly temporaryBytes: number;
+  readonly storedBytes: number;
+}
+
+export interface ConvertOptions extends Abortable {
+  /** The result of the inspection. */
+  readonly format: string;
+  /** Whether qemu-img leaves the processor to other programs. */
+  readonly isNice: boolean;
+  /** Replaces the earlier reservation. Rejects with SEEDER_NO_ROOM. */
+  readonly reserve: (space: NeededSpace) => Promise<void>;
+}
+
+/** A small file can describe terabytes of data. Real images expand by a factor of 2 to 5. */
+const MAX_EXPANSION = 64;
+const ALWAYS_ALLOWED_BYTES = 64 * 2 ** 20;
+const RAW_NAME = imageRef('view');
+
+/**
+ * Publishes the guest view of an image, which it reads from the store.
+ * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_ROOM, SEEDER_NO_QEMU_IMG; ImageError; the signal's reason
+ */
+export async function convertView(
+  deps: ConvertViewDeps,
+  source: ViewSource,
+  options: ConvertOptions,
+): Promise<Manifest> {
+  const { key, manifest } = source;
+  const { format, isNice, reserve, signal } = options;
+  const adopted = await deps.adoptView?.({ ...guestViewKey(key), domain: manifest.domain }, { signal });
+  if (adopted) return adopted;
+  if (format !== 'raw') await requireQemuImg(deps.warnOfQemuImg, { signal, isNice });
+  const sourceBytes = dataBytesOf(manifest);
+  await reserve({ temporaryBytes: sourceBytes, storedBytes: format === 'raw' ? sourceBytes : 1 });
+  await mkdir(deps.directory, { mode: 0o700, recursive: true });
+  const directory = await mkdtemp(join(deps.directory, 'view-'));
+  try {
+    const path = join(directory, 'image');
+    const rawPath = join(directory, RAW_NAME);
+    await rebuildImage(deps, manifest, format === 'raw' ? rawPath : path, { signal });
+    if (format !== 'raw') {
+      const dataBytes = await measureImage({ path, format }, { signal, isNice });
+      if (dataBytes > ALWAYS_ALLOWED_BYTES + MAX_EXPANSION * sourceBytes)
+        throw refusal(`its ${formatBytes(sourceBytes)} would expand to ${formatBytes(dataBytes)}`);
+      await reserve({ temporaryBytes: dataBytes, storedBytes: dataBytes });
+      await convertImage({ path, format }, rawPath, { dataBytes, signal, isNice });
+      await rm(path);
+      await using file = await open(rawPath);
+      const { buffer, bytesRead } = await file.read(Buffer.alloc(SIGNATURE_BYTES));
+      if (bytesRead === 0) throw refusal('its disk is empty');
+      inspectConverted(buffer);
+    }
+    return await ingestRaw(deps, source, directory, { signal });
+  } finally {
+    await rm(directory, { recursive: true, force: true });
+  }
+}
+
+async function ingestRaw(
+  deps: ConvertViewDeps,
+  { key, manifest }: ViewSource,
+  directory: string,
+  { signal }: Abortable,
+): Promise<Manifest> {
+  const files = deps.openDirectory(directory);
+  try {
+    const raw = await files.describe(RAW_NAME, { signal });
+    const pool = deps.compute.blocks.openPool();
+    const view = { ref: guestViewRef(key.ref), viewOf: key, domain: manifest.domain, imageBytes: raw.imageBytes, pool };
+    const source = { ...view, ...(await openSparse(files, raw, { signal, pool })) };
+    return (await ingestImage(deps, source, { signal, encoding: deps.encoding, discardOnFailure: true })).manifest;
+  } finally {
+    await files.close();
+  }
+}

@@ -1,0 +1,31 @@
+/** Finds and deletes the records of views that this seeder has signed. */
+import { isOfImage, possibleViewRef, viewedImageKey } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, Signer } from '@quarry/content';
+
+export interface OwnViewsDeps {
+  readonly catalog: ImageCatalog;
+  readonly signer: Signer;
+  /** Deletes the records of a view that `which` selects, and the packs that only they use. */
+  readonly forget: (view: ImageRef, which: (record: ImageRecord) => boolean) => Promise<unknown>;
+}
+
+/** Deletes the view of an image that this seeder has deleted, or has replaced with another one. */
+export async function forgetStale(deps: OwnViewsDeps, ref: ImageRef): Promise<void> {
+  const viewRef = possibleViewRef(ref);
+  const view = viewRef && (await findOwn(deps, viewRef));
+  const image = view && (await findOwn(deps, ref));
+  if (!view || (image && isViewOf(image, view))) return;
+  await deps.forget(view.ref, (other) => isOwn(deps, other) && other.publishedAtMs === view.publishedAtMs);
+}
+
+export function isViewOf(image: ImageRecord, view: ImageRecord): boolean {
+  return isOfImage(viewedImageKey(image))(view) && view.domain === image.domain;
+}
+
+export async function findOwn(deps: OwnViewsDeps, ref: ImageRef): Promise<ImageRecord | undefined> {
+  return (await deps.catalog.findRecords(ref)).find((record) => isOwn(deps, record));
+}
+
+export function isOwn({ signer }: OwnViewsDeps, { publisher }: ImageRecord): boolean {
+  return Buffer.compare(publisher, signer.publicKey) === 0;
+}

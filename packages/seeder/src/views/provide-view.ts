@@ -1,0 +1,104 @@
+/** One attempt to find or make the guest view of an image. */
+import { isOfImage, possibleViewRef, viewedImageKey } from '@quarry/content';
+import type { ImageKey, ImageRef, Manifest, ManifestId, OriginImage } from '@quarry/content';
+import { isAllPresent } from '@quarry/image';
+import { within } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import { convertView } from './convert-view.ts';
+import type { ConvertViewDeps } from './convert-view.ts';
+import type { FairTurns } from './fair-turns.ts';
+import { refusal } from './inspect-image.ts';
+import { findOwn, isViewOf } from './own-views.ts';
+import type { OwnViewsDeps } from './own-views.ts';
+import { shareChunks } from './share-chunks.ts';
+import type { Reserver, ViewSpace } from './view-space.ts';
+
+export type ProvideViewDeps = ConvertViewDeps & OwnViewsDeps;
+
+/** What all attempts share. There are two queues, so that a view from tables never waits for qemu-img. */
+export interface Queues {
+  readonly inspections: FairTurns;
+  readonly conversions: FairTurns;
+  readonly space: Pick<ViewSpace, 'reserve'>;
+}
+
+export interface Attempt extends Reserver, Abortable {
+  readonly ref: ImageRef;
+  /** The manifest of the image. It is large, so it is only loaded during a turn. */
+  readonly source: ManifestId;
+  /** Without it, the attempt only looks for a complete view. */
+  readonly image: OriginImage | undefined;
+  isConverting: boolean;
+}
+
+/** An image that has passed the inspection, and needs a conversion. */
+interface Inspected {
+  readonly key: ImageKey;
+  readonly format: string;
+}
+
+/** Time for one turn: this much, and a millisecond for each KiB of the image. */
+const MIN_TIMEOUT_MS = 600_000;
+const BYTES_PER_MS = 1024;
+
+/**
+ * Resolves to the complete view, or to undefined if the image is gone or not described.
+ * @throws as `convertView`; RUNTIME_STALLED if a turn takes too long
+ */
+export async function provideView(
+  deps: ProvideViewDeps,
+  queues: Queues,
+  attempt: Attempt,
+): Promise<Manifest | undefined> {
+  const { project, image, signal } = attempt;
+  const timeoutMs = MIN_TIMEOUT_MS + (image?.imageBytes ?? 0) / BYTES_PER_MS;
+  const inTurn = <T>(turns: FairTurns, work: (options: Abortable) => Promise<T>): Promise<T> =>
+    turns(project, () => within(deps.clock, timeoutMs, signal, work), { signal });
+  const found = await inTurn(queues.inspections, (options) => findOrShare(deps, attempt, options));
+  if (!found || !('format' in found)) return found;
+  return await inTurn(queues.conversions, async (options) => {
+    attempt.isConverting = true;
+    const begunMs = deps.clock.now();
+    const manifest = await deps.catalog.findManifest(attempt.source, options);
+    if (!manifest) return undefined;
+    const view = await convertView(
+      deps,
+      { key: found.key, manifest },
+      {
+        ...options,
+        format: found.format,
+        isNice: project !== undefined,
+        reserve: (space) => queues.space.reserve(attempt, space, options),
+      },
+    );
+    return logPublished(deps, attempt.ref, view, begunMs);
+  });
+}
+
+async function findOrShare(
+  deps: ProvideViewDeps,
+  { ref, source, image }: Attempt,
+  { signal }: Abortable,
+): Promise<Manifest | Inspected | undefined> {
+  const { store, catalog, clock } = deps;
+  const begunMs = clock.now();
+  const record = await findOwn(deps, ref);
+  if (record?.manifest !== source) return undefined;
+  const viewRef = possibleViewRef(ref);
+  if (!viewRef) throw refusal('its name is too long');
+  const known = await findOwn(deps, viewRef);
+  const found = known && isViewOf(record, known) ? await catalog.findManifest(known.manifest, { signal }) : undefined;
+  if (found && isAllPresent(store, found, { from: 0, to: found.imageBytes })) return found;
+  if (!image) return undefined;
+  if (!isOfImage(image)(record)) throw refusal('the origin has another image with this id now');
+  const manifest = await catalog.findManifest(source, { signal });
+  if (!manifest) return undefined;
+  const key = viewedImageKey(record);
+  const shared = await shareChunks(deps, { key, manifest }, image.format, { signal });
+  return shared.view ? logPublished(deps, ref, shared.view, begunMs) : { key, format: shared.format };
+}
+
+function logPublished({ logger, clock }: ProvideViewDeps, image: ImageRef, view: Manifest, begunMs: number): Manifest {
+  logger.info('guest view published', { image, bytes: view.imageBytes, durationMs: clock.now() - begunMs });
+  return view;
+}

@@ -1,0 +1,87 @@
+/** Publishes the views that have the chunks of their image. They need no qemu-img and no room. */
+import { findFormats, fixed64k, SIGNATURE_BYTES } from '@quarry/content';
+import type { ImageKey, Manifest } from '@quarry/content';
+import { ImageError, isAllPresent, publishView } from '@quarry/image';
+import type { IngestDeps } from '@quarry/image';
+import { errorCode, messageOf } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import { INSPECTED_BYTES, inspectConverted, inspectImage, refusal } from './inspect-image.ts';
+import { createRangeReader } from './read-range.ts';
+import type { ReadRange } from './read-range.ts';
+import { reorderChunks } from './reorder-chunks.ts';
+
+/** An image that this seeder has read, and compared with its hash. The caller keeps its packs from eviction. */
+export interface ViewSource {
+  readonly key: ImageKey;
+  readonly manifest: Manifest;
+}
+
+/** The published view, or the format of an image that has passed the inspection and must be converted. */
+export type Shared = { readonly view: Manifest } | { readonly view?: undefined; readonly format: string };
+
+/**
+ * Inspects an image, and publishes its view if that can have the same chunks. `declared` is the format that the origin
+ * states. Reads only headers, tables, and the start and the end of the disk.
+ * @throws SeederError SEEDER_IMAGE_REFUSED; ImageError; the signal's reason
+ */
+export async function shareChunks(
+  deps: IngestDeps,
+  source: ViewSource,
+  declared: string | undefined,
+  { signal }: Abortable,
+): Promise<Shared> {
+  const { key, manifest } = source;
+  const read = createRangeReader(deps, manifest, { signal });
+  const format = inspectImage(await readHead(read, manifest.imageBytes), declared);
+  if (manifest.cutter.name !== fixed64k.name) {
+    // An archive or a kernel in a directory would be stored twice, because its chunks have other boundaries.
+    if (format === 'raw' && declared === undefined)
+      throw refusal('it has no known partition table or file system. If it is a disk, end its name with ".raw"');
+    return { format };
+  }
+  if (format === 'raw') return { view: await publishWhole(deps, key, manifest, { signal }) };
+  if (format !== 'qcow2') return { format };
+  try {
+    return { view: await publishReordered(deps, source, read, { signal }) };
+  } catch (error) {
+    if (errorCode(error) === 'CONTENT_TOO_LARGE') throw refusal(messageOf(error));
+    if (errorCode(error) !== 'QCOW2_UNSUPPORTED') throw error;
+    deps.logger.debug('an image needs qemu-img', { image: key.ref, reason: messageOf(error) });
+    return { format };
+  }
+}
+
+/** Only the inspection of VMDK and VHDX looks at more than the signatures. */
+async function readHead(read: ReadRange, imageBytes: number): Promise<Buffer> {
+  const start = await read(0, Math.min(SIGNATURE_BYTES, imageBytes));
+  const needsMore = findFormats(start).some((format) => format === 'vmdk' || format === 'vhdx');
+  return needsMore ? await read(0, Math.min(INSPECTED_BYTES, imageBytes)) : start;
+}
+
+async function publishReordered(
+  deps: IngestDeps,
+  { key, manifest: file }: ViewSource,
+  read: ReadRange,
+  { signal }: Abortable,
+): Promise<Manifest> {
+  const { store } = deps;
+  const { manifest, newPacks, head } = await reorderChunks(key, file, read);
+  inspectConverted(head);
+  const reference = store.reference(newPacks.map(({ descriptor }) => descriptor.id));
+  try {
+    for (const { descriptor, piece } of newPacks) {
+      await store.addPack(descriptor, { signal });
+      await store.writePiece(piece, { signal });
+    }
+    if (newPacks.length > 0) await store.sync();
+    return await publishWhole(deps, key, manifest, { signal });
+  } finally {
+    reference.release();
+  }
+}
+
+async function publishWhole(deps: IngestDeps, key: ImageKey, disk: Manifest, options: Abortable): Promise<Manifest> {
+  if (isAllPresent(deps.store, disk, { from: 0, to: disk.imageBytes }))
+    return await publishView(deps, key, disk, options);
+  throw new ImageError('IMAGE_CHUNKS_ABSENT', `the store has lost chunks of image ${key.ref}`, { canRetry: true });
+}

@@ -1,0 +1,104 @@
+/** Finds room for conversions and for images. Views give way as `yieldingTo` decides. */
+import type { PackStore } from '@quarry/content';
+import { createSemaphore, formatBytes } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import { SeederError } from '../seeder-error.ts';
+import type { NeededSpace } from './convert-view.ts';
+import { yieldingTo } from './decide-shares.ts';
+import type { Holding, Project } from './decide-shares.ts';
+
+export interface ViewSpaceDeps {
+  readonly store: Pick<PackStore, 'evict'>;
+  /** Bytes that the store can take without evicting anything, while other files take `otherBytes` more of its disk. */
+  readonly freeBytes: (otherBytes?: number) => Promise<number>;
+  /** Bytes that the images which are being copied into the store still need. A view leaves them this room. */
+  readonly arrivingBytes: () => number;
+  /**
+   * Deletes images of users to free this many bytes, if it can. It is called for a view of the operator, if the views of
+   * users free too little. It must not wait for the view maker.
+   */
+  readonly displaceImages?: ((missingBytes: number, options: Abortable) => Promise<void>) | undefined;
+}
+
+export interface Holder extends Holding {
+  /** Deletes the view, or ends its conversion. Resolves when the space is free. */
+  giveWay(): Promise<void>;
+}
+
+/** A conversion that may take space. */
+export interface Reserver {
+  readonly project: Project;
+  reserved: NeededSpace | undefined;
+}
+
+export interface ViewSpace {
+  /**
+   * Sets `reserver.reserved`, or clears it and rejects. A view evicts no data.
+   * @throws SeederError SEEDER_NO_ROOM; the signal's reason
+   */
+  reserve(reserver: Reserver, space: NeededSpace, options: Abortable): Promise<void>;
+  /** As `ViewMaker.giveWay`. */
+  giveWay(imageBytes: number, project: Project): Promise<number>;
+}
+
+/** `holders` lists all seeded images, and `reservations` what the running conversions have reserved. */
+export function createViewSpace(
+  deps: ViewSpaceDeps,
+  holders: () => readonly Holder[],
+  reservations: () => readonly NeededSpace[],
+): ViewSpace {
+  const reserving = createSemaphore(1);
+
+  /** The bytes that a conversion has written already count twice, so the result is an upper bound. */
+  const missingForView = async (space: NeededSpace): Promise<number> => {
+    const all = [space, ...reservations()];
+    const freeBytes = await deps.freeBytes(sumOf(all, ({ temporaryBytes }) => temporaryBytes));
+    return sumOf(all, ({ storedBytes }) => storedBytes) + deps.arrivingBytes() - freeBytes;
+  };
+  const missingForImage = async (imageBytes: number): Promise<number> => {
+    const neededBytes = imageBytes + sumOf(reservations(), ({ storedBytes }) => storedBytes);
+    const freeBytes = await deps.freeBytes();
+    if (freeBytes >= neededBytes) return 0;
+    const { keptBytes, heldBytes } = await deps.store.evict(Infinity); // evicts nothing
+    return neededBytes - freeBytes - (keptBytes - heldBytes);
+  };
+  const makeRoom = async (project: Project, space: NeededSpace, options: Abortable): Promise<void> => {
+    let missingBytes = await missingForView(space);
+    if (missingBytes <= 0) return;
+    const bytes = space.temporaryBytes + space.storedBytes;
+    const findYielding = (): readonly Holder[] => yieldingTo({ kind: 'view', project, bytes }, holders());
+    missingBytes -= sumOf(findYielding(), ({ viewBytes }) => viewBytes);
+    if (missingBytes > 0 && project === undefined) await deps.displaceImages?.(missingBytes, options);
+    await displace(findYielding(), () => missingForView(space));
+    if ((await missingForView(space)) <= 0) return;
+    const message = `the store has no room for ${formatBytes(space.temporaryBytes)}. Raise store.maxBytes, or free disk space`;
+    throw new SeederError('SEEDER_NO_ROOM', message);
+  };
+
+  return {
+    reserve: (reserver, space, options) =>
+      reserving.run(async () => {
+        reserver.reserved = undefined;
+        await makeRoom(reserver.project, space, options);
+        reserver.reserved = space;
+      }, options),
+    giveWay: (imageBytes, project) =>
+      displace(yieldingTo({ kind: 'image', project, bytes: imageBytes }, holders()), () => missingForImage(imageBytes)),
+  };
+}
+
+/** Lets views give way until nothing is missing, unless all of them free too little. Resolves to the rest's bytes. */
+async function displace(yielding: readonly Holder[], findMissingBytes: () => Promise<number>): Promise<number> {
+  let leftBytes = sumOf(yielding, ({ viewBytes }) => viewBytes);
+  for (const holder of yielding) {
+    const missingBytes = await findMissingBytes();
+    if (missingBytes <= 0 || missingBytes > leftBytes) break;
+    leftBytes -= holder.viewBytes;
+    await holder.giveWay();
+  }
+  return leftBytes;
+}
+
+function sumOf<T>(items: readonly T[], bytesOf: (item: T) => number): number {
+  return items.reduce((sum, item) => sum + bytesOf(item), 0);
+}

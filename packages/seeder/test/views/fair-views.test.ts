@@ -1,0 +1,150 @@
+// No user delays or displaces the views of others. The tests count order and bytes, not seconds.
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { domain, imageRef } from '@quarry/content';
+import type { OriginImage } from '@quarry/content';
+import { createSeededRandom } from '@quarry/runtime';
+import * as fc from 'fast-check';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { yieldingTo } from '../../src/views/decide-shares.ts';
+import type { Holding } from '../../src/views/decide-shares.ts';
+import { createSeederWithViews } from './seeder-with-views.ts';
+import type { SeederWithViews } from './seeder-with-views.ts';
+import { writeQcow2 } from './write-qcow2.ts';
+
+const BYTES = 2 ** 18;
+const PUBLISHED = 'guest view published';
+/** Cut by its content, so its view needs a conversion and as much space again. */
+const noise = (seed: number, bytes = BYTES): Buffer => Buffer.from(createSeededRandom(seed).bytes(bytes));
+const needsQemuImg = (): Buffer => Buffer.alloc(BYTES).fill('QFI\xfb\0\0\0\x03', 0, 8, 'latin1');
+
+let root: string;
+let seeder: SeederWithViews;
+const displaceImages = vi.fn(async (_missingBytes: number): Promise<void> => {});
+beforeEach(async () => {
+  root = await mkdtemp(join(tmpdir(), 'quarry-fair-views-'));
+  displaceImages.mockReset();
+  seeder = createSeederWithViews(join(root, 'converting'), { displaceImages });
+});
+afterEach(async () => {
+  vi.unstubAllEnvs();
+  await seeder.close();
+  await rm(root, { recursive: true });
+});
+
+const seedAndConvert = async (name: string, seed: number, owner?: string): Promise<void> => {
+  await seeder.seed(name, noise(seed), { format: 'raw', ...(owner && { owner }) });
+  expect(await seeder.outcome(name)).toBe(PUBLISHED);
+};
+const withViews = async (...names: string[]): Promise<string[]> => {
+  const views = await Promise.all(names.map((name) => seeder.viewOf(name)));
+  return names.filter((_, index) => views[index]);
+};
+
+describe.runIf(process.platform === 'linux')('while qemu-img never ends', () => {
+  const countRuns = async (): Promise<number> => (await readFile(join(root, 'runs'), 'utf8')).length;
+  /** Seeds three images of each owner, and waits until `runs` conversions hang. */
+  const keepBusy = async (owners: readonly (string | undefined)[], runs: number): Promise<void> => {
+    const script = `[ "$1" = --version ] && exit; printf x >> ${root}/runs; exec sleep 600`;
+    await writeFile(join(root, 'qemu-img'), `#!/bin/sh\n${script}\n`, { mode: 0o700 });
+    vi.stubEnv('PATH', `${root}:${process.env.PATH}`);
+    for (const owner of owners)
+      for (const number of [1, 2, 3])
+        await seeder.seed(`${owner ?? 'operator'}-${number}`, needsQemuImg(), {
+          format: 'qcow2',
+          ...(owner && { owner }),
+        });
+    await expect.poll(countRuns).toBe(runs);
+  };
+
+  test('the community images of one user delay no other project, and not the operator', async () => {
+    await keepBusy(['eve'], 1);
+    await seedAndConvert('of-operator', 1);
+    await seedAndConvert('of-alice', 2, 'alice');
+    expect(await countRuns()).toBe(1);
+  });
+
+  test('many users do not delay the operator, and delay another project by one turn', async () => {
+    await keepBusy(['eve', 'mallory'], 2);
+    await seeder.seed('of-alice', noise(2), { format: 'raw', owner: 'alice' });
+    await seedAndConvert('of-operator', 1);
+    expect(await seeder.viewOf('of-alice')).toBeUndefined();
+    await seeder.clock.advance(601_000);
+    expect(await seeder.outcome('of-alice')).toBe(PUBLISHED);
+    expect(seeder.lines.filter(([message]) => message.includes('gets no guest view'))).toHaveLength(2);
+  });
+
+  test('a snapshot gets its view from its tables, even one of the same project', async () => {
+    await keepBusy([undefined, 'eve', 'mallory'], 4);
+    const snapshot = writeQcow2({ virtualBytes: BYTES, clusters: new Map([[1, noise(1, 65_536)]]) });
+    await seeder.seed('vm-shelved', snapshot, { format: 'qcow2', domain: domain('project:eve') });
+    expect(await seeder.outcome('vm-shelved')).toBe(PUBLISHED);
+  });
+
+  test('a snapshot waits only for its own original, and for that of a user only while it is converted', async () => {
+    await keepBusy([undefined, 'eve'], 3);
+    const waits = async (original: string | undefined, isOfUser: boolean): Promise<boolean> => {
+      const baseImage = original === undefined ? undefined : imageRef(original);
+      const image = { ref: imageRef('s'), name: 'vm-shelved', baseImage, isOfUser, owner: 'alice' } as OriginImage;
+      const waiting = seeder.maker().awaitOriginal(image, {});
+      return await Promise.race([waiting.then(() => false), new Promise<boolean>((end) => setImmediate(end, true))]);
+    };
+    const originals = [undefined, 'unknown', 'operator-3', 'eve-1', 'eve-2'];
+    expect(await Promise.all(originals.map((name) => waits(name, true)))).toEqual([false, false, true, true, false]);
+    expect(await Promise.all(originals.map((name) => waits(name, false)))).toEqual([false, false, true, false, false]);
+  });
+
+  test('a conversion of a user gives its room to a view of the operator', async () => {
+    await keepBusy(['eve'], 1);
+    seeder.limits.maxBytes = seeder.store.usage().storedBytes + 2 * BYTES;
+    await seedAndConvert('of-operator', 1);
+    expect(await seeder.outcome('eve-1')).toContain('tries again later');
+  });
+});
+
+describe('in a full store', () => {
+  test('no image of a user displaces a view of the operator or of a smaller project', async () => {
+    await seedAndConvert('of-operator', 1);
+    await seedAndConvert('of-alice', 2, 'alice');
+    for (const seed of [3, 4]) await seedAndConvert(`of-eve-${seed}`, seed, 'eve');
+    seeder.limits.maxBytes = seeder.store.usage().storedBytes;
+    const eve = { isOfUser: true, owner: 'eve' };
+    expect(await seeder.maker().giveWay(3 * BYTES, eve)).toBe(2 * BYTES);
+    expect(await seeder.maker().giveWay(2 * BYTES, eve)).toBe(0);
+    expect(await withViews('of-operator', 'of-alice', 'of-eve-3', 'of-eve-4')).toEqual(['of-operator', 'of-alice']);
+  });
+
+  test('a view of the operator displaces the views of users first, and then their images', async () => {
+    const image = await seeder.seed('of-eve', noise(1), { format: 'raw', owner: 'eve' });
+    expect(await seeder.outcome('of-eve')).toBe(PUBLISHED);
+    seeder.limits.maxBytes = 3 * BYTES;
+    await seedAndConvert('first', 2);
+    expect([await withViews('of-eve', 'first'), displaceImages.mock.calls]).toEqual([['first'], []]);
+    seeder.limits.maxBytes = 4 * BYTES;
+    displaceImages.mockImplementation(async () => {
+      image.release();
+      await seeder.store.evict(0);
+    });
+    await seedAndConvert('second', 3);
+    expect(displaceImages.mock.calls.map(([missingBytes]) => missingBytes)).toEqual([BYTES]);
+  });
+
+  test('a view that was displaced never displaces the one that took its place', () => {
+    const bytes = fc.integer({ min: 1, max: 20 });
+    const holding = fc.record({
+      project: fc.constantFrom(undefined, 'a', 'b', 'c'),
+      imageBytes: bytes,
+      viewBytes: bytes,
+    });
+    const property = fc.property(fc.array(holding), holding, (holdings: readonly Holding[], winner) => {
+      const wantedBy = ({ project, viewBytes }: Holding) => ({ kind: 'view', project, bytes: viewBytes }) as const;
+      const [loser] = yieldingTo(wantedBy(winner), [...holdings, { ...winner, viewBytes: 0 }]);
+      if (!loser) return;
+      expect([undefined, winner.project]).not.toContain(loser.project);
+      const after = [...holdings.map((one) => (one === loser ? { ...one, viewBytes: 0 } : one)), winner];
+      expect(yieldingTo(wantedBy(loser), after)).not.toContain(winner);
+    });
+    fc.assert(property);
+  });
+});
