@@ -2,7 +2,7 @@
 import type { WatchedImage } from './watch-state.ts';
 
 /** The project whose share an image uses. Undefined for public images, which only operators can create. */
-export function projectOf({ visibility, owner }: WatchedImage): string | undefined {
+export function projectOf({ visibility, owner }: Pick<WatchedImage, 'visibility' | 'owner'>): string | undefined {
   return visibility === 'public' ? undefined : owner;
 }
 
@@ -49,7 +49,7 @@ export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }
  * never displace each other in turn. Returns no image if that frees too little.
  */
 export function displacedBy(
-  wanted: WatchedImage,
+  wanted: Pick<WatchedImage, 'visibility' | 'owner' | 'imageBytes'>,
   missingBytes: number,
   images: readonly WatchedImage[],
 ): readonly WatchedImage[] {

@@ -13,6 +13,8 @@ import { createSettling } from './settling.ts';
 import type { WatchPolicy } from './watch-policy.ts';
 import type { ListedImage, WatchedImage, WatchStage, WatchState } from './watch-state.ts';
 
+const OF_OPERATOR = { visibility: 'public', owner: undefined, imageBytes: 0 } as const;
+
 /** Changes after a list. */
 export interface ListOutcome {
   readonly listed: number;
@@ -67,6 +69,8 @@ export interface WatchTable {
    * up `missingBytes` for it, they are postponed instead, and returned.
    */
   postponed(ref: ImageRef, reason: string, missingBytes?: number): readonly ImageRef[];
+  /** Postpones the images of users that give up `missingBytes` for data of the operator, and returns them. */
+  displace(missingBytes: number, reason: string): readonly ImageRef[];
   dropped(ref: ImageRef): void;
   /** Queues failed images again, and returns their number. */
   retryFailed(wallMs: number): number;
@@ -175,10 +179,10 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       const known = images.get(ref);
       if (known?.stage !== 'queued') return [];
       const displaced = displacedBy(known, missingBytes, [...images.values()]);
-      for (const image of displaced.length > 0 ? displaced : [known])
-        put({ ...image, stage: 'skipped', reason, attempts: 0 });
-      return displaced.map((image) => image.ref);
+      if (displaced.length === 0) postpone(images, [known], reason);
+      return postpone(images, displaced, reason);
     },
+    displace: (bytes, reason) => postpone(images, displacedBy(OF_OPERATOR, bytes, [...images.values()]), reason),
     dropped: (ref) => void images.delete(ref),
     retryFailed(wallMs) {
       let count = 0;
@@ -198,4 +202,13 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     },
     state: () => ({ markMs, listedAtMs, images: [...images.values()] }),
   };
+}
+
+function postpone(
+  images: Map<ImageRef, WatchedImage>,
+  postponed: readonly WatchedImage[],
+  reason: string,
+): readonly ImageRef[] {
+  for (const image of postponed) images.set(image.ref, { ...image, stage: 'skipped', reason, attempts: 0 });
+  return postponed.map(({ ref }) => ref);
 }

@@ -16,7 +16,7 @@ import { forgetStale, isOwn } from './own-views.ts';
 import { provideView } from './provide-view.ts';
 import type { Attempt, ProvideViewDeps } from './provide-view.ts';
 import { createViewSpace } from './view-space.ts';
-import type { Holder, ViewSpaceDeps } from './view-space.ts';
+import type { DisplaceImages, Holder, ViewSpaceDeps } from './view-space.ts';
 
 export interface ViewMaker {
   /**
@@ -37,6 +37,8 @@ export interface ViewMaker {
    * the image would not fit without them, they stay. Resolves to an upper bound of the bytes that could still give way.
    */
   giveWay(imageBytes: number, ownership: Ownership): Promise<number>;
+  /** Sets the function that is called for a view of the operator, if the views of users free too little. */
+  onNoRoom(displace: DisplaceImages): void;
 }
 
 export interface ViewMakerDeps extends ProvideViewDeps, Omit<ViewSpaceDeps, 'store'> {
@@ -80,10 +82,12 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
   const { maxConversions = Math.min(MAX_CONVERSIONS, Math.max(MIN_CONVERSIONS, availableParallelism())) } = deps;
   const all = new Map<ImageRef, Kept>();
   const running = new Set<Promise<void>>();
+  let displaceImages: DisplaceImages | undefined;
   const space = createViewSpace(
     deps,
     () => Array.from(all.values(), (kept) => ({ ...holdingOf(deps, kept), giveWay: () => giveWay(kept) })),
-    () => [...all.values()].flatMap(({ making }) => making?.attempt.reserved ?? []),
+    () => [...all.values()].flatMap(({ making }) => making?.attempt ?? []),
+    async (missingBytes) => await displaceImages?.(missingBytes),
   );
   const queues = { inspections: createFairTurns(MAX_INSPECTIONS), conversions: createFairTurns(maxConversions), space };
 
@@ -187,6 +191,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
     },
     isMaking: (ref) => all.get(ref)?.making !== undefined,
     giveWay: (imageBytes, ownership) => space.giveWay(imageBytes, projectOf(ownership)),
+    onNoRoom: (displace) => void (displaceImages = displace),
   };
 }
 

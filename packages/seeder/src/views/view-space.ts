@@ -13,12 +13,10 @@ export interface ViewSpaceDeps {
   readonly freeBytes: (otherBytes?: number) => Promise<number>;
   /** Bytes that the images which are being copied into the store still need. A view leaves them this room. */
   readonly arrivingBytes: () => number;
-  /**
-   * Deletes images of users to free this many bytes, if it can. It is called for a view of the operator, if the views of
-   * users free too little. It must not wait for the view maker.
-   */
-  readonly displaceImages?: ((missingBytes: number, options: Abortable) => Promise<void>) | undefined;
 }
+
+/** Frees this many bytes of the store if it can, at the cost of users' images. It must not wait for the view maker. */
+export type DisplaceImages = (missingBytes: number) => Promise<void>;
 
 export interface Holder extends Holding {
   /** Deletes the view, or ends its conversion. Resolves when the space is free. */
@@ -33,7 +31,7 @@ export interface Reserver {
 
 export interface ViewSpace {
   /**
-   * Sets `reserver.reserved`, or clears it and rejects. A view evicts no data.
+   * Sets `reserver.reserved`, or clears it and rejects. Only a view of the operator displaces images.
    * @throws SeederError SEEDER_NO_ROOM; the signal's reason
    */
   reserve(reserver: Reserver, space: NeededSpace, options: Abortable): Promise<void>;
@@ -41,13 +39,15 @@ export interface ViewSpace {
   giveWay(imageBytes: number, project: Project): Promise<number>;
 }
 
-/** `holders` lists all seeded images, and `reservations` what the running conversions have reserved. */
+/** `holders` lists all seeded images, and `reservers` the conversions that wait or run. */
 export function createViewSpace(
   deps: ViewSpaceDeps,
   holders: () => readonly Holder[],
-  reservations: () => readonly NeededSpace[],
+  reservers: () => readonly Reserver[],
+  displaceImages: DisplaceImages,
 ): ViewSpace {
   const reserving = createSemaphore(1);
+  const reservations = (): readonly NeededSpace[] => reservers().flatMap(({ reserved }) => reserved ?? []);
 
   /** The bytes that a conversion has written already count twice, so the result is an upper bound. */
   const missingForView = async (space: NeededSpace): Promise<number> => {
@@ -62,13 +62,15 @@ export function createViewSpace(
     const { keptBytes, heldBytes } = await deps.store.evict(Infinity); // evicts nothing
     return neededBytes - freeBytes - (keptBytes - heldBytes);
   };
-  const makeRoom = async (project: Project, space: NeededSpace, options: Abortable): Promise<void> => {
+  const makeRoom = async (project: Project, space: NeededSpace): Promise<void> => {
     let missingBytes = await missingForView(space);
     if (missingBytes <= 0) return;
     const bytes = space.temporaryBytes + space.storedBytes;
     const findYielding = (): readonly Holder[] => yieldingTo({ kind: 'view', project, bytes }, holders());
     missingBytes -= sumOf(findYielding(), ({ viewBytes }) => viewBytes);
-    if (missingBytes > 0 && project === undefined) await deps.displaceImages?.(missingBytes, options);
+    // Another conversion of the operator will free its temporary files, which may be enough.
+    const isAlone = !reservers().some((other) => other.project === undefined && other.reserved);
+    if (missingBytes > 0 && project === undefined && isAlone) await displaceImages(missingBytes);
     await displace(findYielding(), () => missingForView(space));
     if ((await missingForView(space)) <= 0) return;
     const message = `the store has no room for ${formatBytes(space.temporaryBytes)}. Raise store.maxBytes, or free disk space`;
@@ -79,7 +81,7 @@ export function createViewSpace(
     reserve: (reserver, space, options) =>
       reserving.run(async () => {
         reserver.reserved = undefined;
-        await makeRoom(reserver.project, space, options);
+        await makeRoom(reserver.project, space);
         reserver.reserved = space;
       }, options),
     giveWay: (imageBytes, project) =>

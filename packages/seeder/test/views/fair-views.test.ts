@@ -9,6 +9,10 @@ import * as fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { yieldingTo } from '../../src/views/decide-shares.ts';
 import type { Holding } from '../../src/views/decide-shares.ts';
+import { displaceImages } from '../../src/watch/displace-images.ts';
+import { createWatchTable, emptyState, selectAll } from '../../src/index.ts';
+import type { WatchedImage } from '../../src/index.ts';
+import { listedImage } from '../support.ts';
 import { createSeederWithViews } from './seeder-with-views.ts';
 import type { SeederWithViews } from './seeder-with-views.ts';
 import { writeQcow2 } from './write-qcow2.ts';
@@ -21,11 +25,9 @@ const needsQemuImg = (): Buffer => Buffer.alloc(BYTES).fill('QFI\xfb\0\0\0\x03',
 
 let root: string;
 let seeder: SeederWithViews;
-const displaceImages = vi.fn(async (_missingBytes: number): Promise<void> => {});
 beforeEach(async () => {
   root = await mkdtemp(join(tmpdir(), 'quarry-fair-views-'));
-  displaceImages.mockReset();
-  seeder = createSeederWithViews(join(root, 'converting'), { displaceImages });
+  seeder = createSeederWithViews(join(root, 'converting'));
 });
 afterEach(async () => {
   vi.unstubAllEnvs();
@@ -118,16 +120,21 @@ describe('in a full store', () => {
   test('a view of the operator displaces the views of users first, and then their images', async () => {
     const image = await seeder.seed('of-eve', noise(1), { format: 'raw', owner: 'eve' });
     expect(await seeder.outcome('of-eve')).toBe(PUBLISHED);
+    const table = createWatchTable(emptyState, selectAll);
+    const listed = listedImage('of-eve', { owner: 'eve', visibility: 'community', imageBytes: BYTES });
+    table.list([listed], { isWhole: true, wallMs: 1 });
+    table.seeded(table.find(listed.ref) as WatchedImage, 1);
+    const seedService = { letGo: () => image.release() };
+    seeder.maker().onNoRoom((bytes) => displaceImages({ store: seeder.store, table, seedService }, bytes));
     seeder.limits.maxBytes = 3 * BYTES;
     await seedAndConvert('first', 2);
-    expect([await withViews('of-eve', 'first'), displaceImages.mock.calls]).toEqual([['first'], []]);
+    expect([await withViews('of-eve', 'first'), table.find(listed.ref)?.stage]).toEqual([['first'], 'seeded']);
     seeder.limits.maxBytes = 4 * BYTES;
-    displaceImages.mockImplementation(async () => {
-      image.release();
-      await seeder.store.evict(0);
-    });
     await seedAndConvert('second', 3);
-    expect(displaceImages.mock.calls.map(([missingBytes]) => missingBytes)).toEqual([BYTES]);
+    expect([await withViews('first', 'second'), table.find(listed.ref)?.stage]).toEqual([
+      ['first', 'second'],
+      'skipped',
+    ]);
   });
 
   test('a view that was displaced never displaces the one that took its place', () => {

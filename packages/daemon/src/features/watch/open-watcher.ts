@@ -15,7 +15,7 @@ import {
   selectAll,
 } from '@quarry/seeder';
 import type { HourSpan, WatchState } from '@quarry/seeder';
-import { createSeedService, createWatcher, listGlance, listOrigin } from '@quarry/seeder/watch';
+import { displaceImages, createSeedService, createWatcher, listGlance, listOrigin } from '@quarry/seeder/watch';
 import type { SeedServiceDeps, Watcher, WatcherDeps } from '@quarry/seeder/watch';
 import { readSaved, replaceFile } from '../../common/state-file.ts';
 import { readToml } from '../../config/config-files.ts';
@@ -48,6 +48,9 @@ export async function openWatcher(
   const table = createWatchTable(await file.load(), policy);
   const rate = createRateLimit(clock, watch.bytesPerSecond);
   const seedService = createSeedService({ ...deps, rate, storeMaxBytes: store.maxBytes });
+  // An image that is served in place takes no room.
+  if (!deps.isInPlace)
+    deps.viewMaker?.onNoRoom((bytes) => displaceImages({ store: deps.store, table, seedService }, bytes));
   const lister = glance
     ? listGlance(glance, { isReadHere: kind === 'glance' }, deps.skipped)
     : listOrigin(origin, deps.domain, deps.skipped);

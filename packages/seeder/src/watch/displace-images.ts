@@ -1,0 +1,24 @@
+import type { PackStore } from '@quarry/content';
+import type { WatchTable } from '../watch-table.ts';
+import type { SeedService } from './seed-service.ts';
+
+interface DisplaceDeps {
+  readonly store: Pick<PackStore, 'evict'>;
+  readonly table: Pick<WatchTable, 'displace'>;
+  readonly seedService: Pick<SeedService, 'letGo'>;
+}
+
+const REASON = 'the store is full, and the guest view of a public image needs the room. Raise store.maxBytes';
+
+/**
+ * Frees `missingBytes` for a guest view of the operator: first from data that nothing keeps, then from the images of
+ * users. Does nothing if both free too little.
+ */
+export async function displaceImages({ store, table, seedService }: DisplaceDeps, missingBytes: number): Promise<void> {
+  const { keptBytes, heldBytes } = await store.evict(Infinity); // evicts nothing
+  const ofUsersBytes = missingBytes - (keptBytes - heldBytes);
+  const displaced = table.displace(ofUsersBytes, REASON);
+  if (ofUsersBytes > 0 && displaced.length === 0) return;
+  for (const ref of displaced) seedService.letGo(ref);
+  await store.evict(Math.max(0, keptBytes - missingBytes));
+}
