@@ -5,7 +5,9 @@ import type { ListedImage, WatchedImage } from './watch-state.ts';
 
 /** Failed reads after which an image is skipped. */
 export const MAX_ATTEMPTS = 8;
+/** Time for an offer. A busy host cuts a large snapshot only after its upload, at about this rate. */
 const OFFER_DELAY_MS = 5000;
+const CUT_BYTES_PER_MS = 32 * 1024;
 /** Doubles after each failure. */
 const FIRST_BACK_OFF_MS = 10_000;
 const MAX_BACK_OFF_MS = 3_600_000;
@@ -66,9 +68,9 @@ export function evaluated(
 }
 
 /** A host offers a snapshot a moment after Glance has activated it. Until then, reading Glance would be wasted. */
-function offerDueAtMs({ properties, updatedAtMs }: ListedImage, wallMs: number): number {
+function offerDueAtMs({ properties, updatedAtMs, imageBytes = 0 }: ListedImage, wallMs: number): number {
   if (properties.instance_uuid === undefined || updatedAtMs === undefined) return 0;
-  return Math.min(updatedAtMs, wallMs) + OFFER_DELAY_MS;
+  return Math.min(updatedAtMs, wallMs) + OFFER_DELAY_MS + Math.floor(imageBytes / CUT_BYTES_PER_MS);
 }
 
 export function queuedWith(image: WatchedImage, reason: string, wallMs: number): WatchedImage {

@@ -92,7 +92,8 @@ export function createSeedQueue(
           metrics.count('quarry_watch_read_bytes_total', bytes);
         };
         const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
-        const way = await seedService.seed(described, { signal, onRead, isAwaited, offers: offers.get(ref) ?? [] });
+        const seeding = seedService.seed(described, { signal, onRead, isAwaited, offers: offers.get(ref) ?? [] });
+        const way = await seeding.finally(() => offers.delete(ref));
         metrics.count('quarry_watch_signed_images_total', 1, { way });
         logger.info('image seeded', { image: ref, name, reason, way, bytes: imageBytes });
       }
@@ -115,6 +116,7 @@ export function createSeedQueue(
   const start = (): void => {
     cancelWake();
     if (signal.aborted) return;
+    for (const ref of offers.keys()) if (table.find(ref)?.stage !== 'queued') offers.delete(ref);
     const busy = new Set(reads.keys());
     const slots = { busy, maxReads: options.reads, isOnlyAwaited: !mayRead() };
     for (let image = table.next(clock.wallMs(), slots); image; image = table.next(clock.wallMs(), slots)) {
@@ -125,7 +127,6 @@ export function createSeedQueue(
         .catch((error: unknown) => logger.error('cannot save what was read from the origin', { error }))
         .finally(() => {
           reads.delete(ref);
-          offers.delete(ref);
           start();
         });
       reads.set(ref, Object.assign(read, { done }));
