@@ -1,12 +1,14 @@
 // Every message between hosts: its decoder survives any input, and `quarry.proto` describes it.
 import { globSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { encodeImageKey, encodeImageRecord } from '@quarry/content';
 import { isBadMessage } from '@quarry/network/messages';
 import type { FieldType, Message } from '@quarry/network/messages';
 import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
 import protobuf from 'protobufjs';
 import { expect, test } from 'vitest';
+import { imageOf, recordOf, seederSigner } from '../packages/download/test/images/image-world.ts';
 
 type AnyMessage = Message<unknown>;
 
@@ -78,6 +80,10 @@ test('no message is defined where this test does not find it', () => {
   expect(defined.filter((name) => !found.has(name ?? ''))).toEqual([]);
 });
 
+const image = imageOf('debian');
+/** Values that random bytes never are. */
+const STRUCTURED = [encodeImageKey(image.key), encodeImageRecord(await recordOf(image, seederSigner))];
+
 /** The bytes of a message with random values. The table has no generators, so each field tries what it accepts. */
 function sampleOf(message: AnyMessage, random: Random): Uint8Array {
   const below = (limit: number): number => Math.floor(random.next() * limit);
@@ -89,7 +95,8 @@ function sampleOf(message: AnyMessage, random: Random): Uint8Array {
       if (nested) return [sampleOf(nested, random)];
       if (isNumber) return [below(2 ** below(54)), below(256), 1, 0];
       const lengths = [below(70), 32, 64, 16, 1, 0];
-      return lengths.flatMap((length) => [random.bytes(length), Buffer.alloc(length, 'a'), new Uint8Array(length)]);
+      const plain = lengths.flatMap((n) => [random.bytes(n), Buffer.alloc(n, 'a'), new Uint8Array(n)]);
+      return [...plain, ...STRUCTURED];
     };
     const count = type.proto.startsWith('repeated') ? below(3) : type.proto.startsWith('optional') ? below(2) : 1;
     for (let i = 0; i < count; i += 1) {
