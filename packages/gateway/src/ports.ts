@@ -52,9 +52,9 @@ export type GlanceOrigin = Pick<Origin, 'kind' | 'open' | 'canRange'>;
  * - A method other than `limit` is called only after Glance has just allowed this caller to read the image.
  * - `open` resolves when the first bytes are ready, so that earlier errors are rejections. It decides whether the
  *   cluster or `origin` sends them, and applies the limit.
- * - `ingest` reads an upload to its end, and offers the image to the seeders when `confirm` has resolved. `confirm` gets
- *   the size and hash of all bytes. If `confirm` or `bytes` reject, or the signal aborts, nothing of the image remains.
- *   It must not delay the reader before it for longer than the disk needs.
+ * - `ingest` reads an upload to its end, and offers the image to the seeders when `confirm` has resolved. `confirm`
+ *   gets the size and hash of all bytes. If `confirm` or `bytes` reject, or the signal aborts, nothing of the image
+ *   remains. It must not delay the reader before it for longer than the disk needs.
  * - `forget` deletes the image on this host, and reports the deletion to the seeders.
  * - `limit` passes on data that Glance sends past `open`, as fast as the limit on reads from Glance allows.
  */

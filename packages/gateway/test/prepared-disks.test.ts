@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { GatewayError } from '../src/index.ts';
 import type { Preparation, PreparedDisks } from '../src/index.ts';
 import { asGlance, bytes, FILE, image, start } from './support/file-gateway.ts';
-import { ID } from './support/glance-images.ts';
+import { answerAsGlance, ID } from './support/glance-images.ts';
 import { openBytes } from './support/memory-images.ts';
 import { reply } from './support/scripted-glance.ts';
 import type { WireRequest } from './support/scripted-glance.ts';
@@ -68,10 +68,26 @@ test('the image follows if the disk cannot be prepared, with what a client needs
   expect(gateway.served).toMatchObject([{ served: 'quarry', sentBytes: bytes.length }]);
 });
 
-test('the gateway compares the hash that Nova does not know: a wrong image breaks off', async () => {
+const wrong = Buffer.from(bytes).fill(7, 1000, 1001);
+
+test('the gateway does not hash an image that a seeder has signed', async () => {
   const { gateway } = await start(asGlance, { preparedDisks: disks(async () => false) });
-  const wrong = Buffer.from(bytes).fill(7, 1000, 1001);
-  gateway.images.onOpen = async (_, options) => openBytes(wrong, options);
+  gateway.images.onOpen = async (_, options) => openBytes(wrong, options); // only a hash would find the difference
+  await query(gateway.url, SHOW, { headers });
+  const answer = await query(gateway.url, FILE, { headers });
+  expect([answer.isWhole, answer.body.equals(wrong)]).toEqual([true, true]);
+});
+
+test('the gateway compares the hash that Nova does not know: a right unsigned image arrives', async () => {
+  const { gateway } = await start(asGlance, { preparedDisks: disks(async () => false) });
+  await query(gateway.url, SHOW, { headers });
+  const answer = await query(gateway.url, FILE, { headers });
+  expect([answer.isWhole, answer.body.equals(bytes)]).toEqual([true, true]);
+});
+
+test('the gateway compares the hash that Nova does not know: a wrong unsigned image breaks off', async () => {
+  const wrongGlance = answerAsGlance({ ...image, bytes: wrong });
+  const { gateway } = await start(wrongGlance, { preparedDisks: disks(async () => false) });
   await query(gateway.url, SHOW, { headers });
   const answer = await query(gateway.url, FILE, { headers }).catch(() => undefined); // perhaps before the headers
   expect(answer?.isWhole).not.toBe(true);

@@ -70,7 +70,7 @@ async function startPublic(blocks: () => Iterable<Uint8Array>, imageBytes: numbe
   const open: PublicImage['open'] = async (_, { signal }): Promise<OpenedImage> => {
     signals.push(signal);
     const bytesBySource = () => ({ local: 1, peer: 0, seeder: 0, origin: 0 });
-    return { bytes: ReadableStream.from(blocks()), isFromCluster: true, bytesBySource, recycle() {} };
+    return { bytes: ReadableStream.from(blocks()), isFromCluster: true, isSigned: true, bytesBySource, recycle() {} };
   };
   const find = async (name: string) => {
     names.push(name);

@@ -93,21 +93,19 @@ describe('a tee', () => {
     expect(blocks[0]?.includes(1)).toBe(false);
   });
 
-  test('on a busy host gives the second reader nothing before the first has ended, unless it is urgent', async () => {
+  test('on a busy host gives the second reader nothing before the first has ended', async () => {
     const load = { isBusy: async () => true };
-    for (const isUrgent of [false, true]) {
-      const tee = new Tee(chunksOf(3), { ...withFile, load }, { ...OPTIONS, isUrgent: () => isUrgent });
-      let seen = 0;
-      const second = (async () => {
-        for await (const _ of tee.second) seen += 1;
-      })();
-      await tee.first[Symbol.asyncIterator]().next();
-      for (let i = 0; i < 10; i += 1) await turn();
-      expect(seen).toBe(isUrgent ? 1 : 0);
-      await drain(tee.first);
-      await second;
-      expect(seen).toBe(3);
-    }
+    const tee = new Tee(chunksOf(3), { ...withFile, load }, OPTIONS);
+    let seen = 0;
+    const second = (async () => {
+      for await (const _ of tee.second) seen += 1;
+    })();
+    await tee.first[Symbol.asyncIterator]().next();
+    for (let i = 0; i < 10; i += 1) await turn();
+    expect(seen).toBe(0);
+    await drain(tee.first);
+    await second;
+    expect(seen).toBe(3);
   });
 
   test.for([

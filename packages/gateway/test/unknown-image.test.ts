@@ -2,79 +2,56 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, it } from 'vitest';
-import {
-  FILE,
-  bytes,
-  image,
-  start,
-  asGlance,
-  withData,
-  head,
-  rangesOf,
-  noGrant,
-  fail,
-  until,
-} from './support/file-gateway.ts';
-import { answerAsGlance, ID } from './support/glance-images.ts';
+import { FILE, bytes, start, asGlance, withData, head, rangesOf, noGrant, until } from './support/file-gateway.ts';
+import { ID } from './support/glance-images.ts';
 import { openBytes } from './support/memory-images.ts';
 import { reply } from './support/scripted-glance.ts';
 import type { WireRequest } from './support/scripted-glance.ts';
 import { query } from './support/start-gateway.ts';
 
-describe('an image that nobody knows', () => {
-  it('is passed on from Glance under the budget, and taken in as it passes', async () => {
+describe('an image that no seeder has signed', () => {
+  it('is passed on from Glance within the limit after the seeders have refused, and is not stored', async () => {
     const { gateway } = await start();
     const answer = await query(gateway.url, FILE);
     expect(answer.body.equals(bytes)).toBe(true);
-    await gateway.images.taken[0]?.ended;
-    expect(gateway.images.taken).toMatchObject([{ outcome: 'published', image: { ref: ID } }]);
-    expect(gateway.images.sharedReads).toMatchObject([{ ref: ID }]);
-    expect(gateway.images.taken[0]?.bytes.equals(bytes)).toBe(true);
+    expect(gateway.images.awaited).toMatchObject([{ ref: ID }]);
+    expect(gateway.images.taken).toEqual([]);
     expect(gateway.images.origin).toEqual({ held: 0, takenBytes: bytes.length });
     expect(gateway.served).toMatchObject([
-      { served: 'passed', reason: 'unknown-image', bytesBySource: { origin: bytes.length } },
+      { served: 'passed', reason: 'SWARM_NOT_SIGNED', bytesBySource: { origin: bytes.length } },
     ]);
   });
 
-  it('is passed on where it cannot be taken in', async () => {
-    const { gateway } = await start();
-    gateway.images.ingest = fail;
+  it('comes from the cluster when a seeder signs it on request', async () => {
+    const { glance, gateway } = await start(asGlance, { download: { retryMs: 5 } });
+    gateway.images.onAwaitSignature = async () => {
+      gateway.images.onOpen = async (_, options) => openBytes(bytes, options);
+    };
     expect((await query(gateway.url, FILE)).body.equals(bytes)).toBe(true);
+    expect(rangesOf(glance)).toEqual([]);
+    expect(gateway.served).toMatchObject([{ served: 'quarry', reason: undefined }]);
   });
 
-  it('is passed on, and not taken in, where its bytes are not those that Glance says', async () => {
-    const wrong = Buffer.from(bytes);
-    wrong[200_000] = (wrong[200_000] ?? 0) ^ 1;
-    const { gateway } = await start(answerAsGlance({ ...image, bytes: wrong }));
-    expect((await query(gateway.url, FILE)).body.equals(wrong)).toBe(true);
-    await gateway.images.taken[0]?.ended;
-    expect(gateway.images.taken).toMatchObject([{ outcome: 'nothing' }]);
-    await until(() => gateway.log.length > 0);
-    expect(gateway.log.join('')).toContain('GATEWAY_CONTENT_MISMATCH');
-  });
-
-  it('is passed on as it comes, and not taken in, if a proxy uses an unknown encoding', async () => {
+  it('is passed on as it comes if a proxy uses an unknown encoding', async () => {
     const { gateway } = await start(
       withData((request) => reply(request, '200 OK', [['Content-Encoding', 'compress']], bytes)),
     );
     const answer = await query(gateway.url, FILE);
     expect(answer).toMatchObject({ status: 200, headers: { 'content-encoding': 'compress' } });
     expect(answer.body.equals(bytes)).toBe(true);
-    expect(gateway.images.taken).toEqual([]);
     await until(() => gateway.images.origin.held === 0);
     expect(gateway.images.origin.takenBytes).toBe(bytes.length);
   });
 
-  it('is passed on in part, and not taken in', async () => {
+  it('is passed on in part, without a request to the seeders', async () => {
     const { gateway } = await start();
     const answer = await query(gateway.url, FILE, { headers: { Range: 'bytes=5-50000' } });
     expect(answer).toMatchObject({ status: 206, isWhole: true });
     expect(answer.body.equals(bytes.subarray(5, 50_001))).toBe(true);
-    expect(gateway.images.taken).toEqual([]);
-    expect(gateway.images.sharedReads).toEqual([]); // no other host is to wait for it
+    expect(gateway.images.awaited).toEqual([]);
   });
 
-  it('waits for the budget, and takes what somebody has published meanwhile', async () => {
+  it('waits for the budget, and takes what a seeder has signed meanwhile', async () => {
     const { glance, gateway } = await start(asGlance, { download: { retryMs: 5 } });
     let isReleased = false;
     let grant: () => void = () => {};
@@ -160,8 +137,6 @@ describe('an image that nobody knows', () => {
     expect(answer.body.equals(bytes)).toBe(true);
     expect(rangesOf(glance)[0]).toBeUndefined();
     expect(rangesOf(glance)[1]).toMatch(/^bytes=\d+-300000$/);
-    await gateway.images.taken[0]?.ended;
-    expect(gateway.images.taken).toMatchObject([{ outcome: 'published' }]);
   });
 
   it('goes on when Glance is back, where it was gone for less than the stall time', async () => {
@@ -181,7 +156,7 @@ describe('an image that nobody knows', () => {
     expect(gateway.images.origin.held).toBe(0);
   });
 
-  it('is cut where Glance hangs in the body for long, and nothing is kept of it', async () => {
+  it('is cut where Glance hangs in the body for long', async () => {
     const clock = createVirtualClock();
     const { gateway } = await start(
       withData((request, n) => {
@@ -203,11 +178,9 @@ describe('an image that nobody knows', () => {
     expect(bytes.subarray(0, 100_000).equals(answer.body)).toBe(true);
     expect(gateway.served).toMatchObject([{ served: 'cut' }]);
     expect(gateway.images.origin.held).toBe(0);
-    await gateway.images.taken[0]?.ended;
-    expect(gateway.images.taken).toMatchObject([{ outcome: 'nothing' }]);
   });
 
-  it('is not taken in where the client leaves', async () => {
+  it('ends its read of Glance when the client leaves', async () => {
     const { gateway } = await start(
       withData((request) => {
         head(request);
@@ -218,6 +191,6 @@ describe('an image that nobody knows', () => {
     socket.write(`GET ${FILE} HTTP/1.1\r\nHost: g\r\n\r\n`);
     await once(socket, 'data');
     socket.destroy();
-    await until(() => gateway.images.taken[0]?.outcome === 'nothing' && gateway.images.origin.held === 0);
+    await until(() => gateway.images.origin.held === 0);
   });
 });
