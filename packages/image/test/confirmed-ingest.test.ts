@@ -72,23 +72,23 @@ describe('an ingest that has to be confirmed', () => {
   });
 
   test.for<readonly [string, boolean]>([
-    ['its source breaks off', true],
-    ['its source breaks off', false],
+    ['its signer fails', true],
+    ['its signer fails', false],
     ['it is told to stop', true],
   ])(
-    'with several packs: when %s nothing new remains only if that is asked for (%s)',
+    'with a finished pack: when %s nothing new remains only if that is asked for (%s)',
     async ([how, discardOnFailure]) => {
       const node = createTestNode();
       const before = await holdings(node);
       const controller = new AbortController();
-      async function* source(): AsyncGenerator<Uint8Array> {
-        for (let turn = 0; turn < 10; turn += 1) yield diskImage(64, turn); // the first packs have 256 chunks
-        if (how !== 'it is told to stop') throw new Error('reset');
+      const sign: TestNode['signer']['sign'] = async (bytes) => {
+        if (how === 'its signer fails') throw new Error('no key');
         controller.abort(new Error('told'));
-      }
-      await expect(
-        ingest(node, source(), { discardOnFailure, isAwaited: true, signal: controller.signal }),
-      ).rejects.toThrow(/told|reset/);
+        return await node.signer.sign(bytes);
+      };
+      const failing = { ...node, signer: { ...node.signer, sign } };
+      const options = { discardOnFailure, signal: controller.signal };
+      await expect(ingest(failing, streamOf(image), options)).rejects.toThrow(/told|no key/);
       if (discardOnFailure) expect(await holdings(node)).toEqual(before);
       else expect(node.store.usage().packs).toBeGreaterThan(0);
     },

@@ -39,33 +39,16 @@ describe('a pack writer', () => {
     }
   });
 
-  test.each(['off', 'zstd'] as const)('begins with small packs where peers wait, encoding %s', async (encoding) => {
+  test.each([1, 15, 16, 17, 4095, 4096, 4097])('stores all of %i compressed chunks', async (count) => {
     const store = createMemoryPackStore();
-    const writer = new PackWriter({ store, compute }, { ...options, encoding, beginsSmall: true, onPack: () => {} });
-    for (let number = 0; number < 4000; number += 1) {
+    const writer = new PackWriter({ store, compute }, { ...options, encoding: 'zstd', onPack: () => {} });
+    for (let number = 0; number < count; number += 1) {
       const { key, bytes, digest } = chunk(number);
       writer.add(key, digest, bytes, 0);
     }
-    const ids = await writer.finish();
-    const counts = await Promise.all(ids.map(async (id) => (await store.findPack(id))?.chunkCount ?? 0));
-    expect(counts).toEqual([...Array.from({ length: 9 }, () => 256), 288, 324, 364, 410, 310]);
-    expect(store.usage().presentBytes).toBe(4000 * 8);
+    await writer.finish();
+    expect(store.usage().presentBytes).toBe(count * 8);
   });
-
-  test.each([256, 257, 2304, 2591, 2592, 2593, 2916, 2917, 3280])(
-    'stores all of %i compressed chunks, wherever the last small pack ends',
-    async (count) => {
-      const store = createMemoryPackStore();
-      const small = { ...options, encoding: 'zstd', beginsSmall: true, onPack: () => {} } as const;
-      const writer = new PackWriter({ store, compute }, small);
-      for (let number = 0; number < count; number += 1) {
-        const { key, bytes, digest } = chunk(number);
-        writer.add(key, digest, bytes, 0);
-      }
-      await writer.finish();
-      expect(store.usage().presentBytes).toBe(count * 8);
-    },
-  );
 
   test('knows a chunk until it is told that the store does', async () => {
     const store = createMemoryPackStore();

@@ -59,3 +59,21 @@ test('a caller reads what its own headers may read, and not what this node may',
   await theirs.close();
   await theirs.describe(REF); // a caller's origin can be closed without closing the others
 });
+
+test.for(['active', 'queued', 'saving', 'deactivated', 'pending_delete'])(
+  'the record of an image that is %s is shown, and has an image only if that can be read',
+  async (status) => {
+    const origin = await glance({ status }, 'own-token');
+    const { record, image } = await origin.showRecord(REF);
+    expect(record).toMatchObject({ ref: REF, status, imageBytes: BYTES.length });
+    expect(image).toEqual(status === 'active' ? await origin.describe(REF) : undefined);
+  },
+);
+
+test('no record is shown for a hidden image, in place of another image, or for a name that is no id', async () => {
+  const hiding = await glance({}, 'theirs');
+  await expect(hiding.showRecord(REF)).rejects.toMatchObject({ code: 'ORIGIN_NOT_FOUND' });
+  const origin = await glance({});
+  await expect(origin.showRecord(imageRef(glanceId(2)))).rejects.toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
+  await expect(origin.showRecord(imageRef('../tasks'))).rejects.toMatchObject({ code: 'ORIGIN_NOT_FOUND' });
+});

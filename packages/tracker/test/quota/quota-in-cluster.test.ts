@@ -1,8 +1,7 @@
-// Quota and claims with the real tracker, its election and its timeouts.
-import type { ImageKey, ImageRef, ReadTurn } from '@quarry/content';
+// The quota with the real tracker, its election and its timeouts.
 import { silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createClaimsClient, createQuotaClient, serveClaims, serveQuota } from '../../src/index.ts';
+import { createQuotaClient, serveQuota } from '../../src/index.ts';
 import type { OriginLimit } from '../../src/index.ts';
 import { createLocalCluster } from '../support/local-cluster.ts';
 
@@ -10,15 +9,13 @@ const MB = 1_000_000;
 
 async function startCluster(limit: OriginLimit, names = ['S1', 'S2', 'Na', 'Nb', 'Nc', 'Nd']) {
   const cluster = createLocalCluster();
-  const { clock, random } = cluster;
+  const { clock } = cluster;
   const hosts = names.map((name) => {
     const role = name.startsWith('S') ? 'seeder' : 'node';
     const host = cluster.add(name, { role });
     const quota = createQuotaClient(host.client, { clock, logger: silentLogger }, { role, limit });
-    const deps = { clock, random, store: { access: () => undefined }, limit: () => undefined, isDeleted: () => false };
     serveQuota(host.tracker, { limit: quota.ownLimit });
-    serveClaims(host.tracker);
-    return { host, quota, claims: createClaimsClient(host.client, deps) };
+    return { host, quota };
   });
   for (const { host } of hosts) host.start();
   await clock.advance(8000);
@@ -76,21 +73,6 @@ test('the limit holds in each second while the cluster splits without a sign, an
   const bytes = [...split, ...(await measure(20))];
   expect(bytes.filter((each) => each > 1.1 * 6 * MB)).toEqual([]);
   expect(Math.min(split.at(-1) ?? 0, bytes.at(-1) ?? 0)).toBeGreaterThan(0.9 * 6 * MB);
-});
-
-test('an image keeps its only reader while both seeders die', async () => {
-  const { clock, hosts, nodes } = await startCluster({ bytesPerSecond: Infinity, reads: Infinity });
-  const hash = { algorithm: 'sha256', value: 'ab'.repeat(32) } as const;
-  const image: ImageKey = { ref: 'image' as ImageRef, imageBytes: 2 ** 30, hash };
-  const turns: ReadTurn[] = [];
-  const options = { signal: new AbortController().signal, onPack() {}, arrivedBytes: () => clock.now() };
-  for (const { claims } of nodes.toReversed()) void claims.awaitTurn(image, options).then((turn) => turns.push(turn));
-  for (const { host } of hosts.slice(0, 2)) {
-    await clock.advance(2000);
-    host.kill();
-    await clock.advance(15_000);
-  }
-  expect(turns.map((turn) => turn.isAwaited())).toEqual([true]);
 });
 
 test.each([
