@@ -33,8 +33,6 @@ export interface OpenOptions extends AbortOptions, StoreOptions, Pick<DriverDeps
 export interface OpenedDownload extends OpenedImage {
   /** Buffers must not be changed. With `into` they are empty. */
   readonly bytes: AsyncIterableIterator<Uint8Array>;
-  /** The manifest with which the download began. */
-  readonly found: FoundManifest | undefined;
 }
 
 export interface Download {
@@ -97,7 +95,6 @@ export async function openDriver(driver: Driver): Promise<OpenedDownload> {
   }
   return {
     bytes: await withFirst(read(), () => driver.close()),
-    found: driver.source?.found,
     isSigned: driver.source !== undefined,
     isFromCluster: driver.isFromCluster,
     bytesBySource: () => driver.bytesBySource(),

@@ -3,7 +3,7 @@ import { chunkNeeds } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
 import { imageSteps, type VerifiedStep } from '@quarry/image';
 import type { Abortable, Logger } from '@quarry/runtime';
-import { verifiedSteps } from './direct/verified-steps.ts';
+import { differs, verifiedSteps } from './direct/verified-steps.ts';
 import { copyLocal } from './swarming/copy-local.ts';
 import { fetchChunks, NO_BYTES } from './swarming/fetch-chunks.ts';
 import { planFetch } from './swarming/plan-fetch.ts';
@@ -83,10 +83,13 @@ export async function fillFromBlocks(
   await addPacks(deps, stored, { signal });
   const range = { from: 0, to: image.manifest.imageBytes };
   const steps = await Array.fromAsync(imageSteps(image.manifest, descriptorOf, range));
-  for await (const { pieces } of verifiedSteps(steps, range, () => blocks)) {
+  let comparedBytes = 0;
+  for await (const { length, pieces } of verifiedSteps(steps, range, () => blocks)) {
+    comparedBytes += length;
     const kept = pieces.filter(({ descriptor }) => !skippedPacks.has(descriptor.id));
     await Promise.all(kept.map((piece) => deps.store.writePiece(piece, { signal })));
   }
+  if (comparedBytes < range.to) throw differs({ offset: comparedBytes });
 }
 
 function descriptorsOf({ descriptors }: DescribedManifest): (pack: PackId) => PackDescriptor {

@@ -62,7 +62,7 @@ describe('an image that is fetched and rebuilt', () => {
         const node = createFetchNode(seeder, [liar, seeder]);
         const presentBytes = await keepSome(seeder, manifest, node, localShare, seed);
         const fetched = await fetchImage(node, anyRef);
-        expect(fetched).toMatchObject({ manifest, mustMatch: undefined });
+        expect(fetched).toMatchObject({ manifest });
         expect(fetched.report).toMatchObject({ route: 'packs', wantedBytes: ingested.newBytes, presentBytes });
         expect(fetched.report.bytesBySource.peer).toBe(ingested.newBytes - presentBytes);
         expect(fetched.report.badChunks).toBe(node.swarm.banned.size);

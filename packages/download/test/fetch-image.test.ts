@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { createManifestBuilder, domain, imageRef, publicDomain, signImageRecord } from '@quarry/content';
-import type { ImageHash, ImageRecord, ManifestId, PackId } from '@quarry/content';
+import type { ImageHash, ImageRecord, PackId } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import type { MemoryOriginOptions } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
@@ -11,7 +11,7 @@ import type { FetchImageProgress } from '../src/fetch-image.ts';
 import { diskImage, noise } from '../../image/test/support/any-image.ts';
 import { connect, createFetchNode, createKnowingPeer } from '../../image/test/support/fetch-node.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
-import { createTurns } from './support/turns.ts';
+import { createCountedReads } from './support/counted-reads.ts';
 import { createBrokenOrigin, watchOrigin } from './support/watched-origin.ts';
 import type { WatchedOrigin } from './support/watched-origin.ts';
 import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
@@ -41,38 +41,18 @@ describe('whose word counts', () => {
   test('that of a trusted publisher does, without an origin', async () => {
     const seeder = await seederOf(image);
     const fetched = await fetchImage(createFetchNode(seeder, [seeder]), anyRef, now);
-    expect(fetched).toMatchObject({ mustMatch: undefined, report: { route: 'packs', imageBytes: image.length } });
+    expect(fetched).toMatchObject({ report: { route: 'packs', imageBytes: image.length } });
   });
 
-  test('that of a stranger does not, and the refusal says what to do', async () => {
+  test('that of a stranger does not, and the refusal names the key', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(stranger, [seeder]);
     await expect(fetchImage(node, anyRef, now)).rejects.toMatchObject({
       code: 'IMAGE_UNTRUSTED',
-      message: expect.stringMatching(/Trust one of them, configure an origin .*, or give the expected hash/),
+      message: expect.stringMatching(/no trusted seeder has signed image noble.img. It is signed only by \w{64}/),
       details: { ref: anyRef, publishers: [Buffer.from(seeder.signer.publicKey).toString('hex')] },
     });
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);
-  });
-
-  test('that of a stranger does if the image is then held against the hash that the caller or the origin gives', async () => {
-    const seeder = await seederOf(image);
-    const expectedHash = sha512(image);
-    const byCaller = await fetchImage(createFetchNode(stranger, [seeder]), anyRef, { ...now, expectedHash });
-    expect(byCaller.mustMatch).toEqual(expectedHash);
-    const node = { ...createFetchNode(stranger, [seeder]), origin: originWith(image) };
-    const byOrigin = await fetchImage(node, anyRef, now);
-    expect(byOrigin).toMatchObject({ mustMatch: expectedHash, report: { bytesBySource: { origin: 0 } } });
-  });
-
-  test('that of a trusted publisher who names no hash is held against the one that the origin knows', async () => {
-    const seeder = await seederOf(image);
-    const named = await seederOf(image, 'sha512');
-    const origin = originWith(image);
-    const { mustMatch } = await fetchImage({ ...createFetchNode(seeder, [seeder]), origin }, anyRef, now);
-    expect(mustMatch).toEqual(sha512(image));
-    const bound = await fetchImage({ ...createFetchNode(named, [named]), origin }, anyRef, now);
-    expect(bound.mustMatch).toBeUndefined();
   });
 
   test('a record counts no more when the origin has another hash or size by now', async () => {
@@ -166,17 +146,6 @@ describe('whose word counts', () => {
     expect(requested).toEqual([[anyRef, image.length, sha512(image)]]);
   });
 
-  test('a manifest that turned out wrong can be left out', async () => {
-    const seeder = await seederOf(image);
-    const [record] = await seeder.catalog.findRecords(anyRef);
-    const exceptManifests = new Set<ManifestId>([(record as ImageRecord).manifest]);
-    await expect(
-      fetchImage(createFetchNode(seeder, [seeder]), anyRef, { ...now, exceptManifests }),
-    ).rejects.toMatchObject({
-      code: 'IMAGE_NOT_FOUND',
-    });
-  });
-
   test('a record that does not fit its manifest is passed over', async () => {
     const seeder = await seederOf(image);
     const [record] = await seeder.catalog.findRecords(anyRef);
@@ -193,54 +162,43 @@ describe('whose word counts', () => {
 });
 
 describe('where an image comes from', () => {
-  test('the origin alone, when nobody knows it: it is ingested and published for the next node', async () => {
+  test('the origin, within the limit, when no seeder signs it: the record is only an offer', async () => {
     const origin = originWith(image);
-    const first = { ...createFetchNode(stranger, []), origin };
-    const { report, record } = await fetchImage(first, anyRef, { ...now, ingestInto: publicDomain });
+    const reads = createCountedReads();
+    const node = { ...createFetchNode(stranger, []), origin, reads };
+    const { report, record, manifest } = await fetchImage(node, anyRef, { ...now, ingestInto: publicDomain });
     expect(report).toMatchObject({
       route: 'ingest',
       wantedBytes: image.length,
       bytesBySource: { origin: image.length },
     });
-    expect(record.hash).toEqual(sha512(image));
-    const second = createFetchNode(first, [first]);
-    expect((await fetchImage(second, anyRef, now)).report.bytesBySource).toEqual({
-      local: 0,
-      peer: image.length,
-      seeder: 0,
-      origin: 0,
-    });
-    expect(origin.sentBytes).toBe(image.length);
-    // The first node trusts itself.
-    expect((await fetchImage(first, anyRef, now)).report.presentBytes).toBe(image.length);
+    expect(record).toMatchObject({ hash: sha512(image), publisher: node.signer.publicKey });
+    expect((await readImage(node, manifest)).equals(image)).toBe(true);
+    expect(reads.figures).toEqual({ budgetedBytes: image.length, openReads: 0 });
+    for (const host of [node, createFetchNode(stranger, [node])])
+      await expect(fetchImage(host, anyRef, now)).rejects.toMatchObject({ code: 'IMAGE_UNTRUSTED' });
   });
 
-  test('the origin once, when two nodes want a new image: the second waits for the first', async () => {
+  test('the seeder, when it signs the image on request', async () => {
+    const seeder = createTestNode();
     const origin = originWith(image);
-    const reads = createTurns();
-    const first = { ...createFetchNode(stranger, []), origin, reads };
-    const second = { ...createFetchNode(stranger, [first]), origin, reads };
-    const fetches = [first, second].map((node) => fetchImage(node, anyRef, { ...now, ingestInto: publicDomain }));
-    await fetches[0];
-    await second.clock.advance(1000);
-    expect((await fetches[1])?.report).toMatchObject({ route: 'packs', bytesBySource: { peer: image.length } });
-    expect(origin.sentBytes).toBe(image.length);
-    expect(reads.figures).toEqual({ turns: 1, budgetedBytes: image.length, openReads: 0 });
+    const node = createFetchNode(seeder, [seeder]);
+    const awaitSignature = async (): Promise<void> => void (await ingestBytes(seeder, image, { hash: 'sha512' }));
+    const deps = { ...node, origin, swarm: { ...node.swarm, awaitSignature } };
+    const { report } = await fetchImage(deps, anyRef, { ...now, ingestInto: publicDomain });
+    expect([report.route, report.bytesBySource.peer, origin.sentBytes]).toEqual(['packs', image.length, 0]);
   });
 
-  test('the origin again, when the node that read a new image fails', async () => {
-    const reads = createTurns();
+  test('nowhere, when the origin breaks off in an image that no seeder signs', async () => {
+    const reads = createCountedReads();
     const open = async function* (): AsyncGenerator<Uint8Array> {
-      yield image.slice(0, 1000);
+      yield image.subarray(0, 1000);
       throw new Error('connection reset');
     };
-    const broken = { ...createFetchNode(stranger, []), origin: { ...originWith(image), open }, reads };
-    const next = { ...createFetchNode(stranger, [broken]), origin: originWith(image), reads };
-    const failing = fetchImage(broken, anyRef, { ...now, ingestInto: publicDomain });
-    const fetching = fetchImage(next, anyRef, { ...now, ingestInto: publicDomain });
+    const node = { ...createFetchNode(stranger, []), origin: { ...originWith(image), open }, reads };
+    const failing = fetchImage(node, anyRef, { ...now, ingestInto: publicDomain });
     await expect(failing).rejects.toMatchObject({ code: 'IMAGE_SOURCE_FAILED' });
-    expect((await fetching).report.route).toBe('ingest');
-    expect(reads.figures).toMatchObject({ turns: 2, openReads: 0 });
+    expect([reads.figures.openReads, await node.catalog.findRecords(anyRef)]).toEqual([0, []]);
   });
 
   test('nowhere, when nobody knows it and the caller does not say whose the image is', async () => {
@@ -330,7 +288,7 @@ describe('where an image comes from', () => {
   });
 
   test('peers that appear while it is patient', async () => {
-    const seeder = await seederOf(image);
+    const seeder = await seederOf(image, 'sha512');
     const peers: TestNode[] = [];
     const node = { ...createFetchNode(seeder, peers), origin: originWith(image) };
     const fetching = fetchImage(node, anyRef, { searchMs: 5000, ingestInto: publicDomain });

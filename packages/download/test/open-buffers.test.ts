@@ -9,7 +9,8 @@ import { anyRef, createTestNode } from '../../image/test/support/test-node.ts';
 describe('the buffers of an opened image', () => {
   test('may all be given back as they come, and the next reader gets the same ones', async () => {
     const compute = createCompute({ maxThreads: 0 });
-    const node = { ...connect(await seederOf(image), [], []), compute };
+    const seeder = await seederOf(image);
+    const node = { ...connect(seeder, [seeder], []), compute };
     const read = async (): Promise<Set<ArrayBufferLike>> => {
       const stream = await opened(node, targetOf(image));
       const buffers = new Set<ArrayBufferLike>();
@@ -31,7 +32,8 @@ describe('the buffers of an opened image', () => {
 
   test('are their reader’s still while an ingest reads them too', async () => {
     const image = noise(20 * MIB, 9);
-    const node = { ...connect(await seederOf(image), [], []), compute: createCompute({ maxThreads: 0 }) };
+    const seeder = await seederOf(image);
+    const node = { ...connect(seeder, [seeder], []), compute: createCompute({ maxThreads: 0 }) };
     const stream = await opened(node, targetOf(image));
     const given: { readonly bytes: Uint8Array; readonly at: number }[] = [];
     async function* source(): AsyncGenerator<Uint8Array> {

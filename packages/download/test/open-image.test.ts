@@ -1,12 +1,11 @@
-import { domain, imageRef, signImageRecord } from '@quarry/content';
-import type { ManifestId, Origin, PackStore } from '@quarry/content';
+import { domain, imageRef } from '@quarry/content';
+import type { Origin, PackStore } from '@quarry/content';
 import { CodedError, errorCode } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import type { OpenImageOptions, OpenTarget } from './support/open-images.ts';
+import type { OpenImageOptions } from './support/open-images.ts';
 import { anyImage, diskImage } from '../../image/test/support/any-image.ts';
 import { connect, createFetchNode, createKnowingPeer } from '../../image/test/support/fetch-node.ts';
-import type { FetchNode } from '../../image/test/support/fetch-node.ts';
 import { collect } from '../../image/test/support/streams.ts';
 import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
 import type { TestNode } from '../../image/test/support/test-node.ts';
@@ -21,7 +20,6 @@ import {
   originWith,
   seederOf,
   settle,
-  stranger,
   targetOf,
   until,
 } from './support/open-images.ts';
@@ -29,24 +27,14 @@ import { createBrokenOrigin } from './support/watched-origin.ts';
 import type { WatchedOrigin } from './support/watched-origin.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 
-test('a record that this node signed for a peer does not count as checked', async () => {
-  const node = createTestNode();
-  const { manifest } = await ingestBytes(node, diskImage(100, 2)); // as long as `image`
-  const { ref, imageBytes, hash, domain } = targetOf(image);
-  const fields = { ref, imageBytes, hash, domain, manifest: manifest.id, publishedAtMs: node.clock.wallMs() + 1 };
-  await node.catalog.putRecord(await signImageRecord(fields, node.signer));
-  const stream = await opened(connect(node, [], []), targetOf(image));
-  await expect(collect(stream.bytes)).rejects.toMatchObject({ code: 'IMAGE_HASH_MISMATCH' });
-});
-
 describe('an image that is all here', () => {
   test('comes as it is, in whole and in any part, and says that it was here', async () => {
     const seeder = await seederOf(image);
-    const node = connect(seeder, [], []);
+    const node = connect(seeder, [seeder], []);
     const whole = await opened(node, targetOf(image));
     expect((await collect(whole.bytes)).equals(image)).toBe(true);
     expect(whole.bytesBySource()).toEqual({ local: image.length, peer: 0, seeder: 0, origin: 0 });
-    expect(whole).toMatchObject({ isProvenLast: false, found: { record: { ref: anyRef } } });
+    expect(whole.isSigned).toBe(true);
     for (const [offset, length] of [
       [0, 1],
       [65_535, 2],
@@ -62,7 +50,7 @@ describe('an image that is all here', () => {
   test('is not looked for among peers', async () => {
     const seeder = await seederOf(image);
     const node = {
-      ...connect(seeder, [], []),
+      ...connect(seeder, [seeder], []),
       swarm: { ...createFetchNode(seeder, []).swarm, findRecords: () => Promise.reject(new Error('asked')) },
     };
     expect((await collect((await opened(node, targetOf(image))).bytes)).equals(image)).toBe(true);
@@ -73,7 +61,8 @@ describe('an image that is all here', () => {
     [-1, 2],
     [0.5, 1],
   ])('has no part from %d of %d bytes', async ([offset = 0, length = 0]) => {
-    const node = connect(await seederOf(image), [], []);
+    const seeder = await seederOf(image);
+    const node = connect(seeder, [seeder], []);
     await expect(open(node, targetOf(image), { offset, length })).rejects.toMatchObject({ code: 'IMAGE_BAD_RANGE' });
   });
 });
@@ -87,19 +76,11 @@ describe('what nobody can say', () => {
     expect(await open(node, targetOf(image.subarray(0, MIB)))).toBeUndefined();
   });
 
-  test('so is one whose manifest was found to be wrong, and one that a peer shows to others than its owner', async () => {
+  test('so is one that a peer shows to others than its owner', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
-    const [record] = await seeder.catalog.findRecords(anyRef);
-    const warned = { ...node, wrongManifests: new Set([record?.manifest as ManifestId]) };
-    expect(await open(warned, targetOf(image))).toBeUndefined();
     expect(await open(node, { ...targetOf(image), domain: domain('project:a') })).toBeUndefined();
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);
-  });
-
-  test('a part of an image that nobody has vouched for cannot be checked: it is left to the caller too', async () => {
-    const node = createFetchNode(stranger, [await seederOf(image)]);
-    expect(await open(node, targetOf(image), { offset: 0, length: MIB })).toBeUndefined();
   });
 });
 
@@ -163,8 +144,7 @@ describe('an image that is being fetched', () => {
     const stream = await opening;
     expect((await collect(stream.bytes)).equals(image)).toBe(true);
     expect(stream.bytesBySource()).toEqual({ local: 0, peer: image.length, seeder: 0, origin: 0 });
-    const [record] = await node.catalog.findRecords(anyRef);
-    expect(record).toEqual(stream.found?.record);
+    expect(await node.catalog.findRecords(anyRef)).toEqual(await seeder.catalog.findRecords(anyRef));
   });
 
   test('is fetched once for two readers', async () => {
@@ -370,77 +350,10 @@ describe('a reader who leaves', () => {
   );
 });
 
-/** A node whose only peer describes another image under the name and hash of `image`. */
-async function liedTo(): Promise<{
-  readonly node: FetchNode & { readonly wrongManifests: Set<ManifestId> };
-  readonly target: OpenTarget;
-  readonly manifest: ManifestId;
-}> {
-  const seeder = await seederOf(diskImage(100, 2));
-  const target = targetOf(image);
-  const [honest] = await seeder.catalog.findRecords(anyRef);
-  if (!honest) throw new Error('there is one');
-  const manifest = await seeder.catalog.findManifest(honest.manifest);
-  const { signature: _, publisher: __, ...fields } = honest;
-  const lie = await signImageRecord({ ...fields, hash: target.hash }, createTestNode().signer);
-  const catalog = {
-    ...seeder.catalog,
-    findRecords: async () => [lie],
-    findManifest: async () => manifest && { ...manifest, hash: undefined },
-  };
-  const wrongManifests = new Set<ManifestId>();
-  const node = { ...createFetchNode(stranger, [{ store: seeder.store, catalog }]), wrongManifests };
-  return { node, target, manifest: honest.manifest };
-}
-
-describe('an image of a publisher who is not trusted', () => {
-  test('is held against its hash on the way, and not again afterwards', async () => {
-    const seeder = await seederOf(image);
-    const node = createFetchNode(stranger, [seeder]);
-    const first = await opened(node, targetOf(image));
-    expect(first.isProvenLast).toBe(true);
-    expect((await collect(first.bytes)).equals(image)).toBe(true);
-    const second = await opened(node, targetOf(image), { offset: 5, length: 10 });
-    expect(second.isProvenLast).toBe(false);
-    expect((await collect(second.bytes)).equals(image.subarray(5, 15))).toBe(true);
-  });
-
-  test('does not come to its end if it has another hash, and is not used again', async () => {
-    const { node, target, manifest } = await liedTo();
-    const stream = await opened(node, target);
-    const read: number[] = [];
-    const reading = (async () => {
-      for await (const bytes of stream.bytes) read.push(bytes.length);
-    })();
-    await expect(reading).rejects.toMatchObject({ code: 'IMAGE_HASH_MISMATCH', details: { manifest } });
-    expect(read.reduce((sum, length) => sum + length, 0)).toBeLessThanOrEqual(image.length - 65_536);
-    expect(await node.catalog.findRecords(anyRef)).toEqual([]);
-    expect(await open(node, target)).toBeUndefined();
-  });
-
-  test('is hashed before its first byte comes out, if the caller wants that', async () => {
-    const node = createFetchNode(stranger, [await seederOf(image)]);
-    const whole = await opened(node, targetOf(image), { isHashedFirst: true });
-    expect(whole.isProvenLast).toBe(false);
-    expect((await collect(whole.bytes)).equals(image)).toBe(true);
-    expect(whole.bytesBySource()).toMatchObject({ origin: 0, seeder: 0 });
-    expect(whole.bytesBySource().peer).toBeGreaterThan(0);
-  });
-
-  test('gives the caller no byte if it has another hash, and the caller wants it hashed first', async () => {
-    const { node, target } = await liedTo();
-    await expect(open(node, target, { isHashedFirst: true })).rejects.toMatchObject({ code: 'IMAGE_HASH_MISMATCH' });
-    expect(await open(node, target, { isHashedFirst: true })).toBeUndefined();
-  });
-
-  test('keeps even its only bytes to itself until the hash is right', async () => {
-    const small = diskImage(2, 3);
-    const node = createFetchNode(stranger, [await seederOf(small)]);
-    expect((await collect((await opened(node, targetOf(small))).bytes)).equals(small)).toBe(true);
-    const empty = Buffer.alloc(0);
-    const other = createFetchNode(stranger, [await seederOf(empty)]);
-    expect((await collect((await opened(other, targetOf(empty))).bytes)).length).toBe(0);
-  });
+test.for([diskImage(2, 3), Buffer.alloc(0)])('an image of $length bytes comes whole', async (small) => {
+  const seeder = await seederOf(small);
+  const stream = await opened(createFetchNode(seeder, [seeder]), targetOf(small));
+  expect((await collect(stream.bytes)).equals(small)).toBe(true);
 });
 
 test('a range that lies in a later pack comes from the origin if no peer has it', async () => {

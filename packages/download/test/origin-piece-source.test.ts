@@ -5,7 +5,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { limitedOrigin } from '../src/index.ts';
 import { originPieceSource } from '../src/swarming/origin-piece-source.ts';
-import { createTurns } from './support/turns.ts';
+import { createCountedReads } from './support/counted-reads.ts';
 import type { OriginReadOptions } from '../src/swarming/origin-piece-source.ts';
 import { anyImage, diskImage, noise } from '../../image/test/support/any-image.ts';
 import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
@@ -49,7 +49,7 @@ async function createStage(bytes: Uint8Array): Promise<Stage> {
 }
 
 const sourceOf = ({ origin, image, manifest, descriptorOf }: Stage, options: OriginReadOptions = {}) =>
-  originPieceSource(limitedOrigin(origin, createTurns()), image, manifest, descriptorOf, options);
+  originPieceSource(limitedOrigin(origin, createCountedReads()), image, manifest, descriptorOf, options);
 
 function onlyPack({ manifest, descriptorOf }: Stage): PackDescriptor {
   expect(manifest.packs).toHaveLength(1);

@@ -37,7 +37,7 @@ async function read(bytes: Uint8Array, compute: Compute, spoil?: (fd: number) =>
   const store = lendingStore(node.store, packs, spoil);
   const { hash, ref, imageBytes } = record;
   if (!hash) throw new Error('one was asked for');
-  const deps = { ...connect({ ...node, store }, [], []), compute };
+  const deps = { ...connect({ ...node, store }, [node], []), compute };
   const opened = await open(deps, { ...targetOf(Buffer.alloc(0)), ref, imageBytes, hash, domain: publicDomain });
   const parts: Buffer[] = [];
   let last: Uint8Array | undefined;

@@ -26,12 +26,10 @@ function downloadAlone({ bytes, originRate, peerRate, seen, wallMs = 0 }: Alone)
     const isDirect = state.name === 'direct';
     const swarmBytes = (peerRate(ms, isDirect) * tickMs) / 1000;
     const originBytes = isDirect ? (originRate * tickMs) / 1000 : 0;
-    const isDropped = seen?.source === 'reader' && state.isTrial;
-    doneBytes += Math.max(swarmBytes, isDropped ? 0 : originBytes);
+    doneBytes += Math.max(swarmBytes, originBytes);
     fromOrigin += originBytes;
     const counts = { waitedMs: tickMs, swarmBytes, originBytes, remainingBytes: bytes - doneBytes };
-    const source = seen?.source === 'reader' && isDirect && !state.isTrial ? 'none' : (seen?.source ?? 'swarm');
-    state = nextState(state, { hasSpread: false, ...counts, ...seen, source }, wallMs + ms);
+    state = nextState(state, { hasSpread: false, source: 'swarm', ...counts, ...seen }, wallMs + ms);
   }
   return { ms, originBytes: fromOrigin };
 }
@@ -60,7 +58,8 @@ describe('one download', () => {
     fc.assert(property, runs);
   });
 
-  test.for([{ hasSpread: true }, { source: 'reader' }] as const)('is not held for ever by a false %j', (seen) => {
+  test('is not held for ever by a false report that the image spreads', () => {
+    const seen = { hasSpread: true };
     const property = fc.property(anyDownload, anyTime, ({ seconds, originRate }, wallMs) => {
       const { ms } = downloadAlone({ bytes: seconds * originRate, originRate, peerRate: () => 0, seen, wallMs });
       expect(ms).toBeLessThanOrEqual(spreadMs + 3 * (slotMs + trialMs) + (slowFactor + 1.5) * seconds * 1000);

@@ -17,7 +17,7 @@ async function* readImage(
   const { id, domain, imageBytes, hash } = manifest;
   const fields = { ref: anyRef, manifest: id, domain, imageBytes, hash, publishedAtMs: 1 };
   const record = await signImageRecord(fields, node.signer);
-  const find = async () => ({ record, manifest, mustMatch: undefined });
+  const find = async () => ({ record, manifest });
   const target = { ...targetOf(Buffer.alloc(0)), imageBytes };
   yield* (await opened({ ...connect(node, [], []), ...node }, target, { ...options, find })).bytes;
 }

@@ -40,7 +40,7 @@ export interface Swarm {
       readonly domain?: Domain | undefined;
     },
   ): Promise<readonly ImageRecord[]>;
-  /** Finds a private manifest only if `findRecords` found its record with the image's key within the last minute. */
+  /** Finds a manifest only if `findRecords` has found a trusted seeder's record of it within the last minute. */
   findManifest(id: ManifestId, abortOptions?: AbortOptions): Promise<Manifest | undefined>;
   /**
    * A private pack needs its secret, which is in the manifest. Without the secret, peers answer that they do not know
@@ -70,7 +70,7 @@ export interface Swarm {
       readonly onSpread?: (() => void) | undefined;
       /** Called four times a second while the fetch waits for its turn, and other fetches of this node receive data. */
       readonly onQueued?: (() => void) | undefined;
-      /** Called four times a second while no host has some of the chunks, and there is no origin. */
+      /** Called four times a second while a segment that no host had has no source yet. Not with an origin. */
       readonly onNoSource?: (() => void) | undefined;
       /** Name of the fetch for lists of running fetches: an image. */
       readonly label?: string | undefined;

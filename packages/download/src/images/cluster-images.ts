@@ -70,7 +70,7 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
   };
 
   return {
-    ...createBlobFinder(context),
+    ...createBlobFinder(context, closing.signal),
     ...createSeederCalls(context, () => handlers, closing.signal),
     findRecords: createRecordFinder(context),
     listRecords: (options = {}) => listRecords(context, options),

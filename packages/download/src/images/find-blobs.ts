@@ -1,12 +1,5 @@
-import {
-  decodeManifest,
-  decodePackDescriptor,
-  imageSecret,
-  isGuestView,
-  limits,
-  makeImageProof,
-} from '@quarry/content';
-import { makePackProof } from '@quarry/content';
+import { decodeManifest, decodePackDescriptor, imageSecret, isGuestView, limits } from '@quarry/content';
+import { makeImageProof, makePackProof } from '@quarry/content';
 import type { ImageKey, ImageRecord, Manifest, PackDescriptor, PackId, PeerId, Swarm } from '@quarry/content';
 import { createSingleFlight, shuffled } from '@quarry/runtime';
 import { createWaves, HEAD_START_MS } from './peer-requests.ts';
@@ -124,12 +117,16 @@ export function descriptorBlob(pack: PackId, secret: Uint8Array | undefined, req
   };
 }
 
-export function createBlobFinder(context: ImagesContext): Pick<Swarm, 'findManifest' | 'findDescriptor'> {
+export function createBlobFinder(
+  context: ImagesContext,
+  closing: AbortSignal,
+): Pick<Swarm, 'findManifest' | 'findDescriptor'> {
   const { network, recent, clock, connectedFirst, seeders } = context;
   const manifests = createSingleFlight<Manifest | undefined>();
   const descriptors = createSingleFlight<PackDescriptor | undefined>();
 
   const findManifest = async (id: Manifest['id'], signal: AbortSignal): Promise<Manifest | undefined> => {
+    closing.throwIfAborted();
     const named = recent.searches
       .values()
       .flatMap((search) => [...search.found.keys()].map((record) => ({ search, record })))

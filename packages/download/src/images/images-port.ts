@@ -62,7 +62,7 @@ export interface ClusterImages extends SeederCalls, Pick<Swarm, 'findRecords' | 
    * the two call `onTombstoned`, including this one. Only the tombstones of a trusted seeder count.
    */
   publishTombstone(key: ImageKey): Promise<void>;
-  /** Whether a known tombstone covers the record. For a key: whether one covers the records of all publishers. */
+  /** Whether a known tombstone covers the record. For a key: whether the image has a tombstone. */
   hasTombstone(image: ImageRecord | ImageKey): boolean;
   /** Numbers of topics that this host announces, and of tombstones that it remembers. */
   figures(): { readonly announced: number; readonly tombstones: number };

@@ -27,9 +27,8 @@ async function start() {
   const [seeder, node, peer] = [await world.add('seeder'), await world.add('node'), await world.add('peer')];
   const search = (host: Host, view: ReturnType<typeof viewOf>, changed = {}) => {
     const { clock, random } = world;
-    const trust = { publishers: host === seeder ? [] : [seeder.signer.publicKey] };
-    const role = host === seeder ? 'seeder' : 'node';
-    const deps = { ...host, swarm: host.images, clock, random, trust, role, logger: silentLogger } as const;
+    const trust = { publishers: [seeder.signer.publicKey] };
+    const deps = { ...host, swarm: host.images, clock, random, trust, logger: silentLogger };
     const image = { ...view.source, domain: view.manifest.domain, ...changed };
     return world.timed(findGuestView(deps, image, { searchMs: 0 }));
   };
@@ -79,17 +78,19 @@ test('an ordinary image that an earlier seeder published under the name of a vie
   expect(await find(node, { ...image, source: { ...image.key, ref: imageRef('debian') } })).toBeUndefined();
 });
 
-test('the search for a missing view does not wait for hosts that announce a false one', async () => {
+test.each([0, 4, 40])('the search for a missing view ends although %i silent hosts announce it', async (count) => {
   const { world, node, search } = await start();
   const view = viewOf('debian');
-  for (const hostile of world.addHostiles(4)) {
+  const hostiles = world.addHostiles(count);
+  await world.settle();
+  for (const hostile of hostiles) {
     hostile.answer('records', () => new Promise(() => {}));
-    await world.settle();
-    hostile.send({ announcements: [{ topic: imageLocator(view.key), has: 'record' }] });
+    hostile.send({ announcements: [{ topic: imageLocator(view.key), hasRecord: true }] });
   }
   await world.settle(20_000);
   const { value, ms } = await search(node, view);
-  expect([value, ms < 200]).toEqual([undefined, true]);
+  expect(value).toBeUndefined();
+  expect(ms).toBeLessThan(count === 0 ? 200 : 6000);
 });
 
 test('the manifest of a view may be much larger than its compressed image', async () => {

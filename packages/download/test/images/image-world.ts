@@ -13,7 +13,7 @@ import type { HostOptions, LocalHost } from '../../../tracker/test/support/local
 import { blobRequest } from '../../src/images/blob-messages.ts';
 import type { BlobRequest } from '../../src/images/blob-messages.ts';
 import { createClusterImages } from '../../src/images/cluster-images.ts';
-import type { ClusterImages, ImageHandlers, SealedStore } from '../../src/images/images-port.ts';
+import type { ClusterImages, ImageHandlers } from '../../src/images/images-port.ts';
 
 export interface TestImage {
   readonly key: ImageKey;
@@ -26,9 +26,9 @@ export interface Host extends LocalHost {
   readonly images: ClusterImages;
   readonly catalog: ImageCatalog;
   readonly store: PackStore;
-  readonly sealed: SealedStore;
   readonly tombstoned: { readonly key: ImageKey; readonly publishers: readonly Uint8Array[] }[];
-  readonly doubted: ImageKey[];
+  /** The records for which a peer has found no source. */
+  readonly withoutSource: { readonly record: ImageRecord; readonly peer: PeerId }[];
   readonly banned: PeerId[];
 }
 
@@ -41,7 +41,8 @@ export interface HostileHost extends LocalHost {
   sendQuery(host: { readonly peer: PeerId }, name: string, request: BlobRequest): Promise<Uint8Array>;
 }
 
-type Disk = Partial<Pick<Host, 'catalog' | 'store' | 'sealed'>>;
+type Disk = Partial<Pick<Host, 'catalog' | 'store'>>;
+type Handlers = Partial<Pick<ImageHandlers, 'mayServe' | 'onSignRequest'>>;
 
 export const never = (): Promise<never> => new Promise(() => {});
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
@@ -54,6 +55,10 @@ function signerOf(name: string): Signer {
     sign: async (bytes) => new Uint8Array(sign(null, bytes, key)),
   };
 }
+
+/** Signs like the host "seeder", also if that does not run. */
+export const seederSigner: Signer = signerOf('seeder');
+const trust = { publishers: ['seeder', 'seederA', 'seederB', 'seederC'].map((name) => signerOf(name).publicKey) };
 
 /** `content` changes the packs and the manifest, and `version` changes the hash. */
 export function imageOf(
@@ -79,13 +84,13 @@ export function recordOf({ key, manifest }: TestImage, signer: Signer, published
   return signImageRecord({ ...key, domain: manifest.domain, manifest: manifest.id, publishedAtMs }, signer);
 }
 
-/** Stores the image on the host. By default the host is its publisher. */
+/** Stores the image on the host. By default a trusted seeder has signed it. */
 export async function give(
-  host: Pick<Host, 'store' | 'catalog' | 'signer'>,
+  host: Pick<Host, 'store' | 'catalog'>,
   image: TestImage,
   given?: ImageRecord,
 ): Promise<ImageRecord> {
-  const record = given ?? (await recordOf(image, host.signer));
+  const record = given ?? (await recordOf(image, seederSigner));
   for (const descriptor of image.descriptors) await host.store.addPack(descriptor);
   await host.catalog.putManifest(image.manifest);
   await host.catalog.putRecord(record);
@@ -108,17 +113,7 @@ export async function resolve({ images }: Pick<Host, 'images'>, { key, manifest:
 
 export const partsOf = ({ manifest }: TestImage) => ({ manifest: manifest.id, packs: manifest.packs });
 
-function createSealedStore(): SealedStore {
-  const copies = new Map<string, { locator: string; author: string; sealed: Uint8Array }>();
-  return {
-    put: async (locator, author, sealed) => Boolean(copies.set(locator + author, { locator, author, sealed })),
-    find: async (locator, index) =>
-      [...copies.values()].filter((one) => one.locator === locator).at(-1 - index)?.sealed,
-    list: () => copies.values(),
-  };
-}
-
-/** Hosts whose names begin with "seeder" are trusted seeders. */
+/** The hosts "seeder" and "seederA" to "seederC" are trusted seeders. */
 export function createImageWorld() {
   const cluster = createLocalCluster();
   const { clock, random } = cluster;
@@ -142,14 +137,14 @@ export function createImageWorld() {
   };
   const run = async <T>(work: Promise<T>): Promise<T> => (await timed(work)).value;
 
-  const add = async (name: string, options: HostOptions & Disk & Partial<Pick<ImageHandlers, 'mayServe'>> = {}) => {
+  const add = async (name: string, options: HostOptions & Disk & Handlers = {}) => {
     const local = join(name, options);
-    const {
-      catalog = createMemoryImageCatalog(),
-      store = createMemoryPackStore(),
-      sealed = createSealedStore(),
-    } = options;
-    const seen: Pick<Host, 'tombstoned' | 'doubted' | 'banned'> = { tombstoned: [], doubted: [], banned: [] };
+    const { catalog = createMemoryImageCatalog(), store = createMemoryPackStore() } = options;
+    const seen: Pick<Host, 'tombstoned' | 'withoutSource' | 'banned'> = {
+      tombstoned: [],
+      withoutSource: [],
+      banned: [],
+    };
     const images = createClusterImages({
       network: local.network,
       tracker: local.client,
@@ -160,7 +155,7 @@ export function createImageWorld() {
       clock,
       random,
       logger: silentLogger,
-      trustsKey: (key) => peerOfPublicKey(key).startsWith('seeder') || peerOfPublicKey(key) === name,
+      trust,
       ban: (peer) => void seen.banned.push(peer),
       fetcher: {
         async holdings(packs) {
@@ -173,17 +168,17 @@ export function createImageWorld() {
     });
     serveImages(local.tracker);
     await images.start({
-      sealed,
       mayServe: options.mayServe ?? (async () => true),
       onTombstoned: (_, key, publishers) => void seen.tombstoned.push({ key, publishers }),
-      onDoubted: (_, key) => void seen.doubted.push(key),
+      onSignRequest: options.onSignRequest ?? (async () => ({ state: 'refused', reason: 'no origin', workedBytes: 0 })),
+      onNoSource: (record, peer) => void seen.withoutSource.push({ record, peer }),
     });
     const kill = (): void => {
       images.close();
       local.kill();
       hosts.delete(local.peer);
     };
-    const host: Host = { ...local, ...seen, images, catalog, store, sealed, kill };
+    const host: Host = { ...local, ...seen, images, catalog, store, kill };
     hosts.set(host.peer, host);
     local.start();
     return host;

@@ -8,7 +8,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { createMemoryImageCatalog, createMemoryPackStore } from '../../../content/test/memory/index.ts';
 import { startNode } from '../../../network/test/nodes.ts';
 import { createClusterImages } from '../../src/images/cluster-images.ts';
-import { createImageWorld, give, imageOf, partsOf, recordOf, resolve } from './image-world.ts';
+import { createImageWorld, give, imageOf, never, partsOf, recordOf, resolve } from './image-world.ts';
 
 const image = imageOf('debian');
 
@@ -73,11 +73,11 @@ test('a private image with a manifest of megabytes is found and tombstoned over 
       peerOfPublicKey,
       ban: (peer, reason) => network.ban(peer, reason),
       fetcher: { holdings: async () => new Map() },
-      trustsKey: (key) => trusted.includes(peerOfPublicKey(key)),
+      trust: { publishers: [first.publicKey] },
     });
     serveImages(opened.tracker);
     const onTombstoned = (ref: string): void => void tombstoned.push(ref);
-    await images.start({ mayServe: async () => true, onTombstoned, onDoubted() {}, sealed: undefined });
+    await images.start({ mayServe: async () => true, onTombstoned, onSignRequest: never, onNoSource() {} });
     opened.start();
     onTestFinished(() => [images, opened].forEach((part) => part.close()));
     return { network, images, catalog, store, signer, tombstoned };
@@ -91,7 +91,7 @@ test('a private image with a manifest of megabytes is found and tombstoned over 
   for (let at = 0; at < 1_000_000; at += 1) builder.addChunk(pack, (at * 1999) % 4096, 65_536);
   builder.addSecret(pack, small.manifest.secrets.get(pack) as Uint8Array);
   const large = { ...small, manifest: builder.build(), key: { ref, hash, imageBytes: builder.imageBytes } };
-  await give(holder, large);
+  await give(holder, large, await recordOf(large, seeder.signer));
   await expect.poll(() => resolve(requester, large)).toEqual(partsOf(large));
   await seeder.images.publishTombstone(large.key);
   await expect.poll(() => holder.tombstoned).toEqual([ref]);

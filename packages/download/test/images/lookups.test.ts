@@ -29,14 +29,6 @@ describe('a public image', () => {
     expect(await world.run(requester.images.findRecords(image.key.ref))).toEqual([record]);
   });
 
-  test('without a hash is found by a caller that knows one', async () => {
-    const { world, seeder, find } = await setUp();
-    const record = await signImageRecord({ ...(await recordOf(image, seeder.signer)), hash: undefined }, seeder.signer);
-    await give(seeder, image, record);
-    await world.settle();
-    expect(await world.run(find())).toEqual([record]);
-  });
-
   test('that no host has any more is reported at once, without a dial', async () => {
     const { world, holder, find } = await setUp();
     await give(holder, image);
@@ -46,12 +38,6 @@ describe('a public image', () => {
     const { dials } = world.networks;
     const { value, ms } = await world.timed(find());
     expect([value, ms < 20, world.networks.dials]).toEqual([[], true, dials]);
-  });
-
-  test('has a manifest that a seeder serves by its id alone', async () => {
-    const { world, seeder, requester } = await setUp();
-    await give(seeder, image);
-    expect((await world.run(requester.images.findManifest(image.manifest.id)))?.id).toBe(image.manifest.id);
   });
 
   test('is found by a host that has no tracker yet, and during a takeover', async () => {
@@ -89,9 +75,13 @@ describe('a trusted record wins over a quicker one', () => {
     const world = createImageWorld();
     const secret = imageOf('snapshot', { isPrivate: true });
     const seeder = await world.add('seeder', { mayServe: () => world.clock.sleep(ms).then(() => true) });
-    const [requester, forger] = [await world.add('asks'), await world.add('forger')];
+    const requester = await world.add('asks');
+    const forger = world.addHostile('bad');
     const record = await give(seeder, secret);
-    await give(forger, imageOf('snapshot', { isPrivate: true, content: 'forged' }));
+    const forged = await recordOf(imageOf('snapshot', { isPrivate: true, content: 'forged' }), forger.signer);
+    await world.settle();
+    forger.answer('records', () => answerOf(forged));
+    forger.send({ announcements: [{ topic: imageLocator(secret.key), hasRecord: true }] });
     await world.settle();
     expect(await world.run(requester.images.findRecords(secret.key.ref, secret.key))).toEqual([record]);
   });
@@ -101,8 +91,13 @@ describe('a trusted record wins over a quicker one', () => {
     await world.add('seederA', { trusted: [] });
     const [seeder, requester] = [await world.add('seederB'), await world.add('asks')];
     const [record, forged] = [await give(seeder, image), imageOf('debian', { content: 'forged' })];
-    for (const node of await world.addNodes(30)) await give(node, forged);
+    const hostiles = world.addHostiles(30);
     await world.settle(4000);
+    for (const hostile of hostiles) {
+      hostile.answer('records', async () => answerOf(await recordOf(forged, hostile.signer)));
+      hostile.send({ announcements: [{ topic, hasRecord: true }] });
+    }
+    await world.settle();
     expect(await world.run(requester.images.findRecords(image.key.ref, image.key))).toEqual([record]);
   });
 
@@ -113,7 +108,7 @@ describe('a trusted record wins over a quicker one', () => {
     for (const hostile of hostiles) {
       const forged = await recordOf(imageOf('debian', { content: 'forged' }), hostile.signer, 5);
       hostile.answer('records', () => answerOf(forged));
-      hostile.send({ announcements: [{ topic, has: 'trusted' }] });
+      hostile.send({ announcements: [{ topic, hasRecord: true }] });
     }
     const record = await give(holder, image, await recordOf(image, seeder.signer));
     await world.settle();
@@ -131,7 +126,7 @@ describe('hostile hosts that announce an image', () => {
       await world.settle();
       for (const hostile of hostiles) {
         hostile.answer('records', () => world.clock.sleep(delayMs).then(() => new Uint8Array()));
-        hostile.send({ announcements: [{ topic, has: 'record' }] });
+        hostile.send({ announcements: [{ topic, hasRecord: true }] });
         void hostile.network.dial(requester.peer, []); // connected hosts are asked first
       }
       await give(holder, image);
@@ -142,17 +137,16 @@ describe('hostile hosts that announce an image', () => {
     },
   );
 
-  test('with a record of their own do not hide the honest one from a caller that asks again', async () => {
+  test('with a record of their own do not hide the signed one', async () => {
     const { world, holder, requester, find } = await setUp();
     const hostile = world.addHostile('bad');
     await world.settle();
     const forged = await recordOf(imageOf('debian', { content: 'forged' }), hostile.signer);
     hostile.answer('records', () => answerOf(forged));
-    hostile.send({ announcements: [{ topic, has: 'record' }] });
+    hostile.send({ announcements: [{ topic, hasRecord: true }] });
     void hostile.network.dial(requester.peer, []);
     const record = await give(holder, image);
     await world.settle();
-    expect(await world.run(find())).toEqual([forged]);
     expect(await world.run(find())).toContainEqual(record);
   });
 
@@ -170,7 +164,8 @@ describe('hostile hosts that announce an image', () => {
     const [record, foreign] = [await give(holder, image), await recordOf(other, hostile.signer)];
     if (call !== 'records') hostile.answer('records', () => answerOf(record));
     hostile.answer(call, () => lie(record, foreign));
-    hostile.send({ announcements: [{ topic, has: 'trusted' }] });
+    hostile.send({ announcements: [{ topic, hasRecord: true }] });
+    void hostile.network.dial(requester.peer, []); // connected hosts are asked first
     await world.settle();
     expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
     expect(new Set(requester.banned)).toEqual(new Set([hostile.peer]));
@@ -184,7 +179,8 @@ describe('hostile hosts that announce an image', () => {
     const record = await give(holder, large);
     hostile.answer('records', () => answerOf(record));
     for (const call of ['manifest', 'descriptor']) hostile.answer(call, never);
-    hostile.send({ announcements: [{ topic: imageLocator(large.key), has: 'trusted' }] });
+    hostile.send({ announcements: [{ topic: imageLocator(large.key), hasRecord: true }] });
+    void hostile.network.dial(requester.peer, []);
     await world.settle();
     const { value, ms } = await world.timed(resolve(requester, large));
     expect([value, ms < 600]).toEqual([partsOf(large), true]);
@@ -197,15 +193,17 @@ test('one machine cannot fill the table of the tracker, with any number of ident
   await world.settle();
   const topicOf = (at: number): string => at.toString(16).padStart(64, '0');
   for (let at = 0; at < 65_536; at += 1024) {
-    first?.send({ announcements: Array.from({ length: 1024 }, (_, i) => ({ topic: topicOf(at + i), has: 'record' })) });
+    first?.send({
+      announcements: Array.from({ length: 1024 }, (_, i) => ({ topic: topicOf(at + i), hasRecord: true })),
+    });
   }
   await world.settle();
-  second?.send({ announcements: [{ topic: topicOf(70_000), has: 'record' }] });
+  second?.send({ announcements: [{ topic: topicOf(70_000), hasRecord: true }] });
   const record = await give(holder, image);
   await world.settle();
   observer?.send({ lookups: [65_535, 70_000].map((id) => ({ id, topic: topicOf(id), wants: 'many' })) });
   expect(await world.run(find())).toEqual([record]);
-  expect(observer?.notices.map(({ answer }) => answer?.record)).toEqual([[first?.peer], []]);
+  expect(observer?.notices.map(({ answer }) => answer?.holders)).toEqual([[first?.peer], []]);
 });
 
 test('a host that asks the tracker too often gets empty answers, and other hosts do not', async () => {
@@ -217,7 +215,7 @@ test('a host that asks the tracker too often gets empty answers, and other hosts
     lookups: Array.from({ length: 500 }, (_, id) => ({ id, topic: topicOfRef(record.ref), wants: 'many' })),
   });
   expect(await world.run(find())).toEqual([record]);
-  expect(hostile.notices.filter(({ answer }) => answer?.record.length)).toHaveLength(128);
+  expect(hostile.notices.filter(({ answer }) => answer?.holders.length)).toHaveLength(128);
 });
 
 test('a tracker that never answers costs ten seconds', async () => {

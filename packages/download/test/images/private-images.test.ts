@@ -1,10 +1,9 @@
-import { imageLocator, imageSecret, makeImageProof, makePackProof, openParts, publicDomain } from '@quarry/content';
-import { sealParts, signImageRecord } from '@quarry/content';
+import { imageLocator, imageSecret, makeImageProof, makePackProof, publicDomain } from '@quarry/content';
+import { decodeManifest, signImageRecord } from '@quarry/content';
 import type { PackDescriptor } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
-import { keepRequest } from '../../src/images/blob-messages.ts';
 import { manifestName, topicOfRef } from '../../src/images/records.ts';
-import { createImageWorld, give, imageOf, never, partsOf, recordOf, resolve } from './image-world.ts';
+import { createImageWorld, give, imageOf, never, partsOf, resolve } from './image-world.ts';
 
 const image = imageOf('snapshot-of-the-victim', { isPrivate: true });
 const { key, manifest } = image;
@@ -54,17 +53,17 @@ describe('a private image', () => {
     },
   );
 
-  test('is never named in what the tracker, a replica host or a false holder receives', async () => {
+  test('is never named in what the tracker or a false holder receives', async () => {
     const { world, seeder, holder, requester, curious, record } = await setUp();
     const heard: Uint8Array[] = [];
     world.networks.onSend = (_, to, bytes) => void ([seeder.peer, curious.peer].includes(to) && heard.push(bytes));
     for (const call of ['records', 'manifest', 'descriptor']) curious.answer(call, () => NOTHING);
-    curious.send({ announcements: [{ topic, has: 'trusted' }] });
+    curious.send({ announcements: [{ topic, hasRecord: true }] });
     await holder.catalog.removeRecords(key.ref);
     await give(holder, image, record);
-    await world.run(holder.images.shareSealed({ ...image, record }));
+    await world.settle();
     expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
-    await holder.images.publishTombstone(key);
+    await seeder.images.publishTombstone(key);
     await world.settle();
     const all = Buffer.concat(heard);
     expect(all.includes(topic, 0, 'hex')).toBe(true);
@@ -110,25 +109,34 @@ describe('a host without the key', () => {
 
       const proof = imageProof(curious.peer, server.peer);
       expect((await sendQuery('manifest', { topic, id: manifest.id, proof })).value).toEqual(NOTHING);
-      const { value: sealed } = await sendQuery('manifest', { topic, id: manifestName(record), proof });
-      expect(openParts(sealed, key).manifest.id).toBe(manifest.id);
+      const { value: bytes } = await sendQuery('manifest', { topic, id: manifestName(record), proof });
+      expect(decodeManifest(bytes, manifest.id).id).toBe(manifest.id);
       const descriptor = await sendQuery('descriptor', { id: pack.id, proof: packProof(curious.peer, server.peer) });
       expect(descriptor.value).not.toEqual(NOTHING);
     },
   );
 
-  test.each([publicDomain, manifest.domain])('gets no manifest with a record of its own in %s', async (domain) => {
-    const { world, holder, curious } = await setUp();
-    const own = imageOf('own').key;
-    const fields = { ...own, domain, manifest: manifest.id, publishedAtMs: 1 };
-    const forged = await signImageRecord(fields, curious.signer);
-    await holder.catalog.putRecord(forged);
-    const proof = makeImageProof(imageSecret(own), curious.peer, holder.peer);
-    const request = { topic: imageLocator(own), id: manifestName(forged), proof };
-    expect(await world.run(curious.sendQuery(holder, 'records', request))).not.toEqual(NOTHING);
-    expect(await world.run(curious.sendQuery(holder, 'manifest', request))).toEqual(NOTHING);
-    expect(await world.run(curious.sendQuery(holder, 'manifest', { id: manifest.id }))).toEqual(NOTHING);
-  });
+  test.each([
+    ['curious', publicDomain],
+    ['curious', manifest.domain],
+    ['seeder', publicDomain],
+  ] as const)(
+    'gets no manifest with a record that the %s host has signed for another image in %s',
+    async (who, domain) => {
+      const hosts = await setUp();
+      const { world, holder, curious } = hosts;
+      const own = imageOf('own').key;
+      const fields = { ...own, domain, manifest: manifest.id, publishedAtMs: 1 };
+      const forged = await signImageRecord(fields, hosts[who].signer);
+      await holder.catalog.putRecord(forged);
+      const proof = makeImageProof(imageSecret(own), curious.peer, holder.peer);
+      const request = { topic: imageLocator(own), id: manifestName(forged), proof };
+      const records = await world.run(curious.sendQuery(holder, 'records', request));
+      expect(records.length > 0).toBe(who === 'seeder');
+      expect(await world.run(curious.sendQuery(holder, 'manifest', request))).toEqual(NOTHING);
+      expect(await world.run(curious.sendQuery(holder, 'manifest', { id: manifest.id }))).toEqual(NOTHING);
+    },
+  );
 
   test('gets no descriptor from a host to which it has named the pack with a secret of its own', async () => {
     const { world, requester, curious } = await setUp();
@@ -138,60 +146,5 @@ describe('a host without the key', () => {
       const proof = secret && makePackProof(secret, { requester: curious.peer, server: requester.peer });
       expect(await world.run(curious.sendQuery(requester, 'descriptor', { id: pack.id, proof }))).toEqual(NOTHING);
     }
-  });
-});
-
-describe('a sealed copy', () => {
-  test('goes to three hosts, seeders first, and outlives its publisher and a restart of its replica host', async () => {
-    const { world, seeder, holder, record } = await setUp();
-    const nodes = await world.addNodes(6);
-    await world.settle();
-    expect(await world.run(holder.images.shareSealed({ ...image, record }))).toBeGreaterThanOrEqual(2);
-    expect([...seeder.sealed.list()]).toHaveLength(1);
-    expect(nodes.filter(({ sealed }) => [...sealed.list()].length > 0).length).toBeLessThanOrEqual(2);
-    for (const host of [holder, seeder, ...nodes]) host.kill();
-    await world.add('seeder', { sealed: seeder.sealed });
-    expect(await world.run(resolve(await world.add('new'), image))).toEqual(partsOf(image));
-  });
-
-  test('is used after half a second if the publisher has stalled', async () => {
-    const { world, holder, requester, record } = await setUp();
-    await world.run(holder.images.shareSealed({ ...image, record }));
-    world.networks.isCut = (...both) => both.includes(holder.peer);
-    const { value, ms } = await world.timed(resolve(requester, image));
-    expect([value, ms < 600]).toEqual([partsOf(image), true]);
-  });
-
-  test('is found behind the rubbish of another author, whose replica host is not banned', async () => {
-    const { world, seeder, holder, requester, curious, record } = await setUp();
-    await seeder.sealed.put(topic, holder.peer, sealParts({ ...image, record }, new Uint8Array(12)));
-    const other = imageOf('other', { isPrivate: true });
-    const sealed = sealParts({ ...other, record: await recordOf(other, curious.signer) }, new Uint8Array(12));
-    const request = keepRequest.encode({ locator: topic, sealed });
-    await world.run(curious.network.call(seeder.peer, 'images/keep', request, { maxBytes: 16 }));
-    holder.kill();
-    await world.settle();
-    expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
-    expect(requester.banned).toEqual([]);
-  });
-
-  test('stays announced if another author has given the replica host 10,000 copies since', async () => {
-    const { world, seeder, holder, requester, curious, record } = await setUp();
-    await seeder.sealed.put(topic, holder.peer, sealParts({ ...image, record }, new Uint8Array(12)));
-    for (let at = 0; at < 10_000; at += 1) {
-      await seeder.sealed.put(String(at).padStart(64, '0') as never, curious.peer, NOTHING);
-    }
-    for (const host of [holder, seeder]) host.kill();
-    await world.add('seeder', { sealed: seeder.sealed });
-    await world.settle(5000);
-    expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
-  });
-
-  test('of a large image has no descriptors', async () => {
-    const { world, seeder, holder, record } = await setUp();
-    const large = imageOf('large', { isPrivate: true, packs: 1, chunks: 4096 }).descriptors;
-    const descriptors = Array.from({ length: 70 }, () => large).flat();
-    expect(await world.run(holder.images.shareSealed({ record, manifest, descriptors }))).toBeGreaterThan(0);
-    expect(openParts((await seeder.sealed.find(topic, 0)) ?? NOTHING, key).descriptors).toEqual([]);
   });
 });

@@ -77,17 +77,20 @@ test('a parent that stalls costs its children half a second', async () => {
   expect([requested > 0, ms < 600]).toEqual([true, true]);
 });
 
-test.each([false, true])('packs of an unpublished image use one tree (private: %s)', async (isPrivate) => {
-  const { world, seeder, nodes, sent } = await setUp(60);
-  const { descriptors } = imageOf('new', { packs: 3, chunks: CHUNKS, isPrivate });
-  for (const descriptor of descriptors) {
-    const { id, secret } = descriptor;
-    await seeder.store.addPack(descriptor);
-    const found = await world.run(Promise.all(nodes.map(({ images }) => images.findDescriptor(id, { secret }))));
-    expect(found.map((one) => one?.id)).toEqual(nodes.map(() => id));
-  }
-  expect([sent.descriptors, world.networks.dials]).toEqual([24 * 3, 60 - 24]);
-});
+test.each([false, true])(
+  'packs that are requested without a manifest use one tree (private: %s)',
+  async (isPrivate) => {
+    const { world, seeder, nodes, sent } = await setUp(60);
+    const { descriptors } = imageOf('new', { packs: 3, chunks: CHUNKS, isPrivate });
+    for (const descriptor of descriptors) {
+      const { id, secret } = descriptor;
+      await seeder.store.addPack(descriptor);
+      const found = await world.run(Promise.all(nodes.map(({ images }) => images.findDescriptor(id, { secret }))));
+      expect(found.map((one) => one?.id)).toEqual(nodes.map(() => id));
+    }
+    expect([sent.descriptors, world.networks.dials]).toEqual([24 * 3, 60 - 24]);
+  },
+);
 
 test('a pack is found although the tracker learns of it a moment later', async () => {
   const { world, nodes } = await setUp(2);

@@ -11,9 +11,9 @@ const NOT_FOUND = { manifest: undefined, packs: [] };
 
 async function setUp(image: TestImage) {
   const world = createImageWorld();
-  const [seeder, publisher, holder] = [await world.add('seeder'), await world.add('made'), await world.add('has')];
+  const [seeder, other, holder] = [await world.add('seeder'), await world.add('made'), await world.add('has')];
   const [requester, hostile] = [await world.add('asks'), world.addHostile('bad')];
-  const record = await give(publisher, image);
+  const record = await give(other, image);
   await give(holder, image, record);
   await world.settle();
   const report = { key: image.key, publishers: [record.publisher] };
@@ -21,53 +21,48 @@ async function setUp(image: TestImage) {
     locator: imageLocator(image.key),
     signed: (await signTombstone(image.key, atMs, signer)).signed,
   });
-  return { world, seeder, publisher, holder, requester, hostile, record, report, sign };
+  return { world, seeder, other, holder, requester, hostile, record, report, sign };
 }
 
 describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => {
   const image = imageOf('image', { isPrivate });
   const { key } = image;
 
-  test.each(['seeder', 'publisher'] as const)('is deleted on each host that has it, by the %s', async (who) => {
-    const hosts = await setUp(image);
-    const { world, publisher, holder, requester, hostile, record, report } = hosts;
+  test('is deleted on each host that has it', async () => {
+    const { world, seeder, other, holder, requester, hostile, record, report } = await setUp(image);
     for (let times = 0; times < 2; times += 1) {
-      await hosts[who].images.publishTombstone(key);
+      await seeder.images.publishTombstone(key);
       await world.settle();
     }
-    // These hosts fail to delete the record, so a new tombstone of a seeder or their own makes them try again.
-    const reports = who === 'seeder' ? [report, report] : [report];
-    expect([publisher.tombstoned, holder.tombstoned, requester.tombstoned]).toEqual([[report, report], reports, []]);
+    // These hosts fail to delete the record, so a new tombstone makes them try again.
+    const reports = [report, report];
+    expect([other.tombstoned, holder.tombstoned, requester.tombstoned]).toEqual([reports, reports, []]);
     expect([hostile.notices, requester.images.figures().tombstones]).toEqual([[], 0]);
-    expect([holder.images.hasTombstone(record), holder.images.hasTombstone(key)]).toEqual([true, who === 'seeder']);
+    expect([holder.images.hasTombstone(record), holder.images.hasTombstone(key)]).toEqual([true, true]);
     expect(await world.run(resolve(requester, image))).toEqual(NOT_FOUND);
   });
 
   test('is not served to a host that found its record before', async () => {
-    const { world, seeder, publisher, requester, hostile } = await setUp(image);
+    const { world, seeder, other, requester, hostile } = await setUp(image);
     await world.run(requester.images.findRecords(key.ref, key));
     await seeder.images.publishTombstone(key);
     await world.settle();
     expect(await world.run(requester.images.findManifest(image.manifest.id))).toBeUndefined();
     const request = { topic: imageLocator(key), id: image.manifest.id };
     for (const call of ['records', 'manifest'])
-      expect(await world.run(hostile.sendQuery(publisher, call, request))).toHaveLength(0);
+      expect(await world.run(hostile.sendQuery(other, call, request))).toHaveLength(0);
   });
 
-  test.each(['seeder', 'publisher'] as const)(
-    'by the %s is not accepted from a host that still serves it',
-    async (who) => {
-      const hosts = await setUp(image);
-      const { world, requester, hostile, record } = hosts;
-      hostile.answer('records', () => recordsAnswer.encode({ records: [record] }));
-      hostile.send({
-        announcements: [imageLocator(key), topicOfRef(key.ref)].map((topic) => ({ topic, has: 'record' })),
-      });
-      await hosts[who].images.publishTombstone(key);
-      await world.settle();
-      expect(await world.run(requester.images.findRecords(key.ref, isPrivate ? key : {}))).toEqual([]);
-    },
-  );
+  test('is not accepted from a host that still serves it', async () => {
+    const { world, seeder, requester, hostile, record } = await setUp(image);
+    hostile.answer('records', () => recordsAnswer.encode({ records: [record] }));
+    hostile.send({
+      announcements: [imageLocator(key), topicOfRef(key.ref)].map((topic) => ({ topic, hasRecord: true })),
+    });
+    await seeder.images.publishTombstone(key);
+    await world.settle();
+    expect(await world.run(requester.images.findRecords(key.ref, isPrivate ? key : {}))).toEqual([]);
+  });
 
   test('is deleted on a host that was away, or gets it later, even if the tracker has restarted', async () => {
     const { world, seeder, holder, requester, record, report } = await setUp(image);
@@ -96,16 +91,16 @@ describe.each([true, false])('a tombstoned image (private: %s)', (isPrivate) => 
     const { world, seeder, holder } = await setUp(image);
     await seeder.images.publishTombstone(imageOf('image', { isPrivate, version: 1 }).key);
     await world.settle();
-    expect([holder.tombstoned, holder.doubted]).toEqual([[], []]);
+    expect(holder.tombstoned).toEqual([]);
   });
 
-  test('by an untrusted host loses only the records of that host', async () => {
-    const { world, publisher, holder, requester, hostile, sign } = await setUp(image);
+  test('by a node stays on all hosts, also on that node', async () => {
+    const { world, other, holder, requester, hostile, sign } = await setUp(image);
     await holder.catalog.putRecord(await recordOf(image, hostile.signer));
     hostile.send({ tombstones: [await sign(hostile.signer)] });
+    await other.images.publishTombstone(key);
     await world.settle();
-    expect(holder.tombstoned).toEqual([{ key, publishers: [hostile.signer.publicKey] }]);
-    expect([publisher.tombstoned, publisher.doubted]).toEqual([[], [key]]);
+    expect([holder.tombstoned, other.tombstoned]).toEqual([[], []]);
     expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
   });
 });
@@ -116,7 +111,7 @@ describe('a tombstone', () => {
 
   test('reports all records of an image in one call', async () => {
     const { world, seeder, holder } = await setUp(image);
-    await give(holder, image);
+    await give(holder, image, await recordOf(image, holder.signer));
     await seeder.images.publishTombstone(image.key);
     await world.settle();
     expect(holder.tombstoned.map(({ publishers }) => publishers.length)).toEqual([2]);
@@ -150,7 +145,7 @@ describe('a tombstone', () => {
     ];
     for (const signed of forged) send({ locator, signed });
     await world.settle();
-    expect([holder.tombstoned, holder.doubted]).toEqual([[], []]);
+    expect(holder.tombstoned).toEqual([]);
     send(real);
     await world.settle();
     expect(holder.tombstoned).toEqual([report]);
@@ -170,7 +165,7 @@ describe('a tombstone', () => {
   });
 
   test('is not displaced by those of a hostile host, whose own are bounded', async () => {
-    const { world, publisher, requester, hostile, record, report } = await setUp(image);
+    const { world, seeder, requester, hostile, record, report } = await setUp(image);
     const locatorOf = (at: number) => String(at).padStart(64, '0') as typeof locator;
     const flood = (each: (at: number) => typeof locator): void => {
       for (let from = 0; from < 3000; from += 1000) {
@@ -178,7 +173,7 @@ describe('a tombstone', () => {
         hostile.send({ tombstones: numbers.map((at) => ({ locator: each(at), signed: Buffer.from(String(at)) })) });
       }
     };
-    await publisher.images.publishTombstone(image.key);
+    await seeder.images.publishTombstone(image.key);
     await world.settle();
     flood(locatorOf);
     flood(() => locator);

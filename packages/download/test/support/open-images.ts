@@ -17,7 +17,6 @@ import type { WatchedOrigin } from './watched-origin.ts';
 
 export const MIB = 1024 * 1024;
 export const image = diskImage(100, 1); // 25 pieces of 256 KiB
-export const stranger = createTestNode();
 export const STALL_MS = 8000;
 
 export type OpenTarget = ImageKey & OriginImage & { readonly domain: Domain };

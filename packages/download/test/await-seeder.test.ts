@@ -1,0 +1,130 @@
+// A download of an image that no seeder has signed yet, with the real states and the real polling on a virtual clock.
+import type { PeerId } from '@quarry/content';
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
+import { diskImage } from '../../image/test/support/any-image.ts';
+import { collect } from '../../image/test/support/streams.ts';
+import { awaitSignature, MAX_WAIT_MS } from '../src/images/await-signature.ts';
+import type { SignAnswer } from '../src/images/sign-messages.ts';
+import { downloadDefaults } from '../src/options.ts';
+import { manualNode, opened, originWith, seederOf, STALL_MS, targetOf } from './support/open-images.ts';
+
+const image = diskImage(4, 1);
+const { originStallMs } = downloadDefaults;
+/** A host notices a change at its next poll, and the end of a stall at a later one. */
+const POLL_MS = 2000;
+const runs = { numRuns: propertyRuns(5) };
+
+/** The answer of a seeder at this time after the download began. `lost`: this call fails. `dead`: it has left. */
+type Seeder = (atMs: number) => SignAnswer | 'lost' | 'dead';
+
+const working = (workedBytes: number): SignAnswer => ({ state: 'working', reason: '', workedBytes });
+const SIGNED: SignAnswer = { state: 'signed', reason: '', workedBytes: 0 };
+const REFUSED: SignAnswer = { state: 'refused', reason: 'its store is full', workedBytes: 0 };
+const worksUntil =
+  (endMs: number, after: ReturnType<Seeder>): Seeder =>
+  (atMs) =>
+    atMs < endMs ? working(atMs) : after;
+
+/** Runs one download. The chunks arrive `swarmMs` after the host has asked for them. */
+async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = true } = {}) {
+  const node = manualNode(await seederOf(image));
+  const { clock } = node;
+  const beganMs = clock.now();
+  const elapsedMs = (): number => clock.now() - beganMs;
+  const answerOf = (peer: PeerId): ReturnType<Seeder> => (seeders[Number(peer)] as Seeder)(elapsedMs());
+  const peers = seeders.map((_, at) => String(at) as PeerId);
+  const asked = new Set<PeerId>();
+  const calls = {
+    clock,
+    nameOf: String,
+    seedersFor: () => peers.filter((peer) => answerOf(peer) !== 'dead'),
+    async askSeeder(peer: PeerId): Promise<SignAnswer> {
+      asked.add(peer);
+      const answer = answerOf(peer);
+      if (typeof answer === 'string') throw new Error('connection reset');
+      return answer;
+    },
+  };
+  const deliver = async (): Promise<void> => {
+    for (const { pack, piece } of node.swarm.missing()) await node.swarm.deliver(pack, piece);
+  };
+  const swarm: typeof node.swarm = {
+    ...node.swarm,
+    awaitSignature: (key, options) => awaitSignature(calls, key, options),
+    findRecords: async (ref) => (peers.some((peer) => answerOf(peer) === SIGNED) ? node.swarm.findRecords(ref) : []),
+    fetch(wants, options) {
+      clock.after(swarmMs, () => void deliver());
+      return node.swarm.fetch(wants, options);
+    },
+  };
+  let originAtMs: number | undefined;
+  const openOriginRead: typeof node.reads.openOriginRead = (options) => {
+    originAtMs ??= elapsedMs();
+    return node.reads.openOriginRead(options);
+  };
+  const deps = { ...node, swarm, reads: { openOriginRead }, hasRoom: async () => hasRoom };
+  const options = { origin: originWith(image), awaitsSeeder: true };
+  let isOver = false;
+  const reading = opened(deps, targetOf(image), options)
+    .then(({ bytes }) => collect(bytes))
+    .finally(() => (isOver = true));
+  while (!isOver && elapsedMs() < 2 * MAX_WAIT_MS) await clock.advance(1000);
+  expect(isOver && (await reading).equals(image)).toBe(true);
+  return { originAtMs, asked: asked.size, storedBytes: node.store.usage().presentBytes };
+}
+
+test('waits while the seeder makes progress, and does not try the origin meanwhile or right after', async () => {
+  const signMs = fc.nat(MAX_WAIT_MS - POLL_MS);
+  const stepMs = fc.integer({ min: 1, max: originStallMs - 2 * POLL_MS });
+  const property = fc.asyncProperty(signMs, stepMs, fc.nat(STALL_MS - 1000), async (endMs, eachMs, swarmMs) => {
+    const seeder: Seeder = (atMs) => (atMs < endMs ? working(Math.floor(atMs / eachMs)) : SIGNED);
+    const { originAtMs, asked, storedBytes } = await download([seeder, () => REFUSED], { swarmMs });
+    expect([originAtMs, asked <= 1, storedBytes]).toEqual([undefined, true, image.length]);
+  });
+  await fc.assert(property, { ...runs, examples: [[MAX_WAIT_MS - POLL_MS, 1, STALL_MS - 1000]] });
+});
+
+test('keeps waiting if some calls to a busy seeder are lost', async () => {
+  const seeder: Seeder = (atMs) => (atMs % 25_000 < 20_000 ? 'lost' : worksUntil(90_000, SIGNED)(atMs));
+  expect((await download([seeder])).originAtMs).toBeUndefined();
+});
+
+const failures = [
+  { what: 'refuses', after: REFUSED, graceMs: 0 },
+  { what: 'finds no such image', after: { ...REFUSED, state: 'gone' }, graceMs: 0 },
+  { what: 'dies', after: 'dead', graceMs: 0 },
+  { what: 'makes no progress', after: working(-1), graceMs: originStallMs },
+  { what: 'stops answering', after: 'lost', graceMs: originStallMs },
+] as const;
+
+test.for(failures)('reads the origin when the seeder $what, and stores nothing', async ({ after, graceMs }) => {
+  const property = fc.asyncProperty(fc.nat(40_000), async (endMs) => {
+    const { originAtMs, storedBytes } = await download([worksUntil(endMs, after)]);
+    expect(originAtMs).toBeGreaterThanOrEqual(Math.max(endMs, endMs + graceMs - POLL_MS));
+    expect(originAtMs).toBeLessThanOrEqual(endMs + graceMs + 2 * POLL_MS);
+    expect(storedBytes).toBe(0);
+  });
+  await fc.assert(property, runs);
+});
+
+test.for(failures)('waits for the next seeder when the first $what', async ({ after }) => {
+  const { originAtMs, asked } = await download([worksUntil(5000, after), worksUntil(60_000, SIGNED)]);
+  expect([originAtMs, asked]).toEqual([undefined, 2]);
+});
+
+test.for([1, 3])('reads the origin after eight minutes if %i seeders work for ever', async (count) => {
+  const { originAtMs } = await download(Array.from({ length: count }, () => working));
+  expect(originAtMs).toBeGreaterThanOrEqual(8 * 60_000);
+  expect(originAtMs).toBeLessThanOrEqual(8 * 60_000 + POLL_MS);
+});
+
+test('reads the origin after the stall time if the seeder reports a signature that no host has', async () => {
+  expect((await download([() => ({ ...SIGNED })])).originAtMs).toBe(STALL_MS);
+});
+
+test('reads the origin at once if there is no seeder, or no room in the store', async () => {
+  expect(await download([])).toMatchObject({ originAtMs: 0 });
+  expect(await download([working], { hasRoom: false })).toMatchObject({ originAtMs: 0, asked: 0 });
+});

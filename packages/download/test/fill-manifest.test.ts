@@ -1,0 +1,108 @@
+import { domain } from '@quarry/content';
+import type { PackDescriptor, PackId } from '@quarry/content';
+import { ingestImage, type VerifiedStep } from '@quarry/image';
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
+import { anyImage, diskImage } from '../../image/test/support/any-image.ts';
+import { createFetchNode } from '../../image/test/support/fetch-node.ts';
+import { readImage } from '../../image/test/support/read-image.ts';
+import { streamOf } from '../../image/test/support/streams.ts';
+import { anyRef, createTestNode, type TestNode } from '../../image/test/support/test-node.ts';
+import { fillFromBlocks, fillFromManifest, fillFromSwarm, type DescribedManifest } from '../src/fill-manifest.ts';
+
+const CHUNK = 65_536;
+const { signal } = new AbortController();
+const runs = { numRuns: propertyRuns(10) };
+const anyBlockBytes = fc.oneof(fc.constant(CHUNK), fc.integer({ min: 1000, max: 20 * CHUNK }));
+const DIFFERS = { code: 'IMAGE_ORIGIN_DIFFERS' };
+/** Data, zeros, data, and zeros up to an end within a chunk. */
+const sparse = Buffer.concat([diskImage(2, 1), Buffer.alloc(2 * CHUNK), diskImage(1, 2), Buffer.alloc(CHUNK + 512)]);
+
+/** A private image, so that each host cuts it into other packs. */
+async function cut(bytes: Uint8Array, node: TestNode = createTestNode()): Promise<DescribedManifest> {
+  const source = { ref: anyRef, domain: domain('project:a'), bytes: streamOf(bytes), imageBytes: bytes.length };
+  const { manifest } = await ingestImage(node, source);
+  const descriptors = new Map<PackId, PackDescriptor>();
+  for (const pack of manifest.packs) descriptors.set(pack, (await node.store.findPack(pack)) as PackDescriptor);
+  return { manifest, descriptors };
+}
+
+/** Blocks of zeros are holes. */
+async function* blocksOf(bytes: Uint8Array, blockBytes: number): AsyncGenerator<VerifiedStep> {
+  const zeros = Buffer.alloc(blockBytes);
+  for (let offset = 0; offset < bytes.length; offset += blockBytes) {
+    const block = bytes.subarray(offset, offset + blockBytes);
+    const isHole = zeros.subarray(0, block.length).equals(block);
+    yield { offset, length: block.length, bytes: isHole ? undefined : block };
+  }
+}
+
+async function fill(image: DescribedManifest, blocks: AsyncIterable<VerifiedStep>, skipped: readonly PackId[] = []) {
+  const node = createTestNode();
+  await fillFromBlocks(node, image, blocks, { signal, skippedPacks: new Set(skipped) });
+  return node;
+}
+
+describe('a manifest that is filled from the blocks of a file', () => {
+  test('gives the image, for any image in blocks of any size', async () => {
+    const property = fc.asyncProperty(anyImage, anyBlockBytes, async (bytes, blockBytes) => {
+      const image = await cut(bytes);
+      const node = await fill(image, blocksOf(bytes, blockBytes));
+      expect((await readImage(node, image.manifest)).equals(bytes)).toBe(true);
+    });
+    await fc.assert(property, runs);
+  });
+
+  test('is refused if one byte differs, in a chunk or a run of zeros, also in a pack that is not stored', async () => {
+    const image = await cut(sparse);
+    const edges = Array.from({ length: 7 }, (_, chunk) => [chunk * CHUNK, (chunk + 1) * CHUNK - 1]).flat();
+    const examples = edges.map((at): [number, number, boolean] => [Math.min(at, sparse.length - 1), CHUNK, true]);
+    const anyPosition = fc.noBias(fc.nat(sparse.length - 1));
+    const property = fc.asyncProperty(anyPosition, anyBlockBytes, fc.boolean(), async (at, blockBytes, isSkipped) => {
+      const changed = Buffer.from(sparse);
+      changed[at] = (changed[at] ?? 0) ^ 1;
+      const skipped = isSkipped ? image.manifest.packs : [];
+      await expect(fill(image, blocksOf(changed, blockBytes), skipped)).rejects.toMatchObject(DIFFERS);
+    });
+    await fc.assert(property, { examples, numRuns: examples.length + propertyRuns(30) });
+  });
+
+  test('is refused if the file has a hole in place of a chunk', async () => {
+    const punched = Buffer.from(sparse).fill(0, CHUNK, 2 * CHUNK);
+    await expect(fill(await cut(sparse), blocksOf(punched, CHUNK))).rejects.toMatchObject(DIFFERS);
+  });
+
+  test.for([0, 1, CHUNK, 3 * CHUNK, sparse.length - 1])('is refused if the file ends after %i bytes', async (end) => {
+    await expect(fill(await cut(sparse), blocksOf(sparse.subarray(0, end), CHUNK))).rejects.toMatchObject(DIFFERS);
+  });
+
+  test('stores nothing of the skipped packs', async () => {
+    const image = await cut(sparse);
+    const node = await fill(image, blocksOf(sparse, CHUNK), image.manifest.packs);
+    expect(node.store.usage().packs).toBe(0);
+  });
+});
+
+test('a manifest is filled from another manifest of the same image, and from no other private pack', async () => {
+  const node = createTestNode();
+  const own = await cut(sparse, node);
+  const signed = await cut(sparse);
+  expect(signed.manifest.packs).not.toEqual(own.manifest.packs);
+  const ownBytes = node.store.usage().presentBytes;
+  await fillFromManifest(node, signed, (await cut(diskImage(1, 3))).manifest, { signal });
+  expect(node.store.usage().presentBytes).toBe(ownBytes);
+  await fillFromManifest(node, signed, own.manifest, { signal });
+  await node.store.discard(own.manifest.packs);
+  expect((await readImage(node, signed.manifest)).equals(sparse)).toBe(true);
+});
+
+test('a manifest is filled from a peer without a record, and not if no peer has its chunks', async () => {
+  const peer = createTestNode();
+  const image = await cut(sparse, peer);
+  const node = createFetchNode(createTestNode(), [peer]);
+  await fillFromSwarm(node, image, { signal });
+  expect((await readImage(node, image.manifest)).equals(sparse)).toBe(true);
+  const alone = createFetchNode(createTestNode(), []);
+  await expect(fillFromSwarm(alone, image, { signal })).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT' });
+});
