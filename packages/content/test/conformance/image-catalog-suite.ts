@@ -19,7 +19,6 @@ export interface ImageCatalogHarness {
   readonly capabilities: { readonly isDurable: boolean };
 }
 
-
 /** Tests the rules of the ImageCatalog port. */
 export function imageCatalogSuite(name: string, harness: ImageCatalogHarness): void {
   describe(name, () => {
