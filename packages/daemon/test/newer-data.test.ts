@@ -51,7 +51,7 @@ test('an older store is deleted with the state that refers to it, the log says s
   const { data, start } = await createData({});
   await (await start()).close();
   const identity = await readFile(join(data, 'identity.key'));
-  const stale = ['store/packs/ab/old', 'rehearsal.json', 'prefetch/old.json', 'sealed/old', 'watch/state.json'];
+  const stale = ['store/packs/ab/old', 'rehearsal.json', 'prefetch/old.json', 'watch/state.json'];
   for (const name of stale) {
     await mkdir(dirname(join(data, name)), { recursive: true });
     await writeFile(join(data, name), '{"version":1}');

@@ -24,7 +24,7 @@ export function firstOf(
     lastTurn,
   };
   let best: WatchedImage | undefined;
-  for (const image of waiting(images, slots))
+  for (const image of startable(images, slots))
     if (image.notBeforeMs <= wallMs && (!best || isBefore(image, best, shares))) best = image;
   return best;
 }
@@ -34,7 +34,7 @@ function readingOf(images: ReadonlyMap<ImageRef, WatchedImage>, { busy }: ReadSl
 }
 
 /** The queued images that may start now, apart from their own pauses. */
-export function waiting(images: ReadonlyMap<ImageRef, WatchedImage>, slots: ReadSlots): WatchedImage[] {
+export function startable(images: ReadonlyMap<ImageRef, WatchedImage>, slots: ReadSlots): WatchedImage[] {
   const { busy, maxReads = Infinity, isOnlyAwaited = false } = slots;
   const reading = readingOf(images, slots);
   return [...images.values()]

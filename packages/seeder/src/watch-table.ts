@@ -8,7 +8,7 @@ import type { ImageRef } from '@quarry/content';
 import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
 import { displacedBy, projectOf } from './fair-share.ts';
 import { afterFailure, evaluated, MAX_ATTEMPTS, queuedWith, type ReadFailure } from './image-stage.ts';
-import { firstOf, waiting, type ReadSlots } from './next-image.ts';
+import { firstOf, startable, type ReadSlots } from './next-image.ts';
 import { createSettling } from './settling.ts';
 import type { WatchPolicy } from './watch-policy.ts';
 import type { ListedImage, WatchedImage, WatchStage, WatchState } from './watch-state.ts';
@@ -145,7 +145,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
 
     listAgainAtMs: () => settling.dueAtMs,
     dueAtMs(slots) {
-      const atMs = waiting(images, slots).reduce((ms, image) => Math.min(ms, image.notBeforeMs), Infinity);
+      const atMs = startable(images, slots).reduce((ms, image) => Math.min(ms, image.notBeforeMs), Infinity);
       return atMs === Infinity ? undefined : atMs;
     },
     seeded(read, wallMs) {

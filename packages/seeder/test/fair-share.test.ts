@@ -1,10 +1,10 @@
 import { createSeededRandom } from '@quarry/runtime';
+import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { createWatchTable, defaultPolicy, emptyState, selectAll } from '../src/index.ts';
 import type { ListedImage, WatchTable, WatchedImage } from '../src/index.ts';
-import { listedImage } from './support.ts';
+import { IDLE, listedImage } from './support.ts';
 
-const NONE = new Set<never>();
 const imagesOf = (owner: string, count: number, facts: Partial<ListedImage> = {}): ListedImage[] =>
   Array.from({ length: count }, (_, i) =>
     listedImage(`${owner}-${i}-shelved`, { owner, visibility: 'private', ...facts }),
@@ -20,24 +20,86 @@ test('an image without data is skipped, and community images come after those of
   const community = listedImage('tool', { visibility: 'community', imageBytes: 1 });
   const table = tableOf([listedImage('volume', { imageBytes: 0 }), community, listedImage('linux')]);
   expect(table.counts()).toEqual({ queued: 2, seeded: 0, skipped: 1 });
-  expect(table.next(0, NONE)?.name).toBe('linux');
+  expect(table.next(0, IDLE)?.name).toBe('linux');
 });
 
-test.for([2, 3, 8])('one project leaves some of %i reads to the others', (maxReads) => {
-  const table = tableOf(imagesOf('greedy', 50));
-  const busy = new Set<WatchedImage['ref']>();
-  for (let image = table.next(0, busy, maxReads); image; image = table.next(0, busy, maxReads)) busy.add(image.ref);
-  expect(busy.size).toBe(Math.ceil(maxReads / 2));
-  expect(table.dueAtMs(busy, maxReads)).toBeUndefined();
-  table.list(imagesOf('modest', 1), { isWhole: false, wallMs: 1 });
-  expect(table.next(1, busy, maxReads)?.owner).toBe('modest');
+/** Runs the queue of a table as a seeder does. */
+function queueOf(table: WatchTable, maxReads: number) {
+  const reading: WatchedImage[] = [];
+  return {
+    reading,
+    /** Starts all reads that may start. */
+    fill(): void {
+      const next = () => table.next(0, { busy: new Set(reading.map(({ ref }) => ref)), maxReads });
+      for (let image = next(); image; image = next()) reading.push(image);
+    },
+    finish(choice: number): void {
+      for (const image of reading.splice(choice % Math.max(1, reading.length), 1)) table.seeded(image, 0);
+    },
+  };
+}
+
+test.for([1, 2, 3, 8])(
+  'one project alone uses all %i reads, and another one starts at once all the same',
+  (maxReads) => {
+    const table = tableOf(imagesOf('greedy', 50));
+    const { reading, fill } = queueOf(table, maxReads);
+    fill();
+    expect(reading).toHaveLength(maxReads);
+    expect(table.dueAtMs({ busy: new Set(reading.map(({ ref }) => ref)), maxReads })).toBeUndefined();
+    table.list(imagesOf('modest', 5), { isWhole: false, wallMs: 1 });
+    fill();
+    expect(reading.slice(maxReads).map(({ owner }) => owner)).toEqual(['modest']);
+  },
+);
+
+test('whatever users add or await, an image of the operator is read while one waits, and the reads are bounded', () => {
+  const owner = fc.oneof(fc.constant('operator'), fc.nat(11).map(String), fc.nat(11).map(String));
+  const step = fc.record({ owner, isAwaited: fc.boolean(), finished: fc.option(fc.nat(), { freq: 2 }) });
+  fc.assert(
+    fc.property(fc.integer({ min: 1, max: 4 }), fc.array(step, { maxLength: 50, size: 'max' }), (maxReads, steps) => {
+      const table = tableOf([]);
+      const { reading, fill, finish } = queueOf(table, maxReads);
+      for (const [i, { owner, isAwaited, finished }] of steps.entries()) {
+        const image = listedImage(`${i}-shelved`, { owner, visibility: owner === 'operator' ? 'public' : 'private' });
+        table.list([image], { isWhole: false, wallMs: 0 });
+        if (isAwaited) table.request(image.ref, 'await');
+        if (finished !== null) finish(finished);
+        fill();
+        const queued = table.images().filter((one) => one.owner === 'operator' && one.stage === 'queued');
+        const read = reading.filter((one) => one.owner === 'operator');
+        expect(read.length > 0).toBe(queued.length > 0);
+        expect(read.some((one) => one.isAwaited)).toBe(queued.some((one) => one.isAwaited));
+        // Twice the number for the projects, once more for awaited images, and one of each kind for the operator.
+        expect(reading.length).toBeLessThanOrEqual(3 * maxReads + 2);
+      }
+    }),
+  );
+});
+
+test('projects take turns, however many images each has and whenever they came', () => {
+  fc.assert(
+    fc.property(fc.array(fc.integer({ min: 1, max: 8 }), { minLength: 2, maxLength: 5 }), (counts) => {
+      const table = tableOf([]);
+      for (const [i, count] of counts.entries()) table.list(imagesOf(`${i}`, count), { isWhole: false, wallMs: i });
+      const served = counts.map(() => 0);
+      for (let image = table.next(0, IDLE); image; image = table.next(0, IDLE)) {
+        const project = Number(image.owner);
+        const ofWaiting = served.filter((count, i) => count < (counts[i] ?? 0));
+        expect(served[project]).toBe(Math.min(...ofWaiting));
+        served[project] = Math.min(...ofWaiting) + 1;
+        table.seeded(image, 0);
+      }
+      expect(served).toEqual(counts);
+    }),
+  );
 });
 
 test('images that always fail wait for all others, whatever their priority', () => {
   const table = tableOf([listedImage('broken'), ...imagesOf('modest', 1)]);
   const why = { message: 'stalled', isItsOwn: false, wallMs: 0 };
-  for (let i = 0; i < 2; i++) table.failed(table.next(1e9, NONE) as WatchedImage, why);
-  expect(table.next(1e9, NONE)?.owner).toBe('modest');
+  for (let i = 0; i < 2; i++) table.failed(table.next(1e9, IDLE) as WatchedImage, why);
+  expect(table.next(1e9, IDLE)?.owner).toBe('modest');
 });
 
 test.for(Array.from({ length: 30 }, (_, seed) => seed))('a full store is shared, and comes to rest (%i)', (seed) => {
@@ -52,7 +114,7 @@ test.for(Array.from({ length: 30 }, (_, seed) => seed))('a full store is shared,
   const pass = (images: readonly ListedImage[]): number => {
     table.list(images, { isWhole: true, wallMs: 0 });
     let reads = 0;
-    for (let image = table.next(0, NONE); image; image = table.next(0, NONE)) {
+    for (let image = table.next(0, IDLE); image; image = table.next(0, IDLE)) {
       const heldBytes = table.images().reduce((sum, each) => sum + (each.stage === 'seeded' ? each.imageBytes : 0), 0);
       const missingBytes = heldBytes + image.imageBytes - 5000;
       if (missingBytes > 0) for (const ref of table.postponed(image.ref, 'full', missingBytes)) table.lost(ref, 0);

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { createWatchTable, emptyState, selectAll } from '../src/index.ts';
-import { listedImage } from './support.ts';
+import { IDLE, listedImage } from './support.ts';
 
 const SECOND = 1000;
 const START = 1_800_000_000_000;
@@ -18,7 +18,7 @@ function readsOf(writtenAt: readonly number[], untilS: number): { readonly reads
     const wallMs = START + nowS * SECOND;
     const file = { content: `v${lastS}`, writtenAtMs: START + (lastS ?? 0) * SECOND };
     table.list(lastS === undefined ? [] : [listedImage('a', file)], { isWhole: true, wallMs });
-    const due = table.next(wallMs, new Set());
+    const due = table.next(wallMs, IDLE);
     if (!due) continue;
     reads.push(nowS);
     table.seeded(due, wallMs);
@@ -59,14 +59,14 @@ test('the next list need not wait for its usual time when a file may be complete
   };
   expect(list(START + SECOND)).toBe(START + 5 * SECOND);
   expect(list(START + 5 * SECOND)).toBeUndefined();
-  expect(table.next(START + 5 * SECOND, new Set())).toMatchObject({ ref: 'a' });
+  expect(table.next(START + 5 * SECOND, IDLE)).toMatchObject({ ref: 'a' });
 });
 
 test('a file from a clock that is ahead is read all the same', () => {
   const table = createWatchTable(emptyState, selectAll);
   const file = listedImage('a', { writtenAtMs: START + 86_400 * SECOND });
   for (const wallMs of [START, START + 6 * SECOND]) table.list([file], { isWhole: true, wallMs });
-  expect(table.next(START + 6 * SECOND, new Set())).toMatchObject({ ref: 'a' });
+  expect(table.next(START + 6 * SECOND, IDLE)).toMatchObject({ ref: 'a' });
 });
 
 test('what cannot be read now is skipped with the reason, and not taken for deleted', () => {
@@ -74,7 +74,7 @@ test('what cannot be read now is skipped with the reason, and not taken for dele
   const list = (unreadable?: string) =>
     table.list([listedImage('a', { unreadable })], { isWhole: true, wallMs: START });
   list();
-  const image = table.next(START, new Set());
+  const image = table.next(START, IDLE);
   if (image) table.seeded(image, START);
   expect(list('its mode is 000').absent).toEqual([]);
   expect(table.images()).toMatchObject([{ stage: 'skipped', reason: 'its mode is 000' }]);

@@ -1,5 +1,9 @@
 import { imageRef, publicDomain } from '@quarry/content';
 import type { ListedImage } from '../src/index.ts';
+import type { ReadSlots } from '../src/next-image.ts';
+
+/** No image is being read. */
+export const IDLE: ReadSlots = { busy: new Set() };
 
 export function listedImage(name: string, facts: Partial<ListedImage> = {}): ListedImage {
   return {

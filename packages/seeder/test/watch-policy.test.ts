@@ -13,7 +13,15 @@ describe('a policy', () => {
       listedImage('backup', { visibility: 'private', properties: { image_type: 'snapshot' } }),
       listedImage('secret', { visibility: 'private' }),
     ].map((image) => evaluateImage(defaultPolicy, image, 0).rule);
-    expect(evaluated).toEqual(['public', 'shelved', 'snapshots', undefined]);
+    expect(evaluated).toEqual(['public', 'shelved', 'snapshots', 'others']);
+  });
+
+  test('other private images are selected only when a host needs them, and skipped ones never', () => {
+    const image = listedImage('secret', { visibility: 'private' });
+    const skipping = parsePolicy({ rule: [{ name: 'no', action: 'skip' }, { name: 'all' }] }, 'policy.toml');
+    expect(evaluateImage(defaultPolicy, image, 0).isSelected).toBe(false);
+    expect(evaluateImage(defaultPolicy, image, 0, true).isSelected).toBe(true);
+    expect(evaluateImage(skipping, image, 0, true).isSelected).toBe(false);
   });
 
   test('the first matching rule decides, and its name is the reason', () => {

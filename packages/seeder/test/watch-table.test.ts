@@ -9,7 +9,7 @@ import {
   selectAll,
 } from '../src/index.ts';
 import type { ListedImage, WatchTable, WatchState } from '../src/index.ts';
-import { listedImage } from './support.ts';
+import { IDLE, listedImage } from './support.ts';
 
 const tableOf = (state: WatchState = emptyState): WatchTable => createWatchTable(state, selectAll);
 const many = (count: number): ListedImage[] => Array.from({ length: count }, (_, i) => listedImage(`image-${i}`));
@@ -17,7 +17,7 @@ const many = (count: number): ListedImage[] => Array.from({ length: count }, (_,
 /** Reads all that is to be read. Returns what that was. */
 function readAll(table: WatchTable, wallMs = 0): string[] {
   const read: string[] = [];
-  for (let image = table.next(wallMs, new Set()); image; image = table.next(wallMs, new Set())) {
+  for (let image = table.next(wallMs, IDLE); image; image = table.next(wallMs, IDLE)) {
     read.push(image.ref);
     table.seeded(image, wallMs);
   }
@@ -43,7 +43,7 @@ describe('a table of a watched store', () => {
     );
     expect(outcome.absent.map(({ ref }) => ref)).toEqual(['image-3', 'image-4']);
     expect(outcome).toMatchObject({ listed: 198, added: 0, changed: 2, suspended: undefined });
-    expect(readAll(table)).toEqual(['image-0', 'image-1']);
+    expect(readAll(table).sort()).toEqual(['image-0', 'image-1']);
   });
 
   test('a list of changes alone drops nothing', () => {
@@ -106,10 +106,10 @@ describe('a table of a watched store', () => {
   test('an image that changes while it is read is read again', () => {
     const table = tableOf();
     table.list([listedImage('a')], { isWhole: true, wallMs: 0 });
-    const reading = table.next(0, new Set());
+    const reading = table.next(0, IDLE);
     table.list([listedImage('a', { content: 'sha512=other' })], { isWhole: true, wallMs: 1 });
     if (reading) table.seeded(reading, 2);
-    expect(table.next(3, new Set())?.content).toBe('sha512=other');
+    expect(table.next(3, IDLE)?.content).toBe('sha512=other');
   });
 
   test('a failed read is retried with back-off, and finally waits for a change or an operator', () => {
@@ -117,11 +117,11 @@ describe('a table of a watched store', () => {
     table.list([listedImage('a')], { isWhole: true, wallMs: 0 });
     let wallMs = 0;
     const waits: number[] = [];
-    for (let image = table.next(wallMs, new Set()); image; image = table.next(wallMs, new Set())) {
+    for (let image = table.next(wallMs, IDLE); image; image = table.next(wallMs, IDLE)) {
       table.failed(image, { message: 'its hash is another', isItsOwn: true, wallMs });
-      const dueAtMs = table.dueAtMs(new Set());
+      const dueAtMs = table.dueAtMs(IDLE);
       if (dueAtMs === undefined) break;
-      expect(table.next(dueAtMs - 1, new Set())).toBeUndefined();
+      expect(table.next(dueAtMs - 1, IDLE)).toBeUndefined();
       waits.push(dueAtMs - wallMs);
       wallMs = dueAtMs;
     }
@@ -129,14 +129,14 @@ describe('a table of a watched store', () => {
     table.list([listedImage('a')], { isWhole: true, wallMs });
     expect(table.images()[0]).toMatchObject({ stage: 'skipped', reason: 'given up: its hash is another' });
     expect(table.retryFailed(wallMs)).toBe(1);
-    expect(table.next(wallMs, new Set())?.ref).toBe('a');
+    expect(table.next(wallMs, IDLE)?.ref).toBe('a');
   });
 
   test('a store that is down all night costs no image its place', () => {
     const table = tableOf();
     table.list([listedImage('a')], { isWhole: true, wallMs: 0 });
     for (let i = 0; i < 100; i += 1) {
-      const image = table.next(i * 3_600_000, new Set());
+      const image = table.next(i * 3_600_000, IDLE);
       if (image) table.failed(image, { message: '503', isItsOwn: false, wallMs: i * 3_600_000 });
     }
     expect(table.counts().queued).toBe(1);
@@ -157,7 +157,7 @@ describe('a table of a watched store', () => {
     const table = tableOf();
     table.list(many(10), { isWhole: true, wallMs: 0 });
     for (let i = 0; i < 4; i += 1) {
-      const image = table.next(0, new Set());
+      const image = table.next(0, IDLE);
       if (image) table.seeded(image, 1);
     }
     const again = tableOf(decodeWatchState(encodeWatchState(table.state())));

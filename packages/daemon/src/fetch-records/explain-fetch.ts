@@ -35,7 +35,7 @@ export function summarizeFetch(record: FetchRecord, place: FetchPlace): FetchSum
 
 const LOST_PACKETS = 'this host got no data from other hosts: large packets were lost';
 const TROUBLE_TEXTS: ReadonlyMap<string, string> = new Map([
-  ['unknown-image', 'no other host had the image'],
+  ['unknown-image', 'no seeder had signed the image'],
   ['alone', 'no other host was connected'],
   ['receives-nothing', LOST_PACKETS],
   ['SWARM_CUT_OFF', LOST_PACKETS],

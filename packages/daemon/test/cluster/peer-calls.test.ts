@@ -55,28 +55,15 @@ async function start(handlers: Partial<PeerHandlers>) {
       ...base,
       network,
       client,
+      isSigned: (record) => Buffer.compare(record.publisher, publisher.publicKey) === 0,
       hasTombstone: ({ ref }) => ref === tombstoned.record.ref,
     });
     return { ...calls, network, peer: network.peerId };
   };
   const [caller, target, curious] = [await add(), await add(), await add()];
   target.handle(handlers);
-  return { clock, members, caller, target, curious };
+  return { clock, caller, target, curious };
 }
-
-test('reports of images count for the machine, because a host can make any number of identities', async () => {
-  const senders: string[] = [];
-  const { members, caller, target, curious } = await start({ onReport: (_, from) => (senders.push(from), []) });
-  const report = { stored: [], deleted: [], sealed: [] };
-  for (const host of [caller, curious]) {
-    const { peer } = host;
-    members.set(peer, { peer, seenAt: '192.0.2.1' } as Member);
-    await host.reportImages(target.peer, report);
-  }
-  members.delete(curious.peer);
-  await expect(curious.reportImages(target.peer, report)).rejects.toMatchObject(code('REFUSED'));
-  expect(senders).toEqual(['192.0.2.1', '192.0.2.1']);
-});
 
 describe('a member that is asked to hold an image', () => {
   test('receives the record and the manifest, and reports its progress only to that caller', async () => {
@@ -119,6 +106,8 @@ describe('a member that is asked to hold an image', () => {
       expect(await send(await signImageRecord({ ...image.fields, ...wrong }, publisher))).toMatchObject({
         kind: 'refused',
       });
+    const offer = await signImageRecord(image.fields, await createIdentity(systemRandom));
+    expect(await send(offer)).toEqual({ kind: 'refused', reason: expect.stringContaining('no seeder') });
     expect(await send(tombstoned.record, tombstoned.manifest)).toEqual({
       kind: 'refused',
       reason: 'the image was withdrawn',
@@ -183,7 +172,7 @@ describe('a view', () => {
 
   test('that is not JSON is an error', async () => {
     const network = { dial: async () => {}, handle: () => () => {}, call: async () => Buffer.from('{"a"') };
-    const deps = { clock: createVirtualClock(), logger: silentLogger, hasTombstone: () => false };
+    const deps = { clock: createVirtualClock(), logger: silentLogger, isSigned: () => true, hasTombstone: () => false };
     const calls = createPeerCalls({ ...deps, network, client: { members: () => new Map() } });
     await expect(calls.requestView(publisher.peerId, 'fetches', {})).rejects.toMatchObject(code('BAD_MESSAGE'));
   });

@@ -4,7 +4,7 @@ import { summarizeFetch } from '../../src/fetch-records/explain-fetch.ts';
 import { createFetchRecorder } from '../../src/fetch-records/fetch-recorder.ts';
 
 test.each([
-  ['origin', 'unknown-image', undefined, 'no other host had the image'],
+  ['origin', 'unknown-image', undefined, 'no seeder had signed the image'],
   ['origin', 'unknown-image', 'alone', 'no other host was connected'],
   ['origin', 'IMAGE_STALLED', undefined, 'too slowly'],
   ['origin', 'IMAGE_STALLED', 'receives-nothing', 'large packets were lost'],

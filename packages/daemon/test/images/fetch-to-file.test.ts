@@ -16,6 +16,8 @@ const swarm: Swarm = {
   findManifest: async () => undefined,
   findDescriptor: async () => undefined,
   fetch: () => expect.fail('there is nothing to fetch'),
+  awaitSignature: () => expect.fail('a seeder is asked only for an image of the origin'),
+  reportNoSource() {},
 };
 
 /** Fetches an image that this host cannot get. Returns the exit code, and how long it took on the node's clock. */
@@ -23,7 +25,7 @@ async function fetchMissing(facts: {
   readonly peers: number;
   readonly expectsPeers: boolean;
   readonly isRefused?: boolean;
-  readonly known?: Partial<Pick<FetchToFileDeps, 'swarm' | 'catalog' | 'signer'>>;
+  readonly known?: Partial<Pick<FetchToFileDeps, 'swarm' | 'catalog' | 'trust'>>;
 }) {
   const clock = createVirtualClock();
   const ended: FetchEnd[] = [];
@@ -93,7 +95,7 @@ test('a banned host with a part of the image does not wait for the rest', async 
   await ingestImage({ store, catalog, signer, clock: createVirtualClock(), logger: silentLogger }, image);
   const known = {
     catalog,
-    signer,
+    trust: { publishers: [signer.publicKey] },
     swarm: { ...swarm, findDescriptor: (id: PackId) => store.findPack(id) },
   };
   const banned = await fetchMissing({ peers: 0, expectsPeers: true, isRefused: true, known });

@@ -1,5 +1,4 @@
 // Purge lists and deletes all copies of an image, also if it was cut in two ways or read twice.
-import { createHash } from 'node:crypto';
 import { domain, imageRef } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
@@ -93,14 +92,6 @@ test('a purge leaves the chunks of an ingest that is under way', async () => {
   store.reference(packs);
   await purge();
   expect(Array.from(store.inventory(), ({ pack }) => pack)).toEqual(packs);
-});
-
-test('the hash of what was read is remembered', async () => {
-  const { catalog, read } = node();
-  await read(bytes);
-  const [record] = await catalog.findRecords(ref);
-  const value = createHash('sha256').update(bytes).digest('hex');
-  expect(record && (await catalog.findVerified(record.manifest))).toEqual({ algorithm: 'sha256', value });
 });
 
 test('an image that is published during a cleanup keeps its chunks', async () => {

@@ -1,4 +1,4 @@
-// What a node keeps for others: within its bounds, under its own name, and never more than it was asked for.
+// What a node keeps for others: within its bounds, with the seeder's signature, and never more than it was asked for.
 import {
   createManifestBuilder,
   createPackDescriptor,
@@ -19,6 +19,7 @@ import { createReplicas } from '../../src/images/replicas.ts';
 import { createSigner } from '../support/signer.ts';
 
 const CHUNK = 64 * 1024;
+const seederKey = createSigner();
 const maker = 'maker' as PeerId;
 const stranger = 'stranger' as PeerId;
 
@@ -40,7 +41,7 @@ async function sample(name: string, chunks: number): Promise<Sample> {
   const manifest = builder.build({ hash });
   const { imageBytes, id } = manifest;
   const fields = { ref: imageRef(name), domain: publicDomain, imageBytes, hash, manifest: id, publishedAtMs: 0 };
-  return { record: await signImageRecord(fields, createSigner()), manifest, descriptor };
+  return { record: await signImageRecord(fields, seederKey), manifest, descriptor };
 }
 
 /** As the record of a private image says. */
@@ -64,8 +65,17 @@ function node(
     findManifest: async () => undefined,
     findDescriptor: async (id) => known.find((descriptor) => descriptor.id === id),
     fetch,
+    awaitSignature: () => expect.fail('the image is signed'),
+    reportNoSource() {},
   };
-  const deps = { store, catalog, signer, swarm, trust: { publishers: [] }, encoding: 'off' as const };
+  const deps = {
+    store,
+    catalog,
+    signer,
+    swarm,
+    trust: { publishers: [seederKey.publicKey] },
+    encoding: 'off' as const,
+  };
   const peerReplicas = createReplicas(
     {
       ...deps,
@@ -79,7 +89,7 @@ function node(
     },
     { maxBytes },
   );
-  return { peerReplicas, catalog, store, signer };
+  return { peerReplicas, catalog, store };
 }
 
 /** Keeps the image named `name`, and resolves when it is complete. */
@@ -109,12 +119,9 @@ async function keep(name: string, isSeeder: boolean) {
   return { ...made, image };
 }
 
-test('a node publishes what it keeps under its own name, and a seeder signs nothing of others', async () => {
-  const kept = await keep('one', false);
-  const [own] = await kept.catalog.findRecords(kept.image.record.ref);
-  expect(own).toMatchObject({ manifest: kept.image.manifest.id, publisher: kept.signer.publicKey });
-  const seeder = await keep('one', true);
-  expect(await seeder.catalog.findRecords(seeder.image.record.ref)).toEqual([seeder.image.record]);
+test.for([false, true])('a host keeps the signed record, and signs nothing itself (seeder: %s)', async (isSeeder) => {
+  const { catalog, image } = await keep('one', isSeeder);
+  expect(await catalog.findRecords(image.record.ref)).toEqual([image.record]);
 });
 
 test('a node keeps images only for peers that it trusts', async () => {

@@ -3,13 +3,11 @@ import { isOfImage, domain, guestViewRef, imageRef } from '@quarry/content';
 import type { ImageKey, ImageRecord, Origin } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { ingestImage } from '@quarry/image';
-import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import type { ImageReport } from '../../src/cluster/peer-calls.ts';
 import { createPinService } from '../../src/features/pins/pin-service.ts';
 import { createImageLifecycle } from '../../src/images/image-lifecycle.ts';
 import { createImageLabels } from '../../src/images/image-names.ts';
-import { createImageReports } from '../../src/images/image-reports.ts';
 import { listImages } from '../../src/images/list-images.ts';
 import { withoutViewNames } from '../../src/images/openstack-files.ts';
 import { previewPurge, purgeImages } from '../../src/images/purge-images.ts';
@@ -40,13 +38,13 @@ async function hostWith(parts: readonly ('image' | 'view')[]) {
     {
       ...host,
       glance: undefined,
-      deletionCheck: undefined,
+      isSeeded: () => false,
       hasLostRecords: () => false,
-      fetchMissing: async () => {},
+      trust: { publishers: [] },
       swarm: { publishTombstone: async (image: ImageKey) => void tombstoned.push(image) } as never,
       peerReplicas: { forget() {} } as never,
     },
-    { replicas: 0, privateTtlMs: 3 * HOUR_MS },
+    { privateTtlMs: 3 * HOUR_MS },
   );
   onTestFinished(() => images.close());
   for (const part of parts) await publish(host, 1, part);
@@ -77,16 +75,6 @@ describe.each([[['view']], [['image', 'view']]] as const)('a host that has %j', 
     expect(await host.left()).toEqual(all);
     await host.clock.advance(2 * HOUR_MS);
     await expect.poll(host.left).toEqual([0, 0]);
-  });
-
-  test('reports the image to the seeders, once', async () => {
-    const [host, lifecycle, reports] = [await hostWith(parts), createLifecycle(), [] as ImageReport[]];
-    onTestFinished(() => lifecycle.close());
-    const deletionCheck = { handle: (report: ImageReport) => (reports.push(report), []) };
-    const others = { swarm: {} as never, sealed: { list: () => [], async forget() {} }, random: createSeededRandom(1) };
-    createImageReports({ ...host, ...others, deletionCheck }, lifecycle).start();
-    await host.clock.advance(1000);
-    expect(reports.flatMap(({ stored }) => stored)).toEqual([key]);
   });
 
   test('lists, pins and purges one image', async () => {

@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto';
 import { domain, imageRef, signImageRecord } from '@quarry/content';
-import type { ImageReads, ReadTurn, Swarm } from '@quarry/content';
+import type { ImageCatalog, ImageReads, PackStore, Swarm } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { createCompute, ingestImage } from '@quarry/image';
-import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
-import { describe, expect, test } from 'vitest';
+import { CodedError, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import { expect, test } from 'vitest';
 import { createGatewayImages } from '../../src/nova/gateway-images.ts';
 import { createSigner } from '../support/signer.ts';
 
@@ -22,35 +22,24 @@ const image: GlanceImage = {
 };
 const { signal } = new AbortController();
 
-/** A service whose turn it always is. `ended`: how each turn ended. */
+/** A service in a cluster in which no seeder signs an image. */
 function service(
   publishers: readonly Uint8Array[] = [],
   reads: Partial<ImageReads> = {},
 ): {
   readonly images: ImageService;
-  readonly ended: boolean[];
+  readonly disk: { readonly store: PackStore; readonly catalog: ImageCatalog };
   /** Another node describes different bytes under the name and hash of `image`. */
   readonly lie: () => Promise<void>;
 } {
-  const ended: boolean[] = [];
-  const awaitTurn = async (): Promise<ReadTurn> => {
-    let isOver = false;
-    return {
-      progress: () => {},
-      isAwaited: () => true,
-      end({ isPublished }) {
-        if (!isOver) ended.push(isPublished);
-        isOver = true;
-      },
-    };
-  };
   const swarm: Swarm & ImageReads = {
     findRecords: async () => [],
     findManifest: async () => undefined,
     findDescriptor: async () => undefined,
     fetch: () => Promise.reject(new Error('nothing is to be fetched')),
     openOriginRead: async () => ({ take: async () => {}, release: () => {} }),
-    awaitTurn,
+    awaitSignature: () => Promise.reject(new CodedError('SWARM_NOT_SIGNED', 'no seeder runs')),
+    reportNoSource() {},
   };
   const disk = { store: createMemoryPackStore(), catalog: createMemoryImageCatalog() };
   const base = { clock: createVirtualClock(), random: createSeededRandom(2), logger: silentLogger };
@@ -64,7 +53,6 @@ function service(
       signer: createSigner(),
       trust: { publishers },
       encoding: 'off',
-      onIngested: () => {},
       onRequested: () => {},
       forget: async () => {},
       stayWithinBudget: async () => {},
@@ -83,7 +71,7 @@ function service(
     const { signature: _, publisher: __, ...fields } = record;
     await disk.catalog.putRecord(await signImageRecord({ ...fields, ref, hash }, signer));
   };
-  return { images, ended, lie };
+  return { images, disk, lie };
 }
 
 async function* inBlocks(of = bytes): AsyncGenerator<Uint8Array> {
@@ -91,44 +79,33 @@ async function* inBlocks(of = bytes): AsyncGenerator<Uint8Array> {
 }
 
 const origin = { kind: 'glance', canRange: () => true, open: () => inBlocks() };
-const opening = { origin, offset: 0, length: bytes.length, signal, willIngest: true, onTrouble: () => {} };
+const opening = { origin, offset: 0, length: bytes.length, signal, awaitsSeeder: true, onTrouble: () => {} };
 const collect = async (opened: { readonly bytes: AsyncIterable<Uint8Array> }): Promise<Buffer> =>
   Buffer.concat(await Array.fromAsync(opened.bytes));
 const ingesting = { algorithm: 'sha256' as const, signal, confirm: async () => {} };
 
-// Other hosts wait until then.
-describe('this node stops being the one that reads an image for the cluster', () => {
-  test('when the image is published, though the read of Glance was over before', async () => {
-    const { images, ended } = service();
-    const { bytes: read, claim } = await images.open(image, opening);
-    const confirm = async (): Promise<void> => expect(ended).toEqual([]);
-    await images.ingest(image, read, { ...ingesting, claim, confirm });
-    expect(ended).toEqual([true]);
-  });
-
-  test('when the image cannot be taken in', async () => {
-    const { images, ended } = service();
-    const { bytes: read, claim } = await images.open(image, opening);
-    const confirm = (): Promise<void> => Promise.reject(new Error('Glance gave other bytes'));
-    await expect(images.ingest(image, read, { ...ingesting, claim, confirm })).rejects.toThrow('other bytes');
-    expect(ended).toEqual([false]);
-  });
-
-  test('when Glance fails before the first byte', async () => {
-    const { images, ended } = service();
-    const open = (): never => {
-      throw new Error('Glance is down');
-    };
-    await expect(images.open(image, { ...opening, origin: { ...origin, open } })).rejects.toThrow('Glance is down');
-    expect(ended).toEqual([false]);
-  });
+test('an image that no seeder signs comes from Glance, and is not stored', async () => {
+  const { images, disk } = service([createSigner().publicKey]);
+  const opened = await images.open(image, opening);
+  expect((await collect(opened)).equals(bytes)).toBe(true);
+  expect(opened.isSigned).toBe(false);
+  expect([...disk.store.inventory()]).toEqual([]);
 });
 
-test('an upload is taken in though Glance names no hash of it yet', async () => {
-  const { images, ended } = service();
-  const pending = { ...image, hash: undefined, imageBytes: undefined };
-  await images.ingest(pending, inBlocks(), ingesting);
-  expect(ended).toEqual([]);
+test('the error of Glance before the first byte is passed on', async () => {
+  const open = (): never => {
+    throw new Error('Glance is down');
+  };
+  await expect(service().images.open(image, { ...opening, origin: { ...origin, open } })).rejects.toThrow('is down');
+});
+
+test('an upload becomes an offer with its hash, which its own host does not believe', async () => {
+  const { images, disk } = service([createSigner().publicKey]);
+  await images.ingest({ ...image, hash: undefined, imageBytes: undefined }, inBlocks(), ingesting);
+  expect(await disk.catalog.findRecords(image.ref)).toMatchObject([{ hash: image.hash, imageBytes: bytes.length }]);
+  const opened = await images.open(image, opening);
+  expect((await collect(opened)).equals(bytes)).toBe(true);
+  expect(opened).toMatchObject({ isSigned: false, isFromCluster: false });
 });
 
 test('Nova gets its image from Glance if the limit itself fails', async () => {
@@ -137,18 +114,8 @@ test('Nova gets its image from Glance if the limit itself fails', async () => {
   expect((await collect({ bytes: images.limit(inBlocks(), { signal }) })).equals(bytes)).toBe(true);
 });
 
-describe('an image that another node describes wrongly', () => {
-  test('gives Nova no wrong byte if the configuration names no seeder', async () => {
-    const { images, lie } = service();
-    await lie();
-    expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
-  });
-
-  test('breaks off one download at most, however many there are', async () => {
-    const { images, lie } = service([createSigner().publicKey]);
-    await lie();
-    await expect(collect(await images.open(image, opening))).rejects.toMatchObject({ code: 'IMAGE_HASH_MISMATCH' });
-    await lie();
-    expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
-  });
+test.for([0, 1])('a false record of a node gives Nova no wrong byte (%i trusted seeders)', async (length) => {
+  const { images, lie } = service(Array.from({ length }, () => createSigner().publicKey));
+  await lie();
+  expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
 });

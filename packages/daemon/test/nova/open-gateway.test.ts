@@ -68,6 +68,7 @@ test('a gateway answers before its node is up, and serves the downloads that hav
         yield BYTES;
       })(),
       isFromCluster: true,
+      isSigned: true,
       bytesBySource: () => bytesBySource,
       recycle() {},
     }),

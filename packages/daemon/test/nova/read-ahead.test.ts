@@ -17,7 +17,13 @@ function start() {
     const bytesBySource = { local, peer, seeder: 0, origin: 0 };
     if (into) stored.push(range);
     onCounts?.({ bytesBySource, wireBytesBySource: bytesBySource, wantedBytes: 0, presentBytes: 0, badChunks: 0 });
-    return { bytes: ReadableStream.from([]), isFromCluster: true, bytesBySource: () => bytesBySource, recycle() {} };
+    return {
+      bytes: ReadableStream.from([]),
+      isFromCluster: true,
+      isSigned: true,
+      bytesBySource: () => bytesBySource,
+      recycle() {},
+    };
   };
   const openAhead = withReadAhead({ open, isHere }, createLifecycle());
   const { signal } = new AbortController();

@@ -5,6 +5,7 @@ import { checkDisk, checkDiskSpeed, checkFileSystem } from './checks/disk.ts';
 import { checkBudget, checkGlance, checkOrigin, describeGlance } from './checks/glance.ts';
 import { checkMembers, checkReachability, checkVersions } from './checks/members.ts';
 import { checkClock, checkKernel, checkPorts, checkResources } from './checks/resources.ts';
+import { checkDeletions } from './checks/signing.ts';
 import { checkClusterKey, checkExposure, checkTrust } from './checks/trust.ts';
 import { findingsOf, healthOf } from './host.ts';
 import type { ExaminedHost } from './host.ts';
@@ -27,6 +28,7 @@ const quickChecks: Readonly<Record<string, Check>> = {
   versions: checkVersions,
   budget: checkBudget,
   origin: checkOrigin,
+  deletions: checkDeletions,
 };
 
 /** Checks that write to the disk or connect to other hosts. Only `quarry doctor` runs them. */

@@ -8,7 +8,6 @@ import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
 import { codesOf } from '../../common/daemon-error.ts';
 import { verifyStore } from '../../control/control-api.ts';
 import { view, work } from '../../control/control-call.ts';
-import { QEMU_IMG_TOPIC } from '../../common/warnings.ts';
 import type { Core, Feature } from '../../node/node.ts';
 import { version } from '../../version.ts';
 import { healthOf } from './host.ts';
@@ -41,11 +40,7 @@ export const doctor: Feature = {
     };
     let last: { readonly atMs: number; readonly health: Promise<HealthView> } | undefined;
 
-    node.addCheck('guest-views', async () => {
-      const says = node.warnings.find(QEMU_IMG_TOPIC);
-      const advice = 'Then restart the seeder. If no host needs guest views, set seeder.guestViews = false.';
-      return says === undefined ? [] : [{ check: 'guest-views', level: 'warning', says, advice }];
-    });
+    node.addCheck('warnings', async () => (await import('./checks/signing.ts')).checkWarnings(node.warnings));
     node.serve(examineHost, ({ args, signal }) => examine(args.isThorough === true, signal));
     node.serve(showHealth, () => {
       if (!last || clock.now() - last.atMs > MAX_AGE_MS) last = { atMs: clock.now(), health: examine(false) };

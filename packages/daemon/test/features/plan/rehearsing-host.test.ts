@@ -15,6 +15,7 @@ import { openBorrowedPacks } from '../../../src/images/borrowed-packs.ts';
 import { createSigner } from '../../support/signer.ts';
 
 const [CHUNK, CHUNKS] = [64 * 1024, 12];
+const seederKey = createSigner();
 const seeder = 'seeder' as PeerId;
 const all = Array.from({ length: CHUNKS }, (_, chunk) => chunk);
 const bytesOf = (chunk: number): Buffer => Buffer.alloc(CHUNK, `chunk ${chunk}`);
@@ -28,7 +29,7 @@ async function imageOf(name: string, chunks: readonly number[]) {
   const manifest = builder.build({});
   const { imageBytes, id } = manifest;
   const fields = { ref: imageRef(name), domain: publicDomain, imageBytes, hash: undefined, manifest: id };
-  return { record: await signImageRecord({ ...fields, publishedAtMs: 0 }, createSigner()), manifest, from: seeder };
+  return { record: await signImageRecord({ ...fields, publishedAtMs: 0 }, seederKey), manifest, from: seeder };
 }
 
 async function write(store: PackStore, chunks: Iterable<number>): Promise<void> {
@@ -57,6 +58,8 @@ async function startHost(had: readonly number[]) {
     findRecords: async () => [],
     findManifest: async () => undefined,
     findDescriptor: async () => descriptor,
+    awaitSignature: () => expect.fail('the image is signed'),
+    reportNoSource() {},
     async fetch(wants) {
       for (const { chunks } of wants) await write(disk.store, chunksOf(chunks));
       const sums = { wantedBytes: 0, fetchedBytes: 0, wireBytes: 0, badChunks: 0, durationMs: 0 };
@@ -69,8 +72,7 @@ async function startHost(had: readonly number[]) {
     swarm,
     compute,
     random: createSeededRandom(1),
-    signer: createSigner(),
-    trust: { publishers: [] },
+    trust: { publishers: [seederKey.publicKey] },
     history: { fetchEnded() {} },
     trustsPeer: (peer) => peer === seeder,
     acceptsImages: () => true,

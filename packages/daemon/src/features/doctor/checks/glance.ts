@@ -1,9 +1,11 @@
 import { access, constants, readdir, readFile } from 'node:fs/promises';
+import { json } from 'node:stream/consumers';
 import type { FindingView } from '@quarry/console';
 import { requestOverHttp, errorCode, formatRate, messageOf, type Abortable } from '@quarry/runtime';
 import { tokenFrom, withAuthorities } from '../../../node/image-sources.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
+import { checkAccount, seesOtherProjects, type RequestGlance } from './signing.ts';
 
 export type GlanceProbe =
   | { readonly kind: 'none' }
@@ -19,10 +21,13 @@ export type GlanceProbe =
       readonly listStatus: number | undefined;
       /** Why no token could be read or fetched. */
       readonly tokenTrouble: string | undefined;
+      /** See `seesOtherProjects`. Only a seeder asks. */
+      readonly seesOthers?: boolean | undefined;
     };
 
 /** Requests the front page of Glance or of the web server, and lists one image if there is a token. */
-export async function describeGlance({ config, clock }: ExaminedHost, { signal }: Abortable): Promise<GlanceProbe> {
+export async function describeGlance(host: ExaminedHost, { signal }: Abortable): Promise<GlanceProbe> {
+  const { config, clock } = host;
   const url = config.gateway.glance || config.origin.url;
   if (url === '') return { kind: 'none' };
   try {
@@ -34,7 +39,7 @@ export async function describeGlance({ config, clock }: ExaminedHost, { signal }
     const atMs = date === undefined ? Number.NaN : Date.parse(date);
     // the `Date` is rounded down to a second, so add half a second on average
     const clockAheadMs = Number.isNaN(atMs) ? undefined : clock.wallMs() - tookMs / 2 - (atMs + 500);
-    return { kind: 'answered', url, status, tookMs, clockAheadMs, ...(await list(config.origin, ca, signal)) };
+    return { kind: 'answered', url, status, tookMs, clockAheadMs, ...(await list(host, ca, signal)) };
   } catch (error) {
     signal.throwIfAborted();
     return { kind: 'silent', url, why: errorCode(error) ?? messageOf(error) };
@@ -93,14 +98,14 @@ export function checkGlance({ config }: ExaminedHost, seen: GlanceProbe): readon
       ),
     );
   else if (listStatus === 200) findings.push(token.ok('Glance accepts the token of this host'));
-  return findings;
+  return [...findings, ...checkAccount(seen.seesOthers)];
 }
 
 async function list(
-  origin: ExaminedHost['config']['origin'],
+  { config: { origin }, role }: ExaminedHost,
   ca: string | undefined,
   signal: AbortSignal,
-): Promise<{ readonly listStatus: number | undefined; readonly tokenTrouble: string | undefined }> {
+): Promise<Pick<Extract<GlanceProbe, { kind: 'answered' }>, 'listStatus' | 'tokenTrouble' | 'seesOthers'>> {
   const none = { listStatus: undefined, tokenTrouble: undefined };
   const readToken = tokenFrom(origin);
   if (!readToken || (origin.kind !== 'glance' && origin.kind !== 'glance-store') || origin.url === '') return none;
@@ -110,13 +115,16 @@ async function list(
   } catch (error) {
     return { ...none, tokenTrouble: messageOf(error) };
   }
-  const { status } = await query(
-    `${origin.url.replace(/\/$/, '')}/v2/images?limit=1`,
-    { 'x-auth-token': token },
-    ca,
-    signal,
-  );
-  return { ...none, listStatus: status };
+  const base = origin.url.replace(/\/$/, '');
+  const headers = { 'x-auth-token': token };
+  const { status } = await query(`${base}/v2/images?limit=1`, headers, ca, signal);
+  if (role !== 'seeder' || status !== 200) return { ...none, listStatus: status };
+  const request: RequestGlance = async (path) => {
+    const answer = await requestOverHttp(`${base}${path}`, { headers, tls: { ca }, signal });
+    const body = answer.status === 200 ? await json(answer.body) : void answer.body.destroy();
+    return { status: answer.status, body };
+  };
+  return { ...none, listStatus: status, seesOthers: await seesOtherProjects(request) };
 }
 
 async function query(

@@ -50,7 +50,9 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
   );
   const seeders = members.filter((member) => member.role === 'seeder').length + (role === 'seeder' ? 1 : 0);
   if (members.length > 0 && seeders === 0)
-    findings.push(findingsOf('seeders').ok('there is no seeder, so the hosts take turns to read from Glance'));
+    findings.push(
+      findingsOf('seeders').ok('there is no seeder, so the hosts share only images that are signed already'),
+    );
   if (banned.length > 0)
     findings.push(
       findingsOf('banned').warning(

@@ -6,7 +6,7 @@ import { counted, errorCode, messageOf } from '@quarry/runtime';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 
-/** Checks which publishers this node trusts. */
+/** Checks which seeders this node trusts. */
 export async function checkTrust({ config, role, daemon, keys }: ExaminedHost): Promise<readonly FindingView[]> {
   const { ok, warning, error } = findingsOf('trust');
   const { publishers } = config.trust;
@@ -33,7 +33,7 @@ export async function checkTrust({ config, role, daemon, keys }: ExaminedHost): 
   return [
     warning(
       'this host trusts no seeder, because trust.publishers is empty',
-      'Nova gets no data until this host has received and checked the whole image. Add the peer id of each seeder ("quarry status --verbose" on the seeder shows it).',
+      'This host shares nothing, and reads each image from Glance. Add the peer id of each seeder ("quarry status --verbose" on the seeder shows it).',
     ),
   ];
 }

@@ -1,18 +1,13 @@
 // How a watching seeder updates its store when the list or the policy changes. Runs in memory with a virtual clock.
 import { domain, imageRef, publicDomain } from '@quarry/content';
-import { createMemoryImageCatalog, createMemoryOrigin, createMemoryPackStore } from '@quarry/content/memory';
-import { createCompute, removeImage } from '@quarry/image';
-import { createRateLimit, createSeededRandom, createVirtualClock, silentLogger, type Clock } from '@quarry/runtime';
-import { createWatchTable, emptyState, parsePolicy } from '@quarry/seeder';
-import type { HourSpan } from '@quarry/seeder';
+import { createMemoryOrigin } from '@quarry/content/memory';
+import { createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import type { ImageLister } from '../../../src/features/watch/image-lister.ts';
-import { createSeedService } from '../../../src/features/watch/seed-service.ts';
-import { createWatcher } from '../../../src/features/watch/watcher.ts';
-import type { Watcher } from '../../../src/features/watch/watcher.ts';
-import { createImageLabels } from '../../../src/images/image-names.ts';
-import { createMetrics } from '../../../src/metrics/metrics.ts';
-import { createSigner } from '../../support/signer.ts';
+import { parsePolicy, type HourSpan } from '../../src/index.ts';
+import type { ImageLister } from '../../src/watch/image-lister.ts';
+import type { Watcher } from '../../src/watch/index.ts';
+import { createTestSeeder } from '../test-seeder.ts';
+import { idle, minuteOfDay, seedServiceOf, watcherOf } from './watching-seeder.ts';
 
 const IMAGE_BYTES = 256 * 1024;
 const DAY_MS = 86_400_000;
@@ -24,33 +19,13 @@ function seeder(
   hoursOf: (minuteOfDay: number) => readonly HourSpan[] = () => [],
   whose = publicDomain,
 ) {
-  const clock = createVirtualClock();
-  const [store, catalog, origin] = [createMemoryPackStore(), createMemoryImageCatalog(), createMemoryOrigin()];
-  const [metrics, labels, signer] = [createMetrics(), createImageLabels(), createSigner()];
+  const deps = createTestSeeder({ domain: whose });
+  const { clock, store } = deps;
+  const origin = createMemoryOrigin();
   const bornMs = new Map<string, number>();
-  const tombstoned: string[] = [];
   const unlisted = new Set<string>();
   let failure: Error | undefined;
-  const compute = createCompute({ maxThreads: 0 });
-  const base = { clock, logger: silentLogger, store, catalog, signer, metrics, compute };
-  const seedService = createSeedService({
-    originReads: new Set(),
-    ...base,
-    origin,
-    domain: whose,
-    encoding: 'off',
-    isInPlace: false,
-    rate: createRateLimit(clock, Infinity),
-    storeMaxBytes: roomForImages * IMAGE_BYTES,
-    swarm: { hasTombstone: ({ ref }) => tombstoned.includes(ref) },
-    images: {
-      publishTombstone: async ({ ref }) => void tombstoned.push(ref),
-      async forget(ref) {
-        const { packs, bytes } = await removeImage({ store, catalog }, ref);
-        return { packs: packs.length, bytes };
-      },
-    },
-  });
+  const { seedService, tombstoned } = seedServiceOf(deps, origin, roomForImages * IMAGE_BYTES);
   const lister: ImageLister = {
     knowsChanges: false,
     isReadHere: true,
@@ -76,12 +51,8 @@ function seeder(
       }
     },
   };
-  const file = { load: async () => emptyState, save: async () => {} };
-  const table = createWatchTable(emptyState, MONTH);
-  const watcher = createWatcher(
-    { ...base, table, file, lister, seedService, labels, isPaused: () => false },
-    { store: 'memory', everyMs: 999 * DAY_MS, reads: 1, hours: hoursOf(minuteOfDay(clock)) },
-  );
+  const hours = hoursOf(minuteOfDay(clock));
+  const watcher = watcherOf({ ...deps, lister, seedService, glance: undefined }, { policy: MONTH, hours });
   return {
     clock,
     store,
@@ -97,15 +68,10 @@ function seeder(
   };
 }
 
-function minuteOfDay(clock: Clock): number {
-  const time = new Date(clock.wallMs());
-  return time.getHours() * 60 + time.getMinutes();
-}
-
 /** Lists, and reads what is to be read. */
 async function pass(watcher: Watcher): Promise<Record<string, string>> {
   await watcher.passNow();
-  while (watcher.view().reads.length > 0) await new Promise((resolve) => setImmediate(resolve));
+  await idle(watcher);
   const stages = (['queued', 'seeded', 'skipped'] as const).flatMap(
     (stage) => watcher.view({ stage, limit: 9 }).images,
   );
@@ -214,15 +180,5 @@ test('outside of its hours it lists and reads nothing, and it begins with them b
   await clock.advance(60_000);
   while (watcher.view().counts.queued > 0) await new Promise((resolve) => setImmediate(resolve));
   expect(watcher.view().counts.seeded).toBe(1);
-  await watcher.close();
-});
-
-test('a watch without a recent list leaves deletions to the questions about single images', async () => {
-  const { clock, watcher, put } = seeder(9);
-  put('image', 1);
-  await pass(watcher);
-  expect(watcher.findKnown(imageRef('image'))).toBeDefined();
-  await clock.advance(30 * 60_000);
-  expect(watcher.findKnown(imageRef('image'))).toBeUndefined();
   await watcher.close();
 });

@@ -1,8 +1,8 @@
 import { imageRef } from '@quarry/content';
 import type { GlanceListing } from '@quarry/origin';
 import { expect, test } from 'vitest';
-import { createSkippedItems } from '../../../src/images/skipped-items.ts';
-import { listGlance } from '../../../src/features/watch/image-lister.ts';
+import { createSkippedItems } from '../../../daemon/src/images/skipped-items.ts';
+import { listGlance } from '../../src/watch/image-lister.ts';
 
 const { signal } = new AbortController();
 

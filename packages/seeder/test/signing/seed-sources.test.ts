@@ -1,35 +1,20 @@
-import { addChunk, createChunkSet, imageRef, publicDomain } from '@quarry/content';
+import { addChunk, createChunkSet, imageRef } from '@quarry/content';
 import type { Origin } from '@quarry/content';
-import { createMemoryImageCatalog, createMemoryOrigin, createMemoryPackStore } from '@quarry/content/memory';
-import { createCompute, removeImage } from '@quarry/image';
-import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import { createMemoryOrigin } from '@quarry/content/memory';
+import { removeImage } from '@quarry/image';
+import { createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createImageLabels } from '../../src/images/image-names.ts';
-import { createSeeding } from '../../src/images/seed-images.ts';
-import { createSkippedItems } from '../../src/images/skipped-items.ts';
-import { createMetrics } from '../../src/metrics/metrics.ts';
-import { createSigner } from '../support/signer.ts';
+import { createSeeding } from '../../src/signing/index.ts';
+import { createTestSeeder } from '../test-seeder.ts';
 
 const a = imageRef('a.img');
 const bytesOf = (seed: number): Uint8Array => createSeededRandom(seed).bytes(2 ** 20);
 
 function seeder() {
-  const clock = createVirtualClock();
-  const [store, catalog, origin] = [createMemoryPackStore(), createMemoryImageCatalog(), createMemoryOrigin()];
-  const seeding = createSeeding({
-    originReads: new Set(),
-    clock,
-    store,
-    catalog,
-    logger: silentLogger,
-    signer: createSigner(),
-    metrics: createMetrics(),
-    compute: createCompute({ maxThreads: 0 }),
-    labels: createImageLabels(),
-    domain: publicDomain,
-    encoding: 'off',
-    isInPlace: false,
-  });
+  const deps = createTestSeeder();
+  const { clock, store, catalog } = deps;
+  const origin = createMemoryOrigin();
+  const seeding = createSeeding({ ...deps, labels: { note() {} } });
   /** A bad disk, or a file that was changed in place. */
   const loseChunk = async (): Promise<void> => {
     const [record] = await catalog.findRecords(a);
@@ -136,23 +121,4 @@ test('of two files with the same name the second is reported, and does not repla
   const { images, failures } = await first.seeding.seed(sources, {});
   expect(images).toHaveLength(1);
   expect(failures).toMatchObject([{ image: a, message: expect.stringContaining('Rename') }]);
-});
-
-test('what a listing skips is told once, and forgotten when the next listing does not skip it', async () => {
-  const notified: string[] = [];
-  const skipped = createSkippedItems(({ name, reason }) => notified.push(`${name}: ${reason}`));
-  const list = async (...reasons: string[]): Promise<void> => {
-    const items = skipped.during('/images', async function* (onSkipped) {
-      for (const reason of reasons) onSkipped({ name: 'lost+found', reason });
-      yield 'a.img';
-    });
-    for await (const item of items) expect(item).toBe('a.img');
-  };
-  await list('directory');
-  await list('directory');
-  await list('unreadable');
-  expect(notified).toEqual(['lost+found: directory', 'lost+found: unreadable']);
-  expect(skipped.all()).toHaveLength(1);
-  await list();
-  expect(skipped.all()).toEqual([]);
 });

@@ -1,0 +1,77 @@
+/** Finds the reasons why a seeder does not sign images, or does not notice their deletion. */
+import type { FindingView } from '@quarry/console';
+import * as v from 'valibot';
+import { HIDDEN_TOPIC, QEMU_IMG_TOPIC, UNSIGNED_TOPIC, type Warnings } from '../../../common/warnings.ts';
+import { findingsOf } from '../host.ts';
+import type { ExaminedHost } from '../host.ts';
+
+/** Requests a path of Glance with the token of this host. `body` is the JSON of an answer with the status 200. */
+export type RequestGlance = (path: string) => Promise<{ readonly status: number; readonly body: unknown }>;
+
+const OK = 200;
+const FORBIDDEN = 403;
+const imageList = v.object({ images: v.array(v.object({ owner: v.nullish(v.string()) })) });
+
+const ROLE_ADVICE =
+  'Give the account of the seeder the role admin, or a Glance policy that reads all images (docs/openstack.md). Then create its application credential again.';
+
+/** The advice for each warning of the daemon that is also a finding. */
+const ADVICE = [
+  {
+    topic: QEMU_IMG_TOPIC,
+    check: 'guest-views',
+    advice: 'Then restart the seeder. If no host needs guest views, set seeder.guestViews = false.',
+  },
+  {
+    topic: UNSIGNED_TOPIC,
+    check: 'signatures',
+    advice:
+      'Hosts share only images that a seeder has signed. Check that a seeder in trust.publishers runs, that its origin is Glance, and that "quarry watch --stage skipped" there does not list the image.',
+  },
+  { topic: HIDDEN_TOPIC, check: 'hidden-images', advice: ROLE_ADVICE },
+] as const;
+
+export function checkWarnings(warnings: Pick<Warnings, 'find'>): readonly FindingView[] {
+  return ADVICE.flatMap(({ topic, check, advice }) => {
+    const says = warnings.find(topic);
+    return says === undefined ? [] : [findingsOf(check).warning(says, advice)];
+  });
+}
+
+/**
+ * Whether the account sees the private images of other projects. Undefined if Glance's answers do not show it.
+ * Glance lists its tasks only for an administrator, which also works in a cloud without images. An account with a
+ * policy of its own is recognised by private images of two owners.
+ */
+export async function seesOtherProjects(request: RequestGlance): Promise<boolean | undefined> {
+  const { status } = await request('/v2/tasks?limit=1');
+  if (status !== FORBIDDEN) return status === OK ? true : undefined;
+  const list = v.safeParse(imageList, (await request('/v2/images?visibility=private&limit=100')).body);
+  if (!list.success) return undefined;
+  return new Set(list.output.images.flatMap(({ owner }) => owner ?? [])).size > 1;
+}
+
+/** `seesOthers` is the result of `seesOtherProjects`. */
+export function checkAccount(seesOthers: boolean | undefined): readonly FindingView[] {
+  const { ok, warning } = findingsOf('account');
+  if (seesOthers === undefined) return [];
+  if (seesOthers) return [ok('the account of this seeder sees the images of all projects')];
+  return [
+    warning(
+      'the account of this seeder is no administrator, and sees no snapshots of other projects. Each unshelve then reads its whole snapshot from Glance',
+      ROLE_ADVICE,
+    ),
+  ];
+}
+
+export async function checkDeletions({ config, role }: ExaminedHost): Promise<readonly FindingView[]> {
+  const { kind, url } = config.origin;
+  const hasGlance = (kind === 'glance' || kind === 'glance-store') && url !== '';
+  if (role !== 'seeder' || !hasGlance || config.watch.everyMs > 0) return [];
+  return [
+    findingsOf('deletions').warning(
+      'this seeder does not list Glance, because watch.everyMs is 0. Deleted images stay on the hosts, unless they were deleted through a gateway',
+      'Set watch.everyMs = "1m", and restart the seeder.',
+    ),
+  ];
+}

@@ -1,0 +1,70 @@
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { createVirtualClock, silentLogger } from '@quarry/runtime';
+import { afterAll, expect, test } from 'vitest';
+import { createWarnings, HIDDEN_TOPIC, QEMU_IMG_TOPIC, UNSIGNED_TOPIC } from '../../../src/common/warnings.ts';
+import { checkWarnings } from '../../../src/features/doctor/checks/signing.ts';
+import { createWard, findingsFor } from './patients.ts';
+
+const ward = await createWard();
+afterAll(() => ward.close());
+
+/** The settings for a Glance that answers the list of tasks with this status, and shows private images of `owners`. */
+async function glanceWith(tasksStatus: number, owners: readonly (string | null)[] = []) {
+  const url = await ward.serve((request, response) => {
+    if (request.headers['x-auth-token'] !== 'token') return void response.writeHead(401).end();
+    if (request.url?.startsWith('/v2/tasks')) return void response.writeHead(tasksStatus).end('{"tasks":[]}');
+    const shown = request.url?.includes('visibility=private') ? owners : ['public', 'community'];
+    response.end(JSON.stringify({ images: shown.map((owner) => ({ owner })) }));
+  });
+  const tokenFile = join(ward.directory, 'token');
+  await writeFile(tokenFile, 'token', { mode: 0o600 });
+  return { 'origin.kind': 'glance', 'origin.url': url, 'origin.tokenFile': tokenFile };
+}
+
+test.for([
+  ['an administrator in an empty cloud', 200, [], ['ok']],
+  ['a member in an empty cloud', 403, [], ['warning']],
+  ['a member with its own images', 403, ['service', 'service', null], ['warning']],
+  ['an account with a policy for all images', 403, ['red', 'blue'], ['ok']],
+  ['any account of a Glance without tasks', 404, [], []],
+] as const)('before any host has asked, the doctor of a seeder judges %s', async ([, status, owners, levels]) => {
+  const seeder = ward.patient(await glanceWith(status, owners), { role: 'seeder' });
+  expect((await findingsFor(seeder, 'account')).map(({ level }) => level)).toEqual(levels);
+});
+
+test('a node needs neither such an account nor a watch', async () => {
+  const node = ward.patient(await glanceWith(403), { role: 'node' });
+  for (const check of ['account', 'deletions']) expect(await findingsFor(node, check)).toEqual([]);
+});
+
+test('a seeder of Glance must list it, or deleted images stay', async () => {
+  const glance = await glanceWith(200);
+  const found = (flags: object) => findingsFor(ward.patient(flags, { role: 'seeder' }), 'deletions');
+  expect(await found(glance)).toMatchObject([{ level: 'warning', advice: expect.stringContaining('watch.everyMs') }]);
+  expect(await found({ ...glance, 'watch.everyMs': '1m' })).toEqual([]);
+  expect(await found({ 'origin.kind': 'directory', 'origin.path': ward.directory })).toEqual([]);
+});
+
+test('a node that trusts no seeder shares nothing, and a seeder trusts itself', async () => {
+  expect(await findingsFor(ward.patient({}, { role: 'node' }), 'trust')).toMatchObject([
+    { level: 'warning', advice: expect.stringContaining('shares nothing') },
+  ]);
+  expect(await findingsFor(ward.patient({}, { role: 'seeder' }), 'trust')).toMatchObject([{ level: 'ok' }]);
+});
+
+test.for([
+  [UNSIGNED_TOPIC, 'trust.publishers'],
+  [HIDDEN_TOPIC, 'role admin'],
+  [QEMU_IMG_TOPIC, 'seeder.guestViews'],
+] as const)('the warning "%s" is a finding with advice, until it ends', async ([topic, advice]) => {
+  const clock = createVirtualClock();
+  const warnings = createWarnings({ clock, logger: silentLogger });
+  warnings.set('another topic', 'only for the status');
+  warnings.set(topic, 'the reason', { forMs: 1000 });
+  expect(checkWarnings(warnings)).toMatchObject([
+    { level: 'warning', says: 'the reason', advice: expect.stringContaining(advice) },
+  ]);
+  await clock.advance(1000);
+  expect(checkWarnings(warnings)).toEqual([]);
+});

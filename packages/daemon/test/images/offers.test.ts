@@ -1,0 +1,126 @@
+// A host offers its snapshot to a real seeder. Each has its own virtual clock.
+import type { ImageKey, PeerId } from '@quarry/content';
+import type { SignRequest } from '@quarry/download';
+import { removeImage } from '@quarry/image';
+import { CodedError, createLifecycle, createSeededRandom } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { readImage } from '../../../image/test/support/read-image.ts';
+import { createStoreBackedSwarm } from '../../../image/test/support/store-backed-swarm.ts';
+import { RED, strayPacks, trueOffer } from '../../../seeder/test/signing/offering.ts';
+import { idle, startGlanceSeeder } from '../../../seeder/test/watch/watching-seeder.ts';
+import { startOffers, type OffersDeps } from '../../src/images/offers.ts';
+
+const HOUR_MS = 3_600_000;
+const bytes = createSeededRandom(1).bytes(200_000);
+
+async function start() {
+  const seeder = await startGlanceSeeder();
+  const host = seeder.addHost();
+  const key: ImageKey = seeder.glance.add(bytes);
+  const link = { state: 'up' as 'up' | 'silent' | 'no seeder', requests: 0 };
+  const swarm: OffersDeps['swarm'] = {
+    ...createStoreBackedSwarm(host.store, [seeder]),
+    fetch: () => expect.fail('the host has all chunks'),
+    seedersFor: () => (link.state === 'no seeder' ? [] : ['seeder' as PeerId]),
+    async askSeeder(_, request: SignRequest) {
+      link.requests += 1;
+      if (link.state === 'silent') throw new CodedError('SWARM_UNREACHABLE', 'no connection');
+      return await seeder.ask(request, host.peer);
+    },
+  };
+  const records = () => host.catalog.findRecords(key.ref);
+  return {
+    seeder,
+    host,
+    key,
+    link,
+    records,
+    shelve: async () => (await trueOffer(host, { ...key, domain: RED }, bytes)).record,
+    /** Starts the daemon of the host. */
+    async run() {
+      const lifecycle = createLifecycle();
+      onTestFinished(() => lifecycle.close());
+      await startOffers({ ...host, swarm, trust: seeder.trust }, lifecycle);
+      return lifecycle;
+    },
+    async untilEnded(): Promise<void> {
+      const isOffered = async () =>
+        (await records()).some(({ publisher }) => publisher.join() === host.signer.publicKey.join());
+      while (await isOffered()) await host.clock.advance(1000);
+    },
+  };
+}
+
+test('an offer ends with the signed record of the same manifest, and Glance sends nothing', async () => {
+  const { seeder, host, link, records, shelve, run, untilEnded } = await start();
+  await run();
+  const { manifest, ref } = await shelve();
+  await untilEnded();
+  expect(await records()).toMatchObject([{ manifest, publisher: seeder.signer.publicKey }]);
+  expect((await readImage(host, await seeder.manifestOf(ref))).equals(bytes)).toBe(true);
+  expect(seeder.glance.use.opened).toEqual([]);
+  const { requests } = link;
+  await host.clock.advance(HOUR_MS);
+  expect(link.requests).toBe(requests);
+});
+
+test.for(['silent', 'no seeder'] as const)('an offer survives a restart while the link has: %s', async (state) => {
+  const { seeder, host, link, records, shelve, run, untilEnded } = await start();
+  link.state = state;
+  const first = await run();
+  const offer = await shelve();
+  await host.clock.advance(60_000);
+  await first.close();
+  await run();
+  await host.clock.advance(60_000);
+  expect(await records()).toEqual([offer]);
+  link.state = 'up';
+  await untilEnded();
+  expect(await records()).toMatchObject([{ manifest: offer.manifest, publisher: seeder.signer.publicKey }]);
+});
+
+test('an offer of an image that Glance has deleted ends, and its chunks go', async () => {
+  const { seeder, host, key, records, shelve, run, untilEnded } = await start();
+  await shelve();
+  seeder.glance.remove(key.ref);
+  await run();
+  await untilEnded();
+  expect(await records()).toEqual([]);
+  expect([...host.store.inventory()]).toEqual([]);
+});
+
+test('an image that the host has deleted is not offered any more', async () => {
+  const { host, key, link, shelve, run } = await start();
+  link.state = 'silent';
+  await run();
+  await shelve();
+  await host.clock.advance(10_000);
+  await removeImage(host, key.ref);
+  const { requests } = link;
+  await host.clock.advance(HOUR_MS);
+  expect(requests).toBeGreaterThan(1);
+  expect(link.requests).toBe(requests);
+});
+
+test('a refused offer stays, and is repeated rarely', async () => {
+  const { seeder, host, key, link, records, shelve, run } = await start();
+  seeder.glance.hidden.add(key.ref);
+  const offer = await shelve();
+  await run();
+  while (link.requests < 20) await host.clock.advance(60_000);
+  expect(host.clock.now()).toBeGreaterThan(HOUR_MS);
+  expect(await records()).toEqual([offer]);
+});
+
+test('if the seeder has signed another manifest, the host copies its chunks into that one', async () => {
+  const { seeder, host, key, records, shelve, run, untilEnded } = await start();
+  await seeder.ask({ kind: 'await', key });
+  await idle(seeder.watcher);
+  const signed = await seeder.manifestOf(key.ref);
+  expect((await shelve()).manifest).not.toBe(signed.id);
+  await run();
+  await untilEnded();
+  expect(await records()).toMatchObject([{ manifest: signed.id, publisher: seeder.signer.publicKey }]);
+  expect((await readImage(host, signed)).equals(bytes)).toBe(true);
+  expect(await strayPacks(host)).toEqual([]);
+});

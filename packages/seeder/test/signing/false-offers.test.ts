@@ -1,0 +1,147 @@
+// Whatever hosts offer, the signed manifest has the bytes of the image, nothing else stays, and the effort is bounded.
+import { countChunks, publicDomain, type PackDescriptor } from '@quarry/content';
+import fc from 'fast-check';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import type { Offer } from '../../src/signing/signing-port.ts';
+import { MAX_SLACK_MS } from '../../src/signing/slack.ts';
+import { openDiskSeeder, type DiskSeeder, type Host } from '../test-seeder.ts';
+import { BLUE, CHUNK_BYTES, diskChunks, forgeOffer, putImage, RED, strayPacks } from './offering.ts';
+import { trueOffer, writePack, type HashedImage } from './offering.ts';
+
+interface Scene {
+  readonly seeder: DiskSeeder;
+  readonly host: Host;
+  readonly image: HashedImage;
+  readonly chunks: readonly Buffer[];
+  /** The chunk that is forged. It is not the last one. */
+  readonly at: number;
+}
+
+const [FOREIGN = Buffer.of()] = diskChunks(1, 999);
+
+async function offerOf({ host, image }: Scene, chunks: readonly Buffer[], whose = image.domain): Promise<Offer> {
+  return await forgeOffer(host, image, await writePack(host, whose, chunks));
+}
+
+function slowly(traits: Pick<Host, 'stallsAt' | 'bytesPerSecond'>) {
+  return ({ host, image, chunks }: Scene) => trueOffer(Object.assign(host, traits), image, Buffer.concat(chunks));
+}
+
+/** The offers that no seeder may sign. */
+const lies = {
+  'a wrong chunk': (scene) => offerOf(scene, scene.chunks.with(scene.at, FOREIGN)),
+  'zeros for data': async ({ host, image, chunks, at }) =>
+    forgeOffer(host, image, (await writePack(host, RED, chunks.toSpliced(at, 1))).toSpliced(at, 0, 'zeros')),
+  'a wrong order': (scene) =>
+    offerOf(scene, [...scene.chunks.toSpliced(scene.at, 1), ...scene.chunks.slice(scene.at, scene.at + 1)]),
+  'a shorter image': (scene) => offerOf(scene, scene.chunks.slice(0, scene.at + 1)),
+  'the domain of another project': (scene) =>
+    offerOf({ ...scene, image: { ...scene.image, domain: BLUE } }, scene.chunks),
+  'the public domain': (scene) => offerOf({ ...scene, image: { ...scene.image, domain: publicDomain } }, scene.chunks),
+  'a pack of another project': (scene) => offerOf(scene, scene.chunks, BLUE),
+  'an unknown public pack': (scene) => offerOf(scene, scene.chunks, publicDomain),
+  async 'a pack of another private image'({ seeder, host, image, chunks }) {
+    const twin = await putImage(seeder, `twin-of-${host.peer}`, Buffer.concat(chunks));
+    const { packs } = (await seeder.signing.signImage(seeder.origin, twin, {})).manifest;
+    const [pack] = (await Promise.all(packs.map((id) => seeder.store.findPack(id)))) as [PackDescriptor];
+    await host.store.addPack(pack);
+    const places = chunks.map((_, chunk) => ({ pack, chunk }));
+    return await forgeOffer(host, image, places);
+  },
+  async 'a private pack without its secret'({ host, image, chunks }) {
+    const places = (await writePack(host, RED, chunks)).map((place) =>
+      place === 'zeros' ? place : { ...place, pack: { ...place.pack, secret: undefined } },
+    );
+    return await forgeOffer(host, image, places);
+  },
+  'a pack with further chunks': async ({ host, image, chunks, at }) =>
+    forgeOffer(host, image, (await writePack(host, RED, chunks.toSpliced(at, 0, FOREIGN))).toSpliced(at, 1)),
+  'too many packs': async ({ host, image, chunks }) =>
+    forgeOffer(host, image, (await Promise.all(chunks.map((chunk) => writePack(host, RED, [chunk])))).flat()),
+  'no manifest': slowly({ stallsAt: 'manifest' }),
+  'no descriptor': slowly({ stallsAt: 'descriptor' }),
+} satisfies Record<string, (scene: Scene) => Promise<Offer>>;
+
+/** True manifests whose chunks do not arrive. A seeder that serves the file in place does not need them. */
+const delays = {
+  'no chunks': slowly({ stallsAt: 'chunks' }),
+  'a trickle': slowly({ bytesPerSecond: 4096 }),
+};
+
+const offerKinds = { ...lies, ...delays };
+type Kind = keyof typeof offerKinds;
+const kinds = Object.keys(offerKinds) as Kind[];
+
+/** Signs an image with these offers, and checks all promises. */
+async function signWith(isInPlace: boolean, offered: readonly Kind[], chunkCount: number, at: number): Promise<void> {
+  const seeder = await openDiskSeeder({ isInPlace });
+  try {
+    const chunks = diskChunks(chunkCount, 1);
+    const bytes = Buffer.concat(chunks);
+    const image = await putImage(seeder, 'snapshot', bytes);
+    const offers: Offer[] = [];
+    for (const kind of offered)
+      offers.push(await offerKinds[kind]({ seeder, host: seeder.addHost(), image, chunks, at: at % (chunkCount - 1) }));
+    seeder.originUse.readBytes = 0;
+
+    const { manifest, way } = await seeder.signing.signImage(seeder.origin, image, { offers });
+
+    expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
+    expect(await seeder.catalog.findRecords(image.ref)).toMatchObject([
+      { manifest: manifest.id, domain: RED, hash: image.hash, publisher: seeder.signer.publicKey },
+    ]);
+    const falseOffers = offers.filter((_, i) => (offered[i] ?? '') in lies);
+    expect(falseOffers.map(({ record }) => record.manifest)).not.toContain(manifest.id);
+    if (offered.length === 1) expect(way).toBe(isInPlace && falseOffers.length === 0 ? 'offered' : 'cut');
+    if (way === 'cut') expect(seeder.logged('offer rejected')).toHaveLength(offers.length);
+    expect(await strayPacks(seeder)).toEqual([]);
+    expect([...manifest.secrets.keys()]).toEqual(manifest.packs);
+    if (isInPlace) expect(seeder.store.usage().storedBytes).toBe(0);
+    expect(seeder.originUse.readBytes).toBeLessThanOrEqual((isInPlace ? 1 + offers.length : 1) * bytes.length);
+    expect(seeder.traffic.receivedBytes).toBeLessThanOrEqual(isInPlace ? 0 : offers.length * bytes.length);
+    expect(seeder.clock.now()).toBeLessThanOrEqual(MAX_SLACK_MS + 2000);
+  } finally {
+    await seeder.close();
+  }
+}
+
+describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace = $isInPlace', ({ isInPlace }) => {
+  test.for(kinds)('signs the true image after an offer with %s', (kind) => signWith(isInPlace, [kind], 5, 2));
+
+  test('signs the true image after any three offers', async () => {
+    const anyKinds = fc.array(fc.constantFrom(...kinds), { minLength: 3, maxLength: 3 });
+    await fc.assert(
+      fc.asyncProperty(anyKinds, fc.integer({ min: 3, max: 20 }), fc.nat(), (...drawn) =>
+        signWith(isInPlace, ...drawn),
+      ),
+      { numRuns: 20 },
+    );
+  });
+
+  test('signs a true offer that comes after a false one', async () => {
+    const seeder = await openDiskSeeder({ isInPlace });
+    onTestFinished(seeder.close);
+    const chunks = diskChunks(5, 1);
+    const image = await putImage(seeder, 'snapshot', Buffer.concat(chunks));
+    const lie = await lies['a wrong chunk']({ seeder, host: seeder.addHost(), image, chunks, at: 1 });
+    const truth = await trueOffer(seeder.addHost(), image, Buffer.concat(chunks));
+    const signed = await seeder.signing.signImage(seeder.origin, image, { offers: [lie, truth] });
+    expect(signed).toMatchObject({ way: 'offered', manifest: { id: truth.record.manifest } });
+    expect(await strayPacks(seeder)).toEqual([]);
+  });
+});
+
+// A host that knows only digests must not get their chunks, nor learn whether the seeder has them.
+test.for([BLUE, RED])('offered chunks are never taken from another private image of %s', async (owner) => {
+  const seeder = await openDiskSeeder({ isInPlace: false });
+  onTestFinished(seeder.close);
+  const chunks = diskChunks(5, 1);
+  const bytes = Buffer.concat(chunks);
+  await seeder.signing.signImage(seeder.origin, await putImage(seeder, 'secret', bytes, owner), {});
+  const image = await putImage(seeder, 'guess', bytes);
+  const host = seeder.addHost();
+  const offer = await forgeOffer(host, image, await writePack(host, RED, chunks, { hasData: false }));
+  const signed = await seeder.signing.signImage(seeder.origin, image, { offers: [offer] });
+  expect(seeder.traffic.wants.map((want) => countChunks(want.chunks))).toEqual([chunks.length]);
+  expect(signed).toMatchObject({ way: 'cut', newBytes: chunks.length * CHUNK_BYTES });
+});

@@ -1,0 +1,94 @@
+import { createHash } from 'node:crypto';
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { createManifestBuilder, domain, fixed64k, imageRef, signImageRecord } from '@quarry/content';
+import type { Domain, ImageKey, OriginImage, PackDescriptor, PackId } from '@quarry/content';
+import { ingestImage } from '@quarry/image';
+import { samplePack } from '../../../content/test/conformance/sample-pack.ts';
+import { diskImage } from '../../../image/test/support/any-image.ts';
+import { streamOf } from '../../../image/test/support/streams.ts';
+import type { Offer } from '../../src/signing/signing-port.ts';
+import type { DiskSeeder, Host, TestSeeder } from '../test-seeder.ts';
+
+export const CHUNK_BYTES = 65_536;
+export const RED = domain('project:red');
+export const BLUE = domain('project:blue');
+
+/** An image as Glance describes it. */
+export type HashedImage = OriginImage & ImageKey & { readonly domain: Domain };
+/** A chunk of a pack, or a chunk of zeros. */
+export type Place = { readonly pack: PackDescriptor; readonly chunk: number } | 'zeros';
+
+/** The chunks of a disk. They differ from each other, and from those of other seeds, except for the first sector. */
+export function diskChunks(length: number, seed: number): Buffer[] {
+  const bytes = diskImage(length, seed);
+  return Array.from({ length }, (_, i) => bytes.subarray(i * CHUNK_BYTES, (i + 1) * CHUNK_BYTES));
+}
+
+/** Describes the file of an image in the seeder's origin, with the hash of `bytes`. */
+export async function describeFile(
+  { origin }: DiskSeeder,
+  name: string,
+  bytes: Uint8Array,
+  whose: Domain,
+): Promise<HashedImage> {
+  const hash = { algorithm: 'sha256', value: createHash('sha256').update(bytes).digest('hex') } as const;
+  return { ...(await origin.describe(imageRef(name))), hash, domain: whose };
+}
+
+export async function putImage(seeder: DiskSeeder, name: string, bytes: Uint8Array, whose = RED): Promise<HashedImage> {
+  await writeFile(join(seeder.directory, name), bytes);
+  return await describeFile(seeder, name, bytes, whose);
+}
+
+/** Cuts an image on a host, as its gateway does. */
+export async function trueOffer(
+  host: Host,
+  { ref, hash, domain: whose }: Pick<HashedImage, 'ref' | 'hash' | 'domain'>,
+  bytes: Uint8Array,
+): Promise<Offer> {
+  const source = { ref, domain: whose, hash: hash.algorithm, bytes: streamOf(new Uint8Array(bytes)) };
+  return { peer: host.peer, record: (await ingestImage(host, source)).record };
+}
+
+/** Writes a pack of these chunks into the store of a host. Returns their places. */
+export async function writePack(
+  { store }: Host,
+  whose: Domain,
+  chunks: readonly Uint8Array[],
+  { hasData = true } = {},
+): Promise<Place[]> {
+  const pack = samplePack({ seed: 0, chunkCount: 0, shared: chunks, domain: whose });
+  await store.addPack(pack.descriptor);
+  for (const piece of hasData ? pack.pieces() : []) await store.writePiece(piece);
+  return chunks.map((_, chunk) => ({ pack: pack.descriptor, chunk }));
+}
+
+/** An offer which states that the image consists of these chunks. */
+export async function forgeOffer(
+  host: Host,
+  { ref, imageBytes, hash, domain: whose }: HashedImage,
+  places: readonly Place[],
+): Promise<Offer> {
+  const builder = createManifestBuilder({ domain: whose, cutter: fixed64k, hash });
+  for (const place of places) {
+    if (place === 'zeros') {
+      builder.addZeros(CHUNK_BYTES);
+      continue;
+    }
+    builder.addChunk(place.pack.id, place.chunk, CHUNK_BYTES);
+    if (place.pack.secret) builder.addSecret(place.pack.id, place.pack.secret);
+  }
+  const manifest = builder.build();
+  await host.catalog.putManifest(manifest);
+  const fields = { ref, imageBytes, hash, domain: whose, manifest: manifest.id, publishedAtMs: 0 };
+  return { peer: host.peer, record: await signImageRecord(fields, host.signer) };
+}
+
+/** The packs in the store that belong to no image. */
+export async function strayPacks({ store, catalog }: Pick<TestSeeder, 'store' | 'catalog'>): Promise<PackId[]> {
+  const packs = new Set(Array.from(store.inventory(), ({ pack }) => pack));
+  for await (const { manifest } of catalog.listRecords())
+    for (const pack of (await catalog.findManifest(manifest))?.packs ?? []) packs.delete(pack);
+  return [...packs];
+}

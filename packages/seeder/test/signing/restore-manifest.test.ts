@@ -1,0 +1,82 @@
+// A host reads a signed manifest that has lost its seeder. This seeder has the image under another manifest.
+import { imageRef, type Domain, type ImageRecord } from '@quarry/content';
+import { ingestImage, removeImage, removeUnnamedPacks, type IngestDeps } from '@quarry/image';
+import { createLifecycle } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { readImage } from '../../../image/test/support/read-image.ts';
+import { streamOf } from '../../../image/test/support/streams.ts';
+import { openRestorer } from '../../src/signing/index.ts';
+import { createTestSeeder } from '../test-seeder.ts';
+import { BLUE, diskChunks, RED, strayPacks } from './offering.ts';
+
+const HOUR_MS = 3_600_000;
+const SERVED = 'this seeder also serves another manifest of an image';
+const ref = imageRef('snapshot');
+const chunks = diskChunks(5, 1);
+const bytes = Buffer.concat(chunks);
+
+const cut = (node: IngestDeps, content: Uint8Array, domain: Domain, name = ref) =>
+  ingestImage(node, { ref: name, domain, hash: 'sha256', bytes: streamOf(new Uint8Array(content)) });
+
+async function start() {
+  const seeder = createTestSeeder();
+  const own = await cut(seeder, bytes, RED);
+  const host = seeder.addHost({ stallsAt: 'chunks' });
+  const lifecycle = createLifecycle();
+  onTestFinished(() => lifecycle.close());
+  const requests: ImageRecord[] = [];
+  const requestManifest: typeof seeder.swarm.requestManifest = (peer, record, options) => {
+    requests.push(record);
+    return seeder.swarm.requestManifest(peer, record, options);
+  };
+  const restore = openRestorer({ ...seeder, swarm: { ...seeder.swarm, requestManifest } }, lifecycle);
+  const report = (record: ImageRecord): void => restore(record, host.peer);
+  return { seeder, own, host, report, requests };
+}
+
+/** Reports the other manifest, and waits until the seeder serves it. */
+async function startServing() {
+  const started = await start();
+  const other = await cut(started.host, bytes, RED);
+  for (let i = 0; i < 100; i += 1) started.report(other.record);
+  await expect.poll(() => started.seeder.logged(SERVED), { interval: 1 }).toHaveLength(1);
+  return { ...started, other };
+}
+
+test('the seeder serves both manifests from its own chunks, for an hour, and signs only its own', async () => {
+  const { seeder, own, other, requests } = await startServing();
+  expect(other.manifest.packs).not.toEqual(own.manifest.packs);
+  expect(requests).toHaveLength(1);
+  await seeder.clock.advance(HOUR_MS - 1);
+  await removeUnnamedPacks(seeder);
+  expect((await readImage(seeder, other.manifest)).equals(bytes)).toBe(true);
+  expect(await seeder.catalog.findRecords(ref)).toEqual([own.record]);
+  await seeder.clock.advance(1);
+  await removeUnnamedPacks(seeder);
+  expect(await strayPacks(seeder)).toEqual([]);
+  expect((await seeder.read(ref)).equals(bytes)).toBe(true);
+});
+
+test('the copy is not kept after its image is deleted', async () => {
+  const { seeder } = await startServing();
+  await removeImage(seeder, ref);
+  await removeUnnamedPacks(seeder);
+  expect([...seeder.store.inventory()]).toEqual([]);
+});
+
+test.for([
+  ['of another project', bytes, BLUE, ref],
+  ['with another hash', Buffer.concat(chunks.slice(0, 4)), RED, ref],
+  ['with another name', bytes, RED, imageRef('other')],
+] as const)('no private chunk is copied for an image %s', async ([, content, domain, name]) => {
+  const { seeder, host, report, requests } = await start();
+  report((await cut(host, content, domain, name)).record);
+  // The seeder takes the next report of this host only after it has finished the first one.
+  const same = await cut(seeder.addHost(), bytes, RED);
+  while (requests.length === 0) {
+    report(same.record);
+    await new Promise(setImmediate);
+  }
+  expect(requests).toEqual([same.record]);
+  expect(await strayPacks(seeder)).toEqual([]);
+});

@@ -1,0 +1,132 @@
+// A manifest that exists is signed as it is: the true offer of a host, or what another seeder has signed.
+import { open } from 'node:fs/promises';
+import { join } from 'node:path';
+import { publicDomain, signImageRecord } from '@quarry/content';
+import { ingestImage } from '@quarry/image';
+import fc from 'fast-check';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { anyImage } from '../../../image/test/support/any-image.ts';
+import { streamOf } from '../../../image/test/support/streams.ts';
+import { SeederError } from '../../src/index.ts';
+import { openDiskSeeder, type DiskSeeder, type Host } from '../test-seeder.ts';
+import { CHUNK_BYTES, describeFile, diskChunks, putImage, RED, strayPacks, trueOffer } from './offering.ts';
+import type { HashedImage } from './offering.ts';
+
+const MIB = 2 ** 20;
+const disk = Buffer.concat(diskChunks(6, 1));
+
+/** Signs `bytes` on a host under the hash of `image`, without comparing the two. */
+async function signOn(host: Host, { ref, hash, domain }: HashedImage, bytes: Uint8Array) {
+  const { record, manifest } = await ingestImage(host, { ref, domain, bytes: streamOf(new Uint8Array(bytes)) });
+  await host.catalog.putRecord(await signImageRecord({ ...record, hash, publishedAtMs: 2 ** 42 }, host.signer));
+  return manifest;
+}
+
+function addSeeder(seeder: DiskSeeder): Host {
+  const other = seeder.addHost();
+  seeder.trust.publishers.push(other.signer.publicKey);
+  return other;
+}
+
+describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace = $isInPlace', ({ isInPlace }) => {
+  const start = async (): Promise<DiskSeeder> => {
+    const seeder = await openDiskSeeder({ isInPlace });
+    onTestFinished(seeder.close);
+    return seeder;
+  };
+
+  test('signs a true offer unchanged, without a read of the origin or, in place, without a copy', async () => {
+    const images = anyImage.filter(({ length }) => length > 0);
+    const property = fc.asyncProperty(images, fc.constantFrom(RED, publicDomain), async (bytes, whose) => {
+      const seeder = await start();
+      const image = await putImage(seeder, 'snapshot', bytes, whose);
+      const offer = await trueOffer(seeder.addHost(), image, bytes);
+      const signed = await seeder.signing.signImage(seeder.origin, image, { offers: [offer] });
+      expect(signed).toMatchObject({ way: 'offered', manifest: { id: offer.record.manifest } });
+      expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
+      expect(seeder.originUse.readBytes).toBe(isInPlace ? bytes.length : 0);
+      expect(seeder.traffic.receivedBytes).toBe(isInPlace ? 0 : signed.newBytes);
+      if (isInPlace) expect(seeder.store.usage().storedBytes).toBe(0);
+    });
+    await fc.assert(property, { numRuns: 15 });
+  });
+
+  test('takes only the changed chunks of a snapshot whose original is public', async () => {
+    const seeder = await start();
+    const host = seeder.addHost();
+    const original = await putImage(seeder, 'original', disk, publicDomain);
+    await seeder.signing.signImage(seeder.origin, original, {});
+    await trueOffer(host, original, disk);
+    const bytes = Buffer.concat([disk, ...diskChunks(2, 2)]);
+    const image = await putImage(seeder, 'snapshot', bytes);
+    const offers = [await trueOffer(host, image, bytes)];
+    const signed = await seeder.signing.signImage(seeder.origin, image, { offers });
+    expect(signed).toMatchObject({ way: 'offered', newBytes: 2 * CHUNK_BYTES });
+    expect(seeder.traffic.receivedBytes).toBe(isInPlace ? 0 : 2 * CHUNK_BYTES);
+    expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
+  });
+
+  test('signs the offer of a file with large holes', async () => {
+    const seeder = await start();
+    const bytes = Buffer.alloc(40 * MIB);
+    await using file = await open(join(seeder.directory, 'sparse'), 'w');
+    await file.truncate(bytes.length);
+    for (const [seed, position] of [0, 20 * MIB].entries()) {
+      const data = Buffer.concat(diskChunks(2, seed));
+      data.copy(bytes, position);
+      await file.write(data, { position });
+    }
+    const image = await describeFile(seeder, 'sparse', bytes, RED);
+    const offers = [await trueOffer(seeder.addHost(), image, bytes)];
+    expect(await seeder.signing.signImage(seeder.origin, image, { offers })).toMatchObject({ way: 'offered' });
+    expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
+  });
+
+  test.for([
+    ['has all chunks', {}],
+    ['sends no chunks', { stallsAt: 'chunks' }],
+  ] as const)('adopts the manifest of a seeder that %s, and neither hashes nor cuts', async ([, traits]) => {
+    const seeder = await start();
+    // The hash is not that of the bytes, so a seeder that computes it fails.
+    const image = {
+      ...(await putImage(seeder, 'image', disk)),
+      hash: { algorithm: 'sha256', value: 'ab'.repeat(32) },
+    } as const;
+    const manifest = await signOn(Object.assign(addSeeder(seeder), traits), image, disk);
+    const signed = await seeder.signing.signImage(seeder.origin, image, {});
+    expect(signed).toMatchObject({ way: 'adopted', manifest: { id: manifest.id } });
+    expect(await seeder.catalog.findRecords(image.ref)).toMatchObject([{ publisher: seeder.signer.publicKey }]);
+    expect((await seeder.read(image.ref)).equals(disk)).toBe(true);
+    expect(seeder.logged('image ingested')).toEqual([]);
+    expect(await strayPacks(seeder)).toEqual([]);
+    expect(seeder.originUse.readBytes).toBe(isInPlace || 'stallsAt' in traits ? disk.length : 0);
+    if (isInPlace) expect(seeder.store.usage().storedBytes).toBe(0);
+  });
+
+  test('adopts nothing that only a node has signed', async () => {
+    const seeder = await start();
+    const image = await putImage(seeder, 'image', disk);
+    await signOn(seeder.addHost(), image, Buffer.concat(diskChunks(6, 2)));
+    expect(await seeder.signing.signImage(seeder.origin, image, {})).toMatchObject({ way: 'cut' });
+    expect((await seeder.read(image.ref)).equals(disk)).toBe(true);
+  });
+
+  test('cuts a file without a hash, if another seeder has other bytes under its name', async () => {
+    const seeder = await start();
+    const image = { ...(await putImage(seeder, 'image', disk)), hash: undefined };
+    const bytes = streamOf(new Uint8Array(Buffer.concat(diskChunks(6, 2))));
+    await ingestImage(addSeeder(seeder), { ref: image.ref, domain: image.domain, bytes });
+    expect(await seeder.signing.signImage(seeder.origin, image, {})).toMatchObject({ way: 'cut' });
+    expect((await seeder.read(image.ref)).equals(disk)).toBe(true);
+  });
+
+  test('signs no offer of an image that was withdrawn meanwhile', async () => {
+    const seeder = await start();
+    const image = await putImage(seeder, 'image', disk);
+    const offers = [await trueOffer(seeder.addHost(), image, disk)];
+    const confirm = () => Promise.reject(new SeederError('SEEDER_WITHDRAWN', 'it was deleted'));
+    await expect(seeder.signing.signImage(seeder.origin, image, { offers, confirm })).rejects.toThrow('deleted');
+    expect(await seeder.catalog.findRecords(image.ref)).toEqual([]);
+    expect([...seeder.store.inventory()]).toEqual([]);
+  });
+});

@@ -1,0 +1,48 @@
+import { createVirtualClock, errorCode } from '@quarry/runtime';
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { MAX_SLACK_MS, withinSlack } from '../../src/signing/slack.ts';
+
+const MIB = 2 ** 20;
+const SECOND_MS = 1000;
+
+/** Each host sends these bytes, second by second. `queued`: the transfer waits behind others of the seeder. */
+async function receive(hosts: readonly (readonly (number | 'queued')[])[], isAwaited: boolean) {
+  const clock = createVirtualClock();
+  const slack = { leftMs: MAX_SLACK_MS, isAwaited: () => isAwaited };
+  let receivedBytes = 0;
+  const options = { signal: new AbortController().signal, onBytes: (bytes: number) => void (receivedBytes += bytes) };
+  const codes: (string | undefined)[] = [];
+  for (const seconds of hosts)
+    await withinSlack(clock, slack, options, async ({ signal, onBytes, onQueued }) => {
+      for (const bytes of seconds) {
+        if (bytes === 'queued') onQueued();
+        else onBytes(bytes);
+        await clock.advance(SECOND_MS);
+        signal.throwIfAborted();
+      }
+    }).catch((error: unknown) => codes.push(errorCode(error)));
+  return { tookMs: clock.now(), receivedBytes, codes };
+}
+
+test('all hosts together cost at most the slack, plus the time of their bytes at the minimum speed', async () => {
+  const seconds = fc.array(fc.oneof(fc.constant(0), fc.nat(MIB), fc.nat(9 * MIB)), { maxLength: 40, size: 'max' });
+  const property = fc.asyncProperty(fc.array(seconds, { maxLength: 3 }), fc.boolean(), async (hosts, isAwaited) => {
+    const { tookMs, receivedBytes } = await receive(hosts, isAwaited);
+    const earnedMs = (SECOND_MS * receivedBytes) / ((isAwaited ? 8 : 1) * MIB);
+    expect(tookMs).toBeLessThanOrEqual(MAX_SLACK_MS + SECOND_MS + earnedMs);
+  });
+  await fc.assert(property, { numRuns: 30 });
+});
+
+test('a fast start buys no longer silence', async () => {
+  const seconds = [1000 * MIB, ...Array.from({ length: 60 }, () => 0)];
+  expect(await receive([seconds], false)).toMatchObject({
+    tookMs: SECOND_MS + MAX_SLACK_MS,
+    codes: ['SEEDER_BAD_OFFER'],
+  });
+});
+
+test.for([MIB, 'queued'] as const)('a transfer may take any time, if each second brings: %s', async (each) => {
+  expect(await receive([Array.from({ length: 100 }, () => each)], false)).toMatchObject({ codes: [] });
+});

@@ -1,0 +1,147 @@
+import { mkdir, mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { publicDomain } from '@quarry/content';
+import type { ImageRef, Origin, PackStore, PackWant, PeerId } from '@quarry/content';
+import { createCompute } from '@quarry/image';
+import { createDirectoryOrigin } from '@quarry/origin';
+import { silentLogger, systemClock } from '@quarry/runtime';
+import type { LogFields } from '@quarry/runtime';
+import { createDiskStore } from '@quarry/store';
+import { readImage } from '../../image/test/support/read-image.ts';
+import { createStoreBackedSwarm } from '../../image/test/support/store-backed-swarm.ts';
+import { createTestNode, type TestNode } from '../../image/test/support/test-node.ts';
+import { createSigning } from '../src/signing/index.ts';
+import type { SigningDeps } from '../src/signing/signing-port.ts';
+
+/** A host that a seeder can reach. */
+export interface Host extends TestNode {
+  readonly peer: PeerId;
+  /** From this part on, the host does not answer. */
+  stallsAt?: 'manifest' | 'descriptor' | 'chunks';
+  /** Speed of its chunks on the seeder's clock. Default: they take no time. */
+  bytesPerSecond?: number;
+}
+
+export type TestSeeder = ReturnType<typeof createTestSeeder>;
+type Settings = Partial<Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'domain' | 'encoding' | 'isInPlace'>>;
+
+const SECOND_MS = 1000;
+/** A silent host answers after this time, so that a seeder without a limit fails a test instead of blocking it. */
+const LONGEST_SILENCE_SECONDS = 600;
+
+/** A seeder in memory, with hosts instead of a network. Its virtual clock runs only while a host is late. */
+export function createTestSeeder(settings: Settings = {}) {
+  const node = { ...createTestNode(), domain: publicDomain, encoding: 'off' as const, isInPlace: false, ...settings };
+  const { store, catalog, clock } = node;
+  const hosts: Host[] = [];
+  const lines: { readonly message: string; readonly fields: LogFields | undefined }[] = [];
+  const log = (message: string, fields?: LogFields): void => void lines.push({ message, fields });
+  const traffic = { wants: [] as PackWant[], receivedBytes: 0 };
+  const waitFor = async (host: Host | undefined, part: Host['stallsAt'], signal?: AbortSignal): Promise<void> => {
+    for (let seconds = 0; host?.stallsAt === part && seconds < LONGEST_SILENCE_SECONDS; seconds += 1) {
+      signal?.throwIfAborted();
+      await clock.advance(SECOND_MS);
+    }
+  };
+  const hostOf = (peer: PeerId): Host | undefined => hosts.find((host) => host.peer === peer);
+
+  // Like the real swarm, this one checks only ids, digests, and the domain of a manifest.
+  const swarm: SigningDeps['swarm'] = {
+    ...createStoreBackedSwarm(store, hosts),
+    async requestManifest(peer, record, { signal }) {
+      await waitFor(hostOf(peer), 'manifest', signal);
+      const manifest = await hostOf(peer)?.catalog.findManifest(record.manifest);
+      return manifest?.domain === record.domain ? manifest : undefined;
+    },
+    async requestDescriptor(peer, pack, { signal }) {
+      await waitFor(hostOf(peer), 'descriptor', signal);
+      return await hostOf(peer)?.store.findPack(pack);
+    },
+    fetch(wants, { signal, onBytes } = {}) {
+      traffic.wants.push(...wants);
+      const writePiece: PackStore['writePiece'] = async (piece, options) => {
+        const host = hosts.find((one) => one.store.present(piece.descriptor.id));
+        await waitFor(host, 'chunks', signal);
+        for (let leftBytes = piece.bytes.length; leftBytes > 0; ) {
+          signal?.throwIfAborted();
+          const bytes = Math.min(leftBytes, host?.bytesPerSecond ?? Infinity);
+          leftBytes -= bytes;
+          traffic.receivedBytes += bytes;
+          onBytes?.(bytes);
+          if (host?.bytesPerSecond) await clock.advance((SECOND_MS * bytes) / host.bytesPerSecond);
+        }
+        return await store.writePiece(piece, options);
+      };
+      const pacing = new Proxy(store, {
+        get: (_, name: keyof PackStore) => (name === 'writePiece' ? writePiece : store[name]?.bind(store)),
+      });
+      return createStoreBackedSwarm(pacing, hosts).fetch(wants, { signal });
+    },
+  };
+  const deps = {
+    ...node,
+    swarm,
+    logger: { ...silentLogger, info: log, warn: log, error: log },
+    trust: { publishers: [node.signer.publicKey] },
+    compute: createCompute({ maxThreads: 0 }),
+    hasPeers: async () => hosts.length > 0,
+    originReads: new Set<never>(),
+    seededImages: { references: new Set<never>(), isComplete: false },
+    metrics: { count() {}, set() {}, onScrape() {} },
+  };
+  const manifestOf = async (ref: ImageRef) => {
+    const [record] = await catalog.findRecords(ref);
+    const manifest = record && (await catalog.findManifest(record.manifest));
+    if (!manifest) throw new Error(`the seeder has not signed ${ref}`);
+    return manifest;
+  };
+  return {
+    ...deps,
+    signing: createSigning(deps),
+    traffic,
+    hosts,
+    /** The fields of each line of the log with this message. */
+    logged: (message: string) => lines.filter((line) => line.message === message).map(({ fields }) => fields),
+    addHost(parts: Partial<Omit<Host, 'peer'>> = {}): Host {
+      const host = { ...createTestNode(), ...parts, peer: `host-${hosts.length}` as PeerId };
+      hosts.push(host);
+      return host;
+    },
+    manifestOf,
+    /** The bytes of the signed image, from the store. */
+    read: async (ref: ImageRef): Promise<Buffer> => readImage(deps, await manifestOf(ref)),
+  };
+}
+
+export type DiskSeeder = Awaited<ReturnType<typeof openDiskSeeder>>;
+
+/** A seeder with a store on disk. Its origin has the files in `directory`. */
+export async function openDiskSeeder(settings: Settings) {
+  const root = await mkdtemp(join(tmpdir(), 'quarry-seeder-'));
+  const directory = join(root, 'images');
+  await mkdir(directory);
+  const base = { clock: systemClock, logger: silentLogger };
+  const disk = await createDiskStore(base, { directory: join(root, 'store') });
+  const files = createDirectoryOrigin(base, { directory });
+  const originUse = { readBytes: 0 };
+  const origin: Origin = {
+    ...files,
+    async *open(image, options) {
+      for await (const bytes of files.open(image, options)) {
+        originUse.readBytes += bytes.length;
+        yield bytes;
+      }
+    },
+  };
+  return {
+    ...createTestSeeder({ ...settings, store: disk.packs, catalog: disk.images }),
+    directory,
+    origin,
+    originUse,
+    close: async (): Promise<void> => {
+      await Promise.all([files.close(), disk.close()]);
+      await rm(root, { recursive: true });
+    },
+  };
+}

@@ -1,0 +1,194 @@
+// What a seeder does when hosts wait for an image, offer one, or report its deletion.
+import { imageRef, type ImageKey } from '@quarry/content';
+import type { SignRequest } from '@quarry/download';
+import { CodedError, createSeededRandom } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { glanceId } from '../../../origin/test/support/glance-like.ts';
+import { parsePolicy } from '../../src/index.ts';
+import { RED, trueOffer } from '../signing/offering.ts';
+import { idle, minuteOfDay, startGlanceSeeder } from './watching-seeder.ts';
+
+const ANSWER_MS = 5000;
+const KINDS = ['await', 'offer', 'follow', 'deleted'] as const satisfies readonly SignRequest['kind'][];
+const PUBLIC = { visibility: 'public', owner: 'admin' };
+const SNAPSHOT = { image_type: 'snapshot', instance_uuid: glanceId(77), updated_at: '2099-01-01T00:00:00Z' };
+const bytesOf = (seed: number): Uint8Array => createSeededRandom(seed).bytes(70_000);
+const awaiting = (key: ImageKey): SignRequest => ({ kind: 'await', key });
+
+test('300 hosts that wait for an image cause one question to Glance, and one read', async () => {
+  const { glance, watcher, ask, read } = await startGlanceSeeder();
+  const key = glance.add(bytesOf(1));
+  const askAll = async () => {
+    const answers = await Promise.all(Array.from({ length: 300 }, (_, host) => ask(awaiting(key), `host-${host}`)));
+    return new Set(answers.map(({ state }) => state));
+  };
+  const gate = Promise.withResolvers<void>();
+  glance.faults.readWaitsFor = gate.promise;
+  expect(await askAll()).toEqual(new Set(['working']));
+  gate.resolve();
+  await idle(watcher);
+  expect(await askAll()).toEqual(new Set(['signed']));
+  expect(glance.use).toEqual({ questions: 1, opened: [key.ref] });
+  expect((await ask(awaiting(key))).workedBytes).toBe(key.imageBytes);
+  expect((await read(key.ref)).equals(bytesOf(1))).toBe(true);
+});
+
+test.for([PUBLIC, SNAPSHOT])(
+  'an awaited image does not wait for the queue, nor for a running read (%#)',
+  async (kind) => {
+    const { glance, watcher, ask, clock } = await startGlanceSeeder();
+    const others = [1, 2, 3, 4].map((seed) => glance.add(bytesOf(seed), kind));
+    const key = glance.add(bytesOf(5));
+    const gate = Promise.withResolvers<void>();
+    glance.faults.readWaitsFor = gate.promise;
+    await watcher.passNow();
+    await clock.advance(ANSWER_MS);
+    await ask(awaiting(key));
+    expect(watcher.view().reads.map(({ image }) => image)).toEqual([others[0]?.ref, key.ref]);
+    gate.resolve();
+    await idle(watcher);
+    expect(watcher.view().counts).toMatchObject({ seeded: 5 });
+  },
+);
+
+test('outside of watch.hours, only an awaited image is read', async () => {
+  const { glance, watcher, ask, addHost } = await startGlanceSeeder((clock) => ({
+    hours: [{ from: (minuteOfDay(clock) + 120) % 1440, to: (minuteOfDay(clock) + 180) % 1440 }],
+  }));
+  glance.add(bytesOf(1), PUBLIC);
+  const offered = glance.add(bytesOf(2));
+  const awaited = glance.add(bytesOf(3), PUBLIC);
+  await watcher.passNow();
+  const { peer, record } = await trueOffer(addHost(), { ...offered, domain: RED }, bytesOf(2));
+  await ask({ kind: 'offer', key: offered, offer: record }, peer);
+  await ask(awaiting(awaited));
+  await idle(watcher);
+  expect(glance.use.opened).toEqual([awaited.ref]);
+  expect(watcher.view().counts).toMatchObject({ seeded: 1, queued: 2 });
+});
+
+test('a new snapshot waits for its offer, and is read from Glance if none comes', async () => {
+  const { glance, watcher, ask, addHost, clock, manifestOf } = await startGlanceSeeder();
+  const offered = glance.add(bytesOf(1), SNAPSHOT);
+  const orphan = glance.add(bytesOf(2), SNAPSHOT);
+  await watcher.passNow();
+  const { peer, record } = await trueOffer(addHost(), { ...offered, domain: RED }, bytesOf(1));
+  await ask({ kind: 'offer', key: offered, offer: record }, peer);
+  await idle(watcher);
+  expect((await manifestOf(offered.ref)).id).toBe(record.manifest);
+  expect(glance.use.opened).toEqual([]);
+  await clock.advance(5000);
+  await idle(watcher);
+  expect(glance.use.opened).toEqual([orphan.ref]);
+});
+
+test('of many false offers for an image, three are tried', async () => {
+  const { glance, watcher, ask, addHost, logged, read } = await startGlanceSeeder();
+  const gate = Promise.withResolvers<void>();
+  glance.faults.readWaitsFor = gate.promise;
+  await ask(awaiting(glance.add(bytesOf(1)))); // this read has the only place
+  const key = glance.add(bytesOf(2));
+  for (let i = 0; i < 10; i += 1) {
+    const { peer, record } = await trueOffer(addHost(), { ...key, domain: RED }, bytesOf(3));
+    for (const _ of [1, 2]) await ask({ kind: 'offer', key, offer: { ...record, hash: key.hash } }, peer);
+  }
+  gate.resolve();
+  await idle(watcher);
+  expect(logged('offer rejected')).toMatchObject([{ peer: 'host-0' }, { peer: 'host-1' }, { peer: 'host-2' }]);
+  expect((await read(key.ref)).equals(bytesOf(2))).toBe(true);
+});
+
+test.for(['unlisted', 'skipped', 'queued', 'seeded'])(
+  'a wrong key of a %s image looks like an unknown id',
+  async (stage) => {
+    const { glance, watcher, ask, tombstoned } = await startGlanceSeeder();
+    const key = glance.add(bytesOf(1), stage === 'queued' ? SNAPSHOT : {});
+    if (stage !== 'unlisted') await watcher.passNow();
+    if (stage === 'seeded') await ask(awaiting(key));
+    await idle(watcher);
+    const before = watcher.view().counts;
+    expect(Object.keys(before).filter((name) => before[name as 'queued'] > 0)).toEqual(
+      stage === 'unlisted' ? [] : [stage],
+    );
+    const wrongKeys = [
+      { ...key, imageBytes: key.imageBytes + 1 },
+      { ...key, hash: { ...key.hash, value: 'ab'.repeat(64) } },
+    ];
+    for (const kind of KINDS) {
+      const ofUnknown = await ask({ kind, key: { ...key, ref: imageRef(glanceId(999)) } });
+      expect(ofUnknown.state).toBe('gone');
+      for (const wrong of wrongKeys) expect(await ask({ kind, key: wrong })).toEqual(ofUnknown);
+    }
+    expect(watcher.view()).toMatchObject({ counts: before, reads: [] });
+    expect(tombstoned).toEqual([]);
+  },
+);
+
+test('a refusal has its reason', async () => {
+  const policy = parsePolicy({ rule: [{ name: 'no tests', action: 'skip', names: ['test'] }, { name: 'all' }] }, '');
+  const { glance, watcher, ask, foundHidden } = await startGlanceSeeder(() => ({ policy }));
+  const expectRefusal = async (key: ImageKey, reason: string): Promise<void> =>
+    expect(await ask(awaiting(key))).toMatchObject({ state: 'refused', reason: expect.stringContaining(reason) });
+  await expectRefusal(glance.add(bytesOf(1), { name: 'test' }), 'rule "no tests" skips it');
+  await expectRefusal(glance.add(bytesOf(2), { status: 'deactivated' }), 'deactivated');
+  const hidden = glance.add(bytesOf(3));
+  glance.hidden.add(hidden.ref);
+  await expectRefusal(hidden, 'does not show this image to its account');
+  expect(foundHidden).toEqual([hidden.ref]);
+
+  const broken = glance.add(bytesOf(4));
+  glance.faults.read = new CodedError('ORIGIN_UNAVAILABLE', 'HTTP 503');
+  for (const _ of [1, 2]) {
+    await ask(awaiting(broken));
+    await idle(watcher);
+  }
+  for (let i = 0; i < 10; i += 1) await expectRefusal(broken, 'HTTP 503');
+  expect(glance.use.opened).toEqual([broken.ref, broken.ref]);
+
+  glance.faults.question = new CodedError('ORIGIN_UNAUTHORIZED', 'HTTP 401');
+  await expectRefusal(glance.add(bytesOf(5)), 'it cannot ask Glance: HTTP 401');
+});
+
+test.for([
+  ['has it', false],
+  ['hides it', false],
+  ['fails', false],
+  ['has deleted it', true],
+] as const)('after a report of a deletion, only the answer of Glance counts: Glance %s', async ([answer, isGone]) => {
+  const { glance, watcher, ask, tombstoned, store } = await startGlanceSeeder();
+  const key = glance.add(bytesOf(1));
+  await ask(awaiting(key));
+  await idle(watcher);
+  if (answer === 'hides it') glance.hidden.add(key.ref);
+  if (answer === 'fails') glance.faults.question = new CodedError('ORIGIN_UNAUTHORIZED', 'HTTP 401');
+  if (answer === 'has deleted it') glance.remove(key.ref);
+  await ask({ kind: 'deleted', key });
+  expect(tombstoned).toEqual(isGone ? [key.ref] : []);
+  expect(store.usage().presentBytes).toBe(isGone ? 0 : key.imageBytes);
+});
+
+test('a deactivated image is withdrawn if it is private, and stays if it is public', async () => {
+  const { glance, watcher, ask, tombstoned, catalog, clock } = await startGlanceSeeder();
+  const keys = [glance.add(bytesOf(1)), glance.add(bytesOf(2), PUBLIC)] as const;
+  for (const key of keys) await ask(awaiting(key));
+  await idle(watcher);
+  for (const { ref } of keys) glance.change(ref, { status: 'deactivated' });
+  await watcher.passNow();
+  expect(tombstoned).toEqual([keys[0].ref]);
+  expect(await Array.fromAsync(catalog.listRecords(), ({ ref }) => ref)).toEqual([keys[1].ref]);
+  await clock.advance(ANSWER_MS);
+  expect(await ask(awaiting(keys[0]))).toMatchObject({ state: 'refused' });
+});
+
+test('a seeder that has lost chunks reads the image again when a host asks', async () => {
+  const { glance, watcher, ask, store, manifestOf, read } = await startGlanceSeeder();
+  const key = glance.add(bytesOf(1));
+  await ask(awaiting(key));
+  await idle(watcher);
+  const { id, packs } = await manifestOf(key.ref);
+  for (const pack of packs) await store.dropChunks(pack, store.present(pack) ?? expect.fail('the pack is here'));
+  expect(await ask(awaiting(key))).toMatchObject({ state: 'working' });
+  await idle(watcher);
+  expect((await manifestOf(key.ref)).id).toBe(id);
+  expect((await read(key.ref)).equals(bytesOf(1))).toBe(true);
+});

@@ -1,0 +1,146 @@
+import { imageRef, type ImageKey, type ImageRef, type Origin, type PeerId } from '@quarry/content';
+import { createMemoryOrigin } from '@quarry/content/memory';
+import type { SignRequest } from '@quarry/download';
+import { removeImage } from '@quarry/image';
+import type { GlanceListing, GlanceOrigin } from '@quarry/origin';
+import { CodedError, createRateLimit, type Clock } from '@quarry/runtime';
+import { onTestFinished } from 'vitest';
+import { parseGlanceRecord } from '../../../origin/src/glance-record.ts';
+import { glanceId, glanceRecord } from '../../../origin/test/support/glance-like.ts';
+import { createWatchTable, defaultPolicy, emptyState, type HourSpan, type WatchPolicy } from '../../src/index.ts';
+import { createSeedService, createWatcher, listGlance } from '../../src/watch/index.ts';
+import type { SeedServiceDeps, Watcher, WatcherDeps } from '../../src/watch/index.ts';
+import { createTestSeeder, type TestSeeder } from '../test-seeder.ts';
+
+interface WatchSettings {
+  readonly policy?: WatchPolicy;
+  readonly hours?: readonly HourSpan[];
+}
+
+export function seedServiceOf(
+  deps: TestSeeder,
+  origin: Origin,
+  storeMaxBytes: number,
+  glance?: SeedServiceDeps['glance'],
+) {
+  const tombstoned: string[] = [];
+  const seedService = createSeedService({
+    ...deps,
+    origin,
+    glance,
+    storeMaxBytes,
+    rate: createRateLimit(deps.clock, Infinity),
+    swarm: { hasTombstone: ({ ref }) => tombstoned.includes(ref) },
+    images: {
+      publishTombstone: async ({ ref }) => void tombstoned.push(ref),
+      forget: (ref, _, which) => removeImage(deps, ref, { which }),
+    },
+  });
+  return { seedService, tombstoned };
+}
+
+/** The only seeder of its cluster. It has one read, and lists its origin only on command. */
+export function watcherOf(
+  deps: TestSeeder & Pick<WatcherDeps, 'lister' | 'seedService' | 'glance'> & Partial<Pick<WatcherDeps, 'onHidden'>>,
+  { policy = defaultPolicy, hours = [] }: WatchSettings,
+): Watcher {
+  const peer = 'seeder' as PeerId;
+  return createWatcher(
+    {
+      onHidden() {},
+      ...deps,
+      table: createWatchTable(emptyState, policy),
+      file: { async save() {} },
+      self: { peer },
+      swarm: { seedersFor: () => [peer], askSeeder: () => Promise.reject(new Error('there is no other seeder')) },
+      labels: { note() {} },
+      isPaused: () => false,
+    },
+    { store: 'memory', everyMs: 0, reads: 1, hours },
+  );
+}
+
+export function minuteOfDay(clock: Clock): number {
+  const time = new Date(clock.wallMs());
+  return time.getHours() * 60 + time.getMinutes();
+}
+
+/** Resolves when no image is being read. */
+export async function idle(watcher: Watcher): Promise<void> {
+  while (watcher.view().reads.length > 0) await new Promise(setImmediate);
+}
+
+/** Glance in memory. It remembers deletions, and counts what it is asked. */
+function createGlance() {
+  const files = createMemoryOrigin();
+  const records = new Map<ImageRef, Record<string, unknown>>();
+  const hidden = new Set<ImageRef>();
+  const use = { questions: 0, opened: [] as ImageRef[] };
+  const faults: { question?: Error; read?: Error; readWaitsFor?: Promise<void> } = {};
+  const isShown = (ref: ImageRef): boolean => records.has(ref) && !hidden.has(ref);
+  const listingOf = async (ref: ImageRef): Promise<GlanceListing> => {
+    if (!isShown(ref)) throw new CodedError('ORIGIN_NOT_FOUND', 'HTTP 404');
+    const record = parseGlanceRecord(records.get(ref));
+    const image = { ...(await files.describe(ref)), domain: record.domain };
+    return { record, image: record.status === 'active' ? image : undefined };
+  };
+  const api: Origin & Pick<GlanceOrigin, 'showRecord' | 'presenceOf' | 'listRecords'> = {
+    ...files,
+    async *open(image, options) {
+      use.opened.push(image.ref);
+      await faults.readWaitsFor;
+      if (faults.read) throw faults.read;
+      yield* files.open(image, options);
+    },
+    async showRecord(ref) {
+      use.questions += 1;
+      if (faults.question) throw faults.question;
+      return await listingOf(ref);
+    },
+    async presenceOf(ref) {
+      if (!isShown(ref)) return { kind: hidden.has(ref) ? 'hidden' : 'deleted' };
+      const { status, hash, visibility } = parseGlanceRecord(records.get(ref));
+      return status === 'deactivated' && visibility !== 'public' ? { kind: 'locked' } : { kind: 'present', hash };
+    },
+    async *listRecords() {
+      for (const ref of records.keys().filter(isShown)) yield await listingOf(ref);
+    },
+  };
+  let made = 0;
+  return {
+    api,
+    use,
+    faults,
+    hidden,
+    /** Adds a private image of the project `red`, unless `fields` differ. */
+    add(bytes: Uint8Array, fields: Record<string, unknown> = {}): ImageKey {
+      made += 1;
+      const ref = imageRef(glanceId(made));
+      const record = { ...glanceRecord(ref, bytes), name: 'disk', visibility: 'private', owner: 'red', ...fields };
+      files.put(ref, bytes);
+      records.set(ref, record);
+      return { ref, imageBytes: bytes.length, hash: parseGlanceRecord(record).hash as ImageKey['hash'] };
+    },
+    change: (ref: ImageRef, fields: Record<string, unknown>) =>
+      void records.set(ref, { ...records.get(ref), ...fields }),
+    remove: (ref: ImageRef) => void records.delete(ref),
+  };
+}
+
+/** A started seeder that follows a Glance in memory. It ends with the test. */
+export async function startGlanceSeeder(settingsOf: (clock: Clock) => WatchSettings = () => ({})) {
+  const seeder = createTestSeeder();
+  const glance = createGlance();
+  const { seedService, tombstoned } = seedServiceOf(seeder, glance.api, Infinity, glance.api);
+  const lister = listGlance(glance.api, { isReadHere: true }, { during: (_, list) => list(() => {}) });
+  const foundHidden: ImageRef[] = [];
+  const onHidden = (ref: ImageRef): void => void foundHidden.push(ref);
+  const watcher = watcherOf({ ...seeder, lister, seedService, glance: glance.api, onHidden }, settingsOf(seeder.clock));
+  onTestFinished(() => watcher.close());
+  await watcher.start();
+  const { answer } = watcher;
+  if (!answer) throw new Error('a seeder with Glance answers hosts');
+  const { signal } = new AbortController();
+  const ask = (request: SignRequest, peer = 'host') => answer(request, { peer: peer as PeerId, signal });
+  return { ...seeder, glance, watcher, tombstoned, foundHidden, ask };
+}
