@@ -19,6 +19,14 @@ export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], 
   return project === undefined || rivals.length < (image.isAwaited === true ? maxReads : 2 * maxReads);
 }
 
+/** A busy host cuts a snapshot only after its upload. A hostile host can claim that for ever. */
+const MAX_OFFER_WAIT_MS = 30 * 60_000;
+
+/** Whether a queued image may wait for the offer that a host has promised. The operator's images wait for no host. */
+export function mayAwaitOffer(image: WatchedImage, wallMs: number): boolean {
+  return projectOf(image) !== undefined && wallMs - image.queuedAtMs < MAX_OFFER_WAIT_MS;
+}
+
 /** What the projects have got so far. The operator's images are under `undefined`. */
 export interface Shares {
   /** Number of running reads. */

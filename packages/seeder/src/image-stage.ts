@@ -5,9 +5,6 @@ import type { ListedImage, WatchedImage } from './watch-state.ts';
 
 /** Failed reads after which an image is skipped. */
 export const MAX_ATTEMPTS = 8;
-/** Time for an offer. A busy host cuts a large snapshot only after its upload, at about this rate. */
-const OFFER_DELAY_MS = 5000;
-const CUT_BYTES_PER_MS = 32 * 1024;
 /** Doubles after each failure. */
 const FIRST_BACK_OFF_MS = 10_000;
 const MAX_BACK_OFF_MS = 3_600_000;
@@ -64,13 +61,7 @@ export function evaluated(
   if (isSame && known.stage === 'queued') return { ...base, stage: 'queued', isAwaited: known.isAwaited };
   // the same data would fail again
   if (isSame && known.attempts >= MAX_ATTEMPTS) return { ...base, reason: known.reason };
-  return { ...queuedWith(base, reason, wallMs), notBeforeMs: offerDueAtMs(listed, wallMs) };
-}
-
-/** A host offers a snapshot a moment after Glance has activated it. Until then, reading Glance would be wasted. */
-function offerDueAtMs({ properties, updatedAtMs, imageBytes = 0 }: ListedImage, wallMs: number): number {
-  if (properties.instance_uuid === undefined || updatedAtMs === undefined) return 0;
-  return Math.min(updatedAtMs, wallMs) + OFFER_DELAY_MS + Math.floor(imageBytes / CUT_BYTES_PER_MS);
+  return queuedWith(base, reason, wallMs);
 }
 
 export function queuedWith(image: WatchedImage, reason: string, wallMs: number): WatchedImage {

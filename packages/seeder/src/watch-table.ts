@@ -49,7 +49,7 @@ export interface WatchTable {
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
   /** Takes the next image to read. See `fair-share.ts`. */
   next(wallMs: number, slots: ReadSlots): WatchedImage | undefined;
-  /** Reports that another seeder is about to sign the image. It is tried again after a pause. */
+  /** Reports that another host is about to provide the manifest of the image. It is tried again after a pause. */
   deferred(ref: ImageRef, wallMs: number): void;
   /** Unix time at which a file that is still being written may be complete. The caller then lists the store again. */
   listAgainAtMs(): number | undefined;

@@ -18,8 +18,9 @@ interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps {
   /** The result is aborted while the store cannot be used. */
   readonly storeLoss?: (() => AbortSignal) | undefined;
   readonly stayWithinBudget: () => Promise<void>;
-  /** Called every `GROW_EVERY_MS` while an image passes. */
+  /** Both are called every `INGEST_TICK_MS` while an upload is cut. */
   readonly growHeap: () => void;
+  readonly reportUpload: (ref: ImageRef) => void;
   /** Whether this node should have peers, and is not connected to any. */
   readonly isLonely: () => boolean;
   /** Whether a seeder is a member of the cluster now. */
@@ -34,7 +35,7 @@ const STALLS = 3;
  * Nova waits meanwhile. Peers that do not know an image are asked again while this node waits for a seeder.
  */
 const SEARCH_MS = 1000;
-const GROW_EVERY_MS = 5000;
+const INGEST_TICK_MS = 5000;
 
 export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { readonly stallMs: number }): ImageService {
   const { store, catalog } = deps;
@@ -61,12 +62,13 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
       limitedBytes(reads, { signal, caller: caller?.headers['x-auth-token'] }, () => bytes),
     async ingest(image, bytes, { algorithm, confirm, signal, onDone }) {
       let reference: PackReference | undefined;
-      let cancelGrowth = (): void => {};
-      const growHeap = (): void => {
+      let cancelTick = (): void => {};
+      const tick = (): void => {
         deps.growHeap();
-        cancelGrowth = deps.clock.after(GROW_EVERY_MS, growHeap);
+        deps.reportUpload(image.ref);
+        cancelTick = deps.clock.after(INGEST_TICK_MS, tick);
       };
-      growHeap();
+      tick();
       try {
         deps.storeLoss?.().throwIfAborted();
         // The original image must not be evicted while the chunks of its snapshot are looked up.
@@ -96,7 +98,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
           },
         );
       } finally {
-        cancelGrowth();
+        cancelTick();
         reference?.release();
         await deps.stayWithinBudget();
       }

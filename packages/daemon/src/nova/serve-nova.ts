@@ -35,6 +35,7 @@ export async function serveNova(
     const service = createGatewayImages(
       {
         ...deps,
+        reportUpload: swarm.reportUpload,
         onRequested(image) {
           labels.note(image.ref, image);
           noteRequested(image.ref);

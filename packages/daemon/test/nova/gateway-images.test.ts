@@ -59,6 +59,7 @@ function service(
       isLonely: () => false,
       hasSeeder: () => false,
       growHeap: () => {},
+      reportUpload: () => {},
     },
     { stallMs: 30_000 },
   );

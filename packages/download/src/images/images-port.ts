@@ -29,6 +29,8 @@ export interface ImageHandlers {
   /** The image was tombstoned, here or on another host: delete the records of these publishers. Must not throw. */
   readonly onTombstoned: (ref: ImageRef, key: ImageKey, publishers: readonly Uint8Array[]) => void;
   readonly onSignRequest: (request: SignRequest, from: Abortable & { readonly peer: PeerId }) => Promise<SignAnswer>;
+  /** A peer has called `reportUpload`. Must not throw. */
+  readonly onUpload: (ref: ImageRef) => void;
   /** A peer finds no source for a manifest that a trusted seeder has signed. Must not throw. */
   readonly onNoSource: (record: ImageRecord, peer: PeerId) => void;
 }
@@ -39,6 +41,8 @@ export interface SeederCalls extends Pick<Swarm, 'awaitSignature' | 'reportNoSou
   readonly seedersFor: (ref: ImageRef) => PeerId[];
   /** Rejects like `Network.call`. */
   readonly askSeeder: (seeder: PeerId, request: SignRequest, abortOptions: AbortOptions) => Promise<SignAnswer>;
+  /** Asks the seeders to wait for this host's offer, and not to read the image. Repeat it every few seconds. */
+  readonly reportUpload: (ref: ImageRef) => void;
   /** Gets the manifest of a record from one host. Undefined if the host does not send it. */
   requestManifest(peer: PeerId, record: ImageRecord, abortOptions: Abortable): Promise<Manifest | undefined>;
   /** Like `requestManifest`. A private pack needs its secret. */

@@ -10,6 +10,7 @@ import { descriptorBlob, manifestBlob, type Blob } from './find-blobs.ts';
 import type { ImageHandlers, SeederCalls } from './images-port.ts';
 import { topicsOf } from './records.ts';
 import { MAX_REASON_LENGTH, MAX_SIGN_MESSAGE_BYTES, noSourceReport, signAnswer, signRequest } from './sign-messages.ts';
+import { uploadReport } from './sign-messages.ts';
 
 /** Limit on the requests of one peer. A host polls each image that it waits for or offers. */
 const REQUEST_LIMIT = { burst: 1024, perSecond: 128 };
@@ -47,6 +48,12 @@ export function createSeederCalls(
     return signAnswer.decode(await call(seeder, 'sign', signRequest.encode(request), { signal }));
   };
 
+  const logFailure = (error: unknown): void => logger.debug('a seeder did not take a report', { error });
+  const report = (ref: ImageRef, name: string, bytes: Uint8Array): void => {
+    for (const seeder of seedersFor(ref).filter((peer) => peer !== network.peerId))
+      call(seeder, name, bytes, { signal: closing }).catch(logFailure);
+  };
+
   const requestBlob = <T>(peer: PeerId, blob: Blob<T>, { signal }: Abortable): Promise<T | undefined> => {
     const maxBytes = Math.min(blob.maxBytes, MAX_HOST_MANIFEST_BYTES);
     const request = { name: blob.name, request: blob.request(peer), maxBytes, signal };
@@ -63,16 +70,14 @@ export function createSeederCalls(
     reportNoSource(record) {
       if (closing.aborted || reported.get(record.manifest)) return;
       reported.set(record.manifest, true);
-      const options = { signal: closing };
-      const logFailure = (error: unknown): void => logger.debug('a seeder did not take a report', { error });
       const image = asImage(record);
       const key = imageKeyOf(image);
-      const seeders = seedersFor(image.ref);
+      const [first] = seedersFor(image.ref);
       // A seeder that has lost the image reads it again.
-      if (key && seeders[0]) askSeeder(seeders[0], { kind: 'await', key }, options).catch(logFailure);
-      for (const seeder of seeders.filter((peer) => peer !== network.peerId))
-        call(seeder, 'no-source', noSourceReport.encode({ record }), options).catch(logFailure);
+      if (key && first) askSeeder(first, { kind: 'await', key }, { signal: closing }).catch(logFailure);
+      report(image.ref, 'no-source', noSourceReport.encode({ record }));
     },
+    reportUpload: (ref) => report(ref, 'upload', uploadReport.encode({ ref })),
     requestManifest: (peer, record, options) =>
       requestBlob(peer, manifestBlob(record, topicsOf(record)[0] ?? '', network.peerId), options),
     requestDescriptor: (peer, pack, { secret, signal }) =>
@@ -97,6 +102,11 @@ export function serveSeederCalls(context: ImagesContext, handlers: ImageHandlers
         .slice(0, MAX_REASON_LENGTH)
         .toWellFormed();
       return signAnswer.encode({ ...answer, reason });
+    }),
+    network.handle('images/upload', limit, async ({ peer, bytes }) => {
+      admit(peer);
+      handlers.onUpload(uploadReport.decode(bytes).ref);
+      return new Uint8Array();
     }),
     network.handle('images/no-source', limit, async ({ peer, bytes }) => {
       admit(peer);

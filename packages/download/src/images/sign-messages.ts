@@ -1,6 +1,6 @@
 /** The calls with which a host turns to a seeder. Only trusted seeders get them, because they contain image keys. */
-import { decodeImageKey, encodeImageKey } from '@quarry/content';
-import type { ImageKey, ImageRecord } from '@quarry/content';
+import { decodeImageKey, encodeImageKey, imageRef } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
 import { signedRecord } from './blob-messages.ts';
@@ -47,3 +47,8 @@ export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswe
 export const noSourceReport: Message<{ readonly record: ImageRecord }> = pb.message('NoSourceReport', {
   record: [1, signedRecord],
 });
+
+const ref = pb.mapped<ImageRef, string>(pb.text(255), { encode: String, decode: imageRef });
+
+/** An image that a host is cutting, and will offer. Its size and hash are not known yet. The answer is empty. */
+export const uploadReport: Message<{ readonly ref: ImageRef }> = pb.message('UploadReport', { ref: [1, ref] });

@@ -171,6 +171,7 @@ export function createImageWorld() {
       mayServe: options.mayServe ?? (async () => true),
       onTombstoned: (_, key, publishers) => void seen.tombstoned.push({ key, publishers }),
       onSignRequest: options.onSignRequest ?? (async () => ({ state: 'refused', reason: 'no origin', workedBytes: 0 })),
+      onUpload() {},
       onNoSource: (record, peer) => void seen.withoutSource.push({ record, peer }),
     });
     const kill = (): void => {

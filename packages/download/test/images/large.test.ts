@@ -77,7 +77,13 @@ test('a private image with a manifest of megabytes is found and tombstoned over 
     });
     serveImages(opened.tracker);
     const onTombstoned = (ref: string): void => void tombstoned.push(ref);
-    await images.start({ mayServe: async () => true, onTombstoned, onSignRequest: never, onNoSource() {} });
+    await images.start({
+      mayServe: async () => true,
+      onTombstoned,
+      onSignRequest: never,
+      onUpload() {},
+      onNoSource() {},
+    });
     opened.start();
     onTestFinished(() => [images, opened].forEach((part) => part.close()));
     return { network, images, catalog, store, signer, tombstoned };

@@ -15,7 +15,7 @@ interface SeedQueueDeps {
   /** The image as last listed, if that is enough to read it. */
   readonly findListed: (ref: ImageRef) => OriginImage | undefined;
   readonly save: () => Promise<void>;
-  /** Whether another seeder is about to sign the image, so that this one can adopt its manifest later. */
+  /** Whether a host is about to offer the image, or another seeder to sign it. This seeder then need not cut it. */
   readonly isComing: (key: ImageKey, abortOptions: Abortable) => Promise<boolean>;
   readonly metrics: WatchMetrics;
   readonly clock: Clock;

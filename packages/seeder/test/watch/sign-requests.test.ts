@@ -11,7 +11,7 @@ import { idle, minuteOfDay, startGlanceSeeder } from './watching-seeder.ts';
 const ANSWER_MS = 5000;
 const KINDS = ['await', 'offer', 'follow', 'deleted'] as const satisfies readonly SignRequest['kind'][];
 const PUBLIC = { visibility: 'public', owner: 'admin' };
-const SNAPSHOT = { image_type: 'snapshot', instance_uuid: glanceId(77), updated_at: '2099-01-01T00:00:00Z' };
+const SNAPSHOT = { image_type: 'snapshot' };
 const bytesOf = (seed: number): Uint8Array => createSeededRandom(seed).bytes(70_000);
 const awaiting = (key: ImageKey): SignRequest => ({ kind: 'await', key });
 
@@ -67,19 +67,45 @@ test('outside of watch.hours, only an awaited image is read', async () => {
   expect(watcher.view().counts).toMatchObject({ seeded: 1, queued: 2 });
 });
 
-test('a new snapshot waits for its offer, and is read from Glance if none comes', async () => {
+test('a snapshot waits for its offer while a host reports its upload, and is read from Glance if none comes', async () => {
   const { glance, watcher, ask, addHost, clock, manifestOf } = await startGlanceSeeder();
   const offered = glance.add(bytesOf(1), SNAPSHOT);
   const orphan = glance.add(bytesOf(2), SNAPSHOT);
-  await watcher.passNow();
+  for (let round = 0; round < 20; round += 1) {
+    for (const { ref } of [offered, orphan]) watcher.noteUpload(ref);
+    await watcher.passNow();
+    await clock.advance(5000);
+    await idle(watcher);
+  }
   const { peer, record } = await trueOffer(addHost(), { ...offered, domain: RED }, bytesOf(1));
   await ask({ kind: 'offer', key: offered, offer: record }, peer);
   await idle(watcher);
   expect((await manifestOf(offered.ref)).id).toBe(record.manifest);
   expect(glance.use.opened).toEqual([]);
-  await clock.advance(5000);
-  await idle(watcher);
+  for (let round = 0; round < 3; round += 1) {
+    await clock.advance(60_000);
+    await idle(watcher);
+  }
   expect(glance.use.opened).toEqual([orphan.ref]);
+});
+
+test('a host that only promises offers delays no public image, no download, and nothing for ever', async () => {
+  const { glance, watcher, ask, clock } = await startGlanceSeeder();
+  const ofOperator = glance.add(bytesOf(1), PUBLIC);
+  const awaited = glance.add(bytesOf(2), SNAPSHOT);
+  const other = glance.add(bytesOf(3), SNAPSHOT);
+  const promise = async (): Promise<void> => {
+    for (const { ref } of [ofOperator, awaited, other]) watcher.noteUpload(ref);
+    await idle(watcher);
+  };
+  await promise();
+  await watcher.passNow();
+  await idle(watcher);
+  await ask(awaiting(awaited));
+  await idle(watcher);
+  expect(glance.use.opened).toEqual([ofOperator.ref, awaited.ref]);
+  for (let ms = 0; ms < 32 * 60_000; ms += 15_000) await clock.advance(15_000).then(promise);
+  expect(glance.use.opened).toEqual([ofOperator.ref, awaited.ref, other.ref]);
 });
 
 test('of many false offers for an image, three are tried', async () => {
@@ -103,6 +129,7 @@ test.for(['unlisted', 'skipped', 'queued', 'seeded'])(
   async (stage) => {
     const { glance, watcher, ask, tombstoned } = await startGlanceSeeder();
     const key = glance.add(bytesOf(1), stage === 'queued' ? SNAPSHOT : {});
+    if (stage === 'queued') watcher.noteUpload(key.ref);
     if (stage !== 'unlisted') await watcher.passNow();
     if (stage === 'seeded') await ask(awaiting(key));
     await idle(watcher);

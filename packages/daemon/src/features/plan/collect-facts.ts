@@ -1,6 +1,6 @@
 /** Gathers the facts for a forecast: the chunks of the images, and which node has them. */
 import type { LimitsView } from '@quarry/console';
-import { chunkNeeds, chunkOffset, imageRef } from '@quarry/content';
+import { chunkNeeds, chunkOffset, imageRef, isOfImage } from '@quarry/content';
 import type {
   ChunkSet,
   ImageCatalog,
@@ -164,7 +164,7 @@ async function findChunks(
 async function findImage(deps: PlanningDeps, image: string, signal: AbortSignal | undefined): Promise<Found> {
   const { catalog, swarm } = deps;
   const ref = imageRef(await deps.findId(image, { signal }));
-  const own = await catalog.findRecords(ref, { signal });
+  const own = (await catalog.findRecords(ref, { signal })).filter(deps.trusts);
   const published = own.length > 0 ? [] : await swarm.findRecords(ref, { signal });
   const trusted = [...own, ...published.filter(deps.trusts)];
   let glance: OriginImage | undefined;
@@ -177,14 +177,13 @@ async function findImage(deps: PlanningDeps, image: string, signal: AbortSignal 
       why = `no other host has it, and the origin answered ${errorCode(error) ?? String(error)}`;
     }
   }
-  const isNow = ({ hash, imageBytes }: ImageRecord): boolean =>
-    glance?.hash !== undefined && hash?.value === glance.hash.value && imageBytes === glance.imageBytes;
-  const proven = published.filter(isNow);
-  if (glance?.hash && trusted.length + proven.length === 0) {
+  if (glance?.hash) {
+    // Only the size and the hash find a private image.
     const { imageBytes, hash, domain } = glance;
-    proven.push(...(await swarm.findRecords(ref, { imageBytes, hash, domain, signal })).filter(isNow));
+    const found = await swarm.findRecords(ref, { imageBytes, hash, domain, signal });
+    trusted.push(...found.filter(deps.trusts).filter(isOfImage(glance)));
   }
-  for (const record of [...trusted, ...proven]) {
+  for (const record of trusted) {
     const manifest =
       (await catalog.findManifest(record.manifest, { signal })) ??
       (await swarm.findManifest(record.manifest, { signal }));

@@ -23,7 +23,7 @@ export const plan: Feature<{}, typeof metrics> = {
   metrics,
   addCommands,
   async open(all) {
-    const { self, swarm, network, memberViews, trustsKey, store, ...node } = all;
+    const { self, swarm, network, memberViews, trust, store, ...node } = all;
     await openRehearsals(all);
     node.serve(listShelved, ({ signal }) => findShelved(node, signal));
     const limits = () => limitsOf(swarm.rates());
@@ -40,7 +40,7 @@ export const plan: Feature<{}, typeof metrics> = {
       members: () => swarm.members(),
       holdings: (packs, abortOptions) => swarm.holdings(packs, abortOptions),
       requestLink: (peer, abortOptions) => swarm.requestView(peer, 'link', {}, abortOptions),
-      trusts: ({ publisher }) => trustsKey(publisher),
+      trusts: ({ publisher }) => trust.publishers.some((key) => Buffer.compare(key, publisher) === 0),
       ownLink,
       limits,
       findId: (image, abortOptions) => node.names.find(image, abortOptions),

@@ -42,7 +42,7 @@ export const watch: Feature<{}, typeof metrics> = {
         node.warnings.set(HIDDEN_TOPIC, describeHidden(ref), { forMs: HIDDEN_WARNING_MS });
       const watcher = await openWatcher({ ...node, origin, signing, isPaused, onHidden }, config);
       opened = watcher;
-      if (watcher.answer) node.swarm.handle({ onSignRequest: watcher.answer });
+      if (watcher.answer) node.swarm.handle({ onSignRequest: watcher.answer, onUpload: watcher.noteUpload });
       node.addCheck('watch', async () => watchFindings(watcher.view({ stage: 'queued', limit: MAX_IMAGES })));
       let isClosing = false;
       const onChecked = (): void => {

@@ -98,7 +98,7 @@ function planningOf({ published = [], ...deps }: Choice = {}) {
     members: () => [other],
     holdings: async () => new Map(),
     origin: undefined,
-    trusts: () => false,
+    trusts: () => true,
     findId: async (image) => image,
     ownLink: async () => link,
     requestLink: async () => ({ ...link, uploadBytesPerSecond: 5 }),
@@ -140,16 +140,16 @@ test('a local image needs no peer, and this daemon is listed as its holder', asy
   ]);
 });
 
-test('a public image is found through a trusted peer, or by its hash in Glance', async () => {
+test('a public image is found only with the signature of a trusted seeder', async () => {
   const image = await sample('public', 2);
   const trusting = planningOf({
     published: [image],
     trusts: ({ publisher }) => Buffer.compare(publisher, image.record.publisher) === 0,
   });
   expect((await trusting.facts(['public'])).images[0]?.kind).toBe('known');
-  const proving = planningOf({ published: [image], origin: glanceWith(image) });
-  expect((await proving.facts(['public'])).images[0]?.kind).toBe('known');
-  await expect(planningOf({ published: [image] }).facts(['public'])).rejects.toMatchObject({
+  const doubting = planningOf({ published: [image], origin: glanceWith(image), trusts: () => false });
+  expect((await doubting.facts(['public'])).images[0]?.kind).not.toBe('known');
+  await expect(planningOf({ published: [image], trusts: () => false }).facts(['public'])).rejects.toMatchObject({
     code: 'DAEMON_IMAGE_NOT_FOUND',
     message: expect.stringMatching(/public .*Run the command on the seeder/),
   });
@@ -170,7 +170,7 @@ test('only the size counts if no peer has the image with the hash from Glance', 
   const alone = await planningOf({ origin }).facts(['image']);
   expect(alone.images[0]).toMatchObject({ kind: 'unmade', imageBytes: 3 * CHUNK });
   const replaced = { ...stale, record: { ...stale.record, ref: imageRef('image') } };
-  const misled = await planningOf({ origin, published: [replaced] }).facts(['image']);
+  const misled = await planningOf({ origin, published: [replaced], trusts: () => false }).facts(['image']);
   expect(misled.images[0]).toMatchObject({ kind: 'unmade', why: expect.stringContaining('trust.publishers') });
 });
 
