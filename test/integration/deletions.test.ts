@@ -14,15 +14,15 @@ import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startCloud } from '../openstack/start-cloud.ts';
 import type { Cloud } from '../openstack/start-cloud.ts';
 import { createCluster } from './support/cluster.ts';
-import type { Cluster, Member } from './support/cluster.ts';
-import { knows, startGatewayNode } from './support/gateway-node.ts';
+import type { Member } from './support/cluster.ts';
+import { hasSigned, knows, startGatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
 
 const idsOn = async ({ client }: Member): Promise<string[]> =>
   (await client.call(listImages)).map(({ image }) => image);
-const sealedOn = ({ directory }: Member): Promise<string[]> => readdir(join(directory, 'sealed')).catch(() => []);
 
 /** Whether any file of the host has the end of these bytes. */
 async function isOnDisk({ directory }: Member, bytes: Buffer): Promise<boolean> {
@@ -36,16 +36,15 @@ async function isOnDisk({ directory }: Member, bytes: Buffer): Promise<boolean> 
 describeWithOpenStack('deletions in a real Glance', () => {
   let dir: string;
   let cloud: Cloud;
-  let cluster: Cluster;
   beforeAll(async () => {
     dir = await mkdtemp(join(tmpdir(), 'quarry-deletions-'));
     const policy = join(dir, 'policy.yaml');
     await writeFile(policy, `"get_image": "not 'embargoed':%(name)s"\n`);
     const glanceConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;
-    [cloud, cluster] = await Promise.all([startCloud({ dir, glanceConfig }), createCluster()]);
+    cloud = await startCloud({ dir, glanceConfig });
   });
   afterAll(async () => {
-    await Promise.all([cluster?.stop(), cloud?.stop()]);
+    await cloud?.stop();
     await rm(dir, { recursive: true, force: true });
   });
 
@@ -95,14 +94,16 @@ describeWithOpenStack('deletions in a real Glance', () => {
     expect([held?.reason, counts.skipped]).toEqual([expect.stringContaining('lost its role'), skipped - 12]);
   });
 
-  test('snapshots that no seeder has seen go from the uploader, also if it and the tracker were down', async () => {
-    await writeFile(join(dir, 'token'), cloud.bob.token, { mode: 0o600 });
-    const origin = ['--origin', 'glance', '--origin-url', cloud.glance.url, '--origin-token-file', join(dir, 'token')];
-    const startSeeder = () => cluster.startSeeder([], [...origin, '--watch', '1h']);
-    const startHost = (name: string, { address, id }: Member) =>
-      startGatewayNode(cluster, name, cloud.glance.url, ['--bootstrap', address, '--trust', id]);
-    let seeder = await startSeeder();
-    let [uploader, other] = await Promise.all([startHost('uploader', seeder), startHost('other', seeder)]);
+  test.for([
+    ['that the seeder has signed', 'nova'],
+    ['that the seeder may not read', 'bob'],
+  ] as const)('snapshots %s go from all hosts, also if these were down', async ([, account]) => {
+    const cluster = await createCluster();
+    onTestFinished(() => cluster.stop());
+    const flags = ['--watch', '1h', '--guest-views', 'false'];
+    const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud[account].token, flags });
+    const startHost = (name: string) => startGatewayNode(cluster, name, cloud.glance.url, seeder.joining);
+    let [uploader, other] = await Promise.all([startHost('uploader'), startHost('other')]);
     await until(async () => (await uploader.client.call(showStatus)).members >= 3);
     const common = randomBytes(MIB);
     const shelve = async () => {
@@ -114,27 +115,27 @@ describeWithOpenStack('deletions in a real Glance', () => {
       return { id, bytes };
     };
     const [unshelved, missed, kept] = [await shelve(), await shelve(), await shelve()];
-    await until(async () => (await sealedOn(other)).filter((name) => !name.endsWith('.new')).length === 3);
-    const isDeleted = async (host: Member, { id, bytes }: typeof kept): Promise<boolean> =>
-      !(await idsOn(host)).includes(id) && !(await isOnDisk(host, bytes));
-    const download = async (url: string, id: string): Promise<Buffer> => {
-      const answer = await fetch(`${url}/v2/images/${id}/file`, { headers: { 'x-auth-token': cloud.alice.token } });
-      return Buffer.from(await answer.arrayBuffer());
+    if (account === 'nova') await hasSigned(uploader, [unshelved.id, missed.id, kept.id]);
+    const untilDeleted = async ({ id, bytes }: typeof kept): Promise<void> => {
+      for (const host of [uploader, other, seeder.member()])
+        await until(async () => !(await idsOn(host)).includes(id) && !(await isOnDisk(host, bytes)));
     };
+    for (const { id, bytes } of [unshelved, missed]) {
+      const headers = { 'x-auth-token': cloud.alice.token };
+      const answer = await fetch(`${other.url}/v2/images/${id}/file`, { headers });
+      expect(Buffer.from(await answer.arrayBuffer()).equals(bytes)).toBe(true);
+    }
 
-    expect((await download(other.url, unshelved.id)).equals(unshelved.bytes)).toBe(true);
     await createGlanceClient(other.url, cloud.alice.token).delete(unshelved.id);
-    for (const host of [uploader, other]) await until(() => isDeleted(host, unshelved));
+    await untilDeleted(unshelved);
 
-    await Promise.all([uploader, other, seeder].map((host) => host.kill('SIGTERM')));
-    await cloud.as(cloud.alice).delete(missed.id);
-    seeder = await startSeeder();
-    uploader = await startHost('uploader', seeder);
-    await until(() => isDeleted(uploader, missed));
-
-    // A host that could not read the snapshots only has their sealed copies.
-    other = await startHost('other', seeder);
-    await until(async () => (await sealedOn(other)).length === 1);
+    await seeder.kill('SIGTERM');
+    const unseen = await shelve();
+    await Promise.all([uploader, other].map((host) => host.kill('SIGTERM')));
+    for (const { id } of [missed, unseen]) await cloud.as(cloud.alice).delete(id);
+    await seeder.start();
+    [uploader, other] = await Promise.all([startHost('uploader'), startHost('other')]);
+    for (const image of [missed, unseen]) await untilDeleted(image);
     expect([await idsOn(uploader), await isOnDisk(uploader, kept.bytes)]).toEqual([[kept.id], true]);
   });
 });

@@ -26,7 +26,7 @@ let cluster: Cluster;
 let glance: Server;
 let flags: string[];
 let url: string;
-/** The seeder has those with an even index. */
+/** The seeder has those with an even index, and refuses the others. */
 const images: { id: string; name: string; sizeBytes: number; sha512: string; visibility: 'public' }[] = [];
 const readFromGlance = new Set<string>();
 const at = (...path: string[]): string => join(cluster.root, ...path);
@@ -37,7 +37,8 @@ beforeAll(async () => {
   for (let i = 0; i < IMAGE_COUNT; i += 1) {
     const id = randomUUID();
     const bytes = Buffer.alloc(2 ** 20 + below(2 ** 20), random.bytes(4099));
-    images.push({ id, name: id, sizeBytes: bytes.length, sha512: sha512(bytes), visibility: 'public' });
+    const name = i % 2 === 0 ? 'seeded' : 'refused';
+    images.push({ id, name, sizeBytes: bytes.length, sha512: sha512(bytes), visibility: 'public' });
     await writeFile(at('glance', id), bytes);
   }
   const options = { token: 'token', storeDirectory: at('glance'), readDelayMs: 0, images };
@@ -49,9 +50,10 @@ beforeAll(async () => {
   await once(glance, 'listening');
   const glanceUrl = `http://127.0.0.1:${(glance.address() as AddressInfo).port}`;
   await writeFile(at('token'), 'token', { mode: 0o600 });
-  const seeded = images.filter((_, i) => i % 2 === 0).map(({ id }) => id);
+  await writeFile(at('policy.toml'), '[[rule]]\nname = "seeded"\nnames = ["seeded"]\n');
+  const seeded = images.filter(({ name }) => name === 'seeded').map(({ id }) => id);
   const origin = ['--origin', 'glance', '--origin-url', glanceUrl, '--origin-token-file', at('token')];
-  const seeder = await cluster.startSeeder(seeded, [...origin, '--drain', '0s']);
+  const seeder = await cluster.startSeeder(seeded, [...origin, '--watch-policy', at('policy.toml'), '--drain', '0s']);
   const address = `127.0.0.1:${await findFreePort()}`;
   url = `http://${address}`;
   flags = ['--gateway', address, '--glance', glanceUrl, '--bootstrap', seeder.address, '--trust', seeder.id];

@@ -45,11 +45,11 @@ describeWithGlance('nodes before a real Glance', () => {
     expect(report.isHashChecked).toBe(true);
   });
 
-  test('a second takes it from the first, and trusts it because Glance names the same hash', async () => {
+  test('a second does not believe the first, and reads Glance itself', async () => {
     const second = await cluster.startNode('second', [...originFlags(), '--bootstrap', first.address]);
     const report = await fetchOf(second, 0);
-    expect(report.bytesBySource).toMatchObject({ seeder: 0, origin: 0 });
-    expect(report.bytesBySource.peer).toBeGreaterThan(0);
+    expect(report.bytesBySource).toMatchObject({ seeder: 0, peer: 0 });
+    expect(report.bytesBySource.origin).toBeGreaterThan(0);
     await second.process.stop();
   });
 

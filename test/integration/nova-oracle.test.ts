@@ -17,7 +17,6 @@ import type { Tally } from '../oracle/play-step.ts';
 import { createPlainHosts, createQuarryHost, MODES } from '../oracle/start-hosts.ts';
 import type { Mode } from '../oracle/start-hosts.ts';
 import { startNovaCompute } from '../oracle/start-nova-compute.ts';
-import { startSeeder } from '../oracle/start-seeder.ts';
 import { startServersApi } from '../oracle/start-servers-api.ts';
 import { World } from '../oracle/world.ts';
 import type { Site } from '../oracle/world.ts';
@@ -25,6 +24,7 @@ import { describeIf } from '../setup/describe-with.ts';
 import { createCluster } from './support/cluster.ts';
 import { createFuseHost, missingForFuse } from './support/fuse-host.ts';
 import type { FuseHost } from './support/fuse-host.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
 
 /** The seeds of a run without variables. */
 const USUAL_SEEDS: Record<Mode, readonly number[]> = { off: [2, 3, 4, 5], whole: [1, 11], lazy: [6, 22] };
@@ -105,7 +105,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
     beforeAll(async () => {
       const { cloud, api } = novaAlone;
       const cluster = startedInMode(await createCluster());
-      const seeder = await startSeeder(cluster, cloud);
+      const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token });
       const options = { mode, glanceUrl: cloud.glance.url, novaUrl: api.url, seeder, fuse };
       const create = async (name: string) => startedInMode(await createQuarryHost(cluster, name, options));
       withQuarry = { ...novaAlone, seeder, hosts: [await create('host-0'), await create('host-1')] };

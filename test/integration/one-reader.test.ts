@@ -1,52 +1,115 @@
-// Hosts that boot from the same new image at the same moment, each with Glance's permission.
+// Hosts that boot at the same moment from an image that no seeder has read, each with Glance's permission.
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { imageRef } from '@quarry/content';
+import { silentLogger, systemClock } from '@quarry/runtime';
+import { createDiskStore } from '@quarry/store';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
-import { createGlanceClient } from '../glance/glance-client.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
 import { startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
+import type { Seeder } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
 
 const IMAGE_BYTES = 32 * 2 ** 20;
+const HOSTS = ['first', 'second', 'third'];
+const NO_VIEWS = ['--guest-views', 'false'];
 
-describeWithGlance('a new image that three hosts want at once', () => {
-  let cluster: Cluster;
+/** The manifests in the records of an image, in the store of a seeder that has stopped. */
+async function manifestsOn({ directory }: Seeder, id: string): Promise<string[]> {
+  const deps = { clock: systemClock, logger: silentLogger };
+  const store = await createDiskStore(deps, { directory: join(directory, 'store') });
+  try {
+    return [...new Set((await store.images.findRecords(imageRef(id))).map(({ manifest }) => manifest))];
+  } finally {
+    await store.close();
+  }
+}
+
+describeWithGlance('an unread image that three hosts want at once', () => {
+  let services: Cluster;
   let glance: Glance;
-  let nodes: readonly GatewayNode[];
 
   beforeAll(async () => {
-    cluster = await createCluster();
-    glance = await startGlance({ dir: join(cluster.root, 'glance') });
-    // With an origin budget, the others wait longer before one of them replaces the reader: this machine may be busy.
-    const patient = ['--origin-reads', '8'];
-    const first = await startGatewayNode(cluster, 'first', glance.url, patient);
-    const joining = ['--bootstrap', first.address, ...patient];
-    const others = ['second', 'third'].map((name) => startGatewayNode(cluster, name, glance.url, joining));
-    nodes = [first, ...(await Promise.all(others))];
-    for (const { client } of nodes) await until(async () => (await client.call(showStatus)).members === 3);
+    services = await createCluster();
+    glance = await startGlance({ dir: join(services.root, 'glance') });
   });
-
   afterAll(async () => {
-    await cluster?.stop();
     await glance?.stop();
+    await services?.stop();
   });
 
-  test('leaves Glance once, and lies on each host once', async () => {
-    const bytes = makeBytes('new', IMAGE_BYTES);
-    const { id } = await createGlanceClient(glance.url).createImage({ name: 'new', diskFormat: 'raw', bytes });
+  const openCluster = async (): Promise<Cluster> => {
+    const cluster = await createCluster();
+    onTestFinished(() => cluster.stop());
+    return cluster;
+  };
+  const startHosts = async (cluster: Cluster, seeders: readonly Seeder[]): Promise<GatewayNode[]> => {
+    const flags = seeders.flatMap(({ joining }) => joining);
+    const nodes = await Promise.all(HOSTS.map((name) => startGatewayNode(cluster, name, glance.url, flags)));
+    for (const { client } of [...nodes, ...seeders.map((seeder) => seeder.member())])
+      await until(async () => (await client.call(showStatus)).members === nodes.length + seeders.length);
+    return nodes;
+  };
+  /** Creates a private snapshot. Its packs have a random salt, so two seeders that cut it get different manifests. */
+  const createImage = async (name: string) => {
+    const bytes = makeBytes(name, IMAGE_BYTES);
+    const more = { visibility: 'private', owner: 'alpha', image_type: 'snapshot' };
+    return { id: (await glance.createImage({ name, diskFormat: 'raw', bytes, more })).id, bytes };
+  };
+  const downloadOnAll = async (nodes: readonly GatewayNode[], { id, bytes }: { id: string; bytes: Buffer }) => {
     const reads = nodes.map(async ({ url }) => {
       const answer = await fetch(`${url}/v2/images/${id}/file`);
       return bytes.equals(Buffer.from(await answer.arrayBuffer()));
     });
     expect(await Promise.all(reads)).toEqual([true, true, true]);
+  };
+  const expectOneRead = async (id: string): Promise<void> =>
     expect(readsOfImageData(await readAccessLog(glance), id)).toMatchObject([{ status: 200 }]);
+
+  test('leaves Glance once, and lies on each host once', async () => {
+    const cluster = await openCluster();
+    const nodes = await startHosts(cluster, [await startGlanceSeeder(cluster, glance.url, { flags: NO_VIEWS })]);
+    const image = await createImage('one seeder');
+    await downloadOnAll(nodes, image);
+    await expectOneRead(image.id);
     for (const node of nodes) expect((await node.client.call(showStatus)).store.presentBytes).toBe(IMAGE_BYTES);
+    await glance.delete(image.id);
+  });
+
+  test('leaves Glance once with two seeders that watch, and both sign the same manifest', async () => {
+    const cluster = await openCluster();
+    const flags = [...NO_VIEWS, '--watch', '1h'];
+    const first = await startGlanceSeeder(cluster, glance.url, { name: 'seeder-1', flags });
+    const secondFlags = [...flags, ...first.joining];
+    const second = await startGlanceSeeder(cluster, glance.url, { name: 'seeder-2', flags: secondFlags });
+    await first.kill('SIGTERM');
+    await first.start(second.joining);
+    const seeders = [first, second];
+    const nodes = await startHosts(cluster, seeders);
+
+    const image = await createImage('two seeders');
+    const listing = seeders.map((seeder) => seeder.member().client.call(listNow));
+    await Promise.all([downloadOnAll(nodes, image), ...listing]);
+    const countSigned = () => Promise.all(seeders.map((seeder) => seeder.countSigned()));
+    await until(async () => (await countSigned()).every(({ cut, adopted }) => cut + adopted > 0));
+    expect((await countSigned()).toSorted((a, b) => a.adopted - b.adopted)).toEqual([
+      { offered: 0, adopted: 0, cut: 1 },
+      { offered: 0, adopted: 1, cut: 0 },
+    ]);
+    await expectOneRead(image.id);
+
+    await Promise.all(seeders.map((seeder) => seeder.kill('SIGTERM')));
+    const manifests = await manifestsOn(first, image.id);
+    expect(manifests).toHaveLength(1);
+    expect(await manifestsOn(second, image.id)).toEqual(manifests);
   });
 });

@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { get } from 'node:http';
 import type { IncomingMessage } from 'node:http';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { createHttpCaller } from '../openstack/http-caller.ts';
 import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
@@ -10,8 +11,10 @@ import { startCloud } from '../openstack/start-cloud.ts';
 import type { Cloud } from '../openstack/start-cloud.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
-import { knows, startGatewayNode } from './support/gateway-node.ts';
+import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
+import { until } from './support/until.ts';
 
 const STALL_MS = 1_000;
 /** More than all buffers between Glance and a client that does not read hold. */
@@ -112,10 +115,14 @@ describeWithOpenStack('a façade before a Glance in trouble', () => {
   });
 
   test('what a host has goes on when Glance dies after it has allowed the read', async () => {
+    const { joining } = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token });
+    await node.kill();
+    node = await startGatewayNode(cluster, 'node', cloud.glance.url, joining);
+    await until(async () => (await node.client.call(showStatus)).members === 2);
     const bytes = Buffer.concat([makeBytes('kept', 2 ** 20), large]);
     const id = await makeImage(bytes);
     await readAll(await open(id));
-    await knows(node, [id]);
+    await hasSigned(node, [id]);
     const answer = await open(id);
     await cloud.glance.stop();
     const { bytes: read, isWhole } = await readAll(answer);

@@ -9,7 +9,8 @@ import { startNovaClient, type NovaClient, type NovaImages } from '../openstack/
 import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
 import { startCloud, type Cloud } from '../openstack/start-cloud.ts';
 import { createCluster, type Cluster } from './support/cluster.ts';
-import { knows, startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
+import { hasSigned, startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 
 const NODES = 4;
 const SNAPSHOTS = 12;
@@ -19,6 +20,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
   let cluster: Cluster;
   let cloud: Cloud;
   let nova: NovaClient;
+  let seeder: Seeder;
   let baseId: string;
   const nodes: GatewayNode[] = [];
   const base = makeBytes('base', 2 * MIB);
@@ -67,11 +69,12 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
   beforeAll(async () => {
     cluster = await createCluster();
     [cloud, nova] = await Promise.all([startCloud({ dir: cluster.root }), startNovaClient(cluster.root)]);
-    const first = await startGatewayNode(cluster, 'node-0', cloud.glance.url);
-    const others = Array.from({ length: NODES - 1 }, (_, i) =>
-      startGatewayNode(cluster, `node-${i + 1}`, cloud.glance.url, ['--bootstrap', first.address]),
+    const account = { token: cloud.nova.token, flags: ['--guest-views', 'false'] };
+    seeder = await startGlanceSeeder(cluster, cloud.glance.url, account);
+    const starting = Array.from({ length: NODES }, (_, i) =>
+      startGatewayNode(cluster, `node-${i}`, cloud.glance.url, seeder.joining),
     );
-    nodes.push(first, ...(await Promise.all(others)));
+    nodes.push(...(await Promise.all(starting)));
     const image = { name: 'base', diskFormat: 'raw', bytes: base, more: { visibility: 'public' } } as const;
     baseId = (await cloud.as(cloud.nova).createImage(image)).id;
   });
@@ -83,7 +86,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
 
   test('every host has the base, most of them from each other', async () => {
     await novaOn(nodeAt(0)).download(baseId, join(cluster.root, 'base'));
-    await knows(nodeAt(0), [baseId]);
+    await hasSigned(nodeAt(0), [baseId]);
     await Promise.all(nodes.map((node, i) => novaOn(node).download(baseId, join(cluster.root, `base-${i}`))));
     for (let i = 0; i < NODES; i += 1)
       expect((await readFile(join(cluster.root, `base-${i}`))).equals(base)).toBe(true);
@@ -92,7 +95,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
 
   test('what was shelved on one host is unshelved on another, and Glance sends none of it', async () => {
     const id = await shelve(nodeAt(0), 'one');
-    await knows(nodeAt(0), [id]);
+    await hasSigned(nodeAt(0), [id]);
     await unshelve(nodeAt(1), 'one', id);
     expect(readsOfImageData(await readAccessLog(cloud.glance), id)).toEqual([]);
     await expect(cloud.as(cloud.alice).getImage(id)).rejects.toThrow('404'); // Nova has deleted it
@@ -100,7 +103,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
 
   test('another project finds nothing of it at any host, also where its chunks are', async () => {
     const id = await shelve(nodeAt(0), 'secret');
-    await knows(nodeAt(0), [id]);
+    await hasSigned(nodeAt(0), [id]);
     for (const node of [nodeAt(0), nodeAt(1)]) {
       const ofBob = nova.at(node.url, cloud.bob);
       const path = join(cluster.root, 'never');
@@ -119,7 +122,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
       }),
     );
     const idOf = (name: string): string => ids.get(name) ?? '';
-    await Promise.all(nodes.map((node, i) => knows(node, names.filter((_, n) => n % NODES === i).map(idOf))));
+    await Promise.all(nodes.map((node, i) => hasSigned(node, names.filter((_, n) => n % NODES === i).map(idOf))));
     // Sends Nova's requests for all snapshots at once, each on a host that did not shelve it.
     await Promise.all(
       names.map((name, n) => read(nodeAt(n + 1 + (Math.floor(n / NODES) % (NODES - 1))), name, idOf(name))),
@@ -135,18 +138,20 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     expect(await sentByGlance([...ids.values()])).toBe(0);
   });
 
-  test('of a host that dies, Glance is asked for what nobody else had of it, and for nothing more', async () => {
-    const names = ['left-0', 'left-1', 'left-2'];
+  test('the seeder has what a dead host shelved, and Glance sends it only when the seeder dies, too', async () => {
+    const names = ['left-0', 'left-1'];
     const ids = await Promise.all(names.map((name) => shelve(nodeAt(0), name)));
-    await knows(nodeAt(0), ids);
-    const [fetched = '', ...unique] = ids;
-    await unshelve(nodeAt(1), 'left-0', fetched, { delete: false });
+    await hasSigned(nodeAt(0), ids);
+    const [early = '', late = ''] = ids;
     await nodeAt(0).kill();
-    await Promise.all(names.map((name, i) => unshelve(nodeAt([2, 3, 1][i] ?? 1), name, ids[i] ?? '')));
-    expect(await sentByGlance([fetched])).toBe(0);
-    const uniqueBytes = unique.length * (snapshotOf('left-1').length - base.length);
-    // The chunks that hold the edges of what was written are read as a whole.
-    expect(await sentByGlance(unique)).toBeLessThan(1.25 * uniqueBytes);
-    expect(await sentByGlance(unique)).toBeGreaterThan(0.9 * uniqueBytes);
+    await unshelve(nodeAt(1), 'left-0', early, { delete: false });
+    expect(await sentByGlance([early])).toBe(0);
+
+    await seeder.kill();
+    await unshelve(nodeAt(2), 'left-1', late);
+    const snapshotBytes = snapshotOf('left-1').length;
+    expect(await sentByGlance([late])).toBeLessThan(1.05 * snapshotBytes);
+    await unshelve(nodeAt(3), 'left-0', early);
+    expect(await sentByGlance([early]), 'a host that is alive has it').toBe(0);
   });
 });

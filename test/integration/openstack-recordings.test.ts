@@ -8,6 +8,7 @@ import { scenarios } from '../openstack/scenarios/scenarios.ts';
 import { startCloud, type Cloud } from '../openstack/start-cloud.ts';
 import { createCluster, type Cluster } from './support/cluster.ts';
 import { startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 
 const imageSizeCap = 2_000_000;
@@ -25,7 +26,9 @@ describeWithOpenStack('Quarry is not told from Glance', () => {
     const dir = cluster.root;
     const glanceConfig = `[DEFAULT]\nimage_size_cap = ${imageSizeCap}\n`;
     [cloud, nova] = await Promise.all([startCloud({ dir, glanceConfig }), startNovaClient(dir)]);
-    node = await startGatewayNode(cluster, 'node', cloud.glance.url);
+    const account = { token: cloud.nova.token, flags: ['--guest-views', 'false'] };
+    const { joining } = await startGlanceSeeder(cluster, cloud.glance.url, account);
+    node = await startGatewayNode(cluster, 'node', cloud.glance.url, joining);
     toGlance = await startRecorder(cloud.glance.url);
     throughQuarry = await startRecorder(node.url);
   });

@@ -1,7 +1,9 @@
-// A host that has only the compressed form of an image shelves an instance of it.
+// One host shelves an instance of a compressed image, and another host unshelves it.
 import { join } from 'node:path';
+import type { FetchSummary } from '@quarry/console';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import { createGlanceClient } from '../glance/glance-client.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
@@ -9,96 +11,214 @@ import { startCloud } from '../openstack/start-cloud.ts';
 import type { Cloud } from '../openstack/start-cloud.ts';
 import { encodeImage } from '../oracle/disk-files.ts';
 import { MIB } from '../oracle/model.ts';
-import { startSeeder } from '../oracle/start-seeder.ts';
 import { createCluster } from './support/cluster.ts';
-import type { Cluster } from './support/cluster.ts';
-import { knows, startGatewayNode } from './support/gateway-node.ts';
+import type { Cluster, Member } from './support/cluster.ts';
+import { hasSigned, knows, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
+import type { SeederOptions } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
 
-const original = { sizeMib: 16, extents: [{ offset: 0, bytes: 8 * MIB, pattern: 2 }] };
-const change = { offset: 7 * MIB, bytes: 2 * MIB, pattern: 3 };
-const used = { sizeMib: 64, extents: [...original.extents, change] };
+const ORIGINAL_BYTES = 8 * MIB;
+const UNCHANGED_BYTES = 6 * MIB;
+const CHANGED_BYTES = 4 * MIB;
+const DATA_BYTES = UNCHANGED_BYTES + CHANGED_BYTES;
+/** On a busy machine the tracker compares a slow host with the seeder, which then sends a segment or two. */
+const PROBE_BYTES = MIB;
 
-describeWithOpenStack('a snapshot whose original has a guest view', () => {
+type Visibility = 'public' | 'private';
+
+/** A compressed original and its snapshot. They share no chunk with those of another `pattern`. */
+async function encodeImages(pattern: number, scratch: string) {
+  const installed = { offset: 0, bytes: ORIGINAL_BYTES, pattern };
+  const change = { offset: UNCHANGED_BYTES, bytes: CHANGED_BYTES, pattern: pattern + 1 };
+  return {
+    original: await encodeImage({ sizeMib: 16, extents: [installed] }, 'compressed', scratch),
+    snapshot: await encodeImage({ sizeMib: 64, extents: [installed, change] }, 'qcow2', scratch),
+  };
+}
+
+function expectFromHost(sources: FetchSummary['bytesBySource'] | undefined, bytes: number): void {
+  expect(sources?.peer, JSON.stringify(sources)).toBeGreaterThanOrEqual(bytes - PROBE_BYTES);
+  expect(sources?.seeder, JSON.stringify(sources)).toBeLessThanOrEqual(DATA_BYTES - bytes + PROBE_BYTES);
+}
+
+describeWithOpenStack('a shelved snapshot', () => {
   let services: Cluster;
   let cloud: Cloud;
-  let [image, snapshot]: [Buffer, Buffer] = [Buffer.alloc(0), Buffer.alloc(0)];
+  let files: Record<Visibility, Awaited<ReturnType<typeof encodeImages>>>;
+  /** The bytes of the snapshot, by its id and by that of its original. */
+  const snapshots = new Map<string, Buffer>();
 
   beforeAll(async () => {
     services = await createCluster();
     cloud = await startCloud({ dir: services.root });
-    image = await encodeImage(original, 'compressed', join(services.root, 'scratch'));
-    snapshot = await encodeImage(used, 'qcow2', join(services.root, 'scratch'));
+    const scratch = join(services.root, 'scratch');
+    files = { public: await encodeImages(2, scratch), private: await encodeImages(4, scratch) };
   });
   afterAll(async () => {
     await cloud?.stop();
     await services?.stop();
   });
 
-  const presentBytes = async (node: GatewayNode): Promise<number> =>
-    (await node.client.call(showStatus)).store.presentBytes;
+  const presentBytes = async ({ client }: Member): Promise<number> =>
+    (await client.call(showStatus)).store.presentBytes;
   const download = async ({ url }: GatewayNode, id: string): Promise<Buffer> => {
     const answer = await fetch(`${url}/v2/images/${id}/file`, { headers: { 'x-auth-token': cloud.alice.token } });
     return Buffer.from(await answer.arrayBuffer());
   };
+  const readsOfGlance = async (id: string): Promise<number> =>
+    readsOfImageData(await readAccessLog(cloud.glance), id).length;
 
-  async function openCluster(seederFlags: readonly string[]) {
+  async function openCluster(seederOptions: SeederOptions = {}, hostFlags: readonly string[] = []) {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());
-    const seeder = await startSeeder(cluster, cloud, seederFlags);
-    const start = async (name: string): Promise<GatewayNode> => {
-      const flags = ['--bootstrap', seeder.address, '--trust', seeder.id];
-      return await startGatewayNode(cluster, name, cloud.glance.url, flags);
-    };
+    const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token, ...seederOptions });
+    const start = (name: string): Promise<GatewayNode> =>
+      startGatewayNode(cluster, name, cloud.glance.url, [...seeder.joining, ...hostFlags]);
     const [shelving, other] = await Promise.all([start('shelving'), start('other')]);
-    for (const node of [shelving, other]) await until(async () => (await node.client.call(showStatus)).members === 3);
+    const hosts = { shelving, other };
+    const meet = async (): Promise<void> => {
+      for (const { client } of Object.values(hosts))
+        await until(async () => (await client.call(showStatus)).members === 3);
+    };
+    await meet();
 
-    const shelve = async (visibility: 'public' | 'private') => {
-      const owner = visibility === 'public' ? cloud.nova : cloud.alice;
-      const record = { name: 'linux', diskFormat: 'qcow2', bytes: image, more: { visibility } } as const;
-      const { id: base } = await cloud.as(owner).createImage(record);
-      await seeder.seed(base, { getsView: true });
-      await download(shelving, base);
-      const before = await presentBytes(shelving);
-      const more = { base_image_ref: base, visibility: 'private' };
-      const upload = { name: 'web-shelved', diskFormat: 'qcow2', bytes: snapshot, more } as const;
-      const { id } = await createGlanceClient(shelving.url, cloud.alice.token).createImage(upload);
-      await knows(shelving, [id]);
-      return { base, id, storedBytes: async () => (await presentBytes(shelving)) - before };
+    return {
+      seeder,
+      hosts,
+      /** The shelving host downloads a new original. So it has only the compressed form. */
+      async boot(visibility: Visibility): Promise<string> {
+        const owner = visibility === 'public' ? cloud.nova : cloud.alice;
+        const { original: bytes, snapshot } = files[visibility];
+        const record = { name: 'linux', diskFormat: 'qcow2', bytes, more: { visibility } } as const;
+        const { id } = await cloud.as(owner).createImage(record);
+        snapshots.set(id, snapshot);
+        await seeder.seed(id, { getsView: true });
+        await download(hosts.shelving, id);
+        return id;
+      },
+      /** Resolves when the host has stored its offer. */
+      async shelve(base: string): Promise<string> {
+        const snapshot = snapshots.get(base) as Buffer;
+        const more = { base_image_ref: base, visibility: 'private' };
+        const upload = { name: 'web-shelved', diskFormat: 'qcow2', bytes: snapshot, more } as const;
+        const created = await createGlanceClient(hosts.shelving.url, cloud.alice.token).createImage(upload);
+        expect(created).toMatchObject({ status: 'active', size: snapshot.length });
+        snapshots.set(created.id, snapshot);
+        await knows(hosts.shelving, [created.id]);
+        return created.id;
+      },
+      /** Checks each byte, and resolves to the bytes from each source. */
+      async unshelve(id: string) {
+        expect((await download(hosts.other, id)).equals(snapshots.get(id) as Buffer)).toBe(true);
+        const find = async () => (await hosts.other.client.call(listFetches, {})).find((each) => each.image === id);
+        await expect.poll(find).toBeDefined();
+        return (await find())?.bytesBySource;
+      },
+      /** Starts the shelving host after it has stopped. */
+      async restartShelving(): Promise<void> {
+        hosts.shelving = await start('shelving');
+        await meet();
+      },
+      statusOf: async ({ directory }: Member): Promise<string> =>
+        (await cluster.run('status', '--data', directory)).out.replaceAll(/\s+/g, ' '),
     };
-    const deleteAndUnshelve = async ({ base, id }: Record<'base' | 'id', string>): Promise<void> => {
-      await createGlanceClient(other.url, cloud.nova.token).delete(base);
-      for (const { call } of [seeder.client(), shelving.client])
-        await until(async () => !(await call(listImages, {})).some((listed) => listed.image === base));
-      expect((await download(other, id)).equals(snapshot)).toBe(true);
-      expect(readsOfImageData(await readAccessLog(cloud.glance), id).filter(({ status }) => status < 300)).toEqual([]);
-    };
-    return { seeder, shelve, deleteAndUnshelve };
   }
 
+  test.for(['over HTTP', 'in place'])(
+    'never leaves Glance, and its changes come from the shelving host: a seeder that reads %s',
+    async (way) => {
+      const inPlace = ['--origin', 'glance-store', '--origin-path', cloud.glance.imagesDir, '--in-place', 'true'];
+      const { seeder, hosts, boot, shelve, unshelve } = await openCluster({ flags: way === 'in place' ? inPlace : [] });
+      for (const visibility of ['public', 'private'] as const) {
+        const id = await shelve(await boot(visibility));
+        await hasSigned(hosts.shelving, [id]);
+        // The host lacks the guest view of a public original. Of a private one, the snapshot has its own copy.
+        expectFromHost(await unshelve(id), visibility === 'public' ? CHANGED_BYTES : DATA_BYTES);
+        expect(await readsOfGlance(id), visibility).toBe(0);
+      }
+      expect(await seeder.countSigned()).toEqual({ offered: 2, adopted: 0, cut: 0 });
+    },
+  );
+
   test('takes the space of the changes, outlives a public original, and shares nothing with a private one', async () => {
-    const { seeder, shelve, deleteAndUnshelve } = await openCluster([]);
-    const shelved = await shelve('public');
-    expect(await shelved.storedBytes()).toBeLessThanOrEqual(1.2 * change.bytes);
-    const isOnSeeder = async (): Promise<boolean> =>
-      (await seeder.client().call(listImages, {})).some(
-        (listed) => listed.image === shelved.id && (listed.localBytes ?? 0) >= 9 * MIB,
-      );
-    await until(isOnSeeder);
-    await deleteAndUnshelve(shelved);
+    const { seeder, hosts, boot, shelve, unshelve } = await openCluster();
+    const shelveNew = async (visibility: Visibility) => {
+      const base = await boot(visibility);
+      const before = await presentBytes(hosts.shelving);
+      const id = await shelve(base);
+      await hasSigned(hosts.shelving, [id]);
+      return { base, id, storedBytes: (await presentBytes(hosts.shelving)) - before };
+    };
+    const { base, id, storedBytes } = await shelveNew('public');
+    expect(storedBytes).toBeLessThanOrEqual(1.1 * CHANGED_BYTES);
 
-    const before = (await seeder.client().call(showStatus)).store.presentBytes;
-    await seeder.seed(shelved.id, { getsView: true });
-    expect((await seeder.client().call(showStatus)).store.presentBytes).toBe(before);
+    await createGlanceClient(hosts.other.url, cloud.nova.token).delete(base);
+    for (const { client } of [seeder.member(), hosts.shelving])
+      await until(async () => !(await client.call(listImages, {})).some((listed) => listed.image === base));
+    await unshelve(id);
+    await until(() => seeder.hasView(id));
+    const before = await presentBytes(seeder.member());
+    await seeder.seed(id, { getsView: true });
+    expect(await presentBytes(seeder.member())).toBe(before);
+    expect(await readsOfGlance(id)).toBe(0);
 
-    expect(await (await shelve('private')).storedBytes()).toBeGreaterThanOrEqual(9 * MIB);
+    expect((await shelveNew('private')).storedBytes).toBeGreaterThanOrEqual(DATA_BYTES);
   });
 
-  test('is completed on its host if no seeder keeps it', async () => {
-    const { shelve, deleteAndUnshelve } = await openCluster(['--held-size', '1KiB']);
-    const shelved = await shelve('public');
-    await until(async () => (await shelved.storedBytes()) >= 9 * MIB);
-    await deleteAndUnshelve(shelved);
+  test.for([
+    ['the host offers it first', 0],
+    ['the seeder reads it from Glance first', 1],
+  ] as const)('comes from its host although that restarts and the seeder was away: %s', async ([, reads]) => {
+    const { seeder, hosts, boot, shelve, unshelve, restartShelving } = await openCluster();
+    const base = await boot('public');
+    await seeder.kill('SIGTERM');
+    const id = await shelve(base);
+    await hosts.shelving.kill('SIGTERM');
+    await seeder.start();
+    if (reads > 0) await seeder.seed(id, { getsView: false });
+    await restartShelving();
+    await hasSigned(hosts.shelving, [id]);
+
+    expectFromHost(await unshelve(id), CHANGED_BYTES);
+    expect(await readsOfGlance(id)).toBe(reads);
+  });
+
+  test('comes from Glance while no seeder runs, and "quarry status" says why', async () => {
+    const { seeder, hosts, boot, shelve, unshelve, statusOf } = await openCluster();
+    const base = await boot('public');
+    await seeder.kill('SIGTERM');
+    await until(async () => (await hosts.other.client.call(showStatus)).members === 2);
+    const id = await shelve(base);
+    await unshelve(id);
+    expect(await readsOfGlance(id)).toBe(1);
+    expect(await statusOf(hosts.other)).toContain(`no seeder has signed image ${id} (no trusted seeder is connected)`);
+  });
+
+  test('comes from Glance while the seeder is frozen, "quarry status" says why, and it is signed later', async () => {
+    const { seeder, hosts, boot, shelve, unshelve, statusOf } = await openCluster({}, ['--gateway-stall', '10s']);
+    const base = await boot('public');
+    const { process: frozen } = seeder.member();
+    frozen.signal('SIGSTOP');
+    onTestFinished(() => void frozen.signal('SIGCONT'));
+    const id = await shelve(base);
+    await unshelve(id);
+    expect(await readsOfGlance(id)).toBe(1);
+    // A seeder that is silent for long stops being a member.
+    const reason = '(seeder \\S+ it does not answer|no trusted seeder is connected)';
+    expect(await statusOf(hosts.other)).toMatch(new RegExp(`no seeder has signed image ${id} \\(${reason}`));
+    frozen.signal('SIGCONT');
+    await hasSigned(hosts.shelving, [id]);
+  });
+
+  test('comes from Glance if the seeder may not read it, and "quarry status" says why', async () => {
+    const { seeder, hosts, boot, shelve, unshelve, statusOf } = await openCluster({ token: cloud.bob.token });
+    const id = await shelve(await boot('public'));
+    await unshelve(id);
+    expect(await readsOfGlance(id)).toBe(1);
+    const reason = 'seeder \\S+ Glance does not show this image to its account';
+    expect(await statusOf(hosts.other)).toMatch(new RegExp(`no seeder has signed image ${id} \\(${reason}`));
+    expect(await statusOf(seeder.member())).toContain(`Glance hides image ${id} from the account of this seeder`);
   });
 });

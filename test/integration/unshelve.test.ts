@@ -22,8 +22,9 @@ import type { Cloud } from '../openstack/start-cloud.ts';
 import { startNovaApi } from '../openstack/start-nova-api.ts';
 import { createCluster, daemonScript } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
-import { knows, startGatewayNode } from './support/gateway-node.ts';
+import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
 
 const diskBytes = 64 * 2 ** 20;
@@ -83,7 +84,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     const instance = randomUUID();
     const image = { path: disks.snapshot, base, name: 'web-shelved', instance, format: 'qcow2' } as const;
     const snapshot = await novaOn(host).shelve(image);
-    await knows(host, [snapshot]);
+    await hasSigned(host, [snapshot]);
     startedFrom.set(instance, snapshot);
     return { instance, snapshot };
   };
@@ -127,10 +128,12 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
       startNovaClient(cluster.root),
       makeGuestDisks(cluster.root, { sizeBytes: diskBytes, changedPart: 0.25, signal }),
     ]);
-    first = await startGatewayNode(cluster, 'first', cloud.glance.url);
+    const account = { token: cloud.nova.token, flags: ['--guest-views', 'false'] };
+    const { joining } = await startGlanceSeeder(cluster, cloud.glance.url, account);
+    first = await startGatewayNode(cluster, 'first', cloud.glance.url, joining);
     const own = ['--unshelve-nova', novaApi.url, '--unshelve-instances', instances, '--unshelve-placer', socket()];
     own.push('--export-socket', exportSocket());
-    second = await startGatewayNode(cluster, 'second', cloud.glance.url, ['--bootstrap', first.address, ...own]);
+    second = await startGatewayNode(cluster, 'second', cloud.glance.url, [...joining, ...own]);
     const original = { name: 'original', diskFormat: 'qcow2', path: disks.original } as const;
     base = (await cloud.as(cloud.nova).createImage({ ...original, more: { visibility: 'public' } })).id;
     await startPlacer('qcow2');
@@ -183,17 +186,16 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     await isSame(path, disks.snapshot);
   });
 
-  test('is ready although Nova uploaded the snapshot to Glance itself, if this host has read it', async () => {
+  test('is ready although Nova uploaded the snapshot to Glance itself, which only the seeder then reads', async () => {
     const here = hosts()[1];
     const instance = randomUUID();
     const image = { path: disks.snapshot, base, name: 'web-shelved', instance, format: 'qcow2' } as const;
     const snapshot = await novaOn(cloud.glance).shelve(image);
     startedFrom.set(instance, snapshot);
-    await novaOn(here).download(snapshot, join(cluster.root, 'read'));
-    await knows(here, [snapshot]);
     const { path } = await novaOn(here).unshelveDisk({ instance, snapshot, base, diskBytes });
     expect(await count()).toEqual({ ...counted, prepared: counted.prepared + 1 });
     await isSame(path, disks.snapshot);
+    expect(readsOfImageData(await readAccessLog(cloud.glance), snapshot)).toHaveLength(1);
     await novaOn(here).delete(snapshot);
   });
 
@@ -248,7 +250,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     // As an image of bob's own instance, with `instance_uuid` among its metadata: Nova uploads it like a shelved one.
     const image = { path: disks.snapshot, base, name: 'web-shelved', instance, format: 'qcow2' } as const;
     const snapshot = await novaOn(hosts()[0], cloud.bob).shelve(image);
-    await knows(hosts()[0], [snapshot]);
+    await hasSigned(hosts()[0], [snapshot]);
     // Then bob starts another instance from it, on the host where the first one is being unshelved.
     const own = { instance: randomUUID(), snapshot, base, diskBytes };
     const { path } = await novaOn(hosts()[1], cloud.bob).unshelveDisk(own);

@@ -1,4 +1,4 @@
-// Uploads through real daemons: what is published, and what becomes of one in whose middle the daemon is killed.
+// Uploads through real daemons: what is stored, and what becomes of one in whose middle the daemon is killed.
 import { once } from 'node:events';
 import http from 'node:http';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';

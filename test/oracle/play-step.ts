@@ -97,11 +97,8 @@ async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
       return DONE;
     }
     case 'seed': {
-      const { owner, isRefused } = itemOf(world.model.images, step.image);
-      const id = itemOf(world.imageIds, step.image);
-      const { name } = await cloud.as(world.identityOf(owner)).getImage(id);
-      await seeder?.seed(id, { getsView: !isRefused });
-      if (!isRefused && !name.endsWith('-shelved')) world.viewed.add(step.image);
+      const { isRefused } = itemOf(world.model.images, step.image);
+      await seeder?.seed(itemOf(world.imageIds, step.image), { getsView: !isRefused });
       return DONE;
     }
     case 'clean': {
@@ -173,7 +170,7 @@ async function snapshot(step: StepOf<'snapshot' | 'shelve'>, attempt: Try): Prom
   }
   world.imageIds.push(id);
   await world.checkSnapshot(id, content);
-  if (!outcome.isHit) await hosts[host].published(id);
+  if (!outcome.isHit) await hosts[host].stored(id);
   if (step.do === 'shelve') {
     world.placements.delete(instance);
     await rm(world.directoryOf(instance, host), { recursive: true });
@@ -231,8 +228,9 @@ async function runNova(attempt: Try, instance: number, index: HostIndex, call: N
   const { owner, image } = itemOf(next.instances, instance);
   const identity = world.identityOf(owner);
   if (fault) return await runWithFault(world.site, { call, host, identity, fault });
-  const isMissing = (await kindOf(pathInBase(host.instancesPath, itemOf(world.imageIds, image)))) === undefined;
-  const isNeeded = isMissing && world.viewed.has(image) && !itemOf(next.images, image).isDeleted;
+  const id = itemOf(world.imageIds, image);
+  const isMissing = (await kindOf(pathInBase(host.instancesPath, id))) === undefined;
+  const isNeeded = isMissing && !itemOf(next.images, image).isDeleted && (await world.site.seeder?.hasView(id));
   if (isNeeded && call.do !== 'snapshot') tally.needed += 1;
   const before = await host.countPlaced();
   const outcome = await runWithFault(world.site, { call, host, identity });

@@ -10,8 +10,8 @@ import type { Cluster } from '../integration/support/cluster.ts';
 import type { FuseHost, FuseService } from '../integration/support/fuse-host.ts';
 import { startGatewayNode } from '../integration/support/gateway-node.ts';
 import type { GatewayNode } from '../integration/support/gateway-node.ts';
+import type { Seeder } from '../integration/support/glance-seeder.ts';
 import { until } from '../integration/support/until.ts';
-import type { Seeder } from './start-seeder.ts';
 
 export const MODES = ['off', 'whole', 'lazy'] as const;
 /** The setting `unshelve.baseFiles`. */
@@ -25,8 +25,8 @@ export interface Host {
   kill(victim: 'daemon' | 'placer' | 'files'): Promise<void>;
   /** Starts the daemon and the placer, if they do not run. */
   start(): Promise<void>;
-  /** Resolves when the daemon has published an image that was uploaded through its gateway. */
-  published(image: string): Promise<void>;
+  /** Resolves when the daemon has stored an image that was uploaded through its gateway. It may be unsigned. */
+  stored(image: string): Promise<void>;
   /** Number of disks and of base files that the daemon has placed since its start. */
   countPlaced(): Promise<Record<'prepared' | 'whole' | 'lazy', number>>;
   /** Stops the placer and `quarry files`. The cluster stops the daemon. */
@@ -49,7 +49,7 @@ export async function createPlainHosts(cluster: Cluster, glanceUrl: string): Pro
     endpoint: () => glanceUrl,
     kill: nothing,
     start: nothing,
-    published: nothing,
+    stored: nothing,
     countPlaced: async () => ({ prepared: 0, whole: 0, lazy: 0 }),
     stop: nothing,
   });
@@ -85,14 +85,12 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
   const startDaemon = async (): Promise<void> => {
     const flags = flagWords({
       gateway,
-      bootstrap: seeder.address,
-      trust: seeder.id,
       'unshelve-nova': novaUrl,
       'unshelve-instances': instancesPath,
       'unshelve-placer': socket,
       'unshelve-base-files': mode,
     });
-    node = await startGatewayNode(cluster, name, glanceUrl, flags);
+    node = await startGatewayNode(cluster, name, glanceUrl, [...seeder.joining, ...flags]);
   };
   const startFiles = async (): Promise<void> => {
     const config = join(cluster.root, `${name}.toml`);
@@ -113,7 +111,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
       await Promise.all([placer ?? startPlacer(), node ?? startDaemon()]);
       if (mode === 'lazy' && !files) await startFiles();
     },
-    published: (id) =>
+    stored: (id) =>
       until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
     async countPlaced() {
       const text = await daemon().client.call(showMetrics);

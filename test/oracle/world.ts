@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs';
 import { readdir, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
+import type { Seeder } from '../integration/support/glance-seeder.ts';
 import type { Identity } from '../openstack/keystone-client.ts';
 import type { Cloud } from '../openstack/start-cloud.ts';
 import { checkBase, checkQcow2, kindOf, pathInBase, readBackingFile, rememberChecks } from './disk-files.ts';
@@ -10,7 +11,6 @@ import { emptyModel, itemOf } from './model.ts';
 import type { Content, HostIndex, Image, Model } from './model.ts';
 import type { Host, Hosts } from './start-hosts.ts';
 import type { NovaCompute } from './start-nova-compute.ts';
-import type { Seeder } from './start-seeder.ts';
 import type { Server, ServersApi } from './start-servers-api.ts';
 
 /** The services that outlive a sequence. */
@@ -39,8 +39,6 @@ export class World {
   /** Ids in Glance and Nova, by the numbers of the model. */
   readonly imageIds: string[] = [];
   readonly instanceIds: string[] = [];
-  /** Images of which the seeder has made a guest view. */
-  readonly viewed = new Set<number>();
   /** Has only the instances that must have a disk now. */
   readonly placements = new Map<number, Placement>();
   /** The host to which each instance was sent last. */

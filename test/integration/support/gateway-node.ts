@@ -1,3 +1,4 @@
+import type { ImageListing } from '@quarry/console';
 import { systemClock } from '@quarry/runtime';
 import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
 import type { Cluster, Member } from './cluster.ts';
@@ -9,7 +10,7 @@ export interface GatewayNode extends Member {
   readonly url: string;
 }
 
-const WITHIN_MS = 30_000;
+const WITHIN_MS = 60_000;
 const POLL_MS = 50;
 
 export async function startGatewayNode(
@@ -26,13 +27,21 @@ export async function startGatewayNode(
   return { ...member, url: `http://${address}` };
 }
 
-/**
- * Resolves when the node knows the manifests of these images. A node publishes a snapshot after it has answered Nova.
- */
-export async function knows(node: Member, images: readonly string[]): Promise<void> {
+/** Resolves when the node lists these images, also as offers. A node stores a snapshot after it has answered Nova. */
+export function knows(node: Member, images: readonly string[]): Promise<void> {
+  return lists(node, images, () => true);
+}
+
+/** Resolves when the node has a record of a trusted seeder for each of these images, and a manifest. */
+export function hasSigned(node: Member, images: readonly string[]): Promise<void> {
+  return lists(node, images, ({ isTrusted, localBytes }) => isTrusted && localBytes !== undefined);
+}
+
+async function lists(node: Member, images: readonly string[], counts: (image: ImageListing) => boolean): Promise<void> {
   const late = AbortSignal.timeout(WITHIN_MS);
   for (;;) {
-    const known = new Set((await node.client.call(listImages, {}, { signal: late })).map(({ image }) => image));
+    const listed = await node.client.call(listImages, {}, { signal: late });
+    const known = new Set(listed.filter(counts).map(({ image }) => image));
     if (images.every((id) => known.has(id))) return;
     await systemClock.sleep(POLL_MS, { signal: late });
   }

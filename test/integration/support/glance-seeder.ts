@@ -1,0 +1,81 @@
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { listImages, seedImages, showMetrics } from '../../../packages/daemon/src/control/control-api.ts';
+import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
+import { flagWords } from './cluster.ts';
+import type { Cluster, Member } from './cluster.ts';
+import { until } from './until.ts';
+
+/** A seeder whose origin is Glance. It keeps its address over a restart. The cluster stops it. */
+export interface Seeder {
+  readonly id: string;
+  readonly directory: string;
+  /** Flags of a host that joins this seeder and trusts it. */
+  readonly joining: readonly string[];
+  /** The daemon that was started last. */
+  member(): Member;
+  /** Resolves when the seeder has the image, and its guest view if it gets one. */
+  seed(image: string, options: { readonly getsView: boolean }): Promise<void>;
+  hasView(image: string): Promise<boolean>;
+  /** Number of images that hosts or the watch had it sign since its start, by the source of the manifest. */
+  countSigned(): Promise<Record<'offered' | 'adopted' | 'cut', number>>;
+  kill: Member['kill'];
+  /** Starts the seeder, if it does not run. */
+  start(moreFlags?: readonly string[]): Promise<void>;
+}
+
+export interface SeederOptions {
+  /** The token of its account. A Glance without Keystone needs none. */
+  readonly token?: string;
+  /** Without `--watch`, it reads only the images that a host or the test asks for. */
+  readonly flags?: readonly string[];
+  /** Each seeder of a cluster needs its own. */
+  readonly name?: string;
+}
+
+export async function startGlanceSeeder(
+  cluster: Cluster,
+  glanceUrl: string,
+  { token, flags: ownFlags = [], name = 'seeder' }: SeederOptions = {},
+): Promise<Seeder> {
+  const directory = join(cluster.root, name);
+  const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
+  const flags = [...flagWords({ data: directory, listen, origin: 'glance', 'origin-url': glanceUrl }), ...ownFlags];
+  if (token !== undefined) {
+    const tokenFile = join(cluster.root, `${name}.token`);
+    await writeFile(tokenFile, token, { mode: 0o600 });
+    flags.push('--origin-token-file', tokenFile);
+  }
+  let member = await cluster.startSeeder([], flags);
+  let isKilled = false;
+  const hasView = async (id: string): Promise<boolean> =>
+    (await member.client.call(listImages, {})).some(
+      ({ image, guestViewBytes }) => image === id && guestViewBytes !== undefined,
+    );
+  return {
+    id: member.id,
+    directory,
+    joining: ['--bootstrap', member.address, '--trust', member.id],
+    member: () => member,
+    async seed(id, { getsView }) {
+      const { failures } = await member.client.call(seedImages, { what: [id] });
+      if (failures[0]) throw new Error(`the seeder failed: ${failures[0].message}`);
+      if (getsView) await until(() => hasView(id));
+    },
+    hasView,
+    async countSigned() {
+      const text = await member.client.call(showMetrics);
+      const count = (way: string): number =>
+        Number(new RegExp(`^quarry_watch_signed_images_total\\{way="${way}"\\} (\\d+)$`, 'm').exec(text)?.[1] ?? 0);
+      return { offered: count('offered'), adopted: count('adopted'), cut: count('cut') };
+    },
+    async kill(signal) {
+      await member.kill(signal);
+      isKilled = true;
+    },
+    async start(moreFlags = []) {
+      if (isKilled) member = await cluster.startSeeder([], [...flags, ...moreFlags]);
+      isKilled = false;
+    },
+  };
+}
