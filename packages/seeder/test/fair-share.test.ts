@@ -29,11 +29,11 @@ function queueOf(table: WatchTable, maxReads: number) {
   return {
     reading,
     /** Starts all reads that may start. */
-    fill(): void {
+    fill: (): void => {
       const next = () => table.next(0, { busy: new Set(reading.map(({ ref }) => ref)), maxReads });
       for (let image = next(); image; image = next()) reading.push(image);
     },
-    finish(choice: number): void {
+    finish: (choice: number): void => {
       for (const image of reading.splice(choice % Math.max(1, reading.length), 1)) table.seeded(image, 0);
     },
   };

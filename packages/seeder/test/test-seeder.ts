@@ -74,7 +74,10 @@ export function createTestSeeder(settings: Settings = {}) {
         return await store.writePiece(piece, options);
       };
       const pacing = new Proxy(store, {
-        get: (_, name: keyof PackStore) => (name === 'writePiece' ? writePiece : store[name]?.bind(store)),
+        get(_, name: keyof PackStore) {
+          const member = name === 'writePiece' ? writePiece : store[name];
+          return typeof member === 'function' ? member.bind(store) : member;
+        },
       });
       return createStoreBackedSwarm(pacing, hosts).fetch(wants, { signal });
     },
@@ -103,7 +106,7 @@ export function createTestSeeder(settings: Settings = {}) {
     hosts,
     /** The fields of each line of the log with this message. */
     logged: (message: string) => lines.filter((line) => line.message === message).map(({ fields }) => fields),
-    addHost(parts: Partial<Omit<Host, 'peer'>> = {}): Host {
+    addHost: (parts: Partial<Omit<Host, 'peer'>> = {}): Host => {
       const host = { ...createTestNode(), ...parts, peer: `host-${hosts.length}` as PeerId };
       hosts.push(host);
       return host;

@@ -34,8 +34,10 @@ export function summarizeFetch(record: FetchRecord, place: FetchPlace): FetchSum
 }
 
 const LOST_PACKETS = 'this host got no data from other hosts: large packets were lost';
+const UNSIGNED = 'no seeder had signed the image';
 const TROUBLE_TEXTS: ReadonlyMap<string, string> = new Map([
-  ['unknown-image', 'no seeder had signed the image'],
+  ['unknown-image', UNSIGNED],
+  ['SWARM_NOT_SIGNED', UNSIGNED],
   ['alone', 'no other host was connected'],
   ['receives-nothing', LOST_PACKETS],
   ['SWARM_CUT_OFF', LOST_PACKETS],

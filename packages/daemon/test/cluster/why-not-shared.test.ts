@@ -5,6 +5,7 @@ import { createFetchRecorder } from '../../src/fetch-records/fetch-recorder.ts';
 
 test.each([
   ['origin', 'unknown-image', undefined, 'no seeder had signed the image'],
+  ['origin', 'SWARM_NOT_SIGNED', undefined, 'no seeder had signed the image'],
   ['origin', 'unknown-image', 'alone', 'no other host was connected'],
   ['origin', 'IMAGE_STALLED', undefined, 'too slowly'],
   ['origin', 'IMAGE_STALLED', 'receives-nothing', 'large packets were lost'],

@@ -37,13 +37,13 @@ async function start() {
     records,
     shelve: async () => (await trueOffer(host, { ...key, domain: RED }, bytes)).record,
     /** Starts the daemon of the host. */
-    async run() {
+    run: async () => {
       const lifecycle = createLifecycle();
       onTestFinished(() => lifecycle.close());
       await startOffers({ ...host, swarm, trust: seeder.trust }, lifecycle);
       return lifecycle;
     },
-    async untilEnded(): Promise<void> {
+    untilEnded: async (): Promise<void> => {
       const isOffered = async () =>
         (await records()).some(({ publisher }) => publisher.join() === host.signer.publicKey.join());
       while (await isOffered()) await host.clock.advance(1000);

@@ -102,7 +102,8 @@ test('the error of Glance before the first byte is passed on', async () => {
 
 test('an upload becomes an offer with its hash, which its own host does not believe', async () => {
   const { images, disk } = service([createSigner().publicKey]);
-  await images.ingest({ ...image, hash: undefined, imageBytes: undefined }, inBlocks(), ingesting);
+  const pending = { ...image, hash: undefined, imageBytes: undefined };
+  await images.ingest(pending, inBlocks(), ingesting);
   expect(await disk.catalog.findRecords(image.ref)).toMatchObject([{ hash: image.hash, imageBytes: bytes.length }]);
   const opened = await images.open(image, opening);
   expect((await collect(opened)).equals(bytes)).toBe(true);

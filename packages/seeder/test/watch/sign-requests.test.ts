@@ -1,4 +1,4 @@
-// What a seeder does when hosts wait for an image, offer one, or report its deletion.
+// A seeder answers the hosts that wait for an image, offer one, or report its deletion.
 import { imageRef, type ImageKey } from '@quarry/content';
 import type { SignRequest } from '@quarry/download';
 import { CodedError, createSeededRandom } from '@quarry/runtime';
