@@ -41,6 +41,12 @@ export async function startGlanceSeeder(
   const directory = join(cluster.root, name);
   const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
   const flags = [...flagWords({ data: directory, listen, origin: 'glance', 'origin-url': glanceUrl }), ...ownFlags];
+  if (!ownFlags.includes('--watch')) {
+    // A seeder that does not watch would read all images of Glance at each start.
+    const policy = join(cluster.root, `${name}-policy.toml`);
+    await writeFile(policy, '[[rule]]\nname = "all"\naction = "on-request"\n');
+    flags.push('--watch', '1h', '--watch-policy', policy);
+  }
   if (token !== undefined) {
     const tokenFile = join(cluster.root, `${name}.token`);
     await writeFile(tokenFile, token, { mode: 0o600 });
