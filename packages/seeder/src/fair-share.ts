@@ -7,16 +7,18 @@ export function projectOf({ visibility, owner }: Pick<WatchedImage, 'visibility'
 }
 
 /**
- * Whether a read may start beside the running ones. One project can use all `maxReads`. So that it delays no other, an
- * image may exceed that number if nothing of its kind is running: the operator's always, others up to twice the number.
+ * Whether a read may start beside the running ones. The reads of projects never count against an image of the operator.
+ * One project can use all `maxReads`. So that it delays no other, a project with no read running may exceed that number,
+ * up to twice as many. Likewise, other reads do not count against an image for which a download waits.
  */
 export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], maxReads: number): boolean {
   if (reading.length < maxReads) return true;
   const project = projectOf(image);
   const isAsUrgent = (other: WatchedImage): boolean => other.isAwaited === true || image.isAwaited !== true;
   const rivals = reading.filter(isAsUrgent);
-  if (rivals.some((other) => projectOf(other) === project)) return false;
-  return project === undefined || rivals.length < (image.isAwaited === true ? maxReads : 2 * maxReads);
+  const own = rivals.filter((other) => projectOf(other) === project);
+  if (project === undefined) return own.length < maxReads;
+  return own.length === 0 && rivals.length < (image.isAwaited === true ? maxReads : 2 * maxReads);
 }
 
 /** A busy host cuts a snapshot only after its upload. A hostile host can claim that for ever. */

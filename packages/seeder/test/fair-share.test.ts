@@ -53,7 +53,7 @@ test.for([1, 2, 3, 8])(
   },
 );
 
-test('whatever users add or await, an image of the operator is read while one waits, and the reads are bounded', () => {
+test('whatever users add or await, the operator has all places for its images, and the reads are bounded', () => {
   const owner = fc.oneof(fc.constant('operator'), fc.nat(11).map(String), fc.nat(11).map(String));
   const step = fc.record({ owner, isAwaited: fc.boolean(), finished: fc.option(fc.nat(), { freq: 2 }) });
   fc.assert(
@@ -68,10 +68,10 @@ test('whatever users add or await, an image of the operator is read while one wa
         fill();
         const queued = table.images().filter((one) => one.owner === 'operator' && one.stage === 'queued');
         const read = reading.filter((one) => one.owner === 'operator');
-        expect(read.length > 0).toBe(queued.length > 0);
+        expect(read.length).toBeGreaterThanOrEqual(Math.min(maxReads, queued.length));
         expect(read.some((one) => one.isAwaited)).toBe(queued.some((one) => one.isAwaited));
-        // Twice the number for the projects, once more for awaited images, and one of each kind for the operator.
-        expect(reading.length).toBeLessThanOrEqual(3 * maxReads + 2);
+        // Twice the number for the projects, once more for awaited images, and once of each kind for the operator.
+        expect(reading.length).toBeLessThanOrEqual(5 * maxReads);
       }
     }),
   );
