@@ -1,5 +1,6 @@
-import { isGuestView, publicDomain } from '@quarry/content';
+import { imageKeyOf, isGuestView, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, Manifest, PackId, PackStore, PeerId } from '@quarry/content';
+import { isTrusted, type Trust } from '@quarry/download';
 import type { Logger, AbortOptions } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import type { SolePack } from '../cluster/find-sole.ts';
@@ -16,7 +17,11 @@ const IMAGES_A_ROUND = 16;
 interface DrainNodeDeps extends AffectedDeps {
   readonly store: AffectedDeps['store'] & Pick<PackStore, 'pins'>;
   readonly catalog: ImageCatalog;
-  readonly swarm: Pick<QuarrySwarm, 'findSole' | 'members' | 'requestReplica' | 'replicaStatus'>;
+  readonly swarm: Pick<
+    QuarrySwarm,
+    'findSole' | 'members' | 'requestReplica' | 'replicaStatus' | 'seedersFor' | 'askSeeder'
+  >;
+  readonly trust: Trust;
   readonly lazyFiles: Pick<LazyFiles, 'list'>;
   readonly logger: Logger;
 }
@@ -36,9 +41,10 @@ export function createNodeDrain(deps: DrainNodeDeps) {
 
   /** Undefined: no seeder takes the image now. */
   const progressOf = async (
-    { manifest }: Found,
+    { record, manifest }: Found,
     { signal }: AbortOptions,
   ): Promise<'fetching' | 'complete' | undefined> => {
+    if (!isTrusted(deps.trust, record)) return (await isOfferTaken(deps, record, { signal })) ? 'fetching' : undefined;
     const peer = takers.get(manifest.id);
     if (peer === undefined) return undefined;
     const state = await swarm.replicaStatus(peer, manifest.id, { signal }).catch(() => undefined);
@@ -105,6 +111,23 @@ export function createNodeDrain(deps: DrainNodeDeps) {
       };
     },
   };
+}
+
+/** A seeder stores only signed images on request. It copies an offered image while it checks the offer. */
+async function isOfferTaken(
+  { swarm, logger }: DrainNodeDeps,
+  offer: ImageRecord,
+  options: AbortOptions,
+): Promise<boolean> {
+  const key = imageKeyOf(offer);
+  if (!key) return false;
+  for (const seeder of swarm.seedersFor(key.ref)) {
+    const logFailure = (error: unknown): void =>
+      logger.debug('a seeder did not answer an offer', { peer: seeder, error });
+    const answer = await swarm.askSeeder(seeder, { kind: 'offer', key, offer }, options).catch(logFailure);
+    if (answer?.state === 'working' || answer?.state === 'signed') return true;
+  }
+  return false;
 }
 
 /**

@@ -4,6 +4,7 @@
  */
 import type { LimitsView } from '@quarry/console';
 import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
+import type { Trust } from '@quarry/download';
 import { parsePeerId, peerOfPublicKey } from '@quarry/network';
 import type { Network } from '@quarry/network';
 import type { Clock, Logger } from '@quarry/runtime';
@@ -35,6 +36,7 @@ export function openLiveControl(deps: {
   readonly swarm: QuarrySwarm;
   readonly network: Pick<Network, 'addresses' | 'peers'>;
   readonly trustsPeer: (peer: string) => boolean;
+  readonly trust: Trust;
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   readonly labels: ImageLabels;
