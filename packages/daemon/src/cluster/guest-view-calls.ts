@@ -18,7 +18,7 @@ export interface GuestViewCalls {
   keepView(seeder: PeerId, request: KeepViewRequest, abortOptions?: AbortOptions): Promise<boolean>;
 }
 
-/** Limit on the requests of one peer. A host renews each of its references every ten minutes. */
+/** Limit on the requests of one peer. A host renews up to 64 references, each four times a minute. */
 const REQUEST_LIMIT = { burst: 512, perSecond: 8 };
 const MAX_SMALL_BYTES = 1024;
 

@@ -4,7 +4,8 @@
  * hosts that have the manifest already can still read the chunks.
  */
 import { imageOfGuestView, isGuestView } from '@quarry/content';
-import type { ImageCatalog, ImageRef, Manifest, PackId } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, Manifest, PackId } from '@quarry/content';
+import type { FoundManifest } from '@quarry/download';
 import { isAllPresent, removeUnnamedPacks } from '@quarry/image';
 import { createSemaphore } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
@@ -19,8 +20,10 @@ import { openForeignPacks } from './foreign-packs.ts';
 import type { ForeignPacksDeps } from './foreign-packs.ts';
 import { HOST_PIN } from './store-budget.ts';
 
-interface KeptViewsDeps extends ForeignPacksDeps {
+export interface KeptViewsDeps extends ForeignPacksDeps {
   readonly catalog: ImageCatalog;
+  /** Signed manifests that are not in the catalog, and into whose packs this seeder has copied its own chunks. */
+  readonly restored: () => readonly FoundManifest[];
   readonly hasLostRecords: () => boolean;
   readonly hostNames: () => ReadonlyMap<string, string>;
   readonly warnings: Warnings;
@@ -62,7 +65,7 @@ export async function openKeptViews(
   const copyForeignPacks = openForeignPacks(deps, lifecycle);
   const changing = createSemaphore(1);
   const today = (): number => Math.floor(clock.wallMs() / DAY_MS);
-  const isDeleted = async ({ ref, token }: ViewClaim): Promise<boolean> =>
+  const isUnnamed = async ({ ref, token }: ViewClaim): Promise<boolean> =>
     !(await catalog.findRecords(ref)).some((record) => claimOf(record).token === token);
 
   const remove = async (which: (reference: Reference) => boolean): Promise<void> => {
@@ -72,7 +75,7 @@ export async function openKeptViews(
       await store.unpin(reason);
       references.delete(reason);
       mayBeUnused ||=
-        !references.values().some(({ token }) => token === reference.token) && (await isDeleted(reference));
+        !references.values().some(({ token }) => token === reference.token) && (await isUnnamed(reference));
     }
     if (mayBeUnused && !deps.hasLostRecords()) await removeUnnamedPacks(deps);
   };
@@ -95,7 +98,8 @@ export async function openKeptViews(
   const sweep = async (): Promise<void> => {
     await remove(({ day }) => today() - day > KEEP_DAYS);
     const deleted: Reference[] = [];
-    for (const reference of references.values()) if (await isDeleted(reference)) deleted.push(reference);
+    for (const reference of references.values())
+      if ((await catalog.findRecords(reference.ref)).length === 0) deleted.push(reference);
     deps.warnings.set('kept-views', deleted.length > 0 ? describeKept(deleted, deps.hostNames()) : undefined);
   };
   const sweepLater = (): (() => void) =>
@@ -123,9 +127,16 @@ async function findPacks(deps: KeptViewsDeps, claim: ViewClaim): Promise<readonl
   return packs?.some((pack) => deps.store.isInForeignFile?.(pack)) ? undefined : packs;
 }
 
-async function findWhole({ store, catalog }: KeptViewsDeps, { ref, token }: ViewClaim): Promise<Manifest | undefined> {
-  const record = isGuestView(ref) && (await catalog.findRecords(ref)).find((one) => claimOf(one).token === token);
-  const manifest = record && (await catalog.findManifest(record.manifest));
+async function findWhole(
+  { store, catalog, restored }: KeptViewsDeps,
+  { ref, token }: ViewClaim,
+): Promise<Manifest | undefined> {
+  if (!isGuestView(ref)) return undefined;
+  const isMeant = (record: ImageRecord): boolean => record.ref === ref && claimOf(record).token === token;
+  const record = (await catalog.findRecords(ref)).find(isMeant);
+  const manifest = record
+    ? await catalog.findManifest(record.manifest)
+    : restored().find((copy) => isMeant(copy.record))?.manifest;
   return manifest && isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes }) ? manifest : undefined;
 }
 

@@ -14,12 +14,15 @@ import type { MemberViews } from '../cluster/member-views.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { within } from '../common/timeouts.ts';
+import type { VersionOf } from './content-versions.ts';
 import { UUID } from './image-names.ts';
 
 export interface PublicEntry {
   /** See `normalName`. */
   readonly name: string;
   readonly record: ImageRecord;
+  /** See `VersionOf`. */
+  readonly version: string;
 }
 
 export interface PublicListDeps {
@@ -28,6 +31,7 @@ export interface PublicListDeps {
   readonly catalog: Pick<ImageCatalog, 'findRecords'>;
   readonly glance: Pick<GlanceOrigin, 'listPublic'> | undefined;
   readonly seededImages: SeededImages;
+  readonly versionOf: VersionOf;
   readonly swarm: Pick<QuarrySwarm, 'members' | 'requestView'>;
   readonly memberViews: Pick<MemberViews, 'provide'>;
   readonly trustsPeer: (peer: string) => boolean;
@@ -47,8 +51,10 @@ const MAX_LIST_BYTES = 1_000_000;
 /** A name has at most 255 characters, and more when it is decomposed. */
 const MAX_NAME_LENGTH = 1024;
 
-/** Pairs of a name and a record in base64. `isComplete` is false while the seeder still reads its files. */
-const sentList = v.object({ images: v.array(v.tuple([v.string(), v.string()])), isComplete: v.boolean() });
+/** A name, a record in base64, and a version. */
+const sentEntry = v.tuple([v.string(), v.string(), v.pipe(v.string(), v.regex(/^[0-9a-f]{64}$/))]);
+/** `isComplete` is false while the seeder still reads its files. */
+const sentList = v.object({ images: v.array(sentEntry), isComplete: v.boolean() });
 type SentList = v.InferOutput<typeof sentList>;
 
 /**
@@ -77,9 +83,9 @@ export function createPublicList(
         ? swarm.requestView(member.peer, 'public', {}, abortOptions)
         : ownList?.(abortOptions));
       const { images, isComplete } = v.parse(sentList, sent);
-      for (const [name, encoded] of images) {
+      for (const [name, encoded, version] of images) {
         const record = decodeImageRecord(Buffer.from(encoded, 'base64'));
-        listed.push({ name: normalName(name), record, seeder, listedMs: clock.now() });
+        listed.push({ name: normalName(name), record, version, seeder, listedMs: clock.now() });
       }
       if (isComplete) complete.add(seeder);
     };
@@ -117,7 +123,7 @@ async function listOwn(deps: PublicListDeps, abortOptions: Abortable): Promise<S
   const offered: readonly (Partial<OriginImage> & { readonly ref: ImageRef })[] = glance
     ? await Array.fromAsync(glance.listPublic(abortOptions))
     : [...new Set(Array.from(seededImages.references, ({ ref }) => ref))].map((ref) => ({ ref }));
-  const listed: { readonly ref: ImageRef; readonly name: string; readonly record: string }[] = [];
+  const listed: Record<'ref' | 'name' | 'record' | 'version', string>[] = [];
   const missingNames = new Set<string>();
   let bytes = 0;
   for (const { ref, name = ref, hash, imageBytes } of offered) {
@@ -125,14 +131,20 @@ async function listOwn(deps: PublicListDeps, abortOptions: Abortable): Promise<S
     const own = records.find(({ publisher }) => Buffer.compare(publisher, signer.publicKey) === 0);
     const isCurrent = !glance || (own?.imageBytes === imageBytes && own?.hash?.value === hash?.value);
     const isUsable = own?.domain === publicDomain && isCurrent && !isGuestView(ref);
-    const entry = isUsable && { ref, name, record: Buffer.from(encodeImageRecord(own)).toString('base64') };
+    const version = isUsable && (await deps.versionOf(own, abortOptions));
+    const entry = isUsable &&
+      version && { ref, name, version, record: Buffer.from(encodeImageRecord(own)).toString('base64') };
     if (entry) bytes += Buffer.byteLength(JSON.stringify(entry));
     if (entry && bytes <= MAX_LIST_BYTES) listed.push(entry);
     else missingNames.add(normalName(name));
   }
   // The owner of a public image can rename it. It must not take the name of an image that the seeder has not read.
   return {
-    images: listed.map(({ ref, name, record }) => [missingNames.has(normalName(name)) ? ref : name, record]),
+    images: listed.map(({ ref, name, record, version }) => [
+      missingNames.has(normalName(name)) ? ref : name,
+      record,
+      version,
+    ]),
     isComplete: isComplete && bytes <= MAX_LIST_BYTES,
   };
 }

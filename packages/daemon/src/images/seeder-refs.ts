@@ -1,5 +1,5 @@
 /** Asks the trusted seeders to keep the guest views that this host still needs. Their half is `kept-views.ts`. */
-import type { ImageRecord, PeerId } from '@quarry/content';
+import type { ImageRecord, PeerId, Swarm } from '@quarry/content';
 import { errorCode, unlessAborted } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
 import { claimOf } from '../cluster/guest-view-calls.ts';
@@ -22,7 +22,7 @@ export interface SeederRef {
   release(): void;
 }
 
-export interface SeederRefsDeps extends Pick<GuestViewCalls, 'keepView'> {
+export interface SeederRefsDeps extends Pick<GuestViewCalls, 'keepView'>, Pick<Swarm, 'reportNoSource'> {
   /** The trusted seeders that are connected now. */
   readonly seeders: () => readonly PeerId[];
   readonly clock: Clock;
@@ -37,9 +37,11 @@ interface Wanted {
   waking: AbortController;
 }
 
-const RENEW_MS = 600_000;
-/** Pause after a request that failed. It doubles up to `RENEW_MS`. */
+/** Time between two renewals. A seeder that is new, or has lost its store, has no reference for this long. */
+const RENEW_MS = 15_000;
+/** Pause after a request that failed. It doubles up to `RENEW_MS`, and for a release up to `MAX_RELEASE_PAUSE_MS`. */
 const MIN_PAUSE_MS = 500;
+const MAX_RELEASE_PAUSE_MS = 600_000;
 
 export function createSeederRefs(deps: SeederRefsDeps, lifecycle: Lifecycle): SeederRefs {
   const { clock, logger } = deps;
@@ -68,17 +70,24 @@ export function createSeederRefs(deps: SeederRefsDeps, lifecycle: Lifecycle): Se
     return isAnswered;
   };
   /** One loop for each view, so that a release never overtakes a later request. */
-  const run = async (claim: ViewClaim, wanted: Wanted): Promise<void> => {
+  const run = async (record: ImageRecord, wanted: Wanted): Promise<void> => {
+    const claim = claimOf(record);
     for (let pauseMs = MIN_PAUSE_MS; ; ) {
       wanted.waking = new AbortController();
       const isRelease = wanted.users === 0;
-      const isDone = (await send(claim, wanted, isRelease)) && wanted.requested.size > 0 !== isRelease;
+      const isAnswered = await send(claim, wanted, isRelease);
+      const isKept = deps.seeders().some((seeder) => wanted.requested.get(seeder));
+      const isDone = isAnswered && (isRelease ? wanted.requested.size === 0 : isKept);
+      // A seeder with another manifest of the view can keep this one only after it has copied the chunks.
+      if (!isRelease && !isKept) deps.reportNoSource(record);
       if (!wanted.waking.signal.aborted) wanted.firstAnswer.resolve();
+      const maxPauseMs = isRelease ? MAX_RELEASE_PAUSE_MS : RENEW_MS;
       // The reference expires on a seeder that stays away.
-      if (isRelease && wanted.users === 0 && (isDone || pauseMs === RENEW_MS)) return void byToken.delete(claim.token);
+      const isOver = isRelease && wanted.users === 0 && (isDone || pauseMs === maxPauseMs);
+      if (isOver) return void byToken.delete(claim.token);
       const waking = { signal: AbortSignal.any([signal, wanted.waking.signal]) };
       await clock.sleep(isDone ? RENEW_MS : pauseMs, waking).catch(() => signal.throwIfAborted());
-      pauseMs = isDone || wanted.waking.signal.aborted ? MIN_PAUSE_MS : Math.min(RENEW_MS, 2 * pauseMs);
+      pauseMs = isDone || wanted.waking.signal.aborted ? MIN_PAUSE_MS : Math.min(maxPauseMs, 2 * pauseMs);
     }
   };
 
@@ -101,7 +110,7 @@ export function createSeederRefs(deps: SeederRefsDeps, lifecycle: Lifecycle): Se
         wanted.firstAnswer = Promise.withResolvers();
         wanted.waking.abort();
       }
-      if (!known) run(claim, wanted).catch(() => wanted.firstAnswer.resolve()); // rejects when the daemon stops
+      if (!known) run(record, wanted).catch(() => wanted.firstAnswer.resolve()); // rejects when the daemon stops
       let isReleased = false;
       return {
         async isKept(options = {}) {

@@ -16,6 +16,8 @@ export interface FillDeps {
   readonly descriptorOf: (pack: PackId) => Promise<PackDescriptor>;
   /** Whether the file must be complete as soon as possible. */
   readonly isPrioritised: () => Promise<boolean>;
+  /** Called repeatedly while no host has some of the chunks. */
+  readonly onNoSource: () => void;
   readonly priority: GuestPriority;
   readonly clock: Clock;
 }
@@ -32,7 +34,7 @@ const MAX_PAUSE_MS = 5000;
  * @throws the errors of `Swarm.fetch`. Chunks without a source do not prevent the others
  */
 export async function fillView(deps: FillDeps, { record, manifest }: GuestView, { signal }: Abortable): Promise<void> {
-  const { store, clock } = deps;
+  const { store, swarm, clock, onNoSource } = deps;
   const descriptors = new Map<PackId, PackDescriptor>();
   for (const pack of manifest.packs) descriptors.set(pack, await deps.descriptorOf(pack));
   const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
@@ -44,7 +46,7 @@ export async function fillView(deps: FillDeps, { record, manifest }: GuestView, 
   let noSource: unknown;
   const fetch = (wants: readonly PackWant[], quietMs: number): Promise<number> =>
     deps.priority
-      .background((options) => deps.swarm.fetch(wants, { ...options, label: record.ref }), { quietMs, signal })
+      .background((options) => swarm.fetch(wants, { ...options, onNoSource, label: record.ref }), { quietMs, signal })
       .catch((error: unknown) => {
         if (errorCode(error) !== 'SWARM_NO_SOURCE') throw error;
         noSource = error;

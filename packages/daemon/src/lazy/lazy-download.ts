@@ -18,7 +18,7 @@ import type { ViewReader } from './view-reader.ts';
 export interface LazyDownloadDeps {
   readonly store: PackStore;
   readonly catalog: Pick<ImageCatalog, 'findRecords'>;
-  readonly swarm: Pick<QuarrySwarm, 'fetch' | 'findDescriptor' | 'readChunks' | 'hasTombstone'>;
+  readonly swarm: Pick<QuarrySwarm, 'fetch' | 'findDescriptor' | 'readChunks' | 'hasTombstone' | 'reportNoSource'>;
   readonly rawFiles: RawFiles;
   readonly seederRefs: SeederRefs;
   readonly priority: GuestPriority;
@@ -55,11 +55,13 @@ export function createLazyDownload(
     (await store.findPack(pack, { signal }).catch(() => undefined)) ??
     (await swarm.findDescriptor(pack, { secret: manifest.secrets.get(pack), signal }));
   const descriptorOf = createDescriptorCache({ store: { findPack } }, manifest, { signal });
+  const onNoSource = (): void => swarm.reportNoSource(view.record);
   const read = createViewReader(
     {
       ...deps,
       descriptorOf,
       readChunks: swarm.readChunks,
+      onNoSource,
       // A pack whose first chunk arrives before `begin` would get a file of its own.
       keep: async (piece) => {
         if (!begun) throw new Error('the file has not begun');
@@ -81,7 +83,7 @@ export function createLazyDownload(
     },
     async complete(isPrioritised) {
       await countedFill(deps, view, isNew, (counting) =>
-        fillView({ ...deps, swarm: counting, descriptorOf, isPrioritised }, view, { signal }),
+        fillView({ ...deps, swarm: counting, descriptorOf, isPrioritised, onNoSource }, view, { signal }),
       );
       const { path } = await rawFiles.complete(view, { directory, signal });
       return path;

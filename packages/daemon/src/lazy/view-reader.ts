@@ -17,6 +17,8 @@ export interface ViewReaderDeps {
   readonly keep: (piece: VerifiedPiece) => Promise<void>;
   /** Called with the time that a read has waited for other hosts. */
   readonly onWait: (ms: number) => void;
+  /** Called each time that no host has sent a chunk for which a read waits. */
+  readonly onNoSource: () => void;
   readonly priority: GuestPriority;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -71,6 +73,7 @@ export function createViewReader(deps: ViewReaderDeps, manifest: Manifest, closi
           (await unlessAborted(fetcher.fetch(descriptor, chunk, attempt), { signal }));
         if (bytes) return onBytes(bytes, offset);
         closing.signal.throwIfAborted(); // the server then turns to the complete file
+        deps.onNoSource();
         await clock.sleep(RETRY_MS, { signal });
       }
     };

@@ -1,15 +1,15 @@
 /** Opens the references with which hosts make the seeders keep the guest views in use. */
-import type { PeerId } from '@quarry/content';
+import type { ImageRecord, PeerId } from '@quarry/content';
 import type { Lifecycle } from '@quarry/runtime';
 import type { GuestViewCalls, GuestViewHandlers } from '../cluster/guest-view-calls.ts';
-import { openKeptViews } from '../images/kept-views.ts';
+import { openKeptViews, type KeptViewsDeps } from '../images/kept-views.ts';
 import { createSeederRefs } from '../images/seeder-refs.ts';
 import type { SeederRefs } from '../images/seeder-refs.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base, Disk } from './open-disk.ts';
 
 export async function openGuestViews(
-  deps: Base & Disk & Cluster & { readonly freeBytes: () => Promise<number> },
+  deps: Base & Disk & Cluster & Pick<KeptViewsDeps, 'freeBytes' | 'restored'>,
   lifecycle: Lifecycle,
 ): Promise<{ readonly seederRefs: SeederRefs }> {
   const { self, swarm, clock, logger } = deps;
@@ -27,5 +27,6 @@ export async function openGuestViews(
         ? own.onKeepView(request, { peer, machine: peer })
         : swarm.keepView(peer, request, options),
   };
-  return { seederRefs: createSeederRefs({ ...calls, seeders, clock, logger }, lifecycle) };
+  const reportNoSource = (record: ImageRecord): void => swarm.reportNoSource(record);
+  return { seederRefs: createSeederRefs({ ...calls, seeders, reportNoSource, clock, logger }, lifecycle) };
 }

@@ -7,7 +7,7 @@
  *   offers            offers the images that this node has cut to the seeders
  *   replicas          images that this node keeps because a peer asked for it
  *   seeder-refs       asks the seeders to keep guest views for lazy files (`kept-views`)
- *   public-list       the images that clients without a token may read
+ *   public-list       the images that clients without a token may read, and their ETags (`content-versions`)
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */
@@ -28,6 +28,7 @@ import { groupByPeer } from '@quarry/network';
 import type { Lifecycle, AbortOptions } from '@quarry/runtime';
 import type { RunningOriginReads, SeededImages } from '@quarry/seeder/signing';
 import { explainConnection } from '../cluster/explain-connection.ts';
+import { createContentVersions } from '../images/content-versions.ts';
 import { createReplicas } from '../images/replicas.ts';
 import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle } from '../images/image-lifecycle.ts';
@@ -116,11 +117,11 @@ export async function openImages(
   });
 
   return {
-    ...(await openGuestViews({ ...deps, freeBytes }, lifecycle)),
+    ...(await openGuestViews({ ...deps, freeBytes, restored: () => seeder?.restorer.restored() ?? [] }, lifecycle)),
     origin,
     originReads,
     seededImages,
-    findPublic: createPublicList({ ...deps, glance, seededImages }),
+    findPublic: createPublicList({ ...deps, glance, seededImages, versionOf: createContentVersions(deps) }),
     glance,
     skipped,
     ...reading,

@@ -23,10 +23,11 @@ const MEET_MS = 5000;
 const POLL_MS = 50;
 
 export async function openSeeder(deps: SeederDeps, lifecycle: Lifecycle) {
-  deps.swarm.handle({ onNoSource: openRestorer(deps, lifecycle) });
+  const restorer = openRestorer(deps, lifecycle);
+  deps.swarm.handle({ onNoSource: restorer.onNoSource });
   const viewMaker = await openViews(deps, lifecycle);
   const signing = createSigning({ ...deps, viewMaker });
-  return { viewMaker, signing, seeding: createSeeding({ ...deps, viewMaker, signing }) };
+  return { restorer, viewMaker, signing, seeding: createSeeding({ ...deps, viewMaker, signing }) };
 }
 
 /** See `AdoptDeps.hasPeers`. */

@@ -5,6 +5,7 @@ import type { PublicImage, PublicImages } from '@quarry/gateway';
 import { isAllPresent } from '@quarry/image';
 import { createSingleFlight, setRecent, type Abortable, type Lifecycle } from '@quarry/runtime';
 import { DaemonError } from '../common/daemon-error.ts';
+import type { PublicEntry } from '../images/public-list.ts';
 import type { Core } from '../node/node.ts';
 import { withReadAhead, type RangeSource } from './read-ahead.ts';
 
@@ -57,9 +58,9 @@ export function createPublicImages(deps: Core, lifecycle: Lifecycle): PublicImag
 
   const openAhead = withReadAhead({ open, isHere }, lifecycle);
 
-  const imageOf = (record: ImageRecord): PublicImage => ({
+  const imageOf = ({ record, version }: PublicEntry): PublicImage => ({
     ...record,
-    version: record.manifest,
+    version,
     async open(range, { signal }) {
       const found = await findManifest(record, { signal });
       if (range.offset === 0) deps.noteRequested(record.ref);
@@ -67,7 +68,6 @@ export function createPublicImages(deps: Core, lifecycle: Lifecycle): PublicImag
     },
   });
   return {
-    find: async (name, abortOptions) =>
-      (await deps.findPublic(name, abortOptions)).map(({ record }) => imageOf(record)),
+    find: async (name, abortOptions) => (await deps.findPublic(name, abortOptions)).map(imageOf),
   };
 }

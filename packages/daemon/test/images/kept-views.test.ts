@@ -31,6 +31,7 @@ async function start() {
     warnings,
     hostNames,
     hasLostRecords: () => false,
+    restored: () => [],
     freeBytes: async () => room.freeBytes,
   };
   const view = await publish(deps, 1, 'view');
@@ -51,7 +52,7 @@ async function start() {
     startHost(peer: string) {
       const running = createLifecycle();
       const refs = createSeederRefs(
-        { clock, logger, seeders, keepView: (_, request) => sendQuery(peer, request) },
+        { clock, logger, seeders, reportNoSource() {}, keepView: (_, request) => sendQuery(peer, request) },
         running,
       );
       return { keep: () => refs.keep(view), stop: () => running.close() };
@@ -104,7 +105,7 @@ test('a host that stops keeps its reference for a week, and the seeder warns of 
   const ref = host.keep();
   await ref.isKept();
   await world.deleteImage();
-  await world.clock.advance(3 * DAY_MS);
+  await world.clock.advance(1.2 * DAY_MS);
   expect(world.warnings.all).toEqual([expect.stringMatching(`${sourceKey(1).ref}.*compute-1`)]);
   await host.stop();
   ref.release();
@@ -167,4 +168,24 @@ test('a view in the file of the origin is copied once if it fits, and is promise
   const later = world.sendQuery('a');
   disk.resolve();
   expect([await later, copies]).toEqual([true, world.view.manifest.packs.length]);
+});
+
+test('a host reports its view while no seeder keeps it, and a seeder that has lost it gets the reference soon', async () => {
+  const { view, clock } = await start();
+  const seeder = { hasView: true, hasReference: false };
+  let reports = 0;
+  const keepView = async (): Promise<boolean> => (seeder.hasReference = seeder.hasView);
+  const reportNoSource = (): void => void (reports += 1);
+  const lifecycle = createLifecycle();
+  createSeederRefs({ clock, logger, seeders, keepView, reportNoSource }, lifecycle).keep(view);
+  await clock.advance(60_000);
+  expect([seeder.hasReference, reports]).toEqual([true, 0]);
+  seeder.hasView = false;
+  await clock.advance(20_000);
+  expect(reports).toBeGreaterThan(0);
+  await clock.advance(600_000);
+  seeder.hasView = true;
+  await clock.advance(20_000);
+  expect(seeder.hasReference).toBe(true);
+  await lifecycle.close();
 });

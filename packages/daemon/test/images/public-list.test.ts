@@ -23,6 +23,7 @@ async function startSeeder(images: readonly { readonly name: string; readonly is
     catalog: { findRecords: async (ref) => records.filter((record) => record.ref === ref) },
     glance: { listPublic: () => ReadableStream.from(offered) },
     seededImages: { references: new Set(), isComplete: true },
+    versionOf: async ({ manifest }) => manifest,
     swarm: { members: () => [], requestView: async () => undefined },
     memberViews: { provide() {} },
     trustsPeer: () => false,

@@ -125,3 +125,17 @@ test('a file remains until its last owner releases it', async () => {
   await expect(host.read(name, 0, 9)).rejects.toThrow('404');
   await expectNothingHeld(host);
 });
+
+test.for(['the download', 'a read'])('the seeders get a report when %s finds no source', async (waiter) => {
+  await using host = await createLazyHost(seeder);
+  const { world } = host;
+  const name = await open(host, view);
+  await host.read(name, 0, 1);
+  expect([...world.reported]).toEqual([]);
+  world.isSeederAway = true;
+  world.mayFill = waiter === 'the download';
+  const reading = waiter === 'a read' && host.read(name, 25 * CHUNK, 1);
+  await until(async () => expect([...world.reported]).toEqual([view.manifest.id]));
+  world.isSeederAway = false;
+  await reading;
+});

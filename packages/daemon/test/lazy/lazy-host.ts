@@ -42,6 +42,8 @@ export async function createLazyHost(seeder: TestNode) {
     isFilling: false,
     references: 0,
     directChunks: 0,
+    /** The manifests for which the host has reported that it finds no source. */
+    reported: new Set<string>(),
     /** For each request to the tracker, the numbers of its chunks within their packs. */
     fetches: [] as number[][],
   };
@@ -70,16 +72,20 @@ export async function createLazyHost(seeder: TestNode) {
     const deps = { ...connect({ ...createTestNode(), store, catalog }, [seeder], [seeder]), clock };
     const fetch: typeof deps.swarm.fetch = async (wants, options) => {
       world.isFilling = true;
-      while (!world.mayFill || world.isSeederAway) await clock.sleep(100, options);
+      while (!world.mayFill || world.isSeederAway) {
+        if (world.mayFill) options?.onNoSource?.();
+        await clock.sleep(100, options);
+      }
       world.fetches.push(wants.flatMap(({ chunks }) => [...chunksOf(chunks)]));
       return await deps.swarm.fetch(wants, options);
     };
+    const reportNoSource: typeof deps.swarm.reportNoSource = ({ manifest }) => void world.reported.add(manifest);
     Object.assign(world, { references: 0, isFilling: false });
     const files = await openLazyFiles(
       {
         ...deps,
         config: { node: { dataDirectory: root }, control: { socket: join(root, 'control.sock') }, store: world },
-        swarm: { ...deps.swarm, fetch, readChunks, hasTombstone: () => false },
+        swarm: { ...deps.swarm, fetch, readChunks, reportNoSource, hasTombstone: () => false },
         rawFiles: createRawFiles(deps),
         seederRefs: {
           keep() {

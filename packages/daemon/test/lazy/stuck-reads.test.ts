@@ -44,6 +44,7 @@ test('a read that still waits when its file is closed fails, so that its server 
     },
     keep: async () => {},
     onWait() {},
+    onNoSource() {},
     priority: createGuestPriority(systemClock),
     clock: systemClock,
     logger: silentLogger,

@@ -3,9 +3,9 @@
  * other one finds no source, and reports that. This seeder then copies its chunks into the packs of that manifest.
  */
 import { isOfImage, publicDomain } from '@quarry/content';
-import type { ImageRecord, Manifest, ManifestId, PackDescriptor, PackId, PackReference, PeerId } from '@quarry/content';
-import { fillFromManifest, fits } from '@quarry/download';
-import { createExpiringMap, createKeyedSemaphore, within } from '@quarry/runtime';
+import type { ImageRecord, Manifest, ManifestId, PackDescriptor, PackId, PeerId } from '@quarry/content';
+import { fillFromManifest, fits, type FoundManifest } from '@quarry/download';
+import { createExpiringMap, createKeyedSemaphore, createSemaphore, within } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { isComplete } from './adopt-manifest.ts';
 import type { AdoptDeps } from './signing-port.ts';
@@ -16,18 +16,29 @@ const KEEP_MS = 3_600_000;
 const RETRY_MS = 5000;
 /** Timeout for each request to the host. */
 const REQUEST_MS = 20_000;
+/** Maximum number of requests to the host at once. It may take seconds to answer for a pack that it does not know. */
+const MAX_REQUESTS = 8;
 const MAX_REMEMBERED = 4096;
+/** The pack index of an extent of zeros. */
+const ZEROS = -1;
 
-/** Returns the handler for reports. It takes only records that a trusted seeder has signed, and never throws. */
-export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): (record: ImageRecord, peer: PeerId) => void {
+export interface Restorer {
+  /** Handles a report. Takes only records that a trusted seeder has signed, and never throws. */
+  readonly onNoSource: (record: ImageRecord, peer: PeerId) => void;
+  /** The other manifests that this seeder serves now. Packs that no host has asked for may be absent. */
+  restored(): FoundManifest[];
+}
+
+export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
   const { store, catalog, clock, logger } = deps;
   const { signal } = lifecycle;
   const running = new Map<PeerId, Promise<void>>();
   const handled = createExpiringMap<string, true>(clock, { keepMs: RETRY_MS, maxWeight: MAX_REMEMBERED });
-  const kept = new Map<ManifestId, { readonly record: ImageRecord; readonly release: () => void }>();
+  const kept = new Map<ManifestId, FoundManifest & { readonly release: () => void }>();
   const inTurn = createKeyedSemaphore(1);
 
-  const keep = (record: ImageRecord, reference: PackReference): void => {
+  const keep = (record: ImageRecord, manifest: Manifest): void => {
+    const reference = store.reference(manifest.packs);
     kept.get(record.manifest)?.release();
     const release = (): void => {
       cancel();
@@ -35,7 +46,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): (record: Im
       kept.delete(record.manifest);
     };
     const cancel = clock.after(KEEP_MS, release);
-    kept.set(record.manifest, { record, release });
+    kept.set(record.manifest, { record, manifest, release });
   };
   const stopWatching = catalog.onChange((ref, records) => {
     for (const { record, release } of kept.values()) if (record.ref === ref && records.length === 0) release();
@@ -50,23 +61,26 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): (record: Im
   const restore = async (record: ImageRecord, peer: PeerId): Promise<void> => {
     const source = await findOwnCopy(deps, record);
     const manifest = source && (await requestManifest(deps, record, peer, { signal }));
-    if (!source || !manifest || isComplete(deps, manifest)) return;
+    if (!source || !manifest) return;
+    // Its packs can be here for other images. Hosts still need the seeder to know the manifest, and to keep them.
+    if (isComplete(deps, manifest)) return keep(record, manifest);
     const descriptors = await requestDescriptors(deps, manifest, peer, { signal });
-    if (!descriptors) return;
+    if (descriptors.size === 0) return;
+    const known = withOnlyPacks(manifest, descriptors);
     const reference = store.reference(manifest.packs);
     try {
-      const fill = () => fillFromManifest(deps, { manifest, descriptors }, source, { signal });
+      const fill = () => fillFromManifest(deps, { manifest: known, descriptors }, source, { signal });
       await inTurn(manifest.id, fill, { signal });
       // An earlier version of a file has the same name, and other bytes.
-      if (!isComplete(deps, manifest)) return;
-      keep(record, store.reference(manifest.packs));
+      if (!isComplete(deps, known)) return;
+      keep(record, manifest);
       logger.info('this seeder also serves another manifest of an image', { image: record.ref, manifest: manifest.id });
     } finally {
       reference.release();
     }
   };
 
-  return (record, peer) => {
+  const onNoSource: Restorer['onNoSource'] = (record, peer) => {
     const report = `${peer} ${record.manifest}`;
     if (signal.aborted || running.has(peer) || handled.get(report)) return;
     const logFailure = (error: unknown): void => {
@@ -78,6 +92,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): (record: Im
     };
     running.set(peer, restore(record, peer).catch(logFailure).finally(finish));
   };
+  return { onNoSource, restored: () => [...kept.values()] };
 }
 
 /** This seeder's own, different manifest under the same name. Private chunks are copied only within one image. */
@@ -98,19 +113,30 @@ async function requestManifest(
   return manifest && fits(record, manifest) ? manifest : undefined;
 }
 
+/** A host that reads a range of the image knows only the packs of that range. */
 async function requestDescriptors(
   { store, swarm, clock }: AdoptDeps,
   manifest: Manifest,
   peer: PeerId,
   { signal }: Abortable,
-): Promise<Map<PackId, PackDescriptor> | undefined> {
+): Promise<Map<PackId, PackDescriptor>> {
   const descriptors = new Map<PackId, PackDescriptor>();
-  for (const pack of manifest.packs) {
+  const requests = createSemaphore(MAX_REQUESTS);
+  const find = async (pack: PackId): Promise<void> => {
     const secret = manifest.secrets.get(pack);
     const request = (options: Abortable) => swarm.requestDescriptor(peer, pack, { ...options, secret });
     const descriptor = (await store.findPack(pack, { signal })) ?? (await within(clock, REQUEST_MS, signal, request));
-    if (!descriptor) return undefined;
-    descriptors.set(pack, descriptor);
-  }
+    if (descriptor) descriptors.set(pack, descriptor);
+  };
+  await Promise.all(manifest.packs.map((pack) => requests.run(() => find(pack), { signal })));
   return descriptors;
+}
+
+/** The manifest with zeros in place of the chunks of all other packs. */
+function withOnlyPacks(manifest: Manifest, wanted: ReadonlyMap<PackId, unknown>): Manifest {
+  const packs = manifest.packs.filter((pack) => wanted.has(pack));
+  const indexOf = new Map(packs.map((pack, index) => [pack, index]));
+  const newIndexes = manifest.packs.map((pack) => indexOf.get(pack));
+  const extents = { ...manifest.extents, packs: manifest.extents.packs.map((index) => newIndexes[index] ?? ZEROS) };
+  return { ...manifest, packs, extents };
 }

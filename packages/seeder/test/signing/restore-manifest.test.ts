@@ -29,8 +29,8 @@ async function start() {
     requests.push(record);
     return seeder.swarm.requestManifest(peer, record, options);
   };
-  const restore = openRestorer({ ...seeder, swarm: { ...seeder.swarm, requestManifest } }, lifecycle);
-  const report = (record: ImageRecord): void => restore(record, host.peer);
+  const restorer = openRestorer({ ...seeder, swarm: { ...seeder.swarm, requestManifest } }, lifecycle);
+  const report = (record: ImageRecord): void => restorer.onNoSource(record, host.peer);
   return { seeder, own, host, report, requests };
 }
 
