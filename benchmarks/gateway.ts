@@ -3,8 +3,9 @@ import { mkdir, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createLifecycle, systemClock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
-import { findCommand, runToEnd } from '@quarry/storm';
+import { findCommand, pollUntilSolved, runToEnd } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
+import { listImages } from '../packages/daemon/src/control/control-api.ts';
 import { findFreePort } from '../packages/storm/src/toolkit/free-port.ts';
 import { isGlanceInstalled, startGlance } from '../test/glance/start-glance.ts';
 import type { Glance } from '../test/glance/start-glance.ts';
@@ -16,7 +17,7 @@ import { prepareQuarry, runTimed, startNginx } from './processes.ts';
 const partNames = ['first-download', 'download', 'upload', 'first-byte'] as const;
 
 const names = {
-  first: 'download of an image that no host has',
+  first: 'download without a seeder',
   glance: 'download from Glance',
   warm: 'download of an image that this host has',
   nginx: 'download from nginx',
@@ -29,6 +30,7 @@ const FIRST_BYTES = 9;
 /** A node that uses less CPU than this part of a core has finished its work. */
 const IDLE_SHARE = 0.1;
 const IDLE_MS = 500;
+const SIGNATURE_POLL = { everyMs: 200, limitMs: 600_000 };
 
 export const gateway: Bench = {
   about: 'downloads and uploads through the gateway of a node, compared with nginx and Glance',
@@ -64,16 +66,16 @@ interface Setup {
   readonly image: string;
   readonly glance: Glance;
   readonly nginx: Gateway;
-  /** Starts a node with a gateway. `name` is that of its data directory. */
+  /** Starts a node with a gateway and without a seeder. `name` is that of its data directory. */
   readonly startNode: (name: string) => Promise<Gateway>;
-  /** Has the image, because it was uploaded there. */
+  /** Has the image, because it was uploaded there and a seeder has signed it. */
   readonly node: Gateway;
   readonly imageId: string;
 }
 
 async function prepare(options: BenchOptions, root: string, lifecycle: Lifecycle): Promise<Setup> {
   const { sizeBytes, signal, notify } = options;
-  notify('making an image, starting Glance, nginx and a node with a gateway');
+  notify('making an image, starting Glance, nginx, a seeder and a node with a gateway');
   const image = join(root, 'image.raw');
   await writeRandomDisk(image, sizeBytes, signal);
   const glance = await startGlance({ dir: join(root, 'glance'), signal });
@@ -88,14 +90,21 @@ async function prepare(options: BenchOptions, root: string, lifecycle: Lifecycle
   });
   lifecycle.onClose('nginx', () => nginx.stop());
   const quarry = await prepareQuarry(root, signal);
-  const startNode: Setup['startNode'] = async (name) => {
+  const startNode = async (name: string, ...joining: string[]) => {
     const listen = `127.0.0.1:${await findFreePort()}`;
     const words = [`--data=${join(root, name)}`, `--gateway=${listen}`, `--glance=${glance.url}`];
-    return { ...(await quarry.start(['node', ...words])), url: `http://${listen}` };
+    return { ...(await quarry.start(['node', ...words, ...joining])), url: `http://${listen}` };
   };
-  const node = await startNode('node');
+  const origin = ['--origin=glance', `--origin-url=${glance.url}`];
+  const seeder = await quarry.start(['seed', `--data=${join(root, 'seeder')}`, '--drain=0s', ...origin]);
+  lifecycle.onClose('the seeder', () => seeder.stop());
+  const node = await startNode('node', `--bootstrap=${seeder.address}`, `--trust=${seeder.nodeId}`);
   lifecycle.onClose('the node', () => node.stop());
   const imageId = await upload(node.url, image, signal);
+  await pollUntilSolved({ clock: systemClock, signal }, SIGNATURE_POLL, async () => {
+    const images = await node.client.call(listImages, {}, { signal });
+    return images.some(({ isTrusted }) => isTrusted) ? undefined : 'the seeder has not signed the image';
+  });
   return {
     options,
     root,
@@ -121,7 +130,7 @@ async function measure(setup: Setup): ReturnType<Bench['run']> {
   const results = resultsOf(await interleaved(contestants, setup.options), sizeBytes);
   const find = (name: string): Result | undefined => results.find((result) => result.name === name);
   const ratios = ratiosOf([
-    ['image that no host has, to Glance', find(names.first), find(names.glance)],
+    ['without a seeder, to Glance', find(names.first), find(names.glance)],
     ['image that this host has, to nginx', find(names.warm), find(names.nginx)],
     ['upload, to Glance', find(names.upload), find(names.uploadGlance)],
   ]);
@@ -160,7 +169,7 @@ async function download(
   return sample;
 }
 
-/** The node is new for each run, so it has nothing of the image. */
+/** The node is new for each run and knows no seeder, so it reads Glance. */
 function firstDownload(setup: Setup): Contestant {
   const { root, image, imageId, startNode, glance, options } = setup;
   return {
