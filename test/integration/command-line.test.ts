@@ -126,7 +126,7 @@ describe('the command line', () => {
     expect(outcome.err.split('\n').length).toBeLessThan(4);
   });
 
-  test.concurrent('a publisher who is not trusted is refused with what to do, and accepted when the hash is given', async () => {
+  test.concurrent('a publisher who is not trusted is refused with what to do, also when the hash is given', async () => {
     const [base] = images;
     const stranger = await cluster.startNode('stranger', ['--bootstrap', seeder.address]);
     const words = [
@@ -138,15 +138,18 @@ describe('the command line', () => {
     ];
     const refused = await runQuarry(words);
     expect(refused.code).toBe(5);
-    expect(refused.err).toMatch(/--trust|--expect-hash/);
+    expect(refused.err).toContain('trust.publishers');
     const { createHash } = await import('node:crypto');
     const hash = createHash('sha512')
       .update(await readFile(base?.path ?? ''))
       .digest('hex');
-    const wrong = await runQuarry([...words, '--expect-hash', `sha512:${'0'.repeat(128)}`]);
-    expect(wrong.code).toBe(5);
+    expect((await runQuarry([...words, '--expect-hash', `sha512:${hash}`])).code).toBe(5);
     await expect(stat(at('untrusted.qcow2'))).rejects.toThrow();
-    expect((await runQuarry([...words, '--expect-hash', `sha512:${hash}`])).code).toBe(0);
+
+    const trusting = ['fetch', base?.name ?? '', at('hashed.qcow2'), '--socket', join(node.directory, 'control.sock')];
+    expect((await runQuarry([...trusting, '--expect-hash', `sha512:${'0'.repeat(128)}`])).code).toBe(5);
+    await expect(stat(at('hashed.qcow2'))).rejects.toThrow();
+    expect((await runQuarry([...trusting, '--expect-hash', `sha512:${hash}`])).code).toBe(0);
     await stranger.process.stop();
   });
 });

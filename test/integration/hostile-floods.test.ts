@@ -8,7 +8,6 @@ import { imageChannel } from '@quarry/tracker';
 import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
 import type { PackNeed } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
-import { claimChannel } from '../../packages/tracker/src/claims/claims-messages.ts';
 import { AT_RISK_CALL, atRiskQuery } from '../../packages/tracker/src/segments/query-messages.ts';
 import { memberChannel } from '../../packages/tracker/src/stream-messages.ts';
 import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
@@ -43,7 +42,7 @@ const floods: Record<string, (host: HostileHost & Session) => void> = {
     host.update(segmentChannel, ...range(5).map(() => ({ ...noUpdate, holdings: holdings() })));
   },
   images(host) {
-    const announcements = () => range(1024).map(() => ({ topic: newId(), has: 'trusted' as const }));
+    const announcements = () => range(1024).map(() => ({ topic: newId(), hasRecord: true }));
     const lookups = () => range(1024).map((id) => ({ id, topic: newId(), wants: 'parent' as const }));
     host.update(
       imageChannel,
@@ -53,10 +52,6 @@ const floods: Record<string, (host: HostileHost & Session) => void> = {
   tombstones(host) {
     const tombstones = () => range(1024).map(() => ({ locator: newId<ImageLocator>(), signed: randomBytes(256) }));
     host.update(imageChannel, ...range(3).map(() => ({ ...noImages, tombstones: tombstones() })));
-  },
-  claims(host) {
-    const claim = { state: 'reading', failed: undefined, report: randomBytes(4096) } as const;
-    host.update(claimChannel, ...range(300).map((id) => ({ ...claim, id, locator: newId<ImageLocator>() })));
   },
   quota(host) {
     const reads = (first: number) => range(256).map((at) => ({ id: 256 * first + at, hasSlot: true }));

@@ -1,85 +1,166 @@
 // A hostile host tries to read, replace and delete the images of others, and to change the settings of the cluster.
-import { decodeManifest, encodeImageRecord, encodeManifest, imageLocator, imageSecret } from '@quarry/content';
-import { makeImageProof, makePackProof, openParts, SEAL_NONCE_BYTES, sealParts } from '@quarry/content';
-import { signImageRecord } from '@quarry/content';
-import type { ImageRecord, Manifest, PackId, PeerId } from '@quarry/content';
-import { systemClock, systemRandom } from '@quarry/runtime';
+import { decodeManifest, domain, encodeImageRecord, encodeManifest, imageLocator, imageSecret } from '@quarry/content';
+import { makeImageProof, makePackProof } from '@quarry/content';
+import type { Manifest, PackId, PeerId } from '@quarry/content';
 import { imageChannel } from '@quarry/tracker';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { replicaDecision, replicaMessage } from '../../packages/daemon/src/cluster/peer-call-messages.ts';
 import { recordsAnswer } from '../../packages/download/src/images/blob-messages.ts';
 import { manifestName, topicOfRef, topicsOf } from '../../packages/download/src/images/records.ts';
+import { noSourceReport } from '../../packages/download/src/images/sign-messages.ts';
 import { settingsChannel } from '../../packages/tracker/src/settings/settings-messages.ts';
 import { PLAIN } from '../../packages/transfer/src/records.ts';
 import { absentRecord, encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
-import { boots, createAttackedCluster, learn, newImage, originBytesOf, statusOf } from './support/attacked-cluster.ts';
-import type { AttackedCluster, GlanceImage } from './support/attacked-cluster.ts';
+import {
+  boots,
+  createAttackedCluster,
+  originBytesOf,
+  range,
+  readWithKey,
+  statusOf,
+} from './support/attacked-cluster.ts';
+import type { AttackedCluster } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
+import { askSeeder, offer, pretendBlocks, signAs } from './support/false-offers.ts';
 import { forgedSettings, forgedTombstones, identityOf, imageIdsOf, settingsOn } from './support/forgeries.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import type { HostileHost } from './support/hostile-host.ts';
+import { imageOfBytes, newImage, type GlanceImage } from './support/small-glance.ts';
 import { until } from './support/until.ts';
 
-const [open, decoy, unseeded, deleted] = [newImage(2), newImage(2), newImage(2), newImage(2)];
+const CHUNK_BYTES = 65_536;
+const [open, decoy, deleted] = [newImage(2), newImage(2), newImage(2)];
 const [secret, own] = [newImage(2, 'private'), newImage(2, 'private')];
+/** No seeder has read these images when their test begins. */
+const unread = {
+  described: newImage(2),
+  offered: newImage(2),
+  stalled: newImage(2, 'private'),
+  requested: newImage(2, 'private'),
+  twin: imageOfBytes(secret.bytes, 'private'),
+  foreignTwin: { ...imageOfBytes(secret.bytes, 'private'), fields: { owner: 'b' } },
+};
 const noImages = { tombstones: [], announcements: [], lookups: [] };
 
 let world: AttackedCluster;
 let node: GatewayNode;
 beforeAll(async () => {
   const seeded = [open, decoy, deleted, secret, own];
-  world = await createAttackedCluster([...seeded, unseeded], { seeded });
+  world = await createAttackedCluster([...seeded, ...Object.values(unread)], { seeded });
   node = await world.startNode('node');
 });
 afterAll(() => world?.[Symbol.asyncDispose]());
 
 const proofOf = ({ key }: GlanceImage, requester: PeerId, { id }: Member) =>
   makeImageProof(imageSecret(key), requester, id);
+const read = (host: HostileHost, image: GlanceImage) => readWithKey(host, world.seeder, image);
 
-/** The values that a host learns if it may read the image. */
-async function read(host: HostileHost, image: GlanceImage): Promise<{ record: ImageRecord; manifest: Manifest }> {
-  if (image.visibility === 'public') return await learn(host, world.seeder, image);
-  const request = { topic: imageLocator(image.key), proof: proofOf(image, host.peer, world.seeder) };
-  const record = recordsAnswer.decode(await host.sendQuery(world.seeder, 'records', request)).records[0] as ImageRecord;
-  return openParts(await host.sendQuery(world.seeder, 'manifest', { ...request, id: manifestName(record) }), image.key);
+/** The manifest of `wrong`, with the hash of `image`. */
+async function misdescribe(host: HostileHost, image: GlanceImage, wrong: GlanceImage): Promise<Manifest> {
+  return decodeManifest(encodeManifest({ ...(await read(host, wrong)).manifest, hash: image.key.hash }));
 }
 
-/** Announces at once, and as trusted, that `image` consists of the chunks of `wrong`. */
-async function misdescribe(image: GlanceImage, wrong: GlanceImage) {
-  const host = await world.hostile.join(world.seeder);
-  const manifest = decodeManifest(encodeManifest({ ...(await read(host, wrong)).manifest, hash: image.key.hash }));
-  const claims = { ...image.key, domain: manifest.domain, manifest: manifest.id, publishedAtMs: systemClock.wallMs() };
-  const record = await signImageRecord(claims, host.identity);
-  const sealed = () => sealParts({ record, manifest, descriptors: [] }, systemRandom.bytes(SEAL_NONCE_BYTES));
-  const served = { manifests: 0 };
-  host.answer('records', () => recordsAnswer.encode({ records: [record] }));
-  host.answer('manifest', () => {
-    served.manifests += 1;
-    return image.visibility === 'public' ? encodeManifest(manifest) : sealed();
-  });
-  const announcements = topicsOf(record).map((topic) => ({ topic, has: 'trusted' as const }));
-  host.update(imageChannel, { ...noImages, announcements });
-  const hold = replicaMessage.encode({ record: encodeImageRecord(record), manifest: encodeManifest(manifest) });
-  return { host, served, isReplicated: replicaDecision.decode(await host.call(world.seeder, 'hold', hold)).isAccepted };
+/** The node gets the true image from the seeder, which has read it once. */
+async function expectSigned(image: GlanceImage): Promise<void> {
+  expect(await boots(node, image)).toBe(true);
+  expect([await originBytesOf(node), world.glance.readsOf(image)]).toEqual([0, 1]);
 }
 
 test.for([
-  ['public', open, decoy],
-  ['private', secret, own],
-] as const)('the record of the seeder wins over a quicker and later one, for a %s image', async ([, image, wrong]) => {
-  const { host, served, isReplicated } = await misdescribe(image, wrong);
-  // The seeder now has the hostile record too, and must not vouch for it.
-  expect(isReplicated).toBe(image.visibility === 'private');
-  expect(await boots(node, image)).toBe(true);
-  expect([served.manifests, await originBytesOf(node)]).toEqual([0, 0]);
+  ['a public image', open, decoy],
+  ['a private image', secret, own],
+  ['an image that no seeder has read', unread.described, decoy],
+] as const)('no host uses a record that a host has signed for %s', async ([, image, wrong]) => {
+  const host = await world.hostile.join(world.seeder, { role: 'seeder' });
+  const manifest = await misdescribe(host, image, wrong);
+  const record = await signAs(host, image, manifest);
+  let manifestRequests = 0;
+  host.answer('records', () => recordsAnswer.encode({ records: [record] }));
+  host.answer('manifest', () => {
+    manifestRequests += 1;
+    return encodeManifest(manifest);
+  });
+  const announcements = topicsOf(record).map((topic) => ({ topic, hasRecord: true }));
+  host.update(imageChannel, { ...noImages, announcements });
+  const hold = replicaMessage.encode({ record: encodeImageRecord(record), manifest: encodeManifest(manifest) });
+  for (const daemon of [world.seeder, node]) {
+    expect(replicaDecision.decode(await host.call(daemon, 'hold', hold)).isAccepted).toBe(false);
+    await host.call(daemon, 'images/no-source', noSourceReport.encode({ record }));
+  }
+  await expectSigned(image);
+  expect(manifestRequests).toBe(0);
   await host.network.close();
 });
 
-test('Nova gets no wrong image as a whole one, although only the hostile host describes it', async () => {
-  const { host, served } = await misdescribe(unseeded, decoy);
-  expect(await boots(node, unseeded).catch(() => 'broken off')).not.toBe(false);
-  expect(served.manifests).toBeGreaterThan(0);
-  expect(await boots(node, unseeded)).toBe(true);
+test('the seeder rejects an offer of other chunks, and signs the true image', async () => {
+  const image = unread.offered;
+  const host = await world.hostile.join(world.seeder);
+  const manifest = await misdescribe(host, image, decoy);
+  const { served, repeat } = await offer(host, world.seeder, image, manifest);
+  await until(async () => (await repeat()).state === 'signed');
+  expect(served.manifests).toBe(1);
+  expect((await read(host, image)).manifest.id).not.toBe(manifest.id);
+  await expectSigned(image);
+  await host.network.close();
+});
+
+test.for([
+  ['the same', unread.twin, 'project:a'],
+  ['another', unread.foreignTwin, 'project:b'],
+] as const)('an offer gets no pack of a private image of %s project, although the bytes are equal', async (row) => {
+  const [, image, project] = row;
+  const host = await world.hostile.join(world.seeder);
+  const { manifest: stolen } = await read(host, secret);
+  const manifest = decodeManifest(encodeManifest({ ...stolen, domain: domain(project) }));
+  const { served, repeat } = await offer(host, world.seeder, image, manifest);
+  await until(async () => (await repeat()).state === 'signed');
+  expect(served.manifests).toBe(1);
+  const { packs } = (await read(host, image)).manifest;
+  expect(packs.filter((pack) => stolen.packs.includes(pack))).toEqual([]);
+  await expectSigned(image);
+  await host.network.close();
+});
+
+test('hosts that offer the true chunks again and again, and send none, do not send Nova to Glance', async () => {
+  const image = unread.stalled;
+  const blocks = range(32).map((at) => image.bytes.subarray(at * CHUNK_BYTES, (at + 1) * CHUNK_BYTES));
+  const hosts = await Promise.all(range(5).map(() => world.hostile.join(world.seeder)));
+  const offers = hosts.map(async (host) => {
+    const manifest = pretendBlocks(host, image, blocks, { domain: domain('project:a') });
+    const { served, repeat } = await offer(host, world.seeder, image, manifest);
+    await until(async () => (await repeat()).state === 'signed');
+    return served.manifests;
+  });
+  await until(() => hosts.some(({ dataRequests }) => dataRequests.length > 0));
+  await expectSigned(image);
+  // The first offer has used up the time of all.
+  expect((await Promise.all(offers)).toSorted((a, b) => a - b)).toEqual([0, 0, 0, 0, 1]);
+  await Promise.all(hosts.map((host) => host.network.close()));
+});
+
+test('requests reveal nothing without the key, delete nothing, and make the seeder read an image once', async () => {
+  const host = await world.hostile.join(world.seeder);
+  const ask = async (kind: 'await' | 'follow' | 'deleted', key: GlanceImage['key']) => {
+    const { state, reason } = await askSeeder(host, world.seeder, { kind, key });
+    return { state, reason };
+  };
+  const image = unread.requested;
+  for (const kind of ['await', 'follow', 'deleted'] as const) {
+    const unknown = await ask(kind, newImage(1).key);
+    for (const { key } of [secret, image])
+      for (const guess of [{ hash: own.key.hash }, { imageBytes: 1 }])
+        expect(await ask(kind, { ...key, ...guess })).toEqual(unknown);
+  }
+  expect(world.glance.readsOf(image)).toBe(0);
+
+  await until(async () => {
+    const answers = await Promise.all(range(8).map((at) => ask(at % 2 === 0 ? 'await' : 'deleted', image.key)));
+    return answers.every(({ state }) => state === 'signed');
+  });
+  for (const one of [image, open, secret]) {
+    await until(async () => (await ask('deleted', one.key)).state === 'signed');
+    await expectSigned(one);
+  }
   await host.network.close();
 });
 
@@ -107,7 +188,7 @@ test('a private image stays unreadable for a host that knows all its ids, and th
       for (const topic of [undefined, imageLocator(secret.key), topicOfRef(secret.key.ref), imageLocator(own.key)]) {
         for (const id of [manifest.id, manifestName(record)])
           expect(await thief.sendQuery(holder, 'manifest', { topic, id, proof })).toHaveLength(0);
-        for (const name of ['records', 'list', 'sealed'])
+        for (const name of ['records', 'list'])
           expect(Buffer.from(await thief.sendQuery(holder, name, { topic, proof })).includes(secret.id)).toBe(false);
       }
   };

@@ -1,29 +1,16 @@
 // A hostile host may read one image of a project, and tries to learn something about another one.
-import { randomBytes, randomUUID } from 'node:crypto';
-import { createManifestBuilder, createPackDescriptor, decodePackDescriptor, digestOf, fixed64k } from '@quarry/content';
-import { encodeImageRecord, encodeManifest, encodePackDescriptor, imageLocator, imageRef } from '@quarry/content';
-import { imageSecret, makeImageProof, makePackProof, openParts, packSalt, signImageRecord } from '@quarry/content';
-import type { ImageRecord, PackDescriptor, PeerId } from '@quarry/content';
-import { systemClock } from '@quarry/runtime';
-import { segmentChannel } from '@quarry/tracker/decisions';
+import { randomBytes } from 'node:crypto';
+import { decodePackDescriptor, digestOf, makePackProof } from '@quarry/content';
+import type { PackDescriptor, PeerId } from '@quarry/content';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { replicaDecision, replicaMessage } from '../../packages/daemon/src/cluster/peer-call-messages.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
-import { recordsAnswer } from '../../packages/download/src/images/blob-messages.ts';
-import { manifestName } from '../../packages/download/src/images/records.ts';
-import { digestOf as hashOf } from '../../packages/origin/test/support/serve-bytes.ts';
 import { chunksOfMask } from '../../packages/transfer/src/segment-messages.ts';
-import {
-  boots,
-  createAttackedCluster,
-  newImage,
-  noUpdate,
-  originBytesOf,
-  statusOf,
-} from './support/attacked-cluster.ts';
-import type { AttackedCluster, GlanceImage } from './support/attacked-cluster.ts';
-import { imageIdsOf } from './support/forgeries.ts';
+import { boots, createAttackedCluster, originBytesOf, readWithKey, statusOf } from './support/attacked-cluster.ts';
+import type { AttackedCluster } from './support/attacked-cluster.ts';
+import type { Member } from './support/cluster.ts';
+import { offer, pretendBlocks } from './support/false-offers.ts';
 import type { HostileHost } from './support/hostile-host.ts';
+import { imageOfBytes, newImage, type GlanceImage } from './support/small-glance.ts';
 import { until } from './support/until.ts';
 
 const CHUNK = 65536;
@@ -32,31 +19,26 @@ const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
 
 /** A private disk of 2 MiB that begins with `common`. Its boot sector makes Quarry cut it every 64 KiB. */
 function newDisk(common: Uint8Array): GlanceImage {
-  const image = newImage(2, 'private');
-  const bytes = Buffer.concat([common, image.bytes.subarray(common.length)]);
+  const bytes = Buffer.concat([common, randomBytes(32 * CHUNK - common.length)]);
   bytes.writeUInt16BE(0x55aa, 510);
-  return { ...image, bytes, key: { ...image.key, hash: { algorithm: 'sha512', value: hashOf('sha512', bytes) } } };
+  return imageOfBytes(bytes, 'private');
 }
 
 const common = randomBytes(16 * CHUNK);
 const [secret, shared] = [newDisk(common), newDisk(common)];
-const locked = newImage(2, 'private');
+/** The hostile host has uploaded it, so it may offer a manifest for it. */
+const uploaded = imageOfBytes(randomBytes(3 * CHUNK), 'private');
 
 let world: AttackedCluster;
 beforeAll(async () => {
-  world = await createAttackedCluster([secret, shared, locked], { seeded: [secret, shared] });
+  world = await createAttackedCluster([secret, shared, uploaded], { seeded: [secret, shared] });
 });
 afterAll(() => world?.[Symbol.asyncDispose]());
 
 /** The descriptors of all packs that the key of an image opens. A descriptor gives access to all its chunks. */
-async function packsOf(host: HostileHost, { key }: GlanceImage): Promise<PackDescriptor[]> {
+async function packsOf(host: HostileHost, image: GlanceImage): Promise<PackDescriptor[]> {
   const { seeder } = world;
-  const request = { topic: imageLocator(key), proof: makeImageProof(imageSecret(key), host.peer, seeder.id) };
-  const record = recordsAnswer.decode(await host.sendQuery(seeder, 'records', request)).records[0] as ImageRecord;
-  const { manifest } = openParts(
-    await host.sendQuery(seeder, 'manifest', { ...request, id: manifestName(record) }),
-    key,
-  );
+  const { manifest } = await readWithKey(host, seeder, image);
   const requested = [...manifest.secrets].map(async ([id, packSecret]) => {
     const proof = makePackProof(packSecret, { requester: host.peer, server: seeder.id as PeerId });
     return decodePackDescriptor(await host.sendQuery(seeder, 'descriptor', { id, proof }), id);
@@ -77,37 +59,29 @@ test('a host that has the first image gets the common blocks of the second from 
   await until(async () => Number(local.exec(await node.client.call(showMetrics))?.[1]) === common.length);
 });
 
-test('a seeder that keeps an image of guessed blocks asks for the right guess as for the wrong one', async () => {
+test('a seeder that gets an offer of guessed blocks asks for the right guess as for the wrong one', async () => {
   const host = await world.hostile.join(world.seeder);
-  const [known] = (await packsOf(host, shared)) as [PackDescriptor];
+  const known = await packsOf(host, shared);
+  const { domain } = known[0] as PackDescriptor;
   const guesses = [randomBytes(CHUNK), blockOf(secret, 20), blockOf(shared, 20)];
-  const digests = Buffer.concat(guesses.map((block) => digestOf(block)));
-  const salt = packSalt(randomBytes(32), digests, [known.secret as Uint8Array]);
-  const pack = createPackDescriptor({ domain: known.domain, digests, lengths: guesses.map(() => CHUNK), salt });
-  const { hash } = newImage(0).key;
-  const builder = createManifestBuilder({ domain: known.domain, cutter: fixed64k, hash });
-  for (const at of guesses.keys()) builder.addChunk(pack.id, at, CHUNK);
-  builder.addSecret(pack.id, pack.secret as Uint8Array);
-  const manifest = builder.build();
-  const claims = { ...manifest, ref: imageRef(randomUUID()), manifest: manifest.id };
-  const record = await signImageRecord({ ...claims, publishedAtMs: systemClock.wallMs() }, host.identity);
-
-  host.answer('descriptor', () => encodePackDescriptor(pack));
-  host.update(segmentChannel, { ...noUpdate, holdings: [{ pack: pack.id, whole: [0], partial: [] }] });
-  const hold = replicaMessage.encode({ record: encodeImageRecord(record), manifest: encodeManifest(manifest) });
-  expect(replicaDecision.decode(await host.call(world.seeder, 'hold', hold)).isAccepted).toBe(true);
+  await offer(host, world.seeder, uploaded, pretendBlocks(host, uploaded, guesses, { domain, known }));
   await until(async () => host.dataRequests.length > 0);
   // The seeder copies only the third block, from the image that the host may read.
   expect(host.dataRequests.slice(0, 1).map(({ mask }) => chunksOfMask(mask))).toEqual([[0, 1]]);
 });
 
 test('no host keeps a deactivated image, because Glance shows its key to callers that may not read it', async () => {
-  const before = await world.startNode('holder');
-  expect(await boots(before, locked)).toBe(true);
-  await until(async () => (await imageIdsOf(before)).includes(locked.id));
-  await before.kill('SIGTERM');
-  world.deactivate(locked);
-  // A host reports its images at its start, and otherwise only once a minute.
-  const after = await world.startNode('holder');
-  await until(async () => (await statusOf(after)).store.presentBytes === 0);
+  const locked = newImage(2, 'private');
+  await using watched = await createAttackedCluster([locked], { seeded: [], flags: ['--watch', '1s'] });
+  const [running, stopped] = await Promise.all([watched.startNode('running'), watched.startNode('stopped')]);
+  for (const node of [running, stopped]) {
+    expect(await boots(node, locked)).toBe(true);
+    await until(async () => (await statusOf(node)).store.presentBytes === locked.bytes.length);
+  }
+  await stopped.kill('SIGTERM');
+  watched.glance.deactivate(locked);
+  const isEmpty = async (host: Member): Promise<boolean> => (await statusOf(host)).store.presentBytes === 0;
+  for (const host of [watched.seeder, running]) await until(() => isEmpty(host));
+  const returned = await watched.startNode('stopped');
+  await until(() => isEmpty(returned));
 });

@@ -81,7 +81,7 @@ test('a seeder counts what its nodes requested, but not what was prefetched, and
   expect((await seeder.client.call(showStatus)).store.pinnedPacks).toBe(1);
 });
 
-test('a purge on one host is of that host, a purge of the cluster reaches every member', async () => {
+test('a purge on one host is of that host, and only a seeder may purge the cluster', async () => {
   const [n1, n2, n3] = nodes as [Member, Member, Member];
   expect((await quarry(seeder, 'prefetch', 'base', 'other', '--hosts', `${n1.id},${n3.id}`)).code).toBe(0);
   expect(await Promise.all([n1, n2, n3].map(presentBytes))).toEqual([2 * IMAGE_BYTES, IMAGE_BYTES, 2 * IMAGE_BYTES]);
@@ -92,8 +92,11 @@ test('a purge on one host is of that host, a purge of the cluster reaches every 
   expect(JSON.parse(here.out)).toMatchObject({ images: ['other'], bytes: IMAGE_BYTES, told: 0 });
   expect(await Promise.all([n1, n2, n3].map(presentBytes))).toEqual([2 * IMAGE_BYTES, IMAGE_BYTES, IMAGE_BYTES]);
   expect((await quarry(n3, 'purge', 'other')).code).toBe(3);
-  const everywhere = await quarry(n1, 'purge', 'all', '--cluster');
-  expect(JSON.parse(everywhere.out)).toMatchObject({ images: ['base', 'other'], bytes: 2 * IMAGE_BYTES });
+  const refused = await quarry(n1, 'purge', 'all', '--cluster');
+  expect([refused.code, await presentBytes(n1)]).toEqual([2, 2 * IMAGE_BYTES]);
+  expect(refused.out + refused.err).toContain('only a seeder');
+  const all = await quarry(n1, 'purge', 'all');
+  expect(JSON.parse(all.out)).toMatchObject({ images: ['base', 'other'], bytes: 2 * IMAGE_BYTES });
   expect(await presentBytes(n1)).toBe(0);
   expect((await quarry(seeder, 'purge', 'base')).code).toBe(0);
   expect((await seeder.client.call(showStatus)).store.pinnedPacks).toBe(0);

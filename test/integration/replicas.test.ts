@@ -10,9 +10,9 @@ import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { until } from './support/until.ts';
-import { startGatewayNode } from './support/gateway-node.ts';
+import { knows, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
-import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const IMAGE_BYTES = 4 * 2 ** 20;
 
@@ -20,7 +20,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   let cluster: Cluster;
   let glance: Glance;
   let seeder: Member;
-  let careful: GatewayNode;
+  let killed: GatewayNode;
   let usual: GatewayNode;
   let other: GatewayNode;
   const presentBytes = async (node: Member): Promise<number> => (await node.client.call(showStatus)).store.presentBytes;
@@ -39,15 +39,13 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   beforeAll(async () => {
     cluster = await createCluster();
     glance = await startGlance({ dir: join(cluster.root, 'glance') });
-    seeder = await cluster.startSeeder([]);
-    const start = (name: string, flags: readonly string[] = []): Promise<GatewayNode> =>
-      startGatewayNode(cluster, name, glance.url, ['--bootstrap', seeder.address, '--trust', seeder.id, ...flags]);
-    [careful, usual, other] = await Promise.all([
-      start('careful', ['--replicas', '1']),
-      start('usual'),
-      start('other'),
-    ]);
-    for (const node of [careful, usual, other])
+    // Without Keystone an image has no owner, and a gateway gives it this domain.
+    const origin = ['--origin', 'glance', '--origin-url', glance.url, '--domain', 'project:unowned'];
+    seeder = await cluster.startSeeder([], origin);
+    const start = (name: string): Promise<GatewayNode> =>
+      startGatewayNode(cluster, name, glance.url, ['--bootstrap', seeder.address, '--trust', seeder.id]);
+    [killed, usual, other] = await Promise.all([start('killed'), start('usual'), start('other')]);
+    for (const node of [killed, usual, other])
       await until(async () => (await node.client.call(showStatus)).members === 4);
   });
 
@@ -56,18 +54,19 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     await glance?.stop();
   });
 
-  test('comes from the seeder if the host gave it a copy, and no other host has one', async () => {
-    const image = await shelve(careful, 'copied');
-    await until(async () => (await presentBytes(seeder)) === IMAGE_BYTES);
+  test('comes from the seeder that has signed the offer, if no other host has a copy', async () => {
+    const image = await shelve(killed, 'copied');
+    await knows(seeder, [image.id]);
+    expect(await presentBytes(seeder)).toBe(IMAGE_BYTES);
     expect(await presentBytes(other)).toBe(0);
-    await careful.kill();
+    await killed.kill();
     await expectOn(other, image);
     expect(await sentByGlance(image.id)).toBe(0);
   });
 
   test('comes from the seeder when the host was drained', async () => {
     const image = await shelve(usual, 'evacuated');
-    await until(async () => (await usual.client.call(listImages)).some((one) => one.image === image.id));
+    await knows(usual, [image.id]);
     const drained = await runQuarry(['drain', '--json', '--socket', join(usual.directory, 'control.sock')]);
     expect(JSON.parse(drained.out)).toMatchObject({ isSafe: true });
     await usual.kill();

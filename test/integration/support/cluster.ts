@@ -19,6 +19,8 @@ export interface Cluster {
   readonly keyFile: string;
   /** `command` replaces that of `ClusterOptions` for this daemon. */
   startSeeder(what: readonly string[], flags?: readonly string[], command?: readonly string[]): Promise<Member>;
+  /** For a cluster with several seeders. `name` is that of its directory. */
+  startNamedSeeder(name: string, what: readonly string[], flags: readonly string[]): Promise<Member>;
   startNode(name: string, flags?: readonly string[], command?: readonly string[]): Promise<Member>;
   /** Runs a `quarry` command until it ends. */
   run(...words: string[]): Promise<Outcome>;
@@ -101,16 +103,17 @@ export async function createCluster({
       },
     };
   };
+  const startSeeder = async (name: string, what: readonly string[], flags: readonly string[], command = usual) => {
+    const seeder = await start(name, ['seed', ...what], flags, command);
+    const { failures } = await seeder.process.report('images');
+    if (Array.isArray(failures) && failures.length > 0) throw new Error(`seeding failed: ${JSON.stringify(failures)}`);
+    return seeder;
+  };
   return {
     root,
     keyFile,
-    async startSeeder(what, flags = [], command = usual) {
-      const seeder = await start('seeder', ['seed', ...what], flags, command);
-      const { failures } = await seeder.process.report('images');
-      if (Array.isArray(failures) && failures.length > 0)
-        throw new Error(`seeding failed: ${JSON.stringify(failures)}`);
-      return seeder;
-    },
+    startSeeder: (what, flags = [], command = usual) => startSeeder('seeder', what, flags, command),
+    startNamedSeeder: startSeeder,
     startNode: (name, flags = [], command = usual) => start(name, ['node'], flags, command),
     run,
     async stop() {

@@ -1,0 +1,51 @@
+// Two seeders that trust each other, and keep their identities and addresses when they start again.
+import { mkdir, readdir, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { loadIdentity } from '@quarry/network';
+import { systemRandom } from '@quarry/runtime';
+import { listImages } from '../../../packages/daemon/src/control/control-api.ts';
+import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
+import type { Cluster, Member } from './cluster.ts';
+import { until } from './until.ts';
+
+export interface SeederPlace {
+  /** Resolves when the seeder has signed the images, and a guest view of each. */
+  start(what: readonly string[]): Promise<Member>;
+  /** Deletes all that the stopped seeder has stored, except its identity. */
+  loseStore(): Promise<void>;
+}
+
+const IDENTITY_FILE = 'identity.key';
+
+/** `joining` are the flags with which a node finds and trusts both. */
+export async function createSeederPair(cluster: Cluster, flags: readonly string[] = []) {
+  const describe = async (name: string) => {
+    const directory = join(cluster.root, name);
+    await mkdir(directory, { mode: 0o700 });
+    const { peerId } = await loadIdentity(join(directory, IDENTITY_FILE), systemRandom);
+    const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
+    return { name, directory, listen, joining: ['--bootstrap', `${listen}/p2p/${peerId}`, '--trust', peerId] };
+  };
+  const first = await describe('first');
+  const second = await describe('second');
+  const placeOf = ({ name, directory, listen }: typeof first, other: typeof first): SeederPlace => ({
+    async start(what) {
+      const network = ['--listen', listen, '--bulk-listen', '/ip4/127.0.0.1/tcp/0', ...other.joining];
+      const seeder = await cluster.startNamedSeeder(name, what, [...network, '--drain', '0s', ...flags]);
+      await until(async () => {
+        const images = await seeder.client.call(listImages, {});
+        return images.filter(({ guestViewBytes = 0 }) => guestViewBytes > 0).length >= what.length;
+      });
+      return seeder;
+    },
+    async loseStore() {
+      for (const entry of await readdir(directory))
+        if (entry !== IDENTITY_FILE) await rm(join(directory, entry), { recursive: true });
+    },
+  });
+  return {
+    first: placeOf(first, second),
+    second: placeOf(second, first),
+    joining: [...first.joining, ...second.joining],
+  };
+}

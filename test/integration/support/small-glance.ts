@@ -1,0 +1,69 @@
+// A Glance in this process, for tests that need many daemons and no real service. It accepts any token.
+import { randomBytes, randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { ServerResponse } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { imageRef } from '@quarry/content';
+import type { ImageKey } from '@quarry/content';
+import { glanceRecord } from '../../../packages/origin/test/support/glance-like.ts';
+import { digestOf, serveBytes } from '../../../packages/origin/test/support/serve-bytes.ts';
+
+export interface GlanceImage {
+  readonly id: string;
+  readonly bytes: Buffer;
+  readonly key: ImageKey;
+  readonly visibility: 'public' | 'private';
+  /** Fields of the record that differ from those of a qcow2 of the project `a`. */
+  readonly fields?: Readonly<Record<string, string>>;
+}
+
+export function imageOfBytes(bytes: Buffer, visibility: GlanceImage['visibility']): GlanceImage {
+  const id = randomUUID();
+  const hash = { algorithm: 'sha512', value: digestOf('sha512', bytes) } as const;
+  return { id, bytes, visibility, key: { ref: imageRef(id), imageBytes: bytes.length, hash } };
+}
+
+/** Random bytes. An image of up to 128 MiB is one pack. */
+export function newImage(mebibytes: number, visibility: GlanceImage['visibility'] = 'public'): GlanceImage {
+  return imageOfBytes(randomBytes(mebibytes * 2 ** 20), visibility);
+}
+
+export async function startSmallGlance(images: readonly GlanceImage[]) {
+  const entries = new Map(
+    images.map(({ id, bytes, visibility, fields }) => {
+      const record = { ...glanceRecord(id, bytes), visibility, owner: 'a', ...fields };
+      return [id, { bytes, record, reads: 0 }];
+    }),
+  );
+  const sendJson = (response: ServerResponse, body: unknown): void =>
+    void response.setHeader('content-type', 'application/json').end(JSON.stringify(body));
+  const list = (query: URLSearchParams, response: ServerResponse): void => {
+    const marker = query.get('marker');
+    if (marker !== null && !entries.has(marker)) return void response.writeHead(400).end();
+    const records = marker === null ? Array.from(entries.values(), ({ record }) => record) : [];
+    const wanted = query.get('visibility') ?? 'all';
+    sendJson(response, { images: records.filter(({ visibility }) => [visibility, 'all'].includes(wanted)) });
+  };
+  const server = createServer((request, response) => {
+    const { pathname, searchParams } = new URL(request.url ?? '', 'http://glance');
+    if (pathname === '/v2/images') return list(searchParams, response);
+    const [, id = '', isFile] = /^\/v2\/images\/([^/]+)(\/file)?/.exec(pathname) ?? [];
+    const entry = entries.get(id);
+    if (!entry) return void response.writeHead(404).end();
+    if (!isFile) return sendJson(response, entry.record);
+    // The gateway asks with this range whether the caller may read the image.
+    if (request.headers.range === `bytes=${entry.bytes.length}-`) return void response.writeHead(416).end();
+    entry.reads += 1;
+    serveBytes(request, response, entry.bytes, {});
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    /** Number of requests for the data of an image. */
+    readsOf: ({ id }: GlanceImage): number => entries.get(id)?.reads ?? 0,
+    deactivate: ({ id }: GlanceImage): void =>
+      void Object.assign(entries.get(id)?.record ?? {}, { status: 'deactivated' }),
+    stop: (): void => server.close().closeAllConnections(),
+  };
+}
