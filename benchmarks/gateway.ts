@@ -96,7 +96,7 @@ async function prepare(options: BenchOptions, root: string, lifecycle: Lifecycle
     return { ...(await quarry.start(['node', ...words, ...joining])), url: `http://${listen}` };
   };
   // Without Keystone an image has no owner, and a gateway gives it this domain.
-  const origin = ['--origin=glance', `--origin-url=${glance.url}`, '--domain=project:unowned'];
+  const origin = ['--origin=glance', `--origin-url=${glance.url}`];
   const seeder = await quarry.start(['seed', `--data=${join(root, 'seeder')}`, '--drain=0s', ...origin]);
   lifecycle.onClose('the seeder', () => seeder.stop());
   const node = await startNode('node', `--bootstrap=${seeder.address}`, `--trust=${seeder.nodeId}`);

@@ -40,7 +40,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     cluster = await createCluster();
     glance = await startGlance({ dir: join(cluster.root, 'glance') });
     // Without Keystone an image has no owner, and a gateway gives it this domain.
-    const origin = ['--origin', 'glance', '--origin-url', glance.url, '--domain', 'project:unowned'];
+    const origin = ['--origin', 'glance', '--origin-url', glance.url];
     seeder = await cluster.startSeeder([], origin);
     const start = (name: string): Promise<GatewayNode> =>
       startGatewayNode(cluster, name, glance.url, ['--bootstrap', seeder.address, '--trust', seeder.id]);

@@ -14,8 +14,8 @@ export interface GlanceRecord {
   readonly checksum: string | undefined;
   readonly format: string | undefined;
   /**
-   * `public` if all users can see the image, otherwise that of the owner. Undefined if there is no owner (Glance
-   * without Keystone).
+   * `public` if all users can see the image, otherwise that of the owner. An image without an owner is private, too.
+   * Undefined if the owner is invalid.
    */
   readonly domain: Domain | undefined;
   readonly tags: readonly string[];
@@ -101,11 +101,10 @@ function timeOf(text: string | undefined): number | undefined {
 }
 
 /** Only chunks of public images are shared between projects. `odd`: the owner cannot be part of a domain name. */
-function domainOf(visibility: string | undefined, owner: string | undefined): Domain | 'odd' | undefined {
+function domainOf(visibility: string | undefined, owner: string | undefined): Domain | 'odd' {
   if (visibility === 'public' || visibility === 'community') return publicDomain;
-  if (owner === undefined || owner === '') return undefined;
   try {
-    return domain(`project:${owner}`);
+    return domain(`project:${owner || 'unowned'}`);
   } catch {
     return 'odd';
   }

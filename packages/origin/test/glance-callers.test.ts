@@ -37,7 +37,7 @@ test.for([
   [{ visibility: 'community', owner: 'a1b2' }, 'public'],
   [{ visibility: 'shared', owner: 'a1b2' }, 'project:a1b2'],
   [{ visibility: 'private', owner: 'a1b2' }, 'project:a1b2'],
-  [{ visibility: 'shared', owner: null }, undefined],
+  [{ visibility: 'shared', owner: null }, 'project:unowned'],
   [{ owner: 'a1b2' }, 'project:a1b2'],
 ] as const)('an image with %j is of the domain %s', async ([record, domain]) => {
   const origin = await glance(record);
