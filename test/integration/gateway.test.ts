@@ -166,7 +166,7 @@ describeWithOpenStack('the gateway before a real Glance', () => {
       expect(answer).toContain(`Content-Length: ${bytes.length}\r\n`);
       expect(body.equals(bytes.subarray(0, 100_000))).toBe(true);
       expect(impatient.served).toMatchObject([{ served: 'cut', sentBytes: 100_000 }]);
-      expect(impatient.images.taken).toMatchObject([{ outcome: 'nothing' }]);
+      expect(impatient.images.taken).toEqual([]);
     } finally {
       await impatient.close();
     }
