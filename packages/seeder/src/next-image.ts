@@ -10,6 +10,8 @@ export interface ReadSlots {
   readonly maxReads?: number;
   /** Whether only images may start for which a download waits. */
   readonly isOnlyAwaited?: boolean;
+  /** Whether an image must not start now, because its offer may come soon. */
+  readonly expectsOffer?: (image: WatchedImage) => boolean;
 }
 
 /** The image to read next, if one may start now. */
@@ -35,9 +37,9 @@ function readingOf(images: ReadonlyMap<ImageRef, WatchedImage>, { busy }: ReadSl
 
 /** The queued images that may start now, apart from their own pauses. */
 export function startable(images: ReadonlyMap<ImageRef, WatchedImage>, slots: ReadSlots): WatchedImage[] {
-  const { busy, maxReads = Infinity, isOnlyAwaited = false } = slots;
+  const { busy, maxReads = Infinity, isOnlyAwaited = false, expectsOffer } = slots;
   const reading = readingOf(images, slots);
   return [...images.values()]
     .filter(({ stage, ref, isAwaited }) => stage === 'queued' && !busy.has(ref) && (isAwaited || !isOnlyAwaited))
-    .filter((image) => mayStart(image, reading, maxReads));
+    .filter((image) => !expectsOffer?.(image) && mayStart(image, reading, maxReads));
 }

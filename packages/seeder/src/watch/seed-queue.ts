@@ -2,6 +2,7 @@ import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { codesOf, isCodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { projectOf } from '../fair-share.ts';
 import { mayReadAt, minutesToNextEdge, type HourSpan } from '../reading-hours.ts';
 import type { Offer } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
@@ -37,6 +38,8 @@ const FULL_WARNING_MS = 60_000;
 
 /** Maximum number of hosts whose offers for one image are tried. It bounds the work that false offers cause. */
 const MAX_OFFERS = 3;
+/** Offers are not saved. After a restart, hosts get this time to connect and to repeat them. */
+const REPEAT_OFFERS_MS = 15_000;
 
 export interface SeedQueue {
   /** Starts reading the queued images. Nothing is read before the first call. */
@@ -60,6 +63,8 @@ export function createSeedQueue(
   const { hours, signal } = options;
   const reads = new Map<ImageRef, Read & { readonly done: Promise<void> }>();
   const offers = new Map<ImageRef, readonly Offer[]>();
+  const isRestart = table.state().listedAtMs !== undefined || table.images().length > 0;
+  const offersDueAtMs = isRestart ? clock.now() + REPEAT_OFFERS_MS : -Infinity;
   let readBytes = 0;
   let unsaved = 0;
   let warnedAtMs = -Infinity;
@@ -118,7 +123,10 @@ export function createSeedQueue(
     if (signal.aborted) return;
     for (const ref of offers.keys()) if (table.find(ref)?.stage !== 'queued') offers.delete(ref);
     const busy = new Set(reads.keys());
-    const slots = { busy, maxReads: options.reads, isOnlyAwaited: !mayRead() };
+    const offersMs = offersDueAtMs - clock.now();
+    const expectsOffer = (image: WatchedImage): boolean =>
+      offersMs > 0 && projectOf(image) !== undefined && image.isAwaited !== true && !offers.has(image.ref);
+    const slots = { busy, maxReads: options.reads, isOnlyAwaited: !mayRead(), expectsOffer };
     for (let image = table.next(clock.wallMs(), slots); image; image = table.next(clock.wallMs(), slots)) {
       const { ref } = image;
       busy.add(ref);
@@ -133,7 +141,7 @@ export function createSeedQueue(
     }
     const dueMs = (table.dueAtMs(slots) ?? Infinity) - clock.wallMs();
     const hoursMs = slots.isOnlyAwaited ? minutesToNextEdge(hours, minuteOfDay()) * 60_000 : Infinity;
-    const pauseMs = Math.min(dueMs, hoursMs);
+    const pauseMs = Math.min(dueMs, hoursMs, offersMs > 0 ? offersMs : Infinity);
     if (pauseMs < Infinity) cancelWake = clock.after(Math.max(1, pauseMs), start);
   };
 

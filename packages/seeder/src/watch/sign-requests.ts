@@ -84,8 +84,9 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     // The other seeder adopts the guest view, too.
     if (image.stage === 'seeded') return kind === 'follow' && deps.viewMaker?.isMaking(ref) ? WORKING : SIGNED;
     const isNewOffer = kind === 'offer' && offer?.ref === ref && queue.addOffer({ peer: from.peer, record: offer });
-    const hasChanged = (isNewOffer && table.request(ref, 'offer')) || (kind === 'await' && table.request(ref, 'await'));
-    if (hasChanged || !isQueued) queue.start();
+    if (isNewOffer) table.request(ref, 'offer');
+    const isNewWait = kind === 'await' && table.request(ref, 'await');
+    if (isNewOffer || isNewWait || !isQueued) queue.start();
     return image.attempts < AWAITED_ATTEMPTS ? WORKING : { state: 'refused', reason: image.reason };
   };
 

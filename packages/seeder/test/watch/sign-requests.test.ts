@@ -4,7 +4,7 @@ import type { SignRequest } from '@quarry/download';
 import { CodedError, createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { glanceId } from '../../../origin/test/support/glance-like.ts';
-import { parsePolicy } from '../../src/index.ts';
+import { emptyState, parsePolicy } from '../../src/index.ts';
 import { RED, trueOffer } from '../signing/offering.ts';
 import { idle, minuteOfDay, startGlanceSeeder } from './watching-seeder.ts';
 
@@ -87,6 +87,28 @@ test('a snapshot waits for its offer while a host reports its upload, and is rea
     await idle(watcher);
   }
   expect(glance.use.opened).toEqual([orphan.ref]);
+});
+
+test('after a restart, hosts get time to repeat their offers. Public and awaited images do not wait', async () => {
+  const { glance, watcher, ask, addHost, clock, manifestOf } = await startGlanceSeeder((clock) => ({
+    saved: { ...emptyState, listedAtMs: clock.wallMs() },
+  }));
+  const ofOperator = glance.add(bytesOf(1), PUBLIC);
+  const awaited = glance.add(bytesOf(2), SNAPSHOT);
+  const offered = glance.add(bytesOf(3), SNAPSHOT);
+  const orphan = glance.add(bytesOf(4), SNAPSHOT);
+  await watcher.passNow();
+  await clock.advance(10_000);
+  await idle(watcher);
+  const { peer, record } = await trueOffer(addHost(), { ...offered, domain: RED }, bytesOf(3));
+  await ask({ kind: 'offer', key: offered, offer: record }, peer);
+  await ask(awaiting(awaited));
+  await idle(watcher);
+  expect((await manifestOf(offered.ref)).id).toBe(record.manifest);
+  expect(glance.use.opened).toEqual([ofOperator.ref, awaited.ref]);
+  await clock.advance(10_000);
+  await idle(watcher);
+  expect(glance.use.opened).toEqual([ofOperator.ref, awaited.ref, orphan.ref]);
 });
 
 test('a host that only promises offers delays no public image, no download, and nothing for ever', async () => {

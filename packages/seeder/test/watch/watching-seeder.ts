@@ -8,6 +8,7 @@ import { onTestFinished } from 'vitest';
 import { parseGlanceRecord } from '../../../origin/src/glance-record.ts';
 import { glanceId, glanceRecord } from '../../../origin/test/support/glance-like.ts';
 import { createWatchTable, defaultPolicy, emptyState, type HourSpan, type WatchPolicy } from '../../src/index.ts';
+import type { WatchState } from '../../src/index.ts';
 import { createSeedService, createWatcher, listGlance } from '../../src/watch/index.ts';
 import type { SeedServiceDeps, Watcher, WatcherDeps } from '../../src/watch/index.ts';
 import { createTestSeeder, type TestSeeder } from '../test-seeder.ts';
@@ -15,6 +16,8 @@ import { createTestSeeder, type TestSeeder } from '../test-seeder.ts';
 interface WatchSettings {
   readonly policy?: WatchPolicy;
   readonly hours?: readonly HourSpan[];
+  /** The state that an earlier process has saved. */
+  readonly saved?: WatchState;
 }
 
 export function seedServiceOf(
@@ -42,14 +45,14 @@ export function seedServiceOf(
 /** The only seeder of its cluster. It has one read, and lists its origin only on command. */
 export function watcherOf(
   deps: TestSeeder & Pick<WatcherDeps, 'lister' | 'seedService' | 'glance'> & Partial<Pick<WatcherDeps, 'onHidden'>>,
-  { policy = defaultPolicy, hours = [] }: WatchSettings,
+  { policy = defaultPolicy, hours = [], saved = emptyState }: WatchSettings,
 ): Watcher {
   const peer = 'seeder' as PeerId;
   return createWatcher(
     {
       onHidden() {},
       ...deps,
-      table: createWatchTable(emptyState, policy),
+      table: createWatchTable(saved, policy),
       file: { async save() {} },
       self: { peer },
       swarm: { seedersFor: () => [peer], askSeeder: () => Promise.reject(new Error('there is no other seeder')) },
