@@ -102,7 +102,9 @@ export function createSeedQueue(
         metrics.count('quarry_watch_signed_images_total', 1, { way });
         logger.info('image seeded', { image: ref, name, reason, way, bytes: imageBytes });
       }
-      table.seeded(image, clock.wallMs());
+      // A deletion during the read has left the table, so no later list would find the new record.
+      if (table.find(ref)) table.seeded(image, clock.wallMs());
+      else await seedService.drop(image);
     } catch (error) {
       if (signal.aborted) return;
       const codes = codesOf(error);

@@ -216,6 +216,21 @@ test.for([
   expect(store.usage().presentBytes).toBe(isGone ? 0 : key.imageBytes);
 });
 
+test.for([PUBLIC, SNAPSHOT])('an image that is deleted while the seeder reads it does not stay (%#)', async (kind) => {
+  const { glance, watcher, ask, catalog, store } = await startGlanceSeeder();
+  const key = glance.add(bytesOf(1), kind);
+  const gate = Promise.withResolvers<void>();
+  glance.faults.readWaitsFor = gate.promise;
+  await ask(awaiting(key));
+  glance.remove(key.ref);
+  await ask({ kind: 'deleted', key });
+  gate.resolve();
+  await idle(watcher);
+  expect(glance.use.opened).toEqual([key.ref]);
+  expect(await catalog.findRecords(key.ref)).toEqual([]);
+  expect(store.usage().presentBytes).toBe(0);
+});
+
 test('a deactivated image is withdrawn if it is private, and stays if it is public', async () => {
   const { glance, watcher, ask, tombstoned, catalog, clock } = await startGlanceSeeder();
   const keys = [glance.add(bytesOf(1)), glance.add(bytesOf(2), PUBLIC)] as const;
