@@ -1,6 +1,6 @@
 import type { ImageFileRoom, ImageHash, Manifest } from '@quarry/content';
 import { createBufferAllocator, createSemaphore, type AbortOptions } from '@quarry/runtime';
-import { copyLent, createChunkReader, type ChunkReaderDeps } from '../chunk-reader.ts';
+import { copyLent, createChunkReader, readLent, type ChunkReaderDeps } from '../chunk-reader.ts';
 import { ImageError } from '../image-error.ts';
 import { createDescriptorCache, imageSteps, type ImageStep, type StepPart, type VerifiedStep } from '../image-steps.ts';
 import { imageDefaults } from '../options.ts';
@@ -56,23 +56,26 @@ export async function copySteps(
 }
 
 /**
- * Reads an image in order on this thread, and passes all data except zeros to `onData`. The buffer is used again when
- * that has resolved. Every chunk is hashed, and with `expectedHash` also the whole image.
+ * Reads an image in order, and passes all data except zeros to `onData`. The buffer is used again when that has
+ * resolved. Every chunk is hashed, and with `expectedHash` also the whole image. With `compute`, other threads read and
+ * hash the chunks if they can.
  * @throws ImageError IMAGE_HASH_MISMATCH after the last data; those of ChunkReader
  */
 export async function readSteps(
   deps: ChunkReaderDeps,
   manifest: Manifest,
-  { signal, expectedHash, onProgress }: RebuildOptions,
+  { signal, expectedHash, onProgress, compute }: RebuildOptions & { readonly compute?: Compute },
   onData?: (bytes: Uint8Array, offset: number) => Promise<void>,
 ): Promise<Rebuilt> {
   const { stepBytes, concurrentSteps: concurrency } = imageDefaults;
   const reader = createChunkReader(deps, { signal, manifest });
-  const buffers = createBufferAllocator({ bufferBytes: stepBytes }).openPool();
+  const buffers = (compute?.blocks ?? createBufferAllocator({ bufferBytes: stepBytes })).openPool();
   const hasher = expectedHash && createImageHasher(expectedHash.algorithm, manifest.imageBytes);
   const read = async (step: ImageStep): Promise<VerifiedStep> => {
-    const bytes = step.parts.length > 0 ? buffers.take().subarray(0, step.length) : undefined;
-    if (bytes) await reader.read(step, bytes);
+    if (step.parts.length === 0) return { ...step, bytes: undefined };
+    const bytes = buffers.take().subarray(0, step.length);
+    const isRead = compute && (await readLent({ store: deps.store, compute }, step, bytes, { signal }));
+    if (!isRead) await reader.read(step, bytes);
     return { ...step, bytes };
   };
   let writtenBytes = 0;

@@ -92,11 +92,11 @@ export async function rebuildImage(
  * @throws ImageError IMAGE_HASH_MISMATCH, IMAGE_CHUNK_BAD, IMAGE_CHUNKS_ABSENT, IMAGE_BAD_MANIFEST; the signal's reason
  */
 export async function checkImageHash(
-  deps: ChunkReaderDeps,
+  deps: ChunkReaderDeps & { readonly compute: Compute },
   manifest: Manifest,
   options: Omit<RebuildOptions, 'mayOverwrite'> & { readonly expectedHash: ImageHash },
 ): Promise<void> {
-  await readSteps(deps, manifest, options);
+  await readSteps(deps, manifest, { ...options, compute: deps.compute });
 }
 
 /** Describes the file of an image for a new owner that only reads it. */
