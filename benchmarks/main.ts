@@ -9,6 +9,7 @@ import type { Bench } from './bench.ts';
 import { gateway } from './gateway.ts';
 import { ingest, rebuild } from './image.ts';
 import { memory } from './memory.ts';
+import { offers } from './offers.ts';
 import { storms } from './storms.ts';
 import { tracker } from './tracker/tracker.ts';
 import { transfer } from './transfer.ts';
@@ -23,6 +24,7 @@ const benches: Readonly<Record<string, Bench>> = {
   storms,
   memory,
   unshelve,
+  offers,
 };
 
 const DEFAULT_SIZE_BYTES = 2 ** 30;
@@ -38,12 +40,13 @@ ${Object.entries(benches)
   .join('\n')}
 
 Options:
-  --size SIZE   size of the image (default 1GiB; of unshelve: 4GiB)
+  --size SIZE   size of the image (default 1GiB; of unshelve: 4GiB; of offers: 8MiB)
   --runs N      rounds; the median counts (default 5)
   --dir DIR     where files are made, and removed again (default: the system's temporary directory)
   --only NAMES  of a benchmark with many parts: these alone, separated by commas
   --rate RATE   of unshelve: maximum rate at which a node receives data, such as 8MiB/s (default: no limit)
   --changed N   of unshelve: percentage of the data that the guest has changed (default 10)
+  --count N     of offers: number of images (default 300)
   --json FILE   write the figures there
   --help        this`;
 
@@ -58,6 +61,7 @@ interface Arguments {
   readonly json: string | undefined;
   readonly rate: string | undefined;
   readonly changedPart: number;
+  readonly offerCount: number;
 }
 
 function parse(args: string[]): Arguments | 'help' {
@@ -72,6 +76,7 @@ function parse(args: string[]): Arguments | 'help' {
       json: { type: 'string' },
       rate: { type: 'string' },
       changed: { type: 'string', default: '10' },
+      count: { type: 'string', default: '300' },
       help: { type: 'boolean', short: 'h' },
     },
   });
@@ -84,9 +89,8 @@ function parse(args: string[]): Arguments | 'help' {
   const sizeBytes = size === undefined ? undefined : parseBytes(size);
   if (size !== undefined && !(Number(sizeBytes) >= 2 ** 22))
     throw new UsageError(`--size takes a size from 4MiB, not "${size}".`);
-  const runs = Number(values.runs);
-  if (!Number.isInteger(runs) || runs < 1)
-    throw new UsageError(`--runs takes a whole number from 1, not "${values.runs}".`);
+  const runs = parseCount('--runs', values.runs);
+  const offerCount = parseCount('--count', values.count);
   const changedPart = Number(values.changed) / 100;
   if (!(changedPart >= 0 && changedPart <= 1)) throw new UsageError('--changed takes a percentage from 0 to 100.');
   const only = values.only.split(',').filter((part) => part !== '');
@@ -98,7 +102,14 @@ function parse(args: string[]): Arguments | 'help' {
       throw new UsageError(`${name} has no part "${unknown}". ${known}`);
     }
   }
-  return { names, sizeBytes, runs, dir, only, json, rate, changedPart };
+  return { names, sizeBytes, runs, dir, only, json, rate, changedPart, offerCount };
+}
+
+function parseCount(flag: string, text: string): number {
+  const count = Number(text);
+  if (!Number.isInteger(count) || count < 1)
+    throw new UsageError(`${flag} takes a whole number from 1, not "${text}".`);
+  return count;
 }
 
 function commit(): string {

@@ -48,6 +48,17 @@ describe('npm run bench', () => {
     expect(left).toEqual([]);
   });
 
+  test('has a seeder sign the offers that waited for it, without image data from Glance', () => {
+    const { status, stdout, stderr, left } = run('offers', '--count', '5', '--size', '4MiB');
+    expect({ status, stderr, left }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error'), left: [] });
+    const report = jsonLine(stdout);
+    expect(report).toMatchObject({ bench: 'offers', offerCount: 5, offered: 5, cut: 0 });
+    expect(report).toHaveProperty(
+      'glanceBytes',
+      expect.toSatisfy((bytes: number) => bytes > 0 && bytes < 2 ** 20),
+    );
+  });
+
   test.for([
     ['has another byte', 'abd', 'differ'],
     ['ends early', 'ab', 'EOF'],

@@ -1,0 +1,174 @@
+// Hosts shelve while their seeder is down. When it starts, it finds all their offers waiting. What do they cost it?
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { mkdir, rm } from 'node:fs/promises';
+import type { AddressInfo, Socket } from 'node:net';
+import { availableParallelism } from 'node:os';
+import { join } from 'node:path';
+import { createLifecycle, formatBytes, systemClock } from '@quarry/runtime';
+import type { Lifecycle } from '@quarry/runtime';
+import { pollUntilSolved, runToEnd } from '@quarry/storm';
+import { showMetrics } from '../packages/daemon/src/control/control-api.ts';
+import { listNow } from '../packages/daemon/src/features/watch/api.ts';
+import { createEmbeddedGlance } from '../packages/storm/src/glance/embedded-glance.ts';
+import { shelveSnapshot } from '../packages/storm/src/glance/nova-requests.ts';
+import { createCluster } from '../test/integration/support/cluster.ts';
+import type { Member } from '../test/integration/support/cluster.ts';
+import { knows, startGatewayNode } from '../test/integration/support/gateway-node.ts';
+import type { GatewayNode } from '../test/integration/support/gateway-node.ts';
+import { startGlanceSeeder } from '../test/integration/support/glance-seeder.ts';
+import type { Seeder } from '../test/integration/support/glance-seeder.ts';
+import { rounded } from './bench.ts';
+import type { Bench, BenchOptions, Report } from './bench.ts';
+import { writeRandomDisk } from './files.ts';
+import { bundled } from './processes.ts';
+
+const HOSTS = 4;
+/** As in README.md. */
+const MAX_RSS_MIB = 400;
+const POLL = { everyMs: 250, limitMs: 1_800_000 };
+
+export const offers: Bench = {
+  about: 'CPU time and memory of a seeder that gets many offers at once',
+  parts: [],
+  sizeBytes: 8 * 2 ** 20,
+  async run(options) {
+    const { directory, offerCount, signal, notify } = options;
+    const lifecycle = createLifecycle();
+    try {
+      const cluster = await createCluster({ command: await bundled(directory, signal), directory });
+      lifecycle.onClose('the daemons', () => cluster.stop());
+      const glance = await startGlance(join(cluster.root, 'glance'), lifecycle);
+      // The hosts must know the id of the seeder, so it runs once before them.
+      const seeder = await startGlanceSeeder(cluster, glance.url, { token: glance.token, flags: ['--watch', '1m'] });
+      await seeder.member().client.call(listNow);
+      await seeder.kill('SIGTERM');
+      const hosts: GatewayNode[] = [];
+      while (hosts.length < Math.min(HOSTS, offerCount))
+        hosts.push(await startGatewayNode(cluster, `host-${hosts.length}`, glance.url, seeder.joining));
+
+      notify(`shelving ${offerCount} instances on ${hosts.length} hosts`);
+      const shareOf = (index: number): number => Math.ceil((offerCount - index) / hosts.length);
+      await Promise.all(hosts.map((host, index) => shelve(host, shareOf(index), glance, options)));
+      await runToEnd(['sync'], { signal }); // what the hosts and Glance have written
+      notify('starting the seeder');
+      return reportOf(await measure(seeder, glance, options), options);
+    } finally {
+      await lifecycle.close();
+    }
+  },
+};
+
+interface Glance {
+  readonly url: string;
+  readonly token: string;
+  /** Bytes of all answers so far: headers, records and image data. */
+  sentBytes(): number;
+}
+
+async function startGlance(storeDirectory: string, lifecycle: Lifecycle): Promise<Glance> {
+  await mkdir(storeDirectory);
+  const token = randomUUID();
+  const { server } = createEmbeddedGlance(
+    { clock: systemClock },
+    { token, storeDirectory, readDelayMs: 0, images: [] },
+  );
+  const sockets: Socket[] = [];
+  server.on('connection', (socket) => sockets.push(socket));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  lifecycle.onClose('Glance', () => server.close().closeAllConnections());
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    token,
+    sentBytes: () => sockets.reduce((sum, { bytesWritten }) => sum + bytesWritten, 0),
+  };
+}
+
+/** Uploads `count` snapshots that have no chunk in common. Resolves when the host has an offer for each. */
+async function shelve(
+  host: GatewayNode,
+  count: number,
+  { url: glanceUrl, token }: Glance,
+  { sizeBytes, signal }: BenchOptions,
+): Promise<void> {
+  const file = `${host.directory}.raw`;
+  const curl = async (words: readonly string[]) => (await runToEnd(['curl', ...words], { signal })).stdout;
+  const ids: string[] = [];
+  while (ids.length < count) {
+    await writeRandomDisk(file, sizeBytes, signal);
+    ids.push(await shelveSnapshot(curl, { name: randomUUID(), file, glanceUrl, token, uploadUrl: host.url }));
+    await rm(file);
+  }
+  await knows(host, ids);
+}
+
+interface Figures {
+  readonly offered: number;
+  readonly cut: number;
+  /** The longest queue of the seeder. */
+  readonly maxQueued: number;
+  readonly glanceBytes: number;
+  /** From the first image in the queue to the last signature. */
+  readonly seconds: number;
+  readonly peakRssMiB: number;
+  readonly cpuSecondsPerGb: number;
+  /** CPU time of the seeder divided by `seconds`. */
+  readonly usedCores: number;
+}
+
+async function measure(seeder: Seeder, glance: Glance, options: BenchOptions): Promise<Figures> {
+  const { offerCount, sizeBytes, signal } = options;
+  const polling = { clock: systemClock, signal };
+  const sentBefore = glance.sentBytes();
+  await seeder.start();
+  const member = seeder.member();
+  await pollUntilSolved(polling, { ...POLL, everyMs: 50 }, async () => {
+    const { queued, seeded } = await countImages(member, signal);
+    return queued + seeded > 0 ? undefined : 'the seeder has got no offer';
+  });
+  const before = await member.process.usage();
+  const begunMs = systemClock.now();
+  let maxQueued = 0;
+  await pollUntilSolved(polling, POLL, async () => {
+    const { queued, seeded } = await countImages(member, signal);
+    maxQueued = Math.max(maxQueued, queued);
+    return seeded < offerCount ? `the seeder has signed only ${seeded} images` : undefined;
+  });
+  const after = await member.process.usage();
+  const seconds = (systemClock.now() - begunMs) / 1000;
+  const cpuSeconds = after.cpuSeconds - before.cpuSeconds;
+  const { offered, cut } = await seeder.countSigned();
+  return {
+    offered,
+    cut,
+    maxQueued,
+    glanceBytes: glance.sentBytes() - sentBefore,
+    seconds: rounded(seconds),
+    peakRssMiB: Math.round(after.peakRssMiB),
+    cpuSecondsPerGb: rounded(cpuSeconds / ((offerCount * sizeBytes) / 1e9)),
+    usedCores: rounded(cpuSeconds / seconds),
+  };
+}
+
+async function countImages({ client }: Member, signal: AbortSignal): Promise<Record<'queued' | 'seeded', number>> {
+  const metrics = await client.call(showMetrics, {}, { signal });
+  const count = (stage: string): number =>
+    Number(new RegExp(`^quarry_watch_images\\{stage="${stage}"\\} (\\d+)$`, 'm').exec(metrics)?.[1] ?? 0);
+  return { queued: count('queued'), seeded: count('seeded') };
+}
+
+function reportOf(figures: Figures, { offerCount, sizeBytes }: BenchOptions): Report {
+  const { offered, cut, maxQueued, glanceBytes, seconds, peakRssMiB, cpuSecondsPerGb, usedCores } = figures;
+  const text = [
+    `${offerCount} offers of ${formatBytes(sizeBytes)}, of which up to ${maxQueued} were in the queue at once`,
+    '',
+    `signed as offered / cut   ${offered} / ${cut}`,
+    `read from Glance          ${formatBytes(glanceBytes)}, records included`,
+    `time                      ${seconds.toFixed(1)} s`,
+    `peak RSS of the seeder    ${peakRssMiB} MiB (limit: ${MAX_RSS_MIB} MiB)`,
+    `CPU seconds per GB        ${cpuSecondsPerGb.toFixed(2)}`,
+    `CPU time / wall time      ${usedCores.toFixed(2)} (${availableParallelism()} cores, shared with the hosts)`,
+  ].join('\n');
+  const isGood = offered === offerCount && peakRssMiB <= MAX_RSS_MIB;
+  return { text, figures: { runs: 1, offerCount, ...figures }, isGood };
+}
