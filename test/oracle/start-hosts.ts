@@ -111,8 +111,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
       await Promise.all([placer ?? startPlacer(), node ?? startDaemon()]);
       if (mode === 'lazy' && !files) await startFiles();
     },
-    stored: (id) =>
-      until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
+    stored: (id) => until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
     async countPlaced() {
       const text = await daemon().client.call(showMetrics);
       const count = (metric: string, result: string): number =>

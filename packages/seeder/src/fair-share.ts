@@ -23,10 +23,13 @@ export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], 
 
 /** A busy host cuts a snapshot only after its upload. A hostile host can claim that for ever. */
 const MAX_OFFER_WAIT_MS = 30 * 60_000;
+/** An instance can be unshelved before its host has made the offer. */
+const MAX_AWAITED_OFFER_WAIT_MS = 5000;
 
 /** Whether a queued image may wait for the offer that a host has promised. The operator's images wait for no host. */
 export function mayAwaitOffer(image: WatchedImage, wallMs: number): boolean {
-  return projectOf(image) !== undefined && wallMs - image.queuedAtMs < MAX_OFFER_WAIT_MS;
+  const maxMs = image.isAwaited ? MAX_AWAITED_OFFER_WAIT_MS : MAX_OFFER_WAIT_MS;
+  return projectOf(image) !== undefined && wallMs - image.queuedAtMs < maxMs;
 }
 
 /** What the projects have got so far. The operator's images are under `undefined`. */

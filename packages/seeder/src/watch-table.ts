@@ -43,13 +43,13 @@ export interface WatchTable {
   /** Takes the record of one image that a host has named. `isRequested`: see `evaluateImage`. */
   show(image: ListedImage, facts: { readonly wallMs: number; readonly isRequested: boolean }): void;
   /**
-   * Reports that a host waits for a queued image, or has made a new offer for it. The image waits no longer for an
-   * offer or for another seeder. Returns whether that changes the queue.
+   * Reports that a host waits for a queued image, or has made a new offer for it. The image waits no longer for
+   * another seeder. Returns whether that changes the queue.
    */
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
   /** Takes the next image to read. See `fair-share.ts`. */
   next(wallMs: number, slots: ReadSlots): WatchedImage | undefined;
-  /** Reports that another host is about to provide the manifest of the image. It is tried again after a pause. */
+  /** Reports that another seeder is about to sign the image. It is tried again after a pause. */
   deferred(ref: ImageRef, wallMs: number): void;
   /** Unix time at which a file that is still being written may be complete. The caller then lists the store again. */
   listAgainAtMs(): number | undefined;

@@ -1,4 +1,4 @@
-import { codesOf } from '../common/daemon-error.ts';
+import { codesOf } from '@quarry/runtime';
 
 /** Exit codes of the commands. docs/reference/errors.md is generated from this table. */
 export const exitCodes = {

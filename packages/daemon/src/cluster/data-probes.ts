@@ -2,10 +2,10 @@
 import type { PeerId } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
+import { within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger, Random } from '@quarry/runtime';
 import type { Member } from '@quarry/tracker';
 import type { ProbeResult, TransferFigures, TransferService } from '@quarry/transfer';
-import { within } from '../common/timeouts.ts';
 import { evaluateProbes, probeGroups } from './data-problems.ts';
 import type { DataFinding, Exchange } from './data-problems.ts';
 import { hostNames } from './member-names.ts';

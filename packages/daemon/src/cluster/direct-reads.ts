@@ -5,10 +5,9 @@
 import { addPieceMask, chunksPerSegment, createChunkSet, hasChunk, maskedBytes, verifyPiece } from '@quarry/content';
 import type { PackDescriptor, PackId, PeerId, PieceWant, SegmentRequest, SegmentResult } from '@quarry/content';
 import type { Transfer, VerifiedPiece } from '@quarry/content';
-import { createSemaphore, setRecent } from '@quarry/runtime';
+import { createSemaphore, setRecent, within } from '@quarry/runtime';
 import type { Abortable, Clock, Random, AbortOptions } from '@quarry/runtime';
 import type { Fetcher, Member } from '@quarry/tracker';
-import { within } from '../common/timeouts.ts';
 
 /**
  * Asks a few hosts, one after another, for chunks of one piece. A host is given up when it has sent no chunk for

@@ -1,8 +1,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { errorCode, messageOf } from '@quarry/runtime';
+import { errorCode, isTimeout, messageOf, within } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-import { isTimeout, within } from '../common/timeouts.ts';
 
 interface ConnectionProblem {
   readonly message: string;

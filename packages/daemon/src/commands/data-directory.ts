@@ -1,8 +1,8 @@
 import { chown, lstat, readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { isCodedError } from '@quarry/runtime';
+import { codesOf, isCodedError } from '@quarry/runtime';
 import type { CliContext } from '../cli/feature-cli.ts';
-import { codesOf, DaemonError } from '../common/daemon-error.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 
 /** How long a daemon waits for another one that uses the same data directory. */
 const LOCKED_MS = 8000;

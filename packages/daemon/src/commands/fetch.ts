@@ -1,13 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import { lstat, stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
-import { formatBytes, formatDuration, messageOf, printableData } from '@quarry/runtime';
+import { codesOf, formatBytes, formatDuration, messageOf, printableData } from '@quarry/runtime';
 import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import { exitCodes } from '../cli/exit-codes.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
 import type { FetchToFileReport } from '../common/call-types.ts';
-import { codesOf } from '../common/daemon-error.ts';
 import * as api from '../control/control-api.ts';
 import { createControlClient } from '../control/control-client.ts';
 import { addConfigFlags, clientKeys, configOf } from './flags.ts';

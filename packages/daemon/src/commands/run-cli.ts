@@ -1,4 +1,4 @@
-import { isCodedError, messageOf, printableData, systemClock } from '@quarry/runtime';
+import { codesOf, isCodedError, messageOf, printableData, systemClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { Command, CommanderError } from 'commander';
 import { configKeys } from '../catalogue.ts';
@@ -7,7 +7,6 @@ import { exitCodeFor, exitCodes, Interrupted } from '../cli/exit-codes.ts';
 import type { Cli, CliContext, Names, Session } from '../cli/feature-cli.ts';
 import { createTerminal, printableLines } from '../cli/terminal.ts';
 import type { Progress } from '../common/call-types.ts';
-import { codesOf } from '../common/daemon-error.ts';
 import { isLoggingToJournal, withPriority } from '../common/systemd.ts';
 import { showNames } from '../control/control-api.ts';
 import type { ControlCall } from '../control/control-call.ts';

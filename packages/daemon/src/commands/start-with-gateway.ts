@@ -1,7 +1,7 @@
-import { createLifecycle, isDiskFault, messageOf, systemClock, systemRandom } from '@quarry/runtime';
+import { codesOf, createLifecycle, isDiskFault, messageOf, systemClock, systemRandom } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import type { CliContext } from '../cli/feature-cli.ts';
-import { codesOf, DaemonError } from '../common/daemon-error.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 import { controlSockets, makeSpareDirectory } from '../common/spare-path.ts';
 import type { ServiceManager } from '../common/systemd.ts';
 import type { RunningDaemon, StartOptions } from '../compose.ts';

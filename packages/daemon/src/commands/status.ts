@@ -1,11 +1,10 @@
 import type { HealthView } from '@quarry/console';
-import { counted, formatBytes, formatDuration, formatRate, printableData } from '@quarry/runtime';
+import { counted, formatBytes, formatDuration, formatRate, isTimeout, printableData, within } from '@quarry/runtime';
 import type { Cli, Session } from '../cli/feature-cli.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';
 import { brokenHostLines } from '../cluster/data-problems.ts';
 import type { DaemonStatus } from '../common/call-types.ts';
 import { groupByVersion, versionLines } from '../common/host-versions.ts';
-import { isTimeout, within } from '../common/timeouts.ts';
 import * as api from '../control/control-api.ts';
 import { showHealth } from '../features/doctor/index.ts';
 import { lazyFileLines } from './lazy-file-lines.ts';

@@ -37,5 +37,3 @@ type DaemonErrorCode =
   | 'DAEMON_FILE_UNUSABLE';
 
 export class DaemonError extends CodedError<DaemonErrorCode> {}
-
-export { codesOf } from '@quarry/runtime';

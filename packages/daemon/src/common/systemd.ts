@@ -1,9 +1,8 @@
 /** What the daemon exchanges with systemd: its state, the priority of log lines, and sockets that already listen. */
 import { execFile } from 'node:child_process';
 import { fstatSync } from 'node:fs';
-import { unlessAborted } from '@quarry/runtime';
+import { unlessAborted, within } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import { within } from './timeouts.ts';
 
 interface ServiceManagerDeps {
   readonly clock: Clock;

@@ -1,7 +1,5 @@
-import { createSemaphore, isTimeout, within } from '@quarry/runtime';
+import { createSemaphore, within } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-
-export { isTimeout, within };
 
 /** Maximum number of hosts that are asked at the same time. */
 const CONCURRENT = 16;

@@ -1,8 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { isCodedError, messageOf } from '@quarry/runtime';
+import { codesOf, isCodedError, messageOf } from '@quarry/runtime';
 import { anyTable, tryJson } from '@quarry/runtime/schema';
 import type { ImageSize, Progress } from '../common/call-types.ts';
-import { codesOf } from '../common/daemon-error.ts';
 import type { ControlEvent, ControlFailure } from './control-api.ts';
 import type { Body, Caller, ControlAnswer, ControlRoute, WorkOptions } from './control-call.ts';
 import { ControlError } from './control-error.ts';

@@ -2,11 +2,18 @@ import { chmod, unlink } from 'node:fs/promises';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { join } from 'node:path';
 import process from 'node:process';
-import { createClientConnections, createSingleFlight, isDiskFault, systemClock, unlessAborted } from '@quarry/runtime';
+import {
+  codesOf,
+  createClientConnections,
+  createSingleFlight,
+  isDiskFault,
+  isTimeout,
+  systemClock,
+  unlessAborted,
+  within,
+} from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
 import { controlSockets, makeSpareDirectory } from '../common/spare-path.ts';
-import { codesOf } from '../common/daemon-error.ts';
-import { isTimeout, within } from '../common/timeouts.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { answerControl, createRouteTable } from './answer-control.ts';

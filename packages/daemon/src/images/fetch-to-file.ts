@@ -5,7 +5,7 @@ import type { Domain, EncodingChoice, ImageRef, Manifest, ManifestId, Swarm } fr
 import { fetchImage, type FetchImageDeps } from '@quarry/download';
 import { checkRoom, dataBytesOf, handOverImage, rebuildImage, sendImage } from '@quarry/image';
 import type { RebuildDeps, RebuildProgress } from '@quarry/image';
-import { CodedError, errorCode, isCodedError, messageOf } from '@quarry/runtime';
+import { CodedError, codesOf, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Clock, AbortOptions } from '@quarry/runtime';
 import type {
   FetchToFileReport,
@@ -14,7 +14,7 @@ import type {
   Progressing,
   ImageReceiver,
 } from '../common/call-types.ts';
-import { codesOf, DaemonError } from '../common/daemon-error.ts';
+import { DaemonError } from '../common/daemon-error.ts';
 import { exists } from '../common/state-file.ts';
 import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
 import type { Metrics } from '../metrics/metrics.ts';

@@ -35,7 +35,8 @@ export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promi
     running.get(ref)?.ending.abort(new Error('the offer has ended'));
     running.delete(ref);
     const key = record && imageKeyOf(record);
-    if (!record || !key || lifecycle.signal.aborted) return;
+    // Glance serves no empty image, so no seeder signs one.
+    if (!record || !key || key.imageBytes === 0 || lifecycle.signal.aborted) return;
     const ending = new AbortController();
     const signal = AbortSignal.any([ending.signal, lifecycle.signal]);
     running.set(ref, { ending, record });

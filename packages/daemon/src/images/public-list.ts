@@ -6,14 +6,13 @@
 import { decodeImageRecord, encodeImageRecord, isGuestView, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, OriginImage, Signer } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
-import { errorCode, normalName, unlessAborted } from '@quarry/runtime';
+import { errorCode, normalName, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { SeededImages } from '@quarry/seeder/signing';
 import * as v from 'valibot';
 import type { MemberViews } from '../cluster/member-views.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
-import { within } from '../common/timeouts.ts';
 import type { VersionOf } from './content-versions.ts';
 import { UUID } from './image-names.ts';
 

@@ -6,8 +6,8 @@ import { createDownload, openDescriptors } from '@quarry/download';
 import type { ChunkCounts, DownloadDeps, FoundManifest } from '@quarry/download';
 import { beginImageFile, handOverImage, ImageError, readOnlyImage, type RebuildDeps } from '@quarry/image';
 import { shareBlocks } from '@quarry/linux';
-import { messageOf, type AbortOptions } from '@quarry/runtime';
-import { codesOf, DaemonError } from '../common/daemon-error.ts';
+import { codesOf, messageOf, type AbortOptions } from '@quarry/runtime';
+import { DaemonError } from '../common/daemon-error.ts';
 
 /** The view must be trusted: the file is compared with its digests, and with no hash. */
 type View = Pick<FoundManifest, 'record' | 'manifest'>;

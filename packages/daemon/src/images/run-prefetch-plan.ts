@@ -3,11 +3,10 @@
  * second. The nodes fetch from each other and from the store on their own. If the coordinator dies, they continue.
  */
 import type { ImageRecord, Manifest, ManifestId, PeerId } from '@quarry/content';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, within } from '@quarry/runtime';
 import type { Clock, Logger, AbortOptions } from '@quarry/runtime';
 import type { ReplicaState } from '../cluster/peer-calls.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
-import { within } from '../common/timeouts.ts';
 
 /** One image on one node. `waiting`: not started yet. `asked`: the node has not reported its progress yet. */
 export interface PlanTask {

@@ -8,11 +8,10 @@
  */
 import { join } from 'node:path';
 import { imageOfGuestView } from '@quarry/content';
-import { createKeyedSemaphore, createSemaphore, formatBytes, messageOf, unlessAborted } from '@quarry/runtime';
+import { createKeyedSemaphore, createSemaphore, formatBytes, messageOf, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Lifecycle, AbortOptions } from '@quarry/runtime';
 import type { LazyFileView } from '../common/call-types.ts';
 import { DaemonError } from '../common/daemon-error.ts';
-import { within } from '../common/timeouts.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import type { ImageLabels } from '../images/image-names.ts';

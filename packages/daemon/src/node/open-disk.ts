@@ -4,14 +4,22 @@ import { join } from 'node:path';
 import { createCompute } from '@quarry/image';
 import { createIdentity, loadClusterKey, loadIdentity, SwarmError } from '@quarry/network';
 import type { Identity } from '@quarry/network';
-import { errorCode, isDiskFault, makeDirectory, messageOf, openFileLimit, unlessAborted } from '@quarry/runtime';
+import {
+  errorCode,
+  isDiskFault,
+  isTimeout,
+  makeDirectory,
+  messageOf,
+  openFileLimit,
+  unlessAborted,
+  within,
+} from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
 import { createDiskStore, findNewerFormat, openOptionalStore, storeDefaults, StoreError } from '@quarry/store';
 import type { DiskStore } from '@quarry/store';
 import type { Role } from '@quarry/tracker';
 import { DaemonError } from '../common/daemon-error.ts';
 import { sparePath } from '../common/spare-path.ts';
-import { isTimeout, within } from '../common/timeouts.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { explainNewerData, removeStateOfStore, saveVersion } from './data-version.ts';

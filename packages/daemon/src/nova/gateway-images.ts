@@ -4,8 +4,7 @@ import { createDownload, findManifest, findPublicView, limitedBytes, openChunked
 import type { DownloadDeps } from '@quarry/download';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { ingestImage, type IngestDeps } from '@quarry/image';
-import { errorCode, messageOf, type Abortable, type BufferPool, type Logger } from '@quarry/runtime';
-import { within } from '../common/timeouts.ts';
+import { errorCode, messageOf, within, type Abortable, type BufferPool, type Logger } from '@quarry/runtime';
 import { findLocalManifest } from '../images/list-images.ts';
 
 interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps {

@@ -1,11 +1,9 @@
 import type { PeerId } from '@quarry/content';
-import { isCodedError, messageOf } from '@quarry/runtime';
+import { codesOf, isCodedError, isTimeout, messageOf, within } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { anyTable } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
-import { codesOf } from '../common/daemon-error.ts';
-import { isTimeout, within } from '../common/timeouts.ts';
 import { createRouteTable, failureOf, parseBody } from '../control/answer-control.ts';
 import { actionOf } from '../control/audit-log.ts';
 import type { AuditLog } from '../control/audit-log.ts';

@@ -2,10 +2,9 @@ import { publicDomain } from '@quarry/content';
 import type { Domain, Origin, OriginImage } from '@quarry/content';
 import { digestImage, openSparse } from '@quarry/image';
 import type { Compute, DigestedBatch } from '@quarry/image';
-import { createRateLimit, createSemaphore, errorCode, messageOf, shuffled } from '@quarry/runtime';
+import { codesOf, createRateLimit, createSemaphore, errorCode, messageOf, shuffled } from '@quarry/runtime';
 import type { Clock, Random, RateLimit } from '@quarry/runtime';
 import type { Progressing } from '../common/call-types.ts';
-import { codesOf } from '../common/daemon-error.ts';
 import { createDigestTable, createScanTally } from './scan-tally.ts';
 import type { DigestTable, ScanReport } from './scan-tally.ts';
 

@@ -128,7 +128,7 @@ async function* mapSteps<T>(
 
 function checkHash(manifest: Manifest, expected: ImageHash, actual: ImageHash): void {
   if (expected.value === actual.value) return;
-  const message = `the image from manifest ${manifest.id} has the ${expected.algorithm} hash ${actual.value} instead of ${expected.value}: its publisher published a wrong manifest`;
+  const message = `the image from manifest ${manifest.id} has the ${expected.algorithm} hash ${actual.value} instead of ${expected.value}`;
   throw new ImageError('IMAGE_HASH_MISMATCH', message, {
     details: { manifest: manifest.id, algorithm: expected.algorithm, expected: expected.value, actual: actual.value },
   });

@@ -1,8 +1,8 @@
 import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
-import { codesOf, isCodedError, messageOf } from '@quarry/runtime';
+import { codesOf, createExpiringMap, isCodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
-import { projectOf } from '../fair-share.ts';
+import { mayAwaitOffer, projectOf } from '../fair-share.ts';
 import { mayReadAt, minutesToNextEdge, type HourSpan } from '../reading-hours.ts';
 import type { Offer } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
@@ -16,7 +16,7 @@ interface SeedQueueDeps {
   /** The image as last listed, if that is enough to read it. */
   readonly findListed: (ref: ImageRef) => OriginImage | undefined;
   readonly save: () => Promise<void>;
-  /** Whether a host is about to offer the image, or another seeder to sign it. This seeder then need not cut it. */
+  /** Whether another seeder is about to sign the image, so that this one can adopt its manifest later. */
   readonly isComing: (key: ImageKey, abortOptions: Abortable) => Promise<boolean>;
   readonly metrics: WatchMetrics;
   readonly clock: Clock;
@@ -40,12 +40,19 @@ const FULL_WARNING_MS = 60_000;
 const MAX_OFFERS = 3;
 /** Offers are not saved. After a restart, hosts get this time to connect and to repeat them. */
 const REPEAT_OFFERS_MS = 15_000;
+/** Time for which the report of an upload counts. A host repeats it every five seconds. */
+const UPLOAD_REPORT_MS = 20_000;
+const MAX_UPLOADS = 65_536;
+/** Pause after which the images that wait for an offer are checked again. */
+const OFFER_CHECK_MS = 1000;
 
 export interface SeedQueue {
   /** Starts reading the queued images. Nothing is read before the first call. */
   start(): void;
   /** Keeps an offer for the next read of its image. Returns false if its host has one already, or there are enough. */
   addOffer(offer: Offer): boolean;
+  /** Reports that a host is cutting the image, and will offer it. */
+  readonly noteUpload: (ref: ImageRef) => void;
   mayRead(): boolean;
   isReading(ref: ImageRef): boolean;
   reads(): WatchView['reads'];
@@ -65,6 +72,8 @@ export function createSeedQueue(
   const offers = new Map<ImageRef, readonly Offer[]>();
   const isRestart = table.state().listedAtMs !== undefined || table.images().length > 0;
   const offersDueAtMs = isRestart ? clock.now() + REPEAT_OFFERS_MS : -Infinity;
+  const uploads = createExpiringMap<ImageRef, true>(clock, { keepMs: UPLOAD_REPORT_MS, maxWeight: MAX_UPLOADS });
+  signal.addEventListener('abort', uploads.clear);
   let readBytes = 0;
   let unsaved = 0;
   let warnedAtMs = -Infinity;
@@ -120,14 +129,17 @@ export function createSeedQueue(
     unsaved = 0;
     await save();
   };
+  const expectsOffer = (image: WatchedImage): boolean => {
+    if (offers.has(image.ref)) return false;
+    if (uploads.get(image.ref) && mayAwaitOffer(image, clock.wallMs())) return true;
+    return clock.now() < offersDueAtMs && projectOf(image) !== undefined && image.isAwaited !== true;
+  };
+
   const start = (): void => {
     cancelWake();
     if (signal.aborted) return;
     for (const ref of offers.keys()) if (table.find(ref)?.stage !== 'queued') offers.delete(ref);
     const busy = new Set(reads.keys());
-    const offersMs = offersDueAtMs - clock.now();
-    const expectsOffer = (image: WatchedImage): boolean =>
-      offersMs > 0 && projectOf(image) !== undefined && image.isAwaited !== true && !offers.has(image.ref);
     const slots = { busy, maxReads: options.reads, isOnlyAwaited: !mayRead(), expectsOffer };
     for (let image = table.next(clock.wallMs(), slots); image; image = table.next(clock.wallMs(), slots)) {
       const { ref } = image;
@@ -143,12 +155,14 @@ export function createSeedQueue(
     }
     const dueMs = (table.dueAtMs(slots) ?? Infinity) - clock.wallMs();
     const hoursMs = slots.isOnlyAwaited ? minutesToNextEdge(hours, minuteOfDay()) * 60_000 : Infinity;
-    const pauseMs = Math.min(dueMs, hoursMs, offersMs > 0 ? offersMs : Infinity);
+    const isOfferDue = table.images().some((image) => image.stage === 'queued' && expectsOffer(image));
+    const pauseMs = Math.min(dueMs, hoursMs, isOfferDue ? OFFER_CHECK_MS : Infinity);
     if (pauseMs < Infinity) cancelWake = clock.after(Math.max(1, pauseMs), start);
   };
 
   return {
     start,
+    noteUpload: (ref) => void uploads.set(ref, true),
     addOffer(offer) {
       const { ref } = offer.record;
       const known = offers.get(ref) ?? [];

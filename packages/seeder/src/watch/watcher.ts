@@ -5,9 +5,8 @@
  */
 import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
 import type { SeederCalls } from '@quarry/download';
-import { createExpiringMap, unlessAborted } from '@quarry/runtime';
+import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { mayAwaitOffer } from '../fair-share.ts';
 import type { HourSpan } from '../reading-hours.ts';
 import type { WatchStage } from '../watch-state.ts';
 import type { ListedEntry } from './image-lister.ts';
@@ -42,7 +41,7 @@ export interface Watcher {
   passNow(options?: { readonly areDeletionsConfirmed?: boolean; readonly retriesFailed?: boolean }): Promise<void>;
   /** Undefined if the origin is not Glance. */
   readonly answer: AnswerRequest | undefined;
-  /** A host is cutting this image. The seeder waits for its offer, unless a download needs the image first. */
+  /** A host is cutting this image. The seeder waits for its offer: see `mayAwaitOffer`. */
   readonly noteUpload: (ref: ImageRef) => void;
   view(options?: { readonly stage?: WatchStage | undefined; readonly limit?: number }): WatchView;
   close(): Promise<void>;
@@ -50,10 +49,6 @@ export interface Watcher {
 
 /** Maximum number of reasons in the status. Each skipped image can have its own. */
 const MAX_REASONS = 20;
-
-/** Time for which the report of an upload counts. A host repeats it every five seconds. */
-const UPLOAD_REPORT_MS = 20_000;
-const MAX_UPLOADS = 65_536;
 
 export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watcher {
   const { table, file, seedService, glance, swarm, self, metrics, clock, logger } = deps;
@@ -64,13 +59,8 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
   const running = new Set<Promise<void>>();
   const retained = Promise.withResolvers<void>();
   const findListed = (ref: ImageRef): OriginImage | undefined => (deps.lister.isReadHere ? listed.get(ref) : undefined);
-  const uploads = createExpiringMap<ImageRef, true>(clock, { keepMs: UPLOAD_REPORT_MS, maxWeight: MAX_UPLOADS });
-  signal.addEventListener('abort', uploads.clear);
-  const isComing: Parameters<typeof createSeedQueue>[0]['isComing'] = async (key, abortOptions) => {
-    const image = table.find(key.ref);
-    if (image && uploads.get(key.ref) && mayAwaitOffer(image, clock.wallMs())) return true;
-    return (await deps.hasPeers(abortOptions)) && isSignedEarlier({ swarm, self: self.peer }, key, abortOptions);
-  };
+  const isComing: Parameters<typeof createSeedQueue>[0]['isComing'] = async (key, abortOptions) =>
+    (await deps.hasPeers(abortOptions)) && isSignedEarlier({ swarm, self: self.peer }, key, abortOptions);
   const queue = createSeedQueue({ ...deps, save, findListed, isComing }, { ...options, signal });
   const onShown = (entry: ListedEntry): void => noteListed(watch, entry);
   const answer = glance && createSignRequests({ ...deps, glance, queue, onShown }, { signal });
@@ -113,7 +103,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     },
     // A read that starts earlier could evict the images that were seeded before.
     answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
-    noteUpload: (ref) => void uploads.set(ref, true),
+    noteUpload: queue.noteUpload,
     view: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...viewOf(watch, what) }),
     async close() {
       closing.abort(new Error('the daemon stops'));

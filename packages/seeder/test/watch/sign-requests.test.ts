@@ -111,7 +111,7 @@ test('after a restart, hosts get time to repeat their offers. Public and awaited
   expect(glance.use.opened).toEqual([ofOperator.ref, awaited.ref, orphan.ref]);
 });
 
-test('a host that only promises offers delays no public image, no download, and nothing for ever', async () => {
+test('a host that only promises offers delays no public image, a download by seconds, and nothing for ever', async () => {
   const { glance, watcher, ask, clock } = await startGlanceSeeder();
   const ofOperator = glance.add(bytesOf(1), PUBLIC);
   const awaited = glance.add(bytesOf(2), SNAPSHOT);
@@ -124,6 +124,9 @@ test('a host that only promises offers delays no public image, no download, and 
   await watcher.passNow();
   await idle(watcher);
   await ask(awaiting(awaited));
+  await idle(watcher);
+  expect(glance.use.opened).toEqual([ofOperator.ref]);
+  await clock.advance(6000);
   await idle(watcher);
   expect(glance.use.opened).toEqual([ofOperator.ref, awaited.ref]);
   for (let ms = 0; ms < 32 * 60_000; ms += 15_000) await clock.advance(15_000).then(promise);

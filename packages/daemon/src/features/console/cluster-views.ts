@@ -1,9 +1,9 @@
 /** What the console shows of other hosts. The tracker has their reports, and another seeder asks the tracker. */
 import type { FetchSummary, Overview, TransferView } from '@quarry/console';
+import { within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { within } from '../../common/timeouts.ts';
 import { notableFetches } from '../../fetch-records/open-fetch-records.ts';
 import type { Cluster } from '../../node/open-cluster.ts';
 import type { Base, Disk } from '../../node/open-disk.ts';

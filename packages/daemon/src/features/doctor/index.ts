@@ -1,11 +1,10 @@
 /** `quarry doctor`: finds what is wrong with this host, and says what to do about it. `examine.ts` lists the checks. */
 import { viewPaths } from '@quarry/console';
 import type { FindingView, HealthView } from '@quarry/console';
-import { counted, formatBytes, systemRandom } from '@quarry/runtime';
+import { codesOf, counted, formatBytes, systemRandom } from '@quarry/runtime';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
-import { codesOf } from '../../common/daemon-error.ts';
 import { verifyStore } from '../../control/control-api.ts';
 import { view, work } from '../../control/control-call.ts';
 import type { Core, Feature } from '../../node/node.ts';

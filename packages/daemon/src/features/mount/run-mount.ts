@@ -4,11 +4,10 @@ import { basename, dirname, join, resolve } from 'node:path';
 import process from 'node:process';
 import { refuseForeignLinks } from '@quarry/image';
 import { createPlaceholder, removeDeadMounts, unmount } from '@quarry/linux';
-import { errorCode, formatBytes } from '@quarry/runtime';
+import { errorCode, formatBytes, within } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
-import { within } from '../../common/timeouts.ts';
 import { openMounted, releaseMounted } from './api.ts';
 import {
   createMount,

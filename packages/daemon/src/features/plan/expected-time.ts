@@ -1,9 +1,9 @@
 /** Estimates how long a batch will take: by simulation if it finishes in time, else by a formula. */
 import { chunksPerPieceFor, limits } from '@quarry/content';
+import { isTimeout, within } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { boundOf } from '@quarry/scenario';
 import type { Storm, StormHolding, StormHost, StormPack, StormRun } from '@quarry/scenario';
-import { isTimeout, within } from '../../common/timeouts.ts';
 import type { PackRuns } from './api.ts';
 import type { PlanInput, PlanLinks } from './batch.ts';
 import type { PlanOptions } from './make-plan.ts';

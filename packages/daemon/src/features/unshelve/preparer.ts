@@ -1,7 +1,6 @@
 import type { ImageRef } from '@quarry/content';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
-import { messageOf } from '@quarry/runtime';
-import { within } from '../../common/timeouts.ts';
+import { messageOf, within } from '@quarry/runtime';
 import type { FetchLog } from '../../fetch-records/fetch-recorder.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import type { metrics } from './index.ts';

@@ -1,8 +1,7 @@
 import type { BytesBySource } from '@quarry/content';
 import type { Preparation } from '@quarry/gateway';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, within } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-import { within } from '../../common/timeouts.ts';
 
 export type RunOptions = Parameters<Preparation['run']>[0];
 

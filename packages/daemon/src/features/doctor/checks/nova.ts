@@ -1,7 +1,6 @@
 import type { FindingView } from '@quarry/console';
-import { requestOverHttp, errorCode, messageOf, type Abortable } from '@quarry/runtime';
+import { errorCode, isTimeout, messageOf, requestOverHttp, within, type Abortable } from '@quarry/runtime';
 import { parseNovaSettings, readNovaFiles } from '../../../common/nova-settings.ts';
-import { isTimeout, within } from '../../../common/timeouts.ts';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';

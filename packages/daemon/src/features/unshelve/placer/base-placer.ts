@@ -1,8 +1,7 @@
 import { lstat, open, readdir, readlink, realpath, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
-import { messageOf, syncDirectory } from '@quarry/runtime';
+import { messageOf, syncDirectory, within } from '@quarry/runtime';
 import type { Clock, Logger, AbortOptions } from '@quarry/runtime';
-import { within } from '../../../common/timeouts.ts';
 import { isLazyName } from '../../../lazy/lazy-protocol.ts';
 import { checkRaw, checkReadable } from './check-raw.ts';
 import { claimDownload, OTHER_DOWNLOAD, removeClaim } from './download-claim.ts';
