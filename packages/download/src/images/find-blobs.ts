@@ -32,7 +32,7 @@ export interface Blob<T> {
   others?(signal: AbortSignal): AsyncIterable<readonly (PeerId | undefined)[]>;
 }
 
-/** Asks the parent, then the trusted seeders, then the other hosts that have the image. */
+/** Asks the parent, for a private image one node, then the trusted seeders, then the other hosts that have the image. */
 async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search | undefined, outer: AbortSignal) {
   const { recent, tracker, clock, connectedFirst } = context;
   if (search) recent.searches.set(search.topic, search);
@@ -67,7 +67,10 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
       if (isSeeder(peer) && search && (parent || holders.every(isSeeder))) return MAX_DELAY_MS;
       return search?.slow.has(peer) ? 0 : HEAD_START_MS + Math.min(blob.extraMs, MAX_DELAY_MS);
     };
-    await waves.sendQuery([parent, ...holders.filter(isSeeder), ...holders], sendQuery, headStartMs);
+    // Snapshots share no parent, so all their hosts would take the descriptors of the original from the store's link.
+    const isPrivate = search?.found.keys().some((record) => !isPublic(record)) === true;
+    const node = isPrivate && blob.name === 'descriptor' ? holders.find((peer) => !isSeeder(peer)) : undefined;
+    await waves.sendQuery([parent, node, ...holders.filter(isSeeder), ...holders], sendQuery, headStartMs);
     if (search && hasMore && value === undefined) {
       const many = await context.channel.lookUp({ topic: search.topic, wants: 'many' }, { signal });
       await waves.sendQuery(connectedFirst(many.holders), sendQuery, headStartMs);
