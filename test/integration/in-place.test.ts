@@ -1,4 +1,6 @@
 // A seeder on the host of a real Glance's file store, which gives images from Glance's own files.
+import { hash } from 'node:crypto';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
@@ -11,6 +13,19 @@ import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+
+const CHUNK_BYTES = 65_536;
+
+/** The digests of the chunks of uncompressed qcow2 files. */
+async function chunksOf(images: readonly MadeImage[]): Promise<Set<string>> {
+  const digests = new Set<string>();
+  for (const { path } of images) {
+    const bytes = await readFile(path);
+    for (let at = 0; at < bytes.length; at += CHUNK_BYTES)
+      digests.add(hash('sha256', bytes.subarray(at, at + CHUNK_BYTES)));
+  }
+  return digests;
+}
 
 describeWithGlance('a seeder without a second copy', () => {
   let cluster: Cluster;
@@ -62,7 +77,10 @@ describeWithGlance('a seeder without a second copy', () => {
     await glance.delete(ids[0] ?? '');
     await seeder.client.call(listNow);
     await seeded(images.length - 1);
-    expect((await seeder.client.call(showStatus)).store.storedBytes).toBe(0);
+    // The other images keep their manifests, so the seeder copies the chunks that they had in the deleted file.
+    const shared = (await chunksOf(images.slice(0, 1))).intersection(await chunksOf(images.slice(1)));
+    const { storedBytes } = (await seeder.client.call(showStatus)).store;
+    expect(storedBytes).toBeLessThanOrEqual(shared.size * CHUNK_BYTES);
     await fetchNew('second', 1);
   });
 
