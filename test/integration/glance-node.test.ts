@@ -22,9 +22,14 @@ describeWithGlance('nodes before a real Glance', () => {
 
   beforeAll(async () => {
     cluster = await createCluster();
-    glance = await startGlance({ dir: join(cluster.root, 'glance') });
+    // Without Keystone there are no administrators, and only they may make public images.
+    const policy = join(cluster.root, 'policy.yaml');
+    await writeFile(policy, '"publicize_image": ""\n');
+    const extraConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;
+    glance = await startGlance({ dir: join(cluster.root, 'glance'), extraConfig });
     images = await makeImages({ dir: join(cluster.root, 'source'), seed: 11, baseBytes: 6 * 2 ** 20, snapshots: 2 });
-    for (const { name, path } of images) ids.push((await glance.createImage({ name, path, diskFormat: 'qcow2' })).id);
+    const record = { diskFormat: 'qcow2', more: { visibility: 'public' } } as const;
+    for (const { name, path } of images) ids.push((await glance.createImage({ name, path, ...record })).id);
     first = await cluster.startNode('first', originFlags());
   });
   afterAll(async () => {

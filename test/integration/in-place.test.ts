@@ -1,6 +1,6 @@
 // A seeder on the host of a real Glance's file store, which gives images from Glance's own files.
 import { hash } from 'node:crypto';
-import { readFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
@@ -36,10 +36,14 @@ describeWithGlance('a seeder without a second copy', () => {
 
   beforeAll(async () => {
     cluster = await createCluster();
-    glance = await startGlance({ dir: join(cluster.root, 'glance') });
+    // Without Keystone there are no administrators, and only they may make public images.
+    const policy = join(cluster.root, 'policy.yaml');
+    await writeFile(policy, '"publicize_image": ""\n');
+    const extraConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;
+    glance = await startGlance({ dir: join(cluster.root, 'glance'), extraConfig });
     images = await makeImages({ dir: join(cluster.root, 'source'), seed: 12, baseBytes: 6 * 2 ** 20, snapshots: 2 });
     for (const { name, path } of images) {
-      const { id } = await glance.createImage({ name, path, diskFormat: 'qcow2', more: { image_type: 'snapshot' } });
+      const { id } = await glance.createImage({ name, path, diskFormat: 'qcow2', more: { visibility: 'public' } });
       ids.push(id);
     }
     const store = ['--origin', 'glance-store', '--origin-path', glance.imagesDir, '--origin-url', glance.url];

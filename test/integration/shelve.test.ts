@@ -88,7 +88,7 @@ describeWithOpenStack('a shelved snapshot', () => {
       seeder,
       hosts,
       /** The shelving host downloads a new original. So it has only the compressed form. */
-      async boot(visibility: Visibility): Promise<string> {
+      boot: async (visibility: Visibility): Promise<string> => {
         const owner = visibility === 'public' ? cloud.nova : cloud.alice;
         const { original: bytes, snapshot } = files[visibility];
         const record = { name: 'linux', diskFormat: 'qcow2', bytes, more: { visibility } } as const;
@@ -99,7 +99,7 @@ describeWithOpenStack('a shelved snapshot', () => {
         return id;
       },
       /** Resolves when the host has stored its offer. */
-      async shelve(base: string): Promise<string> {
+      shelve: async (base: string): Promise<string> => {
         const snapshot = snapshots.get(base) as Buffer;
         const more = { base_image_ref: base, visibility: 'private' };
         const upload = { name: 'web-shelved', diskFormat: 'qcow2', bytes: snapshot, more } as const;
@@ -110,14 +110,14 @@ describeWithOpenStack('a shelved snapshot', () => {
         return created.id;
       },
       /** Checks each byte, and resolves to the bytes from each source. */
-      async unshelve(id: string) {
+      unshelve: async (id: string) => {
         expect((await download(hosts.other, id)).equals(snapshots.get(id) as Buffer)).toBe(true);
         const find = async () => (await hosts.other.client.call(listFetches, {})).find((each) => each.image === id);
         await expect.poll(find).toBeDefined();
         return (await find())?.bytesBySource;
       },
       /** Starts the shelving host after it has stopped. */
-      async restartShelving(): Promise<void> {
+      restartShelving: async (): Promise<void> => {
         hosts.shelving = await start('shelving');
         await meet();
       },
