@@ -1,12 +1,11 @@
 import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
-import { codesOf, createExpiringMap, isCodedError, messageOf } from '@quarry/runtime';
+import { codesOf, isCodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
-import { mayAwaitOffer, projectOf } from '../fair-share.ts';
 import { mayReadAt, minutesToNextEdge, type HourSpan } from '../reading-hours.ts';
-import type { Offer } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
+import { createOfferTable, type OfferTable } from './offer-table.ts';
 import type { SeedService } from './seed-service.ts';
 import type { WatchMetrics, WatchView } from './watch-view.ts';
 
@@ -36,23 +35,14 @@ const IMAGES_PER_UNSAVED_READ = 200;
 /** Minimum time between two warnings about a full store. */
 const FULL_WARNING_MS = 60_000;
 
-/** Maximum number of hosts whose offers for one image are tried. It bounds the work that false offers cause. */
-const MAX_OFFERS = 3;
-/** Offers are not saved. After a restart, hosts get this time to connect and to repeat them. */
-const REPEAT_OFFERS_MS = 15_000;
-/** Time for which the report of an upload counts. A host repeats it every five seconds. */
-const UPLOAD_REPORT_MS = 20_000;
-const MAX_UPLOADS = 65_536;
 /** Pause after which the images that wait for an offer are checked again. */
 const OFFER_CHECK_MS = 1000;
 
 export interface SeedQueue {
   /** Starts reading the queued images. Nothing is read before the first call. */
   start(): void;
-  /** Keeps an offer for the next read of its image. Returns false if its host has one already, or there are enough. */
-  addOffer(offer: Offer): boolean;
-  /** Reports that a host is cutting the image, and will offer it. */
-  readonly noteUpload: (ref: ImageRef) => void;
+  readonly addOffer: OfferTable['add'];
+  readonly noteUpload: OfferTable['noteUpload'];
   mayRead(): boolean;
   isReading(ref: ImageRef): boolean;
   reads(): WatchView['reads'];
@@ -69,11 +59,8 @@ export function createSeedQueue(
 ): SeedQueue {
   const { hours, signal } = options;
   const reads = new Map<ImageRef, Read & { readonly done: Promise<void> }>();
-  const offers = new Map<ImageRef, readonly Offer[]>();
   const isRestart = table.state().listedAtMs !== undefined || table.images().length > 0;
-  const offersDueAtMs = isRestart ? clock.now() + REPEAT_OFFERS_MS : -Infinity;
-  const uploads = createExpiringMap<ImageRef, true>(clock, { keepMs: UPLOAD_REPORT_MS, maxWeight: MAX_UPLOADS });
-  signal.addEventListener('abort', uploads.clear);
+  const offers = createOfferTable(clock, { isRestart, signal });
   let readBytes = 0;
   let unsaved = 0;
   let warnedAtMs = -Infinity;
@@ -106,8 +93,8 @@ export function createSeedQueue(
           metrics.count('quarry_watch_read_bytes_total', bytes);
         };
         const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
-        const seeding = seedService.seed(described, { signal, onRead, isAwaited, offers: offers.get(ref) ?? [] });
-        const way = await seeding.finally(() => offers.delete(ref));
+        const seeding = seedService.seed(described, { signal, onRead, isAwaited, offers: offers.find(ref) });
+        const way = await seeding.finally(() => offers.remove((other) => other === ref));
         metrics.count('quarry_watch_signed_images_total', 1, { way });
         logger.info('image seeded', { image: ref, name, reason, way, bytes: imageBytes });
       }
@@ -129,18 +116,12 @@ export function createSeedQueue(
     unsaved = 0;
     await save();
   };
-  const expectsOffer = (image: WatchedImage): boolean => {
-    if (offers.has(image.ref)) return false;
-    if (uploads.get(image.ref) && mayAwaitOffer(image, clock.wallMs())) return true;
-    return clock.now() < offersDueAtMs && projectOf(image) !== undefined && image.isAwaited !== true;
-  };
-
   const start = (): void => {
     cancelWake();
     if (signal.aborted) return;
-    for (const ref of offers.keys()) if (table.find(ref)?.stage !== 'queued') offers.delete(ref);
+    offers.remove((ref) => table.find(ref)?.stage !== 'queued');
     const busy = new Set(reads.keys());
-    const slots = { busy, maxReads: options.reads, isOnlyAwaited: !mayRead(), expectsOffer };
+    const slots = { busy, maxReads: options.reads, isOnlyAwaited: !mayRead(), expectsOffer: offers.isExpected };
     for (let image = table.next(clock.wallMs(), slots); image; image = table.next(clock.wallMs(), slots)) {
       const { ref } = image;
       busy.add(ref);
@@ -155,21 +136,15 @@ export function createSeedQueue(
     }
     const dueMs = (table.dueAtMs(slots) ?? Infinity) - clock.wallMs();
     const hoursMs = slots.isOnlyAwaited ? minutesToNextEdge(hours, minuteOfDay()) * 60_000 : Infinity;
-    const isOfferDue = table.images().some((image) => image.stage === 'queued' && expectsOffer(image));
+    const isOfferDue = table.images().some((image) => image.stage === 'queued' && offers.isExpected(image));
     const pauseMs = Math.min(dueMs, hoursMs, isOfferDue ? OFFER_CHECK_MS : Infinity);
     if (pauseMs < Infinity) cancelWake = clock.after(Math.max(1, pauseMs), start);
   };
 
   return {
     start,
-    noteUpload: (ref) => void uploads.set(ref, true),
-    addOffer(offer) {
-      const { ref } = offer.record;
-      const known = offers.get(ref) ?? [];
-      if (known.length >= MAX_OFFERS || known.some(({ peer }) => peer === offer.peer)) return false;
-      offers.set(ref, [...known, offer]);
-      return true;
-    },
+    noteUpload: offers.noteUpload,
+    addOffer: offers.add,
     mayRead,
     isReading: (ref: ImageRef): boolean => reads.has(ref),
     reads: (): WatchView['reads'] =>

@@ -1,0 +1,58 @@
+import type { ImageRef } from '@quarry/content';
+import { createExpiringMap } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
+import { mayAwaitOffer, projectOf } from '../fair-share.ts';
+import type { Offer } from '../signing/signing-port.ts';
+import type { WatchedImage } from '../watch-state.ts';
+
+/** The offers for queued images, and those that are still to come. */
+export interface OfferTable {
+  /** Keeps an offer for the next read of its image. Returns false if its host has one already, or there are enough. */
+  readonly add: (offer: Offer) => boolean;
+  /** Reports that a host is cutting the image, and will offer it. */
+  readonly noteUpload: (ref: ImageRef) => void;
+  /** Whether the image has no offer, and should wait for one. */
+  readonly isExpected: (image: WatchedImage) => boolean;
+  /** Oldest first. */
+  find(ref: ImageRef): readonly Offer[];
+  /** Removes the offers of the images that `which` selects. */
+  remove(which: (ref: ImageRef) => boolean): void;
+}
+
+/** Maximum number of hosts whose offers for one image are tried. It bounds the work that false offers cause. */
+const MAX_OFFERS = 3;
+/** Offers are not saved. After a restart, hosts get this time to connect and to repeat them. */
+const REPEAT_OFFERS_MS = 15_000;
+/** Time for which the report of an upload counts. A host repeats it every five seconds. */
+const UPLOAD_REPORT_MS = 20_000;
+const MAX_UPLOADS = 65_536;
+
+export function createOfferTable(
+  clock: Clock,
+  { isRestart, signal }: Abortable & { readonly isRestart: boolean },
+): OfferTable {
+  const offers = new Map<ImageRef, readonly Offer[]>();
+  const repeatedAtMs = isRestart ? clock.now() + REPEAT_OFFERS_MS : -Infinity;
+  const uploads = createExpiringMap<ImageRef, true>(clock, { keepMs: UPLOAD_REPORT_MS, maxWeight: MAX_UPLOADS });
+  signal.addEventListener('abort', uploads.clear);
+
+  return {
+    add(offer) {
+      const { ref } = offer.record;
+      const known = offers.get(ref) ?? [];
+      if (known.length >= MAX_OFFERS || known.some(({ peer }) => peer === offer.peer)) return false;
+      offers.set(ref, [...known, offer]);
+      return true;
+    },
+    noteUpload: (ref) => void uploads.set(ref, true),
+    isExpected(image) {
+      if (offers.has(image.ref)) return false;
+      if (uploads.get(image.ref) && mayAwaitOffer(image, clock.wallMs())) return true;
+      return clock.now() < repeatedAtMs && projectOf(image) !== undefined && image.isAwaited !== true;
+    },
+    find: (ref) => offers.get(ref) ?? [],
+    remove(which) {
+      for (const ref of offers.keys()) if (which(ref)) offers.delete(ref);
+    },
+  };
+}
