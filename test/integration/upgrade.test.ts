@@ -37,11 +37,13 @@ function upgradeSuite(): void {
   let listen: string;
   const hosts = {} as Record<Name, Host>;
   const publicImages: string[] = [];
+  const bytesOf = new Map<string, Buffer>();
 
   async function start(name: Name, build: Build): Promise<void> {
     const command = [scripts[build]];
     if (name === 'seeder') {
-      hosts.seeder = { ...(await cluster.startSeeder([], ['--listen', listen], command)), build, url: '' };
+      const seederFlags = flagWords({ listen, origin: 'glance', 'origin-url': glance.url });
+      hosts.seeder = { ...(await cluster.startSeeder([], seederFlags, command)), build, url: '' };
       return;
     }
     const gateway = `127.0.0.1:${await findFreePort()}`;
@@ -74,7 +76,7 @@ function upgradeSuite(): void {
   async function fetchPublic({ client, directory }: Host, image: string) {
     const destination = join(cluster.root, `fetched-${directory.at(-1)}-${image}`);
     const { bytesBySource } = await client.call(api.fetchImage, { image, destination, overwrite: true });
-    expect(makeBytes(image, IMAGE_BYTES).equals(await readFile(destination))).toBe(true);
+    expect(bytesOf.get(image)?.equals(await readFile(destination))).toBe(true);
     return bytesBySource;
   }
 
@@ -92,9 +94,12 @@ function upgradeSuite(): void {
 
   /** Sends a public image from the seeder to both nodes, and a private snapshot from each node to the other. */
   async function exchangeImages(): Promise<void> {
-    const image = `public-${publicImages.length}.raw`;
-    await writeFile(join(cluster.root, image), makeBytes(image, IMAGE_BYTES));
-    await hosts.seeder.client.call(api.seedImages, { what: [join(cluster.root, image)] });
+    const name = `public-${publicImages.length}.raw`;
+    const bytes = makeBytes(name, IMAGE_BYTES);
+    const more = { visibility: 'public' };
+    const { id: image } = await createGlanceClient(glance.url).createImage({ name, diskFormat: 'raw', bytes, more });
+    bytesOf.set(image, bytes);
+    await hosts.seeder.client.call(api.seedImages, { what: [image] });
     publicImages.push(image);
     for (const [from, to] of [
       [hosts.a, hosts.b],
