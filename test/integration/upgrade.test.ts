@@ -96,7 +96,7 @@ function upgradeSuite(): void {
   async function exchangeImages(): Promise<void> {
     const name = `public-${publicImages.length}.raw`;
     const bytes = makeBytes(name, IMAGE_BYTES);
-    const more = { visibility: 'public' };
+    const more = { visibility: 'community' };
     const { id: image } = await createGlanceClient(glance.url).createImage({ name, diskFormat: 'raw', bytes, more });
     bytesOf.set(image, bytes);
     await hosts.seeder.client.call(api.seedImages, { what: [image] });
