@@ -32,7 +32,7 @@ export function mayAwaitOffer(image: WatchedImage, wallMs: number): boolean {
   return projectOf(image) !== undefined && wallMs - image.queuedAtMs < maxMs;
 }
 
-/** What the projects have got so far. The operator's images are under `undefined`. */
+/** The reads of each project so far. The operator's images are under `undefined`. */
 export interface Shares {
   /** Number of running reads. */
   readonly running: ReadonlyMap<string | undefined, number>;

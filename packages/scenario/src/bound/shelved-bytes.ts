@@ -5,7 +5,7 @@ import type { PackSets } from '../pack-sets.ts';
 import type { Storm } from '../storm.ts';
 import { demandOf } from './storm-demand.ts';
 
-/** What hosts need in a storm with shelved snapshots, and what the link of the store may carry for that. */
+/** The bytes that hosts need in a storm with shelved snapshots, and the limit for the link of the store. */
 export interface ShelvedBytes {
   /** One copy of the needed data that no host has: the originals of the snapshots. */
   readonly originalBytes: number;

@@ -61,7 +61,7 @@ export interface SeededImages {
   isComplete: boolean;
 }
 
-/** What a seeder needs to take over a manifest from another host. */
+/** The parts with which a seeder takes over a manifest from another host. */
 export interface AdoptDeps extends IngestDeps {
   readonly compute: Compute;
   readonly random: Random;
