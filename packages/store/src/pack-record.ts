@@ -48,9 +48,14 @@ const CHECK_BYTES = 8;
 const FRAME_BYTES = 8;
 const NO_FRAMES = new Uint8Array(0);
 
-/** FORMAT.md, "The pack record", lists the fields. The record of a private pack must have its secret. */
+/**
+ * FORMAT.md, "The pack record", lists the fields.
+ * @throws TypeError if a private pack has no secret, or a public pack has one. The decoder would read other fields
+ */
 export function encodePackRecord(record: PackRecord): Uint8Array {
   const { frames, secret, source } = record;
+  if ((secret === undefined) !== (record.domain === publicDomain))
+    throw new TypeError('a pack has a secret if and only if it is private');
   const writer = new ByteWriter(128 + record.bits.length + FRAME_BYTES * (frames ? piecesOf(frames) : 0));
   writer.u8(source ? WITH_SOURCE : OWN_FILE);
   writer.varint(record.number);

@@ -135,16 +135,11 @@ test.for([
   );
 });
 
-test('a record of a private pack without its secret is refused, so the pack never counts as open', () => {
+test('no record of a private pack is written without its secret, and none of a public pack with one', () => {
   fc.assert(
     fc.property(record, (written) => {
-      const bytes = encodePackRecord({
-        ...written,
-        domain: domain('project:red'),
-        secret: undefined,
-        source: undefined,
-      });
-      expect(() => decodePackRecord(bytes)).toThrow(ContentError);
+      const secret = written.secret ? undefined : new Uint8Array(32);
+      expect(() => encodePackRecord({ ...written, secret })).toThrow(/if and only if it is private/);
     }),
   );
 });
