@@ -7,7 +7,7 @@ const conditions = ['source', 'node', 'import', 'module', 'default'];
 const common = {
   // Files share one process for each worker: loading the product anew for each file would take a quarter of the time.
   isolate: false,
-  setupFiles: ['test/setup/leaked-handles.ts'],
+  setupFiles: ['test/setup/leaked-handles.ts', 'test/setup/property-seed.ts'],
   // The condition is for modules that are loaded outside of vite, such as worker threads.
   // Both cores run tests: threads that collect garbage would take a tenth more CPU time.
   execArgv: ['--conditions=source', '--single-threaded-gc'],
