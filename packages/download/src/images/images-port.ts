@@ -37,7 +37,7 @@ export interface ImageHandlers {
 
 /** The calls between a host and the seeders that sign its images. */
 export interface SeederCalls extends Pick<Swarm, 'awaitSignature' | 'reportNoSource'> {
-  /** The trusted seeders that are members now, including this host. All hosts get the same order for one image. */
+  /** The trusted seeders that are members or connected, including this host. Each image has one order on all hosts. */
   readonly seedersFor: (ref: ImageRef) => PeerId[];
   /** Rejects like `Network.call`. */
   readonly askSeeder: (seeder: PeerId, request: SignRequest, abortOptions: AbortOptions) => Promise<SignAnswer>;

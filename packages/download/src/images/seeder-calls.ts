@@ -36,7 +36,9 @@ export function createSeederCalls(
   };
 
   const seedersFor = (ref: ImageRef): PeerId[] => {
-    const seeders = new Set([...context.seeders(), ...(context.isSeeder ? [network.peerId] : [])]);
+    // A busy seeder loses its members after seconds, but keeps its connections. Hosts must not read the origin then.
+    const connected = network.peers().filter((peer) => tracker.isTrustedSeeder(peer));
+    const seeders = new Set([...context.seeders(), ...connected, ...(context.isSeeder ? [network.peerId] : [])]);
     const rankOf = (peer: PeerId): string => digestHex(Buffer.from(`${ref} ${peer}`));
     return [...seeders].sort((a, b) => rankOf(a).localeCompare(rankOf(b), 'en'));
   };

@@ -98,6 +98,21 @@ test('only one seeder is asked if it signs', async () => {
   expect([asked.length, new Set(asked).size]).toEqual([nodes.length, 1]);
 });
 
+test('a host asks a seeder that has left the tracker as long as it is connected', async () => {
+  const { world, seeders, nodes, asked } = await startSeeders('signed');
+  const { key } = imageOf('image');
+  for (const seeder of seeders) seeder.stall();
+  await world.settle(8000);
+  for (const { images, client } of nodes) {
+    expect([...client.members().keys()].filter((peer) => SEEDERS.includes(peer))).toEqual([]);
+    await world.run(images.awaitSignature(key, waiting));
+  }
+  expect(asked).toHaveLength(nodes.length);
+  for (const seeder of seeders) seeder.kill();
+  await world.settle();
+  for (const { images } of nodes) expect(images.seedersFor(key.ref)).toEqual([]);
+});
+
 test('each seeder learns once in two seconds that a signed manifest has no source, and nothing of others', async () => {
   const { world, seeders, asked } = await startSeeders('signed');
   const node = await world.add('asks');

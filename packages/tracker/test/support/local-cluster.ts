@@ -23,6 +23,8 @@ export interface LocalHost extends OpenedTracker {
   readonly network: Network;
   /** Ends the host without a goodbye. Its connections are reset. `close` says goodbye. */
   kill(): void;
+  /** Ends the tracker and its client. The connections stay open, as on a host that is too busy for heartbeats. */
+  stall(): void;
 }
 
 export interface LocalCluster {
@@ -76,6 +78,7 @@ export function createLocalCluster(clock: VirtualClock = createVirtualClock()): 
         opened.close();
         clock.after(1, () => void network.close()); // the goodbye arrives first
       },
+      stall: () => opened.close(),
       kill() {
         cancelRedial();
         void network.close();
