@@ -59,6 +59,13 @@ export interface Swarm {
   fetch(
     wants: readonly PackWant[],
     options?: AbortOptions & {
+      /** Default: `normal`. */
+      readonly priority?: FetchPriority | undefined;
+      /**
+       * With this callback, an urgent fetch does not depend on the store. If the store cannot keep chunks, they arrive
+       * in memory and go to the callback, which may keep them. Each want must then have its descriptor.
+       */
+      readonly onUnstored?: ((piece: VerifiedPiece) => void) | undefined;
       readonly origin?: PieceSource | undefined;
       readonly onProgress?: (progress: FetchProgress) => void;
       /**
@@ -111,9 +118,21 @@ export interface OriginRead {
   release(): void;
 }
 
+/**
+ * The order of the fetches of one host, on its link and at their sources.
+ * - `urgent`: a reader waits for these few chunks. They come before all others.
+ * - `normal`: a reader waits for a long range. Such a fetch never pauses.
+ * - `readAhead`: a reader will probably want these chunks next. They follow urgent chunks of their segment in the same
+ *   stream. In other segments they wait like background work, and come before it.
+ * - `background`: no reader waits. Such a fetch pauses while an urgent or a normal one receives.
+ */
+export type FetchPriority = 'urgent' | 'normal' | 'readAhead' | 'background';
+
 export interface PackWant {
   readonly pack: PackId;
   readonly chunks: ChunkSet;
+  /** Default: the descriptor in the store. */
+  readonly descriptor?: PackDescriptor | undefined;
 }
 
 /** Chunks of one piece. The context identifies the pack. */
