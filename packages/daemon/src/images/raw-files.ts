@@ -4,7 +4,7 @@ import { resolve } from 'node:path';
 import { isEmpty, type BytesBySource } from '@quarry/content';
 import { createDownload, openDescriptors } from '@quarry/download';
 import type { ChunkCounts, DownloadDeps, FoundManifest } from '@quarry/download';
-import { beginImageFile, handOverImage, ImageError, readOnlyImage, type RebuildDeps } from '@quarry/image';
+import { beginStoreFile, ImageError, linkStoreFile, type RebuildDeps } from '@quarry/image';
 import { shareBlocks } from '@quarry/linux';
 import { codesOf, messageOf, type AbortOptions } from '@quarry/runtime';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -45,14 +45,13 @@ export function createRawFiles(deps: DownloadDeps & Pick<RebuildDeps, 'compute'>
   const begin = async (view: View, { directory: given, signal }: RawFileOptions, mayMove: boolean) => {
     const directory = given === undefined ? undefined : await usableDirectory(given);
     const descriptorOf = await openDescriptors(deps, view, { signal });
-    const readOnly = { ...readOnlyImage(view.manifest, descriptorOf), directory, mayMove, shareBlocks };
-    await beginImageFile(deps, view.manifest, descriptorOf, { readOnly, signal });
-    return readOnly;
+    await beginStoreFile(deps, view.manifest, descriptorOf, { directory, mayMove, shareBlocks, signal });
+    return { descriptorOf, directory };
   };
   const complete: RawFiles['complete'] = async (view, options) => {
     const { record, manifest } = view;
     const { signal } = options;
-    const readOnly = await begin(view, options, true);
+    const { descriptorOf, directory } = await begin(view, options, true);
     const { ref } = record;
     const image = { ref, name: ref, imageBytes: manifest.imageBytes, hash: undefined, format: undefined, version: '' };
     let bytesBySource = { local: 0, peer: 0, seeder: 0, origin: 0 };
@@ -63,8 +62,7 @@ export function createRawFiles(deps: DownloadDeps & Pick<RebuildDeps, 'compute'>
     const find = async (): Promise<FoundManifest> => ({ record, manifest });
     const opened = await createDownload(deps).open(image, {}, { find, into: 'store', signal, onCounts });
     for await (const _ of opened.bytes);
-    const path = await handOverImage(reading, manifest, { readOnly, signal });
-    if (path === undefined) throw new TypeError('this store has no files');
+    const path = await linkStoreFile(reading, manifest, descriptorOf, { directory, shareBlocks, signal });
     return { path, bytesBySource };
   };
 

@@ -1,14 +1,6 @@
 // An image in the store becomes a file: this process writes it, the store hands it over, or another process writes it.
 import { NOWHERE } from '@quarry/content';
-import type {
-  ImageExtent,
-  ImageHash,
-  Manifest,
-  PackDescriptor,
-  PackId,
-  PackStore,
-  ReadOnlyImage,
-} from '@quarry/content';
+import type { ImageExtent, ImageHash, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
 import type { Random, AbortOptions } from '@quarry/runtime';
 import type { ChunkReaderDeps } from '../chunk-reader.ts';
 import { storeFailure } from '../image-error.ts';
@@ -99,11 +91,6 @@ export async function checkImageHash(
   await readSteps(deps, manifest, { ...options, compute: deps.compute });
 }
 
-/** Describes the file of an image for a new owner that only reads it. */
-export function readOnlyImage(manifest: Manifest, descriptorOf: (pack: PackId) => PackDescriptor): ReadOnlyImage {
-  return { domain: manifest.domain, packs: [...chunkPlaces(manifest, descriptorOf).values()] };
-}
-
 /**
  * Begins a file in the store into which the chunks of an image are written as they arrive, so that it need not be put
  * together afterwards.
@@ -133,7 +120,7 @@ export async function beginImageFile(
  * @throws ImageError as rebuildImage; the signal's reason
  */
 export async function handOverImage(
-  deps: RebuildDeps,
+  deps: Omit<RebuildDeps, 'random'>,
   manifest: Manifest,
   {
     signal,
