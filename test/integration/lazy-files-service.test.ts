@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { closeServer } from '../../packages/daemon/src/control/sockets.ts';
-import { lazyInfoPath, lazyRawPath, parseLazyRange } from '../../packages/daemon/src/lazy/lazy-protocol.ts';
+import { lazyInfoPath, lazyRawPath } from '../../packages/daemon/src/lazy/lazy-protocol.ts';
 import { describeIf } from '../setup/describe-with.ts';
 import { createFuseHost, missingForFuse, quarry } from './support/fuse-host.ts';
 import type { FuseHost, FuseService } from './support/fuse-host.ts';
@@ -51,9 +51,10 @@ describeIf(missingForFuse, 'quarry files', () => {
     await fs.writeFile(join(root, 'quarry.toml'), settings);
     [answer, requests] = [(response, bytes) => response.end(bytes), 0];
     daemon = createServer((request, response) => {
-      const { offset = 0, length = 0 } = parseLazyRange(request.url ?? '') ?? {};
+      const [, first, last] = /^bytes=(\d+)-(\d+)$/.exec(request.headers.range ?? '') ?? [];
+      response.statusCode = 206;
       requests += 1;
-      answer(response, truth.subarray(offset, offset + length));
+      answer(response, truth.subarray(Number(first), Number(last) + 1));
     });
     await new Promise<void>((resolve) => daemon.listen(join(root, 'data/lazy.sock'), resolve));
     await fs.chown(join(root, 'data/lazy.sock'), NOBODY, NOBODY);

@@ -1,9 +1,7 @@
-// One request to the gateway: its route, what its handler receives, and how the answer is written.
+// One request to the gateway: its route, what its handler receives, and the head of its answer.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { imageRef, type ImageRef } from '@quarry/content';
-import { printable } from '@quarry/runtime';
 import type { Clock, Logger, Random } from '@quarry/runtime';
-import { clientDisconnected } from './gateway-error.ts';
 import type { Upstream, UpstreamAnswer } from './glance/upstream.ts';
 import { endToEndHeaders } from './headers.ts';
 import type { GatewayNumbers } from './options.ts';
@@ -141,54 +139,4 @@ export function writeHead(response: ServerResponse, status: number, message: str
     else response.removeHeader('Connection');
   }
   response.writeHead(status, message, sent);
-}
-
-/** Sends an error of the gateway itself as plain text. */
-export function answerError(response: ServerResponse, status: number, message: string): void {
-  const body = Buffer.from(`${printable(message)}\n`); // Nova logs it
-  response.writeHead(status, { 'Content-Type': 'text/plain; charset=UTF-8', 'Content-Length': body.length });
-  response.end(body);
-}
-
-/** Follows a body on its way to the client. */
-export interface BodyListener {
-  /** A block is about to be written. */
-  readonly onSent?: (bytes: number) => void;
-  /** The system has copied a block, so its buffer may change. */
-  readonly onDone?: ((block: Uint8Array) => void) | undefined;
-  /** The client does not keep up. Returns a function that is called at the end of the wait. */
-  readonly onWait?: () => () => void;
-}
-
-/** Sends a body as fast as the client reads, and ends the response. If it rejects, the connection must be cut. */
-export async function writeBody(
-  exchange: Exchange,
-  bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
-  { onSent, onDone, onWait }: BodyListener = {},
-): Promise<void> {
-  const { response } = exchange;
-  for await (const block of bytes) {
-    if (response.destroyed) throw clientDisconnected();
-    onSent?.(block.length);
-    if (response.write(block, onDone && ((error) => error ?? onDone(block)))) continue;
-    await waitForClient(exchange, 'drain').finally(onWait?.());
-  }
-  response.end();
-  await waitForClient(exchange, 'finish');
-}
-
-/** @throws GatewayError GATEWAY_CLIENT_GONE; the signal's reason */
-function waitForClient({ response, signal }: Exchange, event: 'drain' | 'finish'): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const settle = (error?: unknown): void => {
-      response.off(event, settle).off('close', onEnd);
-      signal.removeEventListener('abort', onEnd);
-      if (error) reject(error);
-      else resolve();
-    };
-    const onEnd = (): void => settle(signal.reason ?? clientDisconnected());
-    response.on(event, settle).on('close', onEnd);
-    signal.addEventListener('abort', onEnd);
-    if (response.destroyed || signal.aborted) onEnd();
-  });
 }

@@ -1,6 +1,7 @@
 import { pipeline, Readable, Transform } from 'node:stream';
 import { errorCode, messageOf, untilAborted } from '@quarry/runtime';
-import { hasBody, writeBody, writeHeadOf, type BodyListener, type Exchange, type HandlerDeps } from './exchange.ts';
+import { hasBody, writeHeadOf, type Exchange, type HandlerDeps } from './exchange.ts';
+import { writeBody, type BodyListener } from './ranges/write-body.ts';
 import { GatewayError } from './gateway-error.ts';
 import { boundImage, showImage, type ImageDetails } from './glance/image-metadata.ts';
 import { readBody, type GlanceDeps, type UpstreamAnswer } from './glance/upstream.ts';

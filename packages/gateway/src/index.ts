@@ -5,6 +5,7 @@
  *   client-connections  the HTTP server, and its limit on connections
  *   read/               answers downloads. Start at `serve-file.ts`
  *   public/             answers `GET /images/NAME` without a token. Start at `serve-public.ts`
+ *   ranges/             the HTTP handler for a file with ranges. Start at `serve-ranges.ts`
  *   upload/             handles uploads. Start at `upload-handler.ts`
  *   glance/             the HTTP client for Glance, and the metadata of an image
  *   tee                 gives one stream to two readers, so that storing chunks never delays Nova or Glance

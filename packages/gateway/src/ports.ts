@@ -103,8 +103,8 @@ export interface PublicImage {
   readonly imageBytes: number;
   /** Letters and digits. The same version always has the same bytes, on every host. */
   readonly version: string;
-  /** Unix milliseconds. */
-  readonly publishedAtMs: number;
+  /** Since when the image has this version, in Unix milliseconds. No two versions have the same second. */
+  readonly modifiedAtMs: number;
   /** Like `ImageService.open`, for exactly this version. The caller aborts the signal when it is done. */
   open(range: ByteRange, options: { readonly signal: AbortSignal }): Promise<OpenedImage>;
 }

@@ -3,55 +3,9 @@ import { imageRef, type OpenedImage } from '@quarry/content';
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import type { PublicImage } from '../src/index.ts';
-import { decidePublic, mayBeRebound } from '../src/public/decide-public.ts';
+import { mayBeRebound } from '../src/public/serve-public.ts';
 import { start, until } from './support/file-gateway.ts';
 import { query } from './support/start-gateway.ts';
-
-const DATE = 'Thu, 01 Jan 2026 00:00:00 GMT';
-const [BEFORE, AFTER] = ['Wed, 31 Dec 2025 00:00:00 GMT', 'Fri, 02 Jan 2026 00:00:00 GMT'];
-const facts = { version: 'v1', imageBytes: 10, publishedAtMs: Date.parse(DATE) + 500 };
-const decide = (headers: Record<string, string>, { imageBytes = 10, earlier = 'v1', method = 'GET' } = {}) =>
-  decidePublic({ method, headers }, { ...facts, imageBytes }, earlier);
-
-test('every range of every small image selects the bytes that RFC 9110 names', () => {
-  for (let imageBytes = 1; imageBytes < 5; imageBytes += 1) {
-    const all = Array.from({ length: imageBytes }, (_, at) => at);
-    for (let a = 0; a < 6; a += 1) {
-      const closed = [0, 1, 2, 3, 4, 5].map((b) => [`${a}-${b}`, all.slice(a, b + 1)] as const);
-      const open = [`${a}-`, `${a}-${'9'.repeat(30)}`, `${a}-, 99-`].map((spec) => [spec, all.slice(a)] as const);
-      for (const [spec, wanted] of [...closed, ...open, [`-${a}`, a ? all.slice(-a) : []] as const]) {
-        const { status, range } = decide({ range: `bytes=${spec}` }, { imageBytes });
-        const selected = range ? all.slice(range.offset, range.offset + range.length) : [];
-        expect([spec, status, selected]).toEqual([spec, wanted.length > 0 ? 206 : 416, wanted]);
-      }
-    }
-  }
-});
-
-test('conditions and unusual ranges get the status that RFC 9110 names', () => {
-  const range = 'bytes=2-';
-  const cases: readonly (readonly [number, ...Parameters<typeof decide>])[] = [
-    [200, { range: 'bytes=0-1,4-5' }],
-    [200, { range: 'lines=1-2' }],
-    [200, { range }, { method: 'HEAD' }],
-    [200, { range: 'bytes=-1' }, { imageBytes: 0 }],
-    [416, { range: 'bytes=0-' }, { imageBytes: 0 }],
-    [416, { range: 'bytes=x' }],
-    ...['"v1"', DATE].map((value) => [206, { range, 'if-range': value }] as const),
-    ...['"v0"', 'W/"v1"', '*', BEFORE, AFTER].map((value) => [200, { range, 'if-range': value }] as const),
-    ...['"v0", "v1"', '*'].map((value) => [200, { 'if-match': value, 'if-unmodified-since': BEFORE }] as const),
-    ...['"v0"', 'W/"v1"'].map((value) => [412, { 'if-match': value }] as const),
-    ...['"v0", W/"v1"', '*'].map((value) => [304, { 'if-none-match': value }] as const),
-    [200, { 'if-none-match': '"v0"', 'if-modified-since': AFTER }],
-    [304, { 'if-modified-since': DATE }],
-    [200, { 'if-modified-since': '3000' }],
-    [412, { 'if-unmodified-since': BEFORE }],
-    [412, { range }, { earlier: 'v0' }],
-    [206, { range, 'if-range': '"v1"' }, { earlier: 'v0' }],
-    [200, {}, { earlier: 'v0' }],
-  ];
-  for (const [status, ...asked] of cases) expect([asked, decide(...asked).status]).toEqual([asked, status]);
-});
 
 test('only a loopback address refuses host names of the internet', () => {
   for (const address of ['127.0.0.1', '::1', '::ffff:127.0.1.1', '10.0.0.1']) {
@@ -74,7 +28,7 @@ async function startPublic(blocks: () => Iterable<Uint8Array>, imageBytes: numbe
   };
   const find = async (name: string) => {
     names.push(name);
-    return [{ ...facts, imageBytes, ref: imageRef('one'), open }];
+    return [{ version: 'v1', modifiedAtMs: 0, imageBytes, ref: imageRef('one'), open }];
   };
   return {
     ...(await start(undefined, { clock, publicImages: { find }, maxPublicBodies, maxConnections: 16, cutMs: 1e15 })),

@@ -24,9 +24,9 @@ const MAX_REMEMBERED = 8192;
 
 export function createContentVersions(deps: ContentVersionsDeps): VersionOf {
   const versions = new Map<ManifestId, string>();
-  return async ({ ref, hash, manifest: id }, { signal }) => {
+  return async ({ ref, imageBytes, hash, manifest: id }, { signal }) => {
     // The hash may be MD5, for which a user can make two images with the same value.
-    if (hash) return digestHex(Buffer.from(`${hash.value} ${ref}`));
+    if (hash) return digestHex(Buffer.from(`${imageBytes} ${hash.value} ${ref}`));
     const manifest = versions.has(id) ? undefined : await deps.catalog.findManifest(id, { signal });
     if (manifest) setRecent(versions, id, await digestOfChunks(deps, manifest, { signal }), MAX_REMEMBERED);
     return versions.get(id);

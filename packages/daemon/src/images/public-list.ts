@@ -15,6 +15,7 @@ import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { VersionOf } from './content-versions.ts';
 import { UUID } from './image-names.ts';
+import { createVersionDates } from './version-dates.ts';
 
 export interface PublicEntry {
   /** See `normalName`. */
@@ -22,7 +23,11 @@ export interface PublicEntry {
   readonly record: ImageRecord;
   /** See `VersionOf`. */
   readonly version: string;
+  /** See `createVersionDates`. */
+  readonly modifiedAtMs: number;
 }
+
+type ListedEntry = Omit<PublicEntry, 'modifiedAtMs'> & { readonly seeder: string; readonly listedMs: number };
 
 export interface PublicListDeps {
   readonly self: { readonly peer: string; readonly role: string };
@@ -71,11 +76,13 @@ export function createPublicList(
     ...swarm.members().flatMap(({ peer }) => (deps.trustsPeer(peer) ? peer : [])),
   ];
   const connectedByMs = clock.now() + CONNECT_MS;
-  let entries: (PublicEntry & { readonly seeder: string; readonly listedMs: number })[] = [];
+  const withDates = createVersionDates();
+  let entries: (ListedEntry & PublicEntry)[] = [];
 
   const refresh = cached(clock, async (abortOptions) => {
     while (findSeeders().length === 0 && clock.now() < connectedByMs) await clock.sleep(100, abortOptions);
-    const [complete, listed] = [new Set<string>(), [] as typeof entries];
+    const complete = new Set<string>();
+    const listed: ListedEntry[] = [];
     const ask = async (seeder: string): Promise<void> => {
       const member = swarm.members().find(({ peer }) => peer === seeder);
       const sent = await (member
@@ -93,7 +100,7 @@ export function createPublicList(
     const refs = new Set(listed.map(({ record }) => record.ref));
     const files = entries.filter(({ record: { ref } }) => !UUID.test(ref) && !refs.has(ref));
     const kept = files.filter((file) => !complete.has(file.seeder) && clock.now() - file.listedMs < KEEP_FILES_MS);
-    entries = [...listed, ...kept];
+    entries = withDates([...listed, ...kept]);
     return complete.size > 0;
   });
 

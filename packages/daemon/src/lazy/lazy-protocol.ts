@@ -9,9 +9,9 @@
  * a running QEMU keeps its handle. That service removes `NAME.raw` after the last handle is closed. Every user must be
  * able to pass through the directory (mode 0771), because QEMU opens files in the mount below it.
  *
- * For an incomplete file, a server sends `GET /NAME?offset=O&length=L` to the daemon's socket. The range is inside the
- * file. The daemon answers with status 200 and exactly these bytes, and waits for them as long as the client stays.
- * After any other answer, the server looks for `NAME.raw` and repeats the request until the file's timeout.
+ * For an incomplete file, a server sends `GET /NAME` with a `Range` header to the daemon's socket. The range is inside
+ * the file. The daemon answers with status 206 and exactly these bytes, and waits for them as long as the client
+ * stays. After any other answer, the server looks for `NAME.raw` and repeats the request until the file's timeout.
  */
 import { dirname, join } from 'node:path';
 
@@ -39,13 +39,3 @@ export const lazyRawPath = (directory: string, name: string): string => join(dir
 /** Where `quarry files` mounts its file system. Each lazy file appears there under its name. */
 export const lazyMountPath = (directory: string): string => join(directory, 'lazy');
 export const lazySocketPath = (controlSocket: string): string => join(dirname(controlSocket), 'lazy.sock');
-
-export const formatLazyRange = ({ name, offset, length }: LazyRange): string =>
-  `/${name}?offset=${offset}&length=${length}`;
-
-/** Returns undefined if `url` is no valid request. The caller compares the range with the size of the file. */
-export function parseLazyRange(url: string): LazyRange | undefined {
-  const [, name = '', offset, length] = /^\/(\w+)\?offset=(\d{1,15})&length=([1-9]\d{0,6})$/.exec(url) ?? [];
-  if (!isLazyName(name) || Number(length) > maxLazyRangeBytes) return undefined;
-  return { name, offset: Number(offset), length: Number(length) };
-}

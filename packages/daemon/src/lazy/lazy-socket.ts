@@ -1,39 +1,57 @@
 /** The daemon's side of `lazy-protocol.ts`. */
-import type { ServerResponse } from 'node:http';
-import { messageOf } from '@quarry/runtime';
-import type { Abortable } from '@quarry/runtime';
+import type { RequestListener } from 'node:http';
+import type { ByteRange } from '@quarry/content';
+import { answerError, serveRanges, type RangeBody, type RangeFile } from '@quarry/gateway/ranges';
+import type { ImageRange } from '@quarry/image';
+import { messageOf, type Abortable } from '@quarry/runtime';
 import { claimSocket, closeServer, http, listenOn } from '../control/sockets.ts';
-import { parseLazyRange } from './lazy-protocol.ts';
-import type { LazyRange } from './lazy-protocol.ts';
+import { maxLazyRangeBytes } from './lazy-protocol.ts';
 
-/** Each connection has one read of at most 1 MiB. */
+/** Each connection has one read of at most `maxLazyRangeBytes`. */
 const MAX_CONNECTIONS = 256;
 const LEFT = new Error('the client has left');
 
+/** An incomplete lazy file. */
+export interface LazySource {
+  readonly sizeBytes: number;
+  /** Resolves to exactly the bytes of a range. It gets at most `maxLazyRangeBytes`. */
+  readonly read: (range: ImageRange, options: Abortable) => Promise<Uint8Array>;
+}
+
 /**
- * `read` returns undefined if no incomplete file has this range. Resolves to a function that closes the socket.
+ * `find` returns undefined if no incomplete file has this name. Resolves to a function that closes the socket.
  * @throws ControlError CONTROL_BAD_SOCKET
  */
 export async function serveLazyReads(
   path: string,
-  read: (range: LazyRange, options: Abortable) => Promise<Uint8Array> | undefined,
+  find: (name: string) => LazySource | undefined,
 ): Promise<() => Promise<void>> {
-  const answer = (response: ServerResponse, status: number, body: Uint8Array | string): void =>
-    void response.writeHead(status, { 'content-length': Buffer.byteLength(body) }).end(body);
-  const server = http.createServer({ keepAliveTimeout: 0 }, (request, response) => {
-    const range = request.method === 'GET' ? parseLazyRange(request.url ?? '') : undefined;
-    if (!range) return answer(response, 400, 'expected GET /NAME?offset=O&length=L, with a length of at most 1 MiB');
+  const answer: RequestListener = (request, response) => {
+    const name = request.url?.slice(1) ?? '';
+    const source = find(name);
+    if (!source) return answerError(response, 404, 'no incomplete lazy file has this name');
     const left = new AbortController();
     response.once('close', () => left.abort(LEFT));
-    const reading = read(range, left);
-    if (!reading) return answer(response, 404, 'no incomplete lazy file has this range');
-    reading.then(
-      (bytes) => answer(response, 200, bytes),
-      (error: unknown) => answer(response, 503, messageOf(error)),
+    const open: RangeFile['open'] = (range, options) => openRange(source, range, options);
+    const file = { sizeBytes: source.sizeBytes, version: name, open };
+    serveRanges({ request, response, signal: left.signal }, file).catch((error: unknown) =>
+      response.headersSent ? response.destroy() : answerError(response, 503, messageOf(error)),
     );
-  });
+  };
+  const server = http.createServer({ keepAliveTimeout: 0 }, answer);
   server.maxConnections = MAX_CONNECTIONS;
   await claimSocket(path);
   await listenOn(server, path);
   return () => closeServer(server);
+}
+
+async function openRange({ read }: LazySource, { offset, length }: ByteRange, options: Abortable): Promise<RangeBody> {
+  const end = offset + length;
+  const readAt = (from: number) => read({ from, to: Math.min(from + maxLazyRangeBytes, end) }, options);
+  const first = await readAt(offset);
+  async function* parts(): AsyncGenerator<Uint8Array, void, undefined> {
+    yield first;
+    for (let from = offset + maxLazyRangeBytes; from < end; from += maxLazyRangeBytes) yield await readAt(from);
+  }
+  return { bytes: parts() };
 }

@@ -23,7 +23,7 @@ import { LazyFile } from './lazy-file.ts';
 import type { LazyFileDeps } from './lazy-file.ts';
 import type { GuestView, LazyFiles, LinkService } from './lazy-port.ts';
 import { lazySocketPath } from './lazy-protocol.ts';
-import { serveLazyReads } from './lazy-socket.ts';
+import { serveLazyReads, type LazySource } from './lazy-socket.ts';
 import { createLazyStates, lazyId } from './lazy-state.ts';
 
 export interface LazyFilesDeps
@@ -131,12 +131,11 @@ function createListener(files: ReadonlyMap<string, LazyFile>, path: string, life
   const changing = createSemaphore(1);
   let close: (() => Promise<void>) | undefined;
   lifecycle.onClose('the socket of lazy files', () => changing.run(async () => await close?.()));
-  const read: Parameters<typeof serveLazyReads>[1] = ({ name, offset, length }, options) =>
-    files
-      .values()
-      .find(({ state: { view } }) => view.manifest.id === name && offset + length <= view.manifest.imageBytes)
-      ?.read({ from: offset, to: offset + length }, options);
-  return () => changing.run(async () => void (close ??= await serveLazyReads(path, read)), lifecycle);
+  const find = (name: string): LazySource | undefined => {
+    const file = files.values().find(({ state }) => state.view.manifest.id === name);
+    return file && { sizeBytes: file.state.view.manifest.imageBytes, read: file.read };
+  };
+  return () => changing.run(async () => void (close ??= await serveLazyReads(path, find)), lifecycle);
 }
 
 function checkLimits({ isDraining }: LazyFileDeps, fileCount: number, ownerCount: number): void {

@@ -7,7 +7,7 @@
  *   offers            offers the images that this node has cut to the seeders
  *   replicas          images that this node keeps because a peer asked for it
  *   seeder-refs       asks the seeders to keep guest views for lazy files (`kept-views`)
- *   public-list       the images that clients without a token may read, and their ETags (`content-versions`)
+ *   public-list       the images that clients without a token may read, with `content-versions` and `version-dates`
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */

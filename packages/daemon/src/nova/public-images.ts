@@ -58,9 +58,10 @@ export function createPublicImages(deps: Core, lifecycle: Lifecycle): PublicImag
 
   const openAhead = withReadAhead({ open, isHere }, lifecycle);
 
-  const imageOf = ({ record, version }: PublicEntry): PublicImage => ({
+  const imageOf = ({ record, version, modifiedAtMs }: PublicEntry): PublicImage => ({
     ...record,
     version,
+    modifiedAtMs,
     async open(range, { signal }) {
       const found = await findManifest(record, { signal });
       if (range.offset === 0) deps.noteRequested(record.ref);

@@ -72,8 +72,7 @@ test('zeros and chunks that were read need no source, also after a deletion, an 
   await host.restart();
   expect(await host.read(name, 7, 100)).toEqual(view.bytes.subarray(7, 107));
   expect(await host.read(name, 21 * CHUNK, 100)).toEqual(Buffer.alloc(100));
-  await expect(host.read(name, view.bytes.length - 1, 2)).rejects.toThrow('404');
-  await expect(host.read(name, 0, 2 ** 20 + 1)).rejects.toThrow('400');
+  await expect(host.read(name, view.bytes.length, 2)).rejects.toThrow('416');
   const [state = ''] = await readdir(join(host.root, 'lazy'));
   for (const path of [join('lazy', state), 'lazy.sock'])
     expect((await stat(join(host.root, path))).mode & 0o77).toBe(0);

@@ -16,7 +16,10 @@ const { signal } = new AbortController();
 test('the idle connections of busy files do not lock out the next file', async () => {
   const root = await mkdtemp(join(tmpdir(), 'quarry-lazy-'));
   const socket = join(root, 'lazy.sock');
-  const close = await serveLazyReads(socket, async ({ length }) => new Uint8Array(length));
+  const close = await serveLazyReads(socket, () => ({
+    sizeBytes: 2 ** 30,
+    read: async ({ from, to }) => new Uint8Array(to - from),
+  }));
   const client = createRangeClient(socket);
   const names = numbers(1, 5).map((file) => `${file}`.repeat(64));
   try {

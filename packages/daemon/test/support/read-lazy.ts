@@ -1,15 +1,15 @@
 import { get } from 'node:http';
 import { buffer } from 'node:stream/consumers';
-import { formatLazyRange } from '../../src/lazy/lazy-protocol.ts';
 import type { LazyRange } from '../../src/lazy/lazy-protocol.ts';
 
-/** Reads a range as `quarry files` does. Rejects with the status of any answer but 200. */
+/** Reads a range as `quarry files` does. Rejects with the status of any answer but 206. */
 export function readLazy(socketPath: string, range: LazyRange, signal?: AbortSignal): Promise<Buffer> {
+  const headers = { range: `bytes=${range.offset}-${range.offset + range.length - 1}` };
   return new Promise((resolve, reject) => {
-    get({ socketPath, path: formatLazyRange(range), signal }, (response) => {
+    get({ socketPath, path: `/${range.name}`, headers, signal }, (response) => {
       const { statusCode } = response;
       buffer(response).then(
-        (body) => (statusCode === 200 ? resolve(body) : reject(new Error(`${statusCode}`))),
+        (body) => (statusCode === 206 ? resolve(body) : reject(new Error(`${statusCode}`))),
         reject,
       );
     }).on('error', reject);

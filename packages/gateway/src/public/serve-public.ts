@@ -1,22 +1,27 @@
-import { digestHex, publicDomain, type OpenedImage } from '@quarry/content';
+import { digestHex, publicDomain, type ByteRange, type OpenedImage } from '@quarry/content';
 import { createSemaphore, errorCode, messageOf, setRecent, type ClientConnections } from '@quarry/runtime';
-import { answerError, writeBody, type Exchange, type GatewayDeps, type Handler } from '../exchange.ts';
+import type { Exchange, GatewayDeps, Handler } from '../exchange.ts';
 import type { GatewayNumbers } from '../options.ts';
 import type { PublicImage, PublicImages, ServedDownload } from '../ports.ts';
-import type { RequestedRange } from '../read/decide-read.ts';
-import { decidePublic, mayBeRebound } from './decide-public.ts';
+import { decideAnswer, type RangeAnswer } from '../ranges/decide-answer.ts';
+import { sendAnswer, type RangeFile } from '../ranges/serve-ranges.ts';
+import { answerError } from '../ranges/write-body.ts';
 import { mergeReports } from './merge-reports.ts';
+import { afterCut, afterFirstByte, afterHead, afterRefusal, continuesOtherVersion } from './resume-guard.ts';
+import type { ClientHistory } from './resume-guard.ts';
 
-/** Maximum number of pairs of a client and a name whose last version is remembered. */
+/** Maximum number of pairs of a client and a name whose history is remembered. */
 const MAX_CLIENTS = 16_384;
 /** The log keeps this many characters of a User-Agent. */
 const MAX_AGENT_LENGTH = 200;
 const NO_BYTES = { local: 0, peer: 0, seeder: 0, origin: 0 };
 
-const REFUSALS = {
-  412: 'the image has changed. Delete the part that you have, and download it from the start',
-  416: 'the range is not inside the image',
-} as const;
+/** A GET whose answer has a body. `historyKey` stands for its client and the name of the image. */
+interface PublicDownload {
+  readonly image: PublicImage;
+  readonly answer: RangeAnswer & { readonly range: ByteRange };
+  readonly historyKey: string;
+}
 
 /**
  * `GET` and `HEAD /images/NAME`, without a token. These clients are never accepted (see ClientConnections), so they
@@ -29,16 +34,19 @@ export function createPublicHandler(
   const { clock, numbers, clients } = deps;
   const bodies = createSemaphore(numbers.maxPublicBodies);
   const reports = mergeReports(deps);
-  const versions = new Map<string, string>();
+  const histories = new Map<string, ClientHistory>();
+  const remember = (key: string, change: (history: ClientHistory) => ClientHistory): void =>
+    setRecent(histories, key, change(histories.get(key) ?? {}), MAX_CLIENTS);
 
-  /** The headers wait for the first bytes, so that an early failure is still a 503. */
-  const send = async (exchange: Exchange, image: PublicImage, range: RequestedRange, writeHead: () => void) => {
-    const { request, response, client, caller, signal } = exchange;
+  const send = async (exchange: Exchange, { image, answer, historyKey }: PublicDownload): Promise<void> => {
+    const { request, response, client, caller } = exchange;
+    const { range } = answer;
     const elapsedMs = (): number => clock.now() - exchange.startedAtMs;
     let opened: OpenedImage | undefined;
     let failure: Pick<ServedDownload, 'reason' | 'message'> | undefined;
     const sent = { sentBytes: 0, readerMs: 0, firstByteMs: undefined as number | undefined };
     const onSent = (bytes: number): void => {
+      if (sent.sentBytes === 0) remember(historyKey, (history) => afterFirstByte(history, image.version));
       sent.firstByteMs ??= elapsedMs();
       sent.sentBytes += bytes;
     };
@@ -60,17 +68,19 @@ export function createPublicHandler(
       return { localBytes: local, missingBytes: opened ? Math.max(0, range.length - local - peer - seeder) : 0 };
     });
     const report = reports.begin(`${addressOf(exchange)} ${image.ref}`);
-    const ended = new AbortController();
-    try {
-      opened = await image.open(range, { signal: AbortSignal.any([signal, ended.signal]) });
-      writeHead();
+    const open: RangeFile['open'] = async (wanted, options) => {
+      opened = await image.open(wanted, options);
       // Blocks are not recycled: that would use shared memory, and each cut download would leave some of it behind.
-      await writeBody(exchange, opened.bytes, { onSent, onWait });
+      return { bytes: opened.bytes };
+    };
+    try {
+      await sendAnswer(exchange, { ...fileOf(image), open }, answer, { onSent, onWait });
     } catch (error) {
       failure = { reason: errorCode(error) ?? 'unknown', message: messageOf(error) };
       throw error;
     } finally {
-      ended.abort(null);
+      if (sent.sentBytes > 0 && sent.sentBytes < range.length)
+        remember(historyKey, (history) => afterCut(history, image.version, range.offset + sent.sentBytes));
       const { 'user-agent': userAgent, traceparent } = caller.headers;
       const requested = {
         requestId: undefined,
@@ -100,37 +110,41 @@ export function createPublicHandler(
     const ids = found.map(({ ref }) => ref).join(', ');
     if (found.length > 1) return answerError(response, 409, `several images have this name. Use an id: ${ids}`);
 
-    const client = digestHex(Buffer.from(`${addressOf(exchange)} ${request.headers['user-agent']}\n${name}`));
-    const { status, range } = decidePublic(request, image, versions.get(client));
-    const validators = { ETag: `"${image.version}"`, 'Last-Modified': new Date(image.publishedAtMs).toUTCString() };
-    if (status === 304) return void response.writeHead(status, validators).end();
-    if (status === 416) response.setHeader('Content-Range', `bytes */${image.imageBytes}`);
-    if (!range) return answerError(response, status, REFUSALS[status]);
-    const { offset, length } = range;
-    const writeHead = (): void => {
-      setRecent(versions, client, image.version, MAX_CLIENTS);
-      response.writeHead(status, {
-        ...validators,
-        'Accept-Ranges': 'bytes',
-        'Content-Type': 'application/octet-stream',
-        'Content-Length': length,
-        ...(status === 206 && { 'Content-Range': `bytes ${offset}-${offset + length - 1}/${image.imageBytes}` }),
-      });
-    };
+    const historyKey = digestHex(Buffer.from(`${addressOf(exchange)} ${request.headers['user-agent']}\n${name}`));
+    const file = fileOf(image);
+    const isGet = request.method === 'GET';
+    if (isGet && continuesOtherVersion(histories.get(historyKey) ?? {}, request.headers, image.version)) {
+      remember(historyKey, afterRefusal);
+      return await sendAnswer(exchange, file, { status: 412 });
+    }
+    const answer = decideAnswer(request.headers, file);
+    if (!isGet) remember(historyKey, (history) => afterHead(history, image.version));
+    if (!isGet || !answer.range?.length) return await sendAnswer(exchange, file, answer);
     // In a crowd a download would soon be cut, and Nova would wait behind it.
     const begin = async (): Promise<void> => {
-      if (!clients.isHalfFull()) return await send(exchange, image, range, writeHead);
+      if (!clients.isHalfFull()) return await send(exchange, { image, answer, historyKey });
       response.shouldKeepAlive = false;
       answerError(response, 503, 'this host has too many clients. Try again later');
     };
-    if (request.method === 'GET' && length > 0)
-      return await (clients.isHalfFull() ? begin() : bodies.run(begin, { signal }));
-    writeHead();
-    response.end();
+    await (clients.isHalfFull() ? begin() : bodies.run(begin, { signal }));
   };
   return { serve, close: () => reports.flush() };
 }
 
 function addressOf({ client }: Exchange): string {
   return client.replace(/:\d+$/, '');
+}
+
+function fileOf(image: PublicImage): RangeFile {
+  const { imageBytes, version, modifiedAtMs } = image;
+  return { sizeBytes: imageBytes, version, modifiedAtMs, open: (range, options) => image.open(range, options) };
+}
+
+/**
+ * Whether a web page may have sent the request to a loopback port under the name of its own site (DNS rebinding). Names
+ * on the internet have a dot.
+ */
+export function mayBeRebound(localAddress: string, host: string | undefined): boolean {
+  const isOwn = /^([\d.]+|\[.*\]|[^.]*)(:\d*)?$/.test(host ?? '');
+  return /^((::ffff:)?127[.]|::1$)/.test(localAddress) && !isOwn;
 }

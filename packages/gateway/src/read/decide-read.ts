@@ -2,6 +2,7 @@ import type { ByteRange } from '@quarry/content';
 import { boundImage, isAllowedBy, type GlanceMetadata, type ImageDetails } from '../glance/image-metadata.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import type { GlanceImage } from '../ports.ts';
+import { contentRange, parseRanges, resolveRange } from '../ranges/parse-ranges.ts';
 
 /** The parts of a download request that decide how it is answered. */
 export interface ReadRequest {
@@ -73,21 +74,17 @@ export function decideByProbe(
   return { kind: 'pass', reason: 'unclear-probe' };
 }
 
+const PLAIN_RANGE = /^bytes=\d{0,15}-\d{0,15}$/;
+
 /**
  * The bytes that a `Range` header requests. Undefined if Glance has to validate it: several ranges, an impossible one,
  * or another spelling.
  */
 export function findRange(header: string | undefined, imageBytes: number): RequestedRange | undefined {
   if (header === undefined) return { offset: 0, length: imageBytes, isWhole: true };
-  const [, first, last, suffix] = /^bytes=(?:(\d{1,15})-(\d{0,15})|-(\d{1,15}))$/.exec(header) ?? [];
-  if (suffix !== undefined) {
-    const length = Math.min(Number(suffix), imageBytes);
-    return length === 0 ? undefined : { offset: imageBytes - length, length, isWhole: false };
-  }
-  if (first === undefined) return undefined;
-  const offset = Number(first);
-  const end = last === undefined || last === '' ? imageBytes : Math.min(Number(last) + 1, imageBytes);
-  return offset < end ? { offset, length: end - offset, isWhole: false } : undefined;
+  const [spec] = (PLAIN_RANGE.test(header) && parseRanges(header)) || [];
+  const range = spec && resolveRange(spec, imageBytes);
+  return range && range.length > 0 ? { ...range, isWhole: false } : undefined;
 }
 
 /** Status and headers as Glance 25.1 sends them, in its order and case. */
@@ -95,9 +92,9 @@ export function servedHead(
   { image, checksum, range }: AllowedRead,
   { requestId, date }: { readonly requestId: string | undefined; readonly date: Date },
 ): { readonly status: 200 | 206; readonly message: string; readonly headers: readonly string[] } {
-  const { offset, length, isWhole } = range;
+  const { length, isWhole } = range;
   const headers = ['Content-Type', 'application/octet-stream'];
-  if (!isWhole) headers.push('Content-Range', `bytes ${offset}-${offset + length - 1}/${image.imageBytes}`);
+  if (!isWhole) headers.push('Content-Range', contentRange(range, image.imageBytes));
   if (checksum !== undefined) headers.push('Content-Md5', checksum);
   headers.push('Content-Length', `${length}`);
   if (requestId !== undefined) headers.push('X-Openstack-Request-Id', requestId);

@@ -1,11 +1,12 @@
 import type { OpenedImage } from '@quarry/content';
 import { errorCode, messageOf } from '@quarry/runtime';
-import { hasBody, writeBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from '../exchange.ts';
+import { hasBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { requestFromGlance, relayAnswer, withLength } from '../forward.ts';
 import { isSameContent, probeImage, showImage, type ImageDetails } from '../glance/image-metadata.ts';
 import type { UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { Preparation, Served } from '../ports.ts';
+import { writeBody } from '../ranges/write-body.ts';
 import { reserveAnswer } from '../token-expiry.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { createCallersOrigin, type CallersOrigin } from './callers-origin.ts';

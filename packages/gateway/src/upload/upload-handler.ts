@@ -5,7 +5,8 @@
  */
 import type { ImageHash } from '@quarry/content';
 import { errorCode, isCodedError } from '@quarry/runtime';
-import { answerError, writeHeadOf } from '../exchange.ts';
+import { writeHeadOf } from '../exchange.ts';
+import { answerError } from '../ranges/write-body.ts';
 import type { Exchange, Handler, HandlerDeps } from '../exchange.ts';
 import { tryShowImage } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';

@@ -3,7 +3,6 @@ import type { Agent } from 'node:http';
 import { setRecent } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { http } from '../../control/sockets.ts';
-import { formatLazyRange } from '../../lazy/lazy-protocol.ts';
 import type { LazyRange } from '../../lazy/lazy-protocol.ts';
 
 /** The size of a chunk of a guest view. The daemon needs the whole chunk for a read of any part of it. */
@@ -29,8 +28,9 @@ export function createRangeClient(socketPath: string): RangeClient {
     const agent =
       agents.get(range.name) ?? new http.Agent({ keepAlive: true, maxSockets: MAX_CONNECTIONS, timeout: IDLE_MS });
     agents.set(range.name, agent);
+    const headers = { range: `bytes=${range.offset}-${range.offset + range.length - 1}` };
     return new Promise((resolve, reject) => {
-      const request = http.get({ socketPath, agent, signal, path: formatLazyRange(range) }, (response) => {
+      const request = http.get({ socketPath, agent, signal, path: `/${range.name}`, headers }, (response) => {
         const parts: Buffer[] = [];
         let bytes = 0;
         response.on('error', reject).on('data', (part: Buffer) => {
@@ -39,7 +39,7 @@ export function createRangeClient(socketPath: string): RangeClient {
         });
         response.on('end', () => {
           const body = Buffer.concat(parts);
-          if (response.statusCode !== 200) reject(new Error(`the daemon answered: ${body.toString('utf8', 0, 300)}`));
+          if (response.statusCode !== 206) reject(new Error(`the daemon answered: ${body.toString('utf8', 0, 300)}`));
           else if (bytes !== range.length) reject(new Error(`the daemon sent ${bytes} of ${range.length} bytes`));
           else resolve(body);
         });
