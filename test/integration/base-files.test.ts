@@ -60,7 +60,7 @@ describeWithOpenStack('a base file', () => {
     on.spawnDisk({ instance: randomUUID(), image: images[name].id });
   const startNode = async (mode: string, ...more: readonly string[]): Promise<void> => {
     await node?.kill('SIGTERM');
-    const flags = ['--bootstrap', seeder.address, '--trust', seeder.id, '--export-socket', at('export.sock')];
+    const flags = ['--bootstrap', seeder.address, '--trust', seeder.id];
     flags.push('--unshelve-base-files', mode, '--unshelve-instances', instances, '--unshelve-placer', at('placer'));
     node = await startGatewayNode(cluster, 'node', cloud.glance.url, [...flags, ...more]);
   };
@@ -135,7 +135,7 @@ describeWithOpenStack('a base file', () => {
 
   test('is written in the same way if Nova has the plug-in', async () => {
     const plugin = await installNovaPlugin(await mkdtemp(at('plugin-')));
-    const compute = await startNovaClient(cluster.root, { ...plugin, QUARRY_NOVA_SOCKET: at('export.sock') });
+    const compute = await startNovaClient(cluster.root, { ...plugin, QUARRY_NOVA_GATEWAY: new URL(node.url).host });
     onTestFinished(() => compute.stop());
     const before = await count('whole');
     await spawn('plugin', novaOn(cloud.glance.url, compute));

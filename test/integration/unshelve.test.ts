@@ -47,7 +47,6 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   let counted: Readonly<Record<'prepared' | 'downloaded', number>>;
 
   const socket = (): string => join(cluster.root, 'placer.sock');
-  const exportSocket = (): string => join(cluster.root, 'export.sock');
   const startPlacer = async (imagesType: string, lastStep?: string): Promise<RunningProcess> => {
     await placer?.stop();
     const settings = [`instances_path=${instances}`, `libvirt.images_type=${imagesType}`];
@@ -75,7 +74,10 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   /** Nova reads Glance itself, and has the plug-in. */
   const startNovaWithPlugin = async (): Promise<NovaImages> => {
     const plugin = await installNovaPlugin(await mkdtemp(join(cluster.root, 'plugin-')));
-    const compute = await startNovaClient(cluster.root, { ...plugin, QUARRY_NOVA_SOCKET: exportSocket() });
+    const compute = await startNovaClient(cluster.root, {
+      ...plugin,
+      QUARRY_NOVA_GATEWAY: new URL(hosts()[1].url).host,
+    });
     onTestFinished(() => compute.stop());
     return compute.at(cloud.glance.url, cloud.alice, { DEFAULT: { instances_path: instances } });
   };
@@ -132,7 +134,6 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     const { joining } = await startGlanceSeeder(cluster, cloud.glance.url, account);
     first = await startGatewayNode(cluster, 'first', cloud.glance.url, joining);
     const own = ['--unshelve-nova', novaApi.url, '--unshelve-instances', instances, '--unshelve-placer', socket()];
-    own.push('--export-socket', exportSocket());
     second = await startGatewayNode(cluster, 'second', cloud.glance.url, [...joining, ...own]);
     const original = { name: 'original', diskFormat: 'qcow2', path: disks.original } as const;
     base = (await cloud.as(cloud.nova).createImage({ ...original, more: { visibility: 'public' } })).id;
@@ -180,7 +181,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect(await count()).toEqual({ ...counted, prepared: counted.prepared + 1 });
     await expectExplained(shelved.snapshot);
     await isSame(path, disks.snapshot);
-    expect(calls).not.toContain('write snapshot.part');
+    expect(calls).not.toContain('qemu-img convert snapshot.part');
     expect(readsOfImageData(await readAccessLog(cloud.glance), shelved.snapshot)).toEqual([]);
     await expectCachedAndClean(shelved.snapshot);
     await isSame(path, disks.snapshot);

@@ -11,15 +11,15 @@ SECTION = 'quarry'
 ANY = 'quarry'
 
 DEFAULTS = {
-    # `exports.socket` of the daemon
-    'socket': '/run/quarry/export.sock',
-    # Timeout in seconds without a report of the daemon. Longer than `limits.giveUpMs` (60 s), after which the daemon fails.
-    'timeout': '90',
+    # `gateway.listen` of the daemon
+    'gateway': '127.0.0.1:9292',
+    # Timeout in seconds without data. The gateway sends nothing while it prepares a disk, for up to eight minutes.
+    'timeout': '600',
     # Schemes of image locations. `quarry`: all images, also if Glance shows no location (Victoria and later).
     'schemes': 'quarry, file, filesystem',
 }
 
-Config = collections.namedtuple('Config', 'socket timeout schemes')
+Config = collections.namedtuple('Config', 'gateway timeout schemes')
 
 
 def load(environment=os.environ):
@@ -42,4 +42,4 @@ def load(environment=os.environ):
     if not 0 < timeout < float('inf'):
         raise QuarryError('timeout is %r, but must be a number of seconds above 0' % values['timeout'])
     schemes = tuple(word.strip() for word in values['schemes'].split(',') if word.strip())
-    return Config(values['socket'], timeout, schemes)
+    return Config(values['gateway'], timeout, schemes)

@@ -28,7 +28,8 @@ def handle(context, url_parts, dst_path, metadata=None):
     if _current.is_tried:
         raise QuarryError('Quarry has already failed for another location of image %s' % image_id)
     _current.is_tried = True
-    if fetch.fetch_image(context, image_id, dst_path):
+    # Nova converts such a file to raw. It keeps other files, such as kernels, as they are.
+    if fetch.fetch_image(context, image_id, dst_path, accepts_raw=dst_path.endswith('.part')):
         _current.raw_image = image_id
 
 

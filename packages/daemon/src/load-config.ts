@@ -103,8 +103,6 @@ function finish(config: Config): Config {
   if (config.gateway.listen !== '' && (glance !== '' || !publicImages))
     checkUrl('gateway.glance', glance, 'gateway.listen is set without gateway.publicImages');
   checkListen('gateway.listen', config.gateway.listen, '127.0.0.1:9292');
-  if (config.exports.socket !== '')
-    checkUrl('gateway.glance', glance, 'exports.socket is set, and Glance decides who may read an image');
   const { listen, certFile, keyFile } = config.control;
   checkListen('control.listen', listen, '0.0.0.0:4749');
   if (listen !== '' && certFile === '') throw incomplete('control.certFile', 'control.listen is set');
@@ -145,8 +143,6 @@ function finish(config: Config): Config {
     origin: { ...config.origin, url },
     gateway: { ...config.gateway, glance, listen: config.gateway.listen || (publicImages ? DEFAULT_GATEWAY : '') },
     control: { ...config.control, socket: config.control.socket || join(dataDirectory, 'control.sock') },
-    // Nova receives paths in this directory, and has another working directory.
-    exports: { ...config.exports, directory: resolve(config.exports.directory || join(dataDirectory, 'exports')) },
   };
 }
 

@@ -174,10 +174,6 @@ describe('configuration', () => {
   });
 });
 
-test('the directory for exports becomes absolute, because Nova receives paths in it', () => {
-  expect(loadConfig({ flags: { 'exports.directory': 'files' } }).exports.directory).toBe(join(process.cwd(), 'files'));
-});
-
 test.for([
   ['127.0.0.1:80', { host: '127.0.0.1', port: 80 }],
   ['[::1]:9292', { host: '::1', port: 9292 }],

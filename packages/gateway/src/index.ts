@@ -15,7 +15,6 @@
 export { createGateway, type Gateway, type GatewayOptions, type ListenAt } from './create-gateway.ts';
 export type { GatewayDeps } from './exchange.ts';
 export { GatewayError, type GatewayErrorCode } from './gateway-error.ts';
-export { findAllowedImage } from './glance/image-metadata.ts';
 export { createUpstream } from './glance/upstream.ts';
 export type { Upstream, UpstreamAnswer, UpstreamOptions, UpstreamRequest } from './glance/upstream.ts';
 export { gatewayDefaults, type GatewayNumbers } from './options.ts';

@@ -18,14 +18,8 @@ export interface GlanceOriginDeps {
   readonly token?: ((refused?: string) => Promise<string | undefined>) | undefined;
 }
 
-/** Glance with the token of this process, or with that of a caller. */
+/** Glance, read with the token of this process. */
 export interface GlanceOrigin extends Origin {
-  /**
-   * Returns the same Glance with other headers, such as the token of a caller. Shares all connections. Closing it does
-   * nothing.
-   * @throws TypeError for an invalid header
-   */
-  withHeaders(headers: Readonly<Record<string, string>>): Origin;
   /** Lists the images that every user finds in Glance and may download: public, active and not hidden. */
   listPublic(abortOptions?: AbortOptions): AsyncIterable<OriginImage>;
   /** The record of one image in any status. Rejects like `describe` if Glance does not show it. */
@@ -71,109 +65,103 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   const scope = createCallScope(clock, idleTimeoutMs, kind);
   const ranges = createRangeMemory();
 
-  const ownHeaders: Credentials = async (call, refused) => {
+  /** Returns the headers for authentication. `refused`: headers that Glance has rejected. */
+  const credentials = async (call: Call, refused?: Headers): Promise<Headers> => {
     const secret = token && (await call.wait(token(refused?.['x-auth-token']), 'getting a token'));
     return secret === undefined ? {} : tokenHeader(secret);
   };
-  const usingCredentials = (credentials: Credentials): Omit<GlanceOrigin, 'close' | 'withHeaders'> => {
-    const get = async (
-      path: string,
-      what: string,
-      headers: Readonly<Record<string, string>>,
-      call: Call,
-      dataBytes?: number,
-    ): Promise<HttpResponse> => {
-      const send = async (secrets: Headers): Promise<HttpResponse> => {
-        const request = { method: 'GET', path: `/v2/images${path}`, what, dataBytes } as const;
-        return plain(await client.request({ ...request, headers: { ...headers, ...secrets } }, call), what);
-      };
-      const secrets = await credentials(call);
-      const response = await send(secrets);
-      if (response.status !== httpStatus.unauthorized) return response;
-      const renewed = await credentials(call, secrets);
-      if (renewed['x-auth-token'] === secrets['x-auth-token']) return response;
-      await response.discard();
-      return await send(renewed);
+  const get = async (
+    path: string,
+    what: string,
+    headers: Readonly<Record<string, string>>,
+    call: Call,
+    dataBytes?: number,
+  ): Promise<HttpResponse> => {
+    const send = async (secrets: Headers): Promise<HttpResponse> => {
+      const request = { method: 'GET', path: `/v2/images${path}`, what, dataBytes } as const;
+      return plain(await client.request({ ...request, headers: { ...headers, ...secrets } }, call), what);
     };
-    const getJson = async (path: string, what: string, call: Call): Promise<unknown> => {
-      const response = await get(path, what, { accept: 'application/json' }, call);
-      if (response.status !== httpStatus.ok) throw await failed(response, what, { url: client.url });
-      return await readJson(response, what, 'Glance');
-    };
-    const show = async (ref: ImageRef, call: Call): Promise<GlanceRecord> => {
-      checkId(ref);
-      const record = parseGlanceRecord(await getJson(`/${ref}`, `image ${ref} of Glance`, call));
-      if (record.ref !== ref) throw notARecord(`asked for ${ref}, it is that of ${record.ref}`);
-      return record;
-    };
-    const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => imageOf(await show(ref, call));
-    const records = (filter: Readonly<Record<string, string>>, call: Call, onSkipped: ListOptions['onSkipped']) =>
-      listGlanceRecords((query) => getJson(query, 'the image list of Glance', call), filter, onSkipped);
-    const canRange = ({ ref }: OriginImage): boolean => ranges.find(ref) !== false;
-    /** An id can get other content. If the headers do not show the version, the record is read again. */
-    const check = async (image: OriginImage, response: HttpResponse, call: Call): Promise<void> => {
-      const expected = checksumIn(image.version);
-      const answered = response.header('content-md5')?.toLowerCase();
-      if (expected !== undefined && answered !== undefined) {
-        if (answered !== expected) throw changedError(image);
-      } else if ((await describe(image.ref, call)).version !== image.version) throw changedError(image);
-    };
-
-    return {
-      kind,
-      describe: (ref, { signal } = {}) => scope.run(signal, (call) => describe(ref, call)),
-      showRecord: (ref, { signal } = {}) => scope.run(signal, async (call) => listingOf(await show(ref, call))),
-      presenceOf: (ref, { signal } = {}) =>
-        scope.run(signal, (call) => findPresence(ref, (path, what) => get(path, what, {}, call))),
-      list: ({ signal, onSkipped } = {}) =>
-        scope.stream(signal, async function* list(call) {
-          for await (const record of records({ status: 'active' }, call, onSkipped)) {
-            if (record.status !== 'active' || record.imageBytes === 0) continue;
-            if (record.problem === undefined) yield imageOf(record);
-            else onSkipped?.({ name: record.name, reason: record.problem });
-          }
-        }),
-      listPublic: ({ signal } = {}) =>
-        scope.stream(signal, async function* list(call) {
-          for await (const record of listPublicRecords((query) => getJson(query, 'the image list of Glance', call)))
-            yield imageOf(record);
-        }),
-      listRecords: ({ signal, changedSinceMs, onSkipped } = {}) =>
-        scope.stream(signal, async function* list(call) {
-          const since = changedSinceMs === undefined ? undefined : new Date(changedSinceMs).toISOString().slice(0, 19);
-          for await (const record of records(since ? { updated_at: `gte:${since}Z` } : {}, call, onSkipped))
-            yield listingOf(record);
-        }),
-      open(image, { offset, length, signal, onSkip } = {}) {
-        const range = rangeOf(image, { offset, length });
-        const what = `the data of image ${image.ref} in Glance`;
-        return scope.stream(signal, async function* read(call) {
-          checkId(image.ref);
-          const accept = { accept: 'application/octet-stream' };
-          yield* readBody(
-            {
-              image,
-              what,
-              ranges,
-              canRange: canRange(image),
-              maxDiscardBytes,
-              onSkip,
-              refusesRangeBy: [httpStatus.badRequest],
-              request: (headers, dataBytes) =>
-                get(`/${image.ref}/file`, what, { ...accept, ...headers }, call, dataBytes),
-              check: (response) => check(image, response, call),
-            },
-            range,
-          );
-        });
-      },
-      canRange,
-    };
+    const secrets = await credentials(call);
+    const response = await send(secrets);
+    if (response.status !== httpStatus.unauthorized) return response;
+    const renewed = await credentials(call, secrets);
+    if (renewed['x-auth-token'] === secrets['x-auth-token']) return response;
+    await response.discard();
+    return await send(renewed);
+  };
+  const getJson = async (path: string, what: string, call: Call): Promise<unknown> => {
+    const response = await get(path, what, { accept: 'application/json' }, call);
+    if (response.status !== httpStatus.ok) throw await failed(response, what, { url: client.url });
+    return await readJson(response, what, 'Glance');
+  };
+  const show = async (ref: ImageRef, call: Call): Promise<GlanceRecord> => {
+    checkId(ref);
+    const record = parseGlanceRecord(await getJson(`/${ref}`, `image ${ref} of Glance`, call));
+    if (record.ref !== ref) throw notARecord(`asked for ${ref}, it is that of ${record.ref}`);
+    return record;
+  };
+  const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => imageOf(await show(ref, call));
+  const records = (filter: Readonly<Record<string, string>>, call: Call, onSkipped: ListOptions['onSkipped']) =>
+    listGlanceRecords((query) => getJson(query, 'the image list of Glance', call), filter, onSkipped);
+  const canRange = ({ ref }: OriginImage): boolean => ranges.find(ref) !== false;
+  /** An id can get other content. If the headers do not show the version, the record is read again. */
+  const check = async (image: OriginImage, response: HttpResponse, call: Call): Promise<void> => {
+    const expected = checksumIn(image.version);
+    const answered = response.header('content-md5')?.toLowerCase();
+    if (expected !== undefined && answered !== undefined) {
+      if (answered !== expected) throw changedError(image);
+    } else if ((await describe(image.ref, call)).version !== image.version) throw changedError(image);
   };
 
   return {
-    ...usingCredentials(ownHeaders),
-    withHeaders: (headers) => ({ ...usingCredentials(async () => headers), async close() {} }),
+    kind,
+    describe: (ref, { signal } = {}) => scope.run(signal, (call) => describe(ref, call)),
+    showRecord: (ref, { signal } = {}) => scope.run(signal, async (call) => listingOf(await show(ref, call))),
+    presenceOf: (ref, { signal } = {}) =>
+      scope.run(signal, (call) => findPresence(ref, (path, what) => get(path, what, {}, call))),
+    list: ({ signal, onSkipped } = {}) =>
+      scope.stream(signal, async function* list(call) {
+        for await (const record of records({ status: 'active' }, call, onSkipped)) {
+          if (record.status !== 'active' || record.imageBytes === 0) continue;
+          if (record.problem === undefined) yield imageOf(record);
+          else onSkipped?.({ name: record.name, reason: record.problem });
+        }
+      }),
+    listPublic: ({ signal } = {}) =>
+      scope.stream(signal, async function* list(call) {
+        for await (const record of listPublicRecords((query) => getJson(query, 'the image list of Glance', call)))
+          yield imageOf(record);
+      }),
+    listRecords: ({ signal, changedSinceMs, onSkipped } = {}) =>
+      scope.stream(signal, async function* list(call) {
+        const since = changedSinceMs === undefined ? undefined : new Date(changedSinceMs).toISOString().slice(0, 19);
+        for await (const record of records(since ? { updated_at: `gte:${since}Z` } : {}, call, onSkipped))
+          yield listingOf(record);
+      }),
+    open(image, { offset, length, signal, onSkip } = {}) {
+      const range = rangeOf(image, { offset, length });
+      const what = `the data of image ${image.ref} in Glance`;
+      return scope.stream(signal, async function* read(call) {
+        checkId(image.ref);
+        const accept = { accept: 'application/octet-stream' };
+        yield* readBody(
+          {
+            image,
+            what,
+            ranges,
+            canRange: canRange(image),
+            maxDiscardBytes,
+            onSkip,
+            refusesRangeBy: [httpStatus.badRequest],
+            request: (headers, dataBytes) =>
+              get(`/${image.ref}/file`, what, { ...accept, ...headers }, call, dataBytes),
+            check: (response) => check(image, response, call),
+          },
+          range,
+        );
+      });
+    },
+    canRange,
     async close() {
       scope.close();
       await client.close();
@@ -182,8 +170,6 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
 }
 
 type Headers = Readonly<Record<string, string>>;
-/** Returns headers for authentication. `refused`: headers that Glance has rejected. */
-type Credentials = (call: Call, refused?: Headers) => Promise<Headers>;
 
 function listingOf(record: GlanceRecord): GlanceListing {
   const canBeRead = record.status === 'active' && record.problem === undefined;

@@ -13,7 +13,7 @@ type DaemonErrorCode =
   | 'DAEMON_PUBLISHER_UNTRUSTED'
   /** A request has a wrong value, such as a hash or a path. */
   | 'DAEMON_BAD_REQUEST'
-  /** Glance does not allow the caller to read the image, or does not report its hash. */
+  /** Another host does not show its downloads to this host. */
   | 'DAEMON_READ_REFUSED'
   /** The host takes no new images because an operator drains it. */
   | 'DAEMON_DRAINING'

@@ -79,7 +79,7 @@ function sendFailure(response: ServerResponse, error: unknown): void {
   sendJson(response, status, { error: failureOf(error) });
 }
 
-export async function stream(
+async function stream(
   run: (options: WorkOptions) => Promise<unknown>,
   response: ServerResponse,
   signal: AbortSignal,
@@ -108,11 +108,11 @@ export async function stream(
   response.end();
 }
 
-export function clientLeft(cause?: Error): ControlError {
+function clientLeft(cause?: Error): ControlError {
   return new ControlError('CONTROL_LOST', 'the client closed the connection', { cause });
 }
 
-export function sendJson(response: ServerResponse, status: number, value: unknown): void {
+function sendJson(response: ServerResponse, status: number, value: unknown): void {
   const text = `${JSON.stringify(value)}\n`;
   const headers = { 'content-type': 'application/json', 'content-length': Buffer.byteLength(text) };
   response.writeHead(status, headers).end(text);
@@ -128,7 +128,7 @@ export function failureOf(error: unknown): ControlFailure {
   };
 }
 
-export async function readBody(request: IncomingMessage): Promise<Body> {
+async function readBody(request: IncomingMessage): Promise<Body> {
   const parts: Buffer[] = [];
   let bytes = 0;
   for await (const part of request as AsyncIterable<Buffer>) {

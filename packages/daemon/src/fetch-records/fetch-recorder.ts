@@ -8,10 +8,10 @@ import type { PressureLog } from './pressure.ts';
 import type { FetchRecord, PeerUse } from './record-file.ts';
 
 /**
- * `gateway`: a download by Nova; `file`: by the command line; `export`: for an export; `prefetch`: because another node
- * asked this one to store the image; `unshelve`: to prepare the disk of an instance; `base`: to write a base file.
+ * `gateway`: a download by Nova; `file`: by the command line; `prefetch`: because another node asked this one to store
+ * the image; `unshelve`: to prepare the disk of an instance; `base`: to write a base file.
  */
-export type FetchVia = 'gateway' | 'file' | 'export' | 'prefetch' | 'unshelve' | 'base' | 'rehearsal';
+export type FetchVia = 'gateway' | 'file' | 'prefetch' | 'unshelve' | 'base' | 'rehearsal';
 
 export interface RunningDownload {
   readonly via: FetchVia;

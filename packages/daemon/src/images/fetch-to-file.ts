@@ -45,7 +45,7 @@ export interface FetchToFileDeps extends FetchImageDeps {
   readonly peerOfKey: (publicKey: Uint8Array) => string;
   readonly fetchLog?: FetchLog | undefined;
   /** The kind of request, for metrics. Default: the control socket. */
-  readonly via?: 'file' | 'export' | undefined;
+  readonly via?: 'file' | undefined;
   /** Returns the id of the image that the caller means. Default: the caller gives an id. */
   readonly findImage?: ((image: string, abortOptions: AbortOptions) => Promise<string>) | undefined;
 }

@@ -66,12 +66,12 @@ export const coreMetrics = {
     'Failed writes to the audit log. Changes are refused if they cannot be recorded.',
   ),
   quarry_fetches_total: counter(
-    'Image downloads by interface (file: quarry fetch, export: plug-in of Nova, gateway: Glance API for Nova) and result (ok, failed, cancelled, and passed if Glance sent the image directly).',
+    'Image downloads by interface (file: quarry fetch, gateway: Glance API for Nova) and result (ok, failed, cancelled, and passed if Glance sent the image directly).',
     'via',
     'result',
   ),
   quarry_fetch_seconds: histogram(
-    'Duration of image downloads by interface (file, export, gateway) and result (ok, failed, cancelled, passed).',
+    'Duration of image downloads by interface (file, gateway) and result (ok, failed, cancelled, passed).',
     'via',
     'result',
   ),

@@ -7,7 +7,6 @@ import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { asImage, imageRef } from '@quarry/content';
 import type { ImageRecord, ImageRef, Origin, SkippedItem } from '@quarry/content';
-import type { GlanceCaller } from '@quarry/gateway';
 import { createCompute } from '@quarry/image';
 import {
   authorityFileOf,
@@ -28,19 +27,6 @@ import type { Config } from '../config/config.ts';
 import { nameInOrigin } from '../images/image-names.ts';
 import type { SkippedItems } from '../images/skipped-items.ts';
 import type { ScanDeps, ScanSource } from '../scan/scan-images.ts';
-
-/** Opens Glance with the headers of a caller, never with the token of this node. */
-export function callersGlance({ gateway }: Config, lifecycle: Lifecycle): (headers: GlanceCaller['headers']) => Origin {
-  if (gateway.glance === '') {
-    return () => {
-      throw new TypeError('this host has no Glance configured');
-    };
-  }
-  const ca = gateway.caFile === '' ? undefined : readFileSync(gateway.caFile, 'utf8');
-  const glance = createGlanceOrigin({ clock: systemClock }, { url: gateway.glance, ca });
-  lifecycle.onClose('Glance, as callers ask it', () => glance.close());
-  return (headers) => glance.withHeaders(headers);
-}
 
 /** Undefined if no credentials are configured. */
 function openKeystone(

@@ -1,35 +1,30 @@
 /**
- * Serves images to the Nova of this host: with the API of Glance (`open-gateway.ts`, `gateway-images.ts`), and as files
- * (`open-exports.ts`, `exports.ts`).
+ * Serves images to the Nova of this host, with the API of Glance (`open-gateway.ts`, `gateway-images.ts`).
  *
- * These are not features. The gateway listens before the node exists. Both use the disks that a feature prepares, so
- * they start after all features, and stop before them.
+ * The gateway is not a feature. It listens before the node exists. It uses the disks that a feature prepares, so it is
+ * connected after all features have started, and stops before them.
  */
 import { isOfImage } from '@quarry/content';
 import type { PreparedDisks } from '@quarry/gateway';
 import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { unlessCutOff } from '../cluster/unless-cut-off.ts';
-import { callersGlance } from '../node/image-sources.ts';
 import type { Core } from '../node/node.ts';
 import { createGatewayImages } from './gateway-images.ts';
-import { openExports } from './open-exports.ts';
 import type { StartingGateway } from './open-gateway.ts';
 import { createPublicImages } from './public-images.ts';
 
-/** Resolves to a function that connects the gateway. Call it last: until then the gateway outlives a failed start. */
-export async function serveNova(
+/** Returns a function that connects the gateway. Call it last: until then the gateway outlives a failed start. */
+export function serveNova(
   core: Core & { readonly preparedDisks: PreparedDisks | undefined },
   gateway: StartingGateway | undefined,
   lifecycle: Lifecycle,
-): Promise<() => void> {
+): () => void {
   // Nova reads Glance with its caller's tokens. The token of this node could show images that the caller may not read.
   const deps = { ...core, ...unlessCutOff(core.swarm), origin: undefined, glance: undefined };
   const { config, swarm, images, labels, noteRequested } = deps;
   const connected = createLifecycle();
   lifecycle.onClose('the gateway', () => connected.close());
-  if (config.exports.socket !== '')
-    await openExports({ ...deps, glanceFor: callersGlance(config, lifecycle) }, lifecycle);
   return () => {
     if (!gateway) return;
     const service = createGatewayImages(

@@ -28,8 +28,8 @@ describe('sockets handed over by systemd', () => {
 
   test('are not mixed up: of several, or of one with another name, none is taken for one that is not there', () => {
     expect(findInheritedSocket(parseListenFds(environment, 77), 'metrics')?.fd).toBe(4);
-    expect(findInheritedSocket(parseListenFds(environment, 77), 'exports')).toBeUndefined();
-    expect(findInheritedSocket([{ fd: 3, name: 'exports' }], 'gateway')).toBeUndefined();
+    expect(findInheritedSocket(parseListenFds(environment, 77), 'other')).toBeUndefined();
+    expect(findInheritedSocket([{ fd: 3, name: 'other' }], 'gateway')).toBeUndefined();
     const nameless = [3, 4].map((fd) => ({ fd, name: 'unknown' }));
     expect(findInheritedSocket(nameless, 'gateway')).toBeUndefined();
   });

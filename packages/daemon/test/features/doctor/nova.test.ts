@@ -6,7 +6,6 @@ import { createWard } from './patients.ts';
 import type { Ward } from './patients.ts';
 
 const GATEWAY = { 'gateway.listen': '127.0.0.1:9292', 'gateway.glance': 'http://controller:9292' };
-const PLUG_IN = { ...GATEWAY, 'exports.socket': '/run/quarry/export.sock' };
 const ADVICE = 'endpoint_override = http://127.0.0.1:9292';
 
 let ward: Ward;
@@ -64,13 +63,15 @@ test('another address is correct if it leads to a gateway, and not if Glance ans
   const glance = await ward.serve((_, response) => response.writeHead(300).end('{"versions":[]}'));
   await write('nova.conf', `[glance]\nendpoint_override = ${glance}`);
   expect(await check()).toMatchObject([{ level: 'warning', says: expect.stringContaining('another server') }]);
-  expect(await check(PLUG_IN)).toMatchObject([{ level: 'ok' }]);
+  await write('quarry.conf', '[quarry]');
+  expect(await check()).toMatchObject([{ level: 'ok' }]);
 });
 
 test('a host with the plug-in, without a gateway or without nova.conf needs no endpoint_override', async () => {
   expect(await check()).toMatchObject([{ level: 'ok', says: expect.stringContaining('not checked') }]);
   await write('nova.conf', '');
-  expect(await check(PLUG_IN)).toMatchObject([{ level: 'ok' }]);
+  await write('quarry.conf', '[quarry]');
+  expect(await check()).toMatchObject([{ level: 'ok' }]);
   expect(await check({})).toEqual([]);
 });
 

@@ -1,3 +1,5 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { errorCode, isTimeout, messageOf, requestOverHttp, within, type Abortable } from '@quarry/runtime';
 import { parseNovaSettings, readNovaFiles } from '../../../common/nova-settings.ts';
@@ -6,6 +8,7 @@ import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 
 const ANSWER_WITHIN_MS = 5000;
+const PLUG_IN_SETTINGS = '/etc/nova/quarry.conf';
 const ANY_ADDRESS = new Set(['0.0.0.0', '::']);
 
 /**
@@ -33,8 +36,8 @@ export async function checkNova(
   const settings = parseNovaSettings(texts);
   const valueOf = (name: string): string => (settings.get(`glance.${name}`) ?? '').replace(/^(["'])(.*)\1$/, '$2');
   const endpoint = valueOf('endpoint_override');
-  const hasPlugIn = config.exports.socket !== '';
-  const withPlugIn = ok('Nova does not use the gateway. This host is set up for the plug-in (exports.socket)');
+  const hasPlugIn = existsSync(join(root, PLUG_IN_SETTINGS));
+  const withPlugIn = ok(`Nova is set to download images with the plug-in (${PLUG_IN_SETTINGS})`);
   const gatewayUrl = `http://${ANY_ADDRESS.has(gateway.host) ? `127.0.0.1:${gateway.port}` : config.gateway.listen}`;
   const advice = `Set "endpoint_override = ${gatewayUrl}" in the section [glance] of nova.conf, and restart nova-compute.`;
   const bypassed = (says: string, what = advice): FindingView[] => [hasPlugIn ? withPlugIn : warning(says, what)];

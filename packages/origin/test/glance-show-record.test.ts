@@ -1,11 +1,10 @@
-// The domain of an image, and requests to Glance with the headers of the caller.
-import { imageRef, type Origin } from '@quarry/content';
+// The domain of an image, and the records that Glance shows.
+import { imageRef } from '@quarry/content';
 import { systemClock } from '@quarry/runtime';
 import { afterEach, expect, test } from 'vitest';
 import { createGlanceOrigin, type GlanceOrigin } from '../src/index.ts';
 import { glanceId, glanceRecord } from './support/glance-like.ts';
 import { startHttpServer } from './support/http-server.ts';
-import { readAll } from './support/scratch.ts';
 import { serveBytes } from './support/serve-bytes.ts';
 
 const ID = glanceId(1);
@@ -47,17 +46,6 @@ test.for([
 test('an owner that no domain can be named after is no answer of Glance', async () => {
   const origin = await glance({ visibility: 'private', owner: 'a b\n' });
   await expect(origin.describe(REF)).rejects.toMatchObject({ code: 'ORIGIN_BAD_ANSWER' });
-});
-
-test('a caller reads what its own headers may read, and not what this node may', async () => {
-  const origin = await glance({}, 'theirs');
-  const theirs: Origin = origin.withHeaders({ 'x-auth-token': 'theirs' });
-  const others: Origin = origin.withHeaders({ 'x-auth-token': 'others' });
-  expect(await readAll(theirs.open(await theirs.describe(REF)))).toEqual(Buffer.from(BYTES));
-  await expect(others.describe(REF)).rejects.toMatchObject({ code: 'ORIGIN_NOT_FOUND' });
-  await expect(origin.describe(REF)).rejects.toMatchObject({ code: 'ORIGIN_NOT_FOUND' });
-  await theirs.close();
-  await theirs.describe(REF); // a caller's origin can be closed without closing the others
 });
 
 test.for(['active', 'queued', 'saving', 'deactivated', 'pending_delete'])(

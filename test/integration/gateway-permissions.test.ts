@@ -1,0 +1,70 @@
+// The gateway in front of a real Glance and a real Keystone: callers get what Glance allows them, and nothing else.
+import { randomBytes } from 'node:crypto';
+import { mkdir, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
+import { startCloud } from '../openstack/start-cloud.ts';
+import type { Cloud } from '../openstack/start-cloud.ts';
+import { createCluster } from './support/cluster.ts';
+import type { Cluster } from './support/cluster.ts';
+import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
+import type { GatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
+
+describeWithOpenStack('an image that lies in the store of a node', () => {
+  let cluster: Cluster;
+  let cloud: Cloud;
+  let node: GatewayNode;
+  const data = randomBytes(3 * 2 ** 20);
+
+  beforeAll(async () => {
+    cluster = await createCluster();
+    await mkdir(join(cluster.root, 'cloud'));
+    const policy = join(cluster.root, 'policy.yaml');
+    // visible but not readable: only an administrator can download an image named `locked`
+    await writeFile(policy, `"download_image": "role:admin or not 'locked':%(name)s"\n`);
+    const glanceConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;
+    cloud = await startCloud({ dir: join(cluster.root, 'cloud'), glanceConfig });
+    const account = { token: cloud.nova.token, flags: ['--guest-views', 'false'] };
+    const { joining } = await startGlanceSeeder(cluster, cloud.glance.url, account);
+    node = await startGatewayNode(cluster, 'node', cloud.glance.url, joining);
+  });
+  afterAll(async () => {
+    await cluster?.stop();
+    await cloud?.stop();
+  });
+
+  /** Resolves to `image` if the answer has the bytes of the image, else to its status. */
+  const download = async (id: string, token?: string): Promise<number | 'image'> => {
+    const headers = token === undefined ? {} : { 'X-Auth-Token': token };
+    const response = await fetch(`${node.url}/v2/images/${id}/file`, { headers });
+    return data.equals(await response.bytes()) ? 'image' : response.status;
+  };
+  const storeImageOfAlice = async (name: string): Promise<string> => {
+    const { id } = await cloud.as(cloud.alice).createImage({ name, diskFormat: 'raw', bytes: data });
+    expect(await download(id, cloud.nova.token)).toBe('image');
+    await hasSigned(node, [id]);
+    return id;
+  };
+
+  test('goes to the project that owns it, and to no other', async () => {
+    const id = await storeImageOfAlice('mine');
+    expect(await download(id, cloud.alice.token)).toBe('image');
+    expect(await download(id, cloud.bob.token)).toBe(404);
+    expect(await download(id)).toBe(401);
+    expect(await download(id, 'no-token-of-anybody')).toBe(401);
+  });
+
+  test('is refused if Glance shows it to the caller, but forbids the download', async () => {
+    const id = await storeImageOfAlice('locked');
+    expect((await cloud.as(cloud.alice).getImage(id)).status).toBe('active');
+    expect(await download(id, cloud.alice.token)).toBe(403);
+  });
+
+  test('is refused when it is deactivated', async () => {
+    const id = await storeImageOfAlice('off');
+    await cloud.as(cloud.alice).deactivate(id);
+    expect(await download(id, cloud.alice.token)).toBe(403);
+  });
+});
