@@ -141,13 +141,13 @@ export interface Preparation {
    * - If it rejects, the download must be cut.
    */
   run(options: {
-    /** Sends the headers, after which Nova opens and empties its file. Undefined if Nova will not open the file. */
-    readonly beginAnswer?: () => void;
+    /** Sends the headers, after which Nova opens and empties its file. */
+    readonly beginAnswer: () => void;
     /**
      * Makes other downloads of the image wait until the result is disposed. Throws if one is running. So if Nova opens
      * its file after `beginAnswer`, this client is Nova.
      */
-    readonly excludeOthers?: () => Disposable;
+    readonly excludeOthers: () => Disposable;
     readonly signal: AbortSignal;
   }): Promise<boolean>;
 }

@@ -13,7 +13,7 @@ const headers = { 'X-OpenStack-Request-ID': 'req-nova', 'X-Auth-Token': 'secret'
 
 const disks = (run: Preparation['run']): PreparedDisks => ({ plan: async (planned) => ({ image: planned, run }) });
 const placed: Preparation['run'] = async ({ beginAnswer }) => {
-  beginAnswer?.();
+  beginAnswer();
   return true;
 };
 const qcow2 = { ...image.record, disk_format: 'qcow2' };
@@ -45,7 +45,7 @@ test('Nova gets the format raw once its file is replaced, also from a gateway th
 
 test('the download breaks off if the files cannot be placed after the headers, and the image stays qcow2', async () => {
   const failing: Preparation['run'] = async ({ beginAnswer }) => {
-    beginAnswer?.();
+    beginAnswer();
     throw new Error('the placer has died');
   };
   const { gateway } = await start(withQcow2, { preparedDisks: disks(failing) });
@@ -147,7 +147,7 @@ test('Nova gets an error instead of the metadata if it must not download the ima
 test('a preparation that needs to be alone gives way to a running download of another client', async () => {
   const alone: Preparation['run'] = async (options) => {
     try {
-      using _alone = options.excludeOthers?.();
+      using _alone = options.excludeOthers();
       return await placed(options);
     } catch {
       return false;

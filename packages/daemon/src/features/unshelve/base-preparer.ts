@@ -168,11 +168,11 @@ async function placeBase(
   { signal, onBuilt, excludeOthers }: Abortable & PlaceOptions & Pick<RunOptions, 'excludeOthers'>,
 ): Promise<{ readonly isLazy: boolean; readonly bytesBySource: BytesBySource }> {
   const directory = ownDirectoryIn(baseDirectory);
-  const placement = { image, request, rawBytes: view.manifest.imageBytes, waitsForNova: onBuilt !== undefined };
+  const placement = { image, request, rawBytes: view.manifest.imageBytes };
   /** Whether Nova may get the file, whatever the placer answers. */
   let mayBePlaced = false;
   const place = async (file: { readonly name: string; readonly isLazy: boolean }): Promise<void> => {
-    using _alone = excludeOthers?.();
+    using _alone = excludeOthers();
     const onceBuilt = (): void => {
       mayBePlaced = true;
       onBuilt?.();

@@ -21,7 +21,7 @@ export type Requester = Omit<Parameters<PreparedDisks['plan']>[1], 'signal'>;
 
 export interface Plan {
   readonly image: GlanceImage;
-  readonly placement: Omit<Placement, 'waitsForNova'>;
+  readonly placement: Placement;
   /** The chunks of the snapshot, as a seeder has signed them. */
   readonly found: FoundManifest;
   /** The original image in Nova's `_base`, if it is there and Glance lets the caller read it. */

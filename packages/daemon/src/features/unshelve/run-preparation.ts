@@ -13,8 +13,8 @@ const LATE_SEARCH_MS = 5000;
 export const PREPARE_MS: number = 8 * 60_000;
 
 interface Work {
-  /** Has the placer replace Nova's download. Without `onBuilt`, Nova will not open its file. */
-  place(options: Abortable & { readonly onBuilt?: (() => void) | undefined }): Promise<BytesBySource>;
+  /** Has the placer replace Nova's download. Nova opens its file after `onBuilt`. */
+  place(options: Abortable & { readonly onBuilt: () => void }): Promise<BytesBySource>;
   onPlaced(result: { readonly durationMs: number; readonly bytesBySource: BytesBySource }): void;
   /** `isCut`: the ordinary download cannot follow, so Nova's action fails. */
   onFailed(error: unknown, isCut: boolean): void;
@@ -26,12 +26,10 @@ interface Work {
 export async function runPreparation(clock: Clock, { beginAnswer, signal }: RunOptions, work: Work): Promise<boolean> {
   const startedAtMs = clock.now();
   let hasBegun = false;
-  const onBuilt =
-    beginAnswer &&
-    ((): void => {
-      hasBegun = true;
-      beginAnswer();
-    });
+  const onBuilt = (): void => {
+    hasBegun = true;
+    beginAnswer();
+  };
   try {
     const ending = AbortSignal.any([signal, work.stopping ?? signal]);
     const bytesBySource = await within(clock, PREPARE_MS, ending, (abortOptions) =>

@@ -34,13 +34,13 @@ interface Original {
 
 /**
  * Sends the placer all chunks of a snapshot that it cannot read from the original image, and fetches them if necessary.
- * Resolves when the disk is in place. Without `onBuilt`, the placer does not wait for Nova to open its download.
+ * Resolves when the disk is in place.
  * @throws as `openChunkedImage` and `Placer.place`, and the system's error if the original image cannot be read
  */
 export async function sendSnapshot(
   deps: SenderDeps,
   plan: Omit<Plan, 'image'>,
-  { signal, onBuilt }: Abortable & { readonly onBuilt?: (() => void) | undefined },
+  { signal, onBuilt }: Abortable & { readonly onBuilt: () => void },
 ): Promise<BytesBySource> {
   const ending = new AbortController();
   // Like an ordinary download, a read may be silent six times as long while other hosts receive the image.
@@ -62,7 +62,7 @@ export async function sendSnapshot(
       yield* interleave(sources, own, view.read(shared, { isReused: true }));
     };
     const original = path === undefined ? undefined : plan.placement.original;
-    const placement = { ...plan.placement, original, waitsForNova: onBuilt !== undefined };
+    const placement = { ...plan.placement, original };
     await deps.placer.place(placement, bytes(), { signal, onBuilt });
     const peer = snapshot.fetched.peer + (view?.fetched.peer ?? 0);
     const seeder = snapshot.fetched.seeder + (view?.fetched.seeder ?? 0);

@@ -2,6 +2,7 @@
 import { spawn } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
+import { truncateSync } from 'node:fs';
 import * as fs from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { silentLogger, systemClock } from '@quarry/runtime';
@@ -29,7 +30,7 @@ const open = (changes: Partial<NovaHost['nova']> = {}): PlacerProcess =>
 const write = (name: string, bytes: Buffer = raw, mode = 0o644): Promise<void> =>
   fs.writeFile(join(own, name), bytes).then(() => fs.chmod(join(own, name), mode));
 const place = (changes: Partial<BasePlacement> = {}): Promise<void> =>
-  placer.placeBase({ ...download, ...file, isLazy: false, waitsForNova: false, ...changes });
+  placer.placeBase({ ...download, ...file, isLazy: false, ...changes }, { onBuilt: () => truncateSync(part) });
 const namesInBase = async (): Promise<string[]> =>
   (await fs.readdir(host.nova.baseDirectory)).filter((name) => name !== 'quarry');
 

@@ -64,7 +64,7 @@ export function qcow2Of(raw: Buffer, virtualBytes = raw.length): Buffer {
 
 export function placementOf(file: Buffer): Placement {
   const hash = { algorithm: 'sha512', value: createHash('sha512').update(file).digest('hex') } as const;
-  return { snapshot, instance, imageBytes: file.length, hash, maxDiskBytes: 2 ** 30, waitsForNova: true };
+  return { snapshot, instance, imageBytes: file.length, hash, maxDiskBytes: 2 ** 30 };
 }
 
 /** The body of a request to the placer if the host has no chunk of the file. */

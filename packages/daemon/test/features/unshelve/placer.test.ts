@@ -77,8 +77,9 @@ describeWith(['qemu-utils'], 'many snapshots at once', () => {
           yield each;
         }
       };
-      await placer.place({ ...placementOf(sent), ...ids, waitsForNova: false }, bytes());
-      expect((await readFile(`${host.base(ids.snapshot)}.part`)).equals(own)).toBe(true);
+      const ownPart = `${host.base(ids.snapshot)}.part`;
+      await placer.place({ ...placementOf(sent), ...ids }, bytes(), { onBuilt: () => void writeFile(ownPart, '') });
+      expect((await readFile(ownPart)).equals(own)).toBe(true);
     };
     const stalled = Array.from({ length: 10 }, (_, i) => placeNumber(10 + i, resumed.promise));
     await expect.poll(() => threads, { timeout: 30_000 }).toBeGreaterThan(0);

@@ -66,6 +66,8 @@ describeWith(['qemu-utils'], 'a prepared disk', () => {
     await host.remove();
   });
 
+  const onBuilt = (): void => void host.download();
+
   function shelve(disk: Buffer, ...convertOptions: string[]): Buffer {
     writeFileSync(pathOf('used.raw'), disk);
     qemuImg('convert', '-f', 'raw', '-O', 'qcow2', ...convertOptions, 'used.raw', 'snapshot.qcow2');
@@ -80,7 +82,7 @@ describeWith(['qemu-utils'], 'a prepared disk', () => {
     const placement = { ...placementOf(file), original: originalId };
     const plan = { found, placement, originalPath: host.base(originalId) };
     await placer.look(placement);
-    const { local, peer } = await sendSnapshot({ ...node, baseDigests, placer }, plan, { signal });
+    const { local, peer } = await sendSnapshot({ ...node, baseDigests, placer }, plan, { signal, onBuilt });
     expect([peer, local + peer]).toEqual([node.store.usage().presentBytes, file.length]);
     return { fetchedBytes: peer };
   }
@@ -131,7 +133,7 @@ describeWith(['qemu-utils'], 'a prepared disk', () => {
     const plan = { found, placement, originalPath: kind === 'missing' ? undefined : host.base(originalId), view };
     const noLists = { ...baseDigests, find: () => Promise.reject(new Error('the file was read')) };
 
-    const { peer } = await sendSnapshot({ ...node, baseDigests: noLists, placer }, plan, { signal });
+    const { peer } = await sendSnapshot({ ...node, baseDigests: noLists, placer }, plan, { signal, onBuilt });
 
     rmSync(host.base(originalId), { force: true });
     writeFileSync(host.base(originalId), original);

@@ -64,7 +64,7 @@ export function openBasePlacer(
       await using claim = await claimDownload(files.part, clock);
       await claim.seal();
       onBuilt?.();
-      if (placement.waitsForNova) await claim.opened({ signal }, () => refuseKernel(files));
+      await claim.opened({ signal }, () => refuseKernel(files));
       await placed.mark(files, { request: placement.request, holder }, () => rename(files.unfinished, files.part));
     } finally {
       await rm(files.unfinished, { force: true });

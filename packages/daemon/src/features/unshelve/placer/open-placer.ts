@@ -70,7 +70,7 @@ export function openPlacer(nova: NovaConfig, deps: { readonly clock: Clock; read
       signal?.throwIfAborted();
       await claim.seal();
       onBuilt?.();
-      if (placement.waitsForNova) await claim.opened({ signal });
+      await claim.opened({ signal });
       // The snapshot comes first: without the disk, Nova creates the same one itself.
       await rename(raw, part);
       await link(unfinished, disk); // unlike rename, this never replaces a disk

@@ -67,7 +67,7 @@ export interface BaseOutlook {
   readonly lazyObstacle?: string | undefined;
 }
 
-export interface BasePlacement extends Pick<BaseDownload, 'image' | 'request'>, Pick<Placement, 'waitsForNova'> {
+export interface BasePlacement extends Pick<BaseDownload, 'image' | 'request'> {
   /** The name of a complete file, which the placer takes away, or of a lazy file. */
   readonly name: string;
   readonly isLazy: boolean;
@@ -116,8 +116,6 @@ export interface Placement extends Download {
   readonly hash: ImageHash;
   /** Size of the flavor's root disk. A larger snapshot is refused. */
   readonly maxDiskBytes: number;
-  /** Whether Nova will open and empty the file of its download after `onBuilt`. The plug-in does not. */
-  readonly waitsForNova: boolean;
 }
 
 export interface PlaceOptions extends AbortOptions {

@@ -70,8 +70,8 @@ const calls: Readonly<
   '/look-at-base': (placer, { image = '', request = '', instance, diskFormat }) =>
     placer.lookAtBase({ image, request, instance, diskFormat }),
   '/place-base': (placer, { image = '', request = '', name = '', ...more }, _, options) => {
-    const [isLazy, waitsForNova] = [more.isLazy === 'true', more.waitsForNova !== 'false'];
-    return placer.placeBase({ image, request, name, isLazy, waitsForNova, rawBytes: Number(more.rawBytes) }, options);
+    const isLazy = more.isLazy === 'true';
+    return placer.placeBase({ image, request, name, isLazy, rawBytes: Number(more.rawBytes) }, options);
   },
   '/replace-link': (placer, { image = '', lazyName = '', name = '', rawBytes }) =>
     placer.replaceLink({ image, lazyName, name, rawBytes: Number(rawBytes) }),
@@ -92,8 +92,7 @@ function placementOf({ snapshot = '', instance = '', original, algorithm, hash, 
   const parsed = parseGlanceHash(algorithm, hash);
   if (!parsed || ![imageBytes, maxDiskBytes].every((bytes) => Number.isSafeInteger(bytes) && bytes > 0))
     throw new PlacerError('PLACER_BAD_REQUEST', 'the request has no valid hash or sizes');
-  const waitsForNova = more.waitsForNova !== 'false';
-  return { snapshot, instance, original, imageBytes, maxDiskBytes, hash: parsed, waitsForNova };
+  return { snapshot, instance, original, imageBytes, maxDiskBytes, hash: parsed };
 }
 
 /** Answers the daemon. A request ends when its connection closes. */
