@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { closeServer } from '../../packages/daemon/src/control/sockets.ts';
-import { lazyInfoPath, lazyRawPath } from '../../packages/daemon/src/lazy/lazy-protocol.ts';
+import { lazyInfoPath, lazyRawPath } from '../../packages/files/src/protocol/lazy-protocol.ts';
 import { describeIf } from '../setup/describe-with.ts';
 import { createFuseHost, missingForFuse, quarry } from './support/fuse-host.ts';
 import type { FuseHost, FuseService } from './support/fuse-host.ts';

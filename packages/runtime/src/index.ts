@@ -42,6 +42,7 @@ export { silentLogger } from './logger.ts';
 export type { Logger, LogFields } from './logger.ts';
 export { createLifecycle } from './lifecycle.ts';
 export type { Lifecycle } from './lifecycle.ts';
+export { findInheritedSocket, parseListenFds } from './listen-fds.ts';
 export { createRateLimit, createTokenBucket } from './rate-limit.ts';
 export type { RateLimit, TokenBucket } from './rate-limit.ts';
 export { requestOverHttp, loadUndici } from './request-over-http.ts';

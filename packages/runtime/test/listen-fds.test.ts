@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { findInheritedSocket, parseListenFds } from '../../src/common/systemd.ts';
+import { findInheritedSocket, parseListenFds } from '../src/index.ts';
 
 const environment = { LISTEN_PID: '77', LISTEN_FDS: '2', LISTEN_FDNAMES: 'gateway:metrics' };
 

@@ -8,7 +8,7 @@
 import { rm } from 'node:fs/promises';
 import { addAll, chunkNeeds, createChunkSet, minus, plainBytesOf } from '@quarry/content';
 import type { ChunkSet, ImageCatalog, PackDescriptor, PackId, PackReference, PackStore } from '@quarry/content';
-import { punchHole } from '@quarry/linux';
+import { punchHole } from '@quarry/runtime/linux';
 import { createSemaphore } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { fromJson, textAs } from '@quarry/runtime/schema';

@@ -5,7 +5,7 @@ import { isEmpty, type BytesBySource } from '@quarry/content';
 import { createDownload, openDescriptors } from '@quarry/download';
 import type { ChunkCounts, DownloadDeps, FoundManifest } from '@quarry/download';
 import { beginStoreFile, ImageError, linkStoreFile, type RebuildDeps } from '@quarry/image';
-import { shareBlocks } from '@quarry/linux';
+import { shareBlocks } from '@quarry/runtime/linux';
 import { codesOf, messageOf, type AbortOptions } from '@quarry/runtime';
 import { DaemonError } from '../common/daemon-error.ts';
 

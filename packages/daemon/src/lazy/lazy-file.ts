@@ -4,6 +4,8 @@
  */
 import { link, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { lazyInfoPath, lazyRawPath } from '@quarry/files/protocol';
+import type { LazyFileInfo } from '@quarry/files/protocol';
 import { createSemaphore, messageOf, syncDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { exists, replaceFile } from '../common/state-file.ts';
@@ -11,8 +13,6 @@ import type { ImageLifecycle } from '../images/image-lifecycle.ts';
 import { createLazyDownload } from './lazy-download.ts';
 import type { LazyDownload, LazyDownloadDeps } from './lazy-download.ts';
 import type { LinkService } from './lazy-port.ts';
-import { lazyInfoPath, lazyRawPath } from './lazy-protocol.ts';
-import type { LazyFileInfo } from './lazy-protocol.ts';
 import { shortDigest } from './lazy-state.ts';
 import type { LazyState, LazyStates } from './lazy-state.ts';
 import type { ViewReader } from './view-reader.ts';

@@ -1,11 +1,11 @@
 /** The daemon's side of `lazy-protocol.ts`. */
 import type { RequestListener } from 'node:http';
 import type { ByteRange } from '@quarry/content';
+import { maxLazyRangeBytes } from '@quarry/files/protocol';
 import { answerError, serveRanges, type RangeBody, type RangeFile } from '@quarry/gateway/ranges';
 import type { ImageRange } from '@quarry/image';
 import { messageOf, type Abortable } from '@quarry/runtime';
 import { claimSocket, closeServer, http, listenOn } from '../control/sockets.ts';
-import { maxLazyRangeBytes } from './lazy-protocol.ts';
 
 /** Each connection has one read of at most `maxLazyRangeBytes`. */
 const MAX_CONNECTIONS = 256;

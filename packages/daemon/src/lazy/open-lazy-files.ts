@@ -8,6 +8,7 @@
  */
 import { join } from 'node:path';
 import { imageOfGuestView } from '@quarry/content';
+import { lazySocketPath } from '@quarry/files/protocol';
 import { createKeyedSemaphore, createSemaphore, formatBytes, messageOf, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Lifecycle, AbortOptions } from '@quarry/runtime';
 import type { LazyFileView } from '../common/call-types.ts';
@@ -22,7 +23,6 @@ import { createGuestPriority } from './guest-priority.ts';
 import { LazyFile } from './lazy-file.ts';
 import type { LazyFileDeps } from './lazy-file.ts';
 import type { GuestView, LazyFiles, LinkService } from './lazy-port.ts';
-import { lazySocketPath } from './lazy-protocol.ts';
 import { serveLazyReads, type LazySource } from './lazy-socket.ts';
 import { createLazyStates, lazyId } from './lazy-state.ts';
 

@@ -9,9 +9,8 @@ import type {
   PublicImages,
   Spool,
 } from '@quarry/gateway';
-import { createRateLimit, unlessAborted } from '@quarry/runtime';
+import { createRateLimit, findInheritedSocket, parseListenFds, unlessAborted } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
-import { findInheritedSocket, parseListenFds } from '../common/systemd.ts';
 import type { Config } from '../config/config.ts';
 import { parseHostAndPort } from '../config/value-kind.ts';
 import type { FetchLog } from '../fetch-records/fetch-recorder.ts';

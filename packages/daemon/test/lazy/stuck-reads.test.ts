@@ -5,7 +5,7 @@ import { createDescriptorCache } from '@quarry/image';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { expect, test, vi } from 'vitest';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
-import { createRangeClient } from '../../src/features/mount/range-client.ts';
+import { createRangeClient } from '../../../files/src/mount/range-client.ts';
 import { createGuestPriority } from '../../src/lazy/guest-priority.ts';
 import { serveLazyReads } from '../../src/lazy/lazy-socket.ts';
 import { createViewReader } from '../../src/lazy/view-reader.ts';

@@ -5,7 +5,7 @@
  */
 import { randomBytes } from 'node:crypto';
 import { ftruncateSync, writeSync } from 'node:fs';
-import { callLibc, native } from './libc.ts';
+import { callLibc, native } from '@quarry/runtime/linux';
 
 const SALT_BYTES = 16;
 const INBOX_AT = 16_384;

@@ -1,7 +1,7 @@
 /** Mounts and unmounts FUSE file systems. All of this needs root. */
 import { closeSync, constants, fstatSync, openSync, statfsSync } from 'node:fs';
 import { errorCode } from '@quarry/runtime';
-import { callLibc } from './libc.ts';
+import { callLibc } from '@quarry/runtime/linux';
 
 const O_PATH = 0o10000000;
 const MS_NOSUID_NODEV_NOEXEC = 2 | 4 | 8;

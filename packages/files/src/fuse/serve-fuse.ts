@@ -7,6 +7,7 @@ import { constants as fileConstants, writevSync } from 'node:fs';
 import { constants } from 'node:os';
 import { abortable, errorCode } from '@quarry/runtime';
 import type { Abortable, Logger } from '@quarry/runtime';
+import { native } from '@quarry/runtime/linux';
 import {
   BODY_AT,
   encodeAttributesAnswer,
@@ -19,7 +20,6 @@ import {
 } from './fuse-format.ts';
 import type { FuseAttributes } from './fuse-format.ts';
 import type { FuseJournal } from './fuse-journal.ts';
-import { native } from './libc.ts';
 
 const { EACCES, EIO, ENFILE, ENODEV, ENOENT, ENOSYS, EROFS } = constants.errno;
 const { O_RDWR, O_WRONLY, W_OK } = fileConstants;

@@ -5,14 +5,16 @@
  */
 import { closeSync, existsSync } from 'node:fs';
 import process from 'node:process';
-import { createFuseJournal, mountFuse, notifySystemd, openFuseJournal, serveFuse } from '@quarry/linux';
-import type { FuseJournal } from '@quarry/linux';
-import { CodedError, messageOf } from '@quarry/runtime';
+import { CodedError, messageOf, parseListenFds } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { parseListenFds } from '../../common/systemd.ts';
+import { createFuseJournal, openFuseJournal } from '../fuse/fuse-journal.ts';
+import type { FuseJournal } from '../fuse/fuse-journal.ts';
+import { mountFuse } from '../fuse/fuse-mount.ts';
+import { serveFuse } from '../fuse/serve-fuse.ts';
 import { openLazyDirectory } from './lazy-directory.ts';
+import { notifySystemd } from './notify-systemd.ts';
 import { createRangeClient } from './range-client.ts';
 
 const SWEEP_EVERY_MS = 2000;

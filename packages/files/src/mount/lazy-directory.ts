@@ -2,13 +2,13 @@
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { promisify } from 'node:util';
-import type { FuseFiles, FuseRead } from '@quarry/linux';
 import { errorCode, messageOf, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { amount, fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { isLazyName, lazyInfoPath, lazyRawPath, maxLazyRangeBytes } from '../../lazy/lazy-protocol.ts';
-import type { LazyFileInfo } from '../../lazy/lazy-protocol.ts';
+import type { FuseFiles, FuseRead } from '../fuse/serve-fuse.ts';
+import { isLazyName, lazyInfoPath, lazyRawPath, maxLazyRangeBytes } from '../protocol/lazy-protocol.ts';
+import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
 import type { RangeClient } from './range-client.ts';
 
 const ROOT_NODE = 1;

@@ -1,6 +1,6 @@
 import { closeSync } from 'node:fs';
-import type { TypeObject } from 'koffi';
-import { callLibc, native } from './libc.ts';
+import { callLibc, native } from '@quarry/runtime/linux';
+import type { TypeObject } from '@quarry/runtime/linux';
 
 const AF_UNIX = 1;
 const SOCK_DGRAM = 2;

@@ -1,9 +1,12 @@
 /** Asks the daemon for ranges of lazy files. */
 import type { Agent } from 'node:http';
+import process from 'node:process';
 import { setRecent } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { http } from '../../control/sockets.ts';
-import type { LazyRange } from '../../lazy/lazy-protocol.ts';
+import type { LazyRange } from '../protocol/lazy-protocol.ts';
+
+/** An `import` of node:http would also load Node's own undici and http2, which take 3 MB. */
+const http = process.getBuiltinModule('node:http');
 
 /** The size of a chunk of a guest view. The daemon needs the whole chunk for a read of any part of it. */
 const BLOCK_BYTES = 65_536;

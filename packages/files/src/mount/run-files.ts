@@ -2,22 +2,37 @@
 import { closeSync, constants, openSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import process from 'node:process';
-import { removeDeadMounts } from '@quarry/linux';
-import type { Session } from '../../cli/feature-cli.ts';
-import { createLog } from '../../cli/log.ts';
-import type { Config } from '../../config/config.ts';
-import { createBaseDirectory, ensureDirectory } from '../../lazy/create-base-directory.ts';
-import { lazyMountPath, lazySocketPath, novaLazyDirectory } from '../../lazy/lazy-protocol.ts';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { removeDeadMounts } from '../fuse/fuse-mount.ts';
+import { createBaseDirectory, ensureDirectory } from '../protocol/create-base-directory.ts';
+import { lazyMountPath, lazySocketPath, novaLazyDirectory } from '../protocol/lazy-protocol.ts';
 import { createMount, inheritMount, MountError, refuseUnfitHost, serveMount } from './kept-mount.ts';
 import type { KeptMount } from './kept-mount.ts';
 
-/** Serves until the signal aborts. It never unmounts, because a restart must not disturb the guests. */
-export async function runFiles({ clock, signal, config }: Session): Promise<void> {
+export interface FilesDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Called only for a new mount, so that broken settings do not stop a restart while guests wait. */
+  readonly readSettings: () => FilesSettings;
+}
+
+export interface FilesSettings {
+  /** Nova's directory of instances. */
+  readonly instancesPath: string;
+  /** The control socket and the data directory of the daemon. */
+  readonly controlSocket: string;
+  readonly dataDirectory: string;
+}
+
+/**
+ * Serves until the signal aborts. It never unmounts, because a restart must not disturb the guests.
+ * @throws MountError
+ */
+export async function runFiles({ clock, logger, readSettings }: FilesDeps, { signal }: Abortable): Promise<void> {
   refuseUnfitHost();
-  const logger = createLog({ level: 'info', format: 'auto' });
   const inherited = inheritMount();
   if (inherited) enter(inherited.source.directory);
-  const mount = inherited ?? (await mountAnew(config()));
+  const mount = inherited ?? (await mountAnew(readSettings()));
   const { directory, user } = mount.source;
   process.setgroups?.([]);
   process.setgid?.(user.gid);
@@ -26,11 +41,9 @@ export async function runFiles({ clock, signal, config }: Session): Promise<void
   await serveMount({ clock, logger }, mount, { directory: '.', signal });
 }
 
-async function mountAnew(config: Config): Promise<KeptMount> {
-  const { instancesPath } = (config as Config & { readonly unshelve: { readonly instancesPath: string } }).unshelve;
+async function mountAnew({ instancesPath, controlSocket, dataDirectory }: FilesSettings): Promise<KeptMount> {
   const directory = novaLazyDirectory(resolve(instancesPath));
-  const socket = resolve(lazySocketPath(config.control.socket));
-  const dataDirectory = config.node.dataDirectory;
+  const socket = resolve(lazySocketPath(controlSocket));
   // The daemon owns its data directory, and only its user can open its socket.
   const { uid, gid } = statSync(dataDirectory);
   await createBaseDirectory(dirname(directory), uid);

@@ -3,12 +3,10 @@ import { lstatSync, realpathSync, rmSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import process from 'node:process';
 import { refuseForeignLinks } from '@quarry/image';
-import { createPlaceholder, removeDeadMounts, unmount } from '@quarry/linux';
-import { errorCode, formatBytes, within } from '@quarry/runtime';
-import type { Logger } from '@quarry/runtime';
-import type { Session } from '../../cli/feature-cli.ts';
-import { createLog } from '../../cli/log.ts';
-import { openMounted, releaseMounted } from './api.ts';
+import { errorCode, within } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { createPlaceholder, removeDeadMounts, unmount } from '../fuse/fuse-mount.ts';
+import type { MountedFile } from '../protocol/lazy-protocol.ts';
 import {
   createMount,
   forgetMount,
@@ -20,23 +18,30 @@ import {
 } from './kept-mount.ts';
 import type { KeptMount } from './kept-mount.ts';
 
-const RELEASE_WITHIN_MS = 5000;
+/** Maximum time that `runMount` waits for the daemon after its signal has aborted. */
+export const RELEASE_WITHIN_MS = 5000;
 
-interface MountRequest {
-  readonly image: string;
-  readonly path: string;
-  readonly timeoutMs: number;
+export interface MountDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Has the daemon open the lazy file for an absolute path. Not called for a mount that systemd has kept. */
+  readonly open: (path: string) => Promise<MountedFile>;
+  readonly release: (path: string, options: Abortable) => Promise<void>;
+  /** Returns the user and group of the daemon. */
+  readonly findUser: () => { readonly uid: number; readonly gid: number };
+  readonly onMounted: (file: MountedFile, path: string) => void;
 }
 
-/** Serves until the signal aborts, or until the operator unmounts the file. */
-export async function runMount(session: Session, request: MountRequest): Promise<void> {
-  const { clock, signal } = session;
+/**
+ * Serves until the signal aborts, or until the operator unmounts the file.
+ * @throws MountError, and the errors of `open`
+ */
+export async function runMount(deps: MountDeps, givenPath: string, { signal }: Abortable): Promise<void> {
+  const { clock, logger } = deps;
   refuseUnfitHost();
-  const logger = createLog({ level: 'info', format: 'auto' });
-  await refuseForeignLinks(dirname(resolve(request.path)));
-  const path = join(realpathSync(dirname(resolve(request.path))), basename(resolve(request.path)));
-  session.stopLater(RELEASE_WITHIN_MS);
-  const mount = inheritMount() ?? (await mountAnew(session, logger, { ...request, path }));
+  await refuseForeignLinks(dirname(resolve(givenPath)));
+  const path = join(realpathSync(dirname(resolve(givenPath))), basename(resolve(givenPath)));
+  const mount = inheritMount() ?? (await mountAnew(deps, path));
   const { directory, user } = mount.source;
   // The daemon names the files, so they are opened with its rights.
   process.setgroups?.([]);
@@ -53,32 +58,25 @@ export async function runMount(session: Session, request: MountRequest): Promise
     if (errorCode(error) !== 'EINVAL') throw error;
   }
   forgetMount();
-  await cleanUp(session, logger, path);
+  await cleanUp(deps, path);
 }
 
-async function mountAnew(session: Session, logger: Logger, request: MountRequest): Promise<KeptMount> {
-  const { path } = request;
+async function mountAnew(deps: MountDeps, path: string): Promise<KeptMount> {
   removeDeadMounts(path);
   refuseData(path);
-  const file = await session.send(openMounted, request);
+  const file = await deps.open(path);
   const { directory, socket, name } = file;
-  const { uid, gid } = lstatSync(session.config().control.socket);
+  const { uid, gid } = deps.findUser();
   refuseData(path);
   try {
     // An empty file would be there again after a reboot, and QEMU would take it for a disk of zeros.
     rmSync(path, { force: true });
     createPlaceholder(path);
     const mount = createMount(path, { directory, socket, name, user: { uid, gid } });
-    session.terminal.result(
-      { image: file.image, path, bytes: file.bytes },
-      (displayed) =>
-        `${displayed.path} is the raw disk of ${request.image} (${formatBytes(displayed.bytes)}). Ctrl-C unmounts it.`,
-    );
-    if (!file.isKept)
-      session.terminal.note('Do not delete the image while "quarry status" lists this file: no seeder keeps a copy.');
+    deps.onMounted(file, path);
     return mount;
   } catch (error) {
-    await cleanUp(session, logger, path);
+    await cleanUp(deps, path);
     throw error;
   }
 }
@@ -93,9 +91,9 @@ function refuseData(path: string): void {
     throw new MountError('MOUNT_EXISTS', `${path} exists and is no empty file. Remove it, or choose another path`);
 }
 
-async function cleanUp({ clock, send }: Session, logger: Logger, path: string): Promise<void> {
-  await within(clock, RELEASE_WITHIN_MS, undefined, (options) => send(releaseMounted, { path }, options)).catch(
-    (error: unknown) => logger.warn('the daemon keeps the image until the next mount at this path', { path, error }),
+async function cleanUp({ clock, logger, release }: MountDeps, path: string): Promise<void> {
+  await within(clock, RELEASE_WITHIN_MS, undefined, (options) => release(path, options)).catch((error: unknown) =>
+    logger.warn('the daemon keeps the image until the next mount at this path', { path, error }),
   );
   if (isFree(path)) rmSync(path, { force: true });
 }

@@ -21,6 +21,17 @@ export interface LazyFileInfo {
   readonly timeoutMs: number;
 }
 
+/** A lazy file that the daemon keeps for `quarry mount`. */
+export interface MountedFile {
+  readonly image: string;
+  readonly name: string;
+  readonly directory: string;
+  readonly socket: string;
+  readonly bytes: number;
+  /** Whether the file can become complete even if its image is deleted. */
+  readonly isKept: boolean;
+}
+
 export interface LazyRange {
   readonly name: string;
   readonly offset: number;

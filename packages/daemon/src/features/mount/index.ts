@@ -42,8 +42,8 @@ function addCommands(cli: Cli): void {
     async (session, { timeout }: { timeout: string }, [image = '', path = '']) => {
       const timeoutMs = duration.parse(timeout) ?? 0;
       if (!(timeoutMs >= 1 && timeoutMs < Infinity)) throw badOption('--timeout', timeout, duration.description);
-      const { runMount } = await import('./run-mount.ts');
-      await runMount(session, { image, path, timeoutMs });
+      const { mountImage } = await import('./commands.ts');
+      await mountImage(session, { image, path, timeoutMs });
     },
     { isLocalOnly: true },
   );
@@ -51,7 +51,7 @@ function addCommands(cli: Cli): void {
     .command('files')
     .description('Serve the lazy base files of Nova, as root')
     .addHelpText('after', examples('systemctl enable --now quarry-files', 'sudo quarry files'));
-  cli.run(filesCommand, async (session) => await (await import('./run-files.ts')).runFiles(session), {
+  cli.run(filesCommand, async (session) => await (await import('./commands.ts')).serveFiles(session), {
     isLocalOnly: true,
     hasAllSettings: true,
   });

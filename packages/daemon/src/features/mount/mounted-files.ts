@@ -5,6 +5,8 @@ import { digestHex, digestOf, imageRef } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { createDownload, findGuestViewOf, findSignedImage } from '@quarry/download';
 import type { FoundManifest } from '@quarry/download';
+import { lazySocketPath } from '@quarry/files/protocol';
+import type { MountedFile } from '@quarry/files/protocol';
 import { createSemaphore, makeDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
@@ -12,9 +14,7 @@ import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
 import { replaceFile } from '../../common/state-file.ts';
 import { explained } from '../../images/fetch-to-file.ts';
 import { nameInOrigin } from '../../images/image-names.ts';
-import { lazySocketPath } from '../../lazy/lazy-protocol.ts';
 import type { MountNode } from './index.ts';
-import type { MountedFile } from './api.ts';
 
 /** A daemon that has just started has no peers yet. */
 const SEARCH_MS = 4000;

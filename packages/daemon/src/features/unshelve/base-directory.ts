@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process';
 import { readlink, rm, symlink } from 'node:fs/promises';
 import { promisify } from 'node:util';
-import { createBaseDirectory } from '../../lazy/create-base-directory.ts';
+import { createBaseDirectory } from '@quarry/files/protocol';
 import { exists, ownDirectoryIn } from './placer/instance-files.ts';
 
 /**

@@ -3,12 +3,12 @@
  * docs/unshelve.md.
  */
 import { join, resolve } from 'node:path';
+import { novaLazyDirectory } from '@quarry/files/protocol';
 import type { PreparedDisks } from '@quarry/gateway';
 import { trustHostAuthorities } from '@quarry/runtime';
 import { collect, examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
 import { choice, duration, text } from '../../config/value-kind.ts';
-import { novaLazyDirectory } from '../../lazy/lazy-protocol.ts';
 import { counter, histogram } from '../../metrics/core-metrics.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import type { Placer } from './placer/placer.ts';

@@ -1,9 +1,9 @@
 import { stat } from 'node:fs/promises';
 import { basename, resolve } from 'node:path';
 import process from 'node:process';
+import { createBaseDirectory } from '@quarry/files/protocol';
 import type { PreparedDisks } from '@quarry/gateway';
 import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
-import { createBaseDirectory } from '../../lazy/create-base-directory.ts';
 import { createBasePreparer } from './base-preparer.ts';
 import { checkBaseFiles } from './check-base-files.ts';
 import type { UnshelveNode } from './index.ts';

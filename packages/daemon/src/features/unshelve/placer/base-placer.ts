@@ -1,8 +1,8 @@
 import { lstat, open, readdir, readlink, realpath, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
+import { isLazyName } from '@quarry/files/protocol';
 import { messageOf, syncDirectory, within } from '@quarry/runtime';
 import type { Clock, Logger, AbortOptions } from '@quarry/runtime';
-import { isLazyName } from '../../../lazy/lazy-protocol.ts';
 import { checkRaw, checkReadable } from './check-raw.ts';
 import { claimDownload, OTHER_DOWNLOAD, removeClaim } from './download-claim.ts';
 import { baseFilesOf, diskFormatOf, exists, FILE_MODE, ignoreMissing, instanceFilesOf } from './instance-files.ts';

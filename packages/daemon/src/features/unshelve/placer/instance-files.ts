@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
 import { lstat, open, readdir, readFile, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
+import { lazyMountPath } from '@quarry/files/protocol';
 import { errorCode, fileState } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { lazyMountPath } from '../../../lazy/lazy-protocol.ts';
 import type { NovaConfig } from './nova-config.ts';
 import { PlacerError } from './placer.ts';
 import type { FoundDisk } from './placer.ts';

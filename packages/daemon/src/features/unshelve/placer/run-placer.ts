@@ -1,11 +1,10 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import process from 'node:process';
 import { parseGlanceHash } from '@quarry/content';
-import { messageOf, untilAborted } from '@quarry/runtime';
+import { findInheritedSocket, messageOf, parseListenFds, untilAborted } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import type { Session } from '../../../cli/feature-cli.ts';
 import { createLog } from '../../../cli/log.ts';
-import { findInheritedSocket, parseListenFds } from '../../../common/systemd.ts';
 import { claimSocket, closeServer, http, listenOn } from '../../../control/sockets.ts';
 import { PREPARE_MS } from '../run-preparation.ts';
 import { readNovaConfig } from './nova-config.ts';
