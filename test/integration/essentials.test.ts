@@ -1,9 +1,7 @@
 // One download, one crash and one stranger, with real daemons. `npm test` runs this file of the integration tests.
-import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { mkdir, readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { promisify } from 'node:util';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { FetchToFileReport } from '../../packages/daemon/src/common/call-types.ts';
@@ -18,9 +16,6 @@ let seeder: Member;
 const content = createSeededRandom(3).bytes(IMAGE_BYTES);
 const at = (...path: string[]): string => join(cluster.root, ...path);
 const isWhole = async (path: string): Promise<boolean> => Buffer.compare(await readFile(path), content) === 0;
-/** As `du` counts: a file with two names once. */
-const usedBytes = async (directory: string): Promise<number> =>
-  Number((await promisify(execFile)('du', ['-sk', directory])).stdout.split('\t')[0]) * 1024;
 const joining = (): string[] => ['--bootstrap', seeder.address, '--trust', seeder.id];
 
 beforeAll(async () => {
@@ -37,21 +32,6 @@ test('a node downloads an image from a seeder, byte for byte, and finds no damag
   expect(await cluster.run('fetch', 'disk.raw', at('disk.raw'), ...socket)).toMatchObject({ code: 0, err: '' });
   expect(await isWhole(at('disk.raw'))).toBe(true);
   expect((await cluster.run('doctor', '--quick', '--verify', '--verbose', ...socket)).out).toContain('0 bad chunks');
-});
-
-test('a downloaded file and the store share their space on the disk until the file changes, and another download is independent', async () => {
-  const node = await cluster.startNode('frugal', joining());
-  const fetch = (name: string): Promise<unknown> =>
-    cluster.run('fetch', 'disk.raw', at(name), '--socket', join(node.directory, 'control.sock'));
-  const before = await usedBytes(cluster.root);
-  await fetch('first.raw');
-  expect((await usedBytes(cluster.root)) - before).toBeLessThan(1.1 * IMAGE_BYTES);
-  await fetch('second.raw');
-  await writeFile(at('second.raw'), 'a guest', { flag: 'r+' });
-  expect(await isWhole(at('first.raw'))).toBe(true);
-  await writeFile(at('first.raw'), 'a guest', { flag: 'r+' });
-  await fetch('third.raw');
-  expect(await isWhole(at('third.raw'))).toBe(true);
 });
 
 test.each(['SIGKILL', 'SIGTERM'] as const)(

@@ -58,8 +58,9 @@ describeIf(isInstalled('xfsprogs') && (await canMount(XFS)) ? [] : ['root and xf
     const before = await host.freeBytes();
     for (const view of [changed, original, snapshot])
       expect((await readFile(await host.place(view, view.record.ref))).equals(view.bytes)).toBe(true);
-    // Without shared blocks they take 22.5 MiB.
-    expect(before - (await host.freeBytes())).toBeLessThan((128 + 8 + 8) * CHUNK + MIB);
+    // Without shared blocks they take 22.5 MiB. The snapshot has 24 chunks of the original that the first file lacks.
+    // They lie in the store, on another file system, so both files have a copy.
+    expect(before - (await host.freeBytes())).toBeLessThan((128 + 8 + 8 + 24) * CHUNK + MIB);
     expect((await host.store.packs.verify()).badChunks).toEqual([]);
   });
 });

@@ -26,8 +26,6 @@ export interface FetchImageOptions {
   readonly ingestInto?: Domain | undefined;
   /** Compression of new packs if the image has to be ingested. Default 'off'. */
   readonly encoding?: 'off' | 'zstd' | undefined;
-  /** Whether chunks are written directly to their positions in an image file. See `handOverImage`. */
-  readonly isForFile?: boolean | undefined;
   /** How long peers are asked before anything else is tried. Default downloadDefaults.searchMs. */
   readonly searchMs?: number;
 }
@@ -110,7 +108,7 @@ async function fetchManifest(
   deps: FetchImageDeps,
   found: FoundManifest,
   described: OriginImage | undefined,
-  { signal, onProgress, onFound, isForFile, searchMs = downloadDefaults.searchMs }: FetchImageOptions,
+  { signal, onProgress, onFound, searchMs = downloadDefaults.searchMs }: FetchImageOptions,
 ): Promise<FetchedImage> {
   await onFound?.(found.manifest);
   const { ref } = found.record;
@@ -128,9 +126,8 @@ async function fetchManifest(
     });
   };
   const origin = described && deps.origin;
-  const into = isForFile ? 'file' : 'store';
   const download = createDownload(deps, { searchMs });
-  const opened = await download.open(image, {}, { origin, signal, find: async () => found, into, onCounts });
+  const opened = await download.open(image, {}, { origin, signal, find: async () => found, into: 'store', onCounts });
   for await (const _ of opened.bytes);
   if (!counts) throw new TypeError('a download into the store counts its chunks');
   return { ...found, report: { ...counts, imageBytes, route: 'packs' } };

@@ -127,7 +127,8 @@ export function extentAtOffset(manifest: Manifest, offset: number): number {
   return low;
 }
 
-function checkExtent(
+/** @throws ImageError IMAGE_BAD_MANIFEST if the chunks of an extent do not have its length */
+export function checkExtent(
   manifest: Manifest,
   descriptor: PackDescriptor,
   extent: { readonly index: number; readonly first: number; readonly count: number; readonly length: number },

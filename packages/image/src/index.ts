@@ -9,7 +9,7 @@ export { createChunkReader, type ChunkReaderDeps } from './chunk-reader.ts';
 export { checkRoom, findDestination, refuseForeignLinks } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
 export { checkImageHash } from './file/rebuild-image.ts';
-export { beginImageFile, handOverImage, rebuildImage, sendImage } from './file/rebuild-image.ts';
+export { rebuildImage, sendImage } from './file/rebuild-image.ts';
 export type { RebuildDeps, RebuildOptions, RebuildProgress, RebuildReport } from './file/rebuild-image.ts';
 export { beginStoreFile, linkStoreFile } from './file/store-file.ts';
 export { ImageError, storeFailure, type ImageErrorCode } from './image-error.ts';

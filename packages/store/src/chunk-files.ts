@@ -6,17 +6,22 @@ import type { Abortable } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
 import { ioError, StoreError } from './errors.ts';
 import { frameBytes } from './frame-table.ts';
-import type { PackStoreParts } from './pack-store-parts.ts';
+import type { PackStoreParts } from './store-parts.ts';
 import { asWriter, unknownPackError } from './pack-table.ts';
 import type { KnownPack, Loan } from './pack-table.ts';
 import { addFrame, addPresent } from './present-chunks.ts';
-import { FILLING, isFilling, isReadOnly, placesOf } from './source-files.ts';
+import { chunksOfRun, isFilling, isFinished, placesOf } from './pack-source.ts';
+import type { Place } from './pack-source.ts';
 import { packFile } from './store-directory.ts';
+import { withWritableFiles } from './writable-files.ts';
 
 type Parts = Pick<
   PackStoreParts,
   'known' | 'lifecycle' | 'files' | 'sources' | 'directory' | 'marks' | 'batcher' | 'freeSpace' | 'writer' | 'onPresent'
 >;
+
+/** The descriptor for chunks that the other thread neither reads nor writes. */
+const NO_FILE = -1;
 
 /** A run of pieces, with its pack. */
 interface Target extends PieceRun {
@@ -78,17 +83,27 @@ function lend(parts: Parts, target: Target, read: Parameters<ChunkFiles['lend']>
   const { pack, descriptor, first, count } = target;
   const { source, present, frames } = pack.presence;
   const firstPiece = first / descriptor.chunksPerPiece;
-  const file: Omit<ChunkFile, 'fd'> = {
-    positions: positionsOf(target),
+  const places = placesOf(source, descriptor, target);
+  const hasOwnChunks = places.some((place) => !place.source && chunksOfRun(place).some((at) => hasChunk(present, at)));
+  const file: Omit<ChunkFile, 'fds' | 'positions'> = {
     isWritten: new Uint8Array(count).map((_, i) => Number(hasChunk(present, first + i))),
     frameBytes: new Int32Array(pieceCountOf(target)).map((_, i) => frameBytes(frames, firstPiece + i)),
-    state: (!isReadOnly(source) && source?.state) || undefined,
+    state: (!isFinished(source) && source?.state) || undefined,
   };
   return asLoan(pack, undefined, async (recall) => {
-    const use = ({ fd }: { readonly fd: number }): Promise<true> => read({ ...file, fd }, recall).then(() => true);
+    const lendBoth = async (sourceFd: number, ownFd: number): Promise<true> => {
+      await read({ ...file, ...layoutOf(target, places, (place) => (place.source ? sourceFd : ownFd)) }, recall);
+      return true;
+    };
+    const withOwnFile = (sourceFd: number): Promise<true> => {
+      if (source && !hasOwnChunks) return lendBoth(sourceFd, NO_FILE);
+      const path = packFile(parts.directory.packs, pack.id);
+      return parts.files.use(path, { create: false }, ({ fd }) => lendBoth(sourceFd, fd));
+    };
     try {
-      if (source && source.state !== FILLING) return (await parts.sources.use(source, use)) ?? false;
-      return await parts.files.use(source?.path ?? packFile(parts.directory.packs, pack.id), { create: false }, use);
+      if (!source) return await withOwnFile(NO_FILE);
+      if (isFilling(source)) return await parts.files.use(source.path, { create: false }, ({ fd }) => withOwnFile(fd));
+      return (await parts.sources.use(source, ({ fd }) => withOwnFile(fd))) ?? false;
     } catch (error) {
       if (errorCode(error) === 'ENOENT') return false;
       throw ioError(error, `reading pack ${pack.id}`, { pack: pack.id });
@@ -132,22 +147,25 @@ async function fill(
     // Image files contain plain chunks.
     for (let i = 0; i < count; i += 1)
       if (source || !isWanted[i]) reports.frameBytes[Math.floor(i / descriptor.chunksPerPiece)] = FRAME_FORBIDDEN;
-    const path = source?.path ?? packFile(parts.directory.packs, pack.id);
-    if (!source) pack.hasFile = true;
+    const places = placesOf(source, descriptor, target).filter((place) =>
+      chunksOfRun(place).some((chunk) => isWanted[chunk - first]),
+    );
+    let markWritten = (): void => {};
     const isIntact = (): boolean => !pack.isRemoved && pack.failures === failures;
     const collected = new Set<number>();
     collect = (piece) => {
       if (!isIntact() || collected.has(piece)) return;
       collected.add(piece);
-      files.markWritten(path);
+      markWritten();
       addWritten(parts, target, reports, piece);
     };
-    const positions = positionsOf(target);
     try {
-      await files.use(path, { create: !source }, async ({ fd }) => {
+      await withWritableFiles({ packs: parts.directory.packs, files }, pack, places, async (open) => {
+        markWritten = () => open.markWritten();
+        const layout = layoutOf(target, places, (place) => open.handleOf(place).fd);
         marks.noteWritten(pack);
         try {
-          await write({ fd, positions, isWanted, ...reports }, recall);
+          await write({ ...layout, isWanted, ...reports }, recall);
         } finally {
           for (let i = 0; i < pieceCount; i += 1) {
             Atomics.compareExchange(reports.frameBytes, i, FRAME_PENDING, FRAME_FORBIDDEN); // its write has failed
@@ -167,8 +185,7 @@ async function fill(
   };
   await asLoan(pack, { firstPiece, pieceCount, keepPlain }, async (recall, end) => {
     await writer.idle(pack, firstPiece, pieceCount);
-    const wanted = Array.from({ length: count }, (_, i) => first + i).filter((chunk) => hasChunk(chunks, chunk));
-    for (let waiting; (waiting = writer.unwritable(pack, descriptor, wanted)); ) await waiting;
+    for (let waiting; (waiting = writer.unwritable(pack)); ) await waiting;
     await asWriter(pack, lendRoom(recall), end);
   });
 }
@@ -207,16 +224,20 @@ function pieceCountOf({ descriptor, count }: Target): number {
   return Math.ceil(count / descriptor.chunksPerPiece);
 }
 
-function positionsOf({ pack, descriptor, first, count }: Target): Float64Array {
-  const { source } = pack.presence;
+/** Returns the file and the position of each chunk of the target that is in one of the places. */
+function layoutOf(
+  { descriptor, first, count }: Target,
+  places: readonly Place[],
+  fdOf: (place: Place) => number,
+): Pick<ChunkFile, 'fds' | 'positions'> {
+  const fds = new Int32Array(count).fill(NO_FILE);
   const positions = new Float64Array(count);
-  const run = { first, count };
-  for (const place of source
-    ? placesOf(source, descriptor, run)
-    : [{ ...run, position: chunkOffset(descriptor, first) }]) {
+  for (const place of places) {
     const shift = place.position - chunkOffset(descriptor, place.first);
-    for (let chunk = place.first; chunk < place.first + place.count; chunk += 1)
+    for (const chunk of chunksOfRun(place)) {
+      fds[chunk - first] = fdOf(place);
       positions[chunk - first] = shift + chunkOffset(descriptor, chunk);
+    }
   }
-  return positions;
+  return { fds, positions };
 }

@@ -4,21 +4,24 @@ import { allocateBlock } from '@quarry/runtime';
 import { createCalls } from './calls.ts';
 import type { Calls } from './calls.ts';
 import { createChunkFiles } from './chunk-files.ts';
-import type { StoreSettings } from './disk-store.ts';
+import type { StoreSettings } from './store-settings.ts';
 import { dropUnused } from './drop-unused.ts';
 import { closedError } from './errors.ts';
 import { createSpaceCalls } from './evict-packs.ts';
-import { copyFromForeignFile, isInForeignFile, dropIfChanged, keepSource } from './files-to-packs.ts';
+import { copyFromForeignFile, isInForeignFile, keepSource } from './files-to-packs.ts';
+import { createImageFiles } from './image-files.ts';
+import { dropIfChanged } from './leave-source.ts';
+import { openPackStoreParts } from './open-store-parts.ts';
+import type { PackStorePartsDeps } from './open-store-parts.ts';
 import { createPackStages } from './pack-stage.ts';
-import { openPackStoreParts } from './pack-store-parts.ts';
-import type { PackStorePartsDeps, PackStoreParts } from './pack-store-parts.ts';
+import type { PackStoreParts } from './store-parts.ts';
 import { recallLoans, unknownPackError } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { startUpkeep } from './recover-packs.ts';
-import { packSource } from './source-files.ts';
+import { packSource } from './pack-source.ts';
 import { findStrayFiles, verifyPacks } from './verify-packs.ts';
 import type { StrayFileUses } from './verify-packs.ts';
-import type { ChunkRun } from './present-chunks.ts';
+import type { ChunkRun } from './pack-source.ts';
 
 /** A PackStore on disk. Each pack has a sparse file, and a record in the index. */
 export interface DiskPackStore extends Required<PackStore> {
@@ -101,10 +104,7 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
     copyFromForeignFile: (id, { signal } = {}) => calls.run(signal, () => copyFromForeignFile(parts, id)),
     referPack: (descriptor, source, { signal } = {}) =>
       calls.run(signal, () => keepSource(parts, descriptor, packSource(source, descriptor, source.positions))),
-    beginImage: (image, packs, { signal } = {}) =>
-      calls.run(signal, () => parts.images.begin(image, packs, () => calls.check(signal))),
-    handOverImage: (image, complete, { signal } = {}) =>
-      calls.run(signal, () => parts.images.handOver(image, complete, () => calls.check(signal))),
+    ...createImageFiles(parts, calls),
     stagePack: ({ signal } = {}) => calls.run(signal, () => stages.open()),
     ...createStoreReads(parts, calls),
     chunkFiles: createChunkFiles(parts, calls),

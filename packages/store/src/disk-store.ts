@@ -10,6 +10,7 @@ import { openDiskPackStore } from './disk-pack-store.ts';
 import { emptyOlderStore } from './empty-older-store.ts';
 import { ioError, isDiskFull } from './errors.ts';
 import {
+  BLOCK_BYTES,
   listPackFiles,
   packFile,
   lockedError,
@@ -19,6 +20,8 @@ import {
   writeLockHolder,
 } from './store-directory.ts';
 import type { StoreDirectory } from './store-directory.ts';
+import { storeSettings } from './store-settings.ts';
+import type { StoreOptions, StoreSettings } from './store-settings.ts';
 
 /** Free space for opening the index on a full disk. */
 const OPENING_BYTES = 64 * 2 ** 20;
@@ -109,7 +112,7 @@ async function removeOldestPacks(directory: StoreDirectory, logger: Logger): Pro
   const files = await Promise.all(
     [...Array.from(packs, (id) => packFile(directory.packs, id)), ...images].map(async (path) => {
       const { blocks, mtimeMs, nlink } = await stat(path);
-      return { path, bytes: nlink > 1 ? 0 : 512 * blocks, mtimeMs };
+      return { path, bytes: nlink > 1 ? 0 : BLOCK_BYTES * blocks, mtimeMs };
     }),
   );
   let bytes = 0;
@@ -127,65 +130,4 @@ async function clearStages(directory: StoreDirectory): Promise<void> {
   for (const name of await namesIn(directory.stages)) {
     await rm(join(directory.stages, name), { recursive: true, force: true });
   }
-}
-
-/** Sizes are in bytes, times in milliseconds. */
-export interface StoreOptions {
-  /** Directory of the store, created if missing. Only one process can use it. */
-  readonly directory: string;
-  /** Directory for the index, if it cannot be on the file system of the store. It may be lost at any restart. */
-  readonly spareIndex?: string;
-  /** Data is synced after this number of bytes. */
-  readonly syncBytes?: number;
-  /** Data is synced after this time. After a crash, unsynced data is lost. */
-  readonly syncDelayMs?: number;
-  /** If more bytes arrive within `syncDelayMs`, the sync is postponed. Image files are synced in steps of this size. */
-  readonly busyBytes?: number;
-  /** Maximum time for which a sync is postponed. */
-  readonly maxSyncDelayMs?: number;
-  /** Maximum amount of unsynced data. Writers wait if the disk is slower than the network. */
-  readonly maxUnsyncedBytes?: number;
-  /** Delay before the last use of packs is saved. */
-  readonly recencyDelayMs?: number;
-  /** Maximum number of open pack files, not counting those in use and unsynced ones. */
-  readonly maxOpenFiles?: number;
-  /** Memory for descriptors. That of a full pack has about 147 KB. */
-  readonly descriptorCacheBytes?: number;
-  /** Free disk space that packs do not use, so that the index can always be written. */
-  readonly reserveBytes?: number;
-  /** The same as a part of the file system, 0 to 1. The larger value counts. */
-  readonly reservePart?: number;
-  /** Size of LevelDB's write buffer. It may use twice as much memory. */
-  readonly indexWriteBufferBytes?: number;
-}
-
-export type StoreSettings = Required<StoreOptions>;
-
-export const storeDefaults: Readonly<Omit<StoreSettings, 'directory'>> = Object.freeze({
-  spareIndex: '',
-  syncBytes: 2 ** 30,
-  syncDelayMs: 500,
-  busyBytes: 32 * 2 ** 20,
-  maxSyncDelayMs: 5000,
-  maxUnsyncedBytes: 2 * 2 ** 30,
-  recencyDelayMs: 60_000,
-  maxOpenFiles: 256,
-  descriptorCacheBytes: 32 * 2 ** 20,
-  reserveBytes: 64 * 2 ** 20,
-  reservePart: 0,
-  indexWriteBufferBytes: 8 * 2 ** 20,
-});
-
-/**
- * Adds the defaults.
- * @throws TypeError for an unknown name or an invalid number
- */
-export function storeSettings(options: StoreOptions): StoreSettings {
-  const { directory, spareIndex: _, ...numbers } = options;
-  if (typeof directory !== 'string' || directory === '') throw new TypeError('a store needs a directory');
-  for (const [name, value] of Object.entries(numbers)) {
-    if (!Object.hasOwn(storeDefaults, name)) throw new TypeError(`a store has no option ${name}`);
-    if (typeof value !== 'number' || !(value >= 0)) throw new TypeError(`${name} must be 0 or more, not ${value}`);
-  }
-  return { ...storeDefaults, ...options };
 }

@@ -2,7 +2,7 @@
 import { chunkOffset, copyChunkSet, hasChunk, pieceChunks, removeChunk } from '@quarry/content';
 import type { ChunkSet, PackDescriptor, PunchHole } from '@quarry/content';
 import { frameBytes } from './frame-table.ts';
-import type { PackStoreParts } from './pack-store-parts.ts';
+import type { PackStoreParts } from './store-parts.ts';
 import { recallLoans, stopWriters } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { isWhole } from './present-chunks.ts';
@@ -28,7 +28,7 @@ export async function dropUnused(
   if (isWhole(presence)) return;
   const resume = await stopWriters(pack);
   try {
-    if (pack.isRemoved || presence.source || !pack.hasFile) return;
+    if (pack.isRemoved || !pack.hasFile) return;
     // All absent chunks get a hole, also those that a killed process has written.
     const present = copyChunkSet(presence.present);
     presence.lossCount += 1;

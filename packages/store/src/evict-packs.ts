@@ -1,10 +1,21 @@
+import { rm } from 'node:fs/promises';
+import { dirname } from 'node:path';
 import type { EvictionReport, PackId, DiscardReport, PackStore } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
-import type { PackStoreParts } from './pack-store-parts.ts';
+import { loseSource, rescuePack } from './leave-source.ts';
+import { stopWriters } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
+import { chunksInOwnFile, dropPresent } from './present-chunks.ts';
+import { imageFilePrefix, packFile } from './store-directory.ts';
+import type { PackStoreParts } from './store-parts.ts';
 
 type SpaceCalls = Pick<PackStore, 'reference' | 'pin' | 'unpin' | 'pins' | 'evict' | 'evictable' | 'usage' | 'discard'>;
+
+type EvictionParts = Pick<
+  PackStoreParts,
+  'batcher' | 'directory' | 'files' | 'known' | 'lifecycle' | 'marks' | 'onAbsent' | 'protections' | 'sweeper'
+>;
 
 /** The methods of the pack store that decide which packs stay. */
 export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCalls {
@@ -29,7 +40,7 @@ export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCall
       ),
     evictable(maxBytes) {
       calls.check();
-      return findVictims(parts, maxBytes).map(({ id }) => id);
+      return findVictims(parts, maxBytes).flatMap((pack) => (known.isLinked(pack) ? [] : [pack.id]));
     },
     usage() {
       calls.check();
@@ -52,31 +63,57 @@ export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCall
  * stays, and the next plan replaces it. New data counts too.
  */
 export async function evictPacks(
-  parts: Pick<PackStoreParts, 'known' | 'protections' | 'lifecycle' | 'images'>,
+  parts: EvictionParts,
   { maxBytes, only }: { readonly maxBytes: number; readonly only?: ReadonlySet<PackId> | undefined },
   check: () => void,
 ): Promise<EvictionReport> {
-  const { known, protections, lifecycle, images } = parts;
+  const { known, protections, lifecycle, sweeper } = parts;
   let evictedPacks = 0;
   let evictedBytes = 0;
-  if (known.linked.size > 0) await images.sweep(); // a file may have lost its other name
+  if (known.linked.size > 0) await sweeper.sweep(); // a file may have lost its other name
   for (let hasProgress = true; hasProgress; ) {
     hasProgress = false;
     for (const pack of findVictims(parts, maxBytes, only)) {
       check();
       if (only?.has(pack.id) === false) continue; // it was removed from the list meanwhile
-      if (!(await lifecycle.remove(pack))) continue;
+      const bytes = known.storedBytesOf(pack);
+      const isLinked = known.isLinked(pack);
+      if (!(await (isLinked ? removeOwnFile(parts, pack) : lifecycle.remove(pack)))) continue;
       hasProgress = true;
-      evictedPacks += 1;
-      evictedBytes += pack.presence.storedBytes;
+      if (!isLinked) evictedPacks += 1;
+      evictedBytes += bytes;
     }
   }
-  await images.sweep();
+  await sweeper.sweep();
   let heldBytes = 0;
-  for (const { id, presence } of known.all())
-    if (protections.isProtected(id) && !known.linked.has(presence.source?.path ?? ''))
-      heldBytes += presence.storedBytes;
+  for (const pack of known.all()) if (protections.isProtected(pack.id)) heldBytes += known.storedBytesOf(pack);
   return { evictedPacks, evictedBytes, keptBytes: known.storedBytes(), heldBytes };
+}
+
+/** Evicts the chunks of a pack that its linked image file does not have. Returns false if the pack is used or held. */
+async function removeOwnFile(parts: EvictionParts, pack: KnownPack): Promise<boolean> {
+  const { presence } = pack;
+  const descriptor = await parts.lifecycle.descriptorOf(pack);
+  if (!descriptor || pack.users > 0) return false;
+  const resume = await stopWriters(pack);
+  try {
+    const isDropped = await parts.batcher.exclusively(async () => {
+      if (pack.isRemoved || pack.users > 0 || parts.protections.isProtected(pack.id)) return false;
+      if (dropPresent(presence, descriptor, chunksInOwnFile(presence)) === 0) return false;
+      presence.dataEnd = 0;
+      parts.onAbsent.emit(pack.id);
+      return true;
+    });
+    if (!isDropped) return false;
+    await parts.marks.settle(pack).catch(() => {}); // on a full disk. The next start notices that the file is missing
+    const path = packFile(parts.directory.packs, pack.id);
+    parts.files.forget(path);
+    await rm(path, { force: true });
+    pack.hasFile = false;
+    return true;
+  } finally {
+    resume();
+  }
 }
 
 /** Returns the next packs to evict. Without `only`, these are the least recently used ones. */
@@ -86,11 +123,12 @@ function findVictims(
   only?: ReadonlySet<PackId>,
 ): readonly KnownPack[] {
   // Packs in the same file are evicted together, because only the last one frees its space.
-  const byFile = Map.groupBy(known.all(), (pack) => (only ? pack.id : (pack.presence.source?.path ?? pack.id)));
-  for (const path of known.linked) byFile.delete(path);
-  const candidates = Array.from(byFile.values(), (packs) => ({
+  const groupOf = (pack: KnownPack): string =>
+    only || known.isLinked(pack) ? pack.id : (pack.presence.source?.path ?? pack.id);
+  const withCache = [...known.all()].filter((pack) => !known.isLinked(pack) || known.storedBytesOf(pack) > 0);
+  const candidates = Array.from(Map.groupBy(withCache, groupOf).values(), (packs) => ({
     id: packs,
-    bytes: packs.reduce((sum, { presence }) => sum + presence.storedBytes, 0),
+    bytes: packs.reduce((sum, pack) => sum + known.storedBytesOf(pack), 0),
     usedAt: Math.max(...packs.map(({ usedAt }) => usedAt)),
     isProtected: packs.some(({ id, users }) => users > 0 || protections.isProtected(id) || only?.has(id) === false),
   }));
@@ -134,18 +172,16 @@ export function planEviction<Id>(candidates: readonly EvictionCandidate<Id>[], m
 
 /** Discards packs one after the other. Calls `check` in between, which throws to stop. */
 async function discardPacks(
-  { known, lifecycle, images, mover }: Pick<PackStoreParts, 'known' | 'lifecycle' | 'images' | 'mover'>,
+  parts: PackStoreParts,
   { packs, names }: { readonly packs: Iterable<PackId>; readonly names: readonly string[] },
   check: () => void,
 ): Promise<DiscardReport> {
+  const { known, lifecycle, sweeper } = parts;
   const removedPacks: PackId[] = [];
   const referencedPacks: PackId[] = [];
   const pinnedPacks: PackId[] = [];
   const ids = new Set(packs);
-  const paths = images.filesOf(
-    [...ids].flatMap((id) => known.find(id) ?? []),
-    names,
-  );
+  const paths = imageFilesOf(parts, ids, names);
   let bytes = 0;
   for (const id of ids) {
     check();
@@ -164,13 +200,21 @@ async function discardPacks(
     if (others.some(({ id }) => pinnedPacks.includes(id))) continue; // the image itself is pinned
     for (const pack of others) {
       if (await lifecycle.remove(pack)) continue;
-      await lifecycle.using(pack, async () => {
-        const descriptor = await lifecycle.descriptorOf(pack);
-        const isThere = (): boolean => pack.presence.source?.path === path;
-        if (descriptor) await mover.move(pack, descriptor, undefined, isThere).catch(() => mover.detach(pack, path));
-      });
+      await rescuePack(parts, pack, path).catch(() => loseSource(parts, pack, path)); // the deletion matters more
     }
   }
-  await images.sweep();
+  await sweeper.sweep();
   return { removedPacks, referencedPacks, pinnedPacks, bytes };
+}
+
+/** Returns the image files with these packs, and those of the images with these names. */
+function imageFilesOf(
+  { known, directories }: Pick<PackStoreParts, 'known' | 'directories'>,
+  packs: ReadonlySet<PackId>,
+  names: readonly string[],
+): string[] {
+  const withPacks = new Set(Array.from(packs, (id) => known.find(id)?.presence.source?.path));
+  const isNamed = (path: string): boolean =>
+    names.some((name) => path.startsWith(imageFilePrefix(dirname(path), name)));
+  return [...known.sourcePaths()].filter((path) => directories.hasFile(path) && (withPacks.has(path) || isNamed(path)));
 }

@@ -16,13 +16,14 @@ import { ioError, StoreError } from './errors.ts';
 import { frameBytes, frameCheck } from './frame-table.ts';
 import type { FrameTable } from './frame-table.ts';
 import { readFully } from './handle-pool.ts';
-import { removeStagedFile } from './pack-stage.ts';
-import type { StagedFile } from './pack-stage.ts';
-import type { PackStoreParts } from './pack-store-parts.ts';
+import { dropIfChanged, rescuePack } from './leave-source.ts';
+import { removeStagedFile } from './staged-file.ts';
+import type { StagedFile } from './staged-file.ts';
+import type { PackStoreParts } from './store-parts.ts';
 import type { KnownPack } from './pack-table.ts';
 import { absentMask, addFrame, addPresent, addSource } from './present-chunks.ts';
-import { isFilling } from './source-files.ts';
-import type { PackSource } from './source-files.ts';
+import { bytesBetween, bytesOfRun, isFilling, placesOf } from './pack-source.ts';
+import type { PackSource } from './pack-source.ts';
 import { packFile } from './store-directory.ts';
 
 export interface StagedPack {
@@ -47,7 +48,7 @@ export async function keepStaged(parts: PackStoreParts, staged: StagedPack): Pro
     if (source && !parts.directories.hasFile(source.path))
       await parts.marks.drop(pack, descriptor, fullChunkSet(descriptor.chunkCount));
     // If the record names chunks of a deleted file, it must be written again before there is a new file.
-    for (let waiting; !pack.hasFile && (waiting = parts.writer.unwritable(pack, descriptor, [])); ) await waiting;
+    for (let waiting; !pack.hasFile && (waiting = parts.writer.unwritable(pack)); ) await waiting;
     if (pack.hasFile || pack.presence.source) await copyStaged(parts, pack, staged);
     else {
       await moveStaged(parts, pack, staged);
@@ -69,6 +70,7 @@ async function moveStaged(parts: PackStoreParts, pack: KnownPack, staged: Staged
     await rename(file.path, path);
     parts.files.adopt(path, file.handle);
     parts.files.markWritten(path);
+    pack.isAnchored = false; // its directory has a new entry
     markStaged(parts, pack, staged);
   };
   // From now on, writers of pieces wait for this file, and for its chunks to be present.
@@ -146,26 +148,9 @@ export function isInForeignFile({ known, directories }: PackStoreParts, id: Pack
 
 /** Gives a pack in the file of another program a file of its own. */
 export async function copyFromForeignFile(parts: PackStoreParts, id: PackId): Promise<void> {
-  const { known, lifecycle, mover } = parts;
-  const pack = known.find(id);
-  const isDue = (): boolean => isInForeignFile(parts, id);
-  if (!pack || !isDue()) return;
-  await lifecycle.using(pack, async () => {
-    const descriptor = await lifecycle.descriptorOf(pack);
-    if (descriptor) await mover.move(pack, descriptor, undefined, isDue);
-  });
-}
-
-/** Drops a pack if its source file has changed or was deleted. */
-export async function dropIfChanged(
-  { marks, lifecycle, sources }: Pick<PackStoreParts, 'marks' | 'lifecycle' | 'sources'>,
-  pack: KnownPack,
-): Promise<void> {
-  const { source } = pack.presence;
-  if (!source || isFilling(source)) return;
-  const isSame = await sources.use(source, async () => true).catch(() => true); // for example, too many open files
-  const descriptor = isSame ? undefined : await lifecycle.descriptorOf(pack);
-  if (descriptor) await marks.drop(pack, descriptor, fullChunkSet(descriptor.chunkCount));
+  const pack = parts.known.find(id);
+  const path = pack?.presence.source?.path;
+  if (pack && path !== undefined && isInForeignFile(parts, id)) await rescuePack(parts, pack, path);
 }
 
 function markSource(parts: PackStoreParts, pack: KnownPack, descriptor: PackDescriptor, source: PackSource): void {
@@ -187,8 +172,13 @@ async function copySource(
     const whole = fullPieceMask(descriptor, piece);
     if (absentMask(pack.presence, descriptor, piece, whole) === 0) continue;
     const bytes = allocateBlock(maskedBytes(descriptor, piece, whole));
-    if ((await parts.sources.read(source, descriptor, pieceChunks(descriptor, piece), bytes)) < bytes.length)
-      throw new StoreError('STORE_IO', `${source.path} has changed`, { details: { path: source.path } });
+    const run = pieceChunks(descriptor, piece);
+    for (const place of placesOf(source, descriptor, run)) {
+      const start = bytesBetween(descriptor, run.first, place.first);
+      const part = bytes.subarray(start, start + bytesOfRun(descriptor, place));
+      if ((await parts.sources.read(source, place.position, part)) < part.length)
+        throw new StoreError('STORE_IO', `${source.path} has changed`, { details: { path: source.path } });
+    }
     const added = await parts.writer.write(pack, verifyPiece(descriptor, piece, whole, bytes));
     if (added !== 0 && !pack.isHidden) parts.onPresent.emit(pack.id, piece, added);
   }

@@ -1,7 +1,6 @@
 import { appendFile, readFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { TAKEN } from './hand-over.ts';
-import { IMAGE, namesIn, PRIVATE_FILE } from './store-directory.ts';
+import { IMAGE, namesIn, PRIVATE_FILE, TAKEN } from './store-directory.ts';
 import type { StoreDirectory } from './store-directory.ts';
 
 /**

@@ -1,150 +1,235 @@
-import { rm, stat } from 'node:fs/promises';
-import { basename } from 'node:path';
-import { isEmpty, packBytes } from '@quarry/content';
-import type { ImageExtent, PackPlaces } from '@quarry/content';
-import { createSemaphore, errorCode } from '@quarry/runtime';
-import type { Clock } from '@quarry/runtime';
-import { ioError } from './errors.ts';
-import { dropIfChanged } from './files-to-packs.ts';
-import { createHandOver, makeImageFile, MIN_PART, TAKEN } from './hand-over.ts';
-import type { Complete } from './hand-over.ts';
-import type { ImageDirectories } from './image-directories.ts';
-import type { PackStoreParts } from './pack-store-parts.ts';
+// Files of whole images, whose new owner only reads them. A file is begun, filled, finished and linked, in this order.
+// The store writes only to unfinished files, and never uses the name of a file again.
+import { randomUUID } from 'node:crypto';
+import { chmod, link, open, stat, statfs } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { chunkOffset, hasChunk, NOWHERE } from '@quarry/content';
+import type { PackDescriptor, PackId, PackStore, StoredImage } from '@quarry/content';
+import { fileState, formatBytes, syncDirectory } from '@quarry/runtime';
+import type { Calls } from './calls.ts';
+import { checkPresent, completeImage, findMissingBytes, hasImageBytes, lostChunksError } from './complete-image.ts';
+import type { ImageJob } from './complete-image.ts';
+import { ioError, StoreError } from './errors.ts';
+import { loseSource } from './leave-source.ts';
+import { bytesOfRun, chunksOfRun, finishedState, imageSource, isFilling } from './pack-source.ts';
+import { stopWriters } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
-import { createReadOnlyFiles, readOnlyPrefix } from './read-only-files.ts';
-import { FILLING, isFilling, isReadOnly, packSource } from './source-files.ts';
-import { imageFile } from './store-directory.ts';
+import { BLOCK_BYTES, imageFile, imageFilePrefix, PRIVATE_FILE, TAKEN } from './store-directory.ts';
+import type { PackStoreParts } from './store-parts.ts';
 
-/**
- * Files of whole images in the store. Each chunk is at its place in the image, so that a fetched image needs no copy.
- *   begin      new chunks of some packs are written into the file
- *   hand over  the caller gets a second name of the file. The store does not write to it any more, and reads it only
- *              while it is unchanged
- *   sweep      deletes files without packs, and the store's name of files that the caller has changed
- * `hand-over.ts` has the files of a caller that may write to them, and `read-only-files.ts` the others.
- */
-export interface ImageFiles {
-  /** See PackStore.beginImage. */
-  begin(image: ImageExtent, packs: readonly PackPlaces[], check: () => void): Promise<void>;
-  /** See PackStore.handOverImage. */
-  handOver(image: ImageExtent, complete: Complete, check: () => void): Promise<string>;
-  /** Returns the files with these packs, and the read-only files of the images with these names. */
-  filesOf(packs: readonly KnownPack[], names: readonly string[]): string[];
-  sweep(options?: { readonly mayEvict?: boolean }): Promise<void>;
+/** As Nova's own base files. The directory decides who can reach the file. */
+const READABLE_FILE = 0o644;
+
+/** A file with packs of the store, which has the size of its image. */
+interface FoundFile {
+  readonly path: string;
+  /**
+   * `intact`: finished, and unchanged since. `doubtful`: finished, but it has another time now, or has lost a pack.
+   */
+  readonly condition: 'filling' | 'intact' | 'doubtful';
 }
 
-/** A caller has this long to move a file away. */
-const TAKE_WITHIN_MS = 60_000;
-/** An unfinished file on another file system is kept this long after its last write. */
-const RESUME_WITHIN_MS = 600_000;
+export function createImageFiles(
+  parts: PackStoreParts,
+  calls: Calls,
+): Required<Pick<PackStore, 'beginImage' | 'linkImage'>> {
+  const { lifecycle, sweeper } = parts;
+  /** The unfinished files that this process has created. It has verified each chunk that arrived in them. */
+  const ownFiles = new Set<string>();
 
-type Parts = Pick<
-  PackStoreParts,
-  'known' | 'files' | 'sources' | 'marks' | 'lifecycle' | 'batcher' | 'protections' | 'directory' | 'mover'
-> & { readonly clock: Clock; readonly directories: ImageDirectories };
-
-export function createImageFiles(parts: Parts): ImageFiles {
-  const { known, files, marks, lifecycle, directories } = parts;
-  const { images } = parts.directory;
-  /** Prevents a sweep while a file is created. */
-  const changing = createSemaphore(1);
-  const handOver = createHandOver(parts);
-  const readOnlyFiles = createReadOnlyFiles(parts);
-
-  /** Whether the caller may still be going to move the file. */
-  const isRecent = async (path: string): Promise<boolean> => {
-    const { ctimeMs } = await stat(path).catch(() => ({ ctimeMs: -Infinity }));
-    return parts.clock.wallMs() - ctimeMs < TAKE_WITHIN_MS;
-  };
-  /**
-   * Returns false if the name cannot be removed, for example because the new owner made the file immutable (`chattr
-   * +i`).
-   */
-  const remove = async (path: string): Promise<boolean> => {
-    files.forget(path);
-    await parts.sources.forget(path);
-    return await rm(path, { force: true }).then(
-      () => true,
-      () => false,
-    );
-  };
-  const place = async (
-    path: string,
-    { imageBytes, dataBytes }: ImageExtent,
-    packs: ReadonlyMap<KnownPack, PackPlaces>,
-  ): Promise<void> => {
-    const isFree = ({ hasFile, presence }: KnownPack): boolean =>
-      !hasFile && !presence.source && isEmpty(presence.present);
-    const earlier = known.inFile(path);
-    if (earlier.some(({ presence }) => !isFilling(presence.source))) return;
-    let bytes = 0;
-    for (const [pack, { descriptor }] of packs)
-      if (isFree(pack) || earlier.includes(pack)) bytes += packBytes(descriptor);
-    if (bytes < MIN_PART * dataBytes) return;
-    if (earlier.length === 0) {
-      // If a record names chunks of an earlier file with this name, they would be zeros after a crash.
-      for (const pack of packs.keys()) await marks.settle(pack);
-      if (!(await remove(path))) return; // then the packs get their own files
-      await makeImageFile(path, imageBytes);
-    }
-    for (const [pack, { descriptor, positions }] of packs)
-      if (isFree(pack)) pack.presence.source = packSource({ path, state: FILLING }, descriptor, positions);
-  };
-  return {
-    async begin(image, packs, check) {
-      const path = imageFile(images, image.name);
-      const entered = new Map<KnownPack, PackPlaces>();
+  /** Runs `work` while the packs of the image are known and in use, and no other call works on the image. */
+  const run = <T>(image: StoredImage, signal: AbortSignal | undefined, work: (job: ImageJob) => Promise<T>) =>
+    calls.run(signal, async () => {
+      const directory = image.directory ?? parts.directory.images;
+      const prefix = imageFilePrefix(directory, image.name);
+      const packs = new Map<PackId, KnownPack>();
+      const check = (): void => calls.check(signal);
       try {
-        for (const places of packs) entered.set(await lifecycle.enter(places.descriptor), places);
-        if (image.readOnly) await readOnlyFiles.begin({ ...image, ...image.readOnly, check });
-        else await changing.run(() => place(path, image, entered));
+        for (const { descriptor } of image.runs) {
+          if (packs.has(descriptor.id)) continue;
+          // `enter` would make a discarded pack visible again.
+          const pack = parts.known.findAny(descriptor.id);
+          if (pack) pack.users += 1;
+          packs.set(descriptor.id, pack ?? (await lifecycle.enter(descriptor)));
+        }
+        return await sweeper.hold(prefix, () => work({ image, directory, prefix, packs, check }));
       } catch (error) {
         check();
-        throw ioError(error, `beginning ${path}`, { path });
+        throw ioError(error, `writing an image file in ${directory}`, { directory });
       } finally {
-        for (const pack of entered.keys()) lifecycle.leave(pack);
+        for (const pack of packs.values()) lifecycle.leave(pack);
       }
-    },
-    handOver: ({ readOnly, ...image }, complete, check) =>
-      readOnly ? readOnlyFiles.handOver({ ...image, ...readOnly, check }, complete) : handOver.run(image, complete),
-    filesOf: (packs, names) =>
-      [...known.sourcePaths()].filter(
-        (path) =>
-          directories.hasFile(path) &&
-          (packs.some(({ presence }) => presence.source?.path === path) ||
-            names.some((name) => basename(path).startsWith(readOnlyPrefix(name)))),
-      ),
-    sweep: ({ mayEvict = true } = {}) =>
-      changing.run(async () => {
-        for (const path of known.sourcePaths())
-          if (directories.hasFile(path)) await checkFile(parts, path, mayEvict && !readOnlyFiles.isBusy(path));
-        for (const path of await directories.list()) {
-          const isUsed = path.endsWith(TAKEN) ? await isRecent(path) : known.inFile(path).length > 0;
-          if (!isUsed && !handOver.isCopying(path) && !readOnlyFiles.isBusy(path)) await remove(path);
-        }
-        for (const path of known.linked.difference(known.sourcePaths())) known.linked.delete(path);
+    });
+  /** Runs `work` with the unfinished file of the image, which it creates if there is none. */
+  const withFillingFile = async <T>(job: ImageJob, found: readonly FoundFile[], work: (path: string) => Promise<T>) => {
+    const existing = found.find(({ condition }) => condition === 'filling');
+    const path = existing?.path ?? imageFile(job.prefix, randomUUID());
+    try {
+      if (!existing) {
+        await createFile(parts, job, path);
+        ownFiles.add(path);
+      }
+      await checkFreeSpace(parts, job, path);
+      return await work(path);
+    } finally {
+      await sweeper.removeIfEmpty(path);
+      const sources = parts.known.sourcePaths();
+      for (const gone of ownFiles) if (gone.startsWith(job.prefix) && !sources.has(gone)) ownFiles.delete(gone);
+    }
+  };
+
+  return {
+    beginImage: (image, { signal } = {}) =>
+      run(image, signal, async (job) => {
+        const found = await findFiles(parts, job);
+        if (found.some(({ condition }) => condition === 'intact')) return;
+        const newcomers = firstPlaces(job).filter((newcomer) => absentPlaces(newcomer) !== undefined);
+        if (newcomers.length === 0) return;
+        await withFillingFile(job, found, async (path) => {
+          for (const newcomer of newcomers) await assignFile(newcomer, path);
+        });
+      }),
+    linkImage: (image, { signal } = {}) =>
+      run(image, signal, async (job) => {
+        const found = await findFiles(parts, job);
+        const finished = await findReusable(job, found);
+        if (finished !== undefined) return await giveName(parts, finished);
+        return await withFillingFile(job, found, async (path) => {
+          await finishFile(parts, job, { path, isVerified: ownFiles.has(path) });
+          ownFiles.delete(path);
+          return await giveName(parts, path);
+        });
       }),
   };
 }
 
-/** Drops the packs of a file that was changed or deleted. Evicts a file whose space the budget would not protect. */
-async function checkFile(parts: Parts, path: string, mayEvict: boolean): Promise<void> {
-  const { known, lifecycle, protections, directory, clock } = parts;
-  for (const pack of known.inFile(path)) await dropIfChanged(parts, pack);
-  const packs = known.inFile(path);
-  const stats = await stat(path).catch(async (error: unknown) => {
-    if (errorCode(error) === 'ENOENT') for (const pack of packs) await parts.mover.detach(pack, path);
+/** Returns the files of an image that the store can use. Drops the packs of one that is missing or has another size. */
+async function findFiles(parts: PackStoreParts, { image, prefix }: ImageJob): Promise<FoundFile[]> {
+  const found: FoundFile[] = [];
+  for (const path of parts.known.sourcePaths()) {
+    if (!path.startsWith(prefix)) continue;
+    const stats = await stat(path, { bigint: true }).catch(() => undefined);
+    const packs = parts.known.inFile(path);
+    const source = packs[0]?.presence.source;
+    if (!stats || !source || Number(stats.size) !== image.imageBytes) {
+      for (const pack of packs) await loseSource(parts, pack, path);
+    } else if (isFilling(source)) found.push({ path, condition: 'filling' });
+    else if (Number(stats.uid) === process.geteuid?.()) {
+      // Linux does not let us link the file of another user.
+      const isIntact = source.state === finishedState(fileState(stats), packs.length);
+      found.push({ path, condition: isIntact ? 'intact' : 'doubtful' });
+    }
+  }
+  return found;
+}
+
+/** Returns a finished file that can get another name. An unfinished file comes first, because chunks arrive in it. */
+async function findReusable(job: ImageJob, found: readonly FoundFile[]): Promise<string | undefined> {
+  if (found.some(({ condition }) => condition === 'filling')) return undefined;
+  const intact = found.find(({ condition }) => condition === 'intact');
+  if (intact) return intact.path;
+  for (const { path } of found) if (await hasImageBytes(job, path)) return path;
+  return undefined;
+}
+
+/** Creates a file that is one hole. */
+async function createFile({ directories }: PackStoreParts, job: ImageJob, path: string): Promise<void> {
+  await directories.add(job.directory);
+  await using file = await open(path, 'wx', PRIVATE_FILE);
+  await file.truncate(job.image.imageBytes);
+  await syncDirectory(job.directory);
+}
+
+/** The reserve of the store protects only its own file system. */
+async function checkFreeSpace(parts: PackStoreParts, { image, directory }: ImageJob, path: string): Promise<void> {
+  if (await isBesideStore(parts, path)) return;
+  const { bavail, bsize } = await statfs(path);
+  const freeBytes = bavail * bsize;
+  const dataBytes = image.runs.reduce((sum, run) => sum + bytesOfRun(run.descriptor, run), 0);
+  const neededBytes = dataBytes - BLOCK_BYTES * (await stat(path)).blocks;
+  if (freeBytes >= neededBytes) return;
+  const message = `${directory} has ${formatBytes(freeBytes)} free, but the image needs ${formatBytes(neededBytes)}`;
+  throw new StoreError('STORE_DISK_FULL', message, { details: { directory, freeBytes }, canRetry: true });
+}
+
+async function isBesideStore({ directory }: PackStoreParts, path: string): Promise<boolean> {
+  return (await stat(path)).dev === (await stat(directory.images)).dev;
+}
+
+/** A pack of an image. `positions` has the first byte of the image at which each chunk occurs, or NOWHERE. */
+interface PlacedPack {
+  readonly pack: KnownPack;
+  readonly descriptor: PackDescriptor;
+  readonly positions: number[];
+}
+
+function firstPlaces({ image, packs }: ImageJob): PlacedPack[] {
+  return Array.from(Map.groupBy(image.runs, (run) => run.descriptor.id).values(), (runs) => {
+    const { descriptor } = runs[0] as (typeof runs)[number];
+    const positions = Array.from({ length: descriptor.chunkCount }, () => NOWHERE);
+    for (const run of runs.toReversed()) {
+      const shift = run.offset - chunkOffset(descriptor, run.first);
+      for (const chunk of chunksOfRun(run)) positions[chunk] = shift + chunkOffset(descriptor, chunk);
+    }
+    return { pack: packs.get(descriptor.id) as KnownPack, descriptor, positions };
   });
-  if (!stats) return;
-  const isSealed = isReadOnly(packs[0]?.presence.source);
-  if (isSealed && stats.nlink > 1) return void known.linked.add(path);
-  known.linked.delete(path);
-  // The budget counts only the bytes of packs, and watches only the file system of the store.
-  const bytes = packs.reduce((sum, { presence }) => sum + presence.storedBytes, 0);
-  const isElsewhere = stats.dev !== (await stat(directory.images).catch(() => stats)).dev;
-  const isDue = isSealed
-    ? isElsewhere || bytes < MIN_PART * 512 * stats.blocks
-    : isElsewhere && clock.wallMs() - stats.mtimeMs > RESUME_WITHIN_MS;
-  if (!mayEvict || !isDue || packs.some(({ id, users }) => users > 0 || protections.isProtected(id))) return;
-  for (const pack of packs) await lifecycle.remove(pack);
+}
+
+/** Present chunks stay where they are. Returns undefined if the pack has a source, or no absent chunk of the image. */
+function absentPlaces({ pack: { presence }, positions }: PlacedPack): number[] | undefined {
+  if (presence.source) return undefined;
+  const places = positions.map((position, chunk) => (hasChunk(presence.present, chunk) ? NOWHERE : position));
+  return places.some((position) => position !== NOWHERE) ? places : undefined;
+}
+
+/** Makes the file the source of a pack. A write under way ends first, because its chunks go into the pack's own file. */
+async function assignFile(placed: PlacedPack, path: string): Promise<void> {
+  const resume = await stopWriters(placed.pack);
+  const places = absentPlaces(placed);
+  if (places) placed.pack.presence.source = imageSource(path, placed.descriptor, places);
+  resume();
+}
+
+/** Writes what the file lacks, and then ends all writing to it. */
+async function finishFile(
+  parts: PackStoreParts,
+  job: ImageJob,
+  target: { readonly path: string; readonly isVerified: boolean },
+): Promise<void> {
+  const { known, files, batcher } = parts;
+  const { path } = target;
+  // Two calls that stop the writers of several packs must do so in the same order.
+  const packs = known.inFile(path).sort((a, b) => a.number - b.number);
+  const countLosses = (): number => packs.reduce((sum, { presence }) => sum + presence.lossCount, 0);
+  const lossesBefore = countLosses();
+  checkPresent(job);
+  if (await isBesideStore(parts, path)) await parts.freeSpace.claim(findMissingBytes(job, path));
+  // A handle of its own, because the kernel reports a failed write once to each handle, and a flush must see it too.
+  await using file = await open(path, 'r+');
+  await completeImage(parts, job, { ...target, file });
+  const resumes: (() => void)[] = [];
+  try {
+    for (const pack of packs) resumes.push(await stopWriters(pack));
+    await batcher.sync();
+    await file.sync();
+    const state = finishedState(fileState(await file.stat({ bigint: true })), packs.length);
+    if (countLosses() !== lossesBefore) throw lostChunksError(job);
+    for (const { presence } of packs) presence.source &&= { ...presence.source, state };
+    files.forget(path);
+  } finally {
+    for (const resume of resumes) resume();
+  }
+}
+
+/** Returns a new name of a finished file. Saves the records first, so that no later process writes to the file. */
+async function giveName({ known, marks, batcher }: PackStoreParts, path: string): Promise<string> {
+  for (const pack of known.inFile(path)) marks.noteWritten(pack);
+  batcher.noteWritten(0);
+  await batcher.sync();
+  await chmod(path, READABLE_FILE);
+  const name = join(dirname(path), `${randomUUID()}${TAKEN}`);
+  await link(path, name);
+  known.linked.add(path);
+  await syncDirectory(dirname(path));
+  return name;
 }

@@ -2,12 +2,13 @@
  * Packs and images on disk. `disk-store.ts` opens a directory with everything in it. FORMAT.md describes the files.
  *
  * The ports
- *   disk-pack-store     PackStore. `pack-store-parts` opens and connects the parts below
+ *   disk-pack-store     PackStore. `open-store-parts` opens the parts below, and `store-parts` lists them
  *   disk-image-catalog  ImageCatalog
  *   optional-store      both, for a daemon that continues if the disk fails. `disk-watch` notices that
  * What the store knows
  *   pack-table          all packs, in memory. `present-chunks`: which chunks of a pack are here
  *   pack-record         the saved state of a pack. `descriptor-files`: which chunks belong to it
+ *   pack-source         in which file each chunk of a pack lies
  *   chunk-index         finds the packs of a chunk
  *   pins-and-references packs that must not be evicted
  * Writing
@@ -15,18 +16,21 @@
  *   piece-writer        writes pieces from peers. `frame-table`: which pieces are stored compressed
  *   pack-stage          collects the chunks of a new pack in a file. `staged-frames` fits its frames to the pieces
  *   files-to-packs      turns such a file, or a file of another program, into a pack
- *   image-files         files of whole images, which a download does not have to copy
+ *   image-files         files of whole images, in which chunks arrive. `complete-image` copies the other chunks
  *   pack-marks          the order of writes that survives a crash. `sync-batcher` decides when to sync
  * Reading
  *   pack-reader         reads chunks. `raw-reader` finds their bytes, `source-files` reads files of other programs
  *   chunk-files         lends files to the thread that sends and receives segments
  * Upkeep
- *   recover-packs (at the start), evict-packs, verify-packs, free-space
+ *   recover-packs (at the start), evict-packs, verify-packs, free-space, image-sweeper
+ *   leave-source        drops or copies a pack whose source file goes away
  * Tools
  *   store-directory (paths), database and database-keys (LevelDB), handle-pool (open files), calls (closing, locks)
  */
-export { createDiskStore, storeDefaults } from './disk-store.ts';
-export type { DiskStore, StoreOptions } from './disk-store.ts';
+export { createDiskStore } from './disk-store.ts';
+export type { DiskStore } from './disk-store.ts';
+export { storeDefaults } from './store-settings.ts';
+export type { StoreOptions } from './store-settings.ts';
 export type { DiskImageCatalog } from './disk-image-catalog.ts';
 export type { DiskPackStore } from './disk-pack-store.ts';
 export { openOptionalStore } from './optional-store.ts';

@@ -1,9 +1,10 @@
 import type { ImageRecord, ImageRef, PackId, PackReference, PackStore } from '@quarry/content';
 import { createDiskStore } from './disk-store.ts';
-import type { DiskStore, DiskStoreDeps, StoreOptions } from './disk-store.ts';
+import type { DiskStore, DiskStoreDeps } from './disk-store.ts';
 import { createDiskWatch, isStoreFault } from './disk-watch.ts';
 import type { DiskWatch } from './disk-watch.ts';
 import { StoreError } from './errors.ts';
+import type { StoreOptions } from './store-settings.ts';
 
 /**
  * The store of a daemon that can do without it. Until the directory can be opened, the store is empty and rejects
@@ -140,7 +141,7 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
     copyFromForeignFile: async (...args) => observe(packs().copyFromForeignFile(...args)),
     referPack: async (...args) => observe(packs().referPack(...args)),
     beginImage: async (...args) => observe(packs().beginImage(...args)),
-    handOverImage: async (...args) => observe(packs().handOverImage(...args)),
+    linkImage: async (...args) => observe(packs().linkImage(...args)),
     readChunks: async (...args) => observe(packs().readChunks(...args)),
     lendChunks: async (...args) => observe(packs().lendChunks(...args)),
     async stagePack(abortOptions) {

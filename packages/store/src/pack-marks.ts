@@ -10,13 +10,13 @@ import { encodePackRecord } from './pack-record.ts';
 import type { KnownPack } from './pack-table.ts';
 import { confirmMark, dropPresent, durableMark, markOf, rollBack } from './present-chunks.ts';
 import type { PresenceMark } from './present-chunks.ts';
-import type { PackSource } from './source-files.ts';
+import type { PackSource } from './pack-source.ts';
 import { packDirectory, packFile } from './store-directory.ts';
 
 /**
  * Makes written chunks durable, always in this order:
  *   1. remember which chunks are present now (`markOf`)
- *   2. fdatasync of the file with the chunks; the first time also fsync of the descriptor and of both directories
+ *   2. fdatasync of the files with the chunks; the first time also fsync of the descriptor and of both directories
  *   3. write all records in one synced batch
  * After a crash before step 3, the chunks since the last time are lost. Only this module adds chunks to a record.
  */
@@ -66,10 +66,16 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
   const fileOf = ({ id, presence }: KnownPack): string => presence.source?.path ?? packFile(packs, id);
   const syncFiles = async (path: string, together: readonly KnownPack[]): Promise<void> => {
     const unanchored = together.filter((pack) => !pack.isAnchored);
-    for (const { id } of unanchored) await descriptors.sync(id);
-    await files.sync(path);
-    for (const { id } of unanchored) await syncDirectory(packDirectory(packs, id));
-    if (unanchored.length > 0) await syncDirectory(packs);
+    for (const pack of unanchored) pack.isAnchored = true; // a pack that gets its own file meanwhile resets this
+    try {
+      for (const { id } of unanchored) await descriptors.sync(id);
+      for (const file of new Set([path, ...together.map(({ id }) => packFile(packs, id))])) await files.sync(file);
+      for (const { id } of unanchored) await syncDirectory(packDirectory(packs, id));
+      if (unanchored.length > 0) await syncDirectory(packs);
+    } catch (error) {
+      for (const pack of unanchored) pack.isAnchored = false;
+      throw error;
+    }
   };
   const settleNow = async (pack: KnownPack): Promise<void> => {
     if (!pack.presence.isRecordAhead || pack.isRemoved || pack.isHidden) return; // hidden packs have no record
@@ -110,10 +116,7 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
         for (const pack of marks.keys()) unmarked.add(pack);
         throw error;
       }
-      for (const [pack, mark] of marks) {
-        confirmMark(pack.presence, mark);
-        pack.isAnchored = true;
-      }
+      for (const [pack, mark] of marks) confirmMark(pack.presence, mark);
       return lost;
     },
     drop: (pack, descriptor, chunks) =>

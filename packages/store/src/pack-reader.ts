@@ -1,14 +1,18 @@
 import { addChunk, addRun, chunkOffset, chunksOf, createChunkSet, pieceChunks } from '@quarry/content';
+import { chunkDigest, digestEquals, digestOf } from '@quarry/content';
 import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
+import { errorCode } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { StoreError } from './errors.ts';
-import { createFrameReader, frameBytes } from './frame-table.ts';
-import type { FrameReader } from './frame-table.ts';
+import { createFrameReader } from './frame-reader.ts';
+import type { FrameReader } from './frame-reader.ts';
+import { frameBytes } from './frame-table.ts';
 import type { HandlePool } from './handle-pool.ts';
 import type { PackMarks } from './pack-marks.ts';
 import type { KnownPack } from './pack-table.ts';
 import { firstAbsent } from './present-chunks.ts';
-import type { ChunkRun } from './present-chunks.ts';
+import { bytesBetween, chunksOfRun, isInSource } from './pack-source.ts';
+import type { ChunkRun } from './pack-source.ts';
 import { createRawReader, partsOf } from './raw-reader.ts';
 import type { RawReader } from './raw-reader.ts';
 import type { SourceFiles } from './source-files.ts';
@@ -46,7 +50,13 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
   const dropCut = async (pack: KnownPack, descriptor: PackDescriptor, endOfFile: number): Promise<void> => {
     if (pack.isRemoved) return;
     const { source } = pack.presence;
-    if (source)
+    if (
+      source &&
+      isInSource(
+        source,
+        descriptor.offsets.findLastIndex((offset) => offset <= endOfFile),
+      )
+    )
       logger.info('the source file of a pack was deleted or replaced, so the pack is missing', { path: source.path });
     else
       logger.error('a pack file became shorter. The missing chunks were removed from the index', {
@@ -114,6 +124,30 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
       });
     },
   };
+}
+
+/** Like `PackReader.read`. Returns the chunks that do not match their digests, or all chunks if one is absent. */
+export async function readChecked(
+  reader: PackReader,
+  pack: KnownPack,
+  descriptor: PackDescriptor,
+  run: ChunkRun,
+  into: Uint8Array,
+): Promise<number[]> {
+  try {
+    await reader.read(pack, descriptor, run, into);
+  } catch (error) {
+    if (errorCode(error) === 'STORE_CHUNK_ABSENT') return chunksOfRun(run);
+    throw error;
+  }
+  return findDamaged(descriptor, run, into);
+}
+
+/** Returns the chunks of a run whose plain bytes do not match their digests. */
+export function findDamaged(descriptor: PackDescriptor, run: ChunkRun, bytes: Uint8Array): number[] {
+  const startOf = (chunk: number): number => bytesBetween(descriptor, run.first, chunk);
+  const digestAt = (chunk: number): Uint8Array => digestOf(bytes.subarray(startOf(chunk), startOf(chunk + 1)));
+  return chunksOfRun(run).filter((chunk) => !digestEquals(digestAt(chunk), chunkDigest(descriptor, chunk)));
 }
 
 /** A read, and the number of losses of the pack at its start. */

@@ -13,7 +13,7 @@ import {
 import type { ChunkSet, Domain } from '@quarry/content';
 import { createLastingFrameTable, frameBytes, frameCheck, piecesOf, setFrame } from './frame-table.ts';
 import type { FrameTable } from './frame-table.ts';
-import type { PackSource } from './source-files.ts';
+import type { PackSource } from './pack-source.ts';
 
 /** The durable state of a pack. Chunks are added after their data is on disk. */
 export interface PackRecord {
@@ -27,19 +27,20 @@ export interface PackRecord {
   readonly presentBytes: number;
   /** Their size in the file. */
   readonly storedBytes: number;
-  /** End of the last chunk or frame. If the file is shorter, it was truncated. */
+  /** End of the last chunk or frame in the pack's own file. If that is shorter, it was truncated. */
   readonly dataEnd: number;
   /** One bit per chunk, in the layout of ChunkSet. */
   readonly bits: Uint8Array;
   /** Undefined if no piece is stored as a frame. */
   readonly frames: FrameTable | undefined;
-  /** Set if the chunks are in another file. */
+  /** Set if chunks have their places in another file. */
   readonly source?: PackSource | undefined;
 }
 
-/** The first byte of a record: whether the chunks are in the pack's own file, or in a source. */
-const OWN_FILE = 0;
-const WITH_SOURCE = 1;
+/** The first byte of a record: the kind of the pack's source. */
+const NO_SOURCE = 0;
+const FOREIGN_FILE = 1;
+const IMAGE_FILE = 2;
 const MAX_PATH_BYTES = 4096;
 /** Position of chunks that the source does not contain. */
 const NO_PLACE = Number.MAX_SAFE_INTEGER;
@@ -57,7 +58,7 @@ export function encodePackRecord(record: PackRecord): Uint8Array {
   if ((secret === undefined) !== (record.domain === publicDomain))
     throw new TypeError('a pack has a secret if and only if it is private');
   const writer = new ByteWriter(128 + record.bits.length + FRAME_BYTES * (frames ? piecesOf(frames) : 0));
-  writer.u8(source ? WITH_SOURCE : OWN_FILE);
+  writer.u8(kindOf(source));
   writer.varint(record.number);
   writer.text(record.domain);
   if (secret) writer.raw(secret);
@@ -72,6 +73,11 @@ export function encodePackRecord(record: PackRecord): Uint8Array {
   if (source) writeSource(writer, source);
   const body = writer.finish();
   return Buffer.concat([body, digestOf(body).subarray(0, CHECK_BYTES)]);
+}
+
+function kindOf(source: PackSource | undefined): number {
+  if (!source) return NO_SOURCE;
+  return source.placedBytes > 0 ? IMAGE_FILE : FOREIGN_FILE;
 }
 
 /** Number of each piece, followed by its entry in the table. */
@@ -100,7 +106,7 @@ export function decodePackRecord(bytes: Uint8Array): PackRecord {
   }
   const fields = new ByteReader(body, 'pack record');
   const kind = fields.u8();
-  if (kind !== OWN_FILE && kind !== WITH_SOURCE) throw fields.malformed(`has the unknown kind ${kind}`);
+  if (kind > IMAGE_FILE) throw fields.malformed(`has the unknown kind ${kind}`);
   const number = fields.varint();
   const domainText = fields.text();
   const domain = fields.checked(() => checkedDomain(domainText));
@@ -112,12 +118,12 @@ export function decodePackRecord(bytes: Uint8Array): PackRecord {
   const dataEnd = fields.varint();
   const bits = new Uint8Array(fields.view((chunkCount + 7) >> 3));
   const frames = readFrames(fields, { chunkCount, bits });
-  const source = kind === WITH_SOURCE ? readSource(fields, chunkCount) : undefined;
+  const source = kind === NO_SOURCE ? undefined : readSource(fields, kind, chunkCount);
   fields.end();
   return { number, domain, secret, chunkCount, presentBytes, storedBytes, dataEnd, bits, frames, source };
 }
 
-function writeSource(writer: ByteWriter, { path, state, runs }: PackSource): void {
+function writeSource(writer: ByteWriter, { path, state, runs, placedBytes }: PackSource): void {
   writer.sized(Buffer.from(path));
   writer.text(state);
   writer.u16(runs.length);
@@ -125,9 +131,10 @@ function writeSource(writer: ByteWriter, { path, state, runs }: PackSource): voi
     writer.u16(chunk);
     writer.varint(position === NOWHERE ? NO_PLACE : position);
   }
+  if (placedBytes > 0) writer.varint(placedBytes);
 }
 
-function readSource(fields: ByteReader, chunkCount: number): PackSource {
+function readSource(fields: ByteReader, kind: number, chunkCount: number): PackSource {
   const path = Buffer.from(fields.copy(fields.count('bytes of a path', MAX_PATH_BYTES, 1))).toString();
   const state = fields.text();
   const runs = Array.from({ length: fields.u16() }, () => {
@@ -136,7 +143,7 @@ function readSource(fields: ByteReader, chunkCount: number): PackSource {
   });
   const isInOrder = runs.every(({ chunk }, i) => chunk < chunkCount && chunk > (runs[i - 1]?.chunk ?? -1));
   if (runs[0]?.chunk !== 0 || !isInOrder) throw fields.malformed('has a source that does not belong to this pack');
-  return { path, state, runs };
+  return { path, state, runs, placedBytes: kind === IMAGE_FILE ? fields.varint() : 0 };
 }
 
 function readFrames(fields: ByteReader, present: ChunkSet): FrameTable | undefined {

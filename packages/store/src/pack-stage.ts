@@ -1,4 +1,4 @@
-import { rm, open } from 'node:fs/promises';
+import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ContentError, limits, packBytes } from '@quarry/content';
@@ -9,16 +9,12 @@ import { keepStaged } from './files-to-packs.ts';
 import { checkOfFrame } from './frame-table.ts';
 import type { FrameTable } from './frame-table.ts';
 import { writeAllFully } from './handle-pool.ts';
-import type { PackStoreParts } from './pack-store-parts.ts';
+import type { PackStoreParts } from './store-parts.ts';
+import { removeStagedFile } from './staged-file.ts';
+import type { StagedFile } from './staged-file.ts';
 import { fitFrames, refitFrames } from './staged-frames.ts';
 import type { StagedFrame } from './staged-frames.ts';
 import { PRIVATE_FILE } from './store-directory.ts';
-
-/** An open file of staged data. */
-export interface StagedFile {
-  readonly path: string;
-  readonly handle: FileHandle;
-}
 
 /** Creates the files of stages, and knows which are in use. */
 interface StagedFiles {
@@ -173,12 +169,6 @@ function checkFrame(frame: Uint8Array, plainBytes: number): void {
       details: { plainBytes, frameBytes: frame.length },
     },
   );
-}
-
-/** Never rejects. Files that cannot be deleted are deleted when the store opens again. */
-export async function removeStagedFile({ handle, path }: StagedFile): Promise<void> {
-  await handle.close().catch(() => {});
-  await rm(path, { force: true }).catch(() => {});
 }
 
 /** The open stages of a store and their files. */

@@ -129,10 +129,14 @@ export interface PackTable {
   /** Returns packs that were used since the last call. */
   takeTouched(): KnownPack[];
   readonly size: number;
-  /** Read-only image files that have another name. Evicting their packs would free nothing. */
+  /** Image files that have another name. Evicting their chunks would free nothing. */
   readonly linked: Set<string>;
+  /** Whether the source of the pack is a `linked` file. */
+  isLinked(pack: KnownPack): boolean;
   presentBytes(): number;
-  /** Does not count packs in `linked` files. */
+  /** Disk space of the present chunks of a pack, without those in a `linked` file. */
+  storedBytesOf(pack: KnownPack): number;
+  /** The sum of `storedBytesOf`. */
   storedBytes(): number;
 }
 
@@ -146,6 +150,9 @@ export function createPackTable(deps: { readonly wallMs: () => number; readonly 
   let lastUse = 0;
   let lastNumber = 0;
   const findAny = (id: PackId): KnownPack | undefined => byId.get(id) ?? hidden.get(id);
+  const isLinked = ({ presence: { source } }: KnownPack): boolean => source !== undefined && linked.has(source.path);
+  const storedBytesOf = (pack: KnownPack): number =>
+    pack.presence.storedBytes - (isLinked(pack) ? (pack.presence.source?.placedBytes ?? 0) : 0);
   return {
     find: (id) => byId.get(id),
     findAny,
@@ -212,10 +219,9 @@ export function createPackTable(deps: { readonly wallMs: () => number; readonly 
     },
     presentBytes: () => byId.values().reduce((sum, { presence }) => sum + presence.presentBytes, 0),
     linked,
-    storedBytes: () =>
-      byId
-        .values()
-        .reduce((sum, { presence }) => sum + (linked.has(presence.source?.path ?? '') ? 0 : presence.storedBytes), 0),
+    isLinked,
+    storedBytesOf,
+    storedBytes: () => byId.values().reduce((sum, pack) => sum + storedBytesOf(pack), 0),
   };
 }
 

@@ -5,7 +5,6 @@ import {
   digestEquals,
   digestOf,
   fullPieceMask,
-  hasChunk,
   limits,
   maskedBytes,
   pieceChunks,
@@ -20,12 +19,13 @@ import { writeFully } from './handle-pool.ts';
 import type { PackMarks } from './pack-marks.ts';
 import { absentError } from './pack-reader.ts';
 import type { PackReader } from './pack-reader.ts';
-import type { PackMover } from './pack-mover.ts';
+import { bytesOfRun, placesOf } from './pack-source.ts';
 import { asWriter, roomOf } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { absentMask, addFrame, addPresent, maskRuns } from './present-chunks.ts';
-import { hasPlaces, isFilling, writePlaces } from './source-files.ts';
 import { packFile } from './store-directory.ts';
+import { withWritableFiles } from './writable-files.ts';
+import type { WritableFiles } from './writable-files.ts';
 
 /**
  * Writes chunks to pack files. The caller is registered as a user of the pack. Only one call at a time writes the place
@@ -44,10 +44,9 @@ export interface PieceWriter {
   /**
    * Returns undefined if the file can be written. Otherwise returns a promise: the caller waits for it and asks again.
    * Writing must wait while the file is being replaced, and while the record names chunks that are absent now. After a
-   * crash these would count as present with wrong data. If the image file of the pack is sealed, or has no place for
-   * one of the absent `chunks`, the pack first moves to its own file.
+   * crash these would count as present with wrong data.
    */
-  unwritable(pack: KnownPack, descriptor: PackDescriptor, chunks: readonly number[]): Promise<void> | undefined;
+  unwritable(pack: KnownPack): Promise<void> | undefined;
 }
 
 export interface PieceWriterDeps {
@@ -56,26 +55,16 @@ export interface PieceWriterDeps {
   readonly freeSpace: FreeSpace;
   readonly marks: PackMarks;
   readonly reader: PackReader;
-  readonly mover: PackMover;
   /** Called after a write that the next flush must include. See `SyncBatcher.noteWritten`. */
   readonly onWritten: (bytes: number, isAwaited?: boolean) => void;
 }
 
 export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
-  const { packs, files, freeSpace, marks, reader, mover } = deps;
+  const { packs, files, freeSpace, marks, reader } = deps;
   const slots = createKeyedLock<number>();
 
-  const unwritable: PieceWriter['unwritable'] = (pack, descriptor, chunks) => {
+  const unwritable: PieceWriter['unwritable'] = (pack) => {
     if (pack.fileReady) return pack.fileReady;
-    const mustMove = (): boolean => {
-      const { source, present } = pack.presence;
-      const absent = source ? chunks.filter((chunk) => !hasChunk(present, chunk)) : [];
-      return absent.length > 0 && !(isFilling(source) && hasPlaces(source, absent));
-    };
-    if (mustMove())
-      return pack.isRemoved
-        ? Promise.reject(absentError(pack.id, 0))
-        : mover.move(pack, descriptor, undefined, mustMove);
     return pack.presence.isRecordAhead && !pack.isRemoved && !pack.isHidden ? marks.settle(pack) : undefined;
   };
   const writeSlot = async (pack: KnownPack, verified: VerifiedPiece): Promise<number> => {
@@ -86,9 +75,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
     if (room) await room.keepPlain(piece);
     const absent = absentMask(presence, descriptor, piece, mask);
     await freeSpace.claim(frameFor(verified, absent)?.length ?? maskedBytes(descriptor, piece, absent));
-    const { first, count } = pieceChunks(descriptor, piece);
-    const chunks = Array.from({ length: count }, (_, i) => first + i).filter((_, i) => (mask >> i) & 1);
-    for (let waiting; (waiting = unwritable(pack, descriptor, chunks)); ) await waiting;
+    for (let waiting; (waiting = unwritable(pack)); ) await waiting;
     return await asWriter(pack, writeNow(pack, verified, room !== undefined));
   };
   const writeNow = async (pack: KnownPack, verified: VerifiedPiece, isLent: boolean): Promise<number> => {
@@ -100,22 +87,20 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
     const frame = source || isLent ? undefined : frameFor(verified, missing); // image files contain plain chunks
     const { failures } = pack;
     const { first } = pieceChunks(descriptor, piece);
-    const path = source?.path ?? packFile(packs, pack.id);
-    if (!source) pack.hasFile = true;
-    await files
-      .use(path, { create: !source }, async (handle) => {
-        files.markWritten(path); // before the write, because a failed write may have written a part
-        marks.noteWritten(pack);
-        if (frame) return await writeFully(handle, frame, chunkOffset(descriptor, first));
-        const { bytes } = verified;
-        for (const run of maskRuns(first, missing)) {
-          const before = mask & ((1 << (run.first - first)) - 1);
-          await writePlaces(handle, source, descriptor, run, bytes.subarray(maskedBytes(descriptor, piece, before)));
-        }
-      })
-      .catch((error: unknown) => {
-        throw ioError(error, `writing piece ${piece} of pack ${pack.id}`, { pack: pack.id, piece });
-      });
+    const places = maskRuns(first, missing).flatMap((run) => placesOf(source, descriptor, run));
+    const write = async (open: WritableFiles): Promise<void> => {
+      open.markWritten(); // before the write, because a failed write may have written a part
+      marks.noteWritten(pack);
+      for (const place of places) {
+        const start = maskedBytes(descriptor, piece, mask & ((1 << (place.first - first)) - 1));
+        const bytes = frame ?? verified.bytes.subarray(start, start + bytesOfRun(descriptor, place));
+        await writeFully(open.handleOf(place), bytes, place.position);
+      }
+      open.markWritten(); // a flush may have synced the files meanwhile
+    };
+    await withWritableFiles({ packs, files }, pack, places, write).catch((error: unknown) => {
+      throw ioError(error, `writing piece ${piece} of pack ${pack.id}`, { pack: pack.id, piece });
+    });
     if (pack.isRemoved) throw absentError(pack.id, first);
     if (pack.failures !== failures) {
       throw new StoreError('STORE_IO', `pack ${pack.id} could not be synced while piece ${piece} was written`, {
@@ -128,7 +113,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
       ? addFrame(presence, descriptor, piece, { bytes: frame.length, check: checkOfFrame(frame) })
       : addPresent(presence, descriptor, piece, missing);
     marks.noteWritten(pack);
-    deps.onWritten(presence.storedBytes - storedBefore, source !== undefined); // the hand-over of an image file syncs it
+    deps.onWritten(presence.storedBytes - storedBefore, source !== undefined); // the link of an image file syncs it
     return added;
   };
 

@@ -19,8 +19,8 @@ import type { ChunkSet, PackDescriptor } from '@quarry/content';
 import { clearFrame, createLastingFrameTable, frameBytes, framesWithin, setFrame } from './frame-table.ts';
 import type { FrameTable } from './frame-table.ts';
 import type { PackRecord } from './pack-record.ts';
-import { isFilling } from './source-files.ts';
-import type { PackSource } from './source-files.ts';
+import { isFilling, isInSource } from './pack-source.ts';
+import type { ChunkRun, PackSource } from './pack-source.ts';
 
 /**
  * The chunks of a pack that are present, and those that its record on disk names. The functions here only calculate:
@@ -39,18 +39,16 @@ export interface PresentChunks {
   frames: FrameTable | undefined;
   presentBytes: number;
   durableBytes: number;
-  /** Size of the present chunks in the file. */
+  /** Size of the present chunks in the files of the store. */
   storedBytes: number;
   durableStoredBytes: number;
-  /** End of the last chunk or frame in the file. */
+  /** End of the last chunk or frame in the pack's own file. */
   dataEnd: number;
   /**
-   * Set if the chunks are in another file. In an image file that the store still writes, some may be absent. In other
-   * files all that have a place are present, and are dropped together.
+   * Set if chunks have their places in another file. In an image file that the store still writes, some may be absent.
+   * In other files all that have a place are present, and are dropped together.
    */
   source: PackSource | undefined;
-  /** Chunks of an image file that an earlier process wrote. This process has not checked them yet. */
-  unhashed: ChunkSet | undefined;
   /** Number of times at which chunks were dropped. A read during a drop may return new data in the other encoding. */
   lossCount: number;
   /**
@@ -62,11 +60,6 @@ export interface PresentChunks {
 
 /** Content of a record after the next sync of the file. */
 export type PresenceMark = Pick<PackRecord, 'bits' | 'presentBytes' | 'storedBytes' | 'dataEnd' | 'frames' | 'source'>;
-
-export interface ChunkRun {
-  readonly first: number;
-  readonly count: number;
-}
 
 export function createPresentChunks(chunkCount: number): PresentChunks {
   const present = createChunkSet(chunkCount);
@@ -90,7 +83,6 @@ function presenceOf(durable: ChunkSet, mark: Omit<PresenceMark, 'bits'>): Presen
     durableStoredBytes: storedBytes,
     dataEnd,
     source,
-    unhashed: isFilling(source) ? copyChunkSet(durable) : undefined,
     lossCount: 0,
     isRecordAhead: false,
   };
@@ -136,8 +128,11 @@ export function addPresent(presence: PresentChunks, descriptor: PackDescriptor, 
   addPieceMask(ownPresent(presence), piece, descriptor.chunksPerPiece, added);
   presence.presentBytes += bytes;
   presence.storedBytes += bytes;
-  const last = pieceChunks(descriptor, piece).first + (31 - Math.clz32(added));
-  presence.dataEnd = Math.max(presence.dataEnd, chunkOffset(descriptor, last + 1));
+  const { first, count } = pieceChunks(descriptor, piece);
+  for (let i = 0; i < count; i += 1) {
+    const isInOwnFile = ((added >> i) & 1) === 1 && !isInSource(presence.source, first + i);
+    if (isInOwnFile) presence.dataEnd = Math.max(presence.dataEnd, chunkOffset(descriptor, first + i + 1));
+  }
   return added;
 }
 
@@ -167,6 +162,28 @@ export function addSource(presence: PresentChunks, descriptor: PackDescriptor, s
   presence.present = sharedSet(fullChunkSet(descriptor.chunkCount));
   presence.presentBytes = packBytes(descriptor);
   presence.source = source;
+}
+
+/** Called when the present chunks of the source are durable in the pack's own file. */
+export function forgetSource(presence: PresentChunks, descriptor: PackDescriptor): void {
+  const isForeign = presence.source?.placedBytes === 0;
+  if (isForeign) {
+    presence.storedBytes = presence.presentBytes;
+    presence.durableStoredBytes = presence.durableBytes;
+  }
+  for (const chunk of chunksOf(presence.present))
+    if (isInSource(presence.source, chunk))
+      presence.dataEnd = Math.max(presence.dataEnd, chunkOffset(descriptor, chunk + 1));
+  presence.source = undefined;
+  presence.lossCount += 1; // a read of the source may fail from now on, which must drop nothing
+  presence.isRecordAhead = true;
+}
+
+/** Returns the present chunks that lie in the pack's own file. */
+export function chunksInOwnFile({ present, source }: PresentChunks): ChunkSet {
+  const own = copyChunkSet(present);
+  for (const chunk of chunksOf(present)) if (isInSource(source, chunk)) removeChunk(own, chunk);
+  return own;
 }
 
 /** Called before the sync. Data that is written during the sync belongs to the next mark. */
@@ -226,7 +243,6 @@ export function loseAll(presence: PresentChunks): void {
   presence.durable = presence.present;
   presence.frames = undefined;
   presence.source = undefined;
-  presence.unhashed = undefined;
   presence.presentBytes = 0;
   presence.durableBytes = 0;
   presence.storedBytes = 0;
@@ -235,10 +251,13 @@ export function loseAll(presence: PresentChunks): void {
   presence.isRecordAhead = true;
 }
 
-/** Drops chunks. Also drops all other chunks of the same frame or source file. Returns how many were present. */
+/**
+ * Drops chunks, and all other chunks of their frames. A chunk in a source that the store cannot write drops the whole
+ * pack. Returns how many were present.
+ */
 export function dropPresent(presence: PresentChunks, descriptor: PackDescriptor, chunks: ChunkSet): number {
-  const isSealed = presence.source !== undefined && !isFilling(presence.source);
-  if (isSealed && [...chunksOf(chunks)].some((chunk) => hasChunk(presence.present, chunk))) {
+  const { source } = presence;
+  if (source && !isFilling(source) && [...chunksOf(chunks)].some((chunk) => isInSource(source, chunk))) {
     loseAll(presence);
     return descriptor.chunkCount;
   }

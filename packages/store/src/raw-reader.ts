@@ -7,8 +7,8 @@ import type { HandlePool } from './handle-pool.ts';
 import { readFully } from './handle-pool.ts';
 import type { KnownPack } from './pack-table.ts';
 import { firstAbsent } from './present-chunks.ts';
-import type { ChunkRun } from './present-chunks.ts';
-import { isFilling, placesOf, readPlaces } from './source-files.ts';
+import type { ChunkRun, Place } from './pack-source.ts';
+import { bytesOfRun, isFilling, placesOf } from './pack-source.ts';
 import type { SourceFiles } from './source-files.ts';
 import { packFile } from './store-directory.ts';
 
@@ -22,7 +22,7 @@ export interface RawReader {
     read: (lent: LentChunks) => Promise<T>,
   ): Promise<T | undefined>;
   /**
-   * Reads bytes of the file from the first chunk of the run on, even if they are not marked as present. Returns their
+   * Reads the stored bytes from the first chunk of the run on, even if they are not marked as present. Returns their
    * number.
    */
   readRaw(pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun, into: Uint8Array): Promise<number>;
@@ -37,31 +37,34 @@ export function createRawReader({
   readonly files: HandlePool;
   readonly sources: SourceFiles;
 }): RawReader {
+  const readPlace = (pack: KnownPack, { source, position }: Place, into: Uint8Array): Promise<number> => {
+    if (source && !isFilling(source)) return sources.read(source, position, into);
+    const path = source?.path ?? packFile(packs, pack.id);
+    return files.use(path, { create: false }, (handle) => readFully(handle, into, position));
+  };
   return {
     async readRaw(pack, descriptor, run, into) {
       const { first } = run;
-      const { source } = pack.presence;
+      let done = 0;
       try {
-        if (isFilling(source)) {
-          return await files.use(source.path, { create: false }, (handle) =>
-            readPlaces(handle, source, descriptor, run, into),
-          );
+        for (const place of placesOf(pack.presence.source, descriptor, run)) {
+          const part = into.subarray(done, done + bytesOfRun(descriptor, place));
+          const bytesRead = await readPlace(pack, place, part);
+          done += bytesRead;
+          if (bytesRead < part.length) break;
         }
-        if (source) return await sources.read(source, descriptor, run, into);
-        const position = chunkOffset(descriptor, first);
-        return await files.use(packFile(packs, pack.id), { create: false }, (handle) =>
-          readFully(handle, into, position),
-        );
+        return done;
       } catch (error) {
-        if (errorCode(error) === 'ENOENT') return 0;
+        if (errorCode(error) === 'ENOENT') return done;
         throw ioError(error, `reading chunk ${first} of pack ${pack.id}`, { pack: pack.id, chunk: first });
       }
     },
     async lend(pack, descriptor, run, read) {
       if (pack.isRemoved || firstAbsent(pack.presence, run) !== undefined) return undefined;
       const { source } = pack.presence;
-      if (source) {
-        const places = placesOf(source, descriptor, run);
+      const places = placesOf(source, descriptor, run);
+      if (source && places.some((place) => place.source)) {
+        if (places.some((place) => !place.source)) return undefined;
         const lent = places.map(({ first, count, position }) => ({
           firstChunk: first,
           count,

@@ -9,10 +9,9 @@ import { discardedPrefix, lastUsePrefix, packKey, packOfKey, packPrefix } from '
 import type { Database, DatabaseWrite } from './database.ts';
 import { decodePackRecord } from './pack-record.ts';
 import type { PackRecord } from './pack-record.ts';
-import type { PackStoreParts } from './pack-store-parts.ts';
+import type { PackStoreParts } from './store-parts.ts';
 import type { KnownPack, PackTable } from './pack-table.ts';
-import { loseAll, recordedPresentChunks } from './present-chunks.ts';
-import { isFilling } from './source-files.ts';
+import { chunksInOwnFile, loseAll, recordedPresentChunks } from './present-chunks.ts';
 import { fileBytes, descriptorFile, listPackFiles, packFile } from './store-directory.ts';
 import type { StoreDirectory } from './store-directory.ts';
 
@@ -48,19 +47,18 @@ export async function recoverPacks(deps: {
     known.publish(pack);
   };
   const checkFile = async (pack: KnownPack): Promise<void> => {
-    const { present, source } = pack.presence;
-    if (source && pack.hasFile) {
-      pack.hasFile = false; // a crash interrupted a move
-      await rm(packFile(packs, pack.id), { force: true }).catch(() => {});
-    }
-    if (isEmpty(present) || (source && !isFilling(source))) return; // source files are checked when they are read
-    const bytes = await (source ? fileBytes(source.path).catch(() => undefined) : fileBytes(packFile(packs, pack.id)));
+    const { presence } = pack;
+    // The record of an empty pack is not replaced when the pack leaves a file, which may be finished by now.
+    if (isEmpty(presence.present)) presence.source = undefined;
+    // The other files are checked by the sweep, or when they are read.
+    if (isEmpty(presence.source ? chunksInOwnFile(presence) : presence.present)) return;
+    const bytes = await fileBytes(packFile(packs, pack.id));
     if (bytes === undefined) {
       logger.warn('a data file (pack) of the store is missing. Quarry gets its data again when it is needed', {
         pack: pack.id,
       });
-      loseAll(pack.presence);
-    } else if (!source && bytes < pack.presence.dataEnd) cut.push(pack);
+      loseAll(presence);
+    } else if (bytes < presence.dataEnd) cut.push(pack);
   };
   for await (const { key, value } of database.scan(packPrefix)) {
     const id = packOfKey(key);
@@ -117,7 +115,7 @@ function readRecord(value: Uint8Array): PackRecord | undefined {
   }
 }
 
-/** Interval for deleting image files that their new owner has changed. */
+/** Interval for checking the image files. */
 const SWEEP_EVERY_MS = 10_000;
 
 /** The background work of a store: removes unused packs and image files, and adds packs without a record. */
@@ -138,7 +136,7 @@ export function startUpkeep(
     if (calls.isClosing) return;
     void calls.run(undefined, async () => {
       await parts.lifecycle.removeHidden(id);
-      await parts.images.sweep();
+      await parts.sweeper.sweep();
     });
   });
   let stop = (): void => {};
@@ -146,7 +144,7 @@ export function startUpkeep(
     if (calls.isClosing) return;
     stop = clock.after(SWEEP_EVERY_MS, () => {
       calls
-        .run(undefined, () => parts.images.sweep())
+        .run(undefined, () => parts.sweeper.sweep())
         .catch((error: unknown) => logger.warn('could not remove unused image files', { error: errorCode(error) }))
         .finally(sweepLater);
     });

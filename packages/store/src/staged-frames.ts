@@ -3,7 +3,7 @@ import type { PackDescriptor } from '@quarry/content';
 import { checkOfFrame, createFrameTable, setFrame } from './frame-table.ts';
 import type { FrameTable } from './frame-table.ts';
 import { readFully, writeFully } from './handle-pool.ts';
-import type { StagedFile } from './pack-stage.ts';
+import type { StagedFile } from './staged-file.ts';
 
 /** A frame in a staged file, at the place of its plain bytes. */
 export interface StagedFrame {

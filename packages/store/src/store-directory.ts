@@ -14,7 +14,7 @@ import { StoreError, ioError, isDiskFull } from './errors.ts';
  *   index/          LevelDB with packs and images. Its lock protects the whole store
  *   index.damaged/  the last index that could not be repaired
  *   packs/ab/       <id>.pack (sparse: each chunk or frame at its offset) and <id>.descriptor
- *   images/         fetched images. Their packs have no other files
+ *   images/         files of whole images, with chunks of their packs
  *   directories     other directories with such images, one in each line
  *   stages/         unfinished packs, deleted at the next start
  */
@@ -209,9 +209,25 @@ export function descriptorFile(packs: string, id: PackId): string {
 /** Suffix of image files. */
 export const IMAGE = '.image';
 
-/** Path of the file of an image. */
-export function imageFile(images: string, name: string): string {
-  return join(images, name + IMAGE);
+/** Suffix of the names that callers get for image files. */
+export const TAKEN = '.taken';
+
+/** The unit of `Stats.blocks`. */
+export const BLOCK_BYTES = 512;
+
+const UUID_LENGTH = 36;
+
+/** The start of the paths of all files of an image in a directory. */
+export function imageFilePrefix(directory: string, name: string): string {
+  return join(directory, `${name}-`);
+}
+
+export function imageFile(prefix: string, uuid: string): string {
+  return prefix + uuid + IMAGE;
+}
+
+export function prefixOfImageFile(path: string): string {
+  return path.slice(0, -(UUID_LENGTH + IMAGE.length));
 }
 
 export interface PackFileNames {

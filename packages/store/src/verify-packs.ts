@@ -24,7 +24,7 @@ import type { PackMarks } from './pack-marks.ts';
 import type { PackReader } from './pack-reader.ts';
 import type { KnownPack } from './pack-table.ts';
 import { maskRuns } from './present-chunks.ts';
-import type { ChunkRun } from './present-chunks.ts';
+import type { ChunkRun } from './pack-source.ts';
 import { descriptorFile, listPackFiles, packFile, fileBytes, namesIn } from './store-directory.ts';
 
 export interface VerifyPacksDeps {

@@ -6,6 +6,9 @@ import { createMemoryPackStore } from '@quarry/content/memory';
 import { errorCode } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
+import { modelImages, modelPacks, playSteps } from './image-model.ts';
+import type { Action, ModelStep } from './image-model.ts';
 import { temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
 
@@ -127,4 +130,54 @@ test('whatever is added, written, staged, dropped, evicted, pinned and reopened,
   await fc.assert(fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 40, size: 'max' }), agree), {
     numRuns: 25,
   });
+});
+
+const image = fc.nat(modelImages.length - 1);
+const modelPack = fc.nat(modelPacks.length - 1);
+const kinds = <Kind extends Action['kind']>(...all: Kind[]) => fc.constantFrom(...all);
+const action = fc.oneof<fc.WeightedArbitrary<Action>[]>(
+  { weight: 8, arbitrary: fc.record({ kind: kinds('begin', 'link', 'download', 'download'), image }) },
+  { weight: 5, arbitrary: fc.record({ kind: kinds('write', 'receive'), pack: modelPack, bits: fc.nat(0xfff) }) },
+  { weight: 1, arbitrary: fc.record({ kind: kinds('drop'), pack: modelPack, bits: fc.nat(0xfff) }) },
+  { weight: 1, arbitrary: fc.record({ kind: kinds('frame'), piece: fc.nat(2) }) },
+  { weight: 1, arbitrary: fc.record({ kind: kinds('pin'), pack: modelPack }) },
+  { weight: 3, arbitrary: fc.record({ kind: kinds('evict'), maxBytes: fc.constantFrom(0, 0, 1000, 4000) }) },
+  { weight: 3, arbitrary: fc.record({ kind: kinds('nova-touches', 'nova-deletes'), file: fc.nat(3) }) },
+  { weight: 5, arbitrary: fc.record({ kind: kinds('unpin', 'delete-snapshot', 'sync', 'restart') }) },
+);
+const crash = fc.oneof(
+  { weight: 3, arbitrary: fc.constant(undefined) },
+  { weight: 1, arbitrary: fc.record({ instant: fc.nat(24), losesUnsynced: fc.boolean() }) },
+);
+
+test('with image files, crashes and evictions, present chunks are right and stay in place, and so do linked files', async () => {
+  const steps = fc.array<ModelStep>(fc.record({ action, crash }), { minLength: 1, maxLength: 24, size: 'max' });
+  await fc.assert(fc.asyncProperty(steps, playSteps), { numRuns: propertyRuns(60) });
+});
+
+test.each(modelImages.keys().toArray())(
+  'a power cut at any instant of the download of image %i is safe',
+  async (at) => {
+    const download = { kind: 'download', image: at } as const;
+    for (let instant = 0; instant <= 30; instant += 1) {
+      await playSteps([
+        { action: { kind: 'write', pack: 0, bits: 0b10_0001 }, crash: undefined },
+        { action: download, crash: { instant, losesUnsynced: true } },
+        { action: download, crash: undefined },
+      ]);
+    }
+  },
+);
+
+test.each([0, 1])('a power cut while a private image is deleted is safe, with pack %i pinned', async (pinned) => {
+  const withoutCrash = (each: Action): ModelStep => ({ action: each, crash: undefined });
+  for (let instant = 0; instant <= 10; instant += 1) {
+    await playSteps([
+      withoutCrash({ kind: 'download', image: 3 }), // its file has chunks of pack 0
+      withoutCrash({ kind: 'pin', pack: pinned }),
+      withoutCrash({ kind: 'sync' }),
+      { action: { kind: 'delete-snapshot' }, crash: { instant, losesUnsynced: true } },
+      withoutCrash({ kind: 'delete-snapshot' }),
+    ]);
+  }
 });

@@ -1,14 +1,15 @@
 // The store lends its files to another thread. Here the test plays that thread.
 import { writeSync } from 'node:fs';
-import { open } from 'node:fs/promises';
+import { open, readFile } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import { chunkOffset, chunksOf, fullChunkSet } from '@quarry/content';
+import { chunksOf, fullChunkSet } from '@quarry/content';
 import type { ChunkFiles, ChunkRoom } from '@quarry/content';
 import { FRAME_PENDING } from '@quarry/content/chunk-bytes';
 import { samplePack } from '@quarry/content/conformance';
 import { untilAborted } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { checkOfFrame } from '../src/frame-table.ts';
+import { sampleImage } from './sample-image.ts';
 import { temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
 import { readStored } from '../../content/test/conformance/stored-piece.ts';
@@ -32,13 +33,13 @@ const files = (): ChunkFiles => subject.store.packs.chunkFiles as ChunkFiles;
 const present = (): number[] => [...chunksOf(subject.store.packs.present(id) ?? whole.chunks)];
 
 function writeChunk(room: ChunkRoom, chunk: number): void {
-  writeSync(room.fd, pack.chunk(chunk), 0, undefined, room.positions[chunk]);
+  writeSync(room.fds[chunk] ?? -1, pack.chunk(chunk), 0, undefined, room.positions[chunk]);
   room.isWritten[chunk] = 1;
 }
 
 function writeFrame(room: ChunkRoom, piece: number): void {
   const { frame } = pack.framed(piece);
-  writeSync(room.fd, frame, 0, undefined, room.positions[4 * piece]);
+  writeSync(room.fds[4 * piece] ?? -1, frame, 0, undefined, room.positions[4 * piece]);
   room.frameChecks[piece] = checkOfFrame(frame);
   room.frameBytes[piece] = frame.length;
   room.isWritten.fill(1, 4 * piece, 4 * piece + 4);
@@ -65,12 +66,7 @@ test('written chunks are present at once, are synced later, and survive a restar
 test('chunks that were written during a sync that failed do not become present', async () => {
   const { packs } = subject.store;
   const other = samplePack({ seed: 2 });
-  const places = [pack, other].map((each, i) => ({
-    descriptor: each.descriptor,
-    positions: Array.from(each.descriptor.offsets.subarray(0, -1), (offset) => offset + i * pack.bytes.length),
-  }));
-  const bytes = pack.bytes.length + other.bytes.length;
-  await packs.beginImage?.({ name: 'shared', imageBytes: bytes, dataBytes: bytes }, places);
+  await packs.beginImage(sampleImage('shared', [pack, other]));
   const filling = files().fill(id, whole, async (room) => {
     await packs.writePiece(other.piece(0));
     await packs.sync();
@@ -122,19 +118,18 @@ test('a lent pack is not evicted, and the store recalls it to close', async () =
   expect(present()).toEqual([2]);
 });
 
-test('a reader of an image file has returned it before the new owner gets the same file', async () => {
+test('a stream that runs when an image is begun ends first, and its chunks stay in the file of their pack', async () => {
   const { packs } = subject.store;
-  const image = { name: 'image', imageBytes: pack.bytes.length, dataBytes: pack.bytes.length };
-  const positions = Array.from({ length: 8 }, (_, chunk) => chunkOffset(descriptor, chunk));
-  await packs.beginImage?.(image, [{ descriptor, positions }]);
-  for (const piece of pack.pieces()) await packs.writePiece(piece);
-  const returned = new AbortController();
-  let reading = Promise.resolve(false);
-  await packs.handOverImage?.(image, async () => {
-    reading = files().lend(id, whole, (_, { signal }) => untilAborted(signal).then(() => returned.abort()));
+  const image = sampleImage('image', [100, pack]);
+  const lent = Promise.withResolvers<void>();
+  const filling = files().fill(id, whole, async (room, { signal }) => {
+    lent.resolve();
+    await untilAborted(signal);
+    writeChunk(room, 2);
   });
-  // If the file system has made a clone, the store keeps its own file, which no other program changes.
-  await files().lend(id, whole, async ({ state }) => expect(returned.signal.aborted).toBe(state !== undefined));
-  await subject.reopen();
-  expect(await reading).toBe(true);
+  await lent.promise;
+  await packs.beginImage(image);
+  await filling;
+  for (const piece of pack.pieces()) await packs.writePiece(piece);
+  expect((await readFile(await packs.linkImage(image))).equals(image.bytes)).toBe(true);
 });

@@ -1,231 +1,160 @@
-// Chunks are written at their places in an image file, which the store hands over without a copy.
-import { constants } from 'node:fs';
-import {
-  appendFile,
-  copyFile,
-  cp,
-  mkdir,
-  mkdtemp,
-  readFile,
-  readdir,
-  rename,
-  rm,
-  stat,
-  writeFile,
-} from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+// Examples for image files. `agreement.test.ts` draws sequences of calls and crashes.
+import { link, mkdir, open, readdir, readFile, rename, rm, stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
-import { chunkOffset, isEmpty } from '@quarry/content';
-import type { ChunkSet, ImageFileRoom, PackStore } from '@quarry/content';
+import { chunksOf } from '@quarry/content';
+import type { CommonRange } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import type { SamplePack } from '@quarry/content/conformance';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { createDiskStore } from '../src/index.ts';
-import { deps, temporaryStore } from './temporary-store.ts';
+import { sampleImage } from './sample-image.ts';
+import { damageChunk, packPath, temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
-import { readStored } from '../../content/test/conformance/stored-piece.ts';
 
-const packs = [samplePack({ seed: 1, chunkCount: 40 }), samplePack({ seed: 2, chunkCount: 25 })] as const;
-const [one, two] = packs;
+const one = samplePack({ seed: 1, chunkCount: 40 });
+const two = samplePack({ seed: 2, chunkCount: 25 });
 const GAP = 5000;
-/** Pack two with a hole in its middle, and pack one. */
-const split = chunkOffset(two.descriptor, 12);
-const bytes = Buffer.concat([two.bytes.subarray(0, split), Buffer.alloc(GAP), two.bytes.subarray(split), one.bytes]);
-const image = { name: 'noble', imageBytes: bytes.length, dataBytes: bytes.length - GAP };
-const placesOf = ({ descriptor }: SamplePack, place: (chunk: number) => number) => ({
-  descriptor,
-  positions: Array.from({ length: descriptor.chunkCount }, (_, chunk) => place(chunk)),
-});
-const places = [
-  placesOf(one, (chunk) => GAP + two.bytes.length + chunkOffset(one.descriptor, chunk)),
-  placesOf(two, (chunk) => chunkOffset(two.descriptor, chunk) + (chunk < 12 ? 0 : GAP)),
-];
-
-/** On XFS and btrfs the new owner gets a clone, so changes do not affect the file of the store. */
-const sharesBlocks = await (async (): Promise<boolean> => {
-  const directory = await mkdtemp(join(tmpdir(), 'quarry-clone-'));
-  try {
-    await writeFile(join(directory, 'a'), 'a');
-    await copyFile(join(directory, 'a'), join(directory, 'b'), constants.COPYFILE_FICLONE_FORCE);
-    return true;
-  } catch {
-    return false;
-  } finally {
-    await rm(directory, { recursive: true });
-  }
-})();
+/** The image lacks chunk 12 of pack two, as a guest view lacks the tables of its qcow2 file. */
+const image = sampleImage('noble', [[two, 0, 12], GAP, [two, 13, 12], one]);
+const IN_GAP = two.run(0, 12).length + 10;
+const IN_PACK_ONE = image.imageBytes - 10;
 
 let subject: TemporaryStore;
+let fileCount = 0;
 beforeEach(async () => {
   subject = await temporaryStore();
 });
 afterEach(() => subject.dispose());
 
-const write = async (store: PackStore, pack: SamplePack): Promise<void> => {
-  for (const piece of pack.pieces()) await store.writePiece(piece);
-};
-const handOver = async (
-  store: PackStore,
-  complete: (room: ImageFileRoom) => Promise<void> = async () => {},
-): Promise<string> => {
-  const file = await store.handOverImage?.(image, complete);
-  if (file === undefined) throw new Error('this store has files');
-  return file;
-};
-/** Whether the chunks of pack one are in the file already. Otherwise they have to be copied. */
-const isReady = async (store: PackStore): Promise<boolean> => {
-  let isThere = false;
-  const file = await handOver(store, async (room) => {
-    isThere = room.isReady(one.descriptor, 0, 1, places[0]?.positions[0] ?? 0);
-  });
-  await rm(file);
-  return isThere;
-};
-const fetched = async (): Promise<PackStore> => {
-  const store = subject.store.packs;
-  await store.beginImage?.(image, places);
-  for (const pack of packs) await write(store, pack);
-  return store;
-};
-const expectWhole = async (store: PackStore): Promise<void> => {
-  for (const { descriptor, bytes: plain } of packs)
-    expect(Buffer.compare(await store.readChunks(descriptor.id, 0, descriptor.chunkCount), plain)).toBe(0);
-};
-const filesIn = async (directory: string): Promise<string[]> => {
-  const found = await readdir(join(subject.directory, directory), { recursive: true, withFileTypes: true });
-  return found.filter((entry) => entry.isFile()).map(({ name }) => name);
-};
-/** Moves the file to where its new owner wants it. */
-const take = async (store: PackStore): Promise<string> => {
-  const mine = join(subject.directory, 'mine');
-  await rename(await handOver(store), mine);
-  return mine;
-};
+async function write(pack: SamplePack): Promise<void> {
+  await subject.store.packs.addPack(pack.descriptor);
+  for (const piece of pack.pieces()) await subject.store.packs.writePiece(piece);
+}
 
-test('an image is whole with its last piece, and the only copy of its chunks', async () => {
-  const store = await fetched();
-  const mine = await take(store);
-  expect((await readFile(mine)).equals(bytes)).toBe(true);
-  expect((await filesIn('packs')).filter((name) => name.endsWith('.pack'))).toEqual([]);
-  expect((await stat(mine)).nlink).toBe(sharesBlocks ? 1 : 2);
-  expect(store.usage().storedBytes).toBe(image.dataBytes);
-  await expectWhole(store);
-  const again = (await subject.reopen()).packs;
-  await expectWhole(again);
-  expect((await again.verify()).badChunks).toEqual([]);
+async function fetchAll(): Promise<void> {
+  await subject.store.packs.beginImage(image);
+  await write(one);
+  await write(two);
+}
+
+/** Links the image, checks its bytes, and returns the path that its new owner has chosen. */
+async function take(): Promise<string> {
+  fileCount += 1;
+  const path = join(subject.directory, `mine-${fileCount}`);
+  await rename(await subject.store.packs.linkImage(image), path);
+  expect((await readFile(path)).equals(image.bytes)).toBe(true);
+  return path;
+}
+
+async function overwrite(path: string, position: number): Promise<void> {
+  await using file = await open(path, 'r+');
+  await file.write('damage', position);
+}
+
+async function imageFiles(): Promise<string[]> {
+  const directory = join(subject.directory, 'images');
+  return (await readdir(directory)).map((name) => join(directory, name));
+}
+
+const presentOf = ({ descriptor }: SamplePack): number[] => [
+  ...chunksOf(subject.store.packs.present(descriptor.id) ?? expect.unreachable()),
+];
+const inodeOf = async (path: string): Promise<number> => (await stat(path)).ino;
+
+test('only the chunk that the image lacks counts for the budget, and only it is evicted', async () => {
+  await fetchAll();
+  await take();
+  const { packs } = await subject.reopen();
+  expect(Buffer.compare(await packs.readChunks(two.descriptor.id, 0, 25), two.bytes)).toBe(0);
+  expect(packs.usage().storedBytes).toBe(two.chunk(12).length);
+  expect(await packs.evict(0)).toMatchObject({ evictedPacks: 0, evictedBytes: two.chunk(12).length, keptBytes: 0 });
+  expect(await packs.evict(0, { only: new Set([one.descriptor.id]) })).toMatchObject({ evictedPacks: 0 });
+  expect([presentOf(one).length, presentOf(two).length]).toEqual([40, 24]);
+  await expect(stat(packPath(subject.directory, two.descriptor.id))).rejects.toMatchObject({ code: 'ENOENT' });
 });
 
-test('the rest of an image arrives after a restart, and only what the first process wrote has to be hashed again', async () => {
-  const first = subject.store.packs;
-  await first.beginImage?.(image, places);
-  await write(first, one);
-  await first.writePiece(two.piece(0));
-  const store = (await subject.reopen()).packs;
-  await store.beginImage?.(image, places);
-  expect(await isReady(store)).toBe(false);
-  await write(store, two);
-  const ready: boolean[] = [];
-  await handOver(store, async (room) => {
-    ready.push(room.isReady(one.descriptor, 3, 1, places[0]?.positions[3] ?? 0));
-    ready.push(room.isReady(two.descriptor, 20, 5, places[1]?.positions[20] ?? 0));
-    ready.push(
-      room.isReady(two.descriptor, 20, 5, 0),
-      room.isReady(two.descriptor, 10, 4, places[1]?.positions[10] ?? 0),
-    );
-  });
-  expect(ready).toEqual([false, true, false, false]);
-  await expectWhole(store);
+test('one call finds all damaged chunks that it would copy, and makes only them absent', async () => {
+  const { packs } = subject.store;
+  await write(one);
+  await fetchAll();
+  for (const chunk of [3, 30]) await damageChunk(subject.directory, packs, one.descriptor.id, chunk);
+  await expect(packs.linkImage(image)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
+  expect(presentOf(one)).toHaveLength(38);
+  await write(one);
+  await take();
 });
 
-test.skipIf(sharesBlocks)(
-  'chunks are absent when the new owner changes the file, and stay when he deletes it',
-  async () => {
-    const store = await fetched();
-    await rm(await take(store));
-    await expectWhole(store);
-    expect(await isReady(store)).toBe(false);
-
-    await store.discard(packs.map(({ descriptor }) => descriptor.id));
-    expect(await filesIn('images')).toEqual([]);
-    await appendFile(await take(await fetched()), 'a guest has written');
-    for (const { descriptor } of packs)
-      await expect(readStored(store, descriptor.id, 0)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
-    await fetched();
-    await expectWhole(store);
-  },
-);
-
-test.skipIf(sharesBlocks)('a file that its new owner has changed takes no space here after a restart', async () => {
-  const mine = await take(await fetched());
-  await appendFile(mine, 'a guest has written');
-  const store = (await subject.reopen()).packs;
-  expect(store.usage().storedBytes).toBe(0);
-  expect(await filesIn('images')).toEqual([]);
-  expect((await stat(mine)).size).toBeGreaterThan(bytes.length);
+test('chunks that an earlier process wrote into the file are compared with their digests', async () => {
+  await fetchAll();
+  const { packs } = await subject.reopen();
+  await overwrite((await imageFiles())[0] ?? '', IN_PACK_ONE);
+  await expect(packs.linkImage(image)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
+  expect(presentOf(one)).toHaveLength(39);
+  await write(one);
+  await take();
 });
 
-test.skipIf(sharesBlocks)('a download that is planned after such a change counts on nothing in that file', async () => {
-  const store = await fetched();
-  await appendFile(await take(store), 'a guest has written');
-  expect(await store.findPack(one.descriptor.id)).toEqual(one.descriptor);
-  expect(isEmpty(store.present(one.descriptor.id) as ChunkSet)).toBe(true);
+test('a file whose time Nova has set gets another name, and is not copied', async () => {
+  await fetchAll();
+  const first = await take();
+  await utimes(first, 1, 1);
+  expect(await inodeOf(await take())).toBe(await inodeOf(first));
 });
 
-test('a file that cannot be removed, such as an immutable one, stops neither the store nor a download', async () => {
-  const store = await fetched();
-  await rm(await take(store));
-  await store.evict(0);
+test.each([
+  ['zeros', IN_GAP],
+  ['chunks', IN_PACK_ONE],
+])('a file whose %s another program has changed gets no other name, and is not repaired', async (_, position) => {
+  await fetchAll();
+  const first = await take();
+  await overwrite(first, position);
+  await utimes(first, 1, 1);
+  const damaged = await readFile(first);
+  const second = await take().catch(() => fetchAll().then(take));
+  expect(await inodeOf(second)).not.toBe(await inodeOf(first));
+  expect((await readFile(first)).equals(damaged)).toBe(true);
+});
+
+test('the store never writes to a file with another name, whatever its records say', async () => {
+  await subject.store.packs.beginImage(image);
+  await write(two);
+  await subject.store.packs.writePiece(one.piece(0));
+  await subject.store.close();
+  const other = join(subject.directory, 'other');
+  await link((await imageFiles())[0] ?? '', other);
+  const before = await readFile(other);
+  await subject.reopen();
+  await fetchAll();
+  await take();
+  expect((await readFile(other)).equals(before)).toBe(true);
+});
+
+test('a name that cannot be removed, as of an immutable file, stops neither the store nor a download', async () => {
   // A directory stands for the immutable file, which only root can make.
   await mkdir(join(subject.directory, 'images', `${image.name}.image`));
-  await store.discard([]);
   await subject.reopen();
-  await expectWhole(await fetched());
+  await fetchAll();
+  await take();
 });
 
-test('a file that is begun anew is empty after a crash, also if the one before it was deleted by hand', async () => {
-  await fetched();
-  await subject.store.close();
-  await rm(join(subject.directory, 'images', `${image.name}.image`));
-  await (await subject.reopen()).packs.beginImage?.(image, places);
-  const crashed = await mkdtemp(join(tmpdir(), 'quarry-crashed-'));
-  try {
-    await cp(subject.directory, crashed, { recursive: true });
-    const store = await createDiskStore(deps, { directory: crashed });
-    expect(store.packs.usage().presentBytes).toBe(0);
-    await store.close();
-  } finally {
-    await rm(crashed, { recursive: true });
-  }
-});
-
-test('a pinned image stays, whatever its new owner does to his file', async () => {
-  const store = await fetched();
-  await store.pin([one.descriptor.id], 'an operator');
-  await appendFile(await take(store), 'a guest has written');
-  await expectWhole(store);
-});
-
-test('packs of one file are evicted together, and leave the file of its new owner alone', async () => {
-  const store = await fetched();
-  const mine = await take(store);
-  const reference = store.reference([one.descriptor.id]);
-  await store.evict(0);
-  await expectWhole(store);
+test('packs of one file are evicted together', async () => {
+  const { packs } = subject.store;
+  await fetchAll();
+  await rm(await take());
+  const reference = packs.reference([one.descriptor.id]);
+  expect(await packs.evict(0)).toMatchObject({ evictedPacks: 0 });
   reference.release();
-  await store.evict(image.dataBytes - 1);
-  expect(store.usage()).toMatchObject({ packs: 0, storedBytes: 0 });
-  expect(await filesIn('images')).toEqual([]);
-  expect((await readFile(mine)).equals(bytes)).toBe(true);
+  await packs.evict(one.bytes.length);
+  expect(packs.usage()).toMatchObject({ packs: 0, storedBytes: 0 });
+  expect(await imageFiles()).toEqual([]);
 });
 
-test('an image of which a pack is here already is copied', async () => {
-  const store = subject.store.packs;
-  await store.addPack(one.descriptor);
-  await write(store, one);
-  await fetched();
-  expect(await isReady(store)).toBe(false);
-  expect(await filesIn('images')).toEqual([]);
-  const copied = await handOver(store, (room) => room.write(bytes, 0));
-  expect((await readFile(copied)).equals(bytes)).toBe(true);
-  await expectWhole(store);
+test('copies are offered to the file system in as few ranges as possible, so that it can share their blocks', async () => {
+  await write(two);
+  await fetchAll();
+  const shared: CommonRange[] = [];
+  await subject.store.packs.linkImage({ ...image, shareBlocks: async (_from, _to, ranges) => shared.push(...ranges) });
+  expect(shared).toEqual([
+    { from: 0, to: 0, bytes: two.run(0, 12).length },
+    { from: two.run(0, 13).length, to: two.run(0, 12).length + GAP, bytes: two.run(13, 12).length },
+  ]);
 });

@@ -4,12 +4,12 @@ import { join } from 'node:path';
 import { samplePack } from '@quarry/content/conformance';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { openDatabase } from '../src/database.ts';
-import { storeSettings } from '../src/disk-store.ts';
+import { storeSettings } from '../src/store-settings.ts';
 import { keepStaged } from '../src/files-to-packs.ts';
 import type { StagedPack } from '../src/files-to-packs.ts';
 import { createFrameTable } from '../src/frame-table.ts';
-import { openPackStoreParts } from '../src/pack-store-parts.ts';
-import type { PackStoreParts } from '../src/pack-store-parts.ts';
+import { openPackStoreParts } from '../src/open-store-parts.ts';
+import type { PackStoreParts } from '../src/store-parts.ts';
 import { openStoreDirectory } from '../src/store-directory.ts';
 import { deps } from './temporary-store.ts';
 

@@ -9,12 +9,12 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { packKey } from '../src/database-keys.ts';
 import { openDatabase } from '../src/database.ts';
 import type { Database } from '../src/database.ts';
-import { storeSettings } from '../src/disk-store.ts';
+import { storeSettings } from '../src/store-settings.ts';
 import { keepStaged } from '../src/files-to-packs.ts';
 import { createFrameTable, frameBytes } from '../src/frame-table.ts';
 import { decodePackRecord } from '../src/pack-record.ts';
-import { openPackStoreParts } from '../src/pack-store-parts.ts';
-import type { PackStoreParts } from '../src/pack-store-parts.ts';
+import { openPackStoreParts } from '../src/open-store-parts.ts';
+import type { PackStoreParts } from '../src/store-parts.ts';
 import { loseAll } from '../src/present-chunks.ts';
 import { packFile, openStoreDirectory } from '../src/store-directory.ts';
 

@@ -5,7 +5,7 @@ import { checkOfFrame, createFrameTable, setFrame } from '../src/frame-table.ts'
 import type { FrameTable } from '../src/frame-table.ts';
 import { decodePackRecord, encodePackRecord } from '../src/pack-record.ts';
 import type { PackRecord } from '../src/pack-record.ts';
-import type { PackSource } from '../src/source-files.ts';
+import type { PackSource } from '../src/pack-source.ts';
 
 const frame = fc.record({
   piece: fc.nat(255),
@@ -16,6 +16,7 @@ const source = (chunkCount: number): fc.Arbitrary<PackSource> =>
   fc.record({
     path: fc.string({ unit: 'binary', maxLength: 900 }),
     state: fc.string({ maxLength: 60 }),
+    placedBytes: fc.oneof(fc.constant(0), fc.nat(2 ** 30)),
     runs: fc
       .uniqueArray(fc.record({ chunk: fc.nat(chunkCount - 1), position: fc.nat(2 ** 40) }), {
         selector: ({ chunk }) => chunk,

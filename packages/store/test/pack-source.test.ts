@@ -8,7 +8,7 @@ import { samplePack } from '@quarry/content/conformance';
 import { fileState } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { packSource, placesOf } from '../src/source-files.ts';
+import { packSource, placesOf } from '../src/pack-source.ts';
 import { temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
 import { readStored } from '../../content/test/conformance/stored-piece.ts';
@@ -63,11 +63,9 @@ describe('a pack in a file of others', () => {
     expect(Buffer.compare(await readAll(packs), plain)).toBe(0);
     const stored = await readStored(packs, id, 3);
     expect(Buffer.compare(stored.bytes, pack.pieces()[3]?.bytes ?? new Uint8Array())).toBe(0);
-    const lent = await packs.lendChunks?.(id, 8, 4, async ({ parts }) => parts);
-    expect(lent?.map(({ firstChunk, count, position }) => [firstChunk, count, position])).toEqual([
-      [8, 2, positions[8]],
-      [10, 2, positions[10]],
-    ]);
+    let lent: number[] = [];
+    await packs.chunkFiles.lend(id, { first: 8, count: 4 }, async (chunks) => void (lent = [...chunks.positions]));
+    expect(lent).toEqual(positions.slice(8, 12));
     expect(packs.usage()).toMatchObject({ presentBytes: packBytes(descriptor), storedBytes: 0 });
     expect((await packs.verify()).badChunks).toEqual([]);
     const names = await readdir(join(subject.directory, 'packs', id.slice(0, 2)));

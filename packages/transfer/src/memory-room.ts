@@ -13,7 +13,7 @@ export function memoryRoom({ descriptor, segment, chunks }: SegmentRequest): Chu
     if (isWanted[i]) at += chunkLength(descriptor, first + i);
   }
   return {
-    fd: -1,
+    fds: new Int32Array(count).fill(-1),
     positions,
     isWanted,
     isWritten: new Uint8Array(count),

@@ -27,6 +27,7 @@ import type { RawClient, RawServer } from './support/raw-peer.ts';
 import { newClusterKey, newCredentials, newPack, range, startHost, until } from './support/test-host.ts';
 import type { TestHost } from './support/test-host.ts';
 import { readStored } from '../../content/test/conformance/stored-piece.ts';
+import { sampleImage } from '../../store/test/sample-image.ts';
 
 const ALL = range(0, 8);
 const NO_LIMITS = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
@@ -139,18 +140,17 @@ describe('segments', () => {
     expect(await c.chunksOf(pack)).toEqual(ALL);
   });
 
-  test('frames become plain chunks at their places in an image file', async () => {
+  test('frames become plain chunks at their places, in an image file or beside it', async () => {
     const pack = newPack({ isCompressible: true });
-    const image = Buffer.concat([pack.run(0, 3), Buffer.alloc(500), pack.run(3, 5)]);
-    const extent = { name: 'with-a-gap', imageBytes: image.length, dataBytes: pack.bytes.length };
-    const positions = placesIn(pack, (chunk) => (chunk < 3 ? 0 : 500));
+    // Chunks 3 and 7 lie in the pack's own file. Chunk 3 has the position there that would follow chunk 2 in the image.
+    const image = sampleImage('with-a-gap', [[pack, 0, 3], 500, [pack, 4, 3]]);
     await a.put(pack, framed(pack));
-    await b.store.beginImage?.(extent, [{ descriptor: pack.descriptor, positions }]);
+    await b.store.beginImage?.(image);
     await fetchFrom(a, pack);
     await (await c.receive(b, pack)).done;
     expect(await c.chunksOf(pack)).toEqual(ALL);
-    const path = await b.store.handOverImage?.(extent, async () => {});
-    expect((await readFile(path ?? '')).equals(image)).toBe(true);
+    const path = await b.store.linkImage?.(image);
+    expect((await readFile(path ?? '')).equals(image.bytes)).toBe(true);
   });
 });
 
@@ -219,14 +219,14 @@ describe('streams that are still running', () => {
     expect(await b.chunksOf(pack)).toEqual(ALL);
   });
 
-  test('an image file is handed over although a stalled stream has a part of it', async () => {
+  test('an image file is linked although a stalled stream has a part of it', async () => {
     const pack = newPack();
-    const extent = { name: 'overtaken', imageBytes: pack.bytes.length, dataBytes: pack.bytes.length };
-    await b.store.beginImage?.(extent, [{ descriptor: pack.descriptor, positions: placesIn(pack, () => 0) }]);
+    const image = sampleImage('overtaken', [pack]);
+    await b.store.beginImage?.(image);
     const stream = await b.receive(await stalledSource(chunks(pack, 0, 1)), pack);
     await until(() => stream.receivedBytes() > 0);
     await b.put(pack);
-    await b.store.handOverImage?.(extent, async () => {});
+    await b.store.linkImage?.(image);
     expect(await stream.done).toMatchObject({ outcome: 'complete' });
   });
 

@@ -9,12 +9,13 @@ export interface PieceRun {
 }
 
 /**
- * An open file with chunks of a `PieceRun`. It can be sent to another thread. Chunks and pieces are counted from the
- * start of the run.
+ * The open files with the chunks of a `PieceRun`. They can be sent to another thread. Chunks and pieces are counted from
+ * the start of the run.
  */
 export interface ChunkFile {
-  readonly fd: number;
-  /** The place of each chunk in the file. A frame begins at the place of the first chunk of its piece. */
+  /** The descriptor of each chunk's file. It is valid only for chunks that are written or wanted. */
+  readonly fds: Int32Array;
+  /** The place of each chunk in its file. A frame begins at the place of the first chunk of its piece. */
   readonly positions: Float64Array;
   /** For each chunk: 1 if its bytes are in the file. */
   readonly isWritten: Uint8Array;

@@ -74,23 +74,20 @@ export interface PackStore {
     abortOptions?: AbortOptions,
   ): Promise<void>;
   /**
-   * Begins a file for an image. From now on, chunks of these packs are written into it, at their places in the image.
-   * Packs with chunks on this host stay where they are. If they are more than a tenth of the image, no file is begun.
-   * `image.readOnly` has other rules, and `packs` are its packs then.
+   * Adds the packs of an image, and begins its file. From now on, absent chunks of the image are written at their places
+   * in it, unless their pack already has chunks in another image file. Present chunks stay where they are. Idempotent.
    * Missing in stores without files.
    */
-  beginImage?(image: ImageExtent, packs: readonly PackPlaces[], abortOptions?: AbortOptions): Promise<void>;
+  beginImage?(image: StoredImage, abortOptions?: AbortOptions): Promise<void>;
   /**
-   * Returns the path of a whole image, which ends with `.taken`. The caller must move the file away within one minute.
-   * `complete` first writes the missing parts: little for a file that was begun, and the whole image otherwise.
-   * `complete` may be called twice. Packs in the file remain present while it is unchanged, even if the caller deletes
-   * it.
+   * Copies the chunks that lie elsewhere into the file of an image, syncs it, and returns a new name of it, which ends
+   * with `.taken`. The caller renames or removes that name within a minute. It may change the owner and the times of the
+   * file, but not its bytes. The store never writes to the file again. While the file has another name, its chunks
+   * count for no budget, and are not evicted.
+   * Rejects with STORE_CHUNK_ABSENT if a chunk is absent or damaged; that chunk is absent afterwards.
+   * Missing in stores without files.
    */
-  handOverImage?(
-    image: ImageExtent,
-    complete: (room: ImageFileRoom) => Promise<void>,
-    abortOptions?: AbortOptions,
-  ): Promise<string>;
+  linkImage?(image: StoredImage, abortOptions?: AbortOptions): Promise<string>;
   /** Begins a pack whose descriptor is not known yet; see PackStage. Several stages may be open at the same time. */
   stagePack(abortOptions?: AbortOptions): Promise<PackStage>;
   /** Reads `count` consecutive chunks into `into`, which must have exactly their plain size, or into a new buffer. */
@@ -148,7 +145,7 @@ export interface PackStore {
    * last reference is released. Until then `findPack`, `readChunks` and `lendChunks` still work for the holders of
    * references. The bytes of all other packs are removed before the call resolves.
    * Durable when resolved. `addPack` makes a pack known again, with the chunks that it still has.
-   * The store also gives up the image files with these packs, and the read-only files with the names `images`.
+   * The store also gives up the image files with these packs, and those of the images with the names `images`.
    */
   discard(
     packs: Iterable<PackId>,
@@ -213,31 +210,27 @@ export interface StageRoom {
   readonly position: number;
 }
 
-export interface ImageExtent {
+/** An image whose file the store makes. */
+export interface StoredImage {
+  /** Part of a file name. Images with the same name have the same bytes. */
   readonly name: string;
   readonly imageBytes: number;
-  /** Bytes outside of long runs of zeros. */
-  readonly dataBytes: number;
-  /** Set if the new owner of the file never writes to it. */
-  readonly readOnly?: ReadOnlyImage | undefined;
-}
-
-/**
- * The new owner of such a file may change its owner and its times. The store never writes to it after the hand-over.
- * Its packs count for no budget and are not evicted while the file has another name.
- */
-export interface ReadOnlyImage {
+  /** In the order of the image. All other bytes are zeros. */
+  readonly runs: readonly ImageRun[];
   /** An absolute path on any file system. Default: a directory of the store. */
   readonly directory?: string | undefined;
-  readonly domain: Domain;
-  /** All packs of the image, also those of which it has only some chunks. */
-  readonly packs: readonly PackPlaces[];
-  /** Whether `beginImage` moves packs with chunks on this host into the file. `handOverImage` always does. */
-  readonly mayMove?: boolean;
   /** Lets two open files share the blocks of ranges that are equal, if the file system can. Never rejects. */
   readonly shareBlocks?:
     | ((fromFd: number, toFd: number, ranges: readonly CommonRange[]) => Promise<unknown>)
     | undefined;
+}
+
+/** Consecutive chunks of a pack, which begin at the byte `offset` of an image. */
+export interface ImageRun {
+  readonly descriptor: PackDescriptor;
+  readonly first: number;
+  readonly count: number;
+  readonly offset: number;
 }
 
 /** The offsets of the same bytes in two files. */
@@ -254,14 +247,6 @@ export const NOWHERE = -1;
 export interface PackPlaces {
   readonly descriptor: PackDescriptor;
   readonly positions: readonly number[];
-}
-
-/** An image file that is being completed. */
-export interface ImageFileRoom {
-  readonly fd: number;
-  write(bytes: Uint8Array, offset: number): Promise<void>;
-  /** Whether these chunks are at `offset` of the file, and were checked when they arrived. */
-  isReady(descriptor: PackDescriptor, firstChunk: number, count: number, offset: number): boolean;
 }
 
 export interface LentChunks {

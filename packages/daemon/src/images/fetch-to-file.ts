@@ -1,9 +1,8 @@
 /** An image as a file under its name: fetched, rebuilt, checked. */
-import { stat } from 'node:fs/promises';
 import { imageRef } from '@quarry/content';
 import type { Domain, EncodingChoice, ImageRef, Manifest, ManifestId, Swarm } from '@quarry/content';
 import { fetchImage, type FetchImageDeps } from '@quarry/download';
-import { checkRoom, dataBytesOf, handOverImage, rebuildImage, sendImage } from '@quarry/image';
+import { checkRoom, dataBytesOf, rebuildImage, sendImage } from '@quarry/image';
 import type { RebuildDeps, RebuildProgress } from '@quarry/image';
 import { CodedError, codesOf, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Clock, AbortOptions } from '@quarry/runtime';
@@ -19,12 +18,6 @@ import { exists } from '../common/state-file.ts';
 import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { parseImageHash } from './image-names.ts';
-
-/**
- * A host that keeps frames passes on fewer bytes, but must decode and copy the image afterwards. From 1 Gbit/s on, that
- * takes longer than it saves, so the chunks go straight into the file.
- */
-const FAST_LINK_BYTES_PER_SECOND = 125e6;
 
 export interface FetchToFileDeps extends FetchImageDeps {
   /** Domain of images for which the origin names no owner. */
@@ -119,8 +112,6 @@ async function fetchAndRebuild(
   const { destination, isAlone } = request;
   const ref = imageRef(request.image);
   const expectedHash = request.expectedHash === undefined ? undefined : parseImageHash(request.expectedHash);
-  const isForFile = request.device !== undefined && request.device === (await stat(deps.storeDirectory)).dev;
-  const keepsFrames = deps.encoding === 'zstd' && (deps.linkBytesPerSecond ?? 0) < FAST_LINK_BYTES_PER_SECOND;
   const startMs = clock.now();
   const onProgress = reportSometimes(clock, onAnyProgress);
   const reading: RebuildDeps = { ...deps, refetch: (wants, abortOptions) => deps.swarm.fetch(wants, abortOptions) };
@@ -137,7 +128,6 @@ async function fetchAndRebuild(
     signal,
     ingestInto: deps.domain,
     encoding: deps.encoding,
-    isForFile: isForFile && !keepsFrames,
     onFound: found,
     ...(isAlone && { searchMs: 0 }),
     onProgress: ({ phase, presentBytes, wantedBytes, bytesBySource }) =>
@@ -161,7 +151,6 @@ async function fetchAndRebuild(
       `the hash of image ${ref} is unknown. Give it with --expect-hash, or omit --check-hash. Quarry checks every chunk in any case`,
     );
   }
-  let file: string | undefined;
   const { manifest } = fetched;
   await found(manifest);
   const rebuilding = {
@@ -172,10 +161,7 @@ async function fetchAndRebuild(
   };
   if (destination !== undefined)
     await rebuildImage(reading, manifest, destination, { ...rebuilding, mayOverwrite: request.overwrite === true });
-  else {
-    if (isForFile) file = await handOverImage(reading, manifest, rebuilding);
-    if (file === undefined) await sendImage(reading, manifest, { signal, expectedHash: mustMatch, onData });
-  }
+  else await sendImage(reading, manifest, { signal, expectedHash: mustMatch, onData });
 
   const { report } = fetched;
   const result: FetchToFileReport = {
@@ -190,7 +176,6 @@ async function fetchAndRebuild(
     fetchMs: fetchedMs - startMs,
     rebuildMs: clock.now() - fetchedMs,
     isHashChecked: mustMatch !== undefined,
-    ...(file !== undefined && { file }),
   };
   logger.info('image downloaded', { ...result });
   return result;

@@ -4,9 +4,9 @@ import { resolve } from 'node:path';
 import { isEmpty, type BytesBySource } from '@quarry/content';
 import { createDownload, openDescriptors } from '@quarry/download';
 import type { ChunkCounts, DownloadDeps, FoundManifest } from '@quarry/download';
-import { beginStoreFile, ImageError, linkStoreFile, type RebuildDeps } from '@quarry/image';
+import { beginStoreFile, ImageError, linkStoreFile } from '@quarry/image';
 import { shareBlocks } from '@quarry/runtime/linux';
-import { codesOf, messageOf, type AbortOptions } from '@quarry/runtime';
+import { codesOf, errorCode, messageOf, type AbortOptions } from '@quarry/runtime';
 import { DaemonError } from '../common/daemon-error.ts';
 
 /** The view must be trusted: the file is compared with its digests, and with no hash. */
@@ -38,20 +38,22 @@ export interface RawFiles {
   ): Promise<{ readonly path: string; readonly bytesBySource: BytesBySource }>;
 }
 
-export function createRawFiles(deps: DownloadDeps & Pick<RebuildDeps, 'compute'>): RawFiles {
-  const { store, swarm } = deps;
-  const reading: RebuildDeps = { ...deps, refetch: (wants, abortOptions) => swarm.fetch(wants, abortOptions) };
+/** Number of attempts to complete a file whose chunks turn out to be damaged. */
+const MAX_ATTEMPTS = 4;
 
-  const begin = async (view: View, { directory: given, signal }: RawFileOptions, mayMove: boolean) => {
+export function createRawFiles(deps: DownloadDeps): RawFiles {
+  const { store } = deps;
+
+  const begin = async (view: View, { directory: given, signal }: RawFileOptions) => {
     const directory = given === undefined ? undefined : await usableDirectory(given);
     const descriptorOf = await openDescriptors(deps, view, { signal });
-    await beginStoreFile(deps, view.manifest, descriptorOf, { directory, mayMove, shareBlocks, signal });
+    await beginStoreFile(deps, view.manifest, descriptorOf, { directory, shareBlocks, signal });
     return { descriptorOf, directory };
   };
   const complete: RawFiles['complete'] = async (view, options) => {
     const { record, manifest } = view;
     const { signal } = options;
-    const { descriptorOf, directory } = await begin(view, options, true);
+    const { descriptorOf, directory } = await begin(view, options);
     const { ref } = record;
     const image = { ref, name: ref, imageBytes: manifest.imageBytes, hash: undefined, format: undefined, version: '' };
     let bytesBySource = { local: 0, peer: 0, seeder: 0, origin: 0 };
@@ -62,12 +64,12 @@ export function createRawFiles(deps: DownloadDeps & Pick<RebuildDeps, 'compute'>
     const find = async (): Promise<FoundManifest> => ({ record, manifest });
     const opened = await createDownload(deps).open(image, {}, { find, into: 'store', signal, onCounts });
     for await (const _ of opened.bytes);
-    const path = await linkStoreFile(reading, manifest, descriptorOf, { directory, shareBlocks, signal });
+    const path = await linkStoreFile(deps, manifest, descriptorOf, { directory, shareBlocks, signal });
     return { path, bytesBySource };
   };
 
   return {
-    begin: async (view, options) => void (await begin(view, options, false)),
+    begin: async (view, options) => void (await begin(view, options)),
     async complete(view, options) {
       const { packs } = view.manifest;
       const newPacks = packs.filter((pack) => {
@@ -76,7 +78,13 @@ export function createRawFiles(deps: DownloadDeps & Pick<RebuildDeps, 'compute'>
       });
       const reference = store.reference(packs);
       try {
-        return await complete(view, options);
+        for (let attempt = 1; ; attempt += 1) {
+          try {
+            return await complete(view, options);
+          } catch (error) {
+            if (!isDamaged(error) || attempt === MAX_ATTEMPTS) throw error;
+          }
+        }
       } catch (error) {
         if (!codesOf(error).some((code) => code === 'STORE_DISK_FULL' || code === 'IMAGE_NO_SPACE')) throw error;
         reference.release();
@@ -88,6 +96,10 @@ export function createRawFiles(deps: DownloadDeps & Pick<RebuildDeps, 'compute'>
       }
     },
   };
+}
+
+function isDamaged(error: unknown): boolean {
+  return errorCode(error) === 'IMAGE_CHUNKS_ABSENT' && codesOf(error).includes('STORE_CHUNK_ABSENT');
 }
 
 async function usableDirectory(directory: string): Promise<string> {

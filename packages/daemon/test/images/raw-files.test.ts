@@ -56,19 +56,25 @@ const histories: Record<string, (view: View) => Promise<unknown>> = {
   },
 };
 for (const [history, before] of Object.entries(histories))
-  test.each(views)(`the file of $record.ref is sparse and the only copy if ${history}`, async (view) => {
-    await before(view);
-    const path = await host.place(view, 'base');
-    await utimes(path, 2, 2);
-    await restart();
-    await expectBytes(path, view);
-    const { blocks, mode } = await stat(path);
-    expect(mode & 0o777).toBe(0o644);
-    expect(512 * blocks).toBeLessThan(view.bytes.length - 19 * CHUNK);
-    expect(await dataBytesBelow(root)).toBe(512 * blocks);
-    expect((await host.store.packs.verify()).badChunks).toEqual([]);
-    expect(isServed(view)).toBe(true);
-  });
+  test.each(views)(
+    `the file of $record.ref is sparse, and has the only copy of new chunks, if ${history}`,
+    async (view) => {
+      await before(view);
+      const earlierBytes = await dataBytesBelow(join(root, 'store'));
+      const path = await host.place(view, 'base');
+      await utimes(path, 2, 2);
+      await restart();
+      await expectBytes(path, view);
+      const { blocks, mode } = await stat(path);
+      expect(mode & 0o777).toBe(0o644);
+      expect(512 * blocks).toBeLessThan(view.bytes.length - 19 * CHUNK);
+      expect(await dataBytesBelow(root)).toBe(512 * blocks + earlierBytes);
+      expect((await host.store.packs.verify()).badChunks).toEqual([]);
+      expect(isServed(view)).toBe(true);
+      await host.store.packs.evict(0);
+      expect(await dataBytesBelow(root)).toBe(512 * blocks);
+    },
+  );
 
 test('concurrent calls get the same file', async () => {
   const paths = await Promise.all(['a', 'b', 'c'].map((name) => host.place(debian, name)));
@@ -76,17 +82,20 @@ test('concurrent calls get the same file', async () => {
 });
 
 test.each([
-  [debian, update],
-  [update, debian],
-  [debian, snapshot],
-  [update, snapshot],
-  [snapshot, update],
-])('related images leave no packs beside their files (%#)', async (first, second) => {
+  [debian, update, 0],
+  [update, debian, 10],
+  [debian, snapshot, 0],
+  [update, snapshot, 10],
+  [snapshot, update, 4],
+])('of related images, only chunks that the first file lacks are also cached (%#)', async (first, second, cached) => {
   const paths = [await host.place(first, 'a'), await host.place(second, 'b')];
   const sizes = await Promise.all(paths.map(async (path) => 512 * (await stat(path)).blocks));
-  expect(await dataBytesBelow(root)).toBe((sizes[0] ?? 0) + (sizes[1] ?? 0));
-  // A pack is in one file, so the first image loses chunks if each image has its own part of that pack.
-  expect([isServed(first), isServed(second)]).toEqual([first === debian || second === debian, true]);
+  const fileBytes = (sizes[0] ?? 0) + (sizes[1] ?? 0);
+  expect(await dataBytesBelow(root)).toBe(fileBytes + cached * CHUNK);
+  expect([isServed(first), isServed(second)]).toEqual([true, true]);
+  await host.store.packs.evict(0);
+  expect(await dataBytesBelow(root)).toBe(fileBytes);
+  expect(isServed(first)).toBe(true);
 });
 
 test('a file counts for the budget, and is evicted, only after Nova has deleted its name', async () => {

@@ -1,7 +1,7 @@
 import { asImage } from '@quarry/content';
 import type { BytesBySource, ImageCatalog, Manifest, OriginImage, PackDescriptor, PackId } from '@quarry/content';
 import type { PieceSource, Swarm } from '@quarry/content';
-import { beginImageFile, createDescriptorCache, createStepReader, imageSteps, isAllPresent } from '@quarry/image';
+import { createDescriptorCache, createStepReader, imageSteps, isAllPresent } from '@quarry/image';
 import { packsIn, rangeNeeds, storeFailure } from '@quarry/image';
 import type { ImageRange, StepReader, StepReaderDeps, VerifiedStep } from '@quarry/image';
 import { unlessAborted, type Clock, type Random } from '@quarry/runtime';
@@ -41,8 +41,8 @@ export interface SwarmSourceDeps extends Pick<StepReaderDeps, 'store' | 'compute
 export interface StoreOptions {
   /** Chunks of the image in another order, as a manifest. They are read instead of the image. Not with an origin. */
   readonly selection?: Manifest | undefined;
-  /** The chunks must get into the store, and the caller needs no bytes. `file`: write them to an image file. */
-  readonly into?: 'store' | 'file' | undefined;
+  /** The chunks must get into the store, and the caller needs no bytes. */
+  readonly into?: 'store' | undefined;
   /** Called when chunks were stored; must not throw. */
   readonly onCounts?: ((counts: Readonly<ChunkCounts>) => void) | undefined;
 }
@@ -129,7 +129,6 @@ class FetchedSource implements SwarmSource {
     const parts = isHere ? undefined : await this.#prepare();
     if (parts) {
       Object.assign(this.#counts, { wantedBytes: parts.plan.wantedBytes, presentBytes: parts.plan.presentBytes });
-      if (into === 'file') await beginImageFile(this.#deps, this.#manifest, parts.descriptorOf, { signal });
       this.#report();
     } else {
       // The chunks may be here before the signed record is: this host has uploaded the image.

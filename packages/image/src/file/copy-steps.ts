@@ -1,17 +1,17 @@
-import type { ImageFileRoom, ImageHash, Manifest } from '@quarry/content';
+import type { ImageHash, Manifest } from '@quarry/content';
 import { createBufferAllocator, createSemaphore, type AbortOptions } from '@quarry/runtime';
 import { copyLent, createChunkReader, readLent, type ChunkReaderDeps } from '../chunk-reader.ts';
 import { ImageError } from '../image-error.ts';
-import { createDescriptorCache, imageSteps, type ImageStep, type StepPart, type VerifiedStep } from '../image-steps.ts';
+import { createDescriptorCache, imageSteps, type ImageStep, type VerifiedStep } from '../image-steps.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
 import { createImageHasher } from '../threads/image-hasher.ts';
+import type { PartFile } from './part-file.ts';
 import type { RebuildOptions, RebuildReport } from './rebuild-image.ts';
 
 type Rebuilt = Pick<RebuildReport, 'writtenBytes' | 'healedChunks'>;
 
-/** The file that is written. Chunks that are ready in it are left alone. */
-export type CopyTarget = Pick<ImageFileRoom, 'fd' | 'write'> & Partial<Pick<ImageFileRoom, 'isReady'>>;
+type CopyTarget = Pick<PartFile, 'fd' | 'write'>;
 
 /**
  * Writes all steps of an image into its file, several at once. If the store lends its files, other threads copy them.
@@ -39,11 +39,9 @@ export async function copySteps(
     buffers.give(bytes);
   };
   const copy = async (step: ImageStep): Promise<ImageStep> => {
-    const isReady = ({ descriptor, firstChunk, count, at }: StepPart): boolean =>
-      file.isReady?.(descriptor, firstChunk, count, step.offset + at) ?? false;
-    const parts = step.parts.filter((part) => !isReady(part));
+    const { parts } = step;
     if (parts.length === 0) return step;
-    if (!(await copyLent(deps, { ...step, parts }, file.fd, { signal }))) {
+    if (!(await copyLent(deps, step, file.fd, { signal }))) {
       signal?.throwIfAborted();
       await reading.run(() => copyHere(step), { signal });
     }

@@ -1,10 +1,8 @@
-// An image in the store becomes a file: this process writes it, the store hands it over, or another process writes it.
-import { NOWHERE } from '@quarry/content';
-import type { ImageExtent, ImageHash, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
-import type { Random, AbortOptions } from '@quarry/runtime';
+// An image in the store becomes a file that this process or another one writes.
+import type { ImageHash, Manifest } from '@quarry/content';
+import type { Random } from '@quarry/runtime';
 import type { ChunkReaderDeps } from '../chunk-reader.ts';
-import { storeFailure } from '../image-error.ts';
-import { chunkPlaces, dataBytesOf } from '../image-layout.ts';
+import { dataBytesOf } from '../image-layout.ts';
 import { createCompute, type Compute } from '../threads/compute.ts';
 import { copySteps, readSteps, writeStep } from './copy-steps.ts';
 import { createPartFile } from './part-file.ts';
@@ -89,69 +87,6 @@ export async function checkImageHash(
   options: Omit<RebuildOptions, 'mayOverwrite'> & { readonly expectedHash: ImageHash },
 ): Promise<void> {
   await readSteps(deps, manifest, { ...options, compute: deps.compute });
-}
-
-/**
- * Begins a file in the store into which the chunks of an image are written as they arrive, so that it need not be put
- * together afterwards.
- * @throws ImageError IMAGE_NO_SPACE, IMAGE_STORE_FAILED; the signal's reason
- */
-export async function beginImageFile(
-  { store }: { readonly store: PackStore },
-  manifest: Manifest,
-  descriptorOf: (pack: PackId) => PackDescriptor,
-  { signal, readOnly }: AbortOptions & Pick<ImageExtent, 'readOnly'>,
-): Promise<void> {
-  // A pack can only lie in the file if the image has all of its chunks. A public pack would keep the file of a private
-  // image on the disk after that image is deleted.
-  const places =
-    readOnly?.packs ??
-    [...chunkPlaces(manifest, descriptorOf).values()].filter(
-      ({ descriptor, positions }) => descriptor.domain === manifest.domain && !positions.includes(NOWHERE),
-    );
-  await store.beginImage?.({ ...extentOf(manifest), readOnly }, places, { signal }).catch((error: unknown) => {
-    throw storeFailure(`the file of image ${manifest.id} was begun`, error, signal);
-  });
-}
-
-/**
- * Completes the file of `beginImageFile`, or writes a new one. Returns its path; the caller moves it away. Chunks that
- * this process hashed on arrival are not read again. Undefined if the store has no files: use `rebuildImage` then.
- * @throws ImageError as rebuildImage; the signal's reason
- */
-export async function handOverImage(
-  deps: Omit<RebuildDeps, 'random'>,
-  manifest: Manifest,
-  {
-    signal,
-    expectedHash,
-    onProgress,
-    readOnly,
-  }: Omit<RebuildOptions, 'mayOverwrite'> & Pick<ImageExtent, 'readOnly'> = {},
-): Promise<string | undefined> {
-  const { store } = deps;
-  const reference = store.reference(manifest.packs);
-  const compute = deps.compute ?? createCompute();
-  try {
-    return await store.handOverImage?.(
-      { ...extentOf(manifest), readOnly },
-      async (file) => {
-        await copySteps({ ...deps, compute, file }, manifest, { signal, onProgress });
-        if (expectedHash) await readSteps(deps, manifest, { expectedHash, signal });
-        signal?.throwIfAborted();
-      },
-      { signal },
-    );
-  } catch (error) {
-    throw storeFailure(`the file of image ${manifest.id} was completed`, error, signal);
-  } finally {
-    reference.release();
-    if (!deps.compute) await compute.close();
-  }
-}
-
-function extentOf(manifest: Manifest): ImageExtent {
-  return { name: manifest.id, imageBytes: manifest.imageBytes, dataBytes: dataBytesOf(manifest) };
 }
 
 export interface SendOptions {

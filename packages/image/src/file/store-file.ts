@@ -1,54 +1,68 @@
 // The file of an image in the store. Its new owner only reads it, so it can also be the store's copy of the chunks.
-import type { Manifest, PackDescriptor, PackId, ReadOnlyImage } from '@quarry/content';
-import { errorCode, messageOf, silentLogger, type AbortOptions } from '@quarry/runtime';
-import { ImageError } from '../image-error.ts';
-import { chunkPlaces } from '../image-layout.ts';
-import { beginImageFile, handOverImage, type RebuildDeps } from './rebuild-image.ts';
+import type { ImageRun, Manifest, PackDescriptor, PackId, PackStore, StoredImage } from '@quarry/content';
+import { errorCode, messageOf, type AbortOptions } from '@quarry/runtime';
+import { ImageError, storeFailure } from '../image-error.ts';
+import { checkExtent, checkUse } from '../image-steps.ts';
 
-interface StoreFileOptions extends AbortOptions, Pick<ReadOnlyImage, 'directory' | 'shareBlocks' | 'mayMove'> {}
+interface StoreFileOptions extends AbortOptions, Pick<StoredImage, 'directory' | 'shareBlocks'> {}
 
-type StoreFileDeps = Pick<RebuildDeps, 'store' | 'refetch' | 'compute'>;
+interface StoreFileDeps {
+  readonly store: Pick<PackStore, 'beginImage' | 'linkImage'>;
+}
+
 type DescriptorOf = (pack: PackId) => PackDescriptor;
 
 /**
- * From now on, arriving chunks of the image's absent packs are written into its file. Copies nothing, and can be
- * repeated. Call it again after a restart. The caller prevents the eviction of the packs.
- * @throws ImageError IMAGE_NO_SPACE, IMAGE_STORE_FAILED; the signal's reason
+ * From now on, arriving chunks of the image are written into its file. Copies nothing, and can be repeated. Call it
+ * again after a restart. The caller prevents the eviction of the packs.
+ * @throws ImageError IMAGE_NO_SPACE, IMAGE_STORE_FAILED, IMAGE_BAD_MANIFEST; the signal's reason
  */
 export async function beginStoreFile(
-  deps: Pick<StoreFileDeps, 'store'>,
+  { store }: StoreFileDeps,
   manifest: Manifest,
   descriptorOf: DescriptorOf,
   options: StoreFileOptions = {},
 ): Promise<void> {
-  const readOnly = readOnlyImage(manifest, descriptorOf, options);
-  await beginImageFile(deps, manifest, descriptorOf, { readOnly, signal: options.signal });
+  const { signal } = options;
+  await store.beginImage?.(describeImage(manifest, descriptorOf, options), { signal }).catch((error: unknown) => {
+    throw storeFailure(`the file of image ${manifest.id} was begun`, error, signal);
+  });
 }
 
 /**
  * Writes what the file of an image lacks, syncs it, and returns a new name of it, with mode 0644. The caller has
  * fetched all chunks. It renames or removes the name within a minute, and never writes to the file.
- * @throws ImageError IMAGE_CHUNKS_ABSENT if a chunk is absent or damaged. That chunk is absent afterwards: fetch it,
- * and call again. Also IMAGE_NO_SPACE, IMAGE_STORE_FAILED; the signal's reason
+ * @throws ImageError IMAGE_CHUNKS_ABSENT if chunks are absent or damaged. They are absent afterwards: fetch them, and
+ * call again. Also as `beginStoreFile`. TypeError if the store has no files
  */
 export async function linkStoreFile(
-  deps: StoreFileDeps,
+  { store }: StoreFileDeps,
   manifest: Manifest,
   descriptorOf: DescriptorOf,
   options: StoreFileOptions = {},
 ): Promise<string> {
-  const readOnly = readOnlyImage(manifest, descriptorOf, options);
-  const reading = { logger: silentLogger, ...deps };
-  const path = await handOverImage(reading, manifest, { readOnly, signal: options.signal }).catch((cause: unknown) => {
-    if (errorCode(cause) !== 'IMAGE_CHUNK_BAD') throw cause;
-    throw new ImageError('IMAGE_CHUNKS_ABSENT', messageOf(cause), { cause, canRetry: true });
+  const { signal } = options;
+  if (!store.linkImage) throw new TypeError('this store has no files');
+  return await store.linkImage(describeImage(manifest, descriptorOf, options), { signal }).catch((cause: unknown) => {
+    if (errorCode(cause) === 'STORE_CHUNK_ABSENT')
+      throw new ImageError('IMAGE_CHUNKS_ABSENT', messageOf(cause), { cause, canRetry: true });
+    throw storeFailure(`the file of image ${manifest.id} was completed`, cause, signal);
   });
-  if (path === undefined) throw new TypeError('this store has no files');
-  return path;
 }
 
-function readOnlyImage(manifest: Manifest, descriptorOf: DescriptorOf, options: StoreFileOptions): ReadOnlyImage {
-  const { directory, shareBlocks, mayMove = false } = options;
-  const packs = [...chunkPlaces(manifest, descriptorOf).values()];
-  return { domain: manifest.domain, packs, directory, shareBlocks, mayMove };
+function describeImage(manifest: Manifest, descriptorOf: DescriptorOf, options: StoreFileOptions): StoredImage {
+  const { extents, imageBytes } = manifest;
+  const descriptors = manifest.packs.map((pack) => checkUse(manifest, descriptorOf(pack)));
+  const runs: ImageRun[] = [];
+  for (let index = 0; index < extents.count; index += 1) {
+    const descriptor = descriptors[extents.packs[index] ?? -1];
+    if (!descriptor) continue; // zeros
+    const offset = extents.offsets[index] ?? 0;
+    const first = extents.firstChunks[index] ?? 0;
+    const count = extents.chunkCounts[index] ?? 0;
+    const length = (extents.offsets[index + 1] ?? imageBytes) - offset;
+    checkExtent(manifest, descriptor, { index, first, count, length });
+    runs.push({ descriptor, first, count, offset });
+  }
+  return { name: manifest.id, imageBytes, runs, directory: options.directory, shareBlocks: options.shareBlocks };
 }

@@ -12,6 +12,7 @@ import { samplePack } from '@quarry/content/sample-pack';
 import type { SamplePack } from '@quarry/content/sample-pack';
 import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
+import { sampleImage } from '../sample-image.ts';
 import { crashPackOptions, CRASH_PACKS } from './crash-packs.ts';
 
 const [directory = '', seed = ''] = process.argv.slice(2);
@@ -56,18 +57,22 @@ for (;;) {
   const dice = below(100);
   if (dice < 6) {
     const packs = samples.slice(0, 2 + below(2));
-    let imageBytes = 0;
-    const places = packs.map(({ descriptor, bytes }) => {
-      const positions = Array.from(descriptor.offsets.subarray(0, -1), (offset) => imageBytes + offset);
-      imageBytes += bytes.length;
-      return { descriptor, positions };
-    });
-    const image = { name: `image-${packs.length}`, imageBytes, dataBytes: imageBytes };
-    for (const { descriptor } of packs) reportAdding(descriptor.id);
-    await store.beginImage?.(image, places);
-    const file = await store.handOverImage?.(image, async () => {});
-    if (file !== undefined && random.next() < 0.5) rmSync(file);
-    say(file === undefined ? 'began an image' : 'handed an image over');
+    // The image lacks the first chunk of each pack.
+    const image = sampleImage(
+      `image-${packs.length}`,
+      packs.map((each) => [each, 1, each.descriptor.chunkCount - 1]),
+    );
+    for (const { descriptor } of packs) {
+      reportAdding(descriptor.id);
+      await store.addPack(descriptor);
+    }
+    await store.beginImage(image);
+    say('began an image');
+    if (random.next() < 0.5) continue;
+    for (const each of packs) for (const piece of each.pieces()) await store.writePiece(piece);
+    const file = await store.linkImage(image);
+    if (random.next() < 0.8) rmSync(file);
+    say('linked an image');
   } else if (dice < 70) {
     reportAdding(id);
     await store.addPack(pack.descriptor);

@@ -42,12 +42,13 @@ function readPlain(
   let count = 1;
   for (let next = first + 1; chunks[at + count] === next && file.isWritten[next]; next += 1) {
     const isFramed = (file.frameBytes[Math.floor(next / layout.chunksPerPiece)] ?? 0) > 0;
-    const isAdjacent = file.positions[next] === position + bytesOf(layout, first, count);
+    const isAdjacent =
+      file.fds[next] === file.fds[first] && file.positions[next] === position + bytesOf(layout, first, count);
     if (isFramed || !isAdjacent || bytesOf(layout, first, count + 1) > BLOCK_BYTES) break;
     count += 1;
   }
   const buffer = takeBuffer(HEAD_BYTES + BLOCK_BYTES);
-  const bytesRead = readBody(file, buffer, bytesOf(layout, first, count), position);
+  const bytesRead = readBody(file, buffer, bytesOf(layout, first, count), first);
   const isGood = (i: number): boolean =>
     bytesOf(layout, first, i + 1) <= bytesRead &&
     (!isChecked || matchesDigest(layout, first + i, buffer, HEAD_BYTES + bytesOf(layout, first, i)));
@@ -71,7 +72,7 @@ function readFramed(
   const isWhole = continuesWith(chunks, at, run);
   const [frameBytes, plainBytes] = [file.frameBytes[piece] ?? 0, bytesOf(layout, first, count)];
   const buffer = takeBuffer(HEAD_BYTES + (isWhole ? frameBytes : plainBytes));
-  const bytesRead = readBody(file, buffer, frameBytes, file.positions[first] ?? 0);
+  const bytesRead = readBody(file, buffer, frameBytes, first);
   if (bytesRead < frameBytes) return damagedRecord(buffer, wanted.length);
   const asFrame = (): OutgoingRecord =>
     recordIn(buffer, FRAME, { chunkCount: count, bodyBytes: frameBytes, plainBytes });
@@ -96,7 +97,9 @@ function readFramed(
 }
 
 /** Returns the number of bytes that it has read. Data that another program has written into the file never counts. */
-function readBody({ fd, state }: ChunkFile, buffer: Buffer, length: number, position: number): number {
+function readBody({ fds, positions, state }: ChunkFile, buffer: Buffer, length: number, firstChunk: number): number {
+  const fd = fds[firstChunk] ?? -1;
+  const position = positions[firstChunk] ?? 0;
   let done = 0;
   try {
     for (let bytes = -1; done < length && bytes !== 0; done += bytes)

@@ -32,12 +32,13 @@ export interface RoomWriter {
 
 export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock): RoomWriter {
   const { layout, room, counters, into } = job;
-  const writeAt = (bytes: Uint8Array, from: number, to: number, position: number): void => {
+  const writeAt = (bytes: Uint8Array, from: number, to: number, firstChunk: number): void => {
+    const fd = room.fds[firstChunk] ?? -1;
+    const position = room.positions[firstChunk] ?? 0;
     if (into) return into.set(bytes.subarray(from, to), position);
     const startMs = clock.now();
     // Larger writes make the kernel use large folios, which are slow in virtual machines.
-    for (let at = from; at < to; )
-      at += writeSync(room.fd, bytes, at, Math.min(BLOCK_BYTES, to - at), position + at - from);
+    for (let at = from; at < to; ) at += writeSync(fd, bytes, at, Math.min(BLOCK_BYTES, to - at), position + at - from);
     increase(counters, WRITE_MS, clock.now() - startMs);
   };
   const report = (chunks: readonly number[]): void => {
@@ -54,16 +55,20 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
     return isGood;
   };
   const write: RoomWriter['write'] = (chunks, bytes, offset) => {
-    let [from, to, position] = [offset, offset, 0];
+    let first = chunks[0] ?? 0;
+    let from = offset;
+    let to = offset;
     for (const chunk of chunks) {
-      const place = room.positions[chunk] ?? 0;
-      if (place !== position + to - from) {
-        if (to > from) writeAt(bytes, from, to, position);
-        [from, position] = [to, place];
+      const isAdjacent =
+        room.fds[chunk] === room.fds[first] && room.positions[chunk] === (room.positions[first] ?? 0) + to - from;
+      if (!isAdjacent) {
+        writeAt(bytes, from, to, first);
+        first = chunk;
+        from = to;
       }
       to += bytesOf(layout, chunk);
     }
-    writeAt(bytes, from, to, position);
+    writeAt(bytes, from, to, first);
     report(chunks);
   };
   const writeFrame: RoomWriter['writeFrame'] = (chunks, frame) => {
@@ -78,7 +83,7 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
         write(chunks, plain, 0);
         return true;
       }
-      writeAt(frame, 0, frame.length, room.positions[first] ?? 0);
+      writeAt(frame, 0, frame.length, first);
       Atomics.store(room.frameChecks, piece, Buffer.from(digestOf(frame)).readUInt32LE());
       Atomics.store(room.frameBytes, piece, frame.length);
       report(chunks);

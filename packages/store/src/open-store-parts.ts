@@ -2,69 +2,28 @@ import type { PackId } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { createChunkIndex } from './chunk-index.ts';
-import type { ChunkIndex } from './chunk-index.ts';
 import { packOfKey, unindexedPrefix } from './database-keys.ts';
 import type { Database } from './database.ts';
 import { createDescriptorFiles } from './descriptor-files.ts';
-import type { DescriptorFiles } from './descriptor-files.ts';
-import type { StoreSettings } from './disk-store.ts';
+import type { StoreSettings } from './store-settings.ts';
 import { evictPacks } from './evict-packs.ts';
 import { createFreeSpace } from './free-space.ts';
-import type { FreeSpace } from './free-space.ts';
 import { createHandlePool } from './handle-pool.ts';
-import type { HandlePool } from './handle-pool.ts';
 import { openImageDirectories } from './image-directories.ts';
-import type { ImageDirectories } from './image-directories.ts';
-import { createImageFiles } from './image-files.ts';
-import type { ImageFiles } from './image-files.ts';
+import { createImageSweeper } from './image-sweeper.ts';
 import { createPackLifecycle } from './pack-lifecycle.ts';
-import type { PackLifecycle } from './pack-lifecycle.ts';
 import { createPackMarks } from './pack-marks.ts';
-import type { PackMarks } from './pack-marks.ts';
-import { createPackMover } from './pack-mover.ts';
-import type { PackMover } from './pack-mover.ts';
 import { createPackReader } from './pack-reader.ts';
-import type { PackReader } from './pack-reader.ts';
 import { createPackTable, createRecency } from './pack-table.ts';
-import type { PackTable, Recency } from './pack-table.ts';
 import { createPieceWriter } from './piece-writer.ts';
-import type { PieceWriter } from './piece-writer.ts';
 import { openPinsAndReferences } from './pins-and-references.ts';
-import type { PinsAndReferences } from './pins-and-references.ts';
 import { recoverPacks } from './recover-packs.ts';
 import { createSourceFiles } from './source-files.ts';
-import type { SourceFiles } from './source-files.ts';
 import type { StoreDirectory } from './store-directory.ts';
+import { createListeners } from './store-parts.ts';
+import type { PackStoreParts } from './store-parts.ts';
 import { createSyncBatcher } from './sync-batcher.ts';
-import type { SyncBatcher } from './sync-batcher.ts';
 import { verifyPacks } from './verify-packs.ts';
-
-/** The opened of the pack store, which its functions share. `index.ts` says what each one does. */
-export interface PackStoreParts {
-  readonly directory: StoreDirectory;
-  readonly directories: ImageDirectories;
-  readonly known: PackTable;
-  readonly protections: PinsAndReferences;
-  readonly files: HandlePool;
-  readonly sources: SourceFiles;
-  readonly descriptors: DescriptorFiles;
-  readonly freeSpace: FreeSpace;
-  readonly index: ChunkIndex;
-  readonly lifecycle: PackLifecycle;
-  readonly marks: PackMarks;
-  readonly reader: PackReader;
-  readonly writer: PieceWriter;
-  readonly mover: PackMover;
-  readonly batcher: SyncBatcher;
-  readonly recency: Recency;
-  readonly images: ImageFiles;
-  readonly onPresent: Listeners<[PackId, number, number]>;
-  readonly onAbsent: Listeners<[PackId]>;
-  /** Called when a hidden pack may not be used any more. */
-  readonly onUnused: Listeners<[PackId]>;
-  /** Packs that had files but no record when the store was opened. */
-  readonly unknown: readonly PackId[];
-}
 
 export interface PackStorePartsDeps {
   readonly clock: Clock;
@@ -93,7 +52,7 @@ export async function openPackStoreParts(deps: PackStorePartsDeps, settings: Sto
     async evict(bytes) {
       if (settings.reservePart === 0) return;
       const report = await evictPacks(
-        { known, protections, lifecycle, images },
+        { ...opened, sweeper },
         { maxBytes: Math.max(0, known.storedBytes() - bytes) },
         () => {},
       );
@@ -117,8 +76,7 @@ export async function openPackStoreParts(deps: PackStorePartsDeps, settings: Sto
   });
   const onWritten = (bytes: number, isAwaited?: boolean): void => batcher.noteWritten(bytes, isAwaited);
   const reader = createPackReader({ packs, files, sources, marks, logger });
-  const mover = createPackMover({ directory, files, freeSpace, marks, reader, batcher, onAbsent });
-  const writer = createPieceWriter({ packs, files, freeSpace, marks, reader, mover, onWritten });
+  const writer = createPieceWriter({ packs, files, freeSpace, marks, reader, onWritten });
 
   const indexing = createSemaphore(1);
   const index = createChunkIndex({
@@ -140,17 +98,17 @@ export async function openPackStoreParts(deps: PackStorePartsDeps, settings: Sto
   const lifecycle = createPackLifecycle({ ...shared, exclusively, ...events });
 
   const directories = await openImageDirectories(directory);
-  const opened = { ...shared, directory, directories, sources, lifecycle, batcher, mover };
-  const images = createImageFiles({ ...opened, clock });
+  const opened = { ...shared, directory, directories, sources, lifecycle, batcher, onAbsent };
+  const sweeper = createImageSweeper({ ...opened, clock });
 
   const { cut, unknown } = await recoverPacks(opened);
-  await images.sweep({ mayEvict: false }); // the daemon has not taken its references yet
+  await sweeper.sweep({ mayEvict: false }); // the daemon has not taken its references yet
   if (cut.length > 0) {
     const report = await verifyPacks({ reader, marks, lifecycle }, cut, { totalBytes: 0, check: () => {} });
     logger.warn('pack files became shorter. Their incomplete chunks were deleted', { chunks: report.badChunks.length });
   }
   await indexTheRest(opened, database);
-  return { ...opened, reader, writer, recency, images, onPresent, onAbsent, onUnused, unknown };
+  return { ...opened, reader, writer, recency, sweeper, onPresent, onUnused, unknown };
 }
 
 /** Adds chunks to the index that the last process did not add. */
@@ -164,24 +122,4 @@ async function indexTheRest(
     if (descriptor) await index.add(pack, descriptor);
     else await database.write([{ key, value: undefined }], { isDurable: false });
   }
-}
-
-/** Functions to call after an event, in the order of their registration. */
-interface Listeners<Event extends readonly unknown[]> {
-  add(listener: (...event: Event) => void): () => void;
-  emit(...event: Event): void;
-}
-
-function createListeners<Event extends readonly unknown[]>(): Listeners<Event> {
-  const listeners = new Set<{ readonly emit: (...event: Event) => void }>();
-  return {
-    add(emit) {
-      const listener = { emit }; // the same function can be registered twice
-      listeners.add(listener);
-      return () => void listeners.delete(listener);
-    },
-    emit(...event) {
-      for (const listener of listeners) listener.emit(...event);
-    },
-  };
 }

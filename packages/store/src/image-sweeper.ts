@@ -1,0 +1,98 @@
+import type { Stats } from 'node:fs';
+import { rm, stat } from 'node:fs/promises';
+import { createSemaphore, errorCode } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
+import { createKeyedLock } from './calls.ts';
+import { dropIfChanged, loseSource } from './leave-source.ts';
+import { isFilling, isFinished } from './pack-source.ts';
+import type { KnownPack } from './pack-table.ts';
+import { BLOCK_BYTES, prefixOfImageFile, TAKEN } from './store-directory.ts';
+import type { ImageSweeper, PackStoreParts } from './store-parts.ts';
+
+/** Time in which a caller must rename the name that it got. */
+const TAKE_WITHIN_MS = 60_000;
+/** An unfinished file on another file system is kept this long after its last write. */
+const RESUME_WITHIN_MS = 600_000;
+/** Minimum part of a file that must belong to its packs. The budget of the store does not count the rest. */
+const MIN_COUNTED_PART = 0.9;
+
+type Parts = Pick<
+  PackStoreParts,
+  | 'batcher'
+  | 'directories'
+  | 'directory'
+  | 'files'
+  | 'known'
+  | 'lifecycle'
+  | 'marks'
+  | 'onAbsent'
+  | 'protections'
+  | 'sources'
+> & { readonly clock: Clock };
+
+export function createImageSweeper(parts: Parts): ImageSweeper {
+  const { known, directories } = parts;
+  const sweeping = createSemaphore(1);
+  const held = createKeyedLock<string>();
+  const isHeld = (path: string): boolean => held.isBusy(prefixOfImageFile(path));
+
+  /** Whether the caller may still be going to rename the file. */
+  const isRecent = async (path: string): Promise<boolean> => {
+    const { ctimeMs } = await stat(path).catch(() => ({ ctimeMs: -Infinity }));
+    return parts.clock.wallMs() - ctimeMs < TAKE_WITHIN_MS;
+  };
+  const removeIfEmpty = async (path: string): Promise<void> => {
+    if (known.inFile(path).length > 0) return;
+    parts.files.forget(path);
+    await parts.sources.forget(path);
+    await rm(path, { force: true }).catch(() => {
+      // The new owner may have made the file immutable. Its name is never used again, and the next sweep tries again.
+    });
+  };
+  return {
+    hold: (prefix, work) => held.run(prefix, work),
+    removeIfEmpty,
+    sweep: ({ mayEvict = true } = {}) =>
+      sweeping.run(async () => {
+        for (const path of known.sourcePaths()) {
+          if (!directories.hasFile(path) || isHeld(path)) continue;
+          await held.run(prefixOfImageFile(path), () => checkFile(parts, path, mayEvict));
+        }
+        for (const path of await directories.list()) {
+          const isNeeded = path.endsWith(TAKEN) ? await isRecent(path) : isHeld(path);
+          if (!isNeeded) await removeIfEmpty(path);
+        }
+        for (const path of known.linked.difference(known.sourcePaths())) known.linked.delete(path);
+      }),
+  };
+}
+
+/** Drops the packs of a file that was changed or deleted. Evicts a file whose space the budget would not protect. */
+async function checkFile(parts: Parts, path: string, mayEvict: boolean): Promise<void> {
+  const { known, lifecycle, protections } = parts;
+  for (const pack of known.inFile(path)) await dropIfChanged(parts, pack);
+  const stats = await stat(path).catch(async (error: unknown) => {
+    if (errorCode(error) === 'ENOENT') for (const pack of known.inFile(path)) await loseSource(parts, pack, path);
+  });
+  if (!stats) return;
+  if (stats.nlink > 1) {
+    known.linked.add(path);
+    // Only an outdated record, which the last process could not replace, describes a linked file as unfinished.
+    const outdated = known.inFile(path).filter(({ presence }) => isFilling(presence.source));
+    for (const pack of outdated) await loseSource(parts, pack, path);
+    return;
+  }
+  known.linked.delete(path);
+  const packs = known.inFile(path);
+  if (!mayEvict || !(await escapesBudget(parts, stats, packs))) return;
+  if (packs.some(({ id, users }) => users > 0 || protections.isProtected(id))) return;
+  for (const pack of packs) await lifecycle.remove(pack);
+}
+
+/** The budget counts only the bytes of packs, and watches only the file system of the store. */
+async function escapesBudget({ directory, clock }: Parts, stats: Stats, packs: readonly KnownPack[]): Promise<boolean> {
+  const isElsewhere = stats.dev !== (await stat(directory.images).catch(() => stats)).dev;
+  if (!isFinished(packs[0]?.presence.source)) return isElsewhere && clock.wallMs() - stats.mtimeMs > RESUME_WITHIN_MS;
+  const countedBytes = packs.reduce((sum, { presence }) => sum + (presence.source?.placedBytes ?? 0), 0);
+  return isElsewhere || countedBytes < MIN_COUNTED_PART * BLOCK_BYTES * stats.blocks;
+}
