@@ -1,5 +1,5 @@
-import { chunkOffset, hasChunk, pieceChunks } from '@quarry/content';
-import type { ChunkFile, ChunkFiles, ChunkRoom, ChunkSet, PackDescriptor, PieceRun } from '@quarry/content';
+import { chunkOffset, hasChunk } from '@quarry/content';
+import type { ChunkFile, ChunkFiles, ChunkSet, PackDescriptor, PieceRun } from '@quarry/content';
 import { FRAME_FORBIDDEN, FRAME_PENDING } from '@quarry/content/chunk-bytes';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -12,6 +12,8 @@ import type { KnownPack, Loan } from './pack-table.ts';
 import { addFrame, addPresent } from './present-chunks.ts';
 import { chunksOfRun, isFilling, isFinished, placesOf } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
+import { createReports, onAnnouncement, writtenOf } from './room-reports.ts';
+import type { WrittenPiece } from './room-reports.ts';
 import { packFile } from './store-directory.ts';
 import { withWritableFiles } from './writable-files.ts';
 
@@ -152,26 +154,35 @@ async function fill(
     );
     let markWritten = (): void => {};
     const isIntact = (): boolean => !pack.isRemoved && pack.failures === failures;
-    const collected = new Set<number>();
+    /** A mask for each piece. A chunk is collected only once, because the store may drop it while the room is open. */
+    const collected = new Uint16Array(pieceCount);
     collect = (piece) => {
-      if (!isIntact() || collected.has(piece)) return;
-      collected.add(piece);
+      const at = piece - firstPiece;
+      const written = writtenOf(descriptor, reports, piece, at);
+      const mask = written.mask & ~(collected[at] ?? 0);
+      if (mask === 0 || !isIntact()) return;
+      collected[at] = written.mask;
       markWritten();
-      addWritten(parts, target, reports, piece);
+      addWritten(parts, target, piece, { ...written, mask });
+    };
+    const collectAll = (): void => {
+      for (let i = 0; i < pieceCount; i += 1) collect(firstPiece + i);
     };
     try {
       await withWritableFiles({ packs: parts.directory.packs, files }, pack, places, async (open) => {
         markWritten = () => open.markWritten();
         const layout = layoutOf(target, places, (place) => open.handleOf(place).fd);
         marks.noteWritten(pack);
+        const stopListening = onAnnouncement(reports, collectAll);
         try {
           await write({ ...layout, isWanted, ...reports }, recall);
         } finally {
+          stopListening();
           for (let i = 0; i < pieceCount; i += 1) {
             Atomics.compareExchange(reports.frameBytes, i, FRAME_PENDING, FRAME_FORBIDDEN); // its write has failed
             Atomics.notify(reports.frameBytes, i);
-            collect(firstPiece + i);
           }
+          collectAll();
         }
       });
     } catch (error) {
@@ -190,31 +201,11 @@ async function fill(
   });
 }
 
-type Reports = Pick<ChunkRoom, 'isWritten' | 'frameBytes' | 'frameChecks'>;
-
-function createReports(chunkCount: number, pieceCount: number): Reports {
-  const memory = new SharedArrayBuffer(8 * pieceCount + chunkCount);
-  return {
-    frameBytes: new Int32Array(memory, 0, pieceCount),
-    frameChecks: new Uint32Array(memory, 4 * pieceCount, pieceCount),
-    isWritten: new Uint8Array(memory, 8 * pieceCount),
-  };
-}
-
 /** Makes the chunks of a piece present that the other thread has reported. */
-function addWritten(parts: Parts, { pack, descriptor, first }: Target, reports: Reports, piece: number): void {
+function addWritten(parts: Parts, { pack, descriptor }: Target, piece: number, { mask, frame }: WrittenPiece): void {
   const { presence } = pack;
-  const at = piece - first / descriptor.chunksPerPiece;
-  const bytes = Atomics.load(reports.frameBytes, at);
-  let mask = 0;
-  for (let i = 0; i < pieceChunks(descriptor, piece).count; i += 1)
-    mask |= Atomics.load(reports.isWritten, at * descriptor.chunksPerPiece + i) << i;
-  if (mask === 0 && bytes <= 0) return;
   const storedBefore = presence.storedBytes;
-  const added =
-    bytes > 0
-      ? addFrame(presence, descriptor, piece, { bytes, check: Atomics.load(reports.frameChecks, at) })
-      : addPresent(presence, descriptor, piece, mask);
+  const added = frame ? addFrame(presence, descriptor, piece, frame) : addPresent(presence, descriptor, piece, mask);
   parts.marks.noteWritten(pack);
   parts.batcher.noteWritten(presence.storedBytes - storedBefore, isFilling(presence.source));
   if (added !== 0 && !pack.isHidden) parts.onPresent.emit(pack.id, piece, added);

@@ -2,7 +2,7 @@
 import { writeSync } from 'node:fs';
 import { open, readFile } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import { chunksOf, fullChunkSet } from '@quarry/content';
+import { addChunk, chunksOf, createChunkSet, fullChunkSet } from '@quarry/content';
 import type { ChunkFiles, ChunkRoom } from '@quarry/content';
 import { FRAME_PENDING } from '@quarry/content/chunk-bytes';
 import { samplePack } from '@quarry/content/conformance';
@@ -61,6 +61,30 @@ test('written chunks are present at once, are synced later, and survive a restar
   const { packs } = await subject.reopen();
   expect(datasync).toHaveBeenCalled();
   expect(await packs.verify()).toMatchObject({ checkedChunks: 5, badChunks: [] });
+});
+
+test('announced chunks are present while the room is open, and a chunk that is dropped then stays absent', async () => {
+  const { packs } = subject.store;
+  const announce = async ({ announcements }: ChunkRoom): Promise<void> => {
+    const isPresent = Promise.withResolvers<void>();
+    const stop = packs.onPresent(() => isPresent.resolve());
+    Atomics.add(announcements, 0, 1);
+    Atomics.notify(announcements, 0);
+    await isPresent.promise.finally(stop);
+  };
+  await files().fill(id, whole, async (room) => {
+    writeFrame(room, 0);
+    writeChunk(room, 4);
+    await announce(room);
+    expect(present()).toEqual([0, 1, 2, 3, 4]);
+    const dropped = createChunkSet(8);
+    addChunk(dropped, 4);
+    await packs.dropChunks(id, dropped);
+    writeChunk(room, 5);
+    await announce(room);
+    expect(present()).toEqual([0, 1, 2, 3, 5]);
+  });
+  expect(present()).toEqual([0, 1, 2, 3, 5]);
 });
 
 test('chunks that were written during a sync that failed do not become present', async () => {

@@ -19,5 +19,6 @@ export function memoryRoom({ descriptor, segment, chunks }: SegmentRequest): Chu
     isWritten: new Uint8Array(count),
     frameBytes: new Int32Array(pieceCount).fill(FRAME_FORBIDDEN),
     frameChecks: new Uint32Array(pieceCount),
+    announcements: new Int32Array(1),
   };
 }

@@ -169,6 +169,17 @@ describe('streams that are still running', () => {
     expect(await a.chunksOf(pack)).toEqual(ALL);
   });
 
+  test('each chunk becomes present while its stream still runs', async () => {
+    const pack = newPack();
+    const source = await stalledSource(chunks(pack, 0, 1));
+    const stream = await b.receive(source, pack);
+    for (const count of range(1, 8)) {
+      await until(async () => (await b.chunksOf(pack)).length === count);
+      (await source.socket).write(chunks(pack, count, count + 1));
+    }
+    expect(await stream.done).toMatchObject({ outcome: 'complete' });
+  });
+
   test('on a slow link, a chunk is passed on before its record has ended', async () => {
     const pack = newPack();
     const answer = chunks(pack, 0, 8);

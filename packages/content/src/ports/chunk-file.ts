@@ -30,12 +30,15 @@ export interface ChunkFile {
  * - After it has written a chunk, it sets `isWritten`.
  * - It may write a frame only after it has exchanged a 0 in `frameBytes` for `FRAME_PENDING`. After the write it sets
  *   `frameChecks`, `frameBytes` and `isWritten`, in this order, and notifies the waiters of `frameBytes`.
+ * - It increases `announcements` and notifies its waiters when the written chunks should become present.
  */
 export interface ChunkRoom extends ChunkFile {
   /** For each chunk: 1 if it may be written. */
   readonly isWanted: Uint8Array;
   /** For each frame: the first four bytes of its digest, little-endian. */
   readonly frameChecks: Uint32Array;
+  /** One counter. Each change wakes the thread of the store. */
+  readonly announcements: Int32Array;
 }
 
 /**
@@ -50,8 +53,9 @@ export interface ChunkFiles {
   lend(pack: PackId, run: PieceRun, read: (file: ChunkFile, recall: Abortable) => Promise<void>): Promise<boolean>;
   /**
    * Lends the places of the absent chunks of a run that are in `chunks`. Does not call `write` if there are none.
-   * The written chunks become present as by `writePiece`, also if `write` rejects. `writePiece` does not wait for the
-   * end of `write`. An error of `write` becomes STORE_DISK_FULL or STORE_IO, depending on its `code`.
+   * The written chunks become present as by `writePiece`: at each announcement, and when `write` settles or rejects.
+   * `writePiece` does not wait for the end of `write`.
+   * An error of `write` becomes STORE_DISK_FULL or STORE_IO, depending on its `code`.
    */
   fill(
     pack: PackId,

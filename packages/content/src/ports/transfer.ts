@@ -9,6 +9,7 @@ import type { PackDescriptor } from '../pack-descriptor.ts';
  * - This host serves the chunks that are present in its store, and those that `receive` has verified so far. A request
  *   for chunks that are still arriving waits for them, also if their stream is replaced by another one.
  * - A stream has no timeout. The tracker replaces slow sources.
+ * - A chunk becomes present soon after it was written, and does not wait for the end of its stream.
  * - Chunks that arrived remain present when a stream fails or is aborted.
  */
 export interface Transfer {

@@ -8,6 +8,9 @@ import { BLOCK_BYTES } from '../records.ts';
 import { bytesOf, matchesDigest, pieceOf } from '../segment-layout.ts';
 import type { ReceiveJob } from '../thread-protocol.ts';
 
+/** Each announcement wakes the main thread. So chunks that follow each other closely are announced together. */
+const ANNOUNCE_GAP_MS = 20;
+
 /** A segment that arrives. The thread may read its file while it is open. */
 export interface OpenRoom {
   readonly room: ChunkRoom;
@@ -41,12 +44,17 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
     for (let at = from; at < to; ) at += writeSync(fd, bytes, at, Math.min(BLOCK_BYTES, to - at), position + at - from);
     increase(counters, WRITE_MS, clock.now() - startMs);
   };
+  const announce = createAnnouncer(room, clock);
+  let unwritten = room.isWanted.reduce((sum, bit) => sum + bit, 0);
   const report = (chunks: readonly number[]): void => {
     for (const chunk of chunks) {
       Atomics.store(room.isWritten, chunk, 1);
       increase(counters, PLAIN_BYTES, bytesOf(layout, chunk));
     }
     wakeWaiters(open);
+    unwritten -= chunks.length;
+    // The end of the stream announces its last chunks.
+    if (unwritten > 0 && !into) announce();
   };
   const verify: RoomWriter['verify'] = (chunk, bytes, offset) => {
     const startMs = clock.now();
@@ -94,6 +102,25 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
     }
   };
   return { verify, write, writeFrame };
+}
+
+/** Returns a function that makes the written chunks present: at once, or at the end of the gap. */
+function createAnnouncer({ announcements }: ChunkRoom, clock: Clock): () => void {
+  let announcedAtMs = -Infinity;
+  let isDue = false;
+  const announce = (): void => {
+    isDue = false;
+    announcedAtMs = clock.now();
+    Atomics.add(announcements, 0, 1);
+    Atomics.notify(announcements, 0);
+  };
+  return () => {
+    if (isDue) return;
+    isDue = true;
+    const waitMs = announcedAtMs + ANNOUNCE_GAP_MS - clock.now();
+    if (waitMs > 0) clock.after(waitMs, announce);
+    else announce();
+  };
 }
 
 /** Returns undefined unless the frame contains exactly `plainBytes`. */
