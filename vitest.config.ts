@@ -37,6 +37,7 @@ const clusters = ['packages/download/test/images/large.test.ts', 'packages/storm
 const slow = [
   'packages/{simulator,storm}/test/**/*.test.ts',
   'packages/seeder/test/signing/{false-offers,sign-image}.test.ts',
+  'packages/tracker/test/priorities/urgent-reads.test.ts',
   'packages/store/test/{agreement,crash,damage,disk-full}.test.ts',
   'packages/daemon/test/features/unshelve/{base-digests,killed-placer,send-snapshot}.test.ts',
   'packages/daemon/test/{commands/read-only,scan/scan-images}.test.ts',

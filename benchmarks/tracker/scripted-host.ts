@@ -99,7 +99,12 @@ export async function startScriptedHost(options: { clusterKey: string; address: 
   return {
     download(packs: readonly PackId[]): Promise<void> {
       left = packs.length * SEGMENTS.length;
-      const need = { segmentBytes: SEGMENT_BYTES, segments: SEGMENTS, shares: SEGMENTS.map(() => WHOLE_SHARE) };
+      const need = {
+        segmentBytes: SEGMENT_BYTES,
+        segments: SEGMENTS,
+        urgent: [],
+        shares: SEGMENTS.map(() => WHOLE_SHARE),
+      };
       send({ needs: packs.map((pack) => ({ pack, ...need, hasOrigin: true })) });
       return finished.promise;
     },

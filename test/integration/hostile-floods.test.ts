@@ -20,7 +20,7 @@ const image = newImage(4);
 const segments = range(64);
 const newId = <T extends string>(): T => randomBytes(32).toString('hex') as T;
 const needOf = (pack: PackId, wanted = segments): PackNeed => {
-  return { pack, segments: wanted, shares: wanted.map(() => 255), segmentBytes: 2 ** 24, hasOrigin: true };
+  return { pack, segments: wanted, shares: wanted.map(() => 255), segmentBytes: 2 ** 24, hasOrigin: true, urgent: [] };
 };
 const noImages = { tombstones: [], announcements: [], lookups: [] };
 

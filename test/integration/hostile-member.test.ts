@@ -100,7 +100,7 @@ describe.skipIf(!hostileAddress)('a hostile machine', { retry: 1 }, () => {
           ended: assigned.map((one) => ({ ...one, outcome: 'whole' as const })),
         });
       });
-      const need = { pack, segments, segmentBytes: 2 ** 19, shares: [], hasOrigin: false };
+      const need = { pack, segments, segmentBytes: 2 ** 19, shares: [], hasOrigin: false, urgent: [] };
       host.update(segmentChannel, { ...noUpdate, needs: [need] });
       await until(() => left.size === 0);
     }

@@ -22,7 +22,7 @@ const [image, other] = [newImage(16), newImage(16)];
 const SLICE_BYTES = 16_384;
 
 const needOf = (pack: PackId, segments: readonly number[], segmentBytes = 2 ** 19): PackNeed => {
-  return { pack, segments, segmentBytes, shares: [], hasOrigin: true };
+  return { pack, segments, segmentBytes, shares: [], hasOrigin: true, urgent: [] };
 };
 
 /** A cluster, and a hostile machine that has the image. All its identities together send `bytesPerSecond`. */

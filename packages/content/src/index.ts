@@ -44,7 +44,7 @@ export {
 } from './piece-encoding.ts';
 export type { ChosenEncoding, EncodingChoice, EncodingConditions, Encoding } from './piece-encoding.ts';
 export * from './segment.ts';
-export { sealPiece, verifyPiece } from './verified-piece.ts';
+export { receivedPiece, sealPiece, verifyPiece } from './verified-piece.ts';
 export { isZero } from './chunk-bytes.ts';
 export type { VerifiedPiece } from './verified-piece.ts';
 export type * from './ports/chunk-file.ts';

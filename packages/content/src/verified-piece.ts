@@ -59,6 +59,17 @@ export function sealPiece(descriptor: PackDescriptor, piece: number, bytes: Uint
   return { descriptor, piece, mask, plainBytes: bytes.length, bytes, frame: undefined } as VerifiedPiece;
 }
 
+/** Only for chunks that a `Transfer` has just verified into memory. Checks the length, and does not hash again. */
+export function receivedPiece(
+  descriptor: PackDescriptor,
+  piece: number,
+  mask: number,
+  bytes: Uint8Array,
+): VerifiedPiece {
+  checkShape(descriptor, piece, mask, bytes);
+  return { descriptor, piece, mask, plainBytes: bytes.length, bytes, frame: undefined } as VerifiedPiece;
+}
+
 function checkPiece(descriptor: PackDescriptor, piece: number): void {
   if (Number.isInteger(piece) && piece >= 0 && piece < descriptor.pieceCount) return;
   throw new ContentError('CONTENT_MALFORMED', `pack ${descriptor.id} has no piece ${piece}`, {

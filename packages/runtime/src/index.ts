@@ -45,6 +45,7 @@ export type { Lifecycle } from './lifecycle.ts';
 export { findInheritedSocket, parseListenFds } from './listen-fds.ts';
 export { createRateLimit, createTokenBucket } from './rate-limit.ts';
 export type { RateLimit, TokenBucket } from './rate-limit.ts';
+export { TurnQueue } from './turn-queue.ts';
 export { requestOverHttp, loadUndici } from './request-over-http.ts';
 export { readOverHttp } from './read-over-http.ts';
 export type { DataAnswer, DataRequest } from './read-over-http.ts';

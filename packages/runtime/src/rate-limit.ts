@@ -1,6 +1,7 @@
 import type { Clock } from './clock.ts';
 import { abortable } from './concurrency.ts';
 import type { AbortOptions } from './concurrency.ts';
+import { TurnQueue } from './turn-queue.ts';
 
 /**
  * Limits the sum of several flows to a rate. Callers are served in order, one slice after the other, and so share the
@@ -15,9 +16,9 @@ export interface RateLimit {
   slice(bytes: number): number;
   /**
    * Resolves when `bytes` may pass. Returns undefined if they may pass now. Rejects with the signal's reason, and takes
-   * nothing then.
+   * nothing then. Urgent callers come first, but leave every fourth turn to the others.
    */
-  take(bytes: number, abortOptions?: AbortOptions): Promise<void> | undefined;
+  take(bytes: number, options?: AbortOptions & { readonly isUrgent?: boolean }): Promise<void> | undefined;
   /** Also changes the rate for waiting callers. `Infinity` removes the limit. */
   setRate(bytesPerSecond: number): void;
   readonly bytesPerSecond: number;
@@ -34,6 +35,7 @@ const MAX_SURPLUS_MS = 250;
 
 interface Taker {
   readonly bytes: number;
+  readonly isUrgent: boolean;
   readonly admit: () => void;
 }
 
@@ -44,7 +46,7 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
   let atMs = clock.now();
   let usedAtMs = -Infinity;
   let cancelTimer = (): void => {};
-  const queue = new Set<Taker>();
+  const queue = new TurnQueue<Taker>();
 
   const firstBytes = (): number => {
     for (const { bytes } of queue) return bytes;
@@ -68,6 +70,7 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
         return;
       }
       queue.delete(taker);
+      queue.noteTurn(taker);
       if (rate !== Infinity) allowed -= taker.bytes;
       usedAtMs = atMs;
       taker.admit();
@@ -79,7 +82,7 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
       const most = Math.max(MIN_SLICE_BYTES, Math.floor((rate * SLICE_MS) / 1000));
       return Math.min(bytes, most);
     },
-    take(bytes, { signal } = {}) {
+    take(bytes, { signal, isUrgent = false } = {}) {
       checkAmount('bytes', bytes);
       if (signal?.aborted) return Promise.reject(signal.reason);
       if (rate === Infinity) return undefined;
@@ -90,9 +93,9 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
         return undefined;
       }
       return abortable(signal, (admit) => {
-        const taker: Taker = { bytes, admit };
+        const taker: Taker = { bytes, isUrgent, admit };
         queue.add(taker);
-        if (queue.size === 1) admitWaiting();
+        if (queue.size === 1 || isUrgent) admitWaiting();
         return () => {
           queue.delete(taker);
           admitWaiting();

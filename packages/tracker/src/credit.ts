@@ -2,7 +2,7 @@ import type { Clock } from '@quarry/runtime';
 
 /** A message costs its bytes, and this many more. */
 const MESSAGE_COST = 1024;
-/** An honest host sends at most 200 small messages in a second. */
+/** An honest host sends at most 400 small messages in a second. */
 const PER_SECOND = 2 ** 20;
 /** Enough for everything that a large seeder reports when it connects: 32 MiB, or two seconds of work. */
 const BURST_MS = 32_000;

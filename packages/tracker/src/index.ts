@@ -20,7 +20,6 @@ export { machineOf } from './members/roster.ts';
 export { openTracker } from './open-tracker.ts';
 export type { OpenedTracker, TrackerDeps } from './open-tracker.ts';
 export { createFetcher } from './segments/fetcher.ts';
-export type { FetcherDeps } from './segments/fetcher.ts';
 export type { SchedulerFigures } from './scheduler/scheduler-port.ts';
 export { serveSegments } from './scheduler/segment-service.ts';
 export type { SegmentService } from './scheduler/segment-service.ts';

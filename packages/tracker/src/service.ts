@@ -93,9 +93,9 @@ export interface TrackerClient {
   readonly self: PeerId;
   /**
    * Only before the start. Returns the function that sends an update. Without a tracker it drops the update. All
-   * updates of one turn of the event loop leave as one message.
+   * updates of one turn of the event loop leave as one message. An urgent update does not wait for later ones.
    */
-  open<Update, Notice>(channel: Channel<Update, Notice>, listener: ChannelListener<Notice>): (update: Update) => void;
+  open<Update, Notice>(channel: Channel<Update, Notice>, listener: ChannelListener<Notice>): SendUpdate<Update>;
   /** Undefined for a few seconds at the start, and after a tracker was lost. */
   current(): CurrentTracker | undefined;
   /** The other members. The list stays as it is while there is no tracker. */
@@ -103,3 +103,5 @@ export interface TrackerClient {
   /** Whether the peer is a seeder in `trust.publishers`. */
   isTrustedSeeder(peer: PeerId): boolean;
 }
+
+export type SendUpdate<Update> = (update: Update, options?: { readonly isUrgent: boolean }) => void;

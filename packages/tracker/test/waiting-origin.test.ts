@@ -60,7 +60,7 @@ test('a download is served at any place behind a large one that waits for a paus
     { waitsFor: 'seeder', holder: 'node' },
   ];
   const segments = Array.from({ length: 32 }, (_, segment) => segment);
-  const need = { segments, shares: segments.map(() => 255), segmentBytes: 2 ** 19, hasOrigin: true };
+  const need = { segments, shares: segments.map(() => 255), segmentBytes: 2 ** 19, hasOrigin: true, urgent: [] };
   const nothing = { ended: [], holdings: [], needs: [], progress: [] };
   const packs = Array.from({ length: 100 }, (_, at) => packId(String(at).padStart(64, '0')));
   for (const { waitsFor, holder } of cases)

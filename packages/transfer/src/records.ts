@@ -19,6 +19,9 @@ export const BLOCK_BYTES: number = 256 * 1024;
 /** The size of the largest piece. */
 export const MAX_BODY_BYTES: number = 16 * BLOCK_BYTES;
 
+/** An empty request makes the running answer urgent. It has no answer of its own. */
+export const HURRY: Uint8Array = new Uint8Array(LENGTH_BYTES);
+
 /** A request of one byte is a probe. Its value is the size of the answer, in units that nearly fill a usual packet. */
 const PROBE_UNIT_BYTES = 1400;
 const MAX_PROBE_UNITS = 47;

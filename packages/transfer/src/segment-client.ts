@@ -49,6 +49,9 @@ interface Stream extends Arrival {
   /** The counters of each attempt. */
   readonly attempts: Counters[];
   readonly startedMs: number;
+  isUrgent: boolean;
+  /** The job that the thread runs now. */
+  jobId: number | undefined;
   firstByteMs: number | undefined;
   /** Time in which the store flushed the chunks and updated its index. */
   commitMs: number;
@@ -80,11 +83,12 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
       if (closing.signal.aborted) stop.abort();
       const key = segmentKey(request.descriptor.id, request.segment);
       const signal = AbortSignal.any([options.signal, stop.signal]);
-      const unknown = { isWanted: undefined, firstByteMs: undefined };
+      const unknown = { isWanted: undefined, jobId: undefined, firstByteMs: undefined };
       const stream: Stream = {
         ...unknown,
         request,
         chunks: request.chunks,
+        isUrgent: request.isUrgent === true,
         key,
         stop,
         signal,
@@ -114,7 +118,11 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
         stream,
         done.catch(() => {}),
       );
-      return { receivedBytes: () => sum(PLAIN_BYTES), soFar: () => resultOf('aborted'), done };
+      const hurry = (): void => {
+        stream.isUrgent = true;
+        if (stream.jobId !== undefined) deps.thread.send({ kind: 'hurry', id: stream.jobId });
+      };
+      return { receivedBytes: () => sum(PLAIN_BYTES), soFar: () => resultOf('aborted'), hurry, done };
     },
     probe: (source, { signal }) => probe(deps, state, source, AbortSignal.any([signal, closing.signal])),
     handleResult: (id, result) => state.jobs.get(id)?.(result),
@@ -226,7 +234,8 @@ async function runJob(
 ): Promise<JobResult['outcome']> {
   const { thread, arrivals } = deps;
   const { route, room, isChecked, signal } = attempt;
-  const { source, descriptor, segment, into } = stream.request;
+  const { source, descriptor, segment, into, skipsMissing = false } = stream.request;
+  const { isUrgent } = stream;
   const { peer } = source;
   const port = 'postMessage' in route ? route : undefined;
   if (signal.aborted) {
@@ -235,7 +244,8 @@ async function runJob(
   }
   const { id: pack, secret } = descriptor;
   const proof = secret ? makePackProof(secret, { requester: deps.self, server: peer }) : new Uint8Array(0);
-  const request = new Uint8Array(chunkRequest.encode({ pack, segment, mask: maskOf(room.isWanted), proof, isChecked }));
+  const fields = { pack, segment, mask: maskOf(room.isWanted), proof, isChecked, isUrgent, skipsMissing };
+  const request = new Uint8Array(chunkRequest.encode(fields));
   const layout = layoutOf(descriptor, segmentChunks(descriptor.chunkCount, segment));
   const counted = deps.traffic.begin({ peer, direction: 'receivedBytes', isLibp2p: port !== undefined });
   const { counters } = counted;
@@ -247,12 +257,14 @@ async function runJob(
     state.jobs.set(id, (result) => {
       state.jobs.delete(id);
       stream.isWanted = undefined;
+      stream.jobId = undefined;
       resolve(result);
     });
-    const job = { id, peer, route, request, key: stream.key, layout, room, into, counters };
+    const job = { id, peer, route, request, key: stream.key, layout, room, into, isUrgent, counters };
     thread.begin({ kind: 'receive', job }, port);
     signal.addEventListener('abort', abort, { once: true });
     stream.isWanted = room.isWanted;
+    stream.jobId = id;
     arrivals.notify(pack);
   });
   signal.removeEventListener('abort', abort);

@@ -15,6 +15,9 @@ export interface ChunkRequest {
   readonly proof: Uint8Array;
   /** The source must compare each chunk with its digest before it sends the chunk. */
   readonly isChecked: boolean;
+  /** See `SegmentRequest`. */
+  readonly isUrgent: boolean;
+  readonly skipsMissing: boolean;
 }
 
 export const chunkRequest: Message<ChunkRequest> = pb.message<ChunkRequest>('ChunkRequest', {
@@ -23,6 +26,8 @@ export const chunkRequest: Message<ChunkRequest> = pb.message<ChunkRequest>('Chu
   mask: [3, pb.bytes(32)],
   proof: [4, pb.bytes(32)],
   isChecked: [5, pb.bool],
+  isUrgent: [6, pb.bool],
+  skipsMissing: [7, pb.bool],
 });
 
 /** The mask for a list with 1 for each requested chunk. */

@@ -81,7 +81,8 @@ export function createSegmentServer(deps: ServerDeps): SegmentServer {
     else if (event.kind === 'damaged') await dropDamaged(deps, answer, event.chunks);
     else {
       const { signal } = answer.ended;
-      const bytes = deps.quota?.isLimited() ? await deps.quota.take(event.maxBytes, { signal }) : event.maxBytes;
+      const { maxBytes, isUrgent } = event;
+      const bytes = deps.quota?.isLimited() ? await deps.quota.take(maxBytes, { signal, isUrgent }) : maxBytes;
       thread.send({ kind: 'quota', id, bytes });
     }
   };
@@ -115,7 +116,8 @@ async function grant(deps: ServerDeps, answer: Answer, answered: number): Promis
         recalled?.removeEventListener('abort', recall);
         resolve();
       };
-      thread.send({ kind: 'grant', id, grant: { chunks, counters: answer.counted.counters, segment } });
+      const { counters } = answer.counted;
+      thread.send({ kind: 'grant', id, grant: { chunks, isUrgent: request.isUrgent, counters, segment } });
       if (recalled?.aborted) recall();
       else recalled?.addEventListener('abort', recall, { once: true });
     });
@@ -145,6 +147,7 @@ async function untilAnswerable(
   const { store, arrivals, clock } = deps;
   const { peer, request, chunks } = answer;
   const { pack, segment } = request;
+  const graceMs = request.skipsMissing ? 0 : GRACE_MS;
   for (;;) {
     if (!deps.admits(peer)) throw new RangeError('the peer is not admitted');
     const descriptor = mayRead(deps, answer) ? (answer.descriptor ?? (await store.findPack(pack))) : undefined;
@@ -161,7 +164,7 @@ async function untilAnswerable(
       if ((present && hasChunk(present, first + chunk)) || (isArriving && stream?.isWanted))
         return { descriptor, isFinal: false };
     }
-    const leftMs = isArriving ? GRANT_MS : (answer.graceEndMs ??= clock.now() + GRACE_MS) - clock.now();
+    const leftMs = isArriving ? GRANT_MS : (answer.graceEndMs ??= clock.now() + graceMs) - clock.now();
     if (leftMs <= 0) return { descriptor, isFinal: true };
     await arrivals.changed(pack, leftMs, { signal: answer.ended.signal });
   }

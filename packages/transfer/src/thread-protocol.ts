@@ -36,6 +36,7 @@ export interface ReceiveJob {
   readonly room: ChunkRoom;
   /** Shared memory that replaces the file of the room. */
   readonly into: Uint8Array | undefined;
+  readonly isUrgent: boolean;
   readonly counters: Counters;
 }
 
@@ -58,6 +59,7 @@ export interface JobResult {
 export interface Grant {
   /** The requested chunks in ascending order, counted from the start of the segment. */
   readonly chunks: readonly number[];
+  readonly isUrgent: boolean;
   readonly counters: Counters;
   /** Undefined: the pack is unknown, or the peer may not read it. All remaining chunks are absent. */
   readonly segment: GrantedSegment | undefined;
@@ -77,6 +79,7 @@ export type ToThread =
   | { readonly kind: 'receive'; readonly job: ReceiveJob }
   | { readonly kind: 'probe'; readonly job: ProbeJob }
   | { readonly kind: 'abort'; readonly id: number }
+  | { readonly kind: 'hurry'; readonly id: number }
   /** A peer has opened a libp2p stream. */
   | { readonly kind: 'accept'; readonly peer: PeerId; readonly host: string; readonly port: MessagePort }
   | { readonly kind: 'grant'; readonly id: number; readonly grant: Grant }
@@ -102,7 +105,7 @@ export type SenderEvent =
   | GrantRequest
   /** The thread has returned a recalled grant. */
   | { readonly kind: 'returned'; readonly id: number }
-  | { readonly kind: 'take'; readonly id: number; readonly maxBytes: number }
+  | { readonly kind: 'take'; readonly id: number; readonly maxBytes: number; readonly isUrgent: boolean }
   | { readonly kind: 'damaged'; readonly id: number; readonly chunks: readonly number[] }
   /** The answer is complete, or its connection has closed. */
   | { readonly kind: 'served'; readonly id: number };

@@ -30,6 +30,10 @@ export interface SegmentRequest {
    * store at all, and may run beside other streams of its segment. The memory is valid if the outcome is `complete`.
    */
   readonly into?: Uint8Array | undefined;
+  /** A reader waits for the first chunks. The stream comes first in the limits of both hosts, and in the quota. */
+  readonly isUrgent?: boolean | undefined;
+  /** The source answers at once that it lacks a chunk. Otherwise it waits for a stream that may be about to begin. */
+  readonly skipsMissing?: boolean | undefined;
 }
 
 export interface SegmentSource {
@@ -45,6 +49,8 @@ export interface SegmentStream {
   receivedBytes(): number;
   /** The result if the stream were aborted now. */
   soFar?(): SegmentResult;
+  /** Makes the running stream urgent. See `SegmentRequest.isUrgent`. */
+  hurry?(): void;
   /**
    * Resolves when the stream has ended and its chunks are present in the store, also after an abort. Rejects only with
    * errors of this host's store, such as STORE_DISK_FULL.
@@ -76,8 +82,11 @@ export interface SegmentResult {
 export interface SendQuota {
   /** While this is false, the sender does not call `take`. */
   isLimited(): boolean;
-  /** Resolves to the number of bytes that may be sent now, from 1 to `maxBytes`. Rejects with the signal's reason. */
-  take(maxBytes: number, options: Abortable): Promise<number>;
+  /**
+   * Resolves to the number of bytes that may be sent now, from 1 to `maxBytes`. Rejects with the signal's reason.
+   * Urgent callers come first, but starve no other caller.
+   */
+  take(maxBytes: number, options: Abortable & { readonly isUrgent?: boolean }): Promise<number>;
   /** Calls the listener when `isLimited` has changed. Returns a function that removes it. */
   onChange(listener: () => void): () => void;
 }

@@ -42,6 +42,7 @@ export interface SwarmDeps {
   readonly signer: Identity;
   readonly clusterKey: ClusterKey;
   readonly store: PackStore;
+  readonly isStoreFailing: () => boolean;
   readonly catalog: ImageCatalog;
   /** The limits at the start. */
   readonly rates: SwarmRates;
@@ -244,8 +245,9 @@ async function openParts(
     transfer.disconnect(peer);
   };
   const sources = admittedTransfer(transfer, admits);
+  const { isStoreFailing, observe } = deps;
   const fetcher = createFetcher(
-    { clock, logger, client, network, transfer: sources, store, ban, observe: deps.observe },
+    { clock, logger, client, network, transfer: sources, store, isStoreFailing, ban, observe },
     { giveUpMs: config.limits.giveUpMs },
   );
   lifecycle.onClose('running downloads', () => fetcher.close());

@@ -194,6 +194,7 @@ export class SimFetcher {
         segments: segments.map(({ segment }) => segment),
         shares,
         hasOrigin: world.storm.origin.isReadable && !this.#hasOriginFailed,
+        urgent: [],
       };
     });
   }

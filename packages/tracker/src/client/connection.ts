@@ -1,5 +1,6 @@
 import type { PeerId } from '@quarry/content';
 import type { MessageStream } from '@quarry/network';
+import { createTokenBucket } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { Credit } from '../credit.ts';
 import type { Member } from '../members/member.ts';
@@ -12,6 +13,8 @@ import type { MemberNotice, Part } from '../stream-messages.ts';
 const SILENT_TICKS = 12;
 /** Updates that follow each other more closely than this leave together. */
 const MIN_GAP_MS = 5;
+/** This many urgent updates do not wait for the gap. More would use up the host's credit at the tracker. */
+const URGENT_UPDATES = { tokensPerSecond: 200, burst: 2000 };
 
 /** A session with one tracker, from the side of the host. */
 export interface Connection {
@@ -20,7 +23,7 @@ export interface Connection {
   readonly members: ReadonlyMap<PeerId, Member>;
   /** By how many milliseconds the clock of this host is ahead of the tracker's. */
   clockAheadMs(): number;
-  send(part: Part): void;
+  send(part: Part, options?: { readonly isUrgent: boolean }): void;
   /** Sends heartbeats, and closes the connection if the tracker is silent. */
   tick(): void;
   /** `isLeaving`: this host stops. */
@@ -51,6 +54,7 @@ export function openConnection(
   const self = deps.self().peer;
   const outbox = createOutbox(stream);
   const members = new Map<PeerId, Member>();
+  const urgentUpdates = createTokenBucket({ ...URGENT_UPDATES, nowMs: clock.now() });
   let [isReady, isClosed, isFlushDue] = [false, false, false];
   let [ticks, silentTicks, flushedAtMs] = [0, 0, -Infinity];
   let [described, clockAheadMs] = ['', 0];
@@ -59,8 +63,9 @@ export function openConnection(
     [isFlushDue, flushedAtMs] = [false, clock.now()];
     outbox.flush();
   };
-  const send = (part: Part): void => {
+  const send: Connection['send'] = (part, options) => {
     outbox.add(part);
+    if (options?.isUrgent && urgentUpdates.tryTake(clock.now(), 1)) return outbox.flush();
     if (isFlushDue) return;
     isFlushDue = true;
     const waitMs = flushedAtMs + MIN_GAP_MS - clock.now();

@@ -7,7 +7,7 @@ import type { Member } from '../members/member.ts';
 import type { Roster } from '../members/roster.ts';
 import { createStreamPair } from '../outbox.ts';
 import type { TrackerServer } from '../server/tracker-server.ts';
-import type { Channel, ChannelListener, CurrentTracker, TrackerClient } from '../service.ts';
+import type { Channel, ChannelListener, CurrentTracker, SendUpdate, TrackerClient } from '../service.ts';
 import { streamLimits, TICK_MS, TRACKER_PROTOCOL } from '../stream-messages.ts';
 import type { Description, MemberNotice } from '../stream-messages.ts';
 import { openConnection } from './connection.ts';
@@ -67,13 +67,14 @@ export class Client implements TrackerClient {
     this.#discovery = createDiscovery({ ...deps, signal: this.#closing.signal, onFound: () => this.#elect() });
   }
 
-  open<Update, Notice>(channel: Channel<Update, Notice>, listener: ChannelListener<Notice>): (update: Update) => void {
+  open<Update, Notice>(channel: Channel<Update, Notice>, listener: ChannelListener<Notice>): SendUpdate<Update> {
     this.#listeners.set(channel.number, {
       receive: (body) => listener.onNotice(channel.notice.decode(body)),
       onConnect: (tracker) => listener.onConnect?.(tracker),
       onDisconnect: () => listener.onDisconnect?.(),
     });
-    return (update) => this.#current?.connection.send({ channel: channel.number, body: channel.update.encode(update) });
+    return (update, options) =>
+      this.#current?.connection.send({ channel: channel.number, body: channel.update.encode(update) }, options);
   }
 
   current(): CurrentTracker | undefined {

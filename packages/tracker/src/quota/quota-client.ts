@@ -1,6 +1,6 @@
 import type { ImageReads, PeerId, SendQuota } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
-import { abortable } from '@quarry/runtime';
+import { abortable, TurnQueue } from '@quarry/runtime';
 import type { Clock, Logger, AbortOptions } from '@quarry/runtime';
 import type { Role } from '../members/member.ts';
 import type { TrackerClient } from '../service.ts';
@@ -46,7 +46,7 @@ export function createQuotaClient(
   deps: { readonly clock: Clock; readonly logger: Logger },
   options: { readonly role: Role; readonly limit: OriginLimit },
 ): QuotaClient {
-  const demand: Demand = { isPaused: false, reads: new Set(), takers: new Set() };
+  const demand: Demand = { isPaused: false, reads: new Set(), takers: new TurnQueue() };
   const limits = createLimitChoice(client, options.role, options.limit);
   const listeners = new Set<() => void>();
   let [originBytes, isSendLimited, isClosed] = [0, false, false];
@@ -61,9 +61,13 @@ export function createQuotaClient(
   isSendLimited = limitsSending();
 
   /** Without `read` the bytes are for sending, and the first grant is enough. */
-  const take = async (read: Read | undefined, bytes: number, { signal }: AbortOptions = {}): Promise<number> => {
+  const take = async (
+    read: Read | undefined,
+    bytes: number,
+    { signal, isUrgent = false }: AbortOptions & { readonly isUrgent?: boolean } = {},
+  ): Promise<number> => {
     const taken = await abortable<number>(signal, (resolve) => {
-      const taker = { read, bytes, resolve };
+      const taker = { read, isUrgent, bytes, resolve };
       if (isClosed) resolve(0);
       else demand.takers.add(taker);
       requests.refresh();
@@ -93,7 +97,7 @@ export function createQuotaClient(
     }),
     sendQuota: {
       isLimited: limitsSending,
-      take: (maxBytes, abortOptions) => take(undefined, maxBytes, abortOptions),
+      take: (maxBytes, takeOptions) => take(undefined, maxBytes, takeOptions),
       onChange(listener) {
         listeners.add(listener);
         return () => void listeners.delete(listener);
@@ -112,8 +116,10 @@ export function createQuotaClient(
     status: () => (isLimit(limits.current()) ? requests.status() : undefined),
     close() {
       isClosed = true;
-      for (const taker of demand.takers) taker.resolve(0);
-      demand.takers.clear();
+      for (const taker of demand.takers) {
+        demand.takers.delete(taker);
+        taker.resolve(0);
+      }
       demand.reads.clear();
       requests.refresh();
     },

@@ -1,6 +1,6 @@
 /** Requests bytes and slots from the tracker, and passes them to the callers that wait. */
 import { createAlarm } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
+import type { Clock, Logger, TurnQueue } from '@quarry/runtime';
 import type { TrackerClient } from '../service.ts';
 import { createByteCredit } from './byte-credit.ts';
 import type { LimitChoice } from './limit-choice.ts';
@@ -17,8 +17,15 @@ export interface Read {
 export interface Demand {
   isPaused: boolean;
   readonly reads: Set<Read>;
+  readonly takers: TurnQueue<Taker>;
+}
+
+interface Taker {
   /** A taker without a read is a sender. It gets the bytes that are there, and does not wait for all. */
-  readonly takers: Set<{ readonly read: Read | undefined; bytes: number; readonly resolve: (bytes: number) => void }>;
+  readonly read: Read | undefined;
+  readonly isUrgent: boolean;
+  bytes: number;
+  readonly resolve: (bytes: number) => void;
 }
 
 const POLL_MS = 50;
@@ -64,6 +71,7 @@ export function createQuotaRequests(
       const bytes = isPaced ? credit.take(taker.bytes) : taker.bytes;
       if (isPaced) takenBytes += bytes;
       if (isPaced && !taker.read) sentAtMs = atMs;
+      if (bytes > 0) demand.takers.noteTurn(taker);
       taker.bytes -= bytes;
       if (taker.bytes > 0 && (taker.read || bytes === 0)) waitingBytes += taker.bytes;
       else if (demand.takers.delete(taker)) taker.resolve(bytes);

@@ -1,5 +1,5 @@
 /** Chooses the next segment of a host, and its source. */
-import { PARTIAL, STREAMS, canFeed, holds, isFree, trusts } from './model.ts';
+import { PARTIAL, STREAMS, canFeed, holds, isBehind, isFree, trusts } from './model.ts';
 import type { Choice, Host, Need, Pool, Segment } from './model.ts';
 import { fromSoleHolder } from './sole-holders.ts';
 
@@ -107,7 +107,7 @@ function cheapest(pool: Pool, need: Need): Host | undefined {
 
 /** The free slots of a host, without one for each other arriving segment that only this host can pass on. */
 function spareSlots(host: Host, except?: Segment): number {
-  let spare = host.slots - host.sending.size;
+  let spare = host.slots - host.usedSlots;
   for (const { need, isWhole } of host.receiving)
     if (isWhole && need.segment !== except && isLastSource(host, need.zonePool)) spare -= 1;
   return spare;
@@ -124,7 +124,7 @@ function costOf(source: Host, need: Need): number {
   const depth = relay?.depth ?? 0;
   // Hosts that arrive one by one would form a chain. So they wait for the next check, and then form a tree together.
   const isEarly = depth > MAX_NEW_DEPTH && need.host.busyMs === 0 && relay?.need.permille === 0;
-  if (isEarly || !trusts(need, source)) return Infinity;
+  if (isEarly || !trusts(need, source) || isBehind(source, need)) return Infinity;
   return source.sending.size + STREAMS - source.slots + depth + STREAMS * source.complaints.size;
 }
 
@@ -138,7 +138,7 @@ export function otherSource(need: Need, extraSlots = 2): Host | undefined {
       if (
         cost < bestCost &&
         source !== need.stream?.source &&
-        source.sending.size < source.slots + extraSlots &&
+        source.usedSlots < source.slots + extraSlots &&
         canFeed(source, need)
       )
         [best, bestCost] = [source, cost];
@@ -162,7 +162,7 @@ export function firstSource(need: Need, origin: Host | undefined): Host | undefi
   if (holder !== undefined && isFree(holder)) return holder;
   // A holder can pretend to be busy for ever, so a host that has nothing else to do does not wait for it.
   if (holder !== undefined && !(hasSeeder(need) && need.host.starvedMs >= STARVED_MS)) return undefined;
-  if (holder !== undefined && holder.sending.size < holder.slots + STARVED_SLOTS) return holder;
+  if (holder !== undefined && holder.usedSlots < holder.slots + STARVED_SLOTS) return holder;
   if (hasSeeder(need)) return leavesToOthers(need, segment.all) ? undefined : freeSeeder(need);
   if (!need.hasOrigin || origin === undefined || !trusts(need, origin)) return undefined;
   return admits(origin, need) && !leavesToOthers(need, segment.all, true) ? origin : undefined;
@@ -185,7 +185,7 @@ export function freeSeeder(need: Need): Host | undefined {
 }
 
 /** Segments that several hosts need do not wait behind those that only one host needs. */
-const admits = (root: Host, { segment }: Need): boolean => root.sending.size < root.slots * (segment.isShared ? 2 : 1);
+const admits = (root: Host, { segment }: Need): boolean => root.usedSlots < root.slots * (segment.isShared ? 2 : 1);
 
 /** A holder of a part. Without a root also a holder that is set aside, because its accusers may have lied. */
 export function lastHolder(need: Need): Host | undefined {
@@ -218,6 +218,8 @@ export function isUnavailable(need: Need, nowMs: number): boolean {
 export function takesWhole({ need, source }: Choice): boolean {
   const { host, segment, share } = need;
   if (!segment.all.sources.has(source) && !holds(source, segment.pack.id, segment.index)) return false;
+  // An urgent stream brings no other chunks. It counts as whole if it completes the segment.
+  if (need.urgentPosition !== undefined) return share === 1 && isGood(host);
   if (share >= NEARLY_ALL || need.stream?.isWhole === true) return true;
   return isGood(host) && !host.isRoot && segment.demand > 1 + 2 * STREAMS * segment.all.sources.size;
 }

@@ -1,37 +1,71 @@
 import { choose, firstSource, otherSource, takesWhole } from './choose.ts';
-import { STREAMS, canFeed } from './model.ts';
+import { STREAMS, URGENT_STREAMS, canFeed, isFree } from './model.ts';
 import type { Choice, Host, Need, Pool } from './model.ts';
 import type { StreamTable } from './stream-table.ts';
+import { urgentSource } from './urgent-sources.ts';
+
+/** Bounds the work for a host that has many urgent needs without a source. */
+const MAX_URGENT_SEARCHES = 64;
+
+function start(table: StreamTable, choice: Choice, nowMs: number): void {
+  const from = choice.source === table.origin ? undefined : choice.source.peer;
+  table.start(choice.need, from, takesWhole(choice), nowMs);
+}
+
+function countUrgentStreams({ receiving, urgentNeeds }: Host): number {
+  return urgentNeeds.size === 0 ? 0 : [...receiving].filter(({ isUrgent }) => isUrgent).length;
+}
+
+/** Gives a source to the urgent needs of a host that have none. Returns false if one of them found no source. */
+export function dispatchUrgent(table: StreamTable, host: Host, isSettling: boolean, nowMs: number): boolean {
+  let room = Math.min(URGENT_STREAMS - countUrgentStreams(host), STREAMS + URGENT_STREAMS - host.receiving.size);
+  let searches = MAX_URGENT_SEARCHES;
+  let isServed = true;
+  for (const need of host.urgentNeeds) {
+    const isNew = need.stream === undefined;
+    if (searches === 0 || (isNew ? room <= 0 : !need.stream?.isBroken)) continue;
+    const source = urgentSource(need, isSettling ? undefined : table.origin);
+    searches -= 1;
+    isServed &&= source !== undefined;
+    if (source === undefined) continue;
+    start(table, { need, source }, nowMs);
+    if (isNew) room -= 1;
+  }
+  return isServed;
+}
 
 /** Fills the free slots of hosts. It looks only at hosts for which something has changed. */
 export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number): void {
   const { blocked, changed, opened, freedRoots, broken } = table;
   const origin = isSettling ? undefined : table.origin;
 
-  function assign(choice: Choice): void {
-    const from = choice.source === origin ? undefined : choice.source.peer;
-    table.start(choice.need, from, takesWhole(choice), nowMs);
+  function nextSource(need: Need): Host | undefined {
+    if (need.urgentPosition !== undefined) return urgentSource(need, origin);
+    const isUsable = (node: Host): boolean => !need.host.avoided.has(node.account) && canFeed(node, need);
+    return (
+      otherSource(need) ?? (need.segment.all.sources.values().some(isUsable) ? undefined : firstSource(need, origin))
+    );
   }
 
   /** Gives a broken stream a new source, so that its readers go on. If there is none, they need new sources too. */
   function repair(need: Need): void {
-    const isUsable = (node: Host): boolean => !need.host.avoided.has(node.account) && canFeed(node, need);
-    const source =
-      otherSource(need) ?? (need.segment.all.sources.values().some(isUsable) ? undefined : firstSource(need, origin));
+    const source = nextSource(need);
     if (source === undefined) table.cancel(need);
-    else assign({ need, source });
+    else start(table, { need, source }, nowMs);
   }
 
-  /** Assigns one segment. The host then waits for its next turn. */
+  /** Assigns the urgent needs, and one other segment. The host then waits for its next turn. */
   function serve(host: Host): void {
     table.refill(host);
+    const lacksUrgentSource = !dispatchUrgent(table, host, isSettling, nowMs);
     // A host that passes little on takes less, so that the links of the others are enough for them.
     const maxStreams = host.isSetAside ? 1 : STREAMS - (host.leafUntilMs === 0 ? 0 : 1);
-    const hasRoom = host.queue.length > 0 && host.receiving.size < maxStreams;
+    const streams = host.receiving.size - Math.min(URGENT_STREAMS, countUrgentStreams(host));
+    const hasRoom = host.queue.length > 0 && streams < maxStreams;
     const choice = hasRoom ? choose(host, origin) : undefined;
-    blocked[hasRoom && choice === undefined ? 'add' : 'delete'](host);
+    blocked[lacksUrgentSource || (hasRoom && choice === undefined) ? 'add' : 'delete'](host);
     if (choice === undefined) return;
-    assign(choice);
+    start(table, choice, nowMs);
     changed.add(host);
   }
 
@@ -50,8 +84,7 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
 
   for (const { need } of broken) repair(need);
   // The host that has waited longest gets a free slot of a root.
-  for (const root of freedRoots)
-    for (const host of blocked.values().take(64)) if (root.sending.size < root.slots) serve(host);
+  for (const root of freedRoots) for (const host of blocked.values().take(64)) if (isFree(root)) serve(host);
   freedRoots.clear();
   while (broken.size + changed.size + opened.size > 0) {
     for (const { need } of broken) repair(need);

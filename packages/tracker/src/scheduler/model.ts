@@ -5,6 +5,8 @@ import type { PackNeed } from '../segments/segment-messages.ts';
 
 /** A host receives this many segments at once, and sends as many. Unequal numbers cost 15 to 35 % of time. */
 export const STREAMS = 4;
+/** A host receives this many urgent streams in addition. That bounds what a host gains if it calls all needs urgent. */
+export const URGENT_STREAMS = 8;
 
 /** A node, a seeder, or the origin, which counts as a seeder. Seeders and the origin are called roots. */
 export class Host {
@@ -22,14 +24,20 @@ export class Host {
   readonly needs: Map<Segment, Need> = new Map();
   /** The needs that have no stream, in the order of the host. */
   readonly queue: Need[] = [];
+  /** The needs for which a reader waits, oldest first. */
+  readonly urgentNeeds: Set<Need> = new Set();
   readonly receiving: Set<Stream> = new Set();
   readonly sending: Set<Stream> = new Set();
-  /** Maximum number of streams that the host sends. */
+  /** The number of urgent streams in `sending`. They take no slot. */
+  urgentSending = 0;
+  /** Maximum number of other streams that the host sends. */
   slots: number = STREAMS;
   /** Pools that have taken this host out of `open` because it was busy. */
   readonly parkedIn: Set<Pool> = new Set();
   /** Accounts that have failed this host, and until when it does not read from them. */
   readonly avoided: Map<string, number> = new Map();
+  /** Peers that have let an urgent stream of this host stall, and until when they come last for such streams. */
+  readonly stalledPeers: Map<string, number> = new Map();
   /** Machines that this host has failed, and until when that counts. */
   readonly complaints: Map<string, number> = new Map();
   /** A leaf receives slowly, so it passes a segment on only when it has all of it. 0: the host is no leaf. */
@@ -55,6 +63,10 @@ export class Host {
   constructor({ peer, zone, machine, isSeeder }: ScheduledHost) {
     [this.peer, this.zone, this.machine, this.isRoot] = [peer, zone, machine, isSeeder];
     this.account = isSeeder ? `root ${peer}` : machine;
+  }
+
+  get usedSlots(): number {
+    return this.sending.size - this.urgentSending;
   }
 }
 
@@ -116,6 +128,12 @@ export class Need {
   readonly rank: number;
   bytes = 1;
   share = 0;
+  /** The share that the host had when the need began. */
+  storedShare = 0;
+  /** See `UrgentNeed.position`. Undefined: the need is not urgent. */
+  urgentPosition: number | undefined;
+  /** See `StreamProgress.position`. */
+  streamPosition = 0;
   hasOrigin = false;
   stream: Stream | undefined;
   permille = 0;
@@ -130,6 +148,11 @@ export class Need {
   constructor(host: Host, segment: Segment, rank: number) {
     [this.host, this.segment, this.zonePool, this.rank] = [host, segment, segment.poolOf(host), rank];
   }
+
+  /** The chunk of the segment that the host is to receive next. */
+  get position(): number {
+    return Math.max(this.urgentPosition ?? 0, this.streamPosition);
+  }
 }
 
 export class Stream {
@@ -137,6 +160,8 @@ export class Stream {
   /** Undefined: the origin. */
   readonly from: PeerId | undefined;
   readonly isWhole: boolean;
+  /** Whether its need was urgent when it began. */
+  readonly isUrgent: boolean;
   /** The number of streams from the top of the tree to this one, when it began. */
   readonly depth: number;
   /** Undefined if the stream is broken, or while the source of an adopted stream has not joined. */
@@ -150,9 +175,12 @@ export class Stream {
   readonly total = { ms: 0, bytes: 0 };
   readonly lag = { ms: 0, bytes: 0 };
   readonly stall = { ms: 0, bytes: 0 };
+  /** The same since it last advanced by a part of a chunk, for urgent needs. */
+  readonly urgentStall = { ms: 0, bytes: 0 };
 
   constructor(need: Need, from: PeerId | undefined, isWhole: boolean, nowMs: number) {
     [this.need, this.from, this.isWhole, this.reportedAtMs] = [need, from, isWhole, nowMs];
+    this.isUrgent = need.urgentPosition !== undefined;
     this.depth = 1 + (this.parent?.depth ?? 0);
   }
 
@@ -167,7 +195,7 @@ export interface Choice {
   readonly source: Host;
 }
 
-export const isFree = (host: Host): boolean => host.sending.size < host.slots;
+export const isFree = (host: Host): boolean => host.usedSlots < host.slots;
 export const trusts = ({ host }: Need, source: Host): boolean => !host.avoided.has(source.account);
 
 /** A holding has 64 bits for each kind. A segment is `SEEN` if it is whole and this tracker saw its stream end. */
@@ -180,6 +208,18 @@ export const bitOf = (kind: number, segment: number): bigint => (segment < 64 ? 
 export function holds(host: Host, pack: PackId, segment: number, kind: number = WHOLE): boolean {
   return ((host.holdings.get(pack) ?? 0n) & bitOf(kind, segment)) !== 0n;
 }
+
+/** Whether an urgent need would wait until the source's own stream of the segment has brought other chunks. */
+export function isBehind(source: Host, need: Need): boolean {
+  const relay = need.segment.streams.get(source.peer);
+  if (relay === undefined || need.urgentPosition === undefined) return false;
+  const lead = relay.need.position - need.position;
+  // The next chunk of an ordinary stream may be long in coming. But a whole segment should leave a seeder only once.
+  return relay.isUrgent || need.share === 1 ? lead < 0 : lead <= 0;
+}
+
+/** Such a stream brings only a few chunks, and no host relies on it. Its source may lack them. */
+export const isUrgentPart = ({ isUrgent, isWhole }: Stream): boolean => isUrgent && !isWhole;
 
 /** Whether the source gets its bytes from a known host, and not through the host that needs them. */
 export function canFeed(source: Host, { host, segment }: Need): boolean {

@@ -1,6 +1,6 @@
-import { REPORT_MS } from '../segments/segment-messages.ts';
+import { REPORT_MS, WHOLE_SHARE } from '../segments/segment-messages.ts';
 import { lastHolder, otherSource, takesWhole } from './choose.ts';
-import { STREAMS, canFeed, holds } from './model.ts';
+import { STREAMS, canFeed, holds, isUrgentPart } from './model.ts';
 import type { Host, Need, Stream } from './model.ts';
 import type { StreamTable } from './stream-table.ts';
 import { AVOID_MS } from './reputation.ts';
@@ -8,6 +8,7 @@ import type { Reputation } from './reputation.ts';
 import { PROBE_AFTER_MS, SeederProbes, SLOW_FACTOR } from './seeder-probes.ts';
 import type { Probe } from './seeder-probes.ts';
 import { Speeds, rateOf, setRootSlots } from './speeds.ts';
+import { replaceStalled, URGENT_STALL } from './urgent-stalls.ts';
 
 /** A stream lags below this part of the usual speed of a stream. */
 const LAG_FACTOR = 0.4;
@@ -66,9 +67,9 @@ export class Monitor {
 
   /** Records a report of the stream's host. */
   advance(stream: Stream, permille: number, nowMs: number): void {
-    const { need, parent, total, lag, stall, source } = stream;
+    const { need, parent, total, lag, stall, urgentStall, source } = stream;
     const { host } = need;
-    const size = need.bytes * (stream.isWhole ? 1 : need.share);
+    const size = need.bytes * Math.max(1 / WHOLE_SHARE, (stream.isWhole ? 1 : need.share) - need.storedShare);
     const bytes = (Math.max(0, permille - need.permille) * size) / 1000;
     const elapsedMs = nowMs - stream.reportedAtMs;
     if (bytes > 0) need.segment.pack.advancedAtMs = nowMs;
@@ -77,7 +78,7 @@ export class Monitor {
     need.permille = Math.max(need.permille, permille);
     stream.reportedAtMs = nowMs;
     stream.silentMs = 0;
-    for (const span of [total, lag, stall]) {
+    for (const span of [total, lag, stall, urgentStall]) {
       // A late report says little about the source: the tracker or the reader has not run.
       span.ms += span === total ? elapsedMs : Math.min(elapsedMs, 2 * REPORT_MS);
       span.bytes += bytes;
@@ -86,6 +87,8 @@ export class Monitor {
     const usualRate = (host.leafUntilMs === 0 ? this.#speeds.usual : host.receiveRate) / STREAMS;
     if (!isBehind || rateOf(lag) >= LAG_FACTOR * usualRate) lag.ms = lag.bytes = 0;
     if (!isBehind || stall.bytes >= STALL.part * size) stall.ms = stall.bytes = 0;
+    if (urgentStall.bytes >= Math.min(URGENT_STALL.bytes, URGENT_STALL.part * size))
+      urgentStall.ms = urgentStall.bytes = 0;
     if (permille === 1000 && source?.isRoot === false && rateOf(total) >= 0.75 * usualRate) {
       source.complaints.clear();
       if (source.leafUntilMs === 0) source.slots = Math.min(STREAMS, source.slots + 1);
@@ -132,7 +135,8 @@ export class Monitor {
       if (isOrphan(stream, nowMs)) this.#table.break(stream);
       else if (isInOverload && Math.max(stream.silentMs, stream.stall.ms) < OVERLOAD.timeoutMs) continue;
       else if (stream.silentMs >= SILENT_MS) this.#dismiss(stream.need, nowMs);
-      else if (this.#delaysOthers(stream, nowMs)) this.#dismiss(stream.need, nowMs);
+      else if (this.#move(stream.need, replaceStalled(stream, nowMs), nowMs)) continue;
+      else if (!isUrgentPart(stream) && this.#delaysOthers(stream, nowMs)) this.#dismiss(stream.need, nowMs);
       else if (stream.source?.isRoot !== true) this.#checkSource(stream, nowMs);
     }
     this.#probes.startNext((need, seeder) => this.#move(need, seeder, nowMs), nowMs);

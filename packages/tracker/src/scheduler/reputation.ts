@@ -41,7 +41,7 @@ export class Reputation {
     for (const [machine, { untilMs }] of this.offenders)
       if (untilMs + 4 * AVOID_MS < nowMs) this.offenders.delete(machine);
     for (const host of this.#table.hosts.values()) {
-      for (const expiries of [host.avoided, host.complaints])
+      for (const expiries of [host.avoided, host.stalledPeers, host.complaints])
         for (const [key, untilMs] of expiries) if (untilMs <= nowMs) expiries.delete(key);
       this.apply(host, nowMs);
     }

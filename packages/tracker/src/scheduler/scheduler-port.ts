@@ -25,6 +25,12 @@ export interface Scheduler {
    * calls no segment unavailable.
    */
   decide(nowMs: number, state: { readonly isSettling: boolean }): ReadonlyMap<PeerId, SegmentNotice>;
+  /** Like `decide`, but only for the urgent needs of one host. It is cheap, so call it right after their update. */
+  decideUrgent(
+    peer: PeerId,
+    nowMs: number,
+    state: { readonly isSettling: boolean },
+  ): ReadonlyMap<PeerId, SegmentNotice>;
   /** The segments of a pack that each host has reported. */
   holdings(pack: PackId): Iterable<readonly [PeerId, PackHolding]>;
   /**

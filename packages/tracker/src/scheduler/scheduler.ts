@@ -4,8 +4,8 @@ import type { Scheduler } from './scheduler-port.ts';
 import { REPORT_MS } from '../segments/segment-messages.ts';
 import type { Assignment, SegmentId } from '../segments/segment-messages.ts';
 import { isUnavailable } from './choose.ts';
-import { dispatch } from './dispatch.ts';
-import { Host, PARTIAL, SEEN, WHOLE, holds } from './model.ts';
+import { dispatch, dispatchUrgent } from './dispatch.ts';
+import { Host, PARTIAL, SEEN, WHOLE, holds, isUrgentPart } from './model.ts';
 import type { Need } from './model.ts';
 import { Monitor } from './monitor.ts';
 import { StreamTable } from './stream-table.ts';
@@ -16,6 +16,12 @@ const SPREADING_MS = 1000;
 const allSegments = Array.from({ length: MAX_SEGMENTS_PER_PACK }, (_, segment) => segment);
 const idOf = ({ segment }: Need): SegmentId => ({ pack: segment.pack.id, segment: segment.index });
 type Notice = { cancelled: SegmentId[]; assigned: Assignment[]; unavailable: SegmentId[]; isSpreading: boolean };
+
+function noticeOf(notices: Map<PeerId, Notice>, { peer }: Host): Notice {
+  const notice = notices.get(peer) ?? { cancelled: [], assigned: [], unavailable: [], isSpreading: false };
+  notices.set(peer, notice);
+  return notice;
+}
 
 /** Tests pass a table to examine it. */
 export function createScheduler(table: StreamTable = new StreamTable()): Scheduler {
@@ -30,13 +36,23 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
     if (host !== undefined) table.remove(host);
   }
 
-  function decide(nowMs: number, { isSettling }: { readonly isSettling: boolean }): Map<PeerId, Notice> {
+  /** Returns the notices of the streams that have started or were cancelled. */
+  function announce(): Map<PeerId, Notice> {
     const notices = new Map<PeerId, Notice>();
-    const noticeOf = ({ peer }: Host): Notice => {
-      const notice = notices.get(peer) ?? { cancelled: [], assigned: [], unavailable: [], isSpreading: false };
-      notices.set(peer, notice);
-      return notice;
-    };
+    for (const need of table.unannounced) {
+      const { host, stream, segment } = need;
+      if (stream !== undefined)
+        noticeOf(notices, host).assigned.push({ ...idOf(need), source: stream.from, isWhole: stream.isWhole });
+      else if (host.needs.has(segment)) noticeOf(notices, host).cancelled.push(idOf(need));
+      if (stream?.source?.isRoot !== true || isUrgentPart(stream)) continue;
+      counts.originStreams += 1;
+      if (segment.rootStreams++ > 0) counts.repeatedOriginStreams += 1;
+    }
+    table.unannounced.clear();
+    return notices;
+  }
+
+  function decide(nowMs: number, { isSettling }: { readonly isSettling: boolean }): Map<PeerId, Notice> {
     // The caller's timer may fire a little early.
     const isDue = nowMs - checkedAtMs >= 0.9 * REPORT_MS;
     if (isDue) reputation.expire(nowMs);
@@ -44,27 +60,18 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
     if (isDue || isSettling !== wasSettling) for (const host of table.blocked) table.changed.add(host);
     [checkedAtMs, wasSettling] = [isDue ? nowMs : checkedAtMs, isSettling];
     dispatch(table, isSettling, nowMs);
-    for (const need of table.unannounced) {
-      const { host, stream, segment } = need;
-      if (stream !== undefined)
-        noticeOf(host).assigned.push({ ...idOf(need), source: stream.from, isWhole: stream.isWhole });
-      else if (host.needs.has(segment)) noticeOf(host).cancelled.push(idOf(need));
-      if (stream?.source?.isRoot !== true) continue;
-      counts.originStreams += 1;
-      if (segment.rootStreams++ > 0) counts.repeatedOriginStreams += 1;
-    }
-    table.unannounced.clear();
+    const notices = announce();
     for (const host of isDue && !isSettling ? hosts.values() : [])
       for (const need of host.queue) {
         if (isUnavailable(need, nowMs) === need.isUnavailable) continue;
         need.isUnavailable = !need.isUnavailable;
-        if (need.isUnavailable) noticeOf(host).unavailable.push(idOf(need));
+        if (need.isUnavailable) noticeOf(notices, host).unavailable.push(idOf(need));
         if (host.backlog.size > 0) table.changed.add(host);
       }
     if (nowMs - spreadAtMs < SPREADING_MS) return notices;
     spreadAtMs = nowMs;
     for (const host of hosts.values())
-      if (host.needs.values().some((need) => isSpreading(need, nowMs))) noticeOf(host).isSpreading = true;
+      if (host.needs.values().some((need) => isSpreading(need, nowMs))) noticeOf(notices, host).isSpreading = true;
     return notices;
   }
 
@@ -82,6 +89,11 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
       if (host !== undefined) applyUpdate({ table, reputation, monitor }, host, update, nowMs);
     },
     decide,
+    decideUrgent(peer, nowMs, { isSettling }) {
+      const host = hosts.get(peer);
+      if (host !== undefined) dispatchUrgent(table, host, isSettling, nowMs);
+      return announce();
+    },
     *holdings(pack) {
       for (const host of hosts.values()) {
         const having = (kind: number): number[] => allSegments.filter((segment) => holds(host, pack, segment, kind));

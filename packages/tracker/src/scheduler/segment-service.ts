@@ -53,17 +53,22 @@ export function serveSegments(
         while (context.isSettling() || mustWait()) await clock.sleep(TICK_MS, request);
         return credit.timed(session.machine, () => answer(request));
       });
+    const send = (notices: ReadonlyMap<PeerId, SegmentNotice>): void => {
+      for (const [peer, notice] of notices) context.send(peer, notice);
+    };
     handle(HOLDINGS_CALL, holdings, () => true);
     handle(AT_RISK_CALL, atRisk, ({ role }) => role === 'seeder');
     return {
       join: ({ peer, zone, machine, isTrustedSeeder }: Session) =>
         scheduler.join({ peer, zone, machine, isSeeder: isTrustedSeeder }, clock.now()),
-      update: ({ peer }: Session, update: SegmentUpdate) => scheduler.update(peer, update, clock.now()),
-      leave: ({ peer }: Session) => scheduler.leave(peer, clock.now()),
-      tick(nowMs: number) {
-        const notices = scheduler.decide(nowMs, { isSettling: context.isSettling() });
-        for (const [peer, notice] of notices) context.send(peer, notice);
+      update({ peer }: Session, update: SegmentUpdate) {
+        scheduler.update(peer, update, clock.now());
+        const wasWrongGuess = update.ended.some(({ outcome }) => outcome === 'absent');
+        if (wasWrongGuess || update.needs.some(({ urgent }) => urgent.length > 0))
+          send(scheduler.decideUrgent(peer, clock.now(), { isSettling: context.isSettling() }));
       },
+      leave: ({ peer }: Session) => scheduler.leave(peer, clock.now()),
+      tick: (nowMs: number) => send(scheduler.decide(nowMs, { isSettling: context.isSettling() })),
       figures: () => scheduler.figures(),
     };
   });

@@ -24,7 +24,7 @@ export function fromSoleHolder(host: Host): Choice | undefined {
 
 /** Relays take each slot as soon as it is free. So a node sends one such segment also above its slots. */
 function hasRoom(source: Host): boolean {
-  return isFree(source) || (source.sending.size === source.slots && countSole(source.sending) === 0);
+  return isFree(source) || (source.usedSlots === source.slots && countSole(source.sending) === 0);
 }
 
 function countSole(streams: Set<Stream>): number {

@@ -50,7 +50,8 @@ export function setRootSlots({ hosts, roots, origin }: StreamTable): void {
   for (const root of roots) {
     root.slots = Math.min(slots, root === origin ? MAX_ORIGIN_SLOTS : MAX_SEEDER_SLOTS);
     // A machine with many identities takes no more slots than one host.
-    for (const streams of Map.groupBy(root.sending, ({ need }) => need.host.machine).values())
+    const inSlots = root.sending.values().filter(({ isUrgent }) => !isUrgent);
+    for (const streams of Map.groupBy(inSlots, ({ need }) => need.host.machine).values())
       root.slots += Math.max(0, streams.length - STREAMS);
   }
 }

@@ -2,7 +2,7 @@ import { MAX_SEGMENTS_PER_PACK } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
 import { WHOLE_SHARE } from '../segments/segment-messages.ts';
 import type { PackNeed } from '../segments/segment-messages.ts';
-import { Host, Need, SEEN, Segment, Stream, WHOLE, bitOf, holds } from './model.ts';
+import { Host, Need, SEEN, Segment, Stream, WHOLE, bitOf, holds, isFree, isUrgentPart } from './model.ts';
 import type { Pack, Pool } from './model.ts';
 
 /** Maximum number of packs that one host can hold, and that it can need. A full pack has 256 MiB. */
@@ -10,6 +10,8 @@ export const MAX_PACKS = 8192;
 /** Packs leave the backlog until the host has this many needs. Unavailable ones count only for the maximum. */
 const ACTIVE_NEEDS = 192;
 const MAX_ACTIVE_NEEDS = 1024;
+/** A pack with an urgent need does not wait in the backlog, unless the host has this many needs. */
+const MAX_NEEDS_WITH_URGENT = 2 * MAX_ACTIVE_NEEDS;
 
 /** Nodes are the best source, then seeders, then the origin: the later ones wait for the limit or can be paused. */
 const BEST_GRADE = 2;
@@ -78,7 +80,9 @@ export class StreamTable {
   setNeed(host: Host, wanted: PackNeed): void {
     const { pack, segments } = wanted;
     const before = [...(this.packs.get(pack)?.segments.values() ?? [])].flatMap((each) => host.needs.get(each) ?? []);
-    if (before.length > 0 && host.needs.size < MAX_ACTIVE_NEEDS + MAX_SEGMENTS_PER_PACK) this.#activate(host, wanted);
+    const hasRoom = before.length > 0 && host.needs.size < MAX_ACTIVE_NEEDS + MAX_SEGMENTS_PER_PACK;
+    const isUrgent = wanted.urgent.length > 0 && host.needs.size < MAX_NEEDS_WITH_URGENT;
+    if (hasRoom || isUrgent) this.#activate(host, wanted);
     else if (segments.length === 0) host.backlog.delete(pack);
     else if (host.backlog.size < MAX_PACKS || host.backlog.has(pack)) host.backlog.set(pack, wanted);
     for (const need of before) if (!segments.includes(need.segment.index)) this.removeNeed(need);
@@ -110,7 +114,7 @@ export class StreamTable {
     }
   }
 
-  #activate(host: Host, { pack, segments, shares, segmentBytes, hasOrigin }: PackNeed): void {
+  #activate(host: Host, { pack, segments, shares, storedShares, segmentBytes, hasOrigin, urgent }: PackNeed): void {
     host.backlog.delete(pack);
     for (const [position, index] of segments.entries()) {
       if (index >= MAX_SEGMENTS_PER_PACK) continue;
@@ -118,13 +122,32 @@ export class StreamTable {
       if (holds(host, pack, index)) this.setHolding(host, pack, mask & ~(bitOf(WHOLE, index) | bitOf(SEEN, index)));
       const segment = this.#segment(pack, index);
       const need = host.needs.get(segment) ?? new Need(host, segment, this.#nextRank++);
-      if (!host.needs.has(segment)) this.#setWaiting(need, true);
+      if (!host.needs.has(segment)) {
+        need.storedShare = (storedShares?.[position] ?? 0) / WHOLE_SHARE;
+        this.#setWaiting(need, true);
+      }
       host.needs.set(segment, need);
       const share = Math.max(1, shares[position] ?? WHOLE_SHARE) / WHOLE_SHARE;
       if (need.stream === undefined) segment.demand += share - need.share;
       // A new fetch may need other chunks of the segment, and must learn if it is unavailable.
-      Object.assign(need, { share, bytes: segmentBytes || 1, hasOrigin, isUnavailable: false, tried: [] });
+      Object.assign(need, { share, bytes: segmentBytes || 1, hasOrigin, isUnavailable: false });
+      const urgentPosition = urgent.find((each) => each.segment === index)?.position;
+      // Each urgent read repeats the needs of its pack. Another urgent need must not begin its search again then.
+      if (urgentPosition === undefined || urgentPosition !== need.urgentPosition) need.tried = [];
+      this.#setUrgent(need, urgentPosition);
     }
+  }
+
+  #setUrgent(need: Need, position: number | undefined): void {
+    const { host, stream, urgentPosition: before } = need;
+    if (position === before) return;
+    need.urgentPosition = position;
+    if (position === undefined) return void host.urgentNeeds.delete(need);
+    host.urgentNeeds.add(need);
+    if (position === 0) return;
+    need.streamPosition = 0;
+    // The report has crossed an ordinary assignment, whose source may not have reached the urgent chunks.
+    if (before === undefined && stream?.parent !== undefined) this.break(stream);
   }
 
   #segment(id: PackId, index: number): Segment {
@@ -153,6 +176,7 @@ export class StreamTable {
     if (need.stream === undefined) this.#setWaiting(need, false);
     this.#stop(need, false);
     host.needs.delete(segment);
+    host.urgentNeeds.delete(need);
     if (segment.all.waiting.size + segment.streams.size > 0) return;
     for (const pool of [segment.all, ...segment.zones.values()])
       for (const source of pool.sources) source.parkedIn.delete(pool);
@@ -183,7 +207,7 @@ export class StreamTable {
   /** Call it when the host may have a free slot again. */
   unpark(host: Host): void {
     if (host.isRoot) this.freedRoots.add(host);
-    if (host.sending.size >= host.slots) return;
+    if (!isFree(host)) return;
     if (this.blocked.has(host)) this.changed.add(host);
     for (const pool of host.parkedIn) this.#open(pool, host);
     host.parkedIn.clear();
@@ -210,6 +234,7 @@ export class StreamTable {
     const { from, isWhole, need } = stream;
     stream.source = from === undefined ? this.origin : this.hosts.get(from);
     stream.source?.sending.add(stream);
+    if (stream.source !== undefined && stream.isUrgent) stream.source.urgentSending += 1;
     if (from === undefined || (stream.source?.isRoot === true && isWhole)) need.segment.fromRoot = stream;
   }
 
@@ -221,7 +246,7 @@ export class StreamTable {
   }
 
   breakReaders(host: Host, segment: Segment): void {
-    for (const stream of host.sending) if (stream.need.segment === segment) this.break(stream);
+    for (const stream of host.sending) if (stream.need.segment === segment && !isUrgentPart(stream)) this.break(stream);
   }
 
   /** Stops the stream of the need, and notifies the host. The need waits again. */
@@ -253,6 +278,8 @@ export class StreamTable {
     const { source, need } = stream;
     if (need.segment.fromRoot === stream) need.segment.fromRoot = undefined;
     stream.source = undefined;
-    if (source?.sending.delete(stream) === true) this.unpark(source);
+    if (source?.sending.delete(stream) !== true) return;
+    if (stream.isUrgent) source.urgentSending -= 1;
+    this.unpark(source);
   }
 }

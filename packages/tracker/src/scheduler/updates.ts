@@ -1,8 +1,8 @@
 /** Applies what a host reports. Updates and notices cross on the wire, so a report may be about an earlier stream. */
 import type { SegmentId, SegmentUpdate, StreamEnd, StreamProgress } from '../segments/segment-messages.ts';
 import { MAX_TRIED } from './choose.ts';
-import { PARTIAL, SEEN, STREAMS, WHOLE, bitOf, holds } from './model.ts';
-import type { Host, Need } from './model.ts';
+import { PARTIAL, SEEN, STREAMS, WHOLE, bitOf, holds, isUrgentPart } from './model.ts';
+import type { Host, Need, Stream } from './model.ts';
 import type { Monitor } from './monitor.ts';
 import type { StreamTable } from './stream-table.ts';
 import { AVOID_MS } from './reputation.ts';
@@ -66,15 +66,24 @@ function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: Stream
   const { source, parent } = stream;
   const failures = need.failures++;
   table.break(stream);
-  // A relay lacks chunks if its own source has failed.
-  if (source === undefined || (outcome === 'absent' && parent !== undefined && failures < 2)) return;
-  if (outcome === 'absent' && holds(source, pack, segment, PARTIAL) && !stream.isWhole && parent === undefined) {
+  if (source === undefined) return;
+  if (outcome === 'absent' && wasTrial(stream, source)) {
     need.tried = [...need.tried, source.peer].slice(-MAX_TRIED);
     return;
   }
+  // A relay lacks chunks if its own source has failed.
+  if (outcome === 'absent' && parent !== undefined && failures < 2) return;
   const isBrief = outcome === 'failed' || source.isRoot;
   reputation.avoid(source, host, nowMs + (isBrief ? RETRY_MS * 2 ** Math.min(failures, 4) : AVOID_MS));
   reputation.complain(source, host, reasons[outcome], nowMs);
+}
+
+/** Whether the source of a stream had only a part of the segment, so that it is not to blame for absent chunks. */
+function wasTrial(stream: Stream, source: Host): boolean {
+  const { pack, index } = stream.need.segment;
+  if (isUrgentPart(stream)) return !holds(source, pack.id, index);
+  const isRelayed = stream.parent !== undefined && !isUrgentPart(stream.parent);
+  return holds(source, pack.id, index, PARTIAL) && !stream.isWhole && !isRelayed;
 }
 
 function applyProgress({ table, monitor }: Parts, host: Host, progress: StreamProgress, nowMs: number): void {
@@ -93,5 +102,6 @@ function applyProgress({ table, monitor }: Parts, host: Host, progress: StreamPr
   const { stream } = need;
   if (stream === undefined || stream.from !== source || stream.isBroken) return;
   if (stream.source === undefined) table.link(stream);
+  need.streamPosition = progress.position ?? 0;
   monitor.advance(stream, permille, nowMs);
 }

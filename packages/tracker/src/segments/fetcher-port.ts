@@ -1,5 +1,23 @@
 import type { ChunkSet, FetchProgress, PackId, PeerId, SegmentResult, SourceKind, Swarm } from '@quarry/content';
-import type { Abortable } from '@quarry/runtime';
+import type { PackStore, Transfer } from '@quarry/content';
+import type { Network } from '@quarry/network';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import type { TrackerClient } from '../service.ts';
+
+export interface FetcherDeps {
+  readonly client: TrackerClient;
+  readonly network: Pick<Network, 'call'>;
+  readonly transfer: Pick<Transfer, 'receive'>;
+  readonly store: PackStore;
+  /** While this is true, fetches with `onUnstored` do not try the store. Default: never. */
+  readonly isStoreFailing?: (() => boolean) | undefined;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Called for a source that has sent wrong data on purpose. */
+  readonly ban: (peer: PeerId, reason: string) => void;
+  /** Called when a stream has ended. Must be fast, and must not throw. */
+  readonly observe?: ((event: StreamEvent) => void) | undefined;
+}
 
 /** The host's half of the segment service: it reports needs and holdings, and runs the streams that it is assigned. */
 export interface Fetcher extends Pick<Swarm, 'fetch'> {

@@ -1,63 +1,24 @@
 /** `Swarm.fetch`: tells the tracker what this host needs, and does what the tracker assigns. */
-import {
-  addAll,
-  chunksPerPieceFor,
-  chunksPerSegment,
-  createChunkSet,
-  intersect,
-  isEmpty,
-  minus,
-} from '@quarry/content';
-import type { FetchReport, PackId, PackStore, PackWant, PeerId, SegmentResult, SegmentStream } from '@quarry/content';
-import type { FetchProgress, SourceKind, Transfer } from '@quarry/content';
-import type { Network } from '@quarry/network';
+import type { FetchReport, PackId, PackWant } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
-import { isCodedError } from '@quarry/runtime';
-import type { Abortable, Clock, Logger } from '@quarry/runtime';
-import type { TrackerClient } from '../service.ts';
-import type { Fetcher, FetcherFigures, StreamEvent } from './fetcher-port.ts';
-import { receiveFromOrigin } from './origin-stream.ts';
-import type { OriginPart } from './origin-stream.ts';
+import { FetchTable } from './fetch-table.ts';
+import type { Fetcher, FetcherDeps, FetcherFigures, FetchView, StreamEvent } from './fetcher-port.ts';
+import { Receiving } from './receiving.ts';
 import { createReporter } from './reporter.ts';
-import { RunningFetch } from './running-fetch.ts';
+import type { Reporter } from './reporter.ts';
+import { mayBeUnstored, RunningFetch } from './running-fetch.ts';
 import type { FetchOptions, WantedPack } from './running-fetch.ts';
 import { REPORT_MS, segmentChannel, UNTRUSTED_SPREAD_MS } from './segment-messages.ts';
-import type { Assignment, PackNeed, SegmentId, SegmentNotice } from './segment-messages.ts';
+import type { SegmentNotice } from './segment-messages.ts';
 import { createSegmentQueries } from './segment-queries.ts';
-import { chunksOfSegment, needOf } from './segment-sets.ts';
-import { Streams } from './streams.ts';
-import type { Lack } from './streams.ts';
 
-/** An origin that has failed in a way that may pass is used again after this time. */
-const ORIGIN_RETRY_MS = 2000;
-
-export interface FetcherDeps {
-  readonly client: TrackerClient;
-  readonly network: Pick<Network, 'call'>;
-  readonly transfer: Pick<Transfer, 'receive'>;
-  readonly store: PackStore;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  /** Called for a source that has sent wrong data on purpose. */
-  readonly ban: (peer: PeerId, reason: string) => void;
-  /** Called when a stream has ended. Must be fast, and must not throw. */
-  readonly observe?: ((event: StreamEvent) => void) | undefined;
-}
-
-/** `giveUpMs`: a fetch fails if nothing of it moves for this time, here or on other hosts. */
+/** `giveUpMs`: a fetch fails if nothing of it moves for this time, here or on other hosts, unless it is paused. */
 export function createFetcher(deps: FetcherDeps, options: { readonly giveUpMs: number }): Fetcher {
   const fetcher = new SegmentFetcher(deps, options.giveUpMs);
   return {
     ...createSegmentQueries(deps),
     fetch: (wants, fetchOptions = {}) => fetcher.fetch(wants, fetchOptions),
-    fetches: () =>
-      [...fetcher.fetches].map((fetch) => ({
-        id: fetch.id,
-        label: fetch.options.label,
-        beganAtMs: fetch.beganAtMs,
-        packs: fetch.packs.size,
-        ...fetcher.progressOf(fetch),
-      })),
+    fetches: () => fetcher.views(),
     runningStreams: () => fetcher.runningStreams(),
     figures: () => fetcher.figures(),
     close: () => fetcher.close(),
@@ -65,56 +26,42 @@ export function createFetcher(deps: FetcherDeps, options: { readonly giveUpMs: n
 }
 
 class SegmentFetcher {
-  readonly fetches = new Set<RunningFetch>();
   readonly #deps: FetcherDeps;
   readonly #giveUpMs: number;
-  readonly #streams: Streams;
-  readonly #reporter;
+  readonly #fetches: FetchTable;
+  readonly #receiving: Receiving;
+  readonly #reporter: Reporter;
   readonly #stop: readonly (() => void)[];
-  readonly #unavailable = new Map<PackId, Set<number>>();
-  /** Packs that something other than a stream has changed. */
-  readonly #changed = new Set<PackId>();
-  readonly #beganAtMs = new WeakMap<Assignment, number>();
-  readonly #receivedBySource = { local: 0, peer: 0, seeder: 0, origin: 0 };
-  #corruptStreams = 0;
   #lastId = 0;
-  /** Whether any stream has received data since the last tick. */
-  #hasReceived = false;
+  #tickedAtMs = -Infinity;
   #cancelTick: (() => void) | undefined;
   #closed: SwarmError | undefined;
 
   constructor(deps: FetcherDeps, giveUpMs: number) {
-    const { client, store } = deps;
+    const { client, store, clock } = deps;
     this.#deps = deps;
     this.#giveUpMs = giveUpMs;
-    this.#streams = new Streams({
-      store,
-      lackOf: (pack) => this.#lackOf(pack),
-      open: (assignment, lack, abortOptions) => this.#open(assignment, lack, abortOptions),
-      onBytes: (id, bytes) => {
-        this.#hasReceived = true;
-        this.#moved(this.#needing(id), (fetch) => fetch.options.onBytes?.(bytes));
-      },
-      onResult: (assignment, result) => this.#noteResult(assignment, result),
-      onStoreError: (id, error) => this.#needing(id).forEach((fetch) => this.#end(fetch).reject(error)),
-      onEnd: (end) => {
-        this.#reporter.ended(end);
-        this.#arrived(end, 'local', 0); // something else may have written chunks meanwhile
-        if (end.outcome === 'partial' && this.#needing(end).length > 0) this.#reporter.needChanged(end.pack);
-      },
-    });
+    this.#fetches = new FetchTable(clock, (fetch) => this.#reportNeeds(fetch));
     const send = client.open(segmentChannel, {
       onConnect: () => {
         this.#reporter.reportAll();
-        for (const fetch of this.fetches) this.#reportNeeds(fetch);
+        for (const fetch of this.#fetches.all) this.#reportNeeds(fetch);
       },
       onNotice: (notice) => this.#handle(notice),
     });
-    const progress = () => this.#streams.progress();
-    this.#reporter = createReporter({ store, send, progress, needOf: (pack) => this.#needOf(pack) });
+    this.#reporter = createReporter({
+      store,
+      send,
+      review: (changed) => this.#review(changed),
+      needsOf: (pack) => this.#receiving.planner.needsOf(pack),
+      progress: () => this.#receiving.progress(),
+    });
+    this.#receiving = new Receiving(deps, this.#fetches, this.#reporter);
     this.#stop = [
-      store.onPresent((pack, piece) => this.#isStreamed(pack, piece) || this.#storeChanged(pack)),
-      store.onAbsent((pack) => this.#storeChanged(pack)),
+      store.onPresent(
+        (pack, piece, mask) => this.#receiving.notePresent(pack, { piece, mask }) || this.#reporter.changed(pack),
+      ),
+      store.onAbsent((pack) => this.#reporter.changed(pack)),
     ];
   }
 
@@ -124,21 +71,16 @@ class SegmentFetcher {
     const reference = store.reference(wants.map(({ pack }) => pack));
     let onAbort = (): void => {};
     try {
-      const descriptors = await Promise.all(wants.map(({ pack }) => store.findPack(pack, { signal })));
+      const isDescribed = wants.every(({ descriptor }) => descriptor !== undefined);
+      const described = isDescribed ? wants : await Promise.all(wants.map((want) => this.#describe(want, options)));
       if (this.#closed) throw this.#closed;
       signal?.throwIfAborted();
-      const packs = wants.map(({ pack, chunks }, at): WantedPack => {
-        const [descriptor, present] = [descriptors[at], store.present(pack)];
-        if (descriptor && present) return { descriptor, chunks, present };
-        throw new SwarmError('SWARM_NO_SOURCE', `pack ${pack} is not in the store of this host`, { details: { pack } });
-      });
+      const packs = described.map((want) => this.#wantedPackOf(want, options));
       const fetch = new RunningFetch((this.#lastId += 1), packs, options, clock.now());
       if (!fetch.isComplete) {
-        onAbort = () => this.#end(fetch).reject(signal?.reason);
+        onAbort = () => this.#fetches.fail(fetch, signal?.reason);
         signal?.addEventListener('abort', onAbort);
-        this.fetches.add(fetch);
-        this.#reportNeeds(fetch);
-        this.#cancelTick ??= clock.after(REPORT_MS, () => this.#tick());
+        this.#begin(fetch);
         await fetch.result.promise;
       }
       const durationMs = clock.now() - fetch.beganAtMs;
@@ -149,239 +91,135 @@ class SegmentFetcher {
     }
   }
 
-  /** Includes unfinished segments, which can take a minute on a slow link. */
-  progressOf(fetch: RunningFetch): FetchProgress {
-    const progress = fetch.progress();
-    const bytesBySource = { ...progress.bytesBySource };
-    let { fetchedBytes } = progress;
-    for (const { pack, segment, source, bytes } of this.#streams.unfinished()) {
-      const added = fetch.needs(pack, segment) ? Math.min(bytes, progress.wantedBytes - fetchedBytes) : 0;
-      bytesBySource[source && this.#deps.client.isTrustedSeeder(source) ? 'seeder' : 'peer'] += added;
-      fetchedBytes += added;
-    }
-    return { ...progress, fetchedBytes, bytesBySource };
+  views(): FetchView[] {
+    return [...this.#fetches.all].map((fetch) => {
+      const { id, options, beganAtMs, packs } = fetch;
+      return { id, label: options.label, beganAtMs, packs: packs.size, ...fetch.progress() };
+    });
   }
 
   runningStreams(): StreamEvent[] {
-    return this.#streams.soFar().map(([assignment, result]) => this.#eventOf(assignment, result));
+    return this.#receiving.streams.current().flatMap((stream) => {
+      const result = stream.transfer?.soFar?.();
+      return result ? [stream.eventOf(result, this.#deps.clock.now())] : [];
+    });
   }
 
   figures(): FetcherFigures {
-    const packs = new Set([...this.fetches].flatMap((fetch) => [...fetch.packs.keys()]));
-    const waiting = [...packs]
-      .flatMap((pack) => this.#needOf(pack).segments.map((segment) => ({ pack, segment })))
-      .filter((id) => !this.#streams.has(id));
+    const { planner, streams, bytesBySource, corruptStreams } = this.#receiving;
+    const packs = new Set([...this.#fetches.all].flatMap((fetch) => [...fetch.packs.keys()]));
+    const waiting = [...packs].flatMap((pack) =>
+      planner.needsOf(pack).segments.flatMap(({ segment, hasStream }) => (hasStream ? [] : { pack, segment })),
+    );
     return {
-      fetches: this.fetches.size,
-      streams: this.#streams.size,
+      fetches: this.#fetches.all.size,
+      streams: streams.size,
       waitingSegments: waiting.length,
-      unavailableSegments: waiting.filter(({ pack, segment }) => this.#unavailable.get(pack)?.has(segment)).length,
-      receivedBySource: { ...this.#receivedBySource },
-      corruptStreams: this.#corruptStreams,
+      unavailableSegments: waiting.filter((id) => this.#fetches.isUnavailable(id)).length,
+      receivedBySource: { ...bytesBySource },
+      corruptStreams,
     };
   }
 
   async close(): Promise<void> {
     this.#closed = new SwarmError('SWARM_CLOSED', 'Quarry is stopping on this host');
-    for (const fetch of this.fetches) this.#end(fetch).reject(this.#closed);
+    for (const fetch of this.#fetches.all) this.#fetches.fail(fetch, this.#closed);
     for (const stop of this.#stop) stop();
     this.#cancelTick?.();
-    await this.#streams.dropUnneeded();
+    await this.#receiving.close();
   }
 
-  /** Removes a fetch. The caller settles the result. */
-  #end(fetch: RunningFetch): RunningFetch['result'] {
-    if (!this.fetches.delete(fetch)) return fetch.result;
-    for (const pack of fetch.packs.keys()) this.#unavailable.delete(pack);
-    if (fetch.isComplete) return fetch.result;
+  async #describe(want: PackWant, { signal }: FetchOptions): Promise<PackWant> {
+    return { ...want, descriptor: want.descriptor ?? (await this.#deps.store.findPack(want.pack, { signal })) };
+  }
+
+  #wantedPackOf({ pack, chunks, descriptor }: PackWant, options: FetchOptions): WantedPack {
+    // A store that fails may also be unable to read the chunks that it has.
+    const present = this.#avoidsStore(options) ? undefined : this.#deps.store.present(pack);
+    if (descriptor && (present || mayBeUnstored(options))) return { descriptor, chunks, present };
+    throw new SwarmError('SWARM_NO_SOURCE', `pack ${pack} is not in the store of this host`, { details: { pack } });
+  }
+
+  #avoidsStore(options: FetchOptions): boolean {
+    return mayBeUnstored(options) && this.#deps.isStoreFailing?.() === true;
+  }
+
+  #begin(fetch: RunningFetch): void {
+    this.#fetches.all.add(fetch);
     this.#reportNeeds(fetch);
-    void this.#streams.dropUnneeded();
-    return fetch.result;
-  }
-
-  #giveUp(fetch: RunningFetch, why: string): void {
-    this.#end(fetch).reject(fetch.noSourceError(why));
+    if (fetch.priority === 'normal') for (const pack of fetch.packs.keys()) this.#reporter.repeatNeeds(pack);
+    this.#cancelTick ??= this.#deps.clock.after(REPORT_MS, () => this.#tick());
   }
 
   #reportNeeds(fetch: RunningFetch): void {
-    for (const pack of fetch.packs.keys()) this.#reporter.needChanged(pack);
+    for (const pack of fetch.packs.keys()) this.#reporter.changed(pack);
   }
 
-  #needing({ pack, segment }: SegmentId): RunningFetch[] {
-    return [...this.fetches].filter((fetch) => fetch.needs(pack, segment));
-  }
-
-  #moved(fetches: Iterable<RunningFetch>, notify: (fetch: RunningFetch) => void = () => {}): void {
-    for (const fetch of fetches) {
-      fetch.movedAtMs = this.#deps.clock.now();
-      notify(fetch);
+  #review(changed: ReadonlySet<PackId>): void {
+    if (this.#closed) return;
+    for (const pack of changed) {
+      this.#fetches.storeChanged(pack, this.#deps.store.present(pack));
+      this.#fetches.forgetUnneeded(pack);
     }
-  }
-
-  #lackOf(pack: PackId, fetches = [...this.fetches]): Lack | undefined {
-    const entries = fetches.flatMap((fetch) => fetch.packs.get(pack) ?? []);
-    const descriptor = entries[0]?.descriptor;
-    if (!descriptor) return undefined;
-    const missing = createChunkSet(descriptor.chunkCount);
-    for (const entry of entries) addAll(missing, entry.missing);
-    return { descriptor, missing };
-  }
-
-  #needOf(pack: PackId): PackNeed {
-    const [lack, present] = [this.#lackOf(pack), this.#deps.store.present(pack)];
-    if (!lack || !present) return { pack, segmentBytes: 0, segments: [], shares: [], hasOrigin: false };
-    // An origin has only the chunks of its own fetch.
-    const covered = this.#lackOf(
-      pack,
-      [...this.fetches].filter((fetch) => fetch.hasOrigin),
-    );
-    const hasOrigin = covered !== undefined && isEmpty(minus(lack.missing, covered.missing));
-    return needOf(lack.descriptor, lack.missing, present, hasOrigin);
+    this.#receiving.review();
   }
 
   #handle({ cancelled, assigned, unavailable, isSpreading }: SegmentNotice): void {
-    for (const id of cancelled) this.#streams.cancel(id);
+    for (const id of cancelled) this.#receiving.cancel(id);
     for (const assignment of assigned) {
-      this.#unavailable.get(assignment.pack)?.delete(assignment.segment);
-      this.#streams.assign(assignment);
+      if (this.#fetches.isUnavailable(assignment)) this.#reporter.reviewSoon();
+      this.#fetches.setUnavailable(assignment, false);
+      this.#receiving.assign(assignment);
     }
-    for (const { pack, segment } of unavailable)
-      for (const fetch of this.#needing({ pack, segment })) {
-        this.#unavailable.set(pack, (this.#unavailable.get(pack) ?? new Set<number>()).add(segment));
-        if (fetch.originFailure?.untilMs === Infinity) this.#giveUp(fetch, 'The origin has refused to send them');
+    for (const id of unavailable)
+      for (const fetch of this.#fetches.needing(id)) {
+        this.#fetches.setUnavailable(id, true);
+        this.#reporter.reviewSoon();
+        const isRefused = fetch.originFailure?.untilMs === Infinity;
+        if (isRefused) this.#fetches.giveUp(fetch, 'The origin has refused to send them');
       }
-    if (!isSpreading) return;
-    const [isTrusted, nowMs] = [this.#deps.client.current()?.isTrusted === true, this.#deps.clock.now()];
-    this.#moved(this.fetches, (fetch) => {
+    if (isSpreading) this.#noteSpread();
+  }
+
+  #noteSpread(): void {
+    const isTrusted = this.#deps.client.current()?.isTrusted === true;
+    const nowMs = this.#deps.clock.now();
+    for (const fetch of this.#fetches.all) {
+      fetch.movedAtMs = nowMs;
       if (isTrusted || nowMs < (fetch.believesUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS)) fetch.options.onSpread?.();
-    });
-  }
-
-  #open(assignment: Assignment, { descriptor, missing }: Lack, abortOptions: Abortable): SegmentStream | undefined {
-    const { client, transfer, store, clock } = this.#deps;
-    const { segment, source } = assignment;
-    this.#beganAtMs.set(assignment, clock.now());
-    if (source === undefined) {
-      const onWritten = (): void => this.#arrived(assignment, 'origin', 1);
-      return receiveFromOrigin(
-        { store, clock, onWritten },
-        { descriptor, parts: this.#originParts(assignment) },
-        abortOptions,
-      );
     }
-    const member = client.members().get(source);
-    return member && transfer.receive({ source: member, descriptor, segment, chunks: missing }, abortOptions);
-  }
-
-  /** Each fetch can read only the chunks of its own image. Later ones find many of them present. */
-  *#originParts({ pack, segment }: SegmentId): Generator<OriginPart> {
-    for (const fetch of this.fetches) {
-      const [origin, missing] = [fetch.options.origin, fetch.packs.get(pack)?.missing];
-      if (!origin || !missing || !fetch.hasOrigin || !fetch.needs(pack, segment)) continue;
-      const onError = (error: unknown): void => {
-        const mayPass = !isCodedError(error) || error.canRetry;
-        fetch.originFailure = { error, untilMs: mayPass ? this.#deps.clock.now() + ORIGIN_RETRY_MS : Infinity };
-        this.#deps.logger.warn('cannot read a segment from the origin', { image: fetch.options.label, error });
-        this.#reportNeeds(fetch);
-      };
-      yield { origin, chunks: intersect(missing, chunksOfSegment(missing.chunkCount, segment)), onError };
-    }
-  }
-
-  #eventOf(assignment: Assignment, result: SegmentResult): StreamEvent {
-    const { segment, source: from } = assignment;
-    const source = from === undefined ? 'origin' : this.#deps.client.isTrustedSeeder(from) ? 'seeder' : 'peer';
-    const endedAtMs = this.#deps.clock.now();
-    return { ...result, segment, source, from, beganAtMs: this.#beganAtMs.get(assignment) ?? endedAtMs, endedAtMs };
-  }
-
-  #noteResult(assignment: Assignment, result: SegmentResult): void {
-    const { ban, observe } = this.#deps;
-    const event = this.#eventOf(assignment, result);
-    const { source, from } = event;
-    this.#receivedBySource[source] += result.plainBytes;
-    if (result.outcome === 'corrupt' && from) {
-      this.#corruptStreams += 1;
-      for (const fetch of this.#needing(assignment)) fetch.corruptStreams += 1;
-      ban(from, 'it has sent wrong data');
-    }
-    observe?.(event);
-    this.#arrived(assignment, source, result.wireBytes / Math.max(1, result.plainBytes));
-    this.#reporter.holdingChanged(assignment.pack);
-  }
-
-  /** Credits the chunks of a segment that are present now to a source, and ends the fetches that are complete. */
-  #arrived({ pack, segment }: SegmentId, source: SourceKind, wireShare: number): void {
-    const present = this.#deps.store.present(pack);
-    if (!present) return;
-    const chunks = intersect(present, chunksOfSegment(present.chunkCount, segment));
-    for (const fetch of this.fetches) {
-      if (!fetch.arrived(pack, chunks, source, wireShare)) continue;
-      this.#moved([fetch]);
-      if (fetch.isComplete) this.#end(fetch).resolve();
-    }
-  }
-
-  #isStreamed(pack: PackId, piece: number): boolean {
-    const chunkCount = this.#streams.size > 0 && this.#deps.store.present(pack)?.chunkCount;
-    if (!chunkCount) return false;
-    const segment = Math.floor((piece * chunksPerPieceFor(chunkCount)) / chunksPerSegment(chunkCount));
-    return this.#streams.has({ pack, segment });
-  }
-
-  /** An upload or a copy has written chunks, or the store has dropped some. */
-  #storeChanged(pack: PackId): void {
-    this.#reporter.holdingChanged(pack);
-    if (this.#changed.size === 0) queueMicrotask(() => this.#applyChanges());
-    this.#changed.add(pack);
-  }
-
-  #applyChanges(): void {
-    const packs = [...this.#changed];
-    this.#changed.clear();
-    for (const pack of packs) {
-      const [present, lack] = [this.#deps.store.present(pack), this.#lackOf(pack)];
-      if (!lack) continue;
-      const before = this.#needOf(pack).segments;
-      for (const fetch of this.fetches) {
-        if (present) fetch.lost(pack, present);
-        else if (fetch.packs.has(pack)) this.#giveUp(fetch, 'The image was deleted');
-      }
-      for (const segment of before)
-        if (!this.#streams.has({ pack, segment })) this.#arrived({ pack, segment }, 'local', 0);
-      if (String(before) !== String(this.#needOf(pack).segments)) this.#reporter.needChanged(pack);
-    }
-  }
-
-  /** A host has only a few streams. A fetch that has none, although its segments have sources, waits for its turn. */
-  #isQueued(fetch: RunningFetch): boolean {
-    const isStreamed = [...this.#streams.unfinished()].some(({ pack, segment }) => fetch.needs(pack, segment));
-    return !isStreamed && !this.#lacksSource(fetch);
-  }
-
-  #lacksSource(fetch: RunningFetch): boolean {
-    const isUnavailable = (pack: PackId): boolean =>
-      [...(this.#unavailable.get(pack) ?? [])].some((segment) => fetch.needs(pack, segment));
-    return fetch.packs.keys().some(isUnavailable);
   }
 
   #tick(): void {
     const { clock } = this.#deps;
-    this.#cancelTick = this.fetches.size > 0 ? clock.after(REPORT_MS, () => this.#tick()) : undefined;
-    this.#streams.dropOvertaken();
+    const isBusy = this.#fetches.all.size + this.#receiving.streams.size > 0;
+    this.#cancelTick = isBusy ? clock.after(REPORT_MS, () => this.#tick()) : undefined;
+    this.#receiving.tick();
     this.#reporter.reportProgress();
-    for (const id of this.#streams.fromOrigin()) this.#moved(this.#needing(id));
-    const queued = this.#hasReceived ? [...this.fetches].filter((fetch) => this.#isQueued(fetch)) : [];
-    this.#moved(queued, (fetch) => fetch.options.onQueued?.());
-    this.#hasReceived = false;
-    for (const fetch of this.fetches) {
-      if (fetch.options.onNoSource && this.#lacksSource(fetch)) fetch.options.onNoSource();
-      if (clock.now() - fetch.movedAtMs >= this.#giveUpMs) {
-        this.#giveUp(fetch, `Gave up after ${this.#giveUpMs / 1000} s without progress`);
-      } else if (clock.now() >= (fetch.originFailure?.untilMs ?? Infinity)) {
-        fetch.originFailure = undefined;
-        this.#reportNeeds(fetch);
-      }
+    const hasReceived = this.#receiving.receivedAtMs > this.#tickedAtMs;
+    this.#tickedAtMs = clock.now();
+    for (const fetch of this.#fetches.all) this.#check(fetch, hasReceived);
+  }
+
+  /** `hasReceived`: whether any stream has received data since the last tick. */
+  #check(fetch: RunningFetch, hasReceived: boolean): void {
+    const { planner, streams } = this.#receiving;
+    const nowMs = this.#deps.clock.now();
+    const own = streams.current().filter(({ plan }) => fetch.needs(plan.assignment));
+    const lacksSource = this.#fetches.lacksSource(fetch);
+    // A host has only a few streams. A fetch that has none, although its segments have sources, waits for its turn.
+    const isQueued = hasReceived && !lacksSource && own.every(({ plan }) => plan.source === 'origin');
+    const mayWaitForLimit = own.some(({ plan }) => plan.source === 'origin');
+    if (isQueued || mayWaitForLimit || planner.isPaused(fetch)) fetch.movedAtMs = nowMs;
+    if (planner.isPaused(fetch)) fetch.receivedAtMs = nowMs;
+    if (isQueued) fetch.options.onQueued?.();
+    if (lacksSource) fetch.options.onNoSource?.();
+    if (this.#avoidsStore(fetch.options)) this.#fetches.leaveStore(fetch);
+    if (nowMs - fetch.movedAtMs >= this.#giveUpMs) {
+      this.#fetches.giveUp(fetch, `Gave up after ${this.#giveUpMs / 1000} s without progress`);
+    } else if (nowMs >= (fetch.originFailure?.untilMs ?? Infinity)) {
+      fetch.originFailure = undefined;
+      this.#reportNeeds(fetch);
     }
   }
 }

@@ -11,7 +11,7 @@ export interface OriginPart {
 
 /** Reads a segment that no host has from origins into the store. The origins apply the limit. */
 export function receiveFromOrigin(
-  deps: { readonly store: Pick<PackStore, 'writePiece'>; readonly clock: Clock; readonly onWritten: () => void },
+  deps: { readonly store: Pick<PackStore, 'writePiece'>; readonly clock: Clock },
   { descriptor, parts }: { readonly descriptor: PackDescriptor; readonly parts: Iterable<OriginPart> },
   { signal }: Abortable,
 ): SegmentStream {
@@ -41,7 +41,6 @@ export function receiveFromOrigin(
         isWriting = false;
         writeMs += clock.now() - atMs;
         plainBytes += piece.plainBytes;
-        deps.onWritten();
       }
       return true;
     } catch (error) {

@@ -1,4 +1,7 @@
 import type { PackId, PackStore } from '@quarry/content';
+import type { SendUpdate } from '../service.ts';
+import { isNews, messageOfNeeds, NO_NEEDS } from './pack-needs.ts';
+import type { PackNeeds } from './pack-needs.ts';
 import { MAX_ITEMS } from './segment-messages.ts';
 import type { PackHolding, PackNeed, SegmentUpdate, StreamEnd, StreamProgress } from './segment-messages.ts';
 import { holdingOf } from './segment-sets.ts';
@@ -6,73 +9,119 @@ import { holdingOf } from './segment-sets.ts';
 /** Collects what the tracker must hear, and sends it at the end of the current task. */
 export interface Reporter {
   ended(end: StreamEnd): void;
-  holdingChanged(pack: PackId): void;
-  needChanged(pack: PackId): void;
+  /** The holdings or the needs of a pack may have changed. The tracker hears only what is new. */
+  changed(pack: PackId): void;
+  /** Reports the needs of a pack even if they seem the same, so that the tracker tries all sources again. */
+  repeatNeeds(pack: PackId): void;
+  /** Calls `review`, and reports what that changes. */
+  reviewSoon(): void;
   reportProgress(): void;
-  /** For a new tracker. The caller reports its needs. */
+  /** For a new tracker. The caller reports the packs that it needs. */
   reportAll(): void;
 }
 
-export function createReporter(deps: {
+interface ReporterDeps {
   readonly store: Pick<PackStore, 'inventory' | 'present'>;
-  readonly needOf: (pack: PackId) => PackNeed;
+  /** Called before each report, with the packs that have changed. Its own reports join the same update. */
+  readonly review: (changed: ReadonlySet<PackId>) => void;
+  readonly needsOf: (pack: PackId) => PackNeeds;
   readonly progress: () => readonly StreamProgress[];
-  readonly send: (update: SegmentUpdate) => void;
-}): Reporter {
-  const { store } = deps;
-  /** The holdings of this host as the tracker knows them. */
-  const reported = new Map<PackId, Omit<PackHolding, 'pack'>>();
-  const [changedHoldings, changedNeeds] = [new Set<PackId>(), new Set<PackId>()];
-  let ended: StreamEnd[] = [];
-  let [isDue, isProgressDue] = [false, false];
+  readonly send: SendUpdate<SegmentUpdate>;
+}
 
-  const changeOf = (pack: PackId): PackHolding[] => {
-    const holding = holdingOf(pack, store.present(pack));
-    const { whole = [], partial = [] } = reported.get(pack) ?? {};
-    if (holding.whole.length + holding.partial.length > 0) reported.set(pack, holding);
-    else reported.delete(pack);
-    return String(whole) === String(holding.whole) && String(partial) === String(holding.partial) ? [] : [holding];
+export function createReporter(deps: ReporterDeps): Reporter {
+  const { store } = deps;
+  /** The holdings and the needs of this host as the tracker knows them. */
+  const knownHoldings = new Map<PackId, Omit<PackHolding, 'pack'>>();
+  const knownNeeds = new Map<PackId, PackNeeds>();
+  const changed = new Set<PackId>();
+  const repeated = new Set<PackId>();
+  const ended: StreamEnd[] = [];
+  let isDue = false;
+  let isProgressDue = false;
+
+  /** The tracker removes the need of a segment that is whole, or whose stream has ended well. */
+  const forgetNeeds = (pack: PackId, met: readonly number[]): void => {
+    const known = knownNeeds.get(pack);
+    if (known)
+      knownNeeds.set(pack, { ...known, segments: known.segments.filter((each) => !met.includes(each.segment)) });
   };
+  const newHolding = (pack: PackId): PackHolding[] => {
+    const holding = holdingOf(pack, store.present(pack));
+    const { whole = [], partial = [] } = knownHoldings.get(pack) ?? {};
+    if (holding.whole.length + holding.partial.length > 0) knownHoldings.set(pack, holding);
+    else knownHoldings.delete(pack);
+    if (String(whole) === String(holding.whole) && String(partial) === String(holding.partial)) return [];
+    forgetNeeds(pack, holding.whole);
+    return [holding];
+  };
+  const newNeeds = (pack: PackId): PackNeed[] => {
+    const needs = deps.needsOf(pack);
+    const isSent = repeated.delete(pack) || isNews(knownNeeds.get(pack) ?? NO_NEEDS, needs);
+    if (needs.segments.length === 0) knownNeeds.delete(pack);
+    else if (isSent) knownNeeds.set(pack, needs);
+    return isSent ? [messageOfNeeds(pack, needs)] : [];
+  };
+  const isStillUrgent = ({ pack, segment }: StreamEnd): boolean =>
+    knownNeeds.get(pack)?.segments.some((each) => each.segment === segment && each.position !== undefined) === true;
   const flush = (): void => {
-    const holdings = [...changedHoldings].flatMap(changeOf);
-    const needs = [...changedNeeds].map(deps.needOf);
+    deps.review(changed);
+    const packs = [...changed];
+    changed.clear();
+    isDue = false;
+    const holdings = packs.flatMap(newHolding);
+    const needs = packs.flatMap(newNeeds);
+    const ends = ended.splice(0);
     const progress = isProgressDue ? deps.progress() : [];
-    const ends = ended;
-    changedHoldings.clear();
-    changedNeeds.clear();
-    [ended, isDue, isProgressDue] = [[], false, false];
+    isProgressDue = false;
+    const isUrgent = needs.some(({ urgent }) => urgent.length > 0) || ends.some(isStillUrgent);
     const count = Math.max(ends.length, holdings.length, needs.length, progress.length);
     for (let at = 0; at < count; at += MAX_ITEMS) {
       const page = <T>(items: readonly T[]): T[] => items.slice(at, at + MAX_ITEMS);
       const isLast = at + MAX_ITEMS >= count;
-      deps.send({ ended: page(ends), holdings: page(holdings), needs: page(needs), progress: isLast ? progress : [] });
+      const update = { ended: page(ends), holdings: page(holdings), needs: page(needs) };
+      deps.send({ ...update, progress: isLast ? progress : [] }, { isUrgent });
     }
   };
-  const soon = (): void => {
+  const reviewSoon = (): void => {
     if (!isDue) queueMicrotask(flush);
     isDue = true;
   };
+  const noteChange = (pack: PackId): void => {
+    changed.add(pack);
+    reviewSoon();
+  };
+  const reportProgress = (): void => {
+    isProgressDue = true;
+    reviewSoon();
+  };
+
   return {
     ended(end) {
+      const { pack, segment, outcome } = end;
       ended.push(end);
-      changedHoldings.add(end.pack);
-      soon();
-      if (end.outcome !== 'whole') return;
+      noteChange(pack);
+      if (outcome === 'whole' || outcome === 'partial' || outcome === 'dropped') forgetNeeds(pack, [segment]);
+      if (outcome !== 'whole') return;
       // The end of the stream already tells the tracker of this segment.
-      const { whole = [], partial = [] } = reported.get(end.pack) ?? {};
-      reported.set(end.pack, {
-        whole: [...new Set([...whole, end.segment])].sort((a, b) => a - b),
-        partial: partial.filter((segment) => segment !== end.segment),
+      const { whole = [], partial = [] } = knownHoldings.get(pack) ?? {};
+      knownHoldings.set(pack, {
+        whole: [...new Set([...whole, segment])].sort((a, b) => a - b),
+        partial: partial.filter((other) => other !== segment),
       });
     },
-    holdingChanged: (pack) => (changedHoldings.add(pack), soon()),
-    needChanged: (pack) => (changedNeeds.add(pack), soon()),
-    reportProgress: () => ((isProgressDue = true), soon()),
+    changed: noteChange,
+    repeatNeeds(pack) {
+      repeated.add(pack);
+      noteChange(pack);
+    },
+    reviewSoon,
+    reportProgress,
     reportAll() {
-      reported.clear();
-      for (const { pack } of store.inventory()) changedHoldings.add(pack);
-      isProgressDue = true;
-      soon();
+      knownHoldings.clear();
+      knownNeeds.clear();
+      for (const { pack } of store.inventory()) changed.add(pack);
+      reportProgress();
     },
   };
 }

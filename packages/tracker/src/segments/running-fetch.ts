@@ -1,7 +1,10 @@
-import { addAll, countChunks, createChunkSet, intersect, isEmpty, minus, plainBytesOf } from '@quarry/content';
-import type { ChunkSet, FetchProgress, PackDescriptor, PackId, SourceKind, Swarm } from '@quarry/content';
+import { addAll, countChunks, createChunkSet, intersect, isEmpty, maskedBytes, minus } from '@quarry/content';
+import { pieceMask, plainBytesOf, removeChunk } from '@quarry/content';
+import type { ChunkSet, FetchPriority, FetchProgress, PackDescriptor, PackId, PieceWant } from '@quarry/content';
+import type { SourceKind, Swarm } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { counted } from '@quarry/runtime';
+import type { SegmentId } from './segment-messages.ts';
 import { countInSegment } from './segment-sets.ts';
 
 export type FetchOptions = NonNullable<Parameters<Swarm['fetch']>[1]>;
@@ -9,79 +12,119 @@ export type FetchOptions = NonNullable<Parameters<Swarm['fetch']>[1]>;
 export interface WantedPack {
   readonly descriptor: PackDescriptor;
   readonly chunks: ChunkSet;
-  readonly present: ChunkSet;
+  /** Undefined: the store cannot keep the pack. */
+  readonly present: ChunkSet | undefined;
 }
+
+/** Where chunks came from. `wireShare`: bytes on the link for each plain byte. */
+export interface Provenance {
+  readonly source: SourceKind;
+  readonly wireShare: number;
+}
+
+export const LOCAL: Provenance = { source: 'local', wireShare: 0 };
 
 /** One call of `Swarm.fetch`: what it still lacks, and where the rest came from. */
 export class RunningFetch {
   readonly id: number;
   readonly options: FetchOptions;
+  readonly priority: FetchPriority;
   readonly beganAtMs: number;
   readonly packs: Map<PackId, { readonly descriptor: PackDescriptor; readonly wanted: ChunkSet; missing: ChunkSet }> =
     new Map();
   readonly result: PromiseWithResolvers<void> = Promise.withResolvers();
   /** When something last arrived for this fetch, here or on other hosts. */
   movedAtMs: number;
+  /** When a stream of this fetch last received data, or when the fetch began or was last paused. */
+  receivedAtMs: number;
   /** The last error of the origin, and when the origin may be used again. */
   originFailure: { readonly error: unknown; readonly untilMs: number } | undefined;
   /** See `UNTRUSTED_SPREAD_MS`. */
   believesUntilMs: number | undefined;
   corruptStreams = 0;
+  /** The missing chunks arrive in memory, and go to `onUnstored`. */
+  isUnstored: boolean;
+  hasFailed = false;
   readonly #bytes = { local: 0, peer: 0, seeder: 0, origin: 0 };
   readonly #wireBytes = { local: 0, peer: 0, seeder: 0, origin: 0 };
   #wantedBytes = 0;
 
   constructor(id: number, wants: readonly WantedPack[], options: FetchOptions, nowMs: number) {
-    [this.id, this.options, this.beganAtMs, this.movedAtMs] = [id, options, nowMs, nowMs];
+    this.id = id;
+    this.options = options;
+    this.priority = options.priority ?? 'normal';
+    this.beganAtMs = nowMs;
+    this.movedAtMs = nowMs;
+    this.receivedAtMs = nowMs;
+    this.isUnstored = wants.some(({ present }) => present === undefined);
     for (const { descriptor, chunks, present } of wants) {
       const wanted = this.packs.get(descriptor.id)?.wanted ?? createChunkSet(descriptor.chunkCount);
       addAll(wanted, chunks);
-      this.packs.set(descriptor.id, { descriptor, wanted, missing: minus(wanted, present) });
+      const missing = minus(wanted, present ?? createChunkSet(descriptor.chunkCount));
+      this.packs.set(descriptor.id, { descriptor, wanted, missing });
     }
     for (const { descriptor, missing } of this.packs.values()) this.#wantedBytes += plainBytesOf(descriptor, missing);
   }
 
   get isComplete(): boolean {
-    return this.packs.values().every(({ missing }) => isEmpty(missing));
+    return sumOf(this.#bytes) === this.#wantedBytes;
   }
 
+  /** Chunks of the origin need the store. */
   get hasOrigin(): boolean {
-    return this.options.origin !== undefined && this.originFailure === undefined;
+    return this.options.origin !== undefined && this.originFailure === undefined && !this.isUnstored;
   }
 
-  needs(pack: PackId, segment: number): boolean {
+  needs({ pack, segment }: SegmentId): boolean {
     const missing = this.packs.get(pack)?.missing;
     return missing !== undefined && countInSegment(missing, segment) > 0;
   }
 
-  /** These chunks are present now. `wireShare`: bytes on the link for each plain byte. Returns whether any was new. */
-  arrived(pack: PackId, chunks: ChunkSet, source: SourceKind, wireShare: number): boolean {
+  /** The chunks of this piece's mask that the fetch lacks. */
+  lacking(pack: PackId, { piece, mask }: PieceWant): number {
     const entry = this.packs.get(pack);
-    const bytes = entry ? plainBytesOf(entry.descriptor, intersect(entry.missing, chunks)) : 0;
-    if (!entry || bytes === 0) return false;
-    entry.missing = minus(entry.missing, chunks);
-    this.#bytes[source] += bytes;
-    this.#wireBytes[source] += Math.round(bytes * wireShare);
-    this.options.onProgress?.(this.progress());
+    return entry ? mask & pieceMask(entry.missing, piece, entry.descriptor.chunksPerPiece) : 0;
+  }
+
+  /** These chunks of a piece have arrived. Returns whether any was new. */
+  arrived(pack: PackId, want: PieceWant, from: Provenance): boolean {
+    const entry = this.packs.get(pack);
+    const mask = this.lacking(pack, want);
+    if (!entry || mask === 0) return false;
+    const { descriptor, missing } = entry;
+    const first = want.piece * descriptor.chunksPerPiece;
+    for (let i = 0; mask >> i !== 0; i += 1) if ((mask >> i) & 1) removeChunk(missing, first + i);
+    this.#count(maskedBytes(descriptor, want.piece, mask), from);
     return true;
   }
 
-  /** The store has dropped damaged chunks of the pack. They must arrive again. */
-  lost(pack: PackId, present: ChunkSet): void {
+  /**
+   * The store has changed in another way than by a stream. Chunks that it has dropped must arrive again. Returns
+   * whether any chunk was new.
+   */
+  storeChanged(pack: PackId, present: ChunkSet): boolean {
     const entry = this.packs.get(pack);
-    if (!entry) return;
-    const again = minus(minus(entry.wanted, present), entry.missing);
-    this.#wantedBytes += plainBytesOf(entry.descriptor, again);
-    addAll(entry.missing, again);
+    if (!entry || this.isUnstored) return false;
+    const { descriptor, wanted, missing } = entry;
+    const newBytes = plainBytesOf(descriptor, intersect(missing, present));
+    entry.missing = minus(wanted, present);
+    this.#wantedBytes += plainBytesOf(descriptor, minus(entry.missing, missing));
+    if (newBytes > 0) this.#count(newBytes, LOCAL);
+    return newBytes > 0;
+  }
+
+  #count(bytes: number, { source, wireShare }: Provenance): void {
+    this.#bytes[source] += bytes;
+    this.#wireBytes[source] += Math.round(bytes * wireShare);
+    this.options.onProgress?.(this.progress());
   }
 
   progress(): FetchProgress {
-    const sum = (bytes: Record<SourceKind, number>): number => bytes.local + bytes.peer + bytes.seeder + bytes.origin;
     return {
       wantedBytes: this.#wantedBytes,
-      fetchedBytes: sum(this.#bytes),
+      fetchedBytes: sumOf(this.#bytes),
       bytesBySource: { ...this.#bytes },
-      wireBytes: sum(this.#wireBytes),
+      wireBytes: sumOf(this.#wireBytes),
       wireBytesBySource: { ...this.#wireBytes },
     };
   }
@@ -95,4 +138,13 @@ export class RunningFetch {
     const details = { missingChunks, packs };
     return new SwarmError('SWARM_NO_SOURCE', message, { details, cause: this.originFailure?.error, canRetry: true });
   }
+}
+
+/** Whether a fetch with these options can do without the store. */
+export function mayBeUnstored({ priority, onUnstored }: FetchOptions): boolean {
+  return priority === 'urgent' && onUnstored !== undefined;
+}
+
+function sumOf(bytes: Record<SourceKind, number>): number {
+  return bytes.local + bytes.peer + bytes.seeder + bytes.origin;
 }

@@ -40,8 +40,18 @@ export interface PackNeed {
   readonly segments: readonly number[];
   /** For each of `segments`, how much of it the host will have if it takes only what it needs: 1 to `WHOLE_SHARE`. */
   readonly shares: readonly number[];
+  /** For each of `segments`, how much of it the host has already, in the unit of `shares`. Default: nothing. */
+  readonly storedShares?: readonly number[] | undefined;
   /** Whether the host can read the needed chunks from an origin. */
   readonly hasOrigin: boolean;
+  /** Those of `segments` for which a reader waits. */
+  readonly urgent: readonly UrgentNeed[];
+}
+
+export interface UrgentNeed {
+  readonly segment: number;
+  /** The number of other chunks that a stream of the whole segment brings before it has brought the urgent ones. */
+  readonly position: number;
 }
 
 export interface Assignment extends SegmentId {
@@ -55,6 +65,8 @@ export interface Assignment extends SegmentId {
 export interface StreamProgress extends Assignment {
   /** How much of what the stream is to bring is here, including chunks from earlier streams: 0 to 1000. */
   readonly permille: number;
+  /** The first chunk that the stream has yet to bring, counted from the start of the segment. Default: 0. */
+  readonly position?: number | undefined;
 }
 
 export interface StreamEnd extends SegmentId {
@@ -63,7 +75,7 @@ export interface StreamEnd extends SegmentId {
    * - `whole`: the host has the whole segment, and needs nothing of it any more.
    * - `partial`: it has all chunks that it needs, but not the whole segment.
    * - `absent`, `failed`, `corrupt`: see `SegmentResult`. The host still needs the segment.
-   * - `dropped`: the host does not need the segment any more, or cannot store it.
+   * - `dropped`: the host does not need the segment any more, has paused it, or cannot store it.
    */
   readonly outcome: 'failed' | 'whole' | 'partial' | 'absent' | 'corrupt' | 'dropped';
 }
@@ -100,18 +112,30 @@ export const packHoldingMessage: Message<PackHolding> = pb.message<PackHolding>(
   whole: [2, segments],
   partial: [3, segments],
 });
+const MAX_POSITION = 256;
+const urgentNeed = pb.message<UrgentNeed>('UrgentNeed', {
+  segment: [1, segment],
+  position: [2, pb.uint(MAX_POSITION)],
+});
+const shares = pb.smallNumbers(WHOLE_SHARE, MAX_SEGMENTS_PER_PACK);
 const packNeed = pb.message<PackNeed>('PackNeed', {
   pack: [1, pack],
   segmentBytes: [2, pb.uint(2 ** 26)],
   segments: [3, segments],
-  shares: [4, pb.smallNumbers(WHOLE_SHARE, MAX_SEGMENTS_PER_PACK)],
+  shares: [4, shares],
   hasOrigin: [5, pb.bool],
+  storedShares: [6, pb.optional(shares)],
+  urgent: [7, pb.repeated(urgentNeed, MAX_SEGMENTS_PER_PACK)],
 });
 const streamEnd = pb.message<StreamEnd>('StreamEnd', {
   ...streamFields,
   outcome: [4, pb.oneOf(['failed', 'whole', 'partial', 'absent', 'corrupt', 'dropped'])],
 });
-const progress = pb.message<StreamProgress>('StreamProgress', { ...assignmentFields, permille: [5, pb.uint(1000)] });
+const progress = pb.message<StreamProgress>('StreamProgress', {
+  ...assignmentFields,
+  permille: [5, pb.uint(1000)],
+  position: [6, pb.optional(pb.uint(MAX_POSITION))],
+});
 
 export const segmentChannel: Channel<SegmentUpdate, SegmentNotice> = {
   number: channelNumbers.segments,

@@ -1,16 +1,7 @@
 /** Turns sets of chunks into what the tracker hears about segments. Pure. */
-import {
-  addRun,
-  chunksPerSegment,
-  createChunkSet,
-  hasChunk,
-  packBytes,
-  segmentChunks,
-  segmentCount,
-} from '@quarry/content';
-import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
-import { WHOLE_SHARE } from './segment-messages.ts';
-import type { PackHolding, PackNeed } from './segment-messages.ts';
+import { addChunk, createChunkSet, hasChunk, segmentChunks, segmentCount } from '@quarry/content';
+import type { ChunkSet, PackId } from '@quarry/content';
+import type { PackHolding } from './segment-messages.ts';
 
 /** The number of chunks of the set in one segment. */
 export function countInSegment(set: ChunkSet, segment: number): number {
@@ -21,13 +12,22 @@ export function countInSegment(set: ChunkSet, segment: number): number {
 }
 
 export function isWholeIn(set: ChunkSet, segment: number): boolean {
-  return countInSegment(set, segment) === segmentChunks(set.chunkCount, segment).count;
+  const { count } = segmentChunks(set.chunkCount, segment);
+  return segment < segmentCount(set.chunkCount) && countInSegment(set, segment) === count;
 }
 
-export function chunksOfSegment(chunkCount: number, segment: number): ChunkSet {
+/** The chunks of the set in one segment, in ascending order. */
+export function chunksIn(set: ChunkSet | undefined, segment: number): number[] {
+  if (!set) return [];
+  const { first, count } = segmentChunks(set.chunkCount, segment);
+  const found: number[] = [];
+  for (let chunk = first; chunk < first + count; chunk += 1) if (hasChunk(set, chunk)) found.push(chunk);
+  return found;
+}
+
+export function chunkSetOf(chunkCount: number, chunks: readonly number[]): ChunkSet {
   const set = createChunkSet(chunkCount);
-  const { first, count } = segmentChunks(chunkCount, segment);
-  addRun(set, first, count);
+  for (const chunk of chunks) addChunk(set, chunk);
   return set;
 }
 
@@ -38,19 +38,4 @@ export function holdingOf(pack: PackId, present: ChunkSet | undefined): PackHold
     if (count > 0) (count === segmentChunks(present.chunkCount, segment).count ? whole : partial).push(segment);
   }
   return { pack, whole, partial };
-}
-
-/** `missing` and `present` have no chunk in common. */
-export function needOf(descriptor: PackDescriptor, missing: ChunkSet, present: ChunkSet, hasOrigin: boolean): PackNeed {
-  const { id: pack, chunkCount } = descriptor;
-  const [segments, shares]: [number[], number[]] = [[], []];
-  for (let segment = 0; segment < segmentCount(chunkCount); segment += 1) {
-    const needed = countInSegment(missing, segment);
-    if (needed === 0) continue;
-    const share = (needed + countInSegment(present, segment)) / segmentChunks(chunkCount, segment).count;
-    segments.push(segment);
-    shares.push(Math.max(1, Math.floor(share * WHOLE_SHARE)));
-  }
-  const segmentBytes = Math.round(packBytes(descriptor) * Math.min(1, chunksPerSegment(chunkCount) / chunkCount));
-  return { pack, segmentBytes, segments, shares, hasOrigin };
 }

@@ -107,7 +107,7 @@ export class ModelCluster {
     this.#send(host, {
       holdings: byPack(whole).map(([pack, segments]) => ({ pack, whole: segments, partial: [] })),
       needs: byPack(host.missing).map(([pack, segments]) => {
-        return { pack, segments, segmentBytes, hasOrigin, shares: segments.map(() => WHOLE_SHARE) };
+        return { pack, segments, segmentBytes, hasOrigin, urgent: [], shares: segments.map(() => WHOLE_SHARE) };
       }),
       progress: this.#progress(host),
     });

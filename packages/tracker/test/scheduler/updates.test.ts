@@ -9,7 +9,7 @@ import { MIB, emptyUpdate, range } from './model-cluster.ts';
 const pack = 'pack' as PackId;
 const peer = (name: string) => name as PeerId;
 const needOf = (segments: number[], more: Partial<PackNeed> = {}): PackNeed => {
-  return { pack, segments, segmentBytes: MIB, shares: segments.map(() => 255), hasOrigin: false, ...more };
+  return { pack, segments, segmentBytes: MIB, shares: segments.map(() => 255), hasOrigin: false, urgent: [], ...more };
 };
 const from = (source: string | undefined, segment = 0) => ({ pack, segment, source: source as PeerId | undefined });
 

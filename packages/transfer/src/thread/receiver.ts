@@ -1,7 +1,7 @@
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, RateLimit } from '@quarry/runtime';
 import { increase, LIMIT_MS } from '../counters.ts';
-import { withLength } from '../records.ts';
+import { HURRY, withLength } from '../records.ts';
 import type { FromThread, JobResult, ReceiveJob } from '../thread-protocol.ts';
 import { createAnswerReader } from './answer-reader.ts';
 import type { AnswerEnd } from './answer-reader.ts';
@@ -17,6 +17,13 @@ export interface Receiver {
   readonly rooms: ReadonlyMap<string, OpenRoom>;
   receive(job: ReceiveJob): void;
   abort(id: number): void;
+  /** Makes a job urgent, here and at its source. */
+  hurry(id: number): void;
+}
+
+interface RunningJob {
+  abort(): void;
+  hurry(): void;
 }
 
 export interface ReceiverDeps {
@@ -26,28 +33,32 @@ export interface ReceiverDeps {
   readonly post: (message: FromThread) => void;
 }
 
+/** The reason for all aborts. The default reason would record a stack trace for each job. */
+const ENDED = new Error('the job has ended');
+
 export function createReceiver(deps: ReceiverDeps): Receiver {
   const rooms = new Map<string, OpenRoom>();
-  const aborts = new Map<number, () => void>();
+  const jobs = new Map<number, RunningJob>();
   return {
     rooms,
     receive(job) {
       const open: OpenRoom = { room: job.room, waiters: new Set(), isOpen: true };
       if (!job.into) rooms.set(job.key, open);
-      const abort = runJob(deps, job, open, (result) => {
-        aborts.delete(job.id);
+      const running = runJob(deps, job, open, (result) => {
+        jobs.delete(job.id);
         if (rooms.get(job.key) === open) rooms.delete(job.key);
         deps.post({ kind: 'received', id: job.id, result });
         wakeWaiters(open);
       });
-      aborts.set(job.id, abort);
+      jobs.set(job.id, running);
     },
-    abort: (id) => aborts.get(id)?.(),
+    abort: (id) => jobs.get(id)?.abort(),
+    hurry: (id) => jobs.get(id)?.hurry(),
   };
 }
 
-/** Returns a function that aborts the job. `onEnd` is called once, and not before this function has returned. */
-function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (result: JobResult) => void): () => void {
+/** `onEnd` is called once, and not before this function has returned. */
+function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (result: JobResult) => void): RunningJob {
   const { dialer, download, clock } = deps;
   const { peer, route } = job;
   const reader = createAnswerReader(job, createRoomWriter(job, open, clock), clock);
@@ -58,6 +69,8 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (res
   let answerEnd: AnswerEnd | 'failed' | undefined;
   /** Bytes that were received, and that the limit has not admitted yet. */
   let owedBytes = 0;
+  let { isUrgent } = job;
+  const ended = new AbortController();
 
   const writing = <T>(work: () => T): T | 'failed' => {
     try {
@@ -71,6 +84,7 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (res
     if (!open.isOpen) return;
     writing(() => reader.close());
     open.isOpen = false;
+    ended.abort(ENDED);
     const isReusable = (outcome === 'complete' || outcome === 'absent') && !('postMessage' in route);
     if (connection && isReusable) dialer.release(peer, connection);
     else connection?.stream.destroy();
@@ -81,10 +95,10 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (res
     const pausedMs = clock.now();
     while (owedBytes > 0 && open.isOpen) {
       const bytes = download.slice(owedBytes);
-      const admitted = download.take(bytes);
+      const admitted = download.take(bytes, { signal: ended.signal, isUrgent });
       if (admitted) {
         stream.pause();
-        await admitted;
+        await admitted.catch(() => {}); // the job has ended
       }
       owedBytes -= bytes;
     }
@@ -111,6 +125,7 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (res
       else if (owedBytes === 0) finish('failed');
     };
     used.stream.write(withLength(job.request));
+    if (isUrgent !== job.isUrgent) used.stream.write(HURRY);
   };
   const fail = (): void => finish('failed');
 
@@ -127,5 +142,11 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (res
     if (idle) request(idle, () => void dial());
     else void dial();
   }
-  return () => finish('aborted');
+  return {
+    abort: () => finish('aborted'),
+    hurry() {
+      if (!isUrgent) connection?.stream.write(HURRY);
+      isUrgent = true;
+    },
+  };
 }

@@ -25,6 +25,7 @@ export interface Answer {
   /** The answer reads files only while it has a grant. */
   grant: Grant | undefined;
   isGrantRequested: boolean;
+  isUrgent: boolean;
   /** Bytes that the quota has admitted. Undefined while the answer waits for them. */
   quotaBytes: number | undefined;
   wake: () => void;
@@ -88,7 +89,7 @@ async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingReco
   const { stream, signal } = answer;
   for (let at = 0; at < record.wireBytes; ) {
     let bytes = upload.slice(record.wireBytes - at);
-    const limited = upload.take(bytes, { signal });
+    const limited = upload.take(bytes, { signal, isUrgent: answer.isUrgent });
     if (limited) await limited.catch(() => {}); // the stream has closed
     for (const end = at + bytes; at < end; at += bytes) {
       bytes = countOf(deps.counters, IS_QUOTA_LIMITED) ? await takeQuota(deps, answer, end - at) : end - at;
@@ -110,7 +111,7 @@ async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingReco
 
 async function takeQuota({ post }: AnswerDeps, answer: Answer, maxBytes: number): Promise<number> {
   answer.quotaBytes = undefined;
-  post({ kind: 'take', id: answer.request.id, maxBytes });
+  post({ kind: 'take', id: answer.request.id, maxBytes, isUrgent: answer.isUrgent });
   while (answer.quotaBytes === undefined && !answer.stream.destroyed) await woken(answer);
   return answer.quotaBytes ?? 0;
 }

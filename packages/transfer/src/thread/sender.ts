@@ -28,6 +28,8 @@ const CLIENTS = { maxPerPeer: 32, maxPerHost: 128, maxTotal: 2048 };
 const IDLE_MS = 60_000;
 /** Probes do not wait for the limits on sending, so their number is limited for each address. */
 const PROBES = { burst: 128, perSecond: 4 };
+/** Further answers to one peer are not urgent. So a peer gains little if it calls all its requests urgent. */
+const MAX_URGENT_PER_PEER = 4;
 
 export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Sender {
   const { clock, post } = deps;
@@ -35,6 +37,12 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
   const answers = new Map<number, Answer>();
   const admitsProbe = createRequestLimit(clock, PROBES);
   let lastId = 0;
+
+  const hurry = (answer: Answer): void => {
+    if (answer.isUrgent) return;
+    const urgent = [...answers.values()].filter((each) => each.isUrgent && each.request.peer === answer.request.peer);
+    answer.isUrgent = urgent.length < MAX_URGENT_PER_PEER;
+  };
 
   const serve: Sender['serve'] = (client, stream) => {
     const connection = { ...client, isBusy: false, close: () => void stream.destroy() };
@@ -44,6 +52,13 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
     let answer: Answer | undefined;
     let cancelIdle = clock.after(IDLE_MS, connection.close);
 
+    /** Removes empty requests from the start of the unread bytes. See `HURRY`. */
+    const takeHurry = (): void => {
+      while (unread.length >= LENGTH_BYTES && unread.readUInt16BE() === 0) {
+        unread = unread.subarray(LENGTH_BYTES);
+        if (answer && connection.isBusy) hurry(answer);
+      }
+    };
     const answerRequests = async (): Promise<void> => {
       while (unread.length >= LENGTH_BYTES && !stream.destroyed) {
         const end = LENGTH_BYTES + unread.readUInt16BE();
@@ -56,12 +71,15 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
         if (bytes.length === 1) {
           if (stream.writableNeedDrain || !admitsProbe(client.host as PeerId)) return connection.close();
           stream.write(Buffer.alloc(probeAnswerBytes(bytes[0] ?? 0)));
+          takeHurry();
           continue;
         }
-        answer = { request, stream, signal, grant: undefined, isGrantRequested: false, quotaBytes: 0, wake: () => {} };
+        const state = { grant: undefined, isGrantRequested: false, isUrgent: false, quotaBytes: 0 };
+        answer = { request, stream, signal, ...state, wake: () => {} };
         answers.set(id, answer);
         connection.isBusy = true;
         cancelIdle();
+        takeHurry();
         await sendAnswer(deps, answer);
         answers.delete(id);
         post({ kind: 'served', id });
@@ -72,6 +90,7 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
     stream.on('data', (bytes: Uint8Array) => {
       if (unread.length + bytes.length > LENGTH_BYTES + MAX_REQUEST_BYTES) return connection.close();
       unread = Buffer.concat([unread, bytes]);
+      takeHurry();
       if (!connection.isBusy) void answerRequests();
     });
     stream.on('error', () => {}).once('end', connection.close);
@@ -89,8 +108,11 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
     handle(message) {
       const answer = answers.get(message.id);
       if (!answer) return;
-      if (message.kind === 'grant') [answer.grant, answer.isGrantRequested] = [message.grant, false];
-      else if (message.kind === 'quota') answer.quotaBytes = message.bytes;
+      if (message.kind === 'grant') {
+        answer.grant = message.grant;
+        answer.isGrantRequested = false;
+        if (message.grant.isUrgent) hurry(answer);
+      } else if (message.kind === 'quota') answer.quotaBytes = message.bytes;
       else if (message.kind === 'refuse') answer.stream.destroy();
       else if (answer.grant) {
         answer.grant = undefined;

@@ -41,7 +41,7 @@ export const absentRecord = (count: number): Buffer => record(ABSENT, count);
 /** By default, a request for the first eight chunks of a public pack. */
 export function encodeRequest(request: Partial<ChunkRequest> & { readonly pack: PackId }): Uint8Array {
   const defaults = { segment: 0, mask: Uint8Array.of(0xff), proof: new Uint8Array(0), isChecked: false };
-  return withLength(chunkRequest.encode({ ...defaults, ...request }));
+  return withLength(chunkRequest.encode({ ...defaults, isUrgent: false, skipsMissing: false, ...request }));
 }
 
 export interface RawClient {

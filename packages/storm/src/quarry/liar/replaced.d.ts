@@ -21,4 +21,5 @@ declare module 'replaced:packages/tracker/src/segments/segment-sets.ts' {
   import type { ChunkSet } from '@quarry/content';
 
   export const holdingOf: (pack: string, present: ChunkSet | undefined) => unknown;
+  export const chunksIn: (set: ChunkSet | undefined, segment: number) => number[];
 }

@@ -1,0 +1,30 @@
+/** Replaces the source of an urgent need much sooner than that of others, and blames no host for it. */
+import type { Host, Stream } from './model.ts';
+import { readySource } from './urgent-sources.ts';
+
+/**
+ * An urgent stream has stalled if it gains neither these bytes nor this part of its size in this time. The time doubles
+ * with each failure. The bytes are a little less than one record of TLS.
+ */
+export const URGENT_STALL = { ms: 450, bytes: 12_288, part: 0.2 } as const;
+const MAX_DOUBLINGS = 6;
+/** These streams get more time: one whose source waits for an urgent stream itself, and one without another source. */
+const RELAY_FACTOR = 4;
+const RESTART_FACTOR = 10;
+/** For this time the stalled source comes last for the urgent needs of its reader. */
+const STALLED_MS = 10_000;
+const MAX_STALLED_PEERS = 64;
+
+/** Returns the new source if the stream has stalled, and notes the failure. It is the old one if there is no other. */
+export function replaceStalled({ need, source, from, parent, urgentStall }: Stream, nowMs: number): Host | undefined {
+  // A read from the origin may wait for the limit.
+  if (need.urgentPosition === undefined || source === undefined || from === undefined) return undefined;
+  const limitMs = URGENT_STALL.ms * 2 ** Math.min(need.failures, MAX_DOUBLINGS);
+  if (urgentStall.ms < limitMs * (parent?.isUrgent ? RELAY_FACTOR : 1)) return undefined;
+  const other = readySource(need);
+  if (other === undefined && urgentStall.ms < limitMs * RESTART_FACTOR) return undefined;
+  const { stalledPeers } = need.host;
+  if (stalledPeers.size < MAX_STALLED_PEERS) stalledPeers.set(source.peer, nowMs + STALLED_MS);
+  need.failures += 1;
+  return other ?? source;
+}

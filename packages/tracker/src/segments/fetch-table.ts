@@ -1,0 +1,165 @@
+/** The running fetches of this host: what they lack together, and when they end. */
+import { addAll, createChunkSet, hasChunk, segmentCount } from '@quarry/content';
+import type { ChunkSet, FetchPriority, PackDescriptor, PackId, PieceWant, VerifiedPiece } from '@quarry/content';
+import type { Clock } from '@quarry/runtime';
+import type { SegmentLack } from './ask.ts';
+import { mayBeUnstored } from './running-fetch.ts';
+import type { Provenance, RunningFetch } from './running-fetch.ts';
+import type { SegmentId } from './segment-messages.ts';
+import { chunksIn } from './segment-sets.ts';
+
+/** A fetch that has received nothing for this time pauses no other fetch. Its source may be paused itself. */
+const IDLE_MS = 5000;
+
+export interface PackLack {
+  readonly descriptor: PackDescriptor;
+  inSegment(segment: number): SegmentLack;
+}
+
+export class FetchTable {
+  /** In the order of their start. */
+  readonly all: Set<RunningFetch> = new Set();
+  readonly #clock: Clock;
+  readonly #onChange: (fetch: RunningFetch) => void;
+  /** Needed segments for which the tracker knows no source. */
+  readonly #unavailable = new Map<PackId, Set<number>>();
+
+  /** `onChange` is called when a fetch has ended, or needs its chunks in another way. */
+  constructor(clock: Clock, onChange: (fetch: RunningFetch) => void) {
+    this.#clock = clock;
+    this.#onChange = onChange;
+  }
+
+  needing(id: SegmentId): RunningFetch[] {
+    return [...this.all].filter((fetch) => fetch.needs(id));
+  }
+
+  /** Undefined: no fetch wants the pack. */
+  lackOf(pack: PackId): PackLack | undefined {
+    const sets: Partial<Record<keyof SegmentLack, ChunkSet>> = {};
+    let descriptor: PackDescriptor | undefined;
+    for (const fetch of this.all) {
+      const entry = fetch.packs.get(pack);
+      if (!entry) continue;
+      descriptor = entry.descriptor;
+      const kind = fetch.isUnstored ? 'unstored' : fetch.priority;
+      addAll((sets[kind] ??= createChunkSet(descriptor.chunkCount)), entry.missing);
+    }
+    const inSegment = (segment: number): SegmentLack => ({
+      unstored: chunksIn(sets.unstored, segment),
+      urgent: chunksIn(sets.urgent, segment),
+      normal: chunksIn(sets.normal, segment),
+      readAhead: chunksIn(sets.readAhead, segment),
+      background: chunksIn(sets.background, segment),
+    });
+    return descriptor && { descriptor, inSegment };
+  }
+
+  /** Whether origins can bring all these chunks. An origin has only the chunks of its own fetch. */
+  haveOrigin(pack: PackId, chunks: readonly number[]): boolean {
+    const sets = [...this.all].flatMap((fetch) => (fetch.hasOrigin && fetch.packs.get(pack)?.missing) || []);
+    return chunks.every((chunk) => sets.some((set) => hasChunk(set, chunk)));
+  }
+
+  /** The priorities of the fetches that receive, or are about to. */
+  activePriorities(): Set<FetchPriority> {
+    const nowMs = this.#clock.now();
+    const isActive = (fetch: RunningFetch): boolean => nowMs - fetch.receivedAtMs < IDLE_MS && this.#hasSource(fetch);
+    return new Set([...this.all].filter(isActive).map(({ priority }) => priority));
+  }
+
+  isUnavailable({ pack, segment }: SegmentId): boolean {
+    return this.#unavailable.get(pack)?.has(segment) === true;
+  }
+
+  setUnavailable({ pack, segment }: SegmentId, isUnavailable: boolean): void {
+    const segments = this.#unavailable.get(pack) ?? new Set<number>();
+    segments[isUnavailable ? 'add' : 'delete'](segment);
+    if (segments.size > 0) this.#unavailable.set(pack, segments);
+    else this.#unavailable.delete(pack);
+  }
+
+  /** Forgets that segments of this pack are unavailable if no fetch needs them any more. */
+  forgetUnneeded(pack: PackId): void {
+    for (const segment of this.#unavailable.get(pack) ?? [])
+      if (this.needing({ pack, segment }).length === 0) this.setUnavailable({ pack, segment }, false);
+  }
+
+  /** Whether one of the segments that the fetch needs is unavailable. */
+  lacksSource(fetch: RunningFetch): boolean {
+    const hasUnavailable = (pack: PackId): boolean =>
+      [...(this.#unavailable.get(pack) ?? [])].some((segment) => fetch.needs({ pack, segment }));
+    return fetch.packs.keys().some(hasUnavailable);
+  }
+
+  #hasSource(fetch: RunningFetch): boolean {
+    if (this.#unavailable.size === 0) return true;
+    for (const [pack, { descriptor }] of fetch.packs)
+      for (let segment = 0; segment < segmentCount(descriptor.chunkCount); segment += 1)
+        if (!this.isUnavailable({ pack, segment }) && fetch.needs({ pack, segment })) return true;
+    return false;
+  }
+
+  /** These chunks are present now. Returns the fetches that lacked them. */
+  arrived(pack: PackId, want: PieceWant, from: Provenance): RunningFetch[] {
+    const served = [...this.all].filter((fetch) => fetch.arrived(pack, want, from));
+    for (const fetch of served) this.#advanced(fetch);
+    return served;
+  }
+
+  /** These chunks have arrived in memory. */
+  arrivedUnstored(piece: VerifiedPiece, from: Provenance): void {
+    const pack = piece.descriptor.id;
+    for (const fetch of this.all) {
+      if (!fetch.isUnstored || fetch.lacking(pack, piece) === 0) continue;
+      fetch.arrived(pack, piece, from);
+      try {
+        fetch.options.onUnstored?.(piece);
+        this.#advanced(fetch);
+      } catch (error) {
+        this.fail(fetch, error);
+      }
+    }
+  }
+
+  /** An upload or a copy has written chunks, or the store has dropped some. Undefined: the pack is gone. */
+  storeChanged(pack: PackId, present: ChunkSet | undefined): void {
+    for (const fetch of this.all) {
+      if (!fetch.packs.has(pack)) continue;
+      if (!present) this.storeFailed(fetch, fetch.noSourceError('The image was deleted'));
+      else if (fetch.storeChanged(pack, present)) this.#advanced(fetch);
+    }
+  }
+
+  /** The fetch goes on without the store if it can. Otherwise it fails with this error. */
+  storeFailed(fetch: RunningFetch, error: unknown): void {
+    if (mayBeUnstored(fetch.options)) this.leaveStore(fetch);
+    else this.fail(fetch, error);
+  }
+
+  leaveStore(fetch: RunningFetch): void {
+    if (fetch.isUnstored) return;
+    fetch.isUnstored = true;
+    this.#onChange(fetch);
+  }
+
+  fail(fetch: RunningFetch, error: unknown): void {
+    if (!this.all.delete(fetch)) return;
+    fetch.hasFailed = true;
+    fetch.result.reject(error);
+    this.#onChange(fetch);
+  }
+
+  /** `why` is a sentence without its full stop. */
+  giveUp(fetch: RunningFetch, why: string): void {
+    this.fail(fetch, fetch.noSourceError(why));
+  }
+
+  #advanced(fetch: RunningFetch): void {
+    fetch.movedAtMs = this.#clock.now();
+    fetch.receivedAtMs = fetch.movedAtMs;
+    if (!fetch.isComplete || !this.all.delete(fetch)) return;
+    fetch.result.resolve();
+    this.#onChange(fetch);
+  }
+}

@@ -1,0 +1,61 @@
+/** Starts the transfer of an assigned stream: from a host into the store or into memory, or from the origin. */
+import { intersect, isEmpty } from '@quarry/content';
+import type { ChunkSet, PackId, SegmentStream, VerifiedPiece } from '@quarry/content';
+import { isCodedError } from '@quarry/runtime';
+import type { AssignedStream } from './assigned-stream.ts';
+import type { FetchTable } from './fetch-table.ts';
+import type { FetcherDeps } from './fetcher-port.ts';
+import { createMemoryStreams } from './memory-stream.ts';
+import { receiveFromOrigin } from './origin-stream.ts';
+import type { OriginPart } from './origin-stream.ts';
+import type { RunningFetch } from './running-fetch.ts';
+import { chunkSetOf } from './segment-sets.ts';
+
+/** An origin that has failed in a way that may pass is used again after this time. */
+const ORIGIN_RETRY_MS = 2000;
+
+interface OpenerEvents {
+  readonly onOriginFailure: (fetch: RunningFetch) => void;
+  readonly onUnstored: (stream: AssignedStream, piece: VerifiedPiece) => void;
+}
+
+/** The result returns undefined if the source is unknown. */
+export function createStreamOpener(
+  { client, transfer, store, clock, logger }: FetcherDeps,
+  fetches: FetchTable,
+  { onOriginFailure, onUnstored }: OpenerEvents,
+): (stream: AssignedStream) => SegmentStream | undefined {
+  const receiveInMemory = createMemoryStreams(transfer);
+
+  /** Each fetch can read only the chunks of its own image. Later ones find many of them present. */
+  function* originParts(pack: PackId, asked: ChunkSet): Generator<OriginPart> {
+    for (const fetch of fetches.all) {
+      const { origin, label } = fetch.options;
+      const missing = fetch.packs.get(pack)?.missing;
+      const chunks = missing && intersect(missing, asked);
+      if (!origin || !fetch.hasOrigin || !chunks || isEmpty(chunks)) continue;
+      const onError = (error: unknown): void => {
+        const mayPass = !isCodedError(error) || error.canRetry;
+        fetch.originFailure = { error, untilMs: mayPass ? clock.now() + ORIGIN_RETRY_MS : Infinity };
+        logger.warn('cannot read a segment from the origin', { image: label, error });
+        onOriginFailure(fetch);
+      };
+      yield { origin, chunks, onError };
+    }
+  }
+
+  return (stream) => {
+    const { assignment, descriptor, isInMemory, skipsMissing } = stream.plan;
+    const { pack, segment } = assignment;
+    const { signal } = stream.abort;
+    const chunks = chunkSetOf(descriptor.chunkCount, stream.left(store.present(pack)));
+    if (assignment.source === undefined)
+      return receiveFromOrigin({ store, clock }, { descriptor, parts: originParts(pack, chunks) }, { signal });
+    const source = client.members().get(assignment.source);
+    if (!source) return undefined;
+    const isUrgent = stream.plan.urgent.length > 0 || stream.isAwaited;
+    const request = { source, descriptor, segment, chunks, isUrgent, skipsMissing };
+    if (!isInMemory) return transfer.receive(request, { signal });
+    return receiveInMemory(request, { signal, onPiece: (piece) => onUnstored(stream, piece) });
+  };
+}

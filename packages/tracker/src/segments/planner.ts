@@ -1,0 +1,130 @@
+/** Applies `nextTurn` and `decideAsk` to the fetches and streams of this host. */
+import { fullChunkSet, minus, segmentCount } from '@quarry/content';
+import type { PackId, PackStore } from '@quarry/content';
+import type { Clock } from '@quarry/runtime';
+import type { TrackerClient } from '../service.ts';
+import { decideAsk, RETURN_MS } from './ask.ts';
+import type { Ask, SegmentLack } from './ask.ts';
+import type { AssignedStream, StreamPlan } from './assigned-stream.ts';
+import type { FetchTable } from './fetch-table.ts';
+import { NO_NEEDS, positionOf, segmentBytesOf, sharesOf } from './pack-needs.ts';
+import type { PackNeeds, SegmentNeed } from './pack-needs.ts';
+import type { RunningFetch } from './running-fetch.ts';
+import type { Assignment, SegmentId } from './segment-messages.ts';
+import { chunksIn, isWholeIn } from './segment-sets.ts';
+import type { Streams } from './streams.ts';
+import { firstTurn, mayRun, nextTurn } from './turn.ts';
+
+const NO_LACK: SegmentLack = { unstored: [], urgent: [], normal: [], readAhead: [], background: [] };
+
+interface PlannerDeps {
+  readonly client: Pick<TrackerClient, 'isTrustedSeeder'>;
+  readonly store: Pick<PackStore, 'present'>;
+  readonly clock: Clock;
+}
+
+export interface Review {
+  /** Fetches that are paused now, or no longer. */
+  readonly changed: readonly RunningFetch[];
+  readonly unwanted: readonly AssignedStream[];
+  /** When the next review is due if nothing else happens. */
+  readonly nextAtMs: number | undefined;
+}
+
+export class Planner {
+  readonly #deps: PlannerDeps;
+  readonly #fetches: FetchTable;
+  readonly #streams: Streams;
+  #turn = firstTurn;
+
+  constructor(deps: PlannerDeps, fetches: FetchTable, streams: Streams) {
+    this.#deps = deps;
+    this.#fetches = fetches;
+    this.#streams = streams;
+  }
+
+  isPaused({ priority }: RunningFetch): boolean {
+    return !mayRun(priority, this.#turn);
+  }
+
+  /** Decides which fetches are paused, and which streams must stop. */
+  review(): Review {
+    const { store, clock } = this.#deps;
+    const nowMs = clock.now();
+    const before = this.#turn;
+    const turn = nextTurn(before, this.#fetches.activePriorities(), nowMs);
+    this.#turn = turn;
+    const unwanted: AssignedStream[] = [];
+    let nextAtMs = turn.changesAtMs ?? Infinity;
+    for (const stream of this.#streams.current()) {
+      const { assignment } = stream.plan;
+      const ask = decideAsk(this.#lackOf(assignment), stream.state(store.present(assignment.pack), nowMs), turn);
+      if (ask.keepsStream) stream.setAwaited(ask.urgent.length > 0, nowMs);
+      else unwanted.push(stream);
+      const returnsAtMs = (stream.waitedAtMs ?? -Infinity) + RETURN_MS;
+      if (turn.isUrgentWaiting && !stream.isAwaited && returnsAtMs > nowMs) nextAtMs = Math.min(nextAtMs, returnsAtMs);
+    }
+    const changed = [...this.#fetches.all].filter(
+      ({ priority }) => mayRun(priority, before) !== mayRun(priority, turn),
+    );
+    return { changed, unwanted, nextAtMs: nextAtMs < Infinity ? nextAtMs : undefined };
+  }
+
+  /** What a new stream of the segment would request. */
+  askOf(id: SegmentId): Ask {
+    return decideAsk(this.#lackOf(id), undefined, this.#turn);
+  }
+
+  /** Undefined: this host asks for nothing of the segment. */
+  planOf(assignment: Assignment): StreamPlan | undefined {
+    const { client, store } = this.#deps;
+    const { pack, segment, source: from, isWhole } = assignment;
+    const packLack = this.#fetches.lackOf(pack);
+    if (!packLack) return undefined;
+    const { descriptor } = packLack;
+    const lack = packLack.inSegment(segment);
+    const { urgent, isInMemory, chunks: asked } = decideAsk(lack, undefined, this.#turn);
+    const present = store.present(pack);
+    if (asked.length === 0 || (isInMemory && from === undefined)) return undefined;
+    const takesAll = isWhole && from !== undefined && urgent.length === 0 && present !== undefined;
+    const chunks = takesAll ? chunksIn(minus(fullChunkSet(descriptor.chunkCount), present), segment) : asked;
+    // Guests leave small parts of many segments on many hosts. Each of them would delay the stream.
+    const skipsMissing = !isWhole && (urgent.length > 0 || lack.normal.length === 0);
+    const plan = { assignment, descriptor, chunks, urgent, isInMemory, skipsMissing };
+    if (from === undefined) return { ...plan, source: 'origin' };
+    return { ...plan, source: client.isTrustedSeeder(from) ? 'seeder' : 'peer' };
+  }
+
+  /** The segments that have a stream, and those that need one. */
+  needsOf(pack: PackId): PackNeeds {
+    const lack = this.#fetches.lackOf(pack);
+    const streamed = this.#streams.current().find(({ plan }) => plan.assignment.pack === pack);
+    const descriptor = lack?.descriptor ?? streamed?.plan.descriptor;
+    if (!descriptor) return NO_NEEDS;
+    const present = this.#deps.store.present(pack);
+    const segments: SegmentNeed[] = [];
+    const asked: number[] = [];
+    for (let segment = 0; segment < segmentCount(descriptor.chunkCount); segment += 1) {
+      const ask = decideAsk(lack?.inSegment(segment) ?? NO_LACK, undefined, this.#turn);
+      const stream = this.#streams.get({ pack, segment });
+      asked.push(...ask.chunks);
+      if (stream) {
+        const { urgent, isInMemory } = stream.plan;
+        if (!isInMemory && present && isWholeIn(present, segment)) continue;
+        const shares = sharesOf(descriptor, segment, { chunks: stream.left(present), isInMemory }, present);
+        // A reader that rides on a stream waits for no other chunks.
+        const position = stream.waitedAtMs === undefined ? undefined : (positionOf(descriptor, urgent) ?? 0);
+        segments.push({ segment, ...shares, position, hasStream: true });
+      } else if (ask.chunks.length > 0) {
+        const position = positionOf(descriptor, ask.urgent);
+        segments.push({ segment, ...sharesOf(descriptor, segment, ask, present), position, hasStream: false });
+      }
+    }
+    const hasOrigin = asked.length > 0 && this.#fetches.haveOrigin(pack, asked);
+    return { segments, segmentBytes: segmentBytesOf(descriptor), hasOrigin };
+  }
+
+  #lackOf({ pack, segment }: SegmentId): SegmentLack {
+    return this.#fetches.lackOf(pack)?.inSegment(segment) ?? NO_LACK;
+  }
+}

@@ -1,0 +1,173 @@
+/** Does what the tracker assigns, and credits the chunks that arrive to the fetches that lack them. */
+import type { PackId, PieceWant, SegmentResult, SourceKind } from '@quarry/content';
+import { createAlarm } from '@quarry/runtime';
+import type { AssignedStream } from './assigned-stream.ts';
+import type { FetchTable } from './fetch-table.ts';
+import type { FetcherDeps } from './fetcher-port.ts';
+import { createStreamOpener } from './open-stream.ts';
+import { Planner } from './planner.ts';
+import type { Reporter } from './reporter.ts';
+import type { Assignment, SegmentId, StreamEnd, StreamProgress } from './segment-messages.ts';
+import { isWholeIn } from './segment-sets.ts';
+import { Streams } from './streams.ts';
+
+/** Far more than a tracker assigns. A hostile one cannot make this host open more connections. */
+const MAX_STREAMS = 64;
+
+export class Receiving {
+  readonly streams: Streams;
+  readonly planner: Planner;
+  /** Plain bytes since the start. */
+  readonly bytesBySource: Record<SourceKind, number> = { local: 0, peer: 0, seeder: 0, origin: 0 };
+  corruptStreams = 0;
+  /** When any stream last received data. */
+  receivedAtMs: number = -Infinity;
+  readonly #deps: FetcherDeps;
+  readonly #fetches: FetchTable;
+  readonly #reporter: Reporter;
+  readonly #alarm;
+
+  constructor(deps: FetcherDeps, fetches: FetchTable, reporter: Reporter) {
+    const { store, clock } = deps;
+    this.#deps = deps;
+    this.#fetches = fetches;
+    this.#reporter = reporter;
+    this.#alarm = createAlarm(clock, () => reporter.reviewSoon());
+    const open = createStreamOpener(deps, fetches, {
+      onOriginFailure: (fetch) => fetch.packs.keys().forEach((pack) => reporter.changed(pack)),
+      onUnstored: (stream, piece) => {
+        this.#count(stream);
+        fetches.arrivedUnstored(piece, stream.provenance());
+      },
+    });
+    this.streams = new Streams({
+      store,
+      clock,
+      open,
+      onResult: (stream, result) => this.#noteResult(stream, result),
+      onStoreError({ plan }, error) {
+        for (const fetch of fetches.needing(plan.assignment)) fetches.storeFailed(fetch, error);
+      },
+      onEnd: (stream, outcome) => this.#reportEnd(stream, outcome),
+    });
+    this.planner = new Planner(deps, fetches, this.streams);
+  }
+
+  assign(assignment: Assignment): void {
+    const { pack, segment, source } = assignment;
+    const plan = this.planner.planOf(assignment);
+    const isFull = this.streams.size >= MAX_STREAMS && !this.streams.get(assignment);
+    if (plan && !isFull) {
+      this.streams.start(plan).setAwaited(plan.urgent.length > 0, this.#deps.clock.now());
+      return;
+    }
+    this.streams.stop(assignment);
+    const unneeded = this.#isWhole(assignment) ? 'whole' : 'dropped';
+    this.#reporter.ended({ pack, segment, source, outcome: plan ? 'failed' : unneeded });
+  }
+
+  cancel(id: SegmentId): void {
+    this.streams.stop(id);
+    this.#reporter.changed(id.pack);
+  }
+
+  /** Pauses and resumes fetches, and stops the streams that are in the way or no longer needed. */
+  review(): void {
+    const { changed, unwanted, nextAtMs } = this.planner.review();
+    for (const stream of unwanted) this.#drop(stream);
+    for (const fetch of changed) for (const pack of fetch.packs.keys()) this.#reporter.changed(pack);
+    this.#alarm.set(nextAtMs);
+  }
+
+  /** These chunks are present now. Returns false if no stream has written them. */
+  notePresent(pack: PackId, want: PieceWant): boolean {
+    const stream = this.streams.writerOf(pack, want);
+    if (!stream) return false;
+    this.#count(stream);
+    for (const fetch of this.#fetches.arrived(pack, want, stream.provenance())) {
+      stream.served.add(fetch);
+      if (fetch.priority === 'urgent') this.#reporter.reviewSoon();
+    }
+    return true;
+  }
+
+  /** Call it every `REPORT_MS`. */
+  tick(): void {
+    for (const stream of this.streams.current()) {
+      this.#count(stream);
+      // Something else has written the chunks. The tracker does not watch the stream of a whole segment.
+      const isOvertaken = stream.left(this.#deps.store.present(stream.plan.assignment.pack)).length === 0;
+      if (isOvertaken && stream.wasOvertaken) this.#drop(stream);
+      stream.wasOvertaken = isOvertaken;
+    }
+  }
+
+  progress(): StreamProgress[] {
+    const { store } = this.#deps;
+    return this.streams.current().map((stream) => stream.progress(store.present(stream.plan.assignment.pack)));
+  }
+
+  async close(): Promise<void> {
+    for (const stream of this.streams.current()) this.#drop(stream);
+    this.#alarm.set(undefined);
+    await this.streams.close();
+  }
+
+  #drop(stream: AssignedStream): void {
+    this.streams.stop(stream.plan.assignment);
+    this.#reportEnd(stream, 'aborted');
+  }
+
+  /** Passes the bytes since the last call on to the fetches that need the segment. */
+  #count(stream: AssignedStream): void {
+    const bytes = stream.takeBytes();
+    if (bytes === undefined) return;
+    const nowMs = this.#deps.clock.now();
+    if (bytes > 0) this.receivedAtMs = nowMs;
+    for (const fetch of this.#fetches.needing(stream.plan.assignment)) {
+      fetch.receivedAtMs = nowMs;
+      if (bytes === 0) continue;
+      fetch.movedAtMs = nowMs;
+      fetch.options.onBytes?.(bytes);
+    }
+  }
+
+  #noteResult(stream: AssignedStream, result: SegmentResult): void {
+    const { ban, observe, clock } = this.#deps;
+    const { assignment, source } = stream.plan;
+    this.#count(stream);
+    this.bytesBySource[source] += result.plainBytes;
+    if (result.outcome === 'corrupt' && assignment.source) {
+      this.corruptStreams += 1;
+      for (const fetch of this.#fetches.needing(assignment)) fetch.corruptStreams += 1;
+      ban(assignment.source, 'it has sent wrong data');
+    }
+    observe?.(stream.eventOf(result, clock.now()));
+    // The end of a current stream follows in a moment, and reports its chunks.
+    if (stream.abort.signal.aborted) this.#reporter.changed(assignment.pack);
+  }
+
+  #reportEnd({ plan }: AssignedStream, result: SegmentResult['outcome']): void {
+    const { assignment, isInMemory } = plan;
+    const { pack, segment, source } = assignment;
+    const isAsked = this.planner.askOf(assignment).chunks.length > 0;
+    let outcome = outcomeOf(result, isAsked);
+    if (isInMemory && outcome === 'partial') outcome = 'dropped';
+    if (!isInMemory && this.#isWhole(assignment)) outcome = 'whole';
+    this.#reporter.ended({ pack, segment, source, outcome });
+  }
+
+  #isWhole({ pack, segment }: SegmentId): boolean {
+    const present = this.#deps.store.present(pack);
+    return present !== undefined && isWholeIn(present, segment);
+  }
+}
+
+/** The outcome of a stream after which the segment is not whole. */
+function outcomeOf(result: SegmentResult['outcome'], isAsked: boolean): StreamEnd['outcome'] {
+  if (result === 'aborted') return 'dropped';
+  // After `complete`, a fetch that began meanwhile may need more of the segment. That is not the fault of the source.
+  if (result === 'complete') return 'partial';
+  if (isAsked) return result;
+  return result === 'absent' ? 'partial' : 'dropped';
+}

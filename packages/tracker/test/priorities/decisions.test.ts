@@ -1,0 +1,145 @@
+import type { FetchPriority } from '@quarry/content';
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { decideAsk, RETURN_MS } from '../../src/segments/ask.ts';
+import type { SegmentLack, StreamState } from '../../src/segments/ask.ts';
+import {
+  firstTurn,
+  MAX_YIELD_MS,
+  mayRun,
+  nextTurn,
+  PRIORITIES,
+  QUIET_MS,
+  SHORT_QUIET_MS,
+} from '../../src/segments/turn.ts';
+
+const chunks = fc.subarray([0, 1, 2, 3, 4, 5, 6, 7]);
+const rarely = fc.oneof(fc.constant([]), chunks);
+const lacks: fc.Arbitrary<SegmentLack> = fc.record({
+  unstored: fc.oneof(fc.constant([]), rarely),
+  urgent: rarely,
+  normal: rarely,
+  readAhead: rarely,
+  background: chunks,
+});
+const NOW_MS = 1000;
+const turns = fc.record({
+  lowest: fc.constantFrom('normal', 'readAhead', 'background'),
+  isUrgentWaiting: fc.boolean(),
+  nowMs: fc.constant(NOW_MS),
+});
+const streams: fc.Arbitrary<StreamState> = fc.record({
+  left: chunks,
+  soonCount: fc.nat(2),
+  urgent: rarely,
+  waitedAtMs: fc.option(fc.integer({ min: NOW_MS - 2 * RETURN_MS, max: NOW_MS }), { nil: undefined }),
+  isInMemory: fc.boolean(),
+  relayedFor: fc.subarray<FetchPriority>(['normal', 'readAhead', 'background']),
+});
+const RUNS = { numRuns: 500 };
+const ordinary = (left: readonly number[]): StreamState => {
+  return { left, soonCount: 0, urgent: [], waitedAtMs: undefined, isInMemory: false, relayedFor: [] };
+};
+
+describe('what a host asks for in a segment', () => {
+  test('is all that running fetches lack, and nothing else, while no chunk is urgent', () => {
+    const check = (any: SegmentLack, turn: Parameters<typeof decideAsk>[2]): void => {
+      const lack = { ...any, urgent: [], unstored: [] };
+      const isRunning = (chunk: number) =>
+        PRIORITIES.some((each) => mayRun(each, turn) && (lack[each] as number[]).includes(chunk));
+      expect(decideAsk(lack, undefined, turn).chunks).toEqual([0, 1, 2, 3, 4, 5, 6, 7].filter(isRunning));
+    };
+    fc.assert(fc.property(lacks, turns, check), RUNS);
+  });
+
+  test('begins with all urgent chunks, and goes on only with read-ahead', () => {
+    fc.assert(
+      fc.property(lacks, turns, (lack, turn) => {
+        const urgent = lack.unstored.length > 0 ? lack.unstored : lack.urgent;
+        fc.pre(urgent.length > 0);
+        const ask = decideAsk(lack, undefined, turn);
+        expect(ask.chunks).toEqual(ask.chunks.toSorted((a, b) => a - b));
+        expect(ask.chunks.slice(0, urgent.length)).toEqual(urgent);
+        for (const chunk of ask.chunks.slice(urgent.length))
+          expect(ask.isInMemory ? [] : lack.readAhead).toContain(chunk);
+      }),
+      RUNS,
+    );
+  });
+
+  test('never stops the stream that it has just asked for', () => {
+    fc.assert(
+      fc.property(lacks, turns, (lack, turn) => {
+        const { chunks: left, urgent, isInMemory } = decideAsk(lack, undefined, turn);
+        return decideAsk(lack, { ...ordinary(left), urgent, isInMemory }, turn).keepsStream;
+      }),
+      RUNS,
+    );
+  });
+});
+
+describe('a running stream', () => {
+  test('goes on if the urgent chunks are its next ones', () => {
+    fc.assert(
+      fc.property(lacks, chunks, fc.integer({ min: 1, max: 8 }), turns, (lack, left, count, turn) => {
+        return decideAsk({ ...lack, unstored: [], urgent: left.slice(0, count) }, ordinary(left), turn).keepsStream;
+      }),
+      RUNS,
+    );
+  });
+
+  test('makes no urgent chunk wait for more than a moment of other chunks, once its own urgent ones are here', () => {
+    fc.assert(
+      fc.property(lacks, streams, turns, (lack, any, turn) => {
+        const stream = { ...any, urgent: [] };
+        const { urgent, keepsStream } = decideAsk(lack, stream, turn);
+        for (const chunk of keepsStream ? urgent : []) {
+          const before = stream.left.includes(chunk) ? stream.left.filter((each) => each < chunk) : stream.left;
+          expect(before.filter((each) => !urgent.includes(each)).length).toBeLessThanOrEqual(stream.soonCount);
+        }
+      }),
+      RUNS,
+    );
+  });
+
+  test('stops for an urgent chunk of another segment, unless it serves a normal fetch or a reader that returns', () => {
+    const turn = { lowest: 'normal', isUrgentWaiting: true, nowMs: NOW_MS } as const;
+    fc.assert(
+      fc.property(lacks, streams, (any, stream) => {
+        fc.pre(stream.left.length > 0 && !stream.isInMemory);
+        const lack = { ...any, urgent: [], unstored: [] };
+        const isNormal = stream.relayedFor.includes('normal') || stream.left.some((each) => lack.normal.includes(each));
+        const mayReturn = (stream.waitedAtMs ?? -Infinity) > NOW_MS - RETURN_MS;
+        if (isNormal || !mayReturn) expect(decideAsk(lack, stream, turn).keepsStream).toBe(isNormal);
+      }),
+      RUNS,
+    );
+  });
+});
+
+test('a priority runs only after a quiet time without higher ones, and always after the longest quiet time', () => {
+  const step = fc.record({ active: fc.subarray([...PRIORITIES]), forMs: fc.nat(2 * QUIET_MS) });
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
+      const higherAtMs = { readAhead: -Infinity, background: -Infinity };
+      let turn = firstTurn;
+      let nowMs = 0;
+      for (const { active, forMs } of steps) {
+        for (const atMs of [nowMs, nowMs + forMs]) {
+          const before = turn;
+          turn = nextTurn(turn, new Set(active), atMs);
+          if (active.includes('urgent') || active.includes('normal')) higherAtMs.readAhead = atMs;
+          if (active.some((priority) => priority !== 'background')) higherAtMs.background = atMs;
+          expect(mayRun('normal', turn)).toBe(true);
+          expect(mayRun('readAhead', turn)).toBe(atMs - higherAtMs.readAhead >= SHORT_QUIET_MS);
+          const quietMs = atMs - higherAtMs.background;
+          if (quietMs < SHORT_QUIET_MS || (quietMs < QUIET_MS && atMs < MAX_YIELD_MS))
+            expect(turn.lowest).not.toBe('background');
+          if (quietMs >= QUIET_MS) expect(turn.lowest).toBe('background');
+          if (atMs > nowMs) expect(turn.lowest !== before.lowest).toBe(atMs >= (before.changesAtMs ?? Infinity));
+        }
+        nowMs += forMs;
+      }
+    }),
+  );
+});

@@ -1,0 +1,260 @@
+import { countChunks } from '@quarry/content';
+import type { VerifiedPiece } from '@quarry/content';
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { MAX_YIELD_MS, QUIET_MS } from '../../src/segments/turn.ts';
+import { CHUNK_BYTES, CHUNKS, fillInBackground, GIVE_UP_MS, MBIT, SEGMENT, startLinkCluster } from './link-cluster.ts';
+import type { LinkCluster, LinkHost } from './link-cluster.ts';
+
+const urgent = { priority: 'urgent' } as const;
+const linkMs = (chunks: number, mbits: number): number => (1000 * chunks * CHUNK_BYTES) / (mbits * MBIT);
+const boundMs = (mbits: number): number => 2 * linkMs(1, mbits) + 200;
+/** Long enough for streams to run, and too short for a fill to end. */
+const warmUpMs = (mbits: number): number => 30 + linkMs(24, mbits);
+
+/** Reads like qemu-img: 2 MiB at a time, with a window ahead that grows to 32 MiB. */
+async function readInOrder({ clock }: LinkCluster, host: LinkHost, end: number): Promise<void> {
+  const step = 32;
+  let aheadEnd = 0;
+  for (let at = 0; at < end; at += step) {
+    const windowEnd = Math.min(end, at + step + Math.min(2 * SEGMENT, 4 * (at + step)));
+    if (windowEnd - aheadEnd >= aheadEnd - at || (windowEnd === end && aheadEnd < end)) {
+      const from = Math.max(aheadEnd, at + step);
+      void host.fetch(from, windowEnd - from, { priority: 'readAhead' });
+      aheadEnd = windowEnd;
+    }
+    await host.fetch(at, step, urgent);
+    await clock.sleep(0.5);
+  }
+}
+
+describe('an urgent chunk takes at most twice its time on the link plus 200 ms', () => {
+  /** Half of the chunks are in the segments that background streams bring first. */
+  const reads = fc.array(fc.oneof(fc.nat(4 * SEGMENT), fc.nat(CHUNKS - SEGMENT)), { minLength: 3, maxLength: 3 });
+
+  test.each([1, 20, 100, 1000])('while background work fills a link of %d Mbit/s', async (mbits) => {
+    const check = async (chunks: number[], hasHolder: boolean): Promise<void> => {
+      const { host, clock, time } = await startLinkCluster([
+        { bytesPerSecond: mbits * MBIT },
+        { has: hasHolder ? CHUNKS : 0 },
+      ]);
+      void fillInBackground(host);
+      await clock.advance(warmUpMs(mbits));
+      for (const chunk of chunks) {
+        expect(host.arriving.size).toBeGreaterThan(1);
+        expect(await time(host.fetch(host.firstMissing(chunk), 1, urgent))).toBeLessThan(boundMs(mbits));
+        await clock.advance(QUIET_MS + 30);
+      }
+    };
+    await fc.assert(fc.asyncProperty(reads, fc.boolean(), check), { numRuns: 4 });
+  });
+
+  test.each([1, 100])('while background work of other hosts fills an upload limit of %d Mbit/s', async (mbits) => {
+    const { host, nodes, clock, time } = await startLinkCluster([{}, {}, {}], { uploadLimit: mbits * MBIT });
+    for (const [at, node] of nodes.entries())
+      void node.fetch(at * 4 * SEGMENT, 4 * SEGMENT, { priority: 'background' });
+    await clock.advance(warmUpMs(mbits));
+    // The first chunk is next in a running stream.
+    for (const chunk of [host.firstMissing(0), 200, 4000])
+      expect(await time(host.fetch(chunk, 1, urgent))).toBeLessThan(boundMs(mbits));
+  });
+
+  test('while the read-ahead of another reader fills the link', async () => {
+    const { host, time } = await startLinkCluster([{ bytesPerSecond: 20 * MBIT }]);
+    void host.fetch(1, 2 * SEGMENT, { priority: 'readAhead' });
+    await time(host.fetch(0, 1, urgent));
+    expect(await time(host.fetch(3000, 1, urgent))).toBeLessThan(linkMs(1, 20) + 100);
+    expect(host.requests[0]?.chunks && countChunks(host.requests[0].chunks)).toBe(SEGMENT);
+  });
+});
+
+describe('the source of an urgent chunk', () => {
+  test('is known within one round trip, also right after another read', async () => {
+    const { host, time } = await startLinkCluster([{}]);
+    const boot = async (): Promise<void> => {
+      for (let read = 0; read < 100; read += 1) await host.fetch(read * 37, 1, urgent);
+    };
+    // One millisecond each for the round trips to the tracker and to the source.
+    expect(await time(boot())).toBeLessThan(100 * (2.1 + linkMs(1, 1000)));
+  });
+
+  test('is a node with the segment or with the chunk, and else the seeder', async () => {
+    const { host, time } = await startLinkCluster([{}, { has: SEGMENT + 10 }]);
+    const sources: string[] = [];
+    for (const chunk of [5, SEGMENT + 5, SEGMENT + 15, 3 * SEGMENT]) {
+      const fetch = host.fetch(chunk, 1, urgent);
+      expect(await time(fetch)).toBeLessThan(10);
+      sources.push(...Object.entries((await fetch).bytesBySource).flatMap(([kind, bytes]) => (bytes ? kind : [])));
+    }
+    expect(sources).toEqual(['peer', 'peer', 'seeder', 'seeder']);
+  });
+
+  test('is not a relay that has not reached the chunk', async () => {
+    const { host, nodes, clock, time } = await startLinkCluster([{}, { bytesPerSecond: 20 * MBIT }]);
+    void nodes[1]?.fetch(0, SEGMENT);
+    await clock.advance(600);
+    const [early, late] = [host.fetch(2, 1, urgent), clock.sleep(100).then(() => host.fetch(200, 1, urgent))];
+    expect(await time(late)).toBeLessThan(110);
+    expect([(await early).bytesBySource.peer, (await late).bytesBySource.seeder]).toEqual([CHUNK_BYTES, CHUNK_BYTES]);
+  });
+
+  test('is replaced within a second if it stalls, and is then not asked first', async () => {
+    const { host, nodes, time, setAside } = await startLinkCluster([{}, { has: CHUNKS }]);
+    (nodes[1] as LinkHost).isStalled = true;
+    expect(await time(host.fetch(7, 1, urgent))).toBeLessThan(1000);
+    expect(await time(host.fetch(700, 1, urgent))).toBeLessThan(10);
+    expect(setAside()).toEqual([]);
+  });
+
+  test('needs no free slot, neither here nor at the source', async () => {
+    const { host, nodes, clock, time } = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }, { has: CHUNKS }]);
+    void host.fetch(0, 8 * SEGMENT);
+    await clock.advance(100);
+    expect(await time(host.fetch(4000, 1, urgent))).toBeLessThan(6 * linkMs(1, 100) + 5);
+    expect(host.requests.map(({ source }) => source.peer)).toEqual(Array(5).fill(nodes[1]?.peer));
+    expect(host.abortedStreams).toBe(0);
+  });
+
+  test('is another guest that reads the same chunks, at the same time or earlier', async () => {
+    const { nodes, seeder, time } = await startLinkCluster(Array(8).fill({}));
+    const boot = async (host: LinkHost): Promise<void> => {
+      for (let read = 0; read < 40; read += 1) await host.fetch(read * 101, 2, urgent);
+    };
+    await time(Promise.all(nodes.map(boot)));
+    expect(seeder.sentBytes / (80 * CHUNK_BYTES)).toBeLessThan(2);
+  });
+});
+
+describe('a reader that goes through an image in small ranges', () => {
+  test('rides on a running stream', async () => {
+    const { host, clock, time } = await startLinkCluster([{ bytesPerSecond: 20 * MBIT }]);
+    void host.fetch(0, SEGMENT, { priority: 'background' });
+    await clock.advance(200);
+    const read = async (): Promise<void> => {
+      for (let chunk = 0; chunk < SEGMENT; chunk += 1) await host.fetch(chunk, 1, urgent).then(() => clock.sleep(1));
+    };
+    await time(read());
+    expect(host.requests.length).toBe(1);
+  });
+
+  test.each([20, 1000])(
+    'gets the speed of a link of %d Mbit/s, in about one stream for each segment',
+    async (mbits) => {
+      const cluster = await startLinkCluster([{ bytesPerSecond: mbits * MBIT }]);
+      const { host, time } = cluster;
+      expect(await time(readInOrder(cluster, host, 4 * SEGMENT))).toBeLessThan(1.05 * linkMs(4 * SEGMENT, mbits));
+      expect(host.requests.length).toBeLessThanOrEqual(6);
+      expect(host.abortedStreams).toBe(0);
+    },
+  );
+
+  test.each([0, 30, 400])('costs the seeder about one copy if eight hosts begin %d ms apart', async (gapMs) => {
+    const cluster = await startLinkCluster(Array(8).fill({}));
+    const { nodes, seeder, clock, time } = cluster;
+    const end = 6 * SEGMENT;
+    const reads = nodes.map((node, at) => clock.sleep(at * gapMs).then(() => readInOrder(cluster, node, end)));
+    expect(await time(Promise.all(reads))).toBeLessThan(7 * gapMs + 2 * linkMs(end, 1000));
+    expect(seeder.sentBytes / (end * CHUNK_BYTES)).toBeLessThan(1.2);
+  });
+});
+
+describe('background work', () => {
+  test('pauses for a normal fetch, does not give up meanwhile, and then ends', async () => {
+    const { host, clock, time } = await startLinkCluster([{ bytesPerSecond: 10 * MBIT }]);
+    const fill = host.fetch(0, 32, { priority: 'background' });
+    await clock.advance(200);
+    const tookMs = await time(host.fetch(4 * SEGMENT, 2 * SEGMENT));
+    expect(tookMs).toBeGreaterThan(GIVE_UP_MS);
+    expect(tookMs).toBeLessThan(linkMs(2 * SEGMENT, 10) + 100);
+    await time(fill);
+    expect((await fill).bytesBySource).toEqual({ local: 0, peer: 0, seeder: 32 * CHUNK_BYTES, origin: 0 });
+  });
+
+  test.each(['urgent', 'normal', 'readAhead'] as const)(
+    'is not paused by a fetch without a source: %s',
+    async (priority) => {
+      const { host, time } = await startLinkCluster([{}], { has: SEGMENT });
+      const hopeless = host.fetch(2 * SEGMENT, 1, { priority });
+      hopeless.catch(() => {});
+      expect(await time(host.fetch(0, SEGMENT, { priority: 'background' }))).toBeLessThan(QUIET_MS + 500);
+      await expect(time(hopeless)).rejects.toMatchObject({ code: 'SWARM_NO_SOURCE' });
+    },
+  );
+
+  test.each([200, 900, 1050])('ends although an urgent read comes every %d ms', async (gapMs) => {
+    const { host, clock, time } = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }]);
+    const read = async (): Promise<void> => {
+      for (let chunk = 8 * SEGMENT; ; chunk += 1) await host.fetch(chunk, 1, urgent).then(() => clock.sleep(gapMs));
+    };
+    void read();
+    const fill = host.fetch(0, 2 * SEGMENT, { priority: 'background' });
+    expect(await time(fill)).toBeLessThan(MAX_YIELD_MS + 3 * linkMs(2 * SEGMENT, 100));
+  });
+
+  test('that pauses does not hold up the hosts that relay from it, and is not blamed', async () => {
+    const { host, nodes, clock, time, setAside } = await startLinkCluster(
+      Array(4).fill({ bytesPerSecond: 100 * MBIT }),
+    );
+    const others = nodes.slice(1);
+    void host.fetch(0, SEGMENT, { priority: 'background' });
+    await clock.advance(20);
+    const fills = Promise.all(others.map((node) => node.fetch(0, SEGMENT, { priority: 'background' })));
+    await clock.advance(300);
+    expect(others.some(({ requests }) => requests[0]?.source.peer === host.peer)).toBe(true);
+    void host.fetch(8 * SEGMENT, 4 * SEGMENT);
+    expect(await time(fills)).toBeLessThan(2.2 * linkMs(SEGMENT, 100));
+    expect(setAside()).toEqual([]);
+  });
+});
+
+test.each(['full', 'failing', 'lost', 'hanging'] as const)(
+  'urgent chunks arrive in memory if the store is %s',
+  async (fault) => {
+    const { host, clock, time, setAside } = await startLinkCluster([{}, { has: CHUNKS }]);
+    host.store = fault;
+    if (fault === 'hanging') clock.after(1000, () => (host.store = 'failing'));
+    const pieces: VerifiedPiece[] = [];
+    const fetch = host.fetch(SEGMENT - 2, 5, { ...urgent, onUnstored: (piece) => pieces.push(piece) });
+    expect(await time(fetch)).toBeLessThan(fault === 'hanging' ? 1300 : 10);
+    expect(pieces.map(({ piece, mask, bytes }) => [piece, mask, bytes.length / CHUNK_BYTES])).toEqual([
+      [15, 0b11 << 14, 2],
+      [16, 0b111, 3],
+    ]);
+    expect((await fetch).fetchedBytes).toBe(5 * CHUNK_BYTES);
+    expect(setAside()).toEqual([]);
+    await expect(time(host.fetch(0, 1, urgent))).rejects.toThrow();
+  },
+);
+
+test('any fetches of any hosts end, whichever of them are aborted, and nothing stays behind', async () => {
+  const anyFetch = fc.record({
+    host: fc.nat(2),
+    first: fc.nat(2 * SEGMENT),
+    count: fc.oneof(fc.integer({ min: 1, max: 4 }), fc.integer({ min: 1, max: SEGMENT })),
+    priority: fc.constantFrom('urgent', 'urgent', 'normal', 'readAhead', 'background'),
+    atMs: fc.nat(200),
+    abortMs: fc.option(fc.nat(100), { freq: 2 }),
+  });
+  await fc.assert(
+    fc.asyncProperty(fc.array(anyFetch, { minLength: 8, maxLength: 24 }), async (all) => {
+      const { nodes, clock, time, setAside } = await startLinkCluster([{}, {}, {}]);
+      const fetches = all.map(async ({ host: at, first, count, priority, atMs, abortMs }) => {
+        const host = nodes[at] as LinkHost;
+        const abort = new AbortController();
+        await clock.sleep(atMs);
+        if (abortMs !== null) clock.after(abortMs, () => abort.abort());
+        const report = await host.fetch(first, count, { priority, signal: abort.signal }).catch((error: unknown) => {
+          if (error !== abort.signal.reason) throw error;
+        });
+        if (!report) return;
+        expect(host.firstMissing(first)).toBeGreaterThanOrEqual(first + count);
+        expect(report.bytesBySource.peer + report.bytesBySource.seeder).toBe(report.wantedBytes);
+      });
+      expect(await time(Promise.all(fetches))).toBeLessThan(8000);
+      await clock.advance(3000);
+      for (const { fetcher, arriving } of nodes) expect([fetcher.figures().streams, arriving.size]).toEqual([0, 0]);
+      expect(setAside()).toEqual([]);
+    }),
+    { numRuns: 12 },
+  );
+});
