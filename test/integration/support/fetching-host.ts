@@ -1,0 +1,73 @@
+// A host in this process with a real store, network, tracker, quota, transfer and fetcher. It has no daemon around it.
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { PackStore, PeerId } from '@quarry/content';
+import { createIdentity, createLibp2pNetwork } from '@quarry/network';
+import type { ClusterKey } from '@quarry/network';
+import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
+import type { Lifecycle } from '@quarry/runtime';
+import { createDiskStore } from '@quarry/store';
+import { createFetcher, createQuotaClient, openTracker, serveQuota, serveSegments } from '@quarry/tracker';
+import type { Fetcher, QuotaClient, TrackerClient } from '@quarry/tracker';
+import { createTransfer } from '@quarry/transfer';
+import type { TransferOptions, TransferService } from '@quarry/transfer';
+
+export interface FetchingHost {
+  readonly peer: PeerId;
+  readonly addresses: readonly string[];
+  readonly directory: string;
+  readonly store: PackStore;
+  readonly client: TrackerClient;
+  readonly quota: QuotaClient;
+  readonly transfer: TransferService;
+  readonly fetcher: Fetcher;
+}
+
+interface HostOptions extends Partial<Pick<TransferOptions, 'listen' | 'announce'>> {
+  readonly clusterKey: ClusterKey;
+  /** Undefined: this host is the seeder. */
+  readonly seeder?: FetchingHost;
+}
+
+const base = { clock: systemClock, random: systemRandom, logger: silentLogger };
+const ANY_PORT = ['/ip4/127.0.0.1/tcp/0'];
+
+export async function startFetchingHost(options: HostOptions, lifecycle: Lifecycle): Promise<FetchingHost> {
+  const { clusterKey, seeder, listen = ANY_PORT, announce } = options;
+  const role = seeder ? 'node' : 'seeder';
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-fetching-'));
+  lifecycle.onClose('directory', () => rm(directory, { recursive: true, force: true }));
+  const disk = await createDiskStore(base, { directory, reserveBytes: 0, reservePart: 0 });
+  lifecycle.onClose('store', () => disk.close());
+  const store = disk.packs;
+  const identity = await createIdentity(systemRandom);
+  const peer = identity.peerId;
+  const bootstrap = seeder?.addresses ?? [];
+  const network = await createLibp2pNetwork({ ...base, identity, clusterKey }, { listen: ANY_PORT, bootstrap });
+  lifecycle.onClose('network', () => network.close());
+  const facts = { peer, role, host: role, zone: '', version: '0' } as const;
+  const opened = openTracker({
+    ...base,
+    network,
+    self: () => ({ ...facts, addresses: network.addresses(), dataAddresses: transfer.addresses() }),
+    trusted: [seeder?.peer ?? peer],
+    expectsPeers: seeder !== undefined,
+    savedMembers: [],
+    saveMembers() {},
+  });
+  lifecycle.onClose('tracker', () => opened.close());
+  const { client, tracker } = opened;
+  const quota = createQuotaClient(client, base, { role, limit: { bytesPerSecond: Infinity, reads: Infinity } });
+  lifecycle.onClose('quota', () => quota.close());
+  const rules = { admits: () => true, isOtherZone: () => false, quota: quota.sendQuota };
+  const transferDeps = { ...base, ...rules, store, network, identity, clusterKey };
+  const transfer = await createTransfer(transferDeps, { mode: 'tls', listen, announce });
+  lifecycle.onClose('transfer', () => transfer.close());
+  const fetcher = createFetcher({ ...base, client, network, transfer, store, ban() {} }, { giveUpMs: 120_000 });
+  lifecycle.onClose('fetcher', () => fetcher.close());
+  serveSegments(tracker, { network });
+  serveQuota(tracker, { limit: () => quota.ownLimit() });
+  opened.start();
+  return { peer, addresses: network.addresses(), directory, store, client, quota, transfer, fetcher };
+}
