@@ -9,7 +9,8 @@ import { startHttpServer } from '../../packages/origin/test/support/http-server.
 import { version } from '../../packages/daemon/src/version.ts';
 import { createCluster, daemonScript as script, runQuarry } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
-import { fetchImage, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const MIB = 2 ** 20;
 
@@ -36,7 +37,7 @@ test('a node from the bundle gets an image from a seeder from the bundle, hashed
   const destination = join(cluster.root, 'fetched.raw');
   const expectedHash = `sha512:${createHash('sha512').update(content).digest('hex')}`;
 
-  const report = await node.client.call(fetchImage, { image: 'disk.raw', destination, checkHash: true, expectedHash });
+  const report = await fetchImage(node.client, { image: 'disk.raw', destination, checkHash: true, expectedHash });
 
   expect(report.isHashChecked).toBe(true);
   expect(content.equals(await readFile(destination))).toBe(true);
@@ -50,7 +51,7 @@ test('a node from the bundle reads an image from an HTTP server', async () => {
     cluster = await createCluster({ command: [script] });
     const node = await cluster.startNode('node', ['--origin', 'http', '--origin-url', server.url]);
     const destination = join(cluster.root, 'fetched.raw');
-    await node.client.call(fetchImage, { image: 'disk.raw', destination });
+    await fetchImage(node.client, { image: 'disk.raw', destination });
     expect(content.equals(await readFile(destination))).toBe(true);
   } finally {
     await server.close();

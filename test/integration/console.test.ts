@@ -8,7 +8,8 @@ import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { chromium } from 'playwright-core';
 import type { Browser, BrowserContext, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { changeLimits, fetchImage, listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { changeLimits, listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { stormReport } from '../../packages/storm/src/watch/storm-report.ts';
 import { recorded, unshelved } from '../../packages/storm/test/support/recordings.ts';
@@ -132,19 +133,17 @@ describeWithChromium('the console', () => {
       const node = await cluster.startNode('node', [...joins, ...(await remoteFlags('node')), '--zone', 'rack-1']);
       const other = await cluster.startNode('other', [...joins, '--zone', 'rack-2']);
       for (const member of [node, other]) await meets(member, seeder.id);
-      await other.client.call(fetchImage, { image: 'base', destination: join(cluster.root, 'base.img') });
+      await fetchImage(other.client, { image: 'base', destination: join(cluster.root, 'base.img') });
       await node.client.call(changeLimits, { downloadBytesPerSecond: SLOW_BYTES_PER_SECOND });
       let began = (): void => {};
       const beginning = new Promise<void>((resolve) => {
         began = resolve;
       });
-      fetching = node.client
-        .call(
-          fetchImage,
-          { image: 'other', destination: join(cluster.root, 'other.img') },
-          { signal: stopFetching.signal, onProgress: ({ step }) => void (step === 'fetching' && began()) },
-        )
-        .catch(() => {});
+      fetching = fetchImage(
+        node.client,
+        { image: 'other', destination: join(cluster.root, 'other.img') },
+        { signal: stopFetching.signal, onProgress: ({ step }) => void (step === 'fetching' && began()) },
+      ).catch(() => {});
       await beginning;
       await seeder.client.call(changeLimits, { originBytesPerSecond: 20e6 });
       const made = await say('node', 'token', 'create', '--name', 'looker', '--role', 'view');

@@ -8,7 +8,7 @@ import { describeIf } from '../setup/describe-with.ts';
 import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member, Outcome } from './support/cluster.ts';
 import { showHealth } from '../../packages/daemon/src/features/doctor/index.ts';
-import { fetchImage } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 
 const seen = ({ out }: Outcome): HealthView => JSON.parse(out) as HealthView;
 const of = (health: HealthView, check: string): HealthView['findings'] =>
@@ -35,7 +35,7 @@ describe('quarry doctor', () => {
       '1GB/s',
     ];
     node = await cluster.startNode('node', flags);
-    await node.client.call(fetchImage, { image: 'one', destination: at('one') });
+    await fetchImage(node.client, { image: 'one', destination: at('one') });
   });
   afterAll(() => cluster.stop());
 

@@ -1,11 +1,11 @@
 // One download, one crash and one stranger, with real daemons. `npm test` runs this file of the integration tests.
 import { existsSync } from 'node:fs';
-import { mkdir, readFile, stat, writeFile } from 'node:fs/promises';
+import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import type { FetchToFileReport } from '../../packages/daemon/src/common/call-types.ts';
-import { changeLimits, fetchImage } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage, type FetchToFileReport } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { changeLimits } from '../../packages/daemon/src/control/control-api.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
@@ -38,12 +38,12 @@ test.each(['SIGKILL', 'SIGTERM'] as const)(
   'a node that gets a %s during a download completes it after a restart',
   async (signal) => {
     const destination = at(`after-${signal}.raw`);
-    const request = { image: 'disk.raw', device: (await stat(cluster.root)).dev };
+    const request = { image: 'disk.raw', destination };
     // The image takes 15 seconds at this rate, and the node is killed after its first piece.
     await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 15 });
     const victim = await cluster.startNode(`victim-${signal}`, joining());
     const { promise: received, resolve } = Promise.withResolvers<void>();
-    const download = victim.client.call(fetchImage, request, {
+    const download = fetchImage(victim.client, request, {
       onProgress: ({ doneBytes }) => void (doneBytes > 0 && resolve()),
     });
     const outcome = expect(download).rejects.toThrow();

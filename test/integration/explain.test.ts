@@ -8,7 +8,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { writeLiar, writeSlowDisk } from './support/planted-fault.ts';
-import { changeLimits, fetchImage } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { changeLimits } from '../../packages/daemon/src/control/control-api.ts';
 
 const MIB = 2 ** 20;
 /** Each planted fault costs four seconds, far more than a busy machine needs for so few bytes. */
@@ -29,7 +30,7 @@ async function explain(member: Member, what: string): Promise<FetchExplanation> 
 const start = (name: string, flags: readonly string[] = [], command?: readonly string[]): Promise<Member> =>
   cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id, ...flags], command);
 const fetchTo = (member: Member, image: string): Promise<unknown> =>
-  member.client.call(fetchImage, { image, destination: join(member.directory, image) });
+  fetchImage(member.client, { image, destination: join(member.directory, image) });
 const sumOf = ({ waits }: FetchExplanation): number => waits.reduce((sum, { ms }) => sum + ms, 0);
 
 beforeAll(async () => {

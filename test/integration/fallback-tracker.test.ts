@@ -3,7 +3,8 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { ban, fetchImage, showStatus, unban } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { ban, showStatus, unban } from '../../packages/daemon/src/control/control-api.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { until } from './support/until.ts';
@@ -21,7 +22,7 @@ const start = (name: string, ...flags: string[]): Promise<Member> =>
 /** Resolves to the number of bytes that came from other nodes. */
 async function fetched(node: Member, image: string): Promise<number> {
   const destination = join(node.directory, image);
-  const { bytesBySource } = await node.client.call(fetchImage, { image, destination });
+  const { bytesBySource } = await fetchImage(node.client, { image, destination });
   expect(Buffer.compare(await readFile(destination), await readFile(at('store', image)))).toBe(0);
   return bytesBySource.peer;
 }

@@ -2,8 +2,8 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import type { FetchToFileReport } from '../../packages/daemon/src/common/call-types.ts';
-import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage, type FetchToFileReport } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
@@ -39,7 +39,7 @@ describeWithGlance('nodes before a real Glance', () => {
 
   const fetchOf = async (node: Member, i: number): Promise<FetchToFileReport> => {
     const destination = join(node.directory, `${i}.qcow2`);
-    const report = await node.client.call(fetchImage, { image: ids[i] ?? '', destination, checkHash: true });
+    const report = await fetchImage(node.client, { image: ids[i] ?? '', destination, checkHash: true });
     expect(await countWrongBytes(images[i]?.path ?? '', destination)).toBe(0);
     return report;
   };
@@ -58,11 +58,10 @@ describeWithGlance('nodes before a real Glance', () => {
     await second.process.stop();
   });
 
-  test('of another snapshot of the same base only what is new is kept twice', async () => {
-    const before = (await first.client.call(showStatus)).store.presentBytes;
-    await fetchOf(first, 1);
-    const grown = (await first.client.call(showStatus)).store.presentBytes - before;
-    expect(grown).toBeLessThan(0.3 * (images[1]?.sizeBytes ?? 0));
+  test('an image that no seeder has signed is compared with Glance’s hash in any case, and is not stored', async () => {
+    const request = { image: ids[1] ?? '', destination: join(first.directory, 'unsigned') };
+    expect(await fetchImage(first.client, request)).toMatchObject({ isSigned: false, isHashChecked: true });
+    expect((await first.client.call(showStatus)).store.presentBytes).toBe(0);
   });
 
   test('a seeder takes its images from Glance by reference, and gives them', async () => {

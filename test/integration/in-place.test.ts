@@ -4,7 +4,8 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { fetchImage, purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
@@ -66,7 +67,7 @@ describeWithGlance('a seeder without a second copy', () => {
   const fetchNew = async (name: string, i: number): Promise<void> => {
     const node = await cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id]);
     const destination = join(node.directory, 'image.qcow2');
-    await node.client.call(fetchImage, { image: ids[i] ?? '', destination });
+    await fetchImage(node.client, { image: ids[i] ?? '', destination });
     expect(await countWrongBytes(images[i]?.path ?? '', destination)).toBe(0);
     await node.process.stop();
   };

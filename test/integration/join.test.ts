@@ -6,7 +6,7 @@ import type { FindingView } from '@quarry/console';
 import { createSeededRandom, systemRandom } from '@quarry/runtime';
 import { createIdentity, encodeJoinToken, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { fetchImage } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 import type { ControlClient } from '../../packages/daemon/src/control/control-client.ts';
 import { examineHost } from '../../packages/daemon/src/features/doctor/index.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
@@ -71,7 +71,7 @@ describe('quarry join', () => {
     await writeFile(at('token'), `${token}\n`);
     for (const name of ['one', 'two']) {
       const { client } = await start(await configure(name), 'join', '--token-file', at('token'));
-      await client.call(fetchImage, { image: 'disk.raw', destination: at(name, 'copy') });
+      await fetchImage(client, { image: 'disk.raw', destination: at(name, 'copy') });
       expect((await readFile(at(name, 'copy'))).equals(await readFile(at('images', 'disk.raw')))).toBe(true);
       const { findings: all } = await client.call(examineHost, { isThorough: false });
       expect(all.filter(({ check, level }) => level !== 'ok' && !OF_MACHINE.includes(check))).toEqual([]);
@@ -132,7 +132,7 @@ describe('quarry join', () => {
     expect(await findings(seeder, 'connections')).toMatchObject([
       { level: 'warning', says: expect.stringContaining('127.0.0.1 tried to connect with another cluster key') },
     ]);
-    const download = host.client.call(fetchImage, { image: 'disk.raw', destination: at('other-key', 'copy') });
+    const download = fetchImage(host.client, { image: 'disk.raw', destination: at('other-key', 'copy') });
     await expect(download).rejects.toThrow('different cluster keys');
   });
 
@@ -147,7 +147,7 @@ describe('quarry join', () => {
     expect(existsSync(at('late', 'data'))).toBe(false);
 
     const { client } = await start(early, 'join', token);
-    await client.call(fetchImage, { image: 'disk.raw', destination: at('early', 'copy') });
+    await fetchImage(client, { image: 'disk.raw', destination: at('early', 'copy') });
     token = await showToken(seeder);
     expect(await joinWith(token, late)).toMatchObject({ code: 0 });
   });

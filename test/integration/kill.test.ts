@@ -3,7 +3,8 @@ import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { uniqueBytes as countUniqueBytes } from '../dedup/unique-chunks.ts';
 import { createCluster } from './support/cluster.ts';
@@ -45,7 +46,7 @@ describe('a node killed by SIGKILL', () => {
       const onProgress = ({ step, doneBytes }: { readonly step: string; readonly doneBytes: number }): void => {
         if (step === 'fetching' && doneBytes >= part * uniqueBytes) resolve();
       };
-      first.client.call(fetchImage, request, { onProgress }).then(
+      fetchImage(first.client, request, { onProgress }).then(
         () => resolve(), // the last progress is not always reported
         () => {}, // its daemon is killed
       );
@@ -56,7 +57,7 @@ describe('a node killed by SIGKILL', () => {
 
     const second = await cluster.startNode(name, flags);
     const keptBytes = (await second.client.call(showStatus)).store.presentBytes;
-    const { bytesBySource } = await second.client.call(fetchImage, { ...request, overwrite: true });
+    const { bytesBySource } = await fetchImage(second.client, { ...request, overwrite: true });
     expect(await countWrongBytes(image.path, destination)).toBe(0);
     const refetched = bytesBySource.peer + bytesBySource.seeder + bytesBySource.origin;
     expect(refetched).toBeLessThanOrEqual(uniqueBytes - keptBytes + 2 ** 16);

@@ -1,8 +1,9 @@
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import type { DaemonStatus, FetchToFileReport } from '../../packages/daemon/src/common/call-types.ts';
-import { changeLimits, fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
+import { fetchImage, type FetchToFileReport } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { changeLimits, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
@@ -25,8 +26,8 @@ describe('a seeder that gets SIGTERM while nodes fetch', () => {
     const nodes = await Promise.all(['node-a', 'node-b'].map((name) => cluster.startNode(name, flags)));
     const begun = nodes.map(() => Promise.withResolvers<void>());
     fetches = nodes.map(({ client, directory }, i) =>
-      client.call(
-        fetchImage,
+      fetchImage(
+        client,
         { image: image.name, destination: join(directory, 'image.qcow2') },
         {
           onProgress: ({ step, doneBytes }) => (step === 'fetching' && doneBytes > 0 ? begun[i]?.resolve() : undefined),

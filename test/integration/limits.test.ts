@@ -4,7 +4,8 @@ import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const IMAGE_BYTES = 8e6;
 const RATE = 4e6;
@@ -34,7 +35,7 @@ describe('limits of a running daemon', () => {
   afterAll(() => cluster.stop());
 
   const fetchTimed = async (image: string): Promise<number> => {
-    const { fetchMs, bytesBySource } = await node.client.call(fetchImage, { image, destination: at(image) });
+    const { fetchMs, bytesBySource } = await fetchImage(node.client, { image, destination: at(image) });
     expect(bytesBySource.seeder).toBe(IMAGE_BYTES);
     expect(Buffer.compare(await readFile(at(image)), await readFile(at('store', image)))).toBe(0);
     return fetchMs;
@@ -63,7 +64,7 @@ describe('limits of a running daemon', () => {
     const onProgress = ({ step }: { readonly step: string }): void => {
       if (step === 'fetching') began();
     };
-    const fetching = node.client.call(fetchImage, { image: 'three', destination: at('three') }, { onProgress });
+    const fetching = fetchImage(node.client, { image: 'three', destination: at('three') }, { onProgress });
     await beginning;
     await limits(node, '--download-rate', 'unlimited', '--upload-rate', '1Gbit/s');
     expect((await fetching).fetchMs).toBeLessThan(60_000);

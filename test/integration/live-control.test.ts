@@ -8,7 +8,8 @@ import { createControlClient } from '../../packages/daemon/src/control/control-c
 import { createCluster, flagWords } from './support/cluster.ts';
 import type { Cluster, Member, Outcome } from './support/cluster.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
-import { evictPacks, fetchImage, listBans, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { evictPacks, listBans, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const IMAGE_BYTES = 6e6;
 
@@ -32,7 +33,7 @@ describe('an operator', () => {
     cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id, '--zone', name]);
   const fetched = async (node: Member, image: string): Promise<void> => {
     const destination = at(`${image}.${node.id}`);
-    await node.client.call(fetchImage, { image, destination });
+    await fetchImage(node.client, { image, destination });
     expect(Buffer.compare(await readFile(destination), await readFile(at('store', image)))).toBe(0);
   };
   const connected = (member: Member, peers: number): Promise<unknown> =>

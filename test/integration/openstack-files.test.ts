@@ -3,7 +3,8 @@ import { mkdir, readdir, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { fetchImage, listImages, seedImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { listImages, seedImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
@@ -84,7 +85,7 @@ test.for(['directory', 'glance-store'])('a watched %s without Glance skips a fil
 
 test('a node does not publish a file of Glance when it downloads from its own origin', async () => {
   const node = await cluster.startNode('node', ['--origin', 'directory', '--origin-path', at('glance/images')]);
-  await expect(node.client.call(fetchImage, { image: ID, destination: at('out') })).rejects.toThrow(ADVICE);
+  await expect(fetchImage(node.client, { image: ID, destination: at('out') })).rejects.toThrow(ADVICE);
   expect(await offered(node)).toEqual([]);
 });
 

@@ -5,7 +5,8 @@ import { viewPaths } from '@quarry/console';
 import type { ClusterView, FetchSummary, Overview } from '@quarry/console';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
-import { fetchImage, pause, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { pause, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { createCluster } from './support/cluster.ts';
 
 const IMAGE_BYTES = 2 ** 22;
@@ -23,7 +24,7 @@ test('"quarry console" shows the cluster at once, with the downloads before it, 
   const nodes = await Promise.all([cluster.startNode('a', joins), cluster.startNode('b', joins)]);
   for (const [index, { client }] of nodes.entries()) {
     while ((await client.call(showStatus, {})).tracker?.peer !== seeder.id) await systemClock.sleep(50);
-    await client.call(fetchImage, { image: 'base', destination: join(cluster.root, `${index}.img`) });
+    await fetchImage(client, { image: 'base', destination: join(cluster.root, `${index}.img`) });
   }
   const open = async (name: string) => {
     const { out } = await cluster.run('console', '--data', join(cluster.root, name));

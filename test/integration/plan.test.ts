@@ -7,7 +7,8 @@ import type { Plan } from '../../packages/daemon/src/features/plan/make-plan.ts'
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { until } from './support/until.ts';
-import { changeLimits, fetchImage, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { changeLimits, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const MIB = 2 ** 20;
 const BASE_BYTES = 6 * MIB;
@@ -77,7 +78,7 @@ test('what a plan says hosts will receive is what they receive', async () => {
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: null });
   const reports = await Promise.all(
     [n1, n2, n3].map(({ client }, i) =>
-      client.call(fetchImage, { image: plan.unshelves[i]?.image ?? '', destination: at(`fetched-${i}`) }),
+      fetchImage(client, { image: plan.unshelves[i]?.image ?? '', destination: at(`fetched-${i}`) }),
     ),
   );
   const needed = plan.hosts.map(({ peerBytes, unheldBytes }) => peerBytes + unheldBytes);

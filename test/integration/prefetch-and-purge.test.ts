@@ -6,7 +6,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { until } from './support/until.ts';
-import { fetchImage, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const IMAGE_BYTES = 6 * 2 ** 20;
 
@@ -48,7 +49,7 @@ test('an image goes to the nodes of a zone, each piece once over the store’s l
   expect(sent).toBeLessThanOrEqual(1.02 * IMAGE_BYTES);
   expect((await quarry(seeder, 'prefetch', 'base', '--zone', 'a')).code).toBe(0);
   expect(await sentBytes()).toBe(sent);
-  const { bytesBySource } = await n2.client.call(fetchImage, { image: 'base', destination: at('base') });
+  const { bytesBySource } = await fetchImage(n2.client, { image: 'base', destination: at('base') });
   expect(bytesBySource).toEqual({ local: IMAGE_BYTES, peer: 0, seeder: 0, origin: 0 });
 });
 

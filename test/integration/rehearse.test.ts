@@ -5,7 +5,8 @@ import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { changeLimits, fetchImage, listChanges, listImages } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { changeLimits, listChanges, listImages } from '../../packages/daemon/src/control/control-api.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import type { RehearsalReport } from '../../packages/daemon/src/features/plan/rehearsal-report.ts';
@@ -85,8 +86,8 @@ beforeAll(async () => {
     startNode('small', '--store-size', '7MiB'),
   ]);
   await until(async () => (await seeder.client.call(showStatus)).members === 4);
-  await first.client.call(fetchImage, { image: 'part', destination: at('part') });
-  await small.client.call(fetchImage, { image: 'base', destination: at('base') });
+  await fetchImage(first.client, { image: 'part', destination: at('part') });
+  await fetchImage(small.client, { image: 'base', destination: at('base') });
 });
 afterAll(() => cluster.stop());
 
@@ -138,13 +139,13 @@ test.for(['SIGINT', 'SIGKILL', '--cancel', 'a killed node'] as const)('nothing s
 test('an image that was really downloaded meanwhile stays whole, and only that', async () => {
   await until(async () => (await first.client.call(showStatus)).members === 4);
   const { command, ended } = await startEndless('one-shelved');
-  await first.client.call(fetchImage, { image: 'base', destination: at('meanwhile') });
+  await fetchImage(first.client, { image: 'base', destination: at('meanwhile') });
   command.kill('SIGINT');
   await ended;
   await until(async () => !(await readdir(first.directory)).includes('rehearsal.json'));
   expect(await imagesOf(first)).toEqual(['base', 'part']);
   expect(await storedBytes(first)).toBeLessThan(6.5 * MIB);
-  const again = await first.client.call(fetchImage, { image: 'base', destination: at('again') });
+  const again = await fetchImage(first.client, { image: 'base', destination: at('again') });
   expect(again.bytesBySource).toMatchObject({ peer: 0, seeder: 0 });
   expect((await readFile(at('again'))).equals(await readFile(at('store', 'base')))).toBe(true);
 });

@@ -10,7 +10,8 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { causes } from '../../packages/daemon/src/fetch-records/attribute-time.ts';
-import { fetchImage, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 
 interface Span {
   readonly traceId: string;
@@ -116,7 +117,7 @@ describe('traces', () => {
 
   test('of a download show how long each cause took', async () => {
     const node = await start('traced', '--trace-endpoint', endpoint);
-    await node.client.call(fetchImage, { image: 'one', destination: at('one') });
+    await fetchImage(node.client, { image: 'one', destination: at('one') });
     await collector.until((spans) => spans.some(({ name }) => name === 'download'));
     const root = collector.spans.find(({ name }) => name === 'download');
     expect(root).toMatchObject({
@@ -133,7 +134,7 @@ describe('traces', () => {
     }
     // a failed one has an error
     collector.spans.splice(0);
-    await expect(node.client.call(fetchImage, { image: 'nobody-has-it', destination: at('none') })).rejects.toThrow();
+    await expect(fetchImage(node.client, { image: 'nobody-has-it', destination: at('none') })).rejects.toThrow();
     await collector.until((all) => all.some(({ name }) => name === 'download'));
     expect(collector.spans.find(({ name }) => name === 'download')?.status).toMatchObject({
       code: 2,
@@ -206,7 +207,7 @@ describe('traces', () => {
 
   test('are made only by nodes with a collector, and only for the configured part of downloads', async () => {
     const silent = await start('silent');
-    await silent.client.call(fetchImage, { image: 'one', destination: at('two') });
+    await fetchImage(silent.client, { image: 'one', destination: at('two') });
     const none = await start(
       'never',
       '--trace-endpoint',
@@ -216,14 +217,14 @@ describe('traces', () => {
       '--bootstrap',
       silent.address,
     );
-    await none.client.call(fetchImage, { image: 'one', destination: at('three') });
+    await fetchImage(none.client, { image: 'one', destination: at('three') });
     await none.process.stop();
     expect(collector.spans).toEqual([]);
   });
 
   test('are lost and counted if the collector is down, and the daemon goes on', async () => {
     const node = await start('orphan', '--trace-endpoint', 'http://127.0.0.1:9/v1/traces');
-    await node.client.call(fetchImage, { image: 'one', destination: at('four') });
+    await fetchImage(node.client, { image: 'one', destination: at('four') });
     await expect
       .poll(() => node.client.call(showMetrics), { timeout: 60_000, interval: 200 })
       .toMatch(/^quarry_trace_spans_lost_total [1-9]/m);

@@ -5,7 +5,8 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
-import { changeLimits, fetchImage, purgeImages } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { changeLimits, purgeImages } from '../../packages/daemon/src/control/control-api.ts';
 import { openMounted } from '../../packages/daemon/src/features/mount/api.ts';
 import { lazyRawPath, type MountedFile } from '../../packages/files/src/protocol/lazy-protocol.ts';
 import { readLazy } from '../../packages/daemon/test/support/read-lazy.ts';
@@ -176,7 +177,7 @@ describeWith(['qemu-utils'], 'two seeders', () => {
     const destination = join(cluster.root, 'destination');
     const steps = new Set<string>();
     const onProgress = ({ step }: { readonly step: string }): void => void steps.add(step);
-    const fetching = node.client.call(fetchImage, { image: 'fetched', destination }, { onProgress });
+    const fetching = fetchImage(node.client, { image: 'fetched', destination }, { onProgress });
     await until(() => steps.has('fetching'));
 
     await second.start(paths);
@@ -202,7 +203,7 @@ describeWith(['qemu-utils'], 'two seeders', () => {
       startPublicNode(cluster, 'other', joining),
     ]);
     await until(async () => (await statusOf(holder)).members === 3);
-    await holder.client.call(fetchImage, { image: 'disk', destination: join(cluster.root, 'destination') });
+    await fetchImage(holder.client, { image: 'disk', destination: join(cluster.root, 'destination') });
     await until(async () => (await query(other.url, '/images/disk', { method: 'HEAD' })).status === 200);
     await seeder.kill();
     await until(async () => disk.equals((await query(other.url, '/images/disk')).body));

@@ -1,9 +1,12 @@
 // The previous release and this checkout in one cluster, and on the same data directories.
+import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { errorCode, messageOf } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import type { FetchToFileReport } from '../../packages/daemon/src/commands/fetch-image.ts';
 import * as api from '../../packages/daemon/src/control/control-api.ts';
 import { loadConfig } from '../../packages/daemon/src/load-config.ts';
 import { version } from '../../packages/daemon/src/version.ts';
@@ -73,9 +76,12 @@ function upgradeSuite(): void {
     return { nodeId, bytes: store.presentBytes, pinned: store.pinnedPacks, control, damaged, tokens };
   }
 
-  async function fetchPublic({ client, directory }: Host, image: string) {
+  /** Uses the command of the host's own build. */
+  async function fetchPublic({ build, directory }: Host, image: string) {
     const destination = join(cluster.root, `fetched-${directory.at(-1)}-${image}`);
-    const { bytesBySource } = await client.call(api.fetchImage, { image, destination, overwrite: true });
+    const words = ['fetch', image, destination, '--overwrite', '--json', '--data', directory];
+    const { stdout } = await promisify(execFile)(process.execPath, ['--conditions=source', scripts[build], ...words]);
+    const { bytesBySource } = JSON.parse(stdout) as FetchToFileReport;
     expect(bytesOf.get(image)?.equals(await readFile(destination))).toBe(true);
     return bytesBySource;
   }

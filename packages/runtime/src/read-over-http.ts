@@ -1,4 +1,4 @@
-import { connect as connectTcp } from 'node:net';
+import { connect as connectPlain } from 'node:net';
 import type { LookupFunction, OnReadOpts, Socket } from 'node:net';
 import process from 'node:process';
 import { Readable } from 'node:stream';
@@ -19,6 +19,9 @@ export interface DataRequest {
   readonly signal: AbortSignal;
   readonly onConnect?: (() => void) | undefined;
 }
+
+/** A request to a unix socket. */
+type LocalRequest = Pick<DataRequest, 'path' | 'headers' | 'signal' | 'onConnect'> & { readonly socketPath: string };
 
 export interface DataAnswer {
   readonly status: number;
@@ -50,7 +53,7 @@ const HEADER_LINE = /^([\w!#$%&'*+.^`|~-]+):[ \t]*(.*?)[ \t]*$/;
  * Resolves to undefined if the body has no `Content-Length` or anything else is unusual. Send the request with an HTTP
  * client then. Rejects with the error of the socket, or with the reason of the signal.
  */
-export function readOverHttp(request: DataRequest): Promise<DataAnswer | undefined> {
+export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataAnswer | undefined> {
   const { path, headers, signal, onConnect } = request;
   return new Promise((resolve, reject) => {
     if (signal.aborted) return reject(signal.reason);
@@ -148,8 +151,10 @@ export function readOverHttp(request: DataRequest): Promise<DataAnswer | undefin
   });
 }
 
-function connect({ host, port, tls, lookup }: DataRequest, onread: OnReadOpts, onConnect: () => void): Socket {
-  if (!tls) return connectTcp({ host, port, lookup, onread, noDelay: true }, onConnect);
+function connect(request: DataRequest | LocalRequest, onread: OnReadOpts, onConnect: () => void): Socket {
+  if ('socketPath' in request) return connectPlain({ path: request.socketPath, onread }, onConnect);
+  const { host, port, tls, lookup } = request;
+  if (!tls) return connectPlain({ host, port, lookup, onread, noDelay: true }, onConnect);
   // An import would load the module in all processes.
   const { connect: connectTls }: typeof NodeTls = process.getBuiltinModule('node:tls');
   // Node hands `onread` on to the socket beneath; its types leave that out.

@@ -108,7 +108,6 @@ export function printableLines(lines: readonly string[]): string {
 /** Maps the daemon's names of steps to the terms of the documentation. */
 const STEPS: Readonly<Record<string, string>> = {
   fetching: 'downloading',
-  rebuilding: 'writing',
   ingesting: 'reading',
 };
 

@@ -7,7 +7,9 @@ import type { PartFile } from '@quarry/image';
 import { createWriteBehind, formatBytes, systemRandom } from '@quarry/runtime';
 import type { ImageSize } from '../common/call-types.ts';
 
-interface ImageTarget {
+export interface ImageTarget {
+  /** Whether `discard` undoes all writes. */
+  readonly isTemporary: boolean;
   /**
    * Called before the first byte, and again if another version of the image is sent instead. Rejects if there is no
    * room.
@@ -15,11 +17,6 @@ interface ImageTarget {
   readonly onFound: (size: ImageSize) => Promise<void>;
   /** Called in order. Bytes that are left out are zeros. */
   readonly onData: (bytes: Uint8Array, offset: number) => Promise<void>;
-  /**
-   * Moves a whole image here. Returns false if that fails: then the bytes have to be sent. Undefined where the target
-   * is no file.
-   */
-  readonly takeFile?: (path: string) => Promise<boolean>;
   /** The image is whole: fills up its end, waits for the disk, and gives a file its name. */
   finish(): Promise<void>;
   /** After a failure: removes an unfinished file. Does nothing after `finish`. */
@@ -62,13 +59,13 @@ async function fileTarget(destination: string, mayOverwrite: boolean): Promise<I
   await findDestination(destination, mayOverwrite);
   let file: PartFile | undefined;
   return {
+    isTemporary: true,
     async onFound({ imageBytes: fileBytes, dataBytes }) {
       const size = { fileBytes, dataBytes };
       await file?.discard();
       file = await createPartFile({ random: systemRandom }, destination, { ...size, mayOverwrite });
     },
     onData: async (bytes, offset) => await file?.write(bytes, offset),
-    takeFile: async (path) => (await file?.adopt(path)) ?? false,
     finish: async () => await file?.publish(),
     discard: async () => await file?.discard(),
   };
@@ -134,6 +131,7 @@ function filledTarget(write: (bytes: Uint8Array, offset: number) => Promise<void
     }
   };
   return {
+    isTemporary: false,
     async onFound({ imageBytes }) {
       endBytes = imageBytes;
     },

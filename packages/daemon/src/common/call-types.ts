@@ -1,6 +1,6 @@
 /** What control calls of the core send and return. */
 import type { LimitsView, TransferView } from '@quarry/console';
-import type { BytesBySource, ImageRef, SkippedItem, SourceKind } from '@quarry/content';
+import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem, SourceKind } from '@quarry/content';
 import type { Member, QuotaStatus, Role } from '@quarry/tracker';
 import type { LeaveStatus, SwarmRates } from './swarm-figures.ts';
 import type { VersionGroup } from './host-versions.ts';
@@ -39,7 +39,7 @@ export interface Progressing {
 
 /** Progress of a call, for a progress bar or a line of JSON. */
 export interface Progress {
-  /** `finding`, `fetching`, `rebuilding`, `ingesting`, `verifying`. */
+  /** `finding`, `fetching`, `writing`, `ingesting`, `verifying`. */
   readonly step: string;
   readonly image?: string;
   readonly doneBytes: number;
@@ -54,56 +54,46 @@ export interface ImageSize {
   readonly dataBytes: number;
 }
 
-/** Callbacks of a caller that writes the image itself. */
-export interface ImageReceiver {
-  /**
-   * Called before the first byte, and again if another version of the image takes the place of that one.
-   * If it rejects, nothing is fetched or sent.
-   */
-  readonly onFound?: ((size: ImageSize) => void | Promise<void>) | undefined;
-  /** Called in order, one after another. Zeros are left out. */
-  readonly onData?: ((bytes: Uint8Array, offset: number) => Promise<void>) | undefined;
+/** An image whose ranges can be read now. */
+export interface ReadyImage {
+  readonly image: string;
+  readonly imageBytes: number;
+  /** In ascending order, and not empty. All other bytes are zeros. */
+  readonly dataRanges: readonly ByteRange[];
+  /** The hash that the seeder or the origin states. */
+  readonly hash?: ImageHash | undefined;
+  /** Whether the daemon verifies each chunk with a signed manifest. If not, the caller must compare the hash. */
+  readonly isSigned: boolean;
 }
 
-export interface FetchToFileRequest {
-  readonly image: string;
-  /** Absolute path of the file to make, as the daemon sees it. Undefined: the caller receives the bytes. */
-  readonly destination?: string | undefined;
-  readonly overwrite?: boolean;
-  /** Also hash the complete image, even if its publisher is trusted. */
-  readonly checkHash?: boolean;
-  /** Expected hash of the image, as `sha512:<hex>`. */
-  readonly expectedHash?: string;
-  /**
-   * Device number (`stat.dev`) of the directory in which the caller makes the file. If the store is on the same device,
-   * the caller may receive a path instead of the bytes: `FetchToFileReport.file`.
-   */
-  readonly device?: number | undefined;
-  /** Chosen by the caller, so that it can stop this download with `stopFetch`. */
-  readonly id?: string;
+/** Callbacks of a caller that writes the image itself. */
+export interface ImageReceiver {
+  /** Called as soon as the size is known, and again if another version of the image takes the place of that one. */
+  readonly onFound?: ((size: ImageSize) => void | Promise<void>) | undefined;
+  /** Called once, after `onFound` has resolved. */
+  readonly onReady?: ((image: ReadyImage) => void) | undefined;
 }
 
 /** Limits that are missing do not change. */
 export type LimitsChange = { readonly [Name in keyof LimitsView]?: LimitsView[Name] | undefined };
 
-export interface FetchToFileReport {
-  readonly image: string;
-  readonly name?: string;
-  /** How many other seeders publish a different image of this name. The latest was fetched. */
-  readonly rivals?: number | undefined;
-  readonly destination: string;
-  readonly imageBytes: number;
-  /** Plain. */
+export interface FetchCounts {
+  /** Plain, without the zeros of a signed image. */
   readonly bytesBySource: BytesBySource;
   /** Bytes that crossed a link, compressed where the pieces were. */
   readonly wireBytesBySource: BytesBySource;
   readonly badChunks: number;
+}
+
+export interface ServedImage extends FetchCounts {
+  readonly image: string;
+  readonly name: string;
+  /** How many other seeders publish a different image of this name. The latest was fetched. */
+  readonly rivals?: number | undefined;
+  readonly imageBytes: number;
+  /** As in `ReadyImage`. */
+  readonly isSigned: boolean;
   readonly fetchMs: number;
-  readonly rebuildMs: number;
-  /** Whether the complete image was hashed. Each chunk always is. */
-  readonly isHashChecked: boolean;
-  /** The whole image, for the caller to move away within a minute. */
-  readonly file?: string | undefined;
 }
 
 export interface SeedReport {

@@ -1,7 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { codesOf, isCodedError, messageOf } from '@quarry/runtime';
 import { anyTable, tryJson } from '@quarry/runtime/schema';
-import type { ImageSize, Progress } from '../common/call-types.ts';
+import type { ImageSize, Progress, ReadyImage } from '../common/call-types.ts';
 import type { ControlEvent, ControlFailure } from './control-api.ts';
 import type { Body, Caller, ControlAnswer, ControlRoute, WorkOptions } from './control-call.ts';
 import { ControlError } from './control-error.ts';
@@ -66,6 +66,7 @@ function noRoute(method: string | undefined, pathname: string, isNowhere: boolea
 
 async function send(answer: ControlAnswer, response: ServerResponse, signal: AbortSignal): Promise<void> {
   if (answer.kind === 'work') return await stream(answer.run, response, signal);
+  if (answer.kind === 'ranges') return await answer.serve({ request: response.req, response, signal });
   if (answer.kind === 'json') return sendJson(response, 200, answer.value);
   const length = { 'content-length': Buffer.byteLength(answer.body) };
   response.writeHead(answer.status ?? 200, { ...length, ...answer.headers }).end(answer.body);
@@ -90,26 +91,18 @@ async function stream(
   const onProgress = (progress: Progress): void => {
     if (!response.writableNeedDrain) write({ event: 'progress', progress });
   };
-  // resolves when the bytes have left this process: their buffer may be used again
-  const onData = (bytes: Uint8Array, offset: number): Promise<void> => {
-    write({ event: 'data', offset, length: bytes.length });
-    return new Promise((resolve, reject) =>
-      response.write(bytes, (error) =>
-        error ? reject(signal.aborted ? signal.reason : clientLeft(error)) : resolve(),
-      ),
-    );
-  };
-  const onFound = (size: ImageSize): void => write({ event: 'found', ...size });
+  const onFound = (size: ImageSize): void => write({ event: 'found', size });
+  const onReady = (image: ReadyImage): void => write({ event: 'ready', image });
   try {
-    write({ event: 'done', result: await run({ signal, onProgress, onFound, onData }) });
+    write({ event: 'done', result: await run({ signal, onProgress, onFound, onReady }) });
   } catch (error) {
     write({ event: 'error', error: failureOf(error) });
   }
   response.end();
 }
 
-function clientLeft(cause?: Error): ControlError {
-  return new ControlError('CONTROL_LOST', 'the client closed the connection', { cause });
+function clientLeft(): ControlError {
+  return new ControlError('CONTROL_LOST', 'the client closed the connection');
 }
 
 function sendJson(response: ServerResponse, status: number, value: unknown): void {

@@ -1,6 +1,6 @@
 /** Answers the control calls of the core: status, images and the store. `control/control-api.ts` declares them. */
 import { digestBackend, imageRef } from '@quarry/content';
-import type { PackId } from '@quarry/content';
+import type { ImageRef, PackId } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 import { dataProblems } from '@quarry/tracker';
 import { consoleAddress, limitsOf, originBudgetOf } from '../common/call-types.ts';
@@ -10,9 +10,8 @@ import { groupByVersion } from '../common/host-versions.ts';
 import * as api from '../control/control-api.ts';
 import { routeOf, sizeOf, textOf, textsOf } from '../control/control-call.ts';
 import type { ControlRoute } from '../control/control-call.ts';
-import { ControlError } from '../control/control-error.ts';
 import type { HealthCheck } from '../control/control-server.ts';
-import { explained, fetchToFile } from '../images/fetch-to-file.ts';
+import { fetchRoutes } from '../images/fetch-routes.ts';
 import { nameInOrigin } from '../images/image-names.ts';
 import { findLocalManifest, findLocalView, listImages } from '../images/list-images.ts';
 import { affectedImages, isGroup, previewPurge, purgeImages } from '../images/purge-images.ts';
@@ -132,11 +131,11 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
 }
 
 function imageRoutes(deps: Core): readonly ControlRoute[] {
-  const { store, swarm, images, operator, seeding, logger } = deps;
-  const findImage = async (text: string, abortOptions: AbortOptions): Promise<string> => {
+  const { store, swarm, images, operator, seeding } = deps;
+  const findImage = async (text: string, abortOptions: AbortOptions): Promise<ImageRef> => {
     const named = await deps.names.find(text, abortOptions);
-    const image = named === text ? await nameInOrigin(deps.origin, text, abortOptions) : named;
-    deps.noteRequested(imageRef(image));
+    const image = imageRef(named === text ? await nameInOrigin(deps.origin, text, abortOptions) : named);
+    deps.noteRequested(image);
     return image;
   };
   const nameOf = (image: string): string => deps.labels.of(imageRef(image)).name;
@@ -145,8 +144,6 @@ function imageRoutes(deps: Core): readonly ControlRoute[] {
     const what = textOf(args, 'what');
     return isGroup(what) ? what : await findHere(what);
   };
-  /** Downloads whose callers may stop them, by the id that the caller chose. */
-  const stoppable = new Map<unknown, AbortController>();
   return [
     routeOf(api.listImages, async ({ args, signal }) => {
       await deps.names.learn({ signal });
@@ -158,35 +155,7 @@ function imageRoutes(deps: Core): readonly ControlRoute[] {
       );
       return byDemand ? listed.toSorted((a, b) => b.perDay - a.perDay) : listed;
     }),
-    routeOf(api.fetchImage, async ({ args, ...options }) => {
-      const request = {
-        image: textOf(args, 'image'),
-        ...(args.destination === undefined ? {} : { destination: textOf(args, 'destination') }),
-        overwrite: args.overwrite === true,
-        checkHash: args.checkHash === true,
-        device: typeof args.device === 'number' ? args.device : undefined,
-        ...(args.expectedHash === undefined ? {} : { expectedHash: textOf(args, 'expectedHash') }),
-      };
-      if (operator.view().isDraining)
-        throw new DaemonError('DAEMON_DRAINING', 'this host takes no new images. To change that, run "quarry undrain"');
-      const stopping = new AbortController();
-      if (args.id !== undefined) stoppable.set(args.id, stopping);
-      const signal = AbortSignal.any([options.signal, stopping.signal]);
-      try {
-        const report = await fetchToFile({ ...deps, findImage }, request, { ...options, signal });
-        return { ...report, name: nameOf(report.image) };
-      } catch (error) {
-        logger.warn('download failed', { image: request.image, error });
-        throw explained(error, deps.peerOfKey);
-      } finally {
-        stoppable.delete(args.id);
-        await deps.stayWithinBudget();
-      }
-    }),
-    routeOf(api.stopFetch, ({ args }) => {
-      const details = { codes: [textOf(args, 'code')] };
-      stoppable.get(textOf(args, 'id'))?.abort(new ControlError('CONTROL_LOST', textOf(args, 'message'), { details }));
-    }),
+    ...fetchRoutes({ ...deps, findImage, nameOf, isDraining: () => operator.view().isDraining }),
     routeOf(api.seedImages, async ({ args, ...options }) => {
       if (!seeding) throw new DaemonError('DAEMON_BAD_REQUEST', 'only a seeder can seed images');
       const report = await seeding.seed(await deps.seedSources(textsOf(args, 'what'), options), options);

@@ -1,7 +1,7 @@
 /**
  * Opens the parts in `images/`.
  *   openstack-files   keeps the files of Glance and Nova out of the public domain
- *   fetch-to-file     downloads an image into a file
+ *   fetch-routes      the daemon's side of `quarry fetch`
  *   raw-files         downloads a guest view into a file that is the only copy of its chunks
  *   image-lifecycle   finds and deletes images
  *   offers            offers the images that this node has cut to the seeders

@@ -54,7 +54,7 @@ describe('terminal', () => {
 
   test('a progress line never is wider than the terminal', () => {
     const progress = {
-      step: 'rebuilding',
+      step: 'writing',
       image: 'a-rather-long-name-of-an-image.qcow2',
       doneBytes: 5e9,
       totalBytes: 2e10,

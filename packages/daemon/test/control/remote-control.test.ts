@@ -11,7 +11,7 @@ import { createRouteTable } from '../../src/control/answer-control.ts';
 import type { RefusedAttempt } from '../../src/control/audit-log.ts';
 import { makeCertificate } from '../../src/control/certificate.ts';
 import type { MadeCertificate } from '../../src/control/certificate.ts';
-import { evictPacks, fetchImage } from '../../src/control/control-api.ts';
+import { evictPacks, startFetch } from '../../src/control/control-api.ts';
 import { routeOf, view } from '../../src/control/control-call.ts';
 import { createControlClient } from '../../src/control/control-client.ts';
 import { remoteConnection } from '../../src/control/control-connection.ts';
@@ -55,7 +55,7 @@ beforeAll(async () => {
         run: async () => changes.push(`${JSON.stringify(caller)} ${String(maxBytes)}`),
       }),
     },
-    { ...fetchImage, handle: () => ({ kind: 'work', run: async () => changes.push('fetch') }) },
+    { ...startFetch, handle: () => ({ kind: 'work', run: async () => changes.push('fetch') }) },
   ]);
   const address = await serveRemoteControl(
     { routes, tokens, audit, clock, logger: silentLogger },

@@ -6,5 +6,5 @@
  *   parse-ranges   the header `Range`. The answers for Nova use it too
  *   write-body     sends a body as fast as the client reads. The answers for Nova use it too
  */
-export { serveRanges, type RangeBody, type RangeFile } from './serve-ranges.ts';
+export { serveRanges, type RangeBody, type RangeExchange, type RangeFile } from './serve-ranges.ts';
 export { answerError } from './write-body.ts';

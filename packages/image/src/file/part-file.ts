@@ -1,4 +1,4 @@
-import { constants, type Stats } from 'node:fs';
+import type { Stats } from 'node:fs';
 import { link, open, readdir, rename, unlink, type FileHandle } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { digestHex, isZero } from '@quarry/content';
@@ -12,12 +12,6 @@ export interface PartFile {
   readonly fd: number;
   /** Positional; calls may overlap. */
   write(bytes: Uint8Array, offset: number): Promise<void>;
-  /**
-   * Replaces the part file by a whole file of the store. Returns false if that is impossible, for example because the
-   * file is on another file system. Then the part file stays as it is.
-   * The path must come from a daemon of this user. Another user could swap the file, or write to it later.
-   */
-  adopt(path: string): Promise<boolean>;
   /** Syncs the file and gives it its name. */
   publish(): Promise<void>;
   /** Removes the file; idempotent, does nothing after `publish`, never rejects. */
@@ -76,7 +70,7 @@ export async function createPartFile(
     await discard();
     throw failed('creating a temporary file in its directory', cause);
   }
-  let opened = file;
+  const opened = file;
   const behind = createWriteBehind(file);
   const mustKeepFile = replaced !== undefined && !(await takeOwner(opened, replaced));
   if (mustKeepFile) {
@@ -87,27 +81,7 @@ export async function createPartFile(
     });
   }
   return {
-    async adopt(from) {
-      const own = await opened.stat();
-      const whole = await openTaken(from, options.fileBytes);
-      if (!whole) return false;
-      try {
-        if (wouldLockOut(await whole.stat(), own)) throw new Error('the daemon needs the file');
-        await whole.chown(own.uid, own.gid);
-        await whole.chmod(own.mode & 0o7777);
-        await rename(from, path);
-      } catch {
-        await whole.close();
-        return false;
-      }
-      await opened.close();
-      file = whole;
-      opened = whole;
-      return true;
-    },
-    get fd() {
-      return opened.fd;
-    },
+    fd: opened.fd,
     async write(bytes, offset) {
       try {
         for (let at = 0; at < bytes.length; ) {
@@ -138,23 +112,6 @@ export async function createPartFile(
     },
     discard,
   };
-}
-
-/** Returns undefined if it is not a file in a store of this user, or has another size. */
-async function openTaken(path: string, fileBytes: number): Promise<FileHandle | undefined> {
-  if (!path.endsWith('.taken')) return undefined;
-  const file = await open(path, constants.O_RDWR | constants.O_NOFOLLOW).catch(() => undefined);
-  const stats = await file?.stat();
-  if (stats?.isFile() && stats.size === fileBytes && stats.uid === process.getuid?.()) return file;
-  await file?.close();
-  return undefined;
-}
-
-/**
- * Whether the store has the same file under another name, and its user could not read it with the new owner and mode.
- */
-function wouldLockOut(taken: Stats, { uid, mode }: Stats): boolean {
-  return taken.nlink > 1 && taken.uid !== 0 && taken.uid !== uid && (mode & 0o004) === 0;
 }
 
 /** Where a name is too long to have ours around it, its digest stands for it. */

@@ -238,8 +238,10 @@ function directDownload(stage: Stage): Download {
 
 function quarryDownload(stage: Stage, hosts: readonly RunningDaemon[]): Download {
   return async (image, host, onReceived) => {
-    const report = await hosts[host]?.client.call(
-      fetchImage,
+    const daemon = hosts[host];
+    if (!daemon) return;
+    const report = await fetchImage(
+      daemon.client,
       { image: image.name, destination: copyOf(stage, image) },
       {
         signal: stage.signal,
@@ -250,7 +252,7 @@ function quarryDownload(stage: Stage, hosts: readonly RunningDaemon[]): Download
         },
       },
     );
-    if (report) onReceived(viewOf(report.bytesBySource));
+    onReceived(viewOf(report.bytesBySource));
   };
 }
 

@@ -12,7 +12,7 @@ import type { Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
 import { replaceFile } from '../../common/state-file.ts';
-import { explained } from '../../images/fetch-to-file.ts';
+import { explained } from '../../images/explained.ts';
 import { nameInOrigin } from '../../images/image-names.ts';
 import type { MountNode } from './index.ts';
 

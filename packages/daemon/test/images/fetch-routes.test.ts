@@ -1,67 +1,44 @@
 import { imageRef, publicDomain } from '@quarry/content';
-import type { PackId, Swarm } from '@quarry/content';
+import type { PackId } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { ingestImage } from '@quarry/image';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { exitCodeFor } from '../../src/cli/exit-codes.ts';
-import type { FetchEnd } from '../../src/fetch-records/fetch-recorder.ts';
-import { fetchToFile } from '../../src/images/fetch-to-file.ts';
-import type { FetchToFileDeps } from '../../src/images/fetch-to-file.ts';
-import { createMetrics } from '../../src/metrics/metrics.ts';
+import { startFetch } from '../../src/control/control-api.ts';
+import { createInProcessClient } from '../../src/control/control-client.ts';
+import { fetchRoutes, type FetchRoutesDeps } from '../../src/images/fetch-routes.ts';
+import { createFetchDeps } from '../support/fetch-deps.ts';
 import { createSigner } from '../support/signer.ts';
-
-const swarm: Swarm = {
-  findRecords: async () => [],
-  findManifest: async () => undefined,
-  findDescriptor: async () => undefined,
-  fetch: () => expect.fail('there is nothing to fetch'),
-  awaitSignature: () => expect.fail('a seeder is asked only for an image of the origin'),
-  reportNoSource() {},
-};
 
 /** Fetches an image that this host cannot get. Returns the exit code, and how long it took on the node's clock. */
 async function fetchMissing(facts: {
   readonly peers: number;
   readonly expectsPeers: boolean;
   readonly isRefused?: boolean;
-  readonly known?: Partial<Pick<FetchToFileDeps, 'swarm' | 'catalog' | 'trust'>>;
+  readonly known?: Partial<Pick<FetchRoutesDeps, 'swarm' | 'catalog' | 'trust'>>;
 }) {
   const clock = createVirtualClock();
-  const ended: FetchEnd[] = [];
-  const fetching = fetchToFile(
-    {
-      clock,
-      swarm,
-      random: createSeededRandom(1),
-      logger: silentLogger,
-      metrics: createMetrics(),
-      store: createMemoryPackStore(),
-      catalog: createMemoryImageCatalog(),
-      signer: createSigner(),
-      trust: { publishers: [] },
-      domain: publicDomain,
-      encoding: 'off',
-      storeDirectory: '',
-      peerOfKey: () => '',
-      peers: () => facts.peers,
-      expectsPeers: facts.expectsPeers,
-      whyAlone: () => undefined,
-      fetchLog: { fetchEnded: (end) => void ended.push(end) },
-      isRefused: () => facts.isRefused === true,
-      ...facts.known,
-    },
-    { image: 'nothing.img' },
-    {},
-  ).then(
-    () => expect.fail('the image does not exist'),
-    (error: unknown) => {
-      // the record of the download has the error and the time of the command
-      const { message } = error as Error;
-      expect(ended).toEqual([expect.objectContaining({ isOk: false, durationMs: clock.now(), message })]);
-      return { exitCode: exitCodeFor(error), tookMs: clock.now() };
-    },
-  );
+  const { ended, ...deps } = createFetchDeps([]);
+  const routes = fetchRoutes({
+    ...deps,
+    clock,
+    peers: () => facts.peers,
+    expectsPeers: facts.expectsPeers,
+    isRefused: () => facts.isRefused === true,
+    ...facts.known,
+  });
+  const fetching = createInProcessClient(routes)
+    .call(startFetch, { id: '1', image: 'nothing.img' })
+    .then(
+      () => expect.fail('the image does not exist'),
+      (error: unknown) => {
+        // the record of the download has the error and the time of the command
+        const { message } = error as Error;
+        expect(ended).toEqual([expect.objectContaining({ isOk: false, durationMs: clock.now(), message })]);
+        return { exitCode: exitCodeFor(error), tookMs: clock.now() };
+      },
+    );
   let isOver = false;
   void fetching.finally(() => (isOver = true));
   while (!isOver) await clock.advance(100);
@@ -96,7 +73,7 @@ test('a banned host with a part of the image does not wait for the rest', async 
   const known = {
     catalog,
     trust: { publishers: [signer.publicKey] },
-    swarm: { ...swarm, findDescriptor: (id: PackId) => store.findPack(id) },
+    swarm: { ...createFetchDeps([]).swarm, findDescriptor: (id: PackId) => store.findPack(id) },
   };
   const banned = await fetchMissing({ peers: 0, expectsPeers: true, isRefused: true, known });
   expect(banned.exitCode).toBe(4);
