@@ -3,7 +3,7 @@ import { generateKeyPairSync, sign } from 'node:crypto';
 import { basename, dirname, join } from 'node:path';
 import { imageRef, publicDomain } from '@quarry/content';
 import type { Signer } from '@quarry/content';
-import { createCompute, ingestImage, openSparse, rebuildImage } from '@quarry/image';
+import { createCompute, ingestImage, openSparse, writeStoredImage } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
@@ -45,7 +45,7 @@ async function rebuild({ packs: store, images: catalog }: DiskStore, path: strin
     const manifest = await catalog.findManifest(record.manifest);
     if (!manifest) throw new Error(`the store has no manifest ${record.manifest}`);
     const deps = { store, random: systemRandom, logger: silentLogger, compute };
-    return void (await rebuildImage(deps, manifest, path));
+    return await writeStoredImage(deps, manifest, path);
   }
   throw new Error('nothing was ingested into this store');
 }

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { domain, fixed64k, imageRef, publicDomain } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
-import { rebuildImage, sendImage } from '@quarry/image';
+import { readStoredImage, writeStoredImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import { createSeederWithViews } from '../../packages/seeder/test/views/seeder-with-views.ts';
@@ -123,7 +123,7 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
     for (const [name] of images) {
       const view = await seeder.viewOf(name);
       expect(view !== undefined, name).toBe(outcomes[name] === PUBLISHED);
-      if (view) await rebuildImage({ ...seeder, random }, view, join(directory, `${name}.view`));
+      if (view) await writeStoredImage({ ...seeder, random }, view, join(directory, `${name}.view`));
       if (view) await expectSame(join(directory, `${name}.view`), join(directory, `${name}.base`));
     }
     await rm(directory, { recursive: true });
@@ -198,7 +198,7 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
       expect(withoutQemu.store.usage().presentBytes - before, name).toBeLessThanOrEqual(2 * CHUNK);
       await writeFile(join(root, 'drawn'), file);
       await run('qemu-img', 'convert', '-f', 'qcow2', '-O', 'raw', 'drawn', 'drawn.raw');
-      await rebuildImage({ ...withoutQemu, random }, view, join(root, `${name}.view`));
+      await writeStoredImage({ ...withoutQemu, random }, view, join(root, `${name}.view`));
       await expectSame(join(root, `${name}.view`), join(root, 'drawn.raw'));
       await rm(join(root, `${name}.view`));
     }
@@ -298,9 +298,8 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
     expect(await seeder.outcome('sparse')).toBe(PUBLISHED);
     const view = (await seeder.viewOf('sparse')) as Manifest;
     const found: (readonly number[])[] = [];
-    await sendImage(seeder, view, {
-      onData: async (bytes, at) => void found.push([at, bytes.length, ...new Set(bytes)]),
-    });
+    for await (const { offset, bytes } of readStoredImage(seeder, view))
+      if (bytes) found.push([offset, bytes.length, ...new Set(bytes)]);
     expect([view.imageBytes, found]).toEqual([51_200 * MIB, offsets.map((at, index) => [at, 65_536, index + 1])]);
   });
 });

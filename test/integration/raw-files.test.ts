@@ -83,11 +83,11 @@ describeIf((await canMount(TMPFS)) ? [] : ['root'], 'on another, small file syst
     const host = await hostOn(TMPFS);
     const view = await publishView(seeder, 'late', numbers(6000, 64));
     let isFilled = false;
-    const onCounts = (): void => {
+    const onFetch = (): void => {
       if (!isFilled) spawnSync('fallocate', ['-l', '3M', join(host.directory, '..', 'guest')]);
       isFilled = true;
     };
-    const completing = host.rawFiles.complete(view, { directory: host.directory, onCounts });
+    const completing = host.place(view, 'late', onFetch);
     await expect(completing).rejects.toMatchObject({ code: 'IMAGE_NO_SPACE' });
     expect(await readdir(host.directory)).toEqual([]);
   });

@@ -1,27 +1,32 @@
 import { guestViewRef, imageKeyOf, possibleViewKey, publicDomain, viewedImageKey } from '@quarry/content';
-import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage } from '@quarry/content';
+import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage, Swarm } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
-import type { Abortable, AbortOptions } from '@quarry/runtime';
+import { errorCode, type Abortable, type AbortOptions } from '@quarry/runtime';
+import { ClusterRead } from './cluster-read.ts';
 import { limitedOrigin, type OriginReader } from './direct/limited-origin.ts';
 import { Driver, type DriverDeps } from './driver.ts';
+import type { FetchListener, ImageFileDeps } from './file/file-port.ts';
 import { downloadDefaults, type DownloadNumbers } from './options.ts';
 import { findImage, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 import type { ClusterPort } from './resolver.ts';
-import { openSwarmSource, type StoreOptions, type SwarmSourceDeps } from './swarming/swarm-source.ts';
 
 export type ManifestDeps = Omit<FindImageDeps, 'origin'>;
 
 export interface DownloadDeps
-  extends SwarmSourceDeps,
+  extends Omit<ImageFileDeps, 'catalog'>,
     Omit<ManifestDeps, 'swarm' | 'store'>,
     Pick<DriverDeps, 'originLimit'> {
+  readonly swarm: Swarm;
   /** The limit on reads from an origin. A download with an origin needs it. */
   readonly reads?: ImageReads | undefined;
   /** Whether the store has room for a part of an image of this size, if necessary after eviction. Default: it has. */
   readonly hasRoom?: ((imageBytes: number) => Promise<boolean>) | undefined;
 }
 
-export interface OpenOptions extends AbortOptions, StoreOptions, Pick<DriverDeps, 'onTrouble' | 'storeLoss'> {
+export interface OpenOptions
+  extends AbortOptions,
+    Pick<FetchListener, 'onCounts'>,
+    Pick<DriverDeps, 'onTrouble' | 'storeLoss'> {
   /** The origin as the caller may read it. The download applies the limit. Default: only the cluster is used. */
   readonly origin?: OriginReader | undefined;
   /** If no seeder has signed the image, ask one to read it, and wait for that. Default: read the origin at once. */
@@ -31,7 +36,7 @@ export interface OpenOptions extends AbortOptions, StoreOptions, Pick<DriverDeps
 }
 
 export interface OpenedDownload extends OpenedImage {
-  /** Buffers must not be changed. With `into` they are empty. */
+  /** Buffers must not be changed. */
   readonly bytes: AsyncIterableIterator<Uint8Array>;
 }
 
@@ -55,7 +60,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
   return {
     async open(image, wanted, options = {}) {
       const range = rangeOf(image.imageBytes, wanted);
-      const { signal, into, storeLoss, onTrouble } = options;
+      const { signal, storeLoss, onTrouble, onCounts } = options;
       if (options.origin && !reads) throw new TypeError('a download may read an origin only within the limit');
       const origin = options.origin && reads && limitedOrigin(options.origin, reads);
       const key = imageKeyOf(image);
@@ -73,13 +78,13 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
         async findSource(at, abortOptions) {
           storeLoss?.().throwIfAborted();
           const found = await find(abortOptions);
-          const rest = { image, origin, numbers, range: { from: at, to: range.to } };
-          return found && (await openSwarmSource(deps, found, { ...options, ...rest, ...abortOptions }));
+          const rest = { image, origin, numbers, onCounts, range: { from: at, to: range.to } };
+          return found && (await ClusterRead.open(deps, found, { ...rest, ...abortOptions }));
         },
         awaitSignature: key && options.awaitsSeeder ? (abortOptions) => awaitSignature(key, abortOptions) : undefined,
       };
       const parts = { cluster, origin, image, clock, numbers, signal, originLimit, storeLoss, onTrouble };
-      return await openDriver(new Driver({ ...parts, isStoreOnly: into !== undefined }, range));
+      return await openDriver(new Driver(parts, range));
     },
   };
 }
@@ -94,7 +99,7 @@ export async function openDriver(driver: Driver): Promise<OpenedDownload> {
     }
   }
   return {
-    bytes: await withFirst(read(), () => driver.close()),
+    bytes: await withFirstBlock(read(), () => driver.close()),
     isSigned: driver.source !== undefined,
     isFromCluster: driver.isFromCluster,
     bytesBySource: () => driver.bytesBySource(),
@@ -103,9 +108,9 @@ export async function openDriver(driver: Driver): Promise<OpenedDownload> {
 }
 
 /** Reads the first buffer now. `stop` ends a read that is under way when the caller ends the iteration. */
-async function withFirst(
+export async function withFirstBlock(
   bytes: AsyncGenerator<Uint8Array, void, undefined>,
-  stop: () => Promise<void>,
+  stop: () => Promise<void> = async () => {},
 ): Promise<AsyncIterableIterator<Uint8Array>> {
   const ready = [await bytes.next()];
   const iterator: AsyncIterableIterator<Uint8Array> = {
@@ -131,6 +136,24 @@ export async function findManifest(
 ): Promise<FoundManifest | undefined> {
   const described: OriginImage = { ref, name: ref, imageBytes, hash, format: undefined, version: hash.value };
   return (await findImage(deps, ref, { signal, searchMs, described, domain })).found;
+}
+
+/** Asks the seeders to sign the image, and finds its manifest then. Undefined if no seeder signs it. */
+export async function findWhenSigned(
+  deps: ManifestDeps & { readonly swarm: Pick<Swarm, 'awaitSignature'> },
+  image: Pick<OriginImage, 'ref' | 'imageBytes' | 'hash' | 'domain'>,
+  { signal }: AbortOptions,
+): Promise<FoundManifest | undefined> {
+  const key = imageKeyOf(image);
+  if (!key) return undefined;
+  const { originStallMs: stallMs, searchMs } = downloadDefaults;
+  try {
+    await deps.swarm.awaitSignature(key, { signal, stallMs });
+  } catch (error) {
+    if (errorCode(error) === 'SWARM_NOT_SIGNED') return undefined;
+    throw error;
+  }
+  return await findManifest(deps, { ...key, domain: image.domain }, { signal, searchMs });
 }
 
 /**

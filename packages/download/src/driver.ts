@@ -3,12 +3,11 @@ import { ImageError, imageDefaults, type ImageRange, type VerifiedStep } from '@
 import { errorCode, isCodedError, unlessAborted, type Clock } from '@quarry/runtime';
 import { DirectRead } from './direct/direct-read.ts';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
+import { addBytes, NO_BYTES, totalOf } from './file/run-fetch.ts';
 import { Meter } from './meter.ts';
 import type { DownloadNumbers } from './options.ts';
-import { Resolver, type ClusterPort } from './resolver.ts';
+import { Resolver, type ClusterPort, type ClusterSource } from './resolver.ts';
 import { initialState, nextState, type Observations } from './states.ts';
-import { addBytes, NO_BYTES, totalOf } from './swarming/fetch-chunks.ts';
-import type { SwarmSource } from './swarming/swarm-source.ts';
 
 export interface DriverDeps {
   readonly cluster: ClusterPort;
@@ -17,8 +16,6 @@ export interface DriverDeps {
   readonly clock: Clock;
   readonly numbers: DownloadNumbers;
   readonly signal: AbortSignal | undefined;
-  /** Whether the caller needs the chunks in the store, and no bytes. */
-  readonly isStoreOnly?: boolean | undefined;
   /** The limit on reads from the origin in bytes per second, if it is known. */
   readonly originLimit?: (() => number) | undefined;
   /** The result is aborted while the store cannot be used. A download then does not wait for the store. */
@@ -36,13 +33,13 @@ export class Driver {
   readonly #deps: DriverDeps;
   readonly #range: ImageRange;
   readonly #resolver: Resolver;
-  readonly #sources: SwarmSource[] = [];
+  readonly #sources: ClusterSource[] = [];
   readonly #meter = new Meter();
   #state = initialState;
   #at: number;
   #waits = 0;
   #direct: DirectRead | undefined;
-  #stored: { readonly source: SwarmSource; readonly at: number; step?: VerifiedStep } | undefined;
+  #stored: { readonly source: ClusterSource; readonly at: number; step?: VerifiedStep } | undefined;
   #lookupError: unknown;
   #originFailure: { error: unknown; sinceMs: number; retryAtMs: number } | undefined;
   #wake = (): void => {};
@@ -50,7 +47,9 @@ export class Driver {
   #cancelTick: (() => void) | undefined;
 
   constructor(deps: DriverDeps, range: ImageRange) {
-    [this.#deps, this.#range, this.#at] = [deps, range, range.from];
+    this.#deps = deps;
+    this.#range = range;
+    this.#at = range.from;
     deps.signal?.addEventListener('abort', this.#onAbort, { once: true });
     this.#resolver = new Resolver({
       ...deps,
@@ -66,7 +65,7 @@ export class Driver {
     });
   }
 
-  get source(): SwarmSource | undefined {
+  get source(): ClusterSource | undefined {
     return this.#resolver.source;
   }
 
@@ -89,8 +88,6 @@ export class Driver {
       if (this.#closed) throw new Error('the download was closed');
       const isEmpty = this.#range.from === this.#range.to;
       if (this.#at === this.#range.to && (!isEmpty || this.source || this.#resolver.offer() === 'none')) return;
-      // Without a manifest no chunk can be stored.
-      if (this.#deps.isStoreOnly && !this.source && this.#lookupError !== undefined) throw this.#lookupError;
       if (!this.source || this.#meter.silentMs >= numbers.trialMs) this.#leaveLostStore();
       const offer = this.#observe(waitedMs);
       const step = isEmpty ? undefined : (this.#fromStore() ?? this.#fromOrigin(offer));
@@ -124,7 +121,7 @@ export class Driver {
   /** Deferred, so that a change that `next` itself causes wakes the wait that follows. */
   readonly #onChange = (): void => queueMicrotask(() => this.#wake());
 
-  #adopt(source: SwarmSource): void {
+  #adopt(source: ClusterSource): void {
     if (this.#at === this.#range.from) {
       this.#closeDirect();
       this.#state = this.#state.name === 'direct' ? initialState : this.#state;
@@ -133,12 +130,12 @@ export class Driver {
   }
 
   #observe(waitedMs: number): Observations['source'] {
-    const { clock, numbers, originLimit, isStoreOnly } = this.#deps;
-    if (this.#state.lagMs >= numbers.stallMs && !isStoreOnly) this.#resolver.hasMissed = true;
+    const { clock, numbers, originLimit } = this.#deps;
+    if (this.#state.lagMs >= numbers.stallMs) this.#resolver.hasMissed = true;
     const [source, isQueued] = [this.#resolver.offer(), this.#direct?.isQueued === true];
     const seen = this.#meter.observe(this.#sources, { source, waitedMs, isQueued });
     // Without an origin there is nothing else to try, so it is no stall to wait behind other downloads of this host.
-    const waits = this.source?.waits() ?? 0;
+    const waits = this.source?.waits ?? 0;
     if (!this.#deps.origin && waits > this.#waits) this.#meter.silentMs = 0;
     this.#waits = waits;
     const known = { remainingBytes: this.#range.to - this.#at, limitBytesPerSecond: originLimit?.() };
@@ -159,8 +156,9 @@ export class Driver {
     const [source, at] = [this.source, this.#at];
     if (!source) return undefined;
     if (this.#stored?.source === source && this.#stored.at === at) return this.#stored.step;
-    const stored: { source: SwarmSource; at: number; step?: VerifiedStep } = (this.#stored = { source, at });
-    const onError = (error: unknown): void => void (this.source === source && this.#drop(error));
+    const stored: { source: ClusterSource; at: number; step?: VerifiedStep } = (this.#stored = { source, at });
+    const onError = (error: unknown): void =>
+      void (this.source === source && this.#stored === stored && this.#drop(error));
     void source
       .read(at)
       .then((step) => (stored.step = step), onError)
@@ -201,9 +199,9 @@ export class Driver {
   }
 
   #noteFailure(error: unknown, offer: Observations['source']): void {
-    const { clock, numbers, isStoreOnly, onTrouble } = this.#deps;
+    const { clock, numbers, onTrouble } = this.#deps;
     // The origin can still be read without the manifest, whose parts are in the store.
-    if (this.source && !isStoreOnly && isOfStore(error)) return this.#drop(error);
+    if (this.source && isOfStore(error)) return this.#drop(error);
     onTrouble?.(errorCode(error) ?? 'unknown');
     const sinceMs = this.#originFailure?.sinceMs ?? clock.now();
     // Before the first byte the caller can report the origin's error, and its client can try again.
@@ -214,30 +212,31 @@ export class Driver {
   }
 
   #giveUpIfLost(offer: Observations['source']): void {
-    const { origin, numbers, isStoreOnly } = this.#deps;
+    const { origin, numbers } = this.#deps;
     const { silentMs, queuedMs } = this.#meter;
     const hasOrigin = origin !== undefined && this.#originFailure?.retryAtMs !== Infinity;
-    const failure = this.source ? this.source.failure()?.error : this.#lookupError;
+    const failure = this.source ? this.source.failure?.error : this.#lookupError;
     if (offer === 'none' && !hasOrigin) {
       const message = `no host in the cluster has image ${this.#deps.image.ref}`;
       throw this.#originFailure?.error ?? failure ?? new ImageError('IMAGE_NOT_FOUND', message, { canRetry: true });
     }
     const swarmMs = this.#state.sinceSpreadMs < numbers.stallMs ? numbers.spreadMs : numbers.stallMs;
-    // A fetch into the store may be slow on purpose. Without an origin it ends when the swarm gives up.
-    const maxSilentMs = hasOrigin ? numbers.cutMs : isStoreOnly ? Infinity : swarmMs;
+    const maxSilentMs = hasOrigin ? numbers.cutMs : swarmMs;
     if (silentMs >= maxSilentMs) throw stalled(silentMs, this.#at, this.#originFailure?.error);
-    if (queuedMs >= numbers.queueMs && this.#at > this.#range.from && !isStoreOnly) throw stalled(queuedMs, this.#at);
+    if (queuedMs >= numbers.queueMs && this.#at > this.#range.from) throw stalled(queuedMs, this.#at);
   }
 
   #deliver(step: VerifiedStep): Uint8Array {
     const { offset, bytes } = step;
-    const isHidden = this.#deps.isStoreOnly === true;
     const from = this.#at;
-    const to = Math.min(offset + step.length, this.#range.to, bytes || isHidden ? Infinity : from + ZEROS.length);
-    if (step === this.#stored?.step)
-      [this.#meter.storeBytes, this.#meter.queuedMs] = [this.#meter.storeBytes + to - from, 0];
-    [this.#at, this.#meter.silentMs] = [to, 0];
-    if (isHidden || !bytes) return ZEROS.subarray(0, isHidden ? 0 : to - from);
+    const to = Math.min(offset + step.length, this.#range.to, bytes ? Infinity : from + ZEROS.length);
+    if (step === this.#stored?.step) {
+      this.#meter.storeBytes += to - from;
+      this.#meter.queuedMs = 0;
+    }
+    this.#at = to;
+    this.#meter.silentMs = 0;
+    if (!bytes) return ZEROS.subarray(0, to - from);
     return to - from === bytes.length ? bytes : bytes.subarray(from - offset, to - offset);
   }
 
@@ -249,7 +248,9 @@ export class Driver {
 
   #closeDirect(): void {
     this.#direct?.close();
-    [this.#direct, this.#meter.originMs, this.#meter.queuedMs] = [undefined, 0, 0];
+    this.#direct = undefined;
+    this.#meter.originMs = 0;
+    this.#meter.queuedMs = 0;
   }
 }
 

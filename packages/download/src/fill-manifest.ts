@@ -4,9 +4,10 @@ import type { Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry
 import { imageSteps, type VerifiedStep } from '@quarry/image';
 import type { Abortable, Logger } from '@quarry/runtime';
 import { differs, verifiedSteps } from './direct/verified-steps.ts';
-import { copyLocal } from './swarming/copy-local.ts';
-import { fetchChunks, NO_BYTES } from './swarming/fetch-chunks.ts';
-import { planFetch } from './swarming/plan-fetch.ts';
+import { copyLocal } from './file/copy-local.ts';
+import { planFetch } from './file/plan-fetch.ts';
+import { runFetch, type ChunkCounts } from './file/run-fetch.ts';
+import { addPacks } from './resolving/descriptors.ts';
 
 /** A manifest with the descriptors of all its packs. The caller keeps the packs from eviction. */
 export interface DescribedManifest {
@@ -33,14 +34,12 @@ export async function fillFromSwarm(
   const descriptorOf = descriptorsOf(image);
   const plan = await planFetch(deps, chunkNeeds(image.manifest, descriptorOf), descriptorOf, options);
   await addPacks(deps, image.descriptors.values(), options);
-  const { wantedBytes, presentBytes } = plan;
-  const counts = { wantedBytes, presentBytes, badChunks: 0, bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES };
   let copiedBytes = 0;
-  const onCounted = (): void => {
-    options.onBytes?.(counts.bytesBySource.local - copiedBytes);
-    copiedBytes = counts.bytesBySource.local;
+  const onCounts = ({ bytesBySource }: ChunkCounts): void => {
+    options.onBytes?.(bytesBySource.local - copiedBytes);
+    copiedBytes = bytesBySource.local;
   };
-  await fetchChunks(deps, { plan, descriptorOf }, counts, { ...options, onCounted });
+  await runFetch(deps, plan, descriptorOf, { ...options, onCounts });
 }
 
 /**
@@ -94,12 +93,4 @@ export async function fillFromBlocks(
 
 function descriptorsOf({ descriptors }: DescribedManifest): (pack: PackId) => PackDescriptor {
   return (pack) => descriptors.get(pack) as PackDescriptor;
-}
-
-async function addPacks(
-  { store }: Pick<FillDeps, 'store'>,
-  descriptors: Iterable<PackDescriptor>,
-  { signal }: Abortable,
-): Promise<void> {
-  for (const descriptor of descriptors) await store.addPack(descriptor, { signal });
 }

@@ -1,5 +1,5 @@
 import type { Observations } from './states.ts';
-import type { SwarmSource } from './swarming/swarm-source.ts';
+import type { ClusterSource } from './resolver.ts';
 
 /** Less than this does not end a silence, so that a peer that sends single bytes cannot keep a caller waiting. */
 const MOVE_BYTES = 16 * 1024;
@@ -18,12 +18,12 @@ export class Meter {
 
   /** Returns what has happened since the last call. Bytes that were in the store already count for the swarm. */
   observe(
-    sources: readonly SwarmSource[],
+    sources: readonly ClusterSource[],
     { source, waitedMs, isQueued }: Pick<Observations, 'source' | 'waitedMs'> & { readonly isQueued: boolean },
   ): Omit<Observations, 'remainingBytes'> {
     const fetchedBytes = sources.reduce((sum, each) => sum + each.progress(), 0);
     this.#localBytes = Math.max(this.#localBytes, this.storeBytes - fetchedBytes);
-    const [before, spreads] = [this.#seen, sources.at(-1)?.spreads() ?? 0];
+    const [before, spreads] = [this.#seen, sources.at(-1)?.spreads ?? 0];
     const now = (this.#seen = { swarmBytes: this.#localBytes + fetchedBytes, originBytes: this.originBytes, spreads });
     const [swarmBytes, originBytes] = [now.swarmBytes - before.swarmBytes, now.originBytes - before.originBytes];
     const hasMoved = Math.floor(now.swarmBytes / MOVE_BYTES) > Math.floor(before.swarmBytes / MOVE_BYTES);

@@ -1,11 +1,34 @@
+import type { BytesBySource } from '@quarry/content';
+import type { VerifiedStep } from '@quarry/image';
 import { unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 import type { Observations } from './states.ts';
-import type { SwarmSource } from './swarming/swarm-source.ts';
+import type { KnownImage } from './direct/direct-read.ts';
+
+/** An image whose manifest is known. Its missing chunks arrive while it is read. */
+export interface ClusterSource extends KnownImage {
+  /** Resolves to the block with byte `at` when it has arrived. `at` must not decrease. May reject if it is skipped. */
+  read(at: number): Promise<VerifiedStep>;
+  /** Whether byte `at` is known to be on this host. */
+  has(at: number): boolean;
+  /** See `ImageFile.recycle`. */
+  recycle(bytes: Uint8Array): void;
+  /** Bytes that have arrived, in any order, or are about to be complete. */
+  progress(): number;
+  /** Bytes that have arrived. */
+  fetched(): BytesBySource;
+  /** How often other hosts have received parts of the image. */
+  readonly spreads: number;
+  /** How often the download was found waiting behind other downloads of this host. */
+  readonly waits: number;
+  /** Why no chunks arrive. The source tries again after a pause. */
+  readonly failure: { readonly error: unknown } | undefined;
+  close(): Promise<void>;
+}
 
 /** What a download asks of the cluster. */
 export interface ClusterPort {
   /** Opens the image from byte `at` on. Undefined if no host knows it. `onChange` is called when its fetch fails. */
-  findSource(at: number, options: Abortable & { readonly onChange: () => void }): Promise<SwarmSource | undefined>;
+  findSource(at: number, options: Abortable & { readonly onChange: () => void }): Promise<ClusterSource | undefined>;
   /** See `Swarm.awaitSignature`. Resolves to false if it did not ask. Undefined if the download does not wait. */
   readonly awaitSignature: ((abortOptions: Abortable) => Promise<boolean>) | undefined;
 }
@@ -18,7 +41,7 @@ interface ResolverDeps {
   readonly stallMs: number;
   /** The next byte of the download. */
   readonly position: () => number;
-  readonly onFound: (source: SwarmSource) => void;
+  readonly onFound: (source: ClusterSource) => void;
   /** Called with the reason why there is no source; undefined if no host knows the image. */
   readonly onTrouble: (error: unknown) => void;
   readonly onChange: () => void;
@@ -36,7 +59,7 @@ export class Resolver {
   readonly #tasks: Promise<unknown>[] = [];
   #hasAsked = false;
   #onDropped = (): void => {};
-  source: SwarmSource | undefined;
+  source: ClusterSource | undefined;
   /** Whether a lookup has ended without a source, or has taken too long. */
   hasMissed = false;
 
@@ -48,7 +71,7 @@ export class Resolver {
 
   /** Asks the seeders when a lookup has missed for the first time. */
   offer(): Observations['source'] {
-    if (this.source) return this.source.failure() ? 'none' : 'swarm';
+    if (this.source) return this.source.failure ? 'none' : 'swarm';
     if (!this.hasMissed) return 'searching';
     if (this.#waiting.signal.aborted) return 'none';
     if (!this.#hasAsked) void this.#awaitSeeder();

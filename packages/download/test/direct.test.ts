@@ -59,9 +59,6 @@ test('a full disk does not stop a download, and each byte from the origin passes
   const deps = { ...node, reads, store: { ...node.store, writePiece: full }, swarm: { ...node.swarm, fetch: full } };
   expect((await read(deps, targetOf(image), { origin })).equals(image)).toBe(true);
   expect([origin.reads.length, reads.figures.budgetedBytes]).toEqual([1, image.length]);
-  await expect(read(deps, targetOf(image), { origin, into: 'store' })).rejects.toMatchObject({
-    code: 'IMAGE_NO_SPACE',
-  });
 });
 
 test('the limit counts skipped bytes too, and counts each byte once if an origin is wrapped twice', async () => {

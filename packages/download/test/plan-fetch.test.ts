@@ -3,7 +3,7 @@ import type { PackStore } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
-import { planFetch, type FetchPlan } from '../src/swarming/plan-fetch.ts';
+import { planFetch, type FetchPlan } from '../src/file/plan-fetch.ts';
 
 const wanted = samplePack({ seed: 1, chunkCount: 1001 });
 

@@ -14,9 +14,9 @@ import { readImage } from '../../image/test/support/read-image.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { createTestNode } from '../../image/test/support/test-node.ts';
 import type { TestNode } from '../../image/test/support/test-node.ts';
-import { fetchImage } from '../src/index.ts';
-import { copyLocal } from '../src/swarming/copy-local.ts';
-import { planFetch, type PackCopies } from '../src/swarming/plan-fetch.ts';
+import { copyLocal } from '../src/file/copy-local.ts';
+import { planFetch, type PackCopies } from '../src/file/plan-fetch.ts';
+import { fillImage } from './support/fill-image.ts';
 
 const CHUNK = 65536;
 const project = domain('project:a');
@@ -87,7 +87,7 @@ test('a snapshot of a private image is downloaded without the chunks that the ho
   const other = createFetchNode(shelver, [shelver]);
   const fetch = async (name: string, disk: readonly number[]) => {
     await ingest(shelver, name, disk, { hash: 'sha512' });
-    const { report, manifest } = await fetchImage(other, imageRef(name));
+    const { report, manifest } = await fillImage(other, imageRef(name));
     expect((await readImage(other, manifest)).equals(diskOf(disk))).toBe(true);
     return report.bytesBySource.local / CHUNK;
   };
@@ -110,7 +110,7 @@ test('a seeder that reads a snapshot uses the packs of its copy, but not those t
   const seeder = createFetchNode(shelver, [shelver]);
   const [disk, other] = [[0, 1, 2] as const, [0, 3] as const];
   const uploaded = await ingest(shelver, 'snapshot', disk, { hash: 'sha512' });
-  await fetchImage(seeder, uploaded.record);
+  await fillImage(seeder, uploaded.record);
   const read = await ingest(seeder, 'snapshot', disk, { expectedHash: hashOf(disk) });
   expect([read.manifest.id, read.report.newBytes]).toEqual([uploaded.manifest.id, 0]);
 
@@ -154,7 +154,7 @@ test('a host copies from the private original, however many similar snapshots th
   const seeder = createTestNode();
   const host = createFetchNode(seeder, [seeder]);
   const { record } = await ingest(seeder, 'original', [0, 1, 2], { hash: 'sha512' });
-  await fetchImage(host, record);
+  await fillImage(host, record);
   for (let i = 0; i < 30; i += 1) await ingest(seeder, `sibling-${i}`, [0, 1, 2, 3]);
   const [pack] = await descriptorsOf(seeder, (await ingest(seeder, 'snapshot', [0, 1, 2, 3, 4])).manifest);
   expect(await copiedBy(host, pack as PackDescriptor)).toBe(3);

@@ -63,7 +63,7 @@ describe('the stream of an image', () => {
     await expect(
       collect(readImage(node, manifest, { offset: chunk * 65536 + 65535, length: 1 })),
     ).rejects.toMatchObject({
-      code: 'IMAGE_CHUNK_BAD',
+      code: expect.stringMatching(/^IMAGE_(CHUNK_BAD|CHUNKS_ABSENT)$/), // the repair or the fill fails first
     });
   });
 

@@ -4,42 +4,54 @@ import type { ChunkSet, Manifest, PackDescriptor, PackId, PackPlaces, PackStore 
 import { ImageError } from './image-error.ts';
 import { checkUse, extentAtOffset, imageSteps, type ImageRange, type ImageStep } from './image-steps.ts';
 
-/** The packs that a range lies in, in its order. */
-export function packsIn(manifest: Manifest, { from, to }: ImageRange): readonly PackId[] {
-  if (from === 0 && to === manifest.imageBytes) return manifest.packs;
+/** The packs that the ranges lie in, in their order. */
+export function packsIn(manifest: Manifest, ranges: readonly ImageRange[]): readonly PackId[] {
   const packs = new Set<PackId>();
-  const { count, offsets, packs: packIndexes } = manifest.extents;
-  for (let extent = extentAtOffset(manifest, from); extent < count && (offsets[extent] ?? 0) < to; extent += 1) {
-    const pack = manifest.packs[packIndexes[extent] ?? -1];
-    if (pack !== undefined) packs.add(pack);
-  }
+  for (const range of ranges) for (const { pack } of extentsIn(manifest, range)) packs.add(pack);
   return [...packs];
 }
 
 /**
- * Whether all chunks of the extents that a range touches are present. Uses no descriptors: those of an image of 20 GB
- * have 10 MB.
+ * Whether all chunks of a range are present. Descriptors are optional, because those of an image of 20 GB have 10 MB.
+ * Without one, all chunks count of each extent that the range touches.
  */
-export function isAllPresent(store: Pick<PackStore, 'present'>, manifest: Manifest, { from, to }: ImageRange): boolean {
-  const { count, offsets, packs, firstChunks, chunkCounts } = manifest.extents;
-  const present = new Map<number, ChunkSet | undefined>();
-  for (let extent = extentAtOffset(manifest, from); extent < count && (offsets[extent] ?? 0) < to; extent += 1) {
-    const index = packs[extent] ?? -1;
-    const pack = manifest.packs[index];
-    if (pack === undefined) continue;
-    if (!present.has(index)) present.set(index, store.present(pack));
-    if (!hasRun(present.get(index), firstChunks[extent] ?? 0, chunkCounts[extent] ?? 0)) return false;
+export function isAllPresent(
+  store: Pick<PackStore, 'present'>,
+  manifest: Manifest,
+  range: ImageRange,
+  descriptorOf: (pack: PackId) => PackDescriptor | undefined = () => undefined,
+): boolean {
+  const present = new Map<PackId, ChunkSet | undefined>();
+  for (const { pack, offset, firstChunk, count } of extentsIn(manifest, range)) {
+    if (!present.has(pack)) present.set(pack, store.present(pack));
+    const offsets = descriptorOf(pack)?.offsets;
+    const offsetOf = (chunk: number): number => offset + (offsets?.[chunk] ?? 0) - (offsets?.[firstChunk] ?? 0);
+    let first = firstChunk;
+    let end = firstChunk + count;
+    while (offsets && first < end && offsetOf(first + 1) <= range.from) first += 1;
+    while (offsets && first < end && offsetOf(end - 1) >= range.to) end -= 1;
+    if (!hasRun(present.get(pack), first, end - first)) return false;
   }
   return true;
 }
 
-/** Which chunks of which packs make a range. @throws ImageError IMAGE_BAD_MANIFEST */
+/** The extents with data that a range touches. `offset` is the start of the extent in the image. */
+function* extentsIn(manifest: Manifest, { from, to }: ImageRange) {
+  const { count, offsets, packs, firstChunks, chunkCounts } = manifest.extents;
+  for (let i = extentAtOffset(manifest, from); from < to && i < count && (offsets[i] ?? 0) < to; i += 1) {
+    const pack = manifest.packs[packs[i] ?? -1];
+    if (pack !== undefined)
+      yield { pack, offset: offsets[i] ?? 0, firstChunk: firstChunks[i] ?? 0, count: chunkCounts[i] ?? 0 };
+  }
+}
+
+/** Which chunks of which packs make the ranges. Packs are in their order. @throws ImageError IMAGE_BAD_MANIFEST */
 export async function rangeNeeds(
   manifest: Manifest,
   descriptorOf: (pack: PackId) => PackDescriptor,
-  range: ImageRange,
+  ranges: readonly ImageRange[],
 ): Promise<ReadonlyMap<PackId, ChunkSet>> {
-  if (range.from === 0 && range.to === manifest.imageBytes) {
+  if (ranges.some(({ from, to }) => from === 0 && to === manifest.imageBytes)) {
     try {
       return chunkNeeds(manifest, descriptorOf);
     } catch (cause) {
@@ -47,9 +59,10 @@ export async function rangeNeeds(
       throw new ImageError('IMAGE_BAD_MANIFEST', message, { details: { manifest: manifest.id }, cause });
     }
   }
+  for (const pack of packsIn(manifest, ranges)) checkUse(manifest, descriptorOf(pack));
   const needs = new Map<PackId, ChunkSet>();
-  for await (const step of imageSteps(manifest, (pack) => checkUse(manifest, descriptorOf(pack)), range))
-    addStepNeeds(needs, step);
+  for (const range of ranges.filter(({ from, to }) => from < to))
+    for await (const step of imageSteps(manifest, descriptorOf, range)) addStepNeeds(needs, step);
   return needs;
 }
 

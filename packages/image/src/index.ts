@@ -1,17 +1,14 @@
 /**
  * image: images to packs and back. Uses only ports.
  * - ingest/ cuts an image into chunks, stores them and publishes the image.
- * - file/ writes a fetched image to a file.
- * - step-reader.ts reads a range in order while its chunks arrive.
+ * - file/ creates the files of images: in the store, and at a path that a user names.
+ * - block-reader.ts reads the chunks of a range from the store, and verifies them.
  * - threads/ hashes, compresses and copies on other threads.
  */
-export { createChunkReader, type ChunkReaderDeps } from './chunk-reader.ts';
+export { openBlockReader, type BlockReader, type BlockReaderDeps } from './block-reader.ts';
 export { checkRoom, findDestination, refuseForeignLinks } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
-export { checkImageHash } from './file/rebuild-image.ts';
-export { rebuildImage, sendImage } from './file/rebuild-image.ts';
-export type { RebuildDeps, RebuildOptions, RebuildProgress, RebuildReport } from './file/rebuild-image.ts';
-export { beginStoreFile, linkStoreFile } from './file/store-file.ts';
+export { beginStoreFile, linkStoreFile, type StoreFileOptions } from './file/store-file.ts';
 export { ImageError, storeFailure, type ImageErrorCode } from './image-error.ts';
 export { chunkPlaces, dataBytesOf, hasRun, isAllPresent, packsIn, rangeNeeds } from './image-layout.ts';
 export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './image-steps.ts';
@@ -37,6 +34,6 @@ export {
   withoutThoseInUse,
   type RemovedImage,
 } from './remove-image.ts';
-export { createStepReader, type StepReader, type StepReaderDeps } from './step-reader.ts';
+export { checkImageHash, readStoredImage, writeStoredImage, type StoredImageDeps } from './stored-image.ts';
 export { createCompute, type Compute, type ComputeOptions } from './threads/compute.ts';
 export { createImageHasher } from './threads/image-hasher.ts';

@@ -24,8 +24,6 @@ export const imageDefaults = {
    * Work that the calling thread does before it starts another thread. Starting one takes as long as hashing 100 MB.
    */
   threadsFromBytes: (32 * MIB) as number,
-  /** Like `threadsFromBytes`, for data that is only read, which costs less. */
-  threadsFromReadBytes: (48 * MIB) as number,
   /** Data that arrives more slowly than this needs no other thread. */
   threadsFromBytesPerSecond: (16 * MIB) as number,
   /** Idle time after which a shared thread ends. Each takes about 15 MB. */
@@ -42,15 +40,8 @@ export const imageDefaults = {
   /** Bytes per message to the thread that hashes a whole image, and how many are under way for each thread. */
   hashBlockBytes: (1 * MIB) as number,
   unhashedBlocksPerThread: 4,
-  /** A rebuild reads, hashes and writes about this many bytes in one step. Several steps overlap. */
+  /** A read takes at most this many bytes from the store at once. */
   stepBytes: (1 * MIB) as number,
-  concurrentSteps: 3,
-  /** Steps that other threads copy at once. Two for each thread, so that no thread waits for work. */
-  concurrentCopies: 8,
-  /** Steps that a stream reads ahead and keeps in memory. */
-  stepsAhead: 4,
-  /** Steps that all streams together keep in memory, beside the one that each of them needs next. */
-  maxSpareSteps: 12,
   /**
    * Descriptors (143 KB each at most) that a reader keeps in memory. An image that alternates between more packs than
    * this loads them again and again.

@@ -43,9 +43,9 @@ describe.for([0, 1, 2])('work on bytes with %i threads', (threads) => {
   });
 });
 
-describe('a thread for reading', () => {
+describe('a thread for hashing', () => {
   const mebibyte = new Uint8Array(2 ** 20);
-  /** Reads this amount at this speed. Resolves to whether that started a thread. */
+  /** Hashes this amount at this speed. Resolves to whether that started a thread. */
   async function isBegunAfter(mebibytes: number, perSecond: number): Promise<boolean> {
     const clock = createVirtualClock();
     const compute = createCompute({ maxThreads: 1, clock });
@@ -54,7 +54,7 @@ describe('a thread for reading', () => {
     process.on('worker', onThread);
     try {
       for (let i = 0; i < mebibytes; i += 1) {
-        await compute.read({ from: -1, into: mebibyte, parts: [] });
+        await compute.digests([mebibyte]);
         await clock.advance(1000 / perSecond);
       }
       await nextTurn(); // Node reports a new thread in the next tick
@@ -65,7 +65,7 @@ describe('a thread for reading', () => {
     }
   }
 
-  test('is begun when much is read at once', async () => expect(await isBegunAfter(64, 1000)).toBe(true));
-  test('is not begun for a small image', async () => expect(await isBegunAfter(32, 1000)).toBe(false));
+  test('is begun when much is hashed at once', async () => expect(await isBegunAfter(64, 1000)).toBe(true));
+  test('is not begun for a small image', async () => expect(await isBegunAfter(31, 1000)).toBe(false));
   test('is not begun over a slow link', async () => expect(await isBegunAfter(500, 12)).toBe(false));
 });

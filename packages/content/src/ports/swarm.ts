@@ -62,8 +62,8 @@ export interface Swarm {
       /** Default: `normal`. */
       readonly priority?: FetchPriority | undefined;
       /**
-       * With this callback, an urgent fetch does not depend on the store. If the store cannot keep chunks, they arrive
-       * in memory and go to the callback, which may keep them. Each want must then have its descriptor.
+       * With this callback, an urgent fetch does not use the store. All its chunks arrive in memory and go to the
+       * callback, which may keep them. Each want must then have its descriptor.
        */
       readonly onUnstored?: ((piece: VerifiedPiece) => void) | undefined;
       readonly origin?: PieceSource | undefined;

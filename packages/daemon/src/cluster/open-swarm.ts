@@ -26,7 +26,6 @@ import { tcpOf } from './explain-connection.ts';
 import { createDataProbes } from './data-probes.ts';
 import type { DataProbes } from './data-probes.ts';
 import { explainDataFinding } from './data-problems.ts';
-import { createDirectReads } from './direct-reads.ts';
 import { findSole } from './find-sole.ts';
 import { openMemberFile } from './member-file.ts';
 import { createPeerCalls } from './peer-calls.ts';
@@ -42,7 +41,6 @@ export interface SwarmDeps {
   readonly signer: Identity;
   readonly clusterKey: ClusterKey;
   readonly store: PackStore;
-  readonly isStoreFailing: () => boolean;
   readonly catalog: ImageCatalog;
   /** The limits at the start. */
   readonly rates: SwarmRates;
@@ -94,7 +92,6 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
       .filter(({ peer }) => !deps.isBanned(peer))
       .map((one) => (one.role === 'seeder' && !client.isTrustedSeeder(one.peer) ? { ...one, role: 'node' } : one));
   const holdings: QuarrySwarm['holdings'] = (packs, abortOptions) => fetcher.holdings(packs, untilClosed(abortOptions));
-  const readChunks = createDirectReads({ ...deps, transfer: parts.sources, ban: parts.ban, members, holdings });
   const egressOf = (sentBytes: number): number => quota.originBytes() + (self.role === 'seeder' ? sentBytes : 0);
 
   return {
@@ -125,7 +122,6 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     fetches: () => fetcher.fetches(),
     runningStreams: () => fetcher.runningStreams(),
     originWaitMs: () => quota.originWaitMs(),
-    readChunks: (want, options) => readChunks(want, { ...options, ...untilClosed(options) }),
     openOriginRead: (abortOptions) => quota.openOriginRead(abortOptions),
     originLimit: () => quota.status()?.limit.bytesPerSecond ?? Infinity,
     issueSetting: (change, abortOptions) => parts.settings.issue(change, abortOptions),
@@ -245,9 +241,9 @@ async function openParts(
     transfer.disconnect(peer);
   };
   const sources = admittedTransfer(transfer, admits);
-  const { isStoreFailing, observe } = deps;
+  const { observe } = deps;
   const fetcher = createFetcher(
-    { clock, logger, client, network, transfer: sources, store, isStoreFailing, ban, observe },
+    { clock, logger, client, network, transfer: sources, store, ban, observe },
     { giveUpMs: config.limits.giveUpMs },
   );
   lifecycle.onClose('running downloads', () => fetcher.close());

@@ -3,7 +3,6 @@ import type { ClusterImages, ImageHandlers, SeederCalls } from '@quarry/download
 import type { AbortOptions } from '@quarry/runtime';
 import type { ClusterSetting, CurrentTracker, Fetcher, Member, OpenedTracker, SettingsClient } from '@quarry/tracker';
 import type { DataFinding } from './data-problems.ts';
-import type { DirectRead } from './direct-reads.ts';
 import type { SolePack } from './find-sole.ts';
 import type { PeerCalls, PeerHandlers } from './peer-calls.ts';
 import type { DrainOptions } from './seeder-drain.ts';
@@ -33,7 +32,6 @@ export interface QuarrySwarm
   dataFinding(): DataFinding | undefined;
   /** See `Fetcher.holdings`. */
   holdings(packs: Parameters<Fetcher['holdings']>[0], abortOptions: AbortOptions): ReturnType<Fetcher['holdings']>;
-  readonly readChunks: DirectRead;
   /** Finds chunks that no other trusted seeder is known to have. A node skips public images: Glance has them. */
   findSole(abortOptions: AbortOptions): Promise<readonly SolePack[]>;
   /**

@@ -1,21 +1,15 @@
 /** Counts the bytes of one `quarry fetch`, and reports its progress. */
 import type { BytesBySource } from '@quarry/content';
 import type { ChunkCounts } from '@quarry/download';
-import type { Abortable, Clock } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
 import type { FetchCounts, Progress, Progressing } from '../common/call-types.ts';
 
 /** Each report of progress wakes the process that asked for the image. */
 const REPORT_EVERY_MS = 100;
-/** The swarm counts its last chunks a moment after they can be read. */
-const LAST_COUNTS_MS = 1000;
-const POLL_MS = 5;
-
 export interface FetchProgress {
   readonly onCounts: (counts: Readonly<ChunkCounts>) => void;
   /** Called when the command has received `doneBytes` of the `totalBytes` that it will ask for. */
   readonly onSent: (doneBytes: number, totalBytes: number, fetched: BytesBySource) => void;
-  /** Resolves when the swarm has counted all chunks, or after a second. */
-  readonly settle: (options: Abortable) => Promise<void>;
   /** `fetched`: what the downloads report. `dataBytes`: the size of the image without its zeros. */
   readonly countsOf: (fetched: readonly BytesBySource[], dataBytes: number) => FetchCounts;
 }
@@ -40,16 +34,13 @@ export function createFetchProgress(clock: Clock, image: string, { onProgress }:
       if (!counts && fetched.origin > 0) report({ step: 'fetching', doneBytes, totalBytes, bytesBySource: fetched });
       else if (!isFetching()) report({ step: 'writing', doneBytes, totalBytes });
     },
-    async settle({ signal }) {
-      const untilMs = clock.now() + LAST_COUNTS_MS;
-      while (isFetching() && clock.now() < untilMs) await clock.sleep(POLL_MS, { signal });
-    },
     countsOf(fetched, dataBytes) {
       const sumOf = (source: keyof BytesBySource): number => fetched.reduce((sum, bytes) => sum + bytes[source], 0);
       const received = { local: 0, peer: sumOf('peer'), seeder: sumOf('seeder'), origin: sumOf('origin') };
       return {
         bytesBySource: { ...received, local: Math.max(0, dataBytes - totalOf(received)) },
-        wireBytesBySource: counts?.wireBytesBySource ?? received,
+        // The origin never compresses, and the counts lack the bytes that the download has read from it by itself.
+        wireBytesBySource: { ...(counts?.wireBytesBySource ?? received), origin: received.origin },
         badChunks: counts?.badChunks ?? 0,
       };
     },

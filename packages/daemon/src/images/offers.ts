@@ -4,7 +4,7 @@
  */
 import { imageKeyOf, isOfImage } from '@quarry/content';
 import type { ImageKey, ImageRecord, Signer } from '@quarry/content';
-import { fillFromManifest, findManifest, openDescriptors } from '@quarry/download';
+import { fillFromManifest, findManifest, openImageFile } from '@quarry/download';
 import type { DownloadDeps, SeederCalls, SignAnswer } from '@quarry/download';
 import { removeImage } from '@quarry/image';
 import { errorCode } from '@quarry/runtime';
@@ -98,23 +98,19 @@ async function askSeeders(
  * so that it is a source all the same. Resolves to false if that is not possible now.
  */
 async function takeSigned(deps: OffersDeps, key: ImageKey, own: ImageRecord, { signal }: Abortable): Promise<boolean> {
-  const { store, catalog, logger } = deps;
+  const { catalog, logger } = deps;
   try {
     const found = await findManifest(deps, { ...key, domain: undefined }, { searchMs: SEARCH_MS, signal });
     if (!found) return false;
     const { record, manifest } = found;
     const offered = manifest.id === own.manifest ? undefined : await catalog.findManifest(own.manifest, { signal });
-    const reference = store.reference(manifest.packs);
-    try {
-      if (offered) {
-        const descriptorOf = await openDescriptors(deps, found, { signal });
-        const descriptors = new Map(manifest.packs.map((pack) => [pack, descriptorOf(pack)]));
-        await fillFromManifest(deps, { manifest, descriptors }, offered, { signal });
-      }
-      await catalog.putRecord(record, { signal });
-    } finally {
-      reference.release();
+    await using file = openImageFile(deps, found);
+    if (offered) {
+      const descriptorOf = await file.describe(undefined, { signal });
+      const descriptors = new Map(manifest.packs.map((pack) => [pack, descriptorOf(pack)]));
+      await fillFromManifest(deps, { manifest, descriptors }, offered, { signal });
     }
+    await catalog.putRecord(record, { signal });
     logger.info('offer signed', { image: key.ref, isSameManifest: manifest.id === own.manifest });
     return true;
   } catch (error) {

@@ -10,7 +10,7 @@ import type {
   Signer,
   Swarm,
 } from '@quarry/content';
-import { fetchImage, type Trust } from '@quarry/download';
+import { findImage, openImageFile, type ChunkCounts, type Trust } from '@quarry/download';
 import { dataBytesOf } from '@quarry/image';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock, Logger, Random } from '@quarry/runtime';
@@ -200,15 +200,18 @@ async function fetchReplica(
     fetchLog?.fetchEnded({ image: record.ref, via: 'prefetch', durationMs: clock.now() - beganMs, ...end });
   try {
     await catalog.putManifest(manifest);
-    const { report } = await fetchImage(deps, record, {
-      signal,
-      onProgress(progress) {
-        ({ wantedBytes, presentBytes } = progress);
-        onState({ kind: 'fetching', wantedBytes, presentBytes });
-      },
-    });
-    const { local, ...fetched } = report.bytesBySource;
-    notify({ isOk: true, bytesBySource: { ...fetched, local: local + report.presentBytes } });
+    const { found, reason } = await findImage(deps, record.ref, { record, searchMs: 0, signal });
+    if (!found) throw reason;
+    const onCounts = (counts: ChunkCounts): void => {
+      const { local, peer, seeder } = counts.bytesBySource;
+      wantedBytes = counts.wantedBytes;
+      presentBytes = counts.presentBytes + local + peer + seeder;
+      onState({ kind: 'fetching', wantedBytes, presentBytes });
+    };
+    await using file = openImageFile(deps, found);
+    const counts = await file.fill(undefined, { isBackground: true, onCounts, signal });
+    const { local, ...fetched } = counts.bytesBySource;
+    notify({ isOk: true, bytesBySource: { ...fetched, local: local + counts.presentBytes } });
     await catalog.putRecord(record);
     onState({ kind: 'complete', wantedBytes, presentBytes: wantedBytes });
     logger.info('stored an image for another host', { image: record.ref, manifest: manifest.id, wantedBytes });

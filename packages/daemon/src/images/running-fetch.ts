@@ -70,7 +70,6 @@ export class RunningFetch {
       options.onReady?.({ image: ref, imageBytes, dataRanges, hash, isSigned });
       await unlessAborted(this.#finished.promise, { signal });
       const readerMs = Math.max(0, clock.now() - readyMs - this.#waitedMs);
-      await progress.settle({ signal });
       const fetched = downloads.map((each) => each.bytesBySource());
       const counts = progress.countsOf(fetched, manifest ? dataBytesOf(manifest) : imageBytes);
       return { ...counts, imageBytes, isSigned, rivals, readerMs };

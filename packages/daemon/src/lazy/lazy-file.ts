@@ -4,20 +4,29 @@
  */
 import { link, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { listImage, openImageFile } from '@quarry/download';
+import type { ImageFile, ImageFileDeps } from '@quarry/download';
 import { lazyInfoPath, lazyRawPath } from '@quarry/files/protocol';
 import type { LazyFileInfo } from '@quarry/files/protocol';
+import type { ImageRange } from '@quarry/image';
 import { createSemaphore, messageOf, syncDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
+import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { exists, replaceFile } from '../common/state-file.ts';
+import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
 import type { ImageLifecycle } from '../images/image-lifecycle.ts';
-import { createLazyDownload } from './lazy-download.ts';
-import type { LazyDownload, LazyDownloadDeps } from './lazy-download.ts';
+import type { SeederRef, SeederRefs } from '../images/seeder-refs.ts';
+import type { Metrics } from '../metrics/metrics.ts';
 import type { LinkService } from './lazy-port.ts';
-import { shortDigest } from './lazy-state.ts';
+import { progressOf } from './lazy-progress.ts';
+import { lazyId, shortDigest } from './lazy-state.ts';
 import type { LazyState, LazyStates } from './lazy-state.ts';
-import type { ViewReader } from './view-reader.ts';
 
-export interface LazyFileDeps extends LazyDownloadDeps {
+export interface LazyFileDeps extends ImageFileDeps {
+  readonly swarm: ImageFileDeps['swarm'] & Pick<QuarrySwarm, 'hasTombstone'>;
+  readonly seederRefs: SeederRefs;
+  readonly fetchLog?: FetchLog | undefined;
+  readonly metrics: Pick<Metrics, 'count'>;
   readonly states: LazyStates;
   readonly images: Pick<ImageLifecycle, 'forget'>;
   readonly linkServiceOf: (directory: string) => LinkService | undefined;
@@ -35,26 +44,43 @@ const LINGER_MS = 2000;
 
 /** The caller runs `add`, `drop` and `remove` one at a time. */
 export class LazyFile {
-  readonly read: ViewReader;
   state: LazyState;
   isComplete = false;
   /** The error of the last round. */
   problem: string | undefined;
   readonly #deps: LazyFileDeps;
-  readonly #download: LazyDownload;
+  /** Whether this run of the daemon has created the file. */
+  readonly #isNew: boolean;
   readonly #stop = new AbortController();
   readonly #saving = createSemaphore(1);
   readonly #name: string;
   /** Owners that are being dropped, as in `LazyState.owners`. A new hard link for them would never be removed. */
   readonly #done = new Map<string, number>();
+  /** Open while the file is incomplete. */
+  #imageFile: ImageFile | undefined;
+  #seederRef: SeederRef | undefined;
   #waking = new AbortController();
   #running: Promise<void> | undefined;
 
   constructor(deps: LazyFileDeps, state: LazyState) {
-    [this.#deps, this.state, this.#name] = [deps, state, state.view.manifest.id];
-    this.#download = createLazyDownload(deps, state, { isNew: state.owners.size === 0, signal: this.#stop.signal });
-    this.read = this.#download.read;
+    this.#deps = deps;
+    this.state = state;
+    this.#name = state.view.manifest.id;
+    this.#isNew = state.owners.size === 0;
   }
+
+  /** Resolves to the verified bytes of a short range. Rejects as `ImageFile.read`, also when the file is completed. */
+  readonly read = async (range: ImageRange, { signal }: Abortable): Promise<Uint8Array> => {
+    const { clock, metrics } = this.#deps;
+    const file = this.#open();
+    const missedAtMs = file.has(range) ? undefined : clock.now();
+    try {
+      return Buffer.concat(await Array.fromAsync(file.read([range], { isUrgent: true, signal })));
+    } finally {
+      if (missedAtMs !== undefined)
+        metrics.count('quarry_lazy_read_wait_seconds_total', (clock.now() - missedAtMs) / 1000);
+    }
+  };
 
   /** Resolves to whether a seeder keeps the view. Afterwards the owner survives a crash. */
   async add(label: string, timeoutMs: number, options: Abortable): Promise<boolean> {
@@ -63,7 +89,7 @@ export class LazyFile {
     await this.#save({ owners: new Map(this.state.owners).set(label, this.#deps.clock.wallMs()) });
     const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs };
     const writing = replaceFile(lazyInfoPath(directory, this.#name), JSON.stringify(info), { mode: 0o644 });
-    const beginning = this.isComplete || this.#download.begin(options).then((ref) => ref.isKept(options));
+    const beginning = this.isComplete || this.#begin(options).then((ref) => ref.isKept(options));
     await Promise.allSettled([writing, beginning]);
     await writing;
     return await beginning;
@@ -87,6 +113,7 @@ export class LazyFile {
   async stop(): Promise<void> {
     this.#stop.abort(new Error('the lazy file is closed'));
     await this.#running;
+    await this.#imageFile?.close();
   }
 
   async remove(): Promise<void> {
@@ -126,10 +153,9 @@ export class LazyFile {
     const wasComplete = this.isComplete;
     this.isComplete = await exists(raw);
     if (!this.isComplete) {
-      await this.#noteDeletion(); // `begin` writes the record again
-      await this.#download.begin(options);
-      await this.#forgetIfDeleted();
-      await rename(await this.#download.complete(() => this.#isPrioritised()), raw);
+      await this.#begin(options);
+      await this.#fill(options);
+      await rename(await this.#open().link(options), raw);
       await syncDirectory(directory);
       this.isComplete = true;
       logger.info('a lazy file is complete', { image: view.record.ref, directory });
@@ -138,9 +164,8 @@ export class LazyFile {
     const replacing = async ([label, openedAtMs]: readonly [string, number]): Promise<void> => {
       if (this.#done.get(label) === openedAtMs) return this.#deps.onDone(this, label, openedAtMs);
       const path = this.#pathFor(label);
-      // Linux refuses the link if libvirt has changed the file's owner. The store then makes a copy.
-      const copy = async () => rename((await this.#deps.rawFiles.complete(view, { directory, ...options })).path, path);
-      if (!(await exists(path))) await link(raw, path).catch(copy);
+      // Linux refuses the link if libvirt has changed the file's owner.
+      if (!(await exists(path))) await link(raw, path).catch(() => this.#copyTo(path, options));
       const isReplaced = await linkService?.replaceLink({ name: this.#name, directory, label, path }, options);
       if (!isReplaced && clock.wallMs() - openedAtMs < LINK_WITHIN_MS) return;
       await clock.sleep(LINGER_MS, options);
@@ -155,28 +180,72 @@ export class LazyFile {
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
+  #open(): ImageFile {
+    const { view, directory } = this.state;
+    this.#stop.signal.throwIfAborted();
+    // After a restart, a missing record shows that the image was deleted. So the file must not write it again.
+    this.#imageFile ??= openImageFile(this.#deps, view, { storeFile: { directory }, isListed: this.#isNew });
+    return this.#imageFile;
+  }
+
+  /** Keeps the chunks here and on the seeders, and makes them arrive in the file. Can be repeated. */
+  async #begin(options: Abortable): Promise<SeederRef> {
+    const { store, seederRefs } = this.#deps;
+    const { view } = this.state;
+    const seederRef = (this.#seederRef ??= seederRefs.keep(view));
+    await store.pin(view.manifest.packs, this.#pinReason());
+    await this.#open().describe(undefined, options);
+    return seederRef;
+  }
+
+  /** Shows the file as a running download, and counts its data when it is complete. */
+  async #fill({ signal }: Abortable): Promise<void> {
+    const { store, fetchLog } = this.#deps;
+    const progress = () => {
+      const { doneBytes, totalBytes } = progressOf(store, this.state.view.manifest);
+      return { localBytes: 0, missingBytes: totalBytes - doneBytes };
+    };
+    using _running = fetchLog?.fetchBegan?.({ via: 'base', progress });
+    const onBytes = (): void => void (this.problem = undefined);
+    const counts = await this.#open().fill(undefined, { isBackground: true, onBytes, signal });
+    const { wantedBytes, presentBytes, bytesBySource } = counts;
+    if (this.#isNew || presentBytes < wantedBytes)
+      fetchLog?.lazyFileFilled?.({ ...bytesBySource, local: bytesBySource.local + presentBytes });
+  }
+
+  async #copyTo(path: string, options: Abortable): Promise<void> {
+    const { view, directory } = this.state;
+    await using file = openImageFile(this.#deps, view, { storeFile: { directory }, isListed: false });
+    await rename(await file.link(options), path);
+  }
+
+  /** Ends what `#begin` has begun. */
   async #release(): Promise<void> {
-    await this.#download.release();
-    await this.#forgetIfDeleted();
-  }
-
-  async #forgetIfDeleted(): Promise<void> {
-    const { ref, manifest } = this.state.view.record;
-    if (this.state.isDeleted) await this.#deps.images.forget(ref, 'deleted', (record) => record.manifest === manifest);
-  }
-
-  async #isPrioritised(): Promise<boolean> {
-    this.problem = undefined;
+    const { store, images } = this.#deps;
+    const { view } = this.state;
+    const file = this.#imageFile;
+    this.#imageFile = undefined;
+    await file?.close();
     await this.#noteDeletion();
-    return this.state.isDeleted || this.#deps.isDraining();
+    await store.unpin(this.#pinReason());
+    this.#seederRef?.release();
+    this.#seederRef = undefined;
+    if (!this.state.isDeleted) return;
+    // The pin has kept the chunks from the deletion. `forget` finds them by the record.
+    await listImage(this.#deps, view, {});
+    await images.forget(view.record.ref, 'deleted', (record) => record.manifest === view.manifest.id);
   }
 
-  /** Each kind of deletion removes the record. The pins keep the chunks. */
+  /** Each kind of deletion removes the record. */
   async #noteDeletion(): Promise<void> {
     const { record } = this.state.view;
     if (this.state.isDeleted) return;
     const records = await this.#deps.catalog.findRecords(record.ref);
     if (this.#deps.swarm.hasTombstone(record) || records.length === 0) await this.#save({ isDeleted: true });
+  }
+
+  #pinReason(): string {
+    return `lazy:${lazyId(this.#name, this.state.directory)}`;
   }
 
   #save(change: Partial<LazyState>): Promise<void> {

@@ -49,7 +49,7 @@ export interface LazyFiles {
   /**
    * Resolves when the file can be read, and will survive a crash. `timeoutMs` goes into `NAME.json`. Idempotent.
    * @throws DaemonError DAEMON_DRAINING, DAEMON_NO_ROOM, DAEMON_NO_PEERS, DAEMON_FILE_UNUSABLE; the errors
-   * of `RawFiles.begin`
+   * of `ImageFile.describe`
    */
   open(view: GuestView, options: OpenOptions): Promise<{ name: string }>;
   /** Registers the link service of a directory. Without one, an owner remains until `release`. */

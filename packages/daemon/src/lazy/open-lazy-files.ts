@@ -1,10 +1,8 @@
 /**
  * Opens the parts in `lazy/`.
  *   lazy-socket      receives the reads of `quarry files` and `quarry mount`
- *   view-reader      answers a read, and reads ahead (`read-patterns`)
- *   fill-view        downloads the rest, while `guest-priority` allows it
- *   lazy-download    connects these two, and pins the chunks
- *   lazy-file        completes a file, and gives it to its owners. `lazy-state` is what survives a restart
+ *   lazy-file        reads and fills an `ImageFile`, and gives the complete file to its owners
+ *   lazy-state       is what survives a restart
  */
 import { join } from 'node:path';
 import { imageOfGuestView } from '@quarry/content';
@@ -18,16 +16,14 @@ import type { Config } from '../config/config.ts';
 import type { ImageLabels } from '../images/image-names.ts';
 import { readDiskRoom } from '../images/store-budget.ts';
 import type { Metrics } from '../metrics/metrics.ts';
-import { progressOf } from './fill-view.ts';
-import { createGuestPriority } from './guest-priority.ts';
 import { LazyFile } from './lazy-file.ts';
 import type { LazyFileDeps } from './lazy-file.ts';
 import type { GuestView, LazyFiles, LinkService } from './lazy-port.ts';
+import { progressOf } from './lazy-progress.ts';
 import { serveLazyReads, type LazySource } from './lazy-socket.ts';
 import { createLazyStates, lazyId } from './lazy-state.ts';
 
-export interface LazyFilesDeps
-  extends Omit<LazyFileDeps, 'states' | 'priority' | 'linkServiceOf' | 'isDraining' | 'onDone'> {
+export interface LazyFilesDeps extends Omit<LazyFileDeps, 'states' | 'linkServiceOf' | 'isDraining' | 'onDone'> {
   readonly config: {
     readonly node: Pick<Config['node'], 'dataDirectory'>;
     readonly control: Pick<Config['control'], 'socket'>;
@@ -49,7 +45,7 @@ const INSTANCES_MS = 2000;
  * `start` resumes their downloads. Call it after the link services have registered.
  */
 export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): Promise<LazyFiles & { start(): void }> {
-  const { config, clock, logger, metrics } = deps;
+  const { config, logger, metrics } = deps;
   const files = new Map<string, LazyFile>();
   const linkServices = new Map<string, LinkService>();
   const exclusively = createKeyedSemaphore(1);
@@ -62,7 +58,6 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   const fileDeps: LazyFileDeps = {
     ...deps,
     states: createLazyStates(join(config.node.dataDirectory, 'lazy')),
-    priority: createGuestPriority(clock),
     linkServiceOf: (directory) => linkServices.get(directory),
     isDraining: () => deps.operator.view().isDraining,
     onDone: (file, label, openedAtMs) =>
@@ -132,7 +127,7 @@ function createListener(files: ReadonlyMap<string, LazyFile>, path: string, life
   let close: (() => Promise<void>) | undefined;
   lifecycle.onClose('the socket of lazy files', () => changing.run(async () => await close?.()));
   const find = (name: string): LazySource | undefined => {
-    const file = files.values().find(({ state }) => state.view.manifest.id === name);
+    const file = files.values().find(({ state, isComplete }) => state.view.manifest.id === name && !isComplete);
     return file && { sizeBytes: file.state.view.manifest.imageBytes, read: file.read };
   };
   return () => changing.run(async () => void (close ??= await serveLazyReads(path, find)), lifecycle);

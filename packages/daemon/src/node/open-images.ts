@@ -2,7 +2,6 @@
  * Opens the parts in `images/`.
  *   openstack-files   keeps the files of Glance and Nova out of the public domain
  *   fetch-routes      the daemon's side of `quarry fetch`
- *   raw-files         downloads a guest view into a file that is the only copy of its chunks
  *   image-lifecycle   finds and deletes images
  *   offers            offers the images that this node has cut to the seeders
  *   replicas          images that this node keeps because a peer asked for it
@@ -26,6 +25,7 @@ import { formatRate } from '@quarry/runtime';
 import { limitedOrigin } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
 import type { Lifecycle, AbortOptions } from '@quarry/runtime';
+import { shareBlocks } from '@quarry/runtime/linux';
 import type { RunningOriginReads, SeededImages } from '@quarry/seeder/signing';
 import { explainConnection } from '../cluster/explain-connection.ts';
 import { createContentVersions } from '../images/content-versions.ts';
@@ -35,7 +35,6 @@ import { createImageLifecycle } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
 import { withoutOpenStackFiles, withoutViewNames } from '../images/openstack-files.ts';
 import { createPublicList } from '../images/public-list.ts';
-import { createRawFiles } from '../images/raw-files.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
@@ -127,7 +126,7 @@ export async function openImages(
     ...reading,
     storeBudget,
     stayWithinBudget,
-    rawFiles: createRawFiles(deps),
+    shareBlocks,
     images,
     peerReplicas,
     labels,

@@ -1,6 +1,6 @@
 /** The gateway's interface to a node: opens, ingests and forgets images, using fresh metadata from Glance. */
 import type { EncodingChoice, ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
-import { createDownload, findManifest, findPublicView, limitedBytes, openChunkedImage } from '@quarry/download';
+import { createDownload, findManifest, findPublicView, limitedBytes, openImageFile } from '@quarry/download';
 import type { DownloadDeps } from '@quarry/download';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { ingestImage, type IngestDeps } from '@quarry/image';
@@ -113,7 +113,10 @@ async function findViewPacks(
   abortOptions: Abortable,
 ): Promise<ReadonlySet<PackId> | undefined> {
   const view = await findPublicView(deps, image, abortOptions);
-  return view && (await openChunkedImage(deps, view, abortOptions)) && new Set(view.manifest.packs);
+  if (!view) return undefined;
+  await using file = openImageFile(deps, view);
+  await file.describe(undefined, abortOptions);
+  return new Set(view.manifest.packs);
 }
 
 /** Glance's metadata as the description of an origin. */

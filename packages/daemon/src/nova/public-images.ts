@@ -1,74 +1,121 @@
 /** Opens public images for clients without a token. They come from the cluster: this host reads no origin for them. */
-import type { ImageRecord, ManifestId } from '@quarry/content';
-import { createDownload, findImage, type FoundManifest } from '@quarry/download';
+import type { ByteRange, BytesBySource, ImageRecord, OpenedImage } from '@quarry/content';
+import { findImage, openImageFile, withFirstBlock, type FoundManifest, type ImageFile } from '@quarry/download';
 import type { PublicImage, PublicImages } from '@quarry/gateway';
-import { isAllPresent } from '@quarry/image';
-import { createSingleFlight, setRecent, type Abortable, type Lifecycle } from '@quarry/runtime';
+import { createSingleFlight, type Abortable, type Lifecycle } from '@quarry/runtime';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { PublicEntry } from '../images/public-list.ts';
 import type { Core } from '../node/node.ts';
-import { withReadAhead, type RangeSource } from './read-ahead.ts';
 
-/** Maximum number of manifests in memory. Each request for a range needs one. */
-const MAX_MANIFESTS = 8;
+/** qemu-img and nbdkit read an image in ranges up to this size, and wait for each. */
+const MAX_URGENT_BYTES = 4 * 2 ** 20;
+/** A file stays open between the requests of such a client, so that it can read ahead. */
+const KEEP_OPEN_MS = 5000;
+const REMOTE_SOURCES = ['peer', 'seeder'] as const;
+
+/** All requests for one version of an image read the same file. */
+interface SharedFile {
+  readonly file: ImageFile;
+  /** The part of the file's progress that requests have reported as theirs. */
+  readonly reportedBytes: Record<(typeof REMOTE_SOURCES)[number], number>;
+  requests: number;
+  cancelClose: () => void;
+}
 
 export function createPublicImages(deps: Core, lifecycle: Lifecycle): PublicImages {
-  const { store, config } = deps;
-  const { stallMs } = config.gateway;
-  // No origin can replace the swarm, so a download waits for it as long as one of Nova waits for any source.
-  const download = createDownload(deps, { stallMs: 10 * stallMs, spreadMs: 10 * stallMs });
+  const { config, clock } = deps;
   const finder = { ...deps, origin: undefined };
-  const manifests = new Map<ManifestId, FoundManifest>();
   const searches = createSingleFlight<FoundManifest>();
-  /** The image of each running request. The store cannot evict these images. */
-  const running = new Set<{ readonly record: ImageRecord }>();
+  const files = new Map<string, SharedFile>();
+  const keyOf = ({ manifest, ref }: ImageRecord): string => `${manifest} ${ref}`;
+  const close = (shared: SharedFile): Promise<void> => {
+    shared.cancelClose();
+    files.delete(keyOf(shared.file.record));
+    return shared.file.close();
+  };
+  lifecycle.onClose('public images', async () => void (await Promise.all([...files.values()].map(close))));
 
-  const findManifest = async (record: ImageRecord, abortOptions: Abortable): Promise<FoundManifest> => {
+  const findManifest = (record: ImageRecord, abortOptions: Abortable): Promise<FoundManifest> => {
     const search = async (signal: AbortSignal): Promise<FoundManifest> => {
       const { found, reason } = await findImage(finder, record.ref, { record, signal, searchMs: 0 });
       if (!found) throw reason;
       return found;
     };
-    const key = `${record.manifest} ${record.ref}`;
-    const found = manifests.get(record.manifest) ?? (await searches.run(key, search, abortOptions));
-    setRecent(manifests, record.manifest, found, MAX_MANIFESTS);
-    return { ...found, record };
+    return searches.run(keyOf(record), search, abortOptions);
   };
-  const hasRoomFor = ({ manifest, imageBytes }: ImageRecord): boolean => {
-    const others = new Map(Array.from(running, ({ record }) => [record.manifest, record.imageBytes]));
-    const totalBytes = others.values().reduce((sum, bytes) => sum + bytes, imageBytes);
-    return others.size === 0 || others.has(manifest) || totalBytes <= config.store.maxBytes;
-  };
-
-  const isHere: RangeSource['isHere'] = ({ manifest }, { offset, length }) =>
-    isAllPresent(store, manifest, { from: offset, to: offset + length });
-  /** The image counts as running until the signal aborts. */
-  const open: RangeSource['open'] = async (found, range, options) => {
-    const [{ record }, { signal }] = [found, options];
-    const { ref, imageBytes, hash } = record;
-    if (!isHere(found, range) && !((await deps.hasRoom(range.length)) && hasRoomFor(record)))
-      throw new DaemonError('DAEMON_NO_ROOM', 'the store of this host has no room for the image now. Try again later');
+  /** The request uses the file until the signal aborts. */
+  const enter = async (record: ImageRecord, { signal }: Abortable): Promise<SharedFile> => {
+    const found = files.get(keyOf(record))?.file ?? (await findManifest(record, { signal }));
     signal.throwIfAborted();
-    const request = { record };
-    running.add(request);
-    signal.addEventListener('abort', () => running.delete(request));
-    const image = { ref, name: ref, imageBytes, hash, format: undefined, version: record.manifest };
-    return await download.open(image, range, { ...options, find: async () => found });
+    const shared = files.get(keyOf(record)) ?? share(openImageFile(deps, found));
+    files.set(keyOf(shared.file.record), shared);
+    shared.cancelClose();
+    shared.requests += 1;
+    signal.addEventListener('abort', () => {
+      shared.requests -= 1;
+      const isIdle = shared.requests === 0 && files.get(keyOf(shared.file.record)) === shared;
+      if (isIdle) shared.cancelClose = clock.after(KEEP_OPEN_MS, () => void close(shared));
+    });
+    return shared;
+  };
+  /** The store cannot evict the images of running requests, so they must fit into it together. */
+  const fitsBesideOthers = (shared: SharedFile): boolean => {
+    const running = [...files.values()].filter(({ requests }) => requests > 0);
+    const totalBytes = running.reduce((sum, { file }) => sum + file.manifest.imageBytes, 0);
+    return running.length === 1 || shared.requests > 1 || totalBytes <= config.store.maxBytes;
   };
 
-  const openAhead = withReadAhead({ open, isHere }, lifecycle);
+  const open = async (record: ImageRecord, range: ByteRange, { signal }: Abortable): Promise<OpenedImage> => {
+    const shared = await enter(record, { signal });
+    const { file } = shared;
+    const wanted = { from: range.offset, to: range.offset + range.length };
+    if (!file.has(wanted) && !(fitsBesideOthers(shared) && (await deps.hasRoom(range.length))))
+      throw new DaemonError('DAEMON_NO_ROOM', 'the store of this host has no room for the image now. Try again later');
+    if (range.offset === 0) deps.noteRequested(record.ref);
+    const sources = countSources(shared, range.length);
+    const blocks = file.read([wanted], { isUrgent: range.length <= MAX_URGENT_BYTES, signal });
+    return {
+      bytes: await withFirstBlock(sources.counting(blocks)),
+      isFromCluster: true,
+      isSigned: true,
+      bytesBySource: sources.bytesBySource,
+      recycle: (bytes) => file.recycle(bytes),
+    };
+  };
 
   const imageOf = ({ record, version, modifiedAtMs }: PublicEntry): PublicImage => ({
     ...record,
     version,
     modifiedAtMs,
-    async open(range, { signal }) {
-      const found = await findManifest(record, { signal });
-      if (range.offset === 0) deps.noteRequested(record.ref);
-      return await openAhead(found, range, { signal });
-    },
+    open: (range, options) => open(record, range, options),
   });
   return {
     find: async (name, abortOptions) => (await deps.findPublic(name, abortOptions)).map(imageOf),
+  };
+}
+
+function share(file: ImageFile): SharedFile {
+  return { file, reportedBytes: { peer: 0, seeder: 0 }, requests: 0, cancelClose() {} };
+}
+
+/** A request reports bytes that were read ahead for it with their sources, and not as bytes of this host. */
+function countSources({ file, reportedBytes }: SharedFile, length: number) {
+  const own = { peer: 0, seeder: 0 };
+  let readBytes = 0;
+  return {
+    async *counting(blocks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
+      for await (const block of blocks) {
+        readBytes += block.length;
+        yield block;
+      }
+    },
+    bytesBySource: (): BytesBySource => {
+      for (const source of REMOTE_SOURCES) {
+        const bytes = Math.min(file.progress()[source] - reportedBytes[source], length - own.peer - own.seeder);
+        own[source] += bytes;
+        reportedBytes[source] += bytes;
+      }
+      return { ...own, local: Math.max(0, readBytes - own.peer - own.seeder), origin: 0 };
+    },
   };
 }

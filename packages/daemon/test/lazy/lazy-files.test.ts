@@ -84,6 +84,16 @@ test('zeros and chunks that were read need no source, also after a deletion, an 
   expect(await host.daemon.catalog.findRecords(view.record.ref)).toEqual([]);
 });
 
+test('a read that still waits when its file is released fails, so that its server turns to the complete file', async () => {
+  await using host = await createLazyHost(seeder);
+  const name = await open(host, view);
+  host.world.isSeederAway = true;
+  const refused = expect(host.read(name, 0, 1)).rejects.toThrow('503');
+  await until(async () => expect(host.world.reported.size).toBe(1));
+  await host.daemon.files.release(name, { directory: host.directory, label: 'base' });
+  await refused;
+});
+
 test('no chunk comes twice', async () => {
   await using host = await createLazyHost(seeder);
   host.world.mayFill = true;

@@ -2,7 +2,7 @@
 import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { chunksOf, fullChunkSet, pieceChunks, verifyPiece } from '@quarry/content';
+import { chunksOf } from '@quarry/content';
 import type { PackStore } from '@quarry/content';
 import { removeImage } from '@quarry/image';
 import { createLifecycle, silentLogger, systemClock } from '@quarry/runtime';
@@ -12,9 +12,7 @@ import { connect } from '../../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import type { TestNode } from '../../../image/test/support/test-node.ts';
 import { createWarnings } from '../../src/common/warnings.ts';
-import { createRawFiles } from '../../src/images/raw-files.ts';
 import { openLazyFiles } from '../../src/lazy/open-lazy-files.ts';
-import type { LazyFilesDeps } from '../../src/lazy/open-lazy-files.ts';
 import { readLazy } from '../support/read-lazy.ts';
 
 /** Only pauses are shorter. No test depends on their length. */
@@ -44,7 +42,7 @@ export async function createLazyHost(seeder: TestNode) {
     directChunks: 0,
     /** The manifests for which the host has reported that it finds no source. */
     reported: new Set<string>(),
-    /** For each request to the tracker, the numbers of its chunks within their packs. */
+    /** For each fetch in the background, the numbers of its chunks within their packs. */
     fetches: [] as number[][],
   };
   const orFail =
@@ -53,14 +51,6 @@ export async function createLazyHost(seeder: TestNode) {
       if (world.isStoreFailing) throw new Error('the disk fails');
       return await call(...args);
     };
-  const readChunks: LazyFilesDeps['swarm']['readChunks'] = async ({ descriptor, piece, mask }) => {
-    if (world.isSeederAway) return undefined;
-    const { first, count } = pieceChunks(descriptor, piece);
-    const wanted = [...chunksOf(fullChunkSet(count))].filter((i) => mask & (1 << i));
-    world.directChunks += wanted.length;
-    const chunks = await Promise.all(wanted.map((i) => seeder.store.readChunks(descriptor.id, first + i, 1)));
-    return verifyPiece(descriptor, piece, mask, Buffer.concat(chunks));
-  };
   const start = async () => {
     const lifecycle = createLifecycle();
     const node = { ...createTestNode(), clock };
@@ -71,12 +61,15 @@ export async function createLazyHost(seeder: TestNode) {
     const store: PackStore = { ...packs, ...failing };
     const deps = { ...connect({ ...createTestNode(), store, catalog }, [seeder], [seeder]), clock };
     const fetch: typeof deps.swarm.fetch = async (wants, options) => {
-      world.isFilling = true;
-      while (!world.mayFill || world.isSeederAway) {
-        if (world.mayFill) options?.onNoSource?.();
+      const isBackground = options?.priority === 'background';
+      const chunks = wants.flatMap((want) => [...chunksOf(want.chunks)]);
+      world.isFilling ||= isBackground;
+      while ((isBackground && !world.mayFill) || world.isSeederAway) {
+        if (world.mayFill || !isBackground) options?.onNoSource?.();
         await clock.sleep(100, options);
       }
-      world.fetches.push(wants.flatMap(({ chunks }) => [...chunksOf(chunks)]));
+      if (isBackground) world.fetches.push(chunks);
+      else world.directChunks += chunks.length;
       return await deps.swarm.fetch(wants, options);
     };
     const reportNoSource: typeof deps.swarm.reportNoSource = ({ manifest }) => void world.reported.add(manifest);
@@ -85,8 +78,7 @@ export async function createLazyHost(seeder: TestNode) {
       {
         ...deps,
         config: { node: { dataDirectory: root }, control: { socket: join(root, 'control.sock') }, store: world },
-        swarm: { ...deps.swarm, fetch, readChunks, reportNoSource, hasTombstone: () => false },
-        rawFiles: createRawFiles(deps),
+        swarm: { ...deps.swarm, fetch, reportNoSource, hasTombstone: () => false },
         seederRefs: {
           keep() {
             world.references += 1;

@@ -1,15 +1,10 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createDescriptorCache } from '@quarry/image';
-import { silentLogger, systemClock } from '@quarry/runtime';
-import { expect, test, vi } from 'vitest';
-import { createTestNode } from '../../../image/test/support/test-node.ts';
+import { test, vi } from 'vitest';
 import { createRangeClient } from '../../../files/src/mount/range-client.ts';
-import { createGuestPriority } from '../../src/lazy/guest-priority.ts';
 import { serveLazyReads } from '../../src/lazy/lazy-socket.ts';
-import { createViewReader } from '../../src/lazy/view-reader.ts';
-import { CHUNK, numbers, publishView } from './sample-view.ts';
+import { CHUNK, numbers } from './sample-view.ts';
 
 const { signal } = new AbortController();
 
@@ -33,24 +28,3 @@ test('the idle connections of busy files do not lock out the next file', async (
     await rm(root, { recursive: true });
   }
 }, 120_000);
-
-test('a read that still waits when its file is closed fails, so that its server turns to the complete file', async () => {
-  const seeder = createTestNode();
-  const { manifest } = await publishView(seeder, 'disk', [1, 2]);
-  const closing = new AbortController();
-  const deps = {
-    store: createTestNode().store,
-    descriptorOf: createDescriptorCache(seeder, manifest),
-    readChunks: async () => {
-      closing.abort(new Error('closed'));
-      return undefined;
-    },
-    keep: async () => {},
-    onWait() {},
-    onNoSource() {},
-    priority: createGuestPriority(systemClock),
-    clock: systemClock,
-    logger: silentLogger,
-  };
-  await expect(createViewReader(deps, manifest, closing)({ from: 0, to: 1 }, { signal })).rejects.toThrow('closed');
-});

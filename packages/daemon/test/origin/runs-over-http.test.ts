@@ -9,7 +9,7 @@ import type { PackDescriptor, PackId, PieceSource } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { limitedOrigin } from '@quarry/download';
 import { ingestImage } from '@quarry/image';
-import { originPieceSource } from '../../../download/src/swarming/origin-piece-source.ts';
+import { originPieceSource } from '../../../download/src/file/origin-piece-source.ts';
 import { createHttpOrigin } from '@quarry/origin';
 import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
 import { afterEach, expect, test } from 'vitest';

@@ -3,14 +3,15 @@ import { lstat, mkdir, readdir, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { domain, imageRef, publicDomain } from '@quarry/content';
 import type { ImageRecord, Manifest } from '@quarry/content';
-import { openChunkedImage } from '@quarry/download';
+import { openImageFile } from '@quarry/download';
 import { ingestImage } from '@quarry/image';
 import { systemClock } from '@quarry/runtime';
+import { shareBlocks } from '@quarry/runtime/linux';
 import { createDiskStore, type DiskStore } from '@quarry/store';
 import { connect } from '../../../image/test/support/fetch-node.ts';
 import { collect, streamOf } from '../../../image/test/support/streams.ts';
 import { createTestNode, type TestNode } from '../../../image/test/support/test-node.ts';
-import { createRawFiles, type RawFiles } from '../../src/images/raw-files.ts';
+import { downloadBaseFile } from '../../src/features/unshelve/whole-base-file.ts';
 
 export const CHUNK = 65536;
 
@@ -57,10 +58,11 @@ export async function publishRelatedViews(seeder: TestNode): Promise<readonly [V
 /** A compute host below `root`: a real store, Nova's `_base`, and a swarm that reads the store of the seeder. */
 export interface RawFileHost {
   readonly store: DiskStore;
-  readonly rawFiles: RawFiles;
   readonly directory: string;
-  /** Completes the file, and gives it this name in `_base`. Returns its path. */
-  place(view: View, name: string): Promise<string>;
+  /** Completes the file, and gives it this name in `_base`. Returns its path. `onFetch` is called before each fetch. */
+  place(view: View, name: string, onFetch?: () => void): Promise<string>;
+  /** From now on, chunks of the view arrive in its file. */
+  begin(view: View): Promise<void>;
   /** Downloads these chunks of the view, as a lazy file or an unshelve does. */
   read(view: View, chunks: readonly number[]): Promise<Buffer>;
 }
@@ -75,20 +77,27 @@ export async function openRawFileHost(
   const bare = { ...createTestNode(), clock: systemClock };
   const store = await createDiskStore(bare, { directory: join(root, 'store'), reserveBytes: 0 });
   const node = { ...createTestNode(), store: store.packs, catalog: store.images };
-  const deps = { ...connect(node, [seeder], [seeder]), clock: systemClock };
-  const rawFiles = createRawFiles(deps);
+  const deps = { ...connect(node, [seeder], [seeder]), clock: systemClock, shareBlocks };
   return {
     store,
-    rawFiles,
     directory,
-    async place(view, name) {
-      await rename((await rawFiles.complete(view, { directory })).path, join(base, name));
+    async place(view, name, onFetch) {
+      const fetch: typeof deps.swarm.fetch = (wants, options) => {
+        onFetch?.();
+        return deps.swarm.fetch(wants, options);
+      };
+      const { path } = await downloadBaseFile({ ...deps, swarm: { ...deps.swarm, fetch } }, view, { directory });
+      await rename(path, join(base, name));
       return join(base, name);
     },
+    async begin(view) {
+      await using file = openImageFile(deps, view, { storeFile: { directory } });
+      await file.describe();
+    },
     async read(view, chunks) {
-      const image = await openChunkedImage(deps, view);
-      if (!image) throw new Error('a disk is cut every 64 KiB');
-      return await collect(image.read(Uint32Array.from(chunks)));
+      await using file = openImageFile(deps, view);
+      await file.describe();
+      return await collect(file.read(chunks.map((chunk) => ({ from: chunk * CHUNK, to: (chunk + 1) * CHUNK }))));
     },
   };
 }

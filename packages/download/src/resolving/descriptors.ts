@@ -45,30 +45,36 @@ export async function getDescriptors(
 }
 
 /**
- * Stores the descriptors of an image before its first chunk arrives, so that a node that is killed can continue after a
- * restart. The download waits for this, so the files are written in parallel and not synced: after a power cut they are
- * requested from peers again. When this ends, no write is under way. @throws ImageError IMAGE_NO_SPACE,
- * IMAGE_STORE_FAILED
+ * Adds packs to the store. A download waits for this, so the files are written in parallel and not synced: after a
+ * power cut they are requested from peers again. When this ends, no write is under way.
+ * @throws ImageError IMAGE_NO_SPACE, IMAGE_STORE_FAILED
  */
-export async function noteParts(
-  { store, catalog }: { readonly store: PackStore; readonly catalog: ImageCatalog },
-  { record, manifest }: { readonly record: ImageRecord; readonly manifest: Manifest },
-  descriptors: ReadonlyMap<PackId, PackDescriptor>,
+export async function addPacks(
+  { store }: { readonly store: Pick<PackStore, 'addPack'> },
+  descriptors: Iterable<PackDescriptor>,
   { signal }: AbortOptions,
 ): Promise<void> {
   const adding = createSemaphore(MAX_CONCURRENT);
-  const noteImage = async (): Promise<void> => {
+  const add = (descriptor: PackDescriptor) => adding.run(() => store.addPack(descriptor, { signal }), { signal });
+  for (const result of await Promise.allSettled(Array.from(descriptors, add)))
+    if (result.status === 'rejected') throw storeFailure('the packs of an image were saved', result.reason, signal);
+}
+
+/**
+ * Stores the record and the manifest of an image, unless the catalog has that record. Does not sync.
+ * @throws ImageError IMAGE_NO_SPACE, IMAGE_STORE_FAILED
+ */
+export async function listImage(
+  { catalog }: { readonly catalog: Pick<ImageCatalog, 'findRecords' | 'putManifest' | 'putRecord'> },
+  { record, manifest }: { readonly record: ImageRecord; readonly manifest: Manifest },
+  { signal }: AbortOptions,
+): Promise<void> {
+  try {
+    const records = await catalog.findRecords(record.ref, { signal });
+    if (records.some(({ signature }) => Buffer.compare(signature, record.signature) === 0)) return;
     await catalog.putManifest(manifest, { signal, isDurable: false });
     await catalog.putRecord(record, { signal, isDurable: false });
-  };
-  const notes = [
-    noteImage(),
-    ...[...descriptors.values()].map((descriptor) =>
-      adding.run(() => store.addPack(descriptor, { signal }), { signal }),
-    ),
-  ];
-  for (const note of await Promise.allSettled(notes)) {
-    if (note.status === 'rejected')
-      throw storeFailure(`the parts of image ${record.ref} were saved`, note.reason, signal);
+  } catch (error) {
+    throw storeFailure(`the record of image ${record.ref} was saved`, error, signal);
   }
 }

@@ -6,7 +6,7 @@ import { openDriver } from '../../../download/src/download.ts';
 import { Driver } from '../../../download/src/driver.ts';
 import { downloadDefaults, type DownloadNumbers } from '../../../download/src/options.ts';
 import type { ClusterPort } from '../../../download/src/resolver.ts';
-import type { SwarmSource } from '../../../download/src/swarming/swarm-source.ts';
+import type { ClusterSource } from '../../../download/src/resolver.ts';
 import type { GlanceImage, ImageService, PendingImage } from '../../src/index.ts';
 
 type OpenOptions = { readonly offset: number; readonly length: number; readonly signal: AbortSignal };
@@ -125,7 +125,7 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
   return memory;
 }
 
-function sourceOf({ bytes, progress = () => 0 }: OpenedImage, from: number): SwarmSource {
+function sourceOf({ bytes, progress = () => 0 }: OpenedImage, from: number): ClusterSource {
   const blocks = bytes[Symbol.asyncIterator]();
   let step = { offset: from, length: 0, bytes: new Uint8Array() as Uint8Array };
   let last = Promise.resolve(step);
@@ -138,13 +138,12 @@ function sourceOf({ bytes, progress = () => 0 }: OpenedImage, from: number): Swa
     return step;
   };
   return {
-    found: {} as SwarmSource['found'],
     read: (at) => (last = last.then(() => read(at))),
     has: () => false,
     progress,
-    spreads: () => 0,
-    waits: () => 0,
-    failure: () => undefined,
+    spreads: 0,
+    waits: 0,
+    failure: undefined,
     fetched: () => ({ local: 0, peer: 0, seeder: 0, origin: 0 }),
     async *readMissing(range, _, open) {
       yield* open(range);

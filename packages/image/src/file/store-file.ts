@@ -4,7 +4,7 @@ import { errorCode, messageOf, type AbortOptions } from '@quarry/runtime';
 import { ImageError, storeFailure } from '../image-error.ts';
 import { checkExtent, checkUse } from '../image-steps.ts';
 
-interface StoreFileOptions extends AbortOptions, Pick<StoredImage, 'directory' | 'shareBlocks'> {}
+export interface StoreFileOptions extends AbortOptions, Pick<StoredImage, 'directory' | 'shareBlocks'> {}
 
 interface StoreFileDeps {
   readonly store: Pick<PackStore, 'beginImage' | 'linkImage'>;

@@ -1,10 +1,9 @@
 import { writeSync } from 'node:fs';
 import { digestOf, freeBytes, isZero } from '@quarry/content/chunk-bytes';
 import { imageDefaults } from '../options.ts';
-import type { CopyTask, ReadTask } from './copy-chunks.ts';
 
 /** A task for another thread. The thread reads shared memory without a copy. */
-export type ComputeTask = DigestTask | EncodeTask | EncodeAgainTask | CopyTask | ReadTask | WriteTask;
+export type ComputeTask = DigestTask | EncodeTask | EncodeAgainTask | WriteTask;
 
 export interface DigestTask {
   readonly kind: 'digest';
@@ -36,8 +35,6 @@ export interface ComputeReplies {
   readonly digest: Uint8Array;
   readonly encode: Uint8Array | undefined;
   readonly encodeAgain: readonly PieceBytes[];
-  readonly copy: boolean;
-  readonly read: boolean;
   readonly write: WriteFailure | undefined;
 }
 
@@ -54,10 +51,6 @@ export function perform(
       return encode(task);
     case 'encodeAgain':
       return encodeAgain(task);
-    case 'copy':
-      return import('./copy-chunks.ts').then(({ copyChunks }) => copyChunks(task));
-    case 'read':
-      return import('./copy-chunks.ts').then(({ readChunks }) => readChunks(task));
     case 'write':
       return writeViews(task);
   }

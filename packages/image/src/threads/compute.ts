@@ -12,10 +12,9 @@ import { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import { DIGEST_BYTES, perform } from './compute-tasks.ts';
 import type { ComputeReplies, ComputeTask, PieceBytes, WriteFailure, WriteTask } from './compute-tasks.ts';
-import type { CopyTask, ReadTask } from './copy-chunks.ts';
 
 /**
- * Hashing, compression and copying for ingests and rebuilds: on other threads if the bytes are in shared memory and a
+ * Hashing, compression and writing for ingests and reads: on other threads if the bytes are in shared memory and a
  * thread runs, otherwise on the calling one, with the same results. Bytes must not change before the call has ended.
  * @throws ImageError IMAGE_THREAD_FAILED
  */
@@ -32,13 +31,6 @@ export interface Compute {
   readonly isThreaded: boolean;
   /** Writes shared memory to a file. Requires `isThreaded`, because it blocks. Rejects with the system's error. */
   write(task: Omit<WriteTask, 'kind'>): Promise<void>;
-  /**
-   * Copies chunks between files. Only another thread may block on disks: if none runs, starts one and returns
-   * undefined.
-   */
-  copy(task: Omit<CopyTask, 'kind'>): Promise<boolean | undefined>;
-  /** Reads chunks into shared memory. Undefined if no thread runs; one starts after `threadsFromReadBytes`. */
-  read(task: Omit<ReadTask, 'kind'>): Promise<boolean | undefined>;
   /** Begins the first thread now; resolves when it runs, or when none can. */
   warmUp(): Promise<void>;
   /** Ends the threads. */
@@ -65,7 +57,6 @@ export function threadsForIngest(encoding: 'off' | 'zstd'): number {
 
 export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeOptions = {}): Compute {
   const made = createRecentBytes(clock);
-  const read = createRecentBytes(clock);
   const pool: ThreadPool | undefined =
     maxThreads === 0
       ? undefined
@@ -107,16 +98,6 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
       const failure = (await pool?.run({ ...task, kind: 'write' }, options)) as WriteFailure | undefined;
       if (failure) throw Object.assign(new Error(failure.message), { code: failure.code });
     },
-    async copy(task) {
-      if (pool?.isReady) return (await pool.run({ ...task, kind: 'copy' })) as boolean;
-      void pool?.warmUp();
-      return undefined;
-    },
-    async read(task) {
-      if (pool?.isReady) return (await pool.run({ ...task, kind: 'read' })) as boolean;
-      if (read.add(task.into.length) >= imageDefaults.threadsFromReadBytes) void pool?.warmUp();
-      return undefined;
-    },
     warmUp: async () => pool?.warmUp(),
     close: async () => pool?.close(),
   };
@@ -152,7 +133,7 @@ function sendable(bytes: Uint8Array): Uint8Array {
 
 function bytesOf(task: ComputeTask): number {
   if ('bytes' in task) return task.bytes.length;
-  if ('from' in task || 'fd' in task) return 0;
+  if ('fd' in task) return 0;
   return 'frame' in task ? task.frame.length : task.parts.reduce((sum, part) => sum + part.length, 0);
 }
 

@@ -1,11 +1,10 @@
 import type { ImageReads, Manifest } from '@quarry/content';
-import type { ChunkReaderDeps } from '../../src/index.ts';
 import { createStoreBackedSwarm } from './store-backed-swarm.ts';
 import type { Peer, StoreBackedSwarm } from './store-backed-swarm.ts';
 import { createTestNode } from './test-node.ts';
 import type { TestNode } from './test-node.ts';
 
-export interface FetchNode extends TestNode, Pick<ChunkReaderDeps, 'refetch'> {
+export interface FetchNode extends TestNode {
   readonly trust: { readonly publishers: readonly Uint8Array[] };
   readonly swarm: StoreBackedSwarm;
   readonly reads: ImageReads;
@@ -26,7 +25,7 @@ export function createFetchNode(publisher: TestNode, peers: readonly Peer[]): Fe
 export function connect(node: TestNode, publishers: readonly TestNode[], peers: readonly Peer[]): FetchNode {
   const trust = { publishers: publishers.map(({ signer }) => signer.publicKey) };
   const swarm = createStoreBackedSwarm(node.store, peers);
-  return { ...node, peers, trust, swarm, reads, refetch: (wants, options) => swarm.fetch(wants, options) };
+  return { ...node, peers, trust, swarm, reads };
 }
 
 /** A peer that knows all about an image of `seeder` and has none of its chunks. */

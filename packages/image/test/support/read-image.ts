@@ -1,9 +1,9 @@
 import type { Manifest } from '@quarry/content';
-import { sendImage, type ChunkReaderDeps } from '../../src/index.ts';
+import { readStoredImage, type StoredImageDeps } from '../../src/index.ts';
 
 /** The whole image, read from the store of a node. */
-export async function readImage(deps: ChunkReaderDeps, manifest: Manifest): Promise<Buffer> {
+export async function readImage(deps: StoredImageDeps, manifest: Manifest): Promise<Buffer> {
   const image = Buffer.alloc(manifest.imageBytes);
-  await sendImage(deps, manifest, { onData: async (bytes, offset) => image.set(bytes, offset) });
+  for await (const { offset, bytes } of readStoredImage(deps, manifest)) if (bytes) image.set(bytes, offset);
   return image;
 }

@@ -59,7 +59,7 @@ export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[])
       throw new CodedError('SWARM_NOT_SIGNED', `no seeder has signed image ${ref}`, { canRetry: true });
     },
     reportNoSource() {},
-    async fetch(wants, { signal, origin, onProgress } = {}) {
+    async fetch(wants, { signal, origin, onProgress, onUnstored } = {}) {
       const bytesBySource: Record<SourceKind, number> = { local: 0, peer: 0, seeder: 0, origin: 0 };
       let [wantedBytes, fetchedBytes, badChunks] = [0, 0, 0];
       const report = (): FetchReport => ({
@@ -72,30 +72,34 @@ export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[])
         durationMs: 0,
       });
       const take = async (kind: SourceKind, piece: ReturnType<typeof verifyPiece>): Promise<void> => {
-        await store.writePiece(piece, { signal });
+        if (onUnstored) onUnstored(piece);
+        else await store.writePiece(piece, { signal });
         bytesBySource[kind] += piece.bytes.length;
         fetchedBytes += piece.bytes.length;
         onProgress?.(report());
       };
-      for (const { pack, chunks } of wants) {
-        const descriptor = await store.findPack(pack, { signal });
+      for (const { pack, chunks, descriptor: given } of wants) {
+        const descriptor = given ?? (await store.findPack(pack, { signal }));
         if (!descriptor) throw new TypeError(`pack ${pack} was not added before the fetch`);
         for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
+          let left = onUnstored
+            ? pieceMask(chunks, piece, descriptor.chunksPerPiece)
+            : missingMask(store, descriptor, piece, chunks);
           for (const peer of honest()) {
-            const mask = missingMask(store, descriptor, piece, chunks) & presentMask(peer.store, descriptor, piece);
+            const mask = left & presentMask(peer.store, descriptor, piece);
             if (mask === 0) continue;
             signal?.throwIfAborted();
             const bytes = await readMasked(peer.store, descriptor, piece, mask);
             if (peer.isLiar) bytes[bytes.length >> 1] = (bytes[bytes.length >> 1] ?? 0) ^ 1;
             try {
               await take('peer', verifyPiece(descriptor, piece, mask, bytes));
+              left &= ~mask;
             } catch (error) {
               if (!(error instanceof CodedError && error.code === 'CONTENT_DIGEST_MISMATCH')) throw error;
               banned.add(peer);
               badChunks += 1;
             }
           }
-          const left = missingMask(store, descriptor, piece, chunks);
           if (left !== 0) await take('origin', await fallBack(origin, pack, piece, left, signal));
         }
       }

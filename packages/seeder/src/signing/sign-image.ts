@@ -100,18 +100,12 @@ async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<Sig
   const reference = store.reference(manifest.packs);
   try {
     const newBytes = missingBytesOf(deps, offered);
-    const options = { signal, file, expectedHash: key.hash };
-    if (file) await readOrigin(deps, job, undefined, (source) => mapManifest(deps, offered, source, options));
-    else {
+    if (file) {
+      const options = { signal, file, expectedHash: key.hash };
+      await readOrigin(deps, job, undefined, (source) => mapManifest(deps, offered, source, options));
+    } else {
       await withinSlack(clock, slack, job, (paced) => fillFromSwarm(deps, offered, { ...paced, label: image.ref }));
-      let hashedBytes = 0;
-      await checkImageHash(deps, manifest, {
-        ...options,
-        onProgress({ rebuiltBytes }) {
-          job.onBytes(rebuiltBytes - hashedBytes);
-          hashedBytes = rebuiltBytes;
-        },
-      });
+      await checkImageHash(deps, manifest, { expectedHash: key.hash, onBytes: job.onBytes, signal });
     }
     await job.confirm?.();
     await signManifest(deps, image, manifest, job);

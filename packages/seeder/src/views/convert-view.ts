@@ -3,7 +3,7 @@ import { mkdir, mkdtemp, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { guestViewKey, guestViewRef, imageRef, SIGNATURE_BYTES } from '@quarry/content';
 import type { Domain, EncodingChoice, ImageKey, Manifest, Origin } from '@quarry/content';
-import { dataBytesOf, ingestImage, openSparse, rebuildImage } from '@quarry/image';
+import { dataBytesOf, ingestImage, openSparse, writeStoredImage } from '@quarry/image';
 import type { Compute, IngestDeps } from '@quarry/image';
 import { formatBytes } from '@quarry/runtime';
 import type { Abortable, Random } from '@quarry/runtime';
@@ -70,7 +70,7 @@ export async function convertView(
   try {
     const path = join(directory, 'image');
     const rawPath = join(directory, RAW_NAME);
-    await rebuildImage(deps, manifest, format === 'raw' ? rawPath : path, { signal });
+    await writeStoredImage(deps, manifest, format === 'raw' ? rawPath : path, { signal });
     if (format !== 'raw') {
       const dataBytes = await measureImage({ path, format }, { signal, isNice });
       if (dataBytes > ALWAYS_ALLOWED_BYTES + MAX_EXPANSION * sourceBytes)

@@ -3,7 +3,6 @@ import { addAll, createChunkSet, hasChunk, segmentCount } from '@quarry/content'
 import type { ChunkSet, FetchPriority, PackDescriptor, PackId, PieceWant, VerifiedPiece } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import type { SegmentLack } from './ask.ts';
-import { mayBeUnstored } from './running-fetch.ts';
 import type { Provenance, RunningFetch } from './running-fetch.ts';
 import type { SegmentId } from './segment-messages.ts';
 import { chunksIn } from './segment-sets.ts';
@@ -24,7 +23,7 @@ export class FetchTable {
   /** Needed segments for which the tracker knows no source. */
   readonly #unavailable = new Map<PackId, Set<number>>();
 
-  /** `onChange` is called when a fetch has ended, or needs its chunks in another way. */
+  /** `onChange` is called when a fetch has ended. */
   constructor(clock: Clock, onChange: (fetch: RunningFetch) => void) {
     this.#clock = clock;
     this.#onChange = onChange;
@@ -125,22 +124,10 @@ export class FetchTable {
   /** An upload or a copy has written chunks, or the store has dropped some. Undefined: the pack is gone. */
   storeChanged(pack: PackId, present: ChunkSet | undefined): void {
     for (const fetch of this.all) {
-      if (!fetch.packs.has(pack)) continue;
-      if (!present) this.storeFailed(fetch, fetch.noSourceError('The image was deleted'));
+      if (!fetch.packs.has(pack) || fetch.isUnstored) continue;
+      if (!present) this.giveUp(fetch, 'The image was deleted');
       else if (fetch.storeChanged(pack, present)) this.#advanced(fetch);
     }
-  }
-
-  /** The fetch goes on without the store if it can. Otherwise it fails with this error. */
-  storeFailed(fetch: RunningFetch, error: unknown): void {
-    if (mayBeUnstored(fetch.options)) this.leaveStore(fetch);
-    else this.fail(fetch, error);
-  }
-
-  leaveStore(fetch: RunningFetch): void {
-    if (fetch.isUnstored) return;
-    fetch.isUnstored = true;
-    this.#onChange(fetch);
   }
 
   fail(fetch: RunningFetch, error: unknown): void {

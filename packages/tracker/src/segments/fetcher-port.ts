@@ -9,8 +9,6 @@ export interface FetcherDeps {
   readonly network: Pick<Network, 'call'>;
   readonly transfer: Pick<Transfer, 'receive'>;
   readonly store: PackStore;
-  /** While this is true, fetches with `onUnstored` do not try the store. Default: never. */
-  readonly isStoreFailing?: (() => boolean) | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
   /** Called for a source that has sent wrong data on purpose. */

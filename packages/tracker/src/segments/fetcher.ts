@@ -6,7 +6,7 @@ import type { Fetcher, FetcherDeps, FetcherFigures, FetchView, StreamEvent } fro
 import { Receiving } from './receiving.ts';
 import { createReporter } from './reporter.ts';
 import type { Reporter } from './reporter.ts';
-import { mayBeUnstored, RunningFetch } from './running-fetch.ts';
+import { isUnstored, RunningFetch } from './running-fetch.ts';
 import type { FetchOptions, WantedPack } from './running-fetch.ts';
 import { REPORT_MS, segmentChannel, UNTRUSTED_SPREAD_MS } from './segment-messages.ts';
 import type { SegmentNotice } from './segment-messages.ts';
@@ -134,14 +134,9 @@ class SegmentFetcher {
   }
 
   #wantedPackOf({ pack, chunks, descriptor }: PackWant, options: FetchOptions): WantedPack {
-    // A store that fails may also be unable to read the chunks that it has.
-    const present = this.#avoidsStore(options) ? undefined : this.#deps.store.present(pack);
-    if (descriptor && (present || mayBeUnstored(options))) return { descriptor, chunks, present };
+    const present = isUnstored(options) ? undefined : this.#deps.store.present(pack);
+    if (descriptor && (present || isUnstored(options))) return { descriptor, chunks, present };
     throw new SwarmError('SWARM_NO_SOURCE', `pack ${pack} is not in the store of this host`, { details: { pack } });
-  }
-
-  #avoidsStore(options: FetchOptions): boolean {
-    return mayBeUnstored(options) && this.#deps.isStoreFailing?.() === true;
   }
 
   #begin(fetch: RunningFetch): void {
@@ -214,7 +209,6 @@ class SegmentFetcher {
     if (planner.isPaused(fetch)) fetch.receivedAtMs = nowMs;
     if (isQueued) fetch.options.onQueued?.();
     if (lacksSource) fetch.options.onNoSource?.();
-    if (this.#avoidsStore(fetch.options)) this.#fetches.leaveStore(fetch);
     if (nowMs - fetch.movedAtMs >= this.#giveUpMs) {
       this.#fetches.giveUp(fetch, `Gave up after ${this.#giveUpMs / 1000} s without progress`);
     } else if (nowMs >= (fetch.originFailure?.untilMs ?? Infinity)) {

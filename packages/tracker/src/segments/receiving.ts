@@ -46,7 +46,7 @@ export class Receiving {
       open,
       onResult: (stream, result) => this.#noteResult(stream, result),
       onStoreError({ plan }, error) {
-        for (const fetch of fetches.needing(plan.assignment)) fetches.storeFailed(fetch, error);
+        for (const fetch of fetches.needing(plan.assignment)) if (!fetch.isUnstored) fetches.fail(fetch, error);
       },
       onEnd: (stream, outcome) => this.#reportEnd(stream, outcome),
     });

@@ -12,7 +12,7 @@ export type FetchOptions = NonNullable<Parameters<Swarm['fetch']>[1]>;
 export interface WantedPack {
   readonly descriptor: PackDescriptor;
   readonly chunks: ChunkSet;
-  /** Undefined: the store cannot keep the pack. */
+  /** Undefined: the fetch does not use the store. */
   readonly present: ChunkSet | undefined;
 }
 
@@ -43,7 +43,7 @@ export class RunningFetch {
   believesUntilMs: number | undefined;
   corruptStreams = 0;
   /** The missing chunks arrive in memory, and go to `onUnstored`. */
-  isUnstored: boolean;
+  readonly isUnstored: boolean;
   hasFailed = false;
   readonly #bytes = { local: 0, peer: 0, seeder: 0, origin: 0 };
   readonly #wireBytes = { local: 0, peer: 0, seeder: 0, origin: 0 };
@@ -56,7 +56,7 @@ export class RunningFetch {
     this.beganAtMs = nowMs;
     this.movedAtMs = nowMs;
     this.receivedAtMs = nowMs;
-    this.isUnstored = wants.some(({ present }) => present === undefined);
+    this.isUnstored = isUnstored(options);
     for (const { descriptor, chunks, present } of wants) {
       const wanted = this.packs.get(descriptor.id)?.wanted ?? createChunkSet(descriptor.chunkCount);
       addAll(wanted, chunks);
@@ -140,8 +140,8 @@ export class RunningFetch {
   }
 }
 
-/** Whether a fetch with these options can do without the store. */
-export function mayBeUnstored({ priority, onUnstored }: FetchOptions): boolean {
+/** Whether a fetch with these options does not use the store. */
+export function isUnstored({ priority, onUnstored }: FetchOptions): boolean {
   return priority === 'urgent' && onUnstored !== undefined;
 }
 

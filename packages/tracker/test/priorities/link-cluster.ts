@@ -215,8 +215,7 @@ export async function startLinkCluster(
       receive: (request: SegmentRequest, abortOptions: Abortable) =>
         receive(clock, host, hosts.get(request.source.peer) as LinkHost, request, abortOptions),
     };
-    const isStoreFailing = (): boolean => host.store === 'failing' || host.store === 'lost';
-    const deps = { ...local, clock, logger: silentLogger, transfer, store: storeOf(host), isStoreFailing, ban() {} };
+    const deps = { ...local, clock, logger: silentLogger, transfer, store: storeOf(host), ban() {} };
     host.fetcher = createFetcher(deps, { giveUpMs: GIVE_UP_MS });
     hosts.set(host.peer, host);
     local.start();

@@ -210,19 +210,18 @@ describe('background work', () => {
 test.each(['full', 'failing', 'lost', 'hanging'] as const)(
   'urgent chunks arrive in memory if the store is %s',
   async (fault) => {
-    const { host, clock, time, setAside } = await startLinkCluster([{}, { has: CHUNKS }]);
+    const { host, time, setAside } = await startLinkCluster([{}, { has: CHUNKS }]);
     host.store = fault;
-    if (fault === 'hanging') clock.after(1000, () => (host.store = 'failing'));
     const pieces: VerifiedPiece[] = [];
     const fetch = host.fetch(SEGMENT - 2, 5, { ...urgent, onUnstored: (piece) => pieces.push(piece) });
-    expect(await time(fetch)).toBeLessThan(fault === 'hanging' ? 1300 : 10);
+    expect(await time(fetch)).toBeLessThan(10);
     expect(pieces.map(({ piece, mask, bytes }) => [piece, mask, bytes.length / CHUNK_BYTES])).toEqual([
       [15, 0b11 << 14, 2],
       [16, 0b111, 3],
     ]);
     expect((await fetch).fetchedBytes).toBe(5 * CHUNK_BYTES);
     expect(setAside()).toEqual([]);
-    await expect(time(host.fetch(0, 1, urgent))).rejects.toThrow();
+    if (fault !== 'hanging') await expect(time(host.fetch(0, 1, urgent))).rejects.toThrow();
   },
 );
 

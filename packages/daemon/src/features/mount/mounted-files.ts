@@ -3,7 +3,7 @@ import { readFile, rm } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { digestHex, digestOf, imageRef } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
-import { createDownload, findGuestViewOf, findSignedImage } from '@quarry/download';
+import { findGuestViewOf, findSignedImage, openImageFile } from '@quarry/download';
 import type { FoundManifest } from '@quarry/download';
 import { lazySocketPath } from '@quarry/files/protocol';
 import type { MountedFile } from '@quarry/files/protocol';
@@ -45,7 +45,8 @@ export function createMountedFiles(node: MountNode): MountedFiles {
       const guestView = await findGuestViewOf(node, image, { signal, searchMs: SEARCH_MS }).catch((error: unknown) => {
         throw explained(error, node.peerOfKey);
       });
-      const view = guestView ?? (await findRawImage(node, image, { signal }));
+      await makeDirectory(directory, { mode: 0o700 });
+      const view = guestView ?? (await findRawImage(node, image, { directory, signal }));
       if (!view)
         throw new DaemonError(
           'DAEMON_IMAGE_NOT_FOUND',
@@ -57,7 +58,6 @@ export function createMountedFiles(node: MountNode): MountedFiles {
       let isKept = true;
       const onUnkept = (): void => void (isKept = false);
       await oneAtATime.run(async () => {
-        await makeDirectory(directory, { mode: 0o700 });
         await release(path, name);
         await replaceFile(notePath(path), name);
         await lazyFiles.open(view, { directory, label: path, timeoutMs, signal, onUnkept });
@@ -69,14 +69,16 @@ export function createMountedFiles(node: MountNode): MountedFiles {
 }
 
 /** A raw disk or an ISO needs no conversion, so it can stand in for a missing guest view. */
-async function findRawImage(node: MountNode, ref: ImageRef, { signal }: Abortable): Promise<FoundManifest | undefined> {
+async function findRawImage(
+  node: MountNode,
+  ref: ImageRef,
+  { directory, signal }: Abortable & { readonly directory: string },
+): Promise<FoundManifest | undefined> {
   const isRaw = (format = 'raw'): boolean => format === 'raw' || format === 'iso';
   const found = await findSignedImage(node, ref, { signal });
   if (!found || !isRaw(found.format) || found.manifest.imageBytes === 0) return undefined;
-  const { imageBytes } = found.manifest;
-  const image = { ref, name: ref, imageBytes, hash: undefined, format: undefined, version: '' };
-  const range = { offset: 0, length: Math.min(imageBytes, SIGNATURE_BYTES) };
-  const { bytes } = await createDownload(node).open(image, range, { find: async () => found, signal });
-  const head = Buffer.concat(await Array.fromAsync(bytes));
+  await using file = openImageFile(node, found, { storeFile: { directory } });
+  const range = { from: 0, to: Math.min(found.manifest.imageBytes, SIGNATURE_BYTES) };
+  const head = Buffer.concat(await Array.fromAsync(file.read([range], { signal })));
   return findFormats(head).every(isRaw) ? found : undefined;
 }

@@ -4,16 +4,8 @@
  */
 import { addAll, addRun, chunkNeeds, chunksOf, chunksPerSegment, createChunkSet, minus } from '@quarry/content';
 import { plainBytesOf, segmentChunks } from '@quarry/content';
-import type {
-  BytesBySource,
-  ChunkSet,
-  ImageCatalog,
-  ManifestId,
-  PackDescriptor,
-  PackId,
-  PackReference,
-} from '@quarry/content';
-import { createDownload, getDescriptors } from '@quarry/download';
+import type { BytesBySource, ChunkSet, ManifestId, PackDescriptor, PackId, PackReference } from '@quarry/content';
+import { getDescriptors, openImageFile, type ChunkCounts } from '@quarry/download';
 import type { DownloadDeps } from '@quarry/download';
 import { errorCode, formatBytes, messageOf, silentLogger } from '@quarry/runtime';
 import type { ReplicaAnswer, ReplicaRequest, RehearsalHandlers } from '../../cluster/replica-calls.ts';
@@ -26,8 +18,6 @@ import type { BorrowedPacks } from '../../images/borrowed-packs.ts';
 /** A host ends a rehearsal if its seeder does not ask for the progress for this time. */
 export const REHEARSAL_TIMEOUT_MS = 30_000;
 const SEARCH_MS = 5000;
-/** A rehearsal cannot turn to Glance, so it waits as long as a download that has no other source. */
-const TIMEOUTS = { stallMs: 300_000, spreadMs: 300_000 };
 
 export interface RehearsingDeps extends Omit<DownloadDeps, 'store'> {
   readonly borrowed: BorrowedPacks;
@@ -135,7 +125,7 @@ async function download(
 ): Promise<void> {
   const { clock, borrowed } = deps;
   const { signal } = rehearsal.ending;
-  const { ref, imageBytes, hash } = record;
+  const { ref, imageBytes } = record;
   let state: Download = { manifest: manifest.id, kind: 'fetching', wantedBytes: imageBytes, presentBytes: 0, why: '' };
   const note = (change: Partial<Download>): void =>
     void rehearsal.downloads.set(manifest.id, (state = { ...state, ...change }));
@@ -143,9 +133,7 @@ async function download(
   const beganMs = clock.now();
   const progress = () => ({ localBytes: 0, missingBytes: state.wantedBytes - state.presentBytes });
   using _running = deps.history.fetchBegan?.({ via: 'rehearsal', progress });
-  const unsaved = { putManifest: async () => {}, putRecord: async () => false };
-  const catalog: ImageCatalog = { ...deps.catalog, ...unsaved };
-  const parts = { ...deps, store: borrowed.swarmStore, catalog, logger: silentLogger };
+  const parts = { ...deps, store: borrowed.swarmStore, logger: silentLogger };
   let bytesBySource = sumSources([]);
   let end: Pick<FetchEnd, 'isOk' | 'reason' | 'message'> = { isOk: true };
   try {
@@ -153,20 +141,13 @@ async function download(
     const descriptors = await getDescriptors(parts, manifest, { searchMs: SEARCH_MS, signal });
     const refusal = await reserve(deps, rehearsal, manifest, (pack) => descriptors.get(pack) as PackDescriptor);
     if (refusal !== undefined) return note({ kind: 'refused', why: refusal });
-    const image = { ref, name: ref, imageBytes, hash, format: undefined, version: '' };
-    const opened = await createDownload(parts, TIMEOUTS).open(
-      image,
-      {},
-      {
-        signal,
-        find: async () => ({ record, manifest }),
-        onCounts({ wantedBytes, presentBytes, bytesBySource: { local, peer, seeder } }) {
-          note({ wantedBytes, presentBytes: presentBytes + local + peer + seeder });
-        },
-      },
-    );
-    for await (const bytes of opened.bytes) opened.recycle(bytes);
-    bytesBySource = opened.bytesBySource();
+    const onCounts = ({ wantedBytes, presentBytes, bytesBySource: { local, peer, seeder } }: ChunkCounts): void =>
+      note({ wantedBytes, presentBytes: presentBytes + local + peer + seeder });
+    await using file = openImageFile(parts, { record, manifest }, { isListed: false });
+    // The time of a download includes that of reading and verifying the chunks that this host has.
+    for await (const bytes of file.read([{ from: 0, to: imageBytes }], { onCounts, signal })) file.recycle(bytes);
+    const { peer, seeder } = file.progress();
+    bytesBySource = { local: Math.max(0, imageBytes - peer - seeder), peer, seeder, origin: 0 };
   } catch (error) {
     end = { isOk: false, reason: errorCode(error), message: messageOf(signal.aborted ? signal.reason : error) };
   }

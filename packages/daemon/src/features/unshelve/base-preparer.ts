@@ -11,7 +11,6 @@ import type { FetchLog } from '../../fetch-records/fetch-recorder.ts';
 import type { ImageLabels } from '../../images/image-names.ts';
 import type { Replicas } from '../../images/replicas.ts';
 import { findLocalManifest } from '../../images/list-images.ts';
-import type { RawFiles } from '../../images/raw-files.ts';
 import { isPinned } from '../../images/store-budget.ts';
 import type { LazyFiles } from '../../lazy/lazy-port.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
@@ -22,12 +21,16 @@ import type { BasePlacer, PlaceOptions } from './placer/placer.ts';
 import { createRecentFailures } from './recent-failures.ts';
 import { levelOf, PLAN_MS, runPreparation, searchInTime } from './run-preparation.ts';
 import type { RunOptions } from './run-preparation.ts';
+import type { downloadBaseFile } from './whole-base-file.ts';
 
 export interface BasePreparerDeps extends ManifestDeps {
   readonly store: Pick<PackStore, 'present' | 'pins'>;
   readonly peerReplicas: Pick<Replicas, 'state'>;
   readonly placer: Pick<BasePlacer, 'lookAtBase' | 'placeBase'>;
-  readonly rawFiles: Pick<RawFiles, 'complete'>;
+  readonly downloadBaseFile: (
+    view: FoundManifest,
+    options: Parameters<typeof downloadBaseFile>[2],
+  ) => ReturnType<typeof downloadBaseFile>;
   readonly lazyFiles: Pick<LazyFiles, 'open' | 'release'>;
   readonly metrics: Pick<Metrics<keyof typeof metrics>, 'count' | 'observe'>;
   readonly fetchLog: FetchLog;
@@ -162,7 +165,7 @@ async function isBroughtWithoutView(deps: BasePreparerDeps, ref: ImageRef, view:
 
 /** Places a lazy file if that is wanted and possible, else a whole one. */
 async function placeBase(
-  { placer, rawFiles, lazyFiles, logger }: BasePreparerDeps,
+  { placer, downloadBaseFile, lazyFiles, logger }: BasePreparerDeps,
   { isLazy, readTimeoutMs: timeoutMs, baseDirectory }: BaseSettings,
   { image: { ref: image }, request, view, lazyObstacle }: BasePlan,
   { signal, onBuilt, excludeOthers }: Abortable & PlaceOptions & Pick<RunOptions, 'excludeOthers'>,
@@ -194,7 +197,7 @@ async function placeBase(
       logger.info('the base file is whole instead of lazy', { image, why: messageOf(error) });
     }
   }
-  const { path, bytesBySource } = await rawFiles.complete(view, { directory, signal });
+  const { path, bytesBySource } = await downloadBaseFile(view, { directory, signal });
   try {
     await place({ name: basename(path), isLazy: false });
   } finally {

@@ -13,7 +13,6 @@ import { counter, histogram } from '../../metrics/core-metrics.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import type { Placer } from './placer/placer.ts';
 import type { PlacerOptions } from './placer/run-placer.ts';
-import type { SenderDeps } from './send-snapshot.ts';
 
 export const metrics = {
   quarry_unshelve_disks_total: counter(
@@ -96,10 +95,8 @@ async function openDisks(node: UnshelveNode, placer: Placer): Promise<PreparedDi
   const nova = createNovaApi({ url: novaUrl });
   node.addCheck('unshelve', (abortOptions) => checkPlacer({ placer, nova, instancesPath }, abortOptions));
   const baseDigests = createBaseDigests(node, { directory: join(node.config.node.dataDirectory, 'base-digests') });
-  const directory = novaLazyDirectory(resolve(instancesPath));
-  const beginBase: SenderDeps['beginBase'] =
-    baseFiles === 'off' ? undefined : (view, abortOptions) => node.rawFiles.begin(view, { directory, ...abortOptions });
-  const parts = { baseDigests, beginBase, placer, nova, instancesPath, planMs: planMsFor(node.config.gateway) };
+  const baseFile = baseFiles === 'off' ? undefined : { directory: novaLazyDirectory(resolve(instancesPath)) };
+  const parts = { baseDigests, baseFile, placer, nova, instancesPath, planMs: planMsFor(node.config.gateway) };
   return createPreparer({ ...node, ...unlessCutOff(node.swarm), ...parts });
 }
 

@@ -10,6 +10,7 @@ import type { UnshelveNode } from './index.ts';
 import { ownDirectoryIn } from './placer/instance-files.ts';
 import type { BasePlacer } from './placer/placer.ts';
 import { planMsFor } from './run-preparation.ts';
+import { downloadBaseFile } from './whole-base-file.ts';
 
 /** Returns undefined if base files are off. The links of earlier lazy files are replaced in any case. */
 export async function openBaseFiles(node: UnshelveNode, placer: BasePlacer): Promise<PreparedDisks | undefined> {
@@ -34,5 +35,6 @@ export async function openBaseFiles(node: UnshelveNode, placer: BasePlacer): Pro
   const hasSeeder = node.role === 'seeder' || node.config.trust.publishers.length > 0;
   node.addCheck('base files', (options) => checkBaseFiles(placer, { ...settings, hasSeeder }, options));
   const planMs = planMsFor(node.config.gateway);
-  return createBasePreparer({ ...node, ...unlessCutOff(node.swarm), placer, planMs }, settings);
+  const deps = { ...node, ...unlessCutOff(node.swarm), placer, planMs };
+  return createBasePreparer({ ...deps, downloadBaseFile: (...args) => downloadBaseFile(node, ...args) }, settings);
 }

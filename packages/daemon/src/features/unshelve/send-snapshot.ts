@@ -1,11 +1,12 @@
 import { lstat } from 'node:fs/promises';
-import type { BytesBySource } from '@quarry/content';
+import { fixed64k, type BytesBySource } from '@quarry/content';
 import { freeBytes } from '@quarry/content/chunk-bytes';
-import { openChunkedImage, type DownloadDeps, type FoundManifest } from '@quarry/download';
+import { openImageFile, type DownloadDeps, type ImageFile } from '@quarry/download';
 import { isAllPresent } from '@quarry/image';
 import { CLUSTER_BYTES } from '@quarry/qcow2';
 import { errorCode, type Abortable } from '@quarry/runtime';
 import { MAX_LISTED_BYTES, type BaseDigests } from './base-digests.ts';
+import { digestsOf, readClusters } from './clusters.ts';
 import { chooseSources } from './decide.ts';
 import { FROM_DAEMON, FROM_ORIGINAL, ZEROS, type ChunkSources, type Placer } from './placer/placer.ts';
 import type { Plan } from './planner.ts';
@@ -16,11 +17,9 @@ export interface SenderDeps extends DownloadDeps {
   /** See `planMsFor`. */
   readonly planMs?: number;
   readonly baseDigests: BaseDigests;
-  /** Has the store write arriving chunks of a view into its base file. Undefined if base files are off. */
-  readonly beginBase?: ((view: FoundManifest, options: Abortable) => Promise<void>) | undefined;
+  /** Where base files are written. Undefined if they are off. */
+  readonly baseFile?: { readonly directory: string } | undefined;
 }
-
-type ChunkedImage = NonNullable<Awaited<ReturnType<typeof openChunkedImage>>>;
 
 /** The original image as a source of the snapshot's chunks. Without `path` and `view` it has no digests. */
 interface Original {
@@ -29,57 +28,58 @@ interface Original {
   /** The placer reads the chunks from this file. */
   readonly path?: string;
   /** The daemon reads the chunks from this guest view. */
-  readonly view?: ChunkedImage;
+  readonly view?: ImageFile;
 }
 
 /**
  * Sends the placer all chunks of a snapshot that it cannot read from the original image, and fetches them if necessary.
  * Resolves when the disk is in place.
- * @throws as `openChunkedImage` and `Placer.place`, and the system's error if the original image cannot be read
+ * @throws as `ImageFile.read` and `Placer.place`, and the system's error if the original image cannot be read
  */
 export async function sendSnapshot(
   deps: SenderDeps,
   plan: Omit<Plan, 'image'>,
   { signal, onBuilt }: Abortable & { readonly onBuilt: () => void },
 ): Promise<BytesBySource> {
-  const ending = new AbortController();
-  // Like an ordinary download, a read may be silent six times as long while other hosts receive the image.
-  const { planMs: stallMs = PLAN_MS } = deps;
-  const reading = { signal: AbortSignal.any([signal, ending.signal]), stallMs, spreadMs: 6 * stallMs };
+  if (plan.found.manifest.cutter.name !== fixed64k.name) throw new Error('it is compressed');
+  const { clock, planMs: stallMs = PLAN_MS } = deps;
+  const reading = { clock, stallMs, signal };
+  await using files = new AsyncDisposableStack();
+  const snapshot = files.use(openImageFile(deps, plan.found));
   try {
-    const [snapshot, { findDigests, path, view }] = await Promise.all([
-      openChunkedImage(deps, plan.found, reading),
-      openOriginal(deps, plan, reading),
+    const [snapshotDigests, { findDigests, path, view }] = await Promise.all([
+      snapshot.describe(undefined, { signal }).then((descriptorOf) => () => digestsOf(snapshot.manifest, descriptorOf)),
+      openOriginal(deps, plan, files, { signal }),
     ]);
-    if (!snapshot) throw new Error('it is compressed');
-    const sources = await findSources(snapshot, findDigests);
+    const sources = await findSources(snapshotDigests, findDigests);
     const bytes = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
       yield new Uint8Array(sources.map((source) => (view && source !== ZEROS ? FROM_DAEMON : source)).buffer);
       const sent = sources.map((_, chunk) => chunk).filter((chunk) => sources[chunk] === FROM_DAEMON);
-      const own = snapshot.read(sent, { isReused: true });
+      const own = readClusters(snapshot, sent, reading);
       if (!view) return yield* own;
       const shared = sources.filter((source) => source >= FROM_ORIGINAL).map((source) => source - FROM_ORIGINAL);
-      yield* interleave(sources, own, view.read(shared, { isReused: true }));
+      yield* interleave(sources, own, readClusters(view, shared, reading));
     };
     const original = path === undefined ? undefined : plan.placement.original;
     const placement = { ...plan.placement, original };
     await deps.placer.place(placement, bytes(), { signal, onBuilt });
-    const peer = snapshot.fetched.peer + (view?.fetched.peer ?? 0);
-    const seeder = snapshot.fetched.seeder + (view?.fetched.seeder ?? 0);
+    const peer = snapshot.progress().peer + (view?.progress().peer ?? 0);
+    const seeder = snapshot.progress().seeder + (view?.progress().seeder ?? 0);
     return { local: Math.max(0, placement.imageBytes - peer - seeder), peer, seeder, origin: 0 };
   } catch (error) {
     // The file may have changed since its digests were computed.
     if (errorCode(error) === 'PLACER_WRONG_HASH' && plan.originalPath !== undefined)
       await deps.baseDigests.forget(plan.originalPath);
     throw error;
-  } finally {
-    ending.abort(new Error('the placer needs no more chunks'));
   }
 }
 
-async function findSources(snapshot: ChunkedImage, findDigests: Original['findDigests']): Promise<ChunkSources> {
+async function findSources(
+  snapshotDigests: () => Uint8Array,
+  findDigests: Original['findDigests'],
+): Promise<ChunkSources> {
   const original = await findDigests();
-  const { digests } = snapshot;
+  const digests = snapshotDigests();
   const sources = chooseSources(digests, original);
   freeBytes(digests);
   return sources;
@@ -92,23 +92,30 @@ async function findSources(snapshot: ChunkedImage, findDigests: Original['findDi
 async function openOriginal(
   deps: SenderDeps,
   { found: { manifest }, originalPath: path, view: found }: Omit<Plan, 'image'>,
+  files: AsyncDisposableStack,
   options: Abortable,
 ): Promise<Original> {
-  const [file, view] = await Promise.all([
-    path === undefined ? undefined : lstat(path),
-    found && found.manifest.imageBytes <= MAX_LISTED_BYTES
-      ? openChunkedImage(deps, found, options).catch(() => undefined) // the snapshot lists all chunks, too
-      : undefined,
-  ]);
+  const isListable = found !== undefined && found.manifest.imageBytes <= MAX_LISTED_BYTES;
+  /** Undefined if the view cannot be used. The snapshot lists all chunks, too. */
+  const openView = async (storeFile: SenderDeps['baseFile']): Promise<Original | undefined> => {
+    if (!isListable) return undefined;
+    const view = files.use(openImageFile(deps, found, { storeFile }));
+    try {
+      const descriptorOf = await view.describe(undefined, options);
+      return { view, findDigests: () => digestsOf(view.manifest, descriptorOf) };
+    } catch (error) {
+      deps.logger.debug('cannot use the guest view of the original image', { image: found.record.ref, error });
+      return undefined;
+    }
+  };
+  const file = path === undefined ? undefined : await lstat(path);
   if (path !== undefined && file?.isFile()) {
     // Nova may have cached the image in another format.
-    const isRaw = view && file.size === found?.manifest.imageBytes;
-    return { path, findDigests: () => (isRaw ? view.digests : deps.baseDigests.find(path, options)) };
+    const raw = file.size === found?.manifest.imageBytes ? await openView(undefined) : undefined;
+    return { path, findDigests: raw?.findDigests ?? (() => deps.baseDigests.find(path, options)) };
   }
-  if (!found || !view || isAllPresent(deps.store, manifest, { from: 0, to: manifest.imageBytes }))
-    return { findDigests: () => new Uint8Array() };
-  await deps.beginBase?.(found, options).catch(() => {}); // the base file can also copy the chunks later
-  return { view, findDigests: () => view.digests };
+  const isHere = isAllPresent(deps.store, manifest, { from: 0, to: manifest.imageBytes });
+  return (isHere ? undefined : await openView(deps.baseFile)) ?? { findDigests: () => new Uint8Array() };
 }
 
 /** Merges the chunks FROM_DAEMON and the chunks FROM_ORIGINAL into the order of the snapshot. */

@@ -8,8 +8,8 @@ import type { Manifest } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { rebuildImage } from '@quarry/image';
-import { fetchImage } from '../src/index.ts';
+import { writeStoredImage } from '@quarry/image';
+import { fillImage } from './support/fill-image.ts';
 import { anyImage, diskImage, noise } from '../../image/test/support/any-image.ts';
 import { createFetchNode } from '../../image/test/support/fetch-node.ts';
 import type { FetchNode } from '../../image/test/support/fetch-node.ts';
@@ -48,26 +48,25 @@ async function keepSome(
   return keptBytes;
 }
 
-describe('an image that is fetched and rebuilt', () => {
+describe('an image that is filled and written', () => {
   test('is the same, whatever was local and whoever lies', async () => {
     const destination = join(directory, 'any');
     const share = fc.constantFrom(0, 0.3, 0.9, 1);
     await fc.assert(
       fc.asyncProperty(anyImage, share, share, fc.nat(1000), async (image, localShare, liarsShare, seed) => {
         const seeder = createTestNode();
-        const hash = seed % 4 === 0 ? { hash: 'sha256' as const } : {}; // a thread each time: not always
-        const { manifest, report: ingested } = await ingestBytes(seeder, image, hash);
+        const { manifest, report: ingested } = await ingestBytes(seeder, image);
         const liar = { ...createTestNode(), isLiar: true };
         await keepSome(seeder, manifest, liar, liarsShare, seed + 1);
         const node = createFetchNode(seeder, [liar, seeder]);
         const presentBytes = await keepSome(seeder, manifest, node, localShare, seed);
-        const fetched = await fetchImage(node, anyRef);
+        const fetched = await fillImage(node, anyRef);
         expect(fetched).toMatchObject({ manifest });
-        expect(fetched.report).toMatchObject({ route: 'packs', wantedBytes: ingested.newBytes, presentBytes });
+        expect(fetched.report).toMatchObject({ wantedBytes: ingested.newBytes, presentBytes });
         expect(fetched.report.bytesBySource.peer).toBe(ingested.newBytes - presentBytes);
         expect(fetched.report.badChunks).toBe(node.swarm.banned.size);
-        const options = { mayOverwrite: true, expectedHash: manifest.hash };
-        await rebuildImage(node, fetched.manifest, destination, options);
+        await rm(destination, { force: true });
+        await writeStoredImage(node, fetched.manifest, destination);
         expect((await readFile(destination)).equals(image)).toBe(true);
       }),
       { numRuns: propertyRuns(30) },
@@ -82,11 +81,11 @@ describe('an image that is fetched and rebuilt', () => {
     await ingestBytes(node, Buffer.concat([common, noise(65536, 7)]), { ref: imageRef('mine') });
     const image = Buffer.concat([common, own]);
     await ingestBytes(seeder, image);
-    const { manifest, report } = await fetchImage(node, anyRef);
+    const { manifest, report } = await fillImage(node, anyRef);
     expect(report.presentBytes).toBe(0);
     expect(report.bytesBySource).toEqual({ local: common.length, peer: own.length, seeder: 0, origin: 0 });
     const destination = join(directory, 'copied');
-    await rebuildImage(node, manifest, destination);
+    await writeStoredImage(node, manifest, destination);
     expect((await readFile(destination)).equals(image)).toBe(true);
   });
 
@@ -96,12 +95,12 @@ describe('an image that is fetched and rebuilt', () => {
     const { manifest } = await ingestBytes(seeder, image);
     const node = createFetchNode(seeder, [seeder]);
     const rotten = await plantRotten(seeder, manifest, node.store, { rottenChunk: 5, asOther: true });
-    const { report } = await fetchImage(node, anyRef);
+    const { report } = await fillImage(node, anyRef);
     expect(report.bytesBySource).toMatchObject({ local: image.length - rotten.bytes, peer: rotten.bytes });
     const present = node.store.present(rotten.pack);
     expect(present && hasChunk(present, rotten.chunk)).toBe(false);
     const destination = join(directory, 'not-spread');
-    await rebuildImage(node, manifest, destination);
+    await writeStoredImage(node, manifest, destination);
     expect((await readFile(destination)).equals(image)).toBe(true);
   });
 });
@@ -122,16 +121,16 @@ describe('a node that is stopped at any instant', () => {
       catalog: interruptible(node.catalog, onPoint),
       swarm: interruptible(createStoreBackedSwarm(interruptible(node.store, onPoint), node.peers), onPoint),
     };
-    const { manifest } = await fetchImage(watched, anyRef, { signal });
-    await rebuildImage(watched, manifest, destination, { signal });
+    const { manifest } = await fillImage(watched, anyRef, { signal });
+    await writeStoredImage(watched, manifest, destination, { signal });
   }
 
   async function expectResumable(node: FetchNode, destination: string): Promise<void> {
     const presentBefore = node.store.usage().presentBytes;
-    const { manifest, report } = await fetchImage(node, anyRef);
+    const { manifest, report } = await fillImage(node, anyRef);
     expect(report.presentBytes).toBe(presentBefore);
     expect(report.presentBytes + report.bytesBySource.peer).toBe(report.wantedBytes);
-    await rebuildImage(node, manifest, destination);
+    await writeStoredImage(node, manifest, destination);
     expect((await readFile(destination)).equals(image)).toBe(true);
   }
 

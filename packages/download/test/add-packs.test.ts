@@ -2,7 +2,7 @@ import { imageRef } from '@quarry/content';
 import type { PackDescriptor, PackStore } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { noteParts } from '../src/resolving/descriptors.ts';
+import { addPacks, listImage } from '../src/resolving/descriptors.ts';
 import { diskImage } from '../../image/test/support/any-image.ts';
 import { createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
 
@@ -18,7 +18,8 @@ const descriptors = new Map(
 
 test('all that an image is made of is there afterwards', async () => {
   const node = createTestNode();
-  await noteParts(node, images[0], descriptors, {});
+  await addPacks(node, descriptors.values(), {});
+  await listImage(node, images[0], {});
   expect(await node.catalog.findRecords(images[0].record.ref)).toEqual([images[0].record]);
   expect(await node.catalog.findManifest(images[0].manifest.id)).toEqual(images[0].manifest);
   for (const pack of packs) expect(await node.store.findPack(pack)).toBeDefined();
@@ -36,7 +37,7 @@ test('a full disk is told once nothing is written any more', async () => {
       hasEnded = true;
     },
   };
-  const noted = noteParts({ ...node, store }, images[0], descriptors, {}).catch((error: unknown) => ({
+  const noted = addPacks({ store }, descriptors.values(), {}).catch((error: unknown) => ({
     hasEnded,
     error,
   }));

@@ -4,10 +4,10 @@ import { fullChunkSet, type PackId } from '@quarry/content';
 import { isAllPresent, removeImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { createTestNode } from '../../../image/test/support/test-node.ts';
-import { parentDirectory } from '../../../store/test/temporary-store.ts';
-import { CHUNK, dataBytesBelow, numbers, openRawFileHost, publishRelatedViews } from '../support/raw-file-host.ts';
-import type { RawFileHost, View } from '../support/raw-file-host.ts';
+import { createTestNode } from '../../../../image/test/support/test-node.ts';
+import { parentDirectory } from '../../../../store/test/temporary-store.ts';
+import { CHUNK, dataBytesBelow, numbers, openRawFileHost, publishRelatedViews } from '../../support/raw-file-host.ts';
+import type { RawFileHost, View } from '../../support/raw-file-host.ts';
 
 const seeder = createTestNode();
 const views = await publishRelatedViews(seeder);
@@ -41,12 +41,12 @@ const histories: Record<string, (view: View) => Promise<unknown>> = {
   'a prefetch has brought it': (view) => host.read(view, chunksOf(view)),
   'some chunks were here': (view) => host.read(view, [1, 2, 7]),
   'a lazy file was begun before a restart': async (view) => {
-    await host.rawFiles.begin(view, host);
+    await host.begin(view);
     await host.read(view, [1, 2, 7]);
     await restart();
   },
   'an unfinished file was deleted': async (view) => {
-    await host.rawFiles.begin(view, host);
+    await host.begin(view);
     await host.read(view, [1, 2, 7]);
     for (const name of await readdir(host.directory)) await rm(join(host.directory, name));
   },
@@ -130,7 +130,7 @@ test('the store gives up the file of a deleted private image, and keeps the pinn
 });
 
 test('an unfinished file is private, and a start removes only the leftovers of the store', async () => {
-  await host.rawFiles.begin(snapshot, host);
+  await host.begin(snapshot);
   const [name = ''] = await readdir(host.directory);
   expect((await stat(join(host.directory, name))).mode & 0o777).toBe(0o600);
   for (const other of ['a.json', 'a.raw', 'lazy']) await writeFile(join(host.directory, other), '');
@@ -143,7 +143,10 @@ test('an unfinished file is private, and a start removes only the leftovers of t
 test('a missing directory is a clear error, and harms neither the store nor Nova’s file', async () => {
   const path = await host.place(debian, 'base');
   await rm(host.directory, { recursive: true });
-  await expect(host.place(debian, 'again')).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
+  await expect(host.place(debian, 'again')).rejects.toMatchObject({
+    code: 'IMAGE_STORE_FAILED',
+    message: expect.stringContaining(host.directory),
+  });
   await restart();
   expect((await host.read(debian, chunksOf(debian))).equals(debian.bytes)).toBe(true);
   await expectBytes(path, debian);
@@ -166,7 +169,7 @@ test.each(numbers(1, SEQUENCES))('random actions, three at once, never write to 
     place,
     async (view) => {
       const reference = host.store.packs.reference(view.manifest.packs);
-      await host.rawFiles.begin(view, host).finally(() => reference.release());
+      await host.begin(view).finally(() => reference.release());
     },
     async (view) => {
       const [chunk, reference] = [pick(chunksOf(view)), host.store.packs.reference(view.manifest.packs)];

@@ -1,17 +1,16 @@
 import { createHash } from 'node:crypto';
-import { createManifestBuilder, domain, imageRef, publicDomain, signImageRecord } from '@quarry/content';
+import { createManifestBuilder, domain, imageRef, signImageRecord } from '@quarry/content';
 import type { ImageHash, ImageRecord, PackId } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import type { MemoryOriginOptions } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
 import { ingestImage } from '@quarry/image';
-import { fetchImage } from '../src/index.ts';
+import { findWhenSigned, type ChunkCounts } from '../src/index.ts';
+import { fillImage } from './support/fill-image.ts';
 import { readImage } from '../../image/test/support/read-image.ts';
-import type { FetchImageProgress } from '../src/fetch-image.ts';
 import { diskImage, noise } from '../../image/test/support/any-image.ts';
 import { connect, createFetchNode, createKnowingPeer } from '../../image/test/support/fetch-node.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
-import { createCountedReads } from './support/counted-reads.ts';
 import { createBrokenOrigin, watchOrigin } from './support/watched-origin.ts';
 import type { WatchedOrigin } from './support/watched-origin.ts';
 import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
@@ -19,7 +18,6 @@ import type { TestNode } from '../../image/test/support/test-node.ts';
 
 const image = diskImage(20, 1);
 const stranger = createTestNode();
-const now = { searchMs: 0 };
 
 function sha512(bytes: Uint8Array): ImageHash {
   return { algorithm: 'sha512', value: createHash('sha512').update(bytes).digest('hex') };
@@ -40,14 +38,14 @@ async function seederOf(bytes: Uint8Array, hash?: ImageHash['algorithm']): Promi
 describe('whose word counts', () => {
   test('that of a trusted publisher does, without an origin', async () => {
     const seeder = await seederOf(image);
-    const fetched = await fetchImage(createFetchNode(seeder, [seeder]), anyRef, now);
-    expect(fetched).toMatchObject({ report: { route: 'packs', imageBytes: image.length } });
+    const fetched = await fillImage(createFetchNode(seeder, [seeder]), anyRef);
+    expect(fetched).toMatchObject({ report: { wantedBytes: image.length } });
   });
 
   test('that of a stranger does not, and the refusal names the key', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(stranger, [seeder]);
-    await expect(fetchImage(node, anyRef, now)).rejects.toMatchObject({
+    await expect(fillImage(node, anyRef)).rejects.toMatchObject({
       code: 'IMAGE_UNTRUSTED',
       message: expect.stringMatching(/no trusted seeder has signed image noble.img. It is signed only by \w{64}/),
       details: { ref: anyRef, publishers: [Buffer.from(seeder.signer.publicKey).toString('hex')] },
@@ -62,13 +60,10 @@ describe('whose word counts', () => {
     ] as const) {
       const seeder = await seederOf(image, hash);
       const node = { ...createFetchNode(seeder, [seeder]), origin: originWith(bytes) };
-      await expect(fetchImage(node, anyRef, now)).rejects.toMatchObject({
+      await expect(fillImage(node, anyRef)).rejects.toMatchObject({
         code: 'IMAGE_NOT_FOUND',
         details: { staleRecords: 1 },
       });
-      const { report, manifest } = await fetchImage(node, anyRef, { ...now, ingestInto: publicDomain });
-      expect(report.route).toBe('ingest');
-      expect((await readImage(node, manifest)).equals(bytes)).toBe(true);
     }
   });
 
@@ -77,39 +72,15 @@ describe('whose word counts', () => {
     await young.clock.advance(1000);
     const { record } = await ingestBytes(young, diskImage(20, 2));
     const node = createFetchNode(old, [old]);
-    await fetchImage(node, anyRef, now);
-    expect((await fetchImage(connect(node, [old, young], [old, young]), anyRef, now)).record).toEqual(record);
-  });
-
-  test('a version whose chunks are lost gives way to a later one only', async () => {
-    const [older, lost, newer] = [createTestNode(), createTestNode(), createTestNode()];
-    await ingestBytes(older, diskImage(20, 5));
-    await lost.clock.advance(1000);
-    const { manifest } = await ingestBytes(lost, image);
-    const knowing = await createKnowingPeer(lost, manifest);
-    const before = createFetchNode(lost, [knowing, older]);
-    const among = connect(before, [older, lost], [knowing, older]);
-    await expect(fetchImage(among, anyRef, now)).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT' });
-    await newer.clock.advance(2000);
-    const { record } = await ingestBytes(newer, diskImage(20, 6));
-    let requested = 0;
-    const all = connect(createTestNode(), [older, lost, newer], [knowing, older, newer]);
-    // the later version is published while the chunks of the lost one are looked for
-    const swarm = {
-      ...all.swarm,
-      findRecords: async (...what: Parameters<typeof all.swarm.findRecords>) => {
-        const found = await all.swarm.findRecords(...what);
-        return (requested += 1) === 1 ? found.filter(({ manifest: id }) => id !== record.manifest) : found;
-      },
-    };
-    expect((await fetchImage({ ...all, swarm }, anyRef, now)).record).toEqual(record);
+    await fillImage(node, anyRef);
+    expect((await fillImage(connect(node, [old, young], [old, young]), anyRef)).record).toEqual(record);
   });
 
   test('two seeders with different images of one name are reported', async () => {
     const [one, other] = [await seederOf(image), await seederOf(diskImage(20, 2))];
     const among = connect(createFetchNode(one, [one]), [one, other], [one, other]);
-    expect((await fetchImage(among, anyRef, now)).rivals).toBe(1);
-    expect((await fetchImage(createFetchNode(one, [one]), anyRef, now)).rivals).toBe(0);
+    expect((await fillImage(among, anyRef)).rivals).toBe(1);
+    expect((await fillImage(createFetchNode(one, [one]), anyRef)).rivals).toBe(0);
   });
 
   test("a record with a bad signature is nobody's word", async () => {
@@ -117,8 +88,8 @@ describe('whose word counts', () => {
     const [record] = await seeder.catalog.findRecords(anyRef);
     const forged: ImageRecord = { ...(record as ImageRecord), publishedAtMs: 9e12 };
     const node = createFetchNode(seeder, [seeder]);
-    await expect(fetchImage(node, forged, now)).rejects.toMatchObject({ code: 'IMAGE_NOT_FOUND' });
-    expect((await fetchImage(node, record as ImageRecord, now)).record).toEqual(record);
+    await expect(fillImage(node, forged)).rejects.toMatchObject({ code: 'IMAGE_NOT_FOUND' });
+    expect((await fillImage(node, record as ImageRecord)).record).toEqual(record);
   });
 
   test('a record of another image is not taken for this one', async () => {
@@ -126,7 +97,7 @@ describe('whose word counts', () => {
     const node = createFetchNode(seeder, [seeder]);
     const [record] = await seeder.catalog.findRecords(anyRef);
     const swarm = { ...node.swarm, findRecords: async () => [record as ImageRecord] };
-    await expect(fetchImage({ ...node, swarm }, imageRef('other'), now)).rejects.toMatchObject({
+    await expect(fillImage({ ...node, swarm }, imageRef('other'))).rejects.toMatchObject({
       code: 'IMAGE_NOT_FOUND',
     });
   });
@@ -142,7 +113,7 @@ describe('whose word counts', () => {
         return node.swarm.findRecords(ref, options);
       },
     };
-    await fetchImage({ ...node, swarm, origin: originWith(image) }, anyRef, now);
+    await fillImage({ ...node, swarm, origin: originWith(image) }, anyRef);
     expect(requested).toEqual([[anyRef, image.length, sha512(image)]]);
   });
 
@@ -155,55 +126,27 @@ describe('whose word counts', () => {
       seeder.signer,
     );
     await seeder.catalog.putRecord(wrong);
-    await expect(fetchImage(createFetchNode(seeder, [seeder]), anyRef, now)).rejects.toMatchObject({
+    await expect(fillImage(createFetchNode(seeder, [seeder]), anyRef)).rejects.toMatchObject({
       code: 'IMAGE_UNKNOWN_PARTS',
     });
   });
 });
 
 describe('where an image comes from', () => {
-  test('the origin, within the limit, when no seeder signs it: the record is only an offer', async () => {
-    const origin = originWith(image);
-    const reads = createCountedReads();
-    const node = { ...createFetchNode(stranger, []), origin, reads };
-    const { report, record, manifest } = await fetchImage(node, anyRef, { ...now, ingestInto: publicDomain });
-    expect(report).toMatchObject({
-      route: 'ingest',
-      wantedBytes: image.length,
-      bytesBySource: { origin: image.length },
-    });
-    expect(record).toMatchObject({ hash: sha512(image), publisher: node.signer.publicKey });
-    expect((await readImage(node, manifest)).equals(image)).toBe(true);
-    expect(reads.figures).toEqual({ budgetedBytes: image.length, openReads: 0 });
-    for (const host of [node, createFetchNode(stranger, [node])])
-      await expect(fetchImage(host, anyRef, now)).rejects.toMatchObject({ code: 'IMAGE_UNTRUSTED' });
-  });
-
   test('the seeder, when it signs the image on request', async () => {
     const seeder = createTestNode();
     const origin = originWith(image);
     const node = createFetchNode(seeder, [seeder]);
     const awaitSignature = async (): Promise<void> => void (await ingestBytes(seeder, image, { hash: 'sha512' }));
     const deps = { ...node, origin, swarm: { ...node.swarm, awaitSignature } };
-    const { report } = await fetchImage(deps, anyRef, { ...now, ingestInto: publicDomain });
-    expect([report.route, report.bytesBySource.peer, origin.sentBytes]).toEqual(['packs', image.length, 0]);
+    const found = await findWhenSigned(deps, await origin.describe(anyRef), {});
+    const { report } = await fillImage(deps, found?.record ?? anyRef);
+    expect([found?.record.ref, report.bytesBySource.peer, origin.sentBytes]).toEqual([anyRef, image.length, 0]);
   });
 
-  test('nowhere, when the origin breaks off in an image that no seeder signs', async () => {
-    const reads = createCountedReads();
-    const open = async function* (): AsyncGenerator<Uint8Array> {
-      yield image.subarray(0, 1000);
-      throw new Error('connection reset');
-    };
-    const node = { ...createFetchNode(stranger, []), origin: { ...originWith(image), open }, reads };
-    const failing = fetchImage(node, anyRef, { ...now, ingestInto: publicDomain });
-    await expect(failing).rejects.toMatchObject({ code: 'IMAGE_SOURCE_FAILED' });
-    expect([reads.figures.openReads, await node.catalog.findRecords(anyRef)]).toEqual([0, []]);
-  });
-
-  test('nowhere, when nobody knows it and the caller does not say whose the image is', async () => {
+  test('nowhere, when no seeder has signed it', async () => {
     const node = { ...createFetchNode(stranger, []), origin: originWith(image) };
-    await expect(fetchImage(node, anyRef, now)).rejects.toMatchObject({ code: 'IMAGE_NOT_FOUND' });
+    await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_NOT_FOUND' });
     expect(node.origin.sentBytes).toBe(0);
   });
 
@@ -212,103 +155,79 @@ describe('where an image comes from', () => {
     const { manifest } = await ingestBytes(seeder, image, { hash: 'sha512' });
     const origin = originWith(image);
     const node = { ...createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]), origin };
-    const { report } = await fetchImage(node, anyRef, now);
+    const { report } = await fillImage(node, anyRef);
     expect(report).toMatchObject({
-      route: 'packs',
       bytesBySource: { local: 0, peer: 0, seeder: 0, origin: image.length },
     });
     expect(origin.reads.map(({ length }) => length / 65536)).toEqual([4, 4, 4, 4, 4]);
     expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 
-  test('the whole stream of an origin without ranges, as the last fallback and only as far as needed', async () => {
-    const seeder = createTestNode();
-    const long = Buffer.concat([image, Buffer.alloc(65536), noise(8 * 65536, 3), image.subarray(0, 10 * 65536)]);
-    const { manifest } = await ingestBytes(seeder, long, { hash: 'sha512' });
-    const origin = originWith(long, { hasRanges: false });
-    const node = { ...createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]), origin };
-    const { report } = await fetchImage(node, anyRef, now);
-    expect(report.bytesBySource.origin).toBe(28 * 65536);
-    expect(origin.reads).toEqual([{ offset: 0, length: long.length }]);
-    expect((await readImage(node, manifest)).equals(long)).toBe(true);
-  });
-
   test('nowhere, when peers know how it is made but nobody has all of it', async () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image);
     const node = createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]);
-    await expect(fetchImage(node, anyRef, now)).rejects.toMatchObject({
+    await expect(fillImage(node, anyRef)).rejects.toMatchObject({
       code: 'IMAGE_CHUNKS_ABSENT',
       canRetry: true,
       details: { packs: manifest.packs },
       cause: { code: 'SWARM_NO_SOURCE' },
     });
     // It is known here now: when a peer has it again, that is enough.
-    expect((await fetchImage(connect(node, [seeder], [seeder]), anyRef, now)).report.bytesBySource.peer).toBe(
-      image.length,
-    );
+    expect((await fillImage(connect(node, [seeder], [seeder]), anyRef)).report.bytesBySource.peer).toBe(image.length);
   });
 
   test('never an origin whose bytes are not what the manifest says', async () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image);
     const other = diskImage(20, 2);
-    for (const hasRanges of [true, false]) {
-      const origin = originWith(other, { hasRanges, hasHashes: false });
-      const node = { ...createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]), origin };
-      await expect(fetchImage(node, anyRef, now)).rejects.toMatchObject({ code: 'IMAGE_ORIGIN_DIFFERS' });
-      expect(node.store.usage().presentBytes).toBe(0);
-    }
+    const origin = originWith(other, { hasHashes: false });
+    const node = { ...createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]), origin };
+    await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_ORIGIN_DIFFERS' });
+    expect(node.store.usage().presentBytes).toBe(0);
   });
 
   test('the peers, when the origin is down', async () => {
     const seeder = await seederOf(image);
     const node = { ...createFetchNode(seeder, [seeder]), origin: createBrokenOrigin() };
-    expect((await fetchImage(node, anyRef, now)).report.bytesBySource.peer).toBe(image.length);
+    expect((await fillImage(node, anyRef)).report.bytesBySource.peer).toBe(image.length);
     const alone = { ...createFetchNode(seeder, []), origin: node.origin };
-    await expect(fetchImage(alone, anyRef, now)).rejects.toMatchObject({
+    await expect(fillImage(alone, anyRef)).rejects.toMatchObject({
       code: 'IMAGE_NOT_FOUND',
       cause: { code: 'ORIGIN_UNAVAILABLE' },
     });
   });
 
-  test('the origin, when no peer knows a pack that the manifest names', async () => {
+  test('nowhere, when no peer knows a pack that the manifest names', async () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image, { hash: 'sha512' });
     const forgetful = createTestNode();
     await forgetful.catalog.putManifest(manifest);
     for await (const record of seeder.catalog.listRecords()) await forgetful.catalog.putRecord(record);
     const node = createFetchNode(seeder, [forgetful]);
-    await expect(fetchImage(node, anyRef, now)).rejects.toMatchObject({ code: 'IMAGE_UNKNOWN_PARTS', canRetry: true });
-    const { report } = await fetchImage({ ...node, origin: originWith(image) }, anyRef, {
-      ...now,
-      ingestInto: publicDomain,
-    });
-    expect(report.route).toBe('ingest');
+    await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_UNKNOWN_PARTS', canRetry: true });
   });
 
   test('peers that appear while it is patient', async () => {
     const seeder = await seederOf(image, 'sha512');
     const peers: TestNode[] = [];
     const node = { ...createFetchNode(seeder, peers), origin: originWith(image) };
-    const fetching = fetchImage(node, anyRef, { searchMs: 5000, ingestInto: publicDomain });
+    const fetching = fillImage(node, anyRef, { searchMs: 5000 });
     await node.clock.advance(2000);
     peers.push(seeder);
     await node.clock.advance(1000);
-    expect((await fetching).report).toMatchObject({ route: 'packs', bytesBySource: { peer: image.length, origin: 0 } });
+    expect((await fetching).report).toMatchObject({ bytesBySource: { peer: image.length, origin: 0 } });
   });
 
   test('nowhere after its time to search, or as soon as it is told to stop', async () => {
     const node = createFetchNode(stranger, []);
-    const fetching = expect(fetchImage(node, anyRef, { searchMs: 5000 })).rejects.toMatchObject({
+    const fetching = expect(fillImage(node, anyRef, { searchMs: 5000 })).rejects.toMatchObject({
       code: 'IMAGE_NOT_FOUND',
     });
     await node.clock.advance(5000);
     await fetching;
     const controller = new AbortController();
-    const stopped = expect(fetchImage(node, anyRef, { searchMs: 5000, signal: controller.signal })).rejects.toBe(
-      'stop',
-    );
+    const stopped = expect(fillImage(node, anyRef, { searchMs: 5000, signal: controller.signal })).rejects.toBe('stop');
     await node.clock.advance(100);
     controller.abort('stop');
     await stopped;
@@ -320,8 +239,8 @@ describe('a fetch', () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     const evictions: number[] = [];
-    const onProgress = (): void => void node.store.evict(0).then(({ evictedBytes }) => evictions.push(evictedBytes));
-    await fetchImage(node, anyRef, { ...now, onProgress });
+    const onCounts = (): void => void node.store.evict(0).then(({ evictedBytes }) => evictions.push(evictedBytes));
+    await fillImage(node, anyRef, { onCounts });
     expect(evictions.length).toBeGreaterThan(0);
     expect(evictions.every((bytes) => bytes === 0)).toBe(true);
     expect((await node.store.evict(0)).evictedBytes).toBe(image.length);
@@ -331,18 +250,12 @@ describe('a fetch', () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     await ingestBytes(node, Buffer.concat([image.subarray(0, 10 * 65536), noise(65536, 8)]), { ref: imageRef('half') });
-    const seen: FetchImageProgress[] = [];
-    await fetchImage(node, anyRef, { ...now, onProgress: (progress) => seen.push(progress) });
-    expect(seen[0]).toMatchObject({ phase: 'fetching', wantedBytes: image.length, presentBytes: 0 });
-    expect(seen.at(-1)).toMatchObject({
-      phase: 'fetching',
-      wantedBytes: image.length,
-      presentBytes: image.length,
-      bytesBySource: { local: 10 * 65536, peer: image.length - 10 * 65536 },
-    });
-    expect(seen.map(({ presentBytes }) => presentBytes)).toEqual(
-      seen.map(({ presentBytes }) => presentBytes).toSorted((a, b) => a - b),
-    );
+    const seen: ChunkCounts[] = [];
+    await fillImage(node, anyRef, { onCounts: (counts) => seen.push(counts) });
+    expect(seen[0]).toMatchObject({ wantedBytes: image.length, presentBytes: 0, bytesBySource: { local: 0, peer: 0 } });
+    expect(seen.at(-1)?.bytesBySource).toMatchObject({ local: 10 * 65536, peer: image.length - 10 * 65536 });
+    const totals = seen.map(({ bytesBySource }) => bytesBySource.local + bytesBySource.peer);
+    expect(totals).toEqual(totals.toSorted((a, b) => a - b));
   });
 });
 
@@ -353,7 +266,7 @@ describe('the image of a project', () => {
     const seeder = createTestNode();
     const { manifest } = await ingestImage(seeder, { ref: anyRef, domain: red, bytes: streamOf(image) });
     const node = createFetchNode(seeder, [seeder]);
-    const fetched = await fetchImage(node, anyRef, now);
+    const fetched = await fillImage(node, anyRef);
     expect(fetched.manifest).toEqual(manifest);
     expect((await readImage(node, fetched.manifest)).equals(image)).toBe(true);
     for (const [pack, secret] of manifest.secrets) expect(node.store.access(pack)).toEqual({ kind: 'secret', secret });
@@ -370,7 +283,7 @@ describe('the image of a project', () => {
     const fields = { ref: imageRef('forged'), domain: red, imageBytes, hash, manifest: id, publishedAtMs: 1 };
     await forger.catalog.putManifest(forged);
     await forger.catalog.putRecord(await signImageRecord(fields, forger.signer));
-    await expect(fetchImage(connect(node, [forger], [forger]), fields.ref, now)).rejects.toMatchObject({
+    await expect(fillImage(connect(node, [forger], [forger]), fields.ref)).rejects.toMatchObject({
       code: 'IMAGE_BAD_MANIFEST',
     });
     await expect(readImage(node, forged)).rejects.toMatchObject({ code: 'IMAGE_BAD_MANIFEST' });

@@ -1,15 +1,13 @@
 import { createHash } from 'node:crypto';
-import { writeFileSync } from 'node:fs';
 import { chmod, link, lstat, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { countChunks, createManifestBuilder, fixed64k, publicDomain } from '@quarry/content';
+import { createManifestBuilder, fixed64k, publicDomain } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { destinationFailure } from '../src/file/destination.ts';
-import { checkRoom, dataBytesOf, rebuildImage, sendImage } from '../src/index.ts';
+import { checkImageHash, checkRoom, createPartFile, dataBytesOf, writeStoredImage } from '../src/index.ts';
 import { diskImage, noise } from './support/any-image.ts';
-import { connect, createFetchNode, createKnowingPeer } from './support/fetch-node.ts';
 import { plantRotten } from './support/rotten-pack.ts';
 import { createTestNode, ingestBytes } from './support/test-node.ts';
 
@@ -22,17 +20,21 @@ beforeEach(async () => {
 });
 afterEach(() => rm(directory, { recursive: true }));
 
-describe('a rebuilt image', () => {
+/** Writes the image as `quarry fetch --overwrite` does. */
+async function overwrite(destination: string): Promise<void> {
+  const size = { fileBytes: image.length, dataBytes: 8 * CHUNK };
+  const file = await createPartFile(createTestNode(), destination, { ...size, mayOverwrite: true });
+  await file.write(image.subarray(0, 3 * CHUNK), 0);
+  await file.write(image.subarray(43 * CHUNK, 48 * CHUNK), 43 * CHUNK);
+  await file.publish();
+}
+
+describe('a stored image', () => {
   test('is a sparse file, bit for bit the same', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     const destination = join(directory, 'image');
-    const report = await rebuildImage(node, manifest, destination);
-    expect(report).toEqual({
-      imageBytes: image.length,
-      writtenBytes: 8 * CHUNK,
-      healedChunks: 0,
-    });
+    await writeStoredImage(node, manifest, destination);
     expect((await readFile(destination)).equals(image)).toBe(true);
     expect((await stat(destination)).blocks * 512).toBeLessThan(12 * CHUNK);
     expect(await readdir(directory)).toEqual(['image']);
@@ -41,7 +43,7 @@ describe('a rebuilt image', () => {
   test('may be empty', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, Buffer.alloc(0));
-    await rebuildImage(node, manifest, join(directory, 'image'));
+    await writeStoredImage(node, manifest, join(directory, 'image'));
     expect(await readFile(join(directory, 'image'))).toEqual(Buffer.alloc(0));
   });
 
@@ -50,126 +52,36 @@ describe('a rebuilt image', () => {
     const { manifest } = await ingestBytes(node, image);
     for (const algorithm of ['sha512', 'sha256', 'sha384', 'blake2b512'] as const) {
       const value = createHash(algorithm).update(image).digest('hex');
-      await rebuildImage(node, manifest, join(directory, algorithm), { expectedHash: { algorithm, value } });
+      const seen: number[] = [];
+      await checkImageHash(node, manifest, {
+        expectedHash: { algorithm, value },
+        onBytes: (n) => seen.push(n / CHUNK),
+      });
+      expect(seen).toEqual([3, 40, 5, 7]);
     }
     const wrong = { algorithm: 'sha256' as const, value: '00'.repeat(32) };
-    await expect(rebuildImage(node, manifest, join(directory, 'wrong'), { expectedHash: wrong })).rejects.toMatchObject(
-      {
-        code: 'IMAGE_HASH_MISMATCH',
-        details: { expected: wrong.value },
-      },
-    );
-    expect((await readdir(directory)).toSorted()).toEqual(['blake2b512', 'sha256', 'sha384', 'sha512']);
-  });
-
-  test('tells how far it is', async () => {
-    const node = createTestNode();
-    const { manifest } = await ingestBytes(node, image);
-    const seen: number[] = [];
-    await rebuildImage(node, manifest, join(directory, 'image'), {
-      onProgress: ({ rebuiltBytes }) => seen.push(rebuiltBytes / CHUNK),
-    });
-    expect(seen).toEqual([3, 43, 48, 55]);
-  });
-});
-
-describe('an image that another process writes', () => {
-  const received = async (expectedHash?: { algorithm: 'sha256'; value: string }): Promise<Buffer[]> => {
-    const node = createTestNode();
-    const { manifest } = await ingestBytes(node, image);
-    const whole = Buffer.alloc(image.length);
-    const parts: Buffer[] = [];
-    const onData = async (bytes: Uint8Array, offset: number): Promise<void> => {
-      whole.set(bytes, offset);
-      parts.push(Buffer.from(bytes));
-    };
-    await sendImage(node, manifest, { onData, expectedHash }).catch((error: unknown) => {
-      expect(parts).toEqual([]);
-      throw error;
-    });
-    expect(whole.equals(image)).toBe(true);
-    return parts;
-  };
-
-  test('is sent in order, without its zeros', async () => {
-    const parts = await received();
-    expect(parts.reduce((sum, { length }) => sum + length, 0)).toBe(8 * CHUNK);
-  });
-
-  test('is held against its hash before the first byte is sent', async () => {
-    await received({ algorithm: 'sha256', value: createHash('sha256').update(image).digest('hex') });
-    await expect(received({ algorithm: 'sha256', value: '00'.repeat(32) })).rejects.toMatchObject({
+    await expect(checkImageHash(node, manifest, { expectedHash: wrong })).rejects.toMatchObject({
       code: 'IMAGE_HASH_MISMATCH',
+      details: { expected: wrong.value },
     });
   });
 });
 
 describe('chunks in the store that are not what they should be', () => {
-  test('are fetched anew once', async () => {
+  test('are an error that names them, and are absent afterwards', async () => {
     const seeder = createTestNode();
     const { manifest } = await ingestBytes(seeder, image);
-    const node = createFetchNode(seeder, [seeder]);
-    await plantRotten(seeder, manifest, node.store, { rottenChunk: 6 });
-    const destination = join(directory, 'image');
-    expect(await rebuildImage(node, manifest, destination)).toMatchObject({ healedChunks: 1 });
-    expect((await readFile(destination)).equals(image)).toBe(true);
-    expect((await node.store.verify()).badChunks).toEqual([]);
-  });
-
-  test('are an error that names them where nobody has better ones', async () => {
-    const seeder = createTestNode();
-    const { manifest } = await ingestBytes(seeder, image);
-    const node = createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]);
+    const node = createTestNode();
     const { pack } = await plantRotten(seeder, manifest, node.store, { rottenChunk: 6 });
-    const destination = join(directory, 'image');
-    await expect(rebuildImage(node, manifest, destination)).rejects.toMatchObject({
-      code: 'IMAGE_CHUNK_BAD',
-      details: { pack, chunks: [6] },
-      cause: { code: 'SWARM_NO_SOURCE' },
-    });
-    const { refetch: _refetch, ...alone } = node;
-    // Dropped by the first attempt, it is absent now.
-    await expect(rebuildImage(alone, manifest, destination)).rejects.toMatchObject({
-      code: 'IMAGE_CHUNKS_ABSENT',
-      details: { pack, chunks: [6] },
-    });
+    const write = () => writeStoredImage(node, manifest, join(directory, 'image'));
+    await expect(write()).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD', details: { pack, chunks: [6] } });
+    await expect(write()).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT', details: { offset: 46 * CHUNK } });
     expect(await readdir(directory)).toEqual([]);
-  });
-
-  test('are fetched when they have been evicted', async () => {
-    const seeder = createTestNode();
-    const { manifest } = await ingestBytes(seeder, image);
-    const { store } = await createKnowingPeer(seeder, manifest);
-    const alone = { ...createTestNode(), store };
-    const destination = join(directory, 'image');
-    await expect(rebuildImage(alone, manifest, destination)).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT' });
-    await rebuildImage(connect(alone, [seeder], [seeder]), manifest, destination);
-    expect((await readFile(destination)).equals(image)).toBe(true);
-  });
-
-  test('are fetched together with all others that the image lacks, because each fetch takes seconds', async () => {
-    const seeder = createTestNode();
-    const { manifest } = await ingestBytes(seeder, noise(40 * CHUNK, 5));
-    const { store } = await createKnowingPeer(seeder, manifest);
-    const node = connect({ ...createTestNode(), store }, [seeder], [seeder]);
-    const wanted: number[] = [];
-    const swarm = {
-      fetch(...[wants, options]: Parameters<typeof node.swarm.fetch>) {
-        for (const { chunks } of wants) wanted.push(countChunks(chunks));
-        return node.swarm.fetch(wants, options);
-      },
-    };
-    await rebuildImage(
-      { ...node, refetch: (wants, abortOptions) => swarm.fetch(wants, abortOptions) },
-      manifest,
-      join(directory, 'image'),
-    );
-    expect(wanted[0]).toBe(manifest.extents.chunkCounts[0]);
   });
 
   test('are looked for in vain if the pack itself is unknown', async () => {
     const { manifest } = await ingestBytes(createTestNode(), image);
-    await expect(rebuildImage(createTestNode(), manifest, join(directory, 'image'))).rejects.toMatchObject({
+    await expect(writeStoredImage(createTestNode(), manifest, join(directory, 'image'))).rejects.toMatchObject({
       code: 'IMAGE_UNKNOWN_PARTS',
     });
   });
@@ -181,7 +93,7 @@ describe('chunks in the store that are not what they should be', () => {
     if (!pack) throw new Error('the image has a pack');
     const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
     builder.addChunk(pack, 2, CHUNK); // which has 512 bytes
-    await expect(rebuildImage(node, builder.build(), join(directory, 'image'))).rejects.toMatchObject({
+    await expect(writeStoredImage(node, builder.build(), join(directory, 'image'))).rejects.toMatchObject({
       code: 'IMAGE_BAD_MANIFEST',
     });
   });
@@ -193,22 +105,24 @@ describe('a destination', () => {
     const { manifest } = await ingestBytes(node, image);
     const destination = join(directory, 'image');
     await writeFile(destination, 'precious');
-    await expect(rebuildImage(node, manifest, destination)).rejects.toMatchObject({ code: 'IMAGE_DESTINATION_EXISTS' });
+    await expect(writeStoredImage(node, manifest, destination)).rejects.toMatchObject({
+      code: 'IMAGE_DESTINATION_EXISTS',
+    });
     expect(await readFile(destination, 'utf8')).toBe('precious');
-    await rebuildImage(node, manifest, destination, { mayOverwrite: true });
+    await overwrite(destination);
     expect((await readFile(destination)).equals(image)).toBe(true);
   });
 
-  test('that appears while the image is rebuilt is left alone too', async () => {
-    const node = createTestNode();
-    const { manifest } = await ingestBytes(node, image);
+  test('that appears while the image is written is left alone too', async () => {
     const destination = join(directory, 'image');
-    const onProgress = ({ rebuiltBytes }: { readonly rebuiltBytes: number }): void => {
-      if (rebuiltBytes === image.length) writeFileSync(destination, 'precious');
-    };
-    await expect(rebuildImage(node, manifest, destination, { onProgress })).rejects.toMatchObject({
-      code: 'IMAGE_DESTINATION_EXISTS',
+    const file = await createPartFile(createTestNode(), destination, {
+      fileBytes: 1,
+      dataBytes: 1,
+      mayOverwrite: false,
     });
+    await writeFile(destination, 'precious');
+    await expect(file.publish()).rejects.toMatchObject({ code: 'IMAGE_DESTINATION_EXISTS' });
+    await file.discard();
     expect(await readFile(destination, 'utf8')).toBe('precious');
     expect(await readdir(directory)).toEqual(['image']);
   });
@@ -228,7 +142,7 @@ describe('a destination', () => {
     const destination = join(directory, 'sub', 'image');
     await mkdir(join(directory, 'sub'));
     await prepare(destination);
-    await expect(rebuildImage(node, manifest, destination)).rejects.toMatchObject({
+    await expect(writeStoredImage(node, manifest, destination)).rejects.toMatchObject({
       code: 'IMAGE_DESTINATION_UNUSABLE',
       message: expect.stringContaining(advice),
       details: { destination, systemCode },
@@ -238,16 +152,14 @@ describe('a destination', () => {
   test('where nobody may write is refused, and the error says so', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
-    await expect(rebuildImage(node, manifest, '/sys/image')).rejects.toMatchObject({
+    await expect(writeStoredImage(node, manifest, '/sys/image')).rejects.toMatchObject({
       code: 'IMAGE_DESTINATION_UNUSABLE',
       details: { destination: '/sys/image', systemCode: expect.stringMatching(/^(EACCES|EPERM|EROFS)$/) },
     });
   });
 
   test('that is a device or a pipe is refused', async () => {
-    const node = createTestNode();
-    const { manifest } = await ingestBytes(node, image);
-    await expect(rebuildImage(node, manifest, '/dev/full', { mayOverwrite: true })).rejects.toMatchObject({
+    await expect(overwrite('/dev/full')).rejects.toMatchObject({
       code: 'IMAGE_DESTINATION_UNUSABLE',
       message: expect.stringContaining('not a regular file'),
     });
@@ -270,7 +182,7 @@ describe('a destination', () => {
     const { manifest } = await ingestBytes(node, image);
     const others = ['.other.quarry-0123456789ab.part', '.image.part', '.image.quarry-notes'];
     for (const name of ['.image.quarry-0123456789ab.part', ...others]) await writeFile(join(directory, name), 'x');
-    await rebuildImage(node, manifest, join(directory, 'image'));
+    await writeStoredImage(node, manifest, join(directory, 'image'));
     expect((await readdir(directory)).toSorted()).toEqual([...others, 'image'].toSorted());
   });
 
@@ -279,20 +191,17 @@ describe('a destination', () => {
     const { manifest } = await ingestBytes(node, image);
     const others = [`.image.quarry-${process.ppid}-0123456789ab.part`];
     for (const name of others) await writeFile(join(directory, name), 'x');
-    await rebuildImage(node, manifest, join(directory, 'image'));
+    await writeStoredImage(node, manifest, join(directory, 'image'));
     expect((await readdir(directory)).toSorted()).toEqual([...others, 'image']);
   });
 
   test('that is replaced keeps its mode and the link that leads to it, and leaves its other names alone', async () => {
-    const node = createTestNode();
-    const { manifest } = await ingestBytes(node, image);
     const at = (name: string): string => join(directory, name);
     for (const name of ['moded', 'linked', 'target']) await writeFile(at(name), 'old');
     await chmod(at('moded'), 0o640);
     await link(at('linked'), at('other name'));
     await symlink('target', at('symbolic'));
-    for (const name of ['moded', 'linked', 'symbolic'])
-      await rebuildImage(node, manifest, at(name), { mayOverwrite: true });
+    for (const name of ['moded', 'linked', 'symbolic']) await overwrite(at(name));
     expect((await stat(at('moded'))).mode & 0o7777).toBe(0o640);
     expect((await lstat(at('symbolic'))).isSymbolicLink()).toBe(true);
     for (const name of ['moded', 'linked', 'target']) expect((await readFile(at(name))).equals(image)).toBe(true);
@@ -312,12 +221,12 @@ describe('a destination', () => {
     });
   });
 
-  test('may be rebuilt to by two at once: one wins, the other is told', async () => {
+  test('may be written by two at once: one wins, the other is told', async () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     const destination = join(directory, 'image');
     const results = await Promise.allSettled(
-      [1, 2].map((seed) => rebuildImage({ ...node, random: createSeededRandom(seed) }, manifest, destination)),
+      [1, 2].map((seed) => writeStoredImage({ ...node, random: createSeededRandom(seed) }, manifest, destination)),
     );
     expect(results.map(({ status }) => status).toSorted()).toEqual(['fulfilled', 'rejected']);
     expect(results.find(({ status }) => status === 'rejected')).toMatchObject({
@@ -330,7 +239,7 @@ describe('a destination', () => {
     const node = createTestNode();
     const { manifest } = await ingestBytes(node, image);
     const name = 'n'.repeat(255);
-    await rebuildImage(node, manifest, join(directory, name));
+    await writeStoredImage(node, manifest, join(directory, name));
     expect(await readdir(directory)).toEqual([name]);
   });
 });

@@ -1,0 +1,19 @@
+import { fixed64k, hasChunk } from '@quarry/content';
+import type { Manifest, PackStore } from '@quarry/content';
+import { dataBytesOf } from '@quarry/image';
+
+/** How many bytes of the image are in the store, without zeros. */
+export function progressOf(
+  store: Pick<PackStore, 'present'>,
+  manifest: Manifest,
+): { readonly doneBytes: number; readonly totalBytes: number } {
+  const { count, packs, firstChunks, chunkCounts } = manifest.extents;
+  const present = manifest.packs.map((pack) => store.present(pack));
+  let chunks = 0;
+  for (let i = 0; i < count; i += 1) {
+    const set = present[packs[i] ?? -1];
+    for (let n = 0; set && n < (chunkCounts[i] ?? 0); n += 1) if (hasChunk(set, (firstChunks[i] ?? 0) + n)) chunks += 1;
+  }
+  const totalBytes = dataBytesOf(manifest);
+  return { doneBytes: Math.min(totalBytes, chunks * fixed64k.maxBytes), totalBytes };
+}

@@ -1,0 +1,166 @@
+/** The side of a download that has a manifest. The driver compares it with the origin. */
+import type { BytesBySource, OriginImage } from '@quarry/content';
+import { createDescriptorCache, imageSteps, type ImageRange, type VerifiedStep } from '@quarry/image';
+import { unlessAborted, type Abortable } from '@quarry/runtime';
+import type { LimitedOrigin } from './direct/limited-origin.ts';
+import { missingSteps, verifiedSteps } from './direct/verified-steps.ts';
+import type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
+import { openImageFile } from './file/image-file.ts';
+import { totalOf } from './file/run-fetch.ts';
+import type { DownloadNumbers } from './options.ts';
+import type { ClusterSource } from './resolver.ts';
+import type { FoundManifest } from './resolving/find-image.ts';
+
+export interface ClusterReadOptions extends Abortable, Pick<FetchListener, 'onCounts'> {
+  readonly image: OriginImage;
+  readonly range: ImageRange;
+  readonly origin: LimitedOrigin | undefined;
+  readonly numbers: Pick<DownloadNumbers, 'searchMs' | 'retryMs' | 'cutMs'>;
+  /** Called when the fill fails. */
+  readonly onChange: () => void;
+}
+
+/** Unfinished bytes beyond this are no progress, so that a peer gains nothing by breaking off its segments. */
+const MAX_UNFINISHED_BYTES = 64 * 2 ** 20;
+/** Steps from the origin that wait for the disk. Further ones are not stored. */
+const MAX_WRITES = 16;
+const SKIPPED = new Error('the origin has sent these bytes');
+
+/** Fills a range of an `ImageFile`, again after each failure, and reads it meanwhile. */
+export class ClusterRead implements ClusterSource {
+  spreads = 0;
+  waits = 0;
+  failure: { readonly error: unknown } | undefined;
+  readonly #file: ImageFile;
+  readonly #deps: ImageFileDeps;
+  readonly #options: ClusterReadOptions;
+  readonly #closing = new AbortController();
+  readonly #signal: AbortSignal;
+  readonly #writes = new Set<Promise<unknown>>();
+  #reading: { at: number; readonly blocks: AsyncGenerator<Uint8Array, void>; stop(): void } | undefined;
+  #filling: Promise<unknown> = Promise.resolve();
+  #receivedBytes = 0;
+  #hasReadOrigin = false;
+
+  private constructor(deps: ImageFileDeps, found: FoundManifest, options: ClusterReadOptions) {
+    const { origin: reader, image, numbers } = options;
+    this.#file = openImageFile(deps, found, { origin: reader && { reader, image }, searchMs: numbers.searchMs });
+    this.#deps = deps;
+    this.#options = options;
+    this.#signal = AbortSignal.any([options.signal, this.#closing.signal]);
+  }
+
+  /** Resolves when the descriptors of the range are here, and the fill has begun. @throws as `ImageFile.describe` */
+  static async open(deps: ImageFileDeps, found: FoundManifest, options: ClusterReadOptions): Promise<ClusterRead> {
+    const { range, signal } = options;
+    const opened = new ClusterRead(deps, found, options);
+    try {
+      if (!opened.#file.has(range)) await opened.#file.describe([range], { signal });
+    } catch (error) {
+      await opened.close();
+      throw error;
+    }
+    opened.#keepFilling().catch(() => {}); // rejects only when the read is closed
+    return opened;
+  }
+
+  async read(at: number): Promise<VerifiedStep> {
+    const reading = this.#reading?.at === at ? this.#reading : this.#readFrom(at);
+    const { value: bytes } = await reading.blocks.next();
+    if (!bytes) throw new TypeError(`byte ${at} is not in the range that is read`);
+    reading.at += bytes.length;
+    // The fill reports its last counts a moment after the last chunk is present.
+    if (reading.at === this.#options.range.to && !this.#hasReadOrigin) await this.#filling;
+    return { offset: at, length: bytes.length, bytes };
+  }
+
+  has(at: number): boolean {
+    return this.#file.has({ from: at, to: at + 1 });
+  }
+
+  recycle(bytes: Uint8Array): void {
+    this.#file.recycle(bytes);
+  }
+
+  progress(): number {
+    const storedBytes = totalOf(this.fetched());
+    return Math.max(storedBytes, Math.min(this.#receivedBytes, storedBytes + MAX_UNFINISHED_BYTES));
+  }
+
+  fetched(): BytesBySource {
+    return this.#file.progress();
+  }
+
+  async *readMissing(
+    ...[range, mayEndEarly, open]: Parameters<ClusterSource['readMissing']>
+  ): AsyncGenerator<VerifiedStep, void, undefined> {
+    const { store, logger } = this.#deps;
+    const { manifest, record } = this.#file;
+    // A full disk must not stop the download.
+    const logFailure = (error: unknown) => logger.debug('cannot store chunks', { image: record.ref, error });
+    const steps = imageSteps(manifest, createDescriptorCache(this.#deps, manifest), range);
+    for await (const step of verifiedSteps(await missingSteps(store, steps, mayEndEarly), range, open)) {
+      this.#signal.throwIfAborted();
+      this.#hasReadOrigin = true;
+      const pieces = this.#writes.size < MAX_WRITES ? step.pieces : [];
+      const writing = Promise.all(pieces.map((piece) => store.writePiece(piece)))
+        .catch(logFailure)
+        .finally(() => this.#writes.delete(writing));
+      this.#writes.add(writing);
+      yield step;
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort(new Error('the download has ended'));
+    this.#reading?.stop();
+    await Promise.all(this.#writes);
+    await this.#file.close();
+  }
+
+  #readFrom(at: number) {
+    this.#reading?.stop();
+    const skipped = new AbortController();
+    const signal = AbortSignal.any([this.#signal, skipped.signal]);
+    const blocks = this.#file.read([{ from: at, to: this.#options.range.to }], { isFilled: true, signal });
+    const stop = (): void => {
+      skipped.abort(SKIPPED);
+      void blocks.return();
+    };
+    this.#reading = { at, blocks, stop };
+    return this.#reading;
+  }
+
+  /** Fills again after a failure, with growing pauses, and whenever the store loses chunks of the image. */
+  async #keepFilling(): Promise<void> {
+    const { store, clock } = this.#deps;
+    const { range, numbers, onChange, onCounts } = this.#options;
+    const signal = this.#signal;
+    const listener: FetchListener = {
+      onCounts,
+      onBytes: (bytes) => void (this.#receivedBytes += bytes),
+      onSpread: () => void (this.spreads += 1),
+      onQueued: () => void (this.waits += 1),
+    };
+    let onLoss = (): void => {};
+    const stopListening = store.onAbsent((pack) => this.#file.manifest.packs.includes(pack) && onLoss());
+    try {
+      for (let pauseMs = 4 * numbers.retryMs; ; ) {
+        const loss = new Promise<void>((resolve) => (onLoss = resolve));
+        this.failure = undefined;
+        if (!this.#file.has(range))
+          this.#filling = this.#file
+            .fill([range], { ...listener, signal })
+            .catch((error) => (this.failure = { error }));
+        await this.#filling;
+        if (this.failure) {
+          onChange();
+          await clock.sleep(pauseMs, { signal });
+          pauseMs = Math.min(2 * pauseMs, numbers.cutMs);
+        } else await unlessAborted(loss, { signal });
+      }
+    } finally {
+      stopListening();
+    }
+  }
+}

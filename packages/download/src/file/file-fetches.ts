@@ -1,0 +1,72 @@
+/** The fetches of one `ImageFile`, and the bytes that they have brought. */
+import { asImage } from '@quarry/content';
+import type { BytesBySource, FetchPriority } from '@quarry/content';
+import { rangeNeeds, type ImageRange } from '@quarry/image';
+import type { Abortable } from '@quarry/runtime';
+import type { FoundManifest } from '../resolving/find-image.ts';
+import type { FilePacks } from './file-packs.ts';
+import type { FetchListener, ImageFileDeps, ImageFileOptions } from './file-port.ts';
+import { originPieceSource } from './origin-piece-source.ts';
+import { planFetch } from './plan-fetch.ts';
+import { addBytes, NO_BYTES, runFetch, type ChunkCounts } from './run-fetch.ts';
+
+export interface FileFetches {
+  /** Resolves when each chunk of the ranges was in the store once. */
+  fetch(
+    ranges: readonly ImageRange[],
+    priority: FetchPriority,
+    options: Abortable & FetchListener,
+  ): Promise<ChunkCounts>;
+  progress(): BytesBySource;
+}
+
+interface Fetch {
+  readonly ranges: readonly ImageRange[];
+  readonly priority: FetchPriority;
+}
+
+export function createFileFetches(
+  deps: ImageFileDeps,
+  { record, manifest }: FoundManifest,
+  packs: FilePacks,
+  { origin }: ImageFileOptions,
+): FileFetches {
+  const running = new Set<Fetch>();
+  let total = NO_BYTES;
+
+  const run = async (fetch: Fetch, { onCounts, ...options }: Abortable & FetchListener): Promise<ChunkCounts> => {
+    const { ranges, priority } = fetch;
+    const isCounted = !running.values().some((other) => countsFor(other, fetch));
+    running.add(fetch);
+    const descriptorOf = await packs.prepare(ranges, options);
+    const plan = await planFetch(deps, await rangeNeeds(manifest, descriptorOf, ranges), descriptorOf, options);
+    let counted = NO_BYTES;
+    return await runFetch(deps, plan, descriptorOf, {
+      ...options,
+      priority,
+      label: priority === 'urgent' ? undefined : asImage(record).ref,
+      origin: origin && originPieceSource(origin.reader, origin.image, manifest, descriptorOf),
+      onNoSource: () => deps.swarm.reportNoSource(record),
+      onCounts(counts) {
+        if (isCounted) total = addBytes(addBytes(total, counts.bytesBySource), counted, -1);
+        counted = counts.bytesBySource;
+        onCounts?.(counts);
+      },
+    });
+  };
+
+  return {
+    fetch(ranges, priority, options) {
+      const fetch = { ranges, priority };
+      return run(fetch, options).finally(() => running.delete(fetch));
+    },
+    progress: () => total,
+  };
+}
+
+/** Each fetch is credited with all its chunks. So a short one counts only if no longer one has the same chunks. */
+function countsFor(longer: Fetch, { ranges, priority }: Fetch): boolean {
+  const isShort = priority === 'urgent' || priority === 'readAhead';
+  const overlaps = ({ from, to }: ImageRange): boolean => ranges.some((range) => range.from < to && from < range.to);
+  return isShort && longer.priority !== 'urgent' && longer.ranges.some(overlaps);
+}

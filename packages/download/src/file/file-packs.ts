@@ -1,0 +1,80 @@
+/** What must be in the store before the first chunk of a file: descriptors, the record, and the store's file. */
+import type { PackDescriptor, PackId } from '@quarry/content';
+import { beginStoreFile, createDescriptorCache, packsIn, rangeNeeds, rangeOf } from '@quarry/image';
+import type { ImageRange } from '@quarry/image';
+import { unlessAborted, type Abortable } from '@quarry/runtime';
+import { downloadDefaults } from '../options.ts';
+import { addPacks, getDescriptors, listImage } from '../resolving/descriptors.ts';
+import type { FoundManifest } from '../resolving/find-image.ts';
+import type { ImageFileDeps, ImageFileOptions } from './file-port.ts';
+
+type DescriptorOf = (pack: PackId) => PackDescriptor;
+
+export interface FilePacks {
+  /** The descriptors that `describe` has found. */
+  readonly described: ReadonlyMap<PackId, PackDescriptor>;
+  /** Also finds the descriptor of a pack that is in the store, and was not described. */
+  readonly descriptorOf: (pack: PackId) => PackDescriptor | Promise<PackDescriptor>;
+  /** Makes the image known to the catalog, once. */
+  list(options: Abortable): Promise<void>;
+  /** Gets the descriptors of the ranges, checks them against the manifest, and adds their packs to the store. */
+  describe(ranges: readonly ImageRange[], options: Abortable): Promise<DescriptorOf>;
+  /** Like `describe`. Afterwards chunks of the ranges may arrive. */
+  prepare(ranges: readonly ImageRange[], options: Abortable): Promise<DescriptorOf>;
+}
+
+/** `closing` ends the work that several calls share. */
+export function createFilePacks(
+  deps: ImageFileDeps,
+  found: FoundManifest,
+  { storeFile, isListed = true, searchMs = downloadDefaults.searchMs }: ImageFileOptions,
+  closing: Abortable,
+): FilePacks {
+  const { store } = deps;
+  const { manifest } = found;
+  const described = new Map<PackId, PackDescriptor>();
+  const describedOf: DescriptorOf = (pack) => described.get(pack) as PackDescriptor;
+  const stored = createDescriptorCache(deps, manifest, closing);
+
+  const list = once(async () => {
+    if (isListed) await listImage(deps, found, closing);
+  });
+  const describe: FilePacks['describe'] = async (ranges, { signal }) => {
+    const packs = packsIn(manifest, ranges).filter((pack) => !described.has(pack) || !store.present(pack));
+    const fresh = await getDescriptors(deps, { ...manifest, packs }, { searchMs, signal });
+    if (fresh.size > 0) await rangeNeeds(manifest, (pack) => fresh.get(pack) ?? describedOf(pack), ranges);
+    await addPacks(deps, fresh.values(), { signal });
+    for (const [pack, descriptor] of fresh) described.set(pack, descriptor);
+    await list({ signal });
+    return describedOf;
+  };
+  // A pack whose first chunk arrived before this step would get a file of its own, and a second copy in `link`.
+  const beginFile = once(async () => {
+    if (!storeFile) return;
+    await describe([rangeOf(manifest.imageBytes)], closing);
+    await beginStoreFile(deps, manifest, describedOf, { ...storeFile, signal: closing.signal });
+  });
+
+  return {
+    described,
+    descriptorOf: (pack) => described.get(pack) ?? stored(pack),
+    list,
+    describe,
+    async prepare(ranges, options) {
+      await beginFile(options);
+      return await describe(ranges, options);
+    },
+  };
+}
+
+/** Returns a function that runs `work` until it has succeeded once. Calls that overlap share one run. */
+function once(work: () => Promise<void>): (options: Abortable) => Promise<void> {
+  let running: Promise<void> | undefined;
+  return (options) => {
+    running ??= work().catch((error: unknown) => {
+      running = undefined;
+      throw error;
+    });
+    return unlessAborted(running, options);
+  };
+}

@@ -1,0 +1,88 @@
+import type { BytesBySource, ImageCatalog, OriginImage, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import type { Swarm } from '@quarry/content';
+import type { BlockReaderDeps, ImageRange, StoreFileOptions } from '@quarry/image';
+import type { AbortOptions, Clock, Random } from '@quarry/runtime';
+import type { LimitedOrigin } from '../direct/limited-origin.ts';
+import type { FoundManifest } from '../resolving/find-image.ts';
+import type { ChunkCounts } from './run-fetch.ts';
+
+/**
+ * An image, or its guest view, as a file that is filled on demand. Laws:
+ * - A read returns bytes of the signed manifest, or fails. It returns each chunk as soon as that chunk is verified.
+ * - Chunks come from other packs of this host, then from other hosts, then from the origin if the file has one.
+ * - Calls may overlap, also on several files of one image. They share the streams of this host.
+ * - No pack of the file is evicted before `close`.
+ *
+ * Ranges must lie inside the file. Each call can reject with ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST,
+ * IMAGE_CHUNKS_ABSENT, IMAGE_CHUNK_BAD, IMAGE_NO_SPACE or IMAGE_STORE_FAILED, with the errors of `Swarm.fetch`, and with
+ * the signal's reason. The file can be used after an error.
+ */
+export interface ImageFile extends FoundManifest {
+  /** Yields the ranges in their order, in buffers of at most 1 MiB. The caller must not change them. */
+  read(ranges: readonly ImageRange[], options?: ReadOptions): AsyncGenerator<Uint8Array, void, undefined>;
+  /** Resolves when each chunk of the ranges was in the store once. Default: the whole file. */
+  fill(ranges?: readonly ImageRange[], options?: FillOptions): Promise<ChunkCounts>;
+  /**
+   * Fills and syncs the file, and resolves to a new name of it, with mode 0644. The caller renames or removes that name
+   * within a minute, and never writes to the file. Needs the option `storeFile`.
+   */
+  link(options?: AbortOptions): Promise<string>;
+  /** Gets and stores the descriptors of the packs in the ranges. The other calls do that too. Default: all packs. */
+  describe(ranges?: readonly ImageRange[], options?: AbortOptions): Promise<(pack: PackId) => PackDescriptor>;
+  /** Whether the store has the range. May be false for a part of a pack that was not described yet. */
+  has(range: ImageRange): boolean;
+  /** The bytes that this file has brought into the store. `local` counts copies from other packs. */
+  progress(): BytesBySource;
+  /** Reuses a buffer from `read`, or a part of one. Ignores other buffers, and those that were recycled before. */
+  recycle(bytes: Uint8Array): void;
+  /** Ends all calls, and resolves when they no longer use the store. Never rejects. */
+  close(): Promise<void>;
+  [Symbol.asyncDispose](): Promise<void>;
+}
+
+export interface ImageFileDeps extends BlockReaderDeps, Pick<StoreFileOptions, 'shareBlocks'> {
+  readonly store: PackStore;
+  readonly catalog: Pick<ImageCatalog, 'findRecords' | 'putManifest' | 'putRecord'>;
+  readonly swarm: Pick<Swarm, 'fetch' | 'findDescriptor' | 'reportNoSource'>;
+  /** The result is aborted while the store is not open, or its disk hangs. */
+  readonly storeLoss?: (() => AbortSignal) | undefined;
+  readonly clock: Clock;
+  readonly random: Random;
+}
+
+export interface ImageFileOptions {
+  /** The tracker may assign chunks to this origin. `image` is the origin's description of the file. */
+  readonly origin?: { readonly reader: LimitedOrigin; readonly image: OriginImage } | undefined;
+  /**
+   * Arriving chunks are written into a file, for `link`. `directory` is absolute, on any file system. The store owns the
+   * names `*.image` and `*.taken` in it. Default: a directory of the store.
+   */
+  readonly storeFile?: { readonly directory: string | undefined } | undefined;
+  /** Whether the record and the manifest go into the catalog of this host. Default: true. */
+  readonly isListed?: boolean | undefined;
+  /** How long peers are asked for a descriptor, in milliseconds. */
+  readonly searchMs?: number | undefined;
+}
+
+type SwarmListener = Pick<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onBytes' | 'onSpread' | 'onQueued'>;
+
+/** No callback may throw. `Swarm.fetch` describes the others. */
+export interface FetchListener extends SwarmListener {
+  /** Called when the fetch begins, and when chunks were stored. */
+  readonly onCounts?: ((counts: Readonly<ChunkCounts>) => void) | undefined;
+}
+
+export interface FillOptions extends AbortOptions, FetchListener {
+  /** No reader waits for the chunks, so all other fetches of this host come first. */
+  readonly isBackground?: boolean | undefined;
+}
+
+export interface ReadOptions extends AbortOptions, FetchListener {
+  /**
+   * The ranges are short, and a guest or a client waits for each. Their chunks come before all others, and also arrive
+   * while the store fails. Urgent reads that continue each other make the file read ahead.
+   */
+  readonly isUrgent?: boolean | undefined;
+  /** The caller runs `fill` for these ranges. The read then fetches only chunks that it finds damaged. */
+  readonly isFilled?: boolean | undefined;
+}

@@ -1,0 +1,190 @@
+/** See `ImageFile`. The idea is that of desync's sparse file, and of the blobs of stargz-snapshotter. */
+import { freeBytes } from '@quarry/content/chunk-bytes';
+import { imageDefaults, isAllPresent, linkStoreFile, openBlockReader } from '@quarry/image';
+import { packsIn, rangeOf, type ImageRange, type VerifiedStep } from '@quarry/image';
+import { errorCode, type Abortable, type AbortOptions } from '@quarry/runtime';
+import type { FoundManifest } from '../resolving/find-image.ts';
+import { createFileFetches, type FileFetches } from './file-fetches.ts';
+import { createFilePacks, type FilePacks } from './file-packs.ts';
+import type { FillOptions, ImageFile, ImageFileDeps, ImageFileOptions, ReadOptions } from './file-port.ts';
+import { predictReads, type Run } from './predict-reads.ts';
+import { readRanges } from './read-ranges.ts';
+import { readUnstored, untilLoss } from './read-unstored.ts';
+
+const ZEROS = new Uint8Array(imageDefaults.stepBytes);
+const MAX_READS_AHEAD = 8;
+/** `link` fetches chunks again that turn out to be damaged. A disk that damages them this often is broken. */
+const MAX_LINK_ATTEMPTS = 4;
+
+/** The manifest must be signed by a trusted seeder: the file is compared with its digests, and with no hash. */
+export function openImageFile(deps: ImageFileDeps, found: FoundManifest, options: ImageFileOptions = {}): ImageFile {
+  return new OpenFile(deps, found, options);
+}
+
+class OpenFile implements ImageFile {
+  readonly record: FoundManifest['record'];
+  readonly manifest: FoundManifest['manifest'];
+  readonly #deps: ImageFileDeps;
+  readonly #options: ImageFileOptions;
+  readonly #closing = new AbortController();
+  readonly #packs: FilePacks;
+  readonly #fetches: FileFetches;
+  readonly #reference;
+  readonly #buffers;
+  /** The calls that use the store now. */
+  readonly #calls = new Set<Promise<unknown>>();
+  #runs: readonly Run[] = [];
+  #readsAhead = 0;
+
+  constructor(deps: ImageFileDeps, { record, manifest }: FoundManifest, options: ImageFileOptions) {
+    const { store } = deps;
+    this.record = record;
+    this.manifest = manifest;
+    this.#deps = deps;
+    this.#options = options;
+    this.#packs = createFilePacks(deps, this, options, this.#closing);
+    this.#fetches = createFileFetches(deps, this, this.#packs, options);
+    this.#reference = store.reference(manifest.packs);
+    this.#buffers = createBuffers(deps);
+  }
+
+  async *read(ranges: readonly ImageRange[], options: ReadOptions = {}): AsyncGenerator<Uint8Array, void, undefined> {
+    const reading = { ...options, ...this.#untilClosed(options) };
+    const blocks = options.isUrgent ? this.#readUrgently(ranges, reading) : this.#readBlocks(ranges, reading);
+    for await (const { length, bytes } of blocks) {
+      if (bytes) yield bytes;
+      else for (let left = length; left > 0; left -= ZEROS.length) yield ZEROS.subarray(0, left);
+    }
+  }
+
+  fill(ranges = this.#all(), { isBackground, ...options }: FillOptions = {}) {
+    const priority = isBackground ? 'background' : 'normal';
+    return this.#track(this.#fetches.fetch(ranges, priority, { ...options, ...this.#untilClosed(options) }));
+  }
+
+  async link(options: AbortOptions = {}): Promise<string> {
+    const { storeFile } = this.#options;
+    if (!storeFile) throw new TypeError('only a file with the option storeFile has a name');
+    const linking = { ...storeFile, shareBlocks: this.#deps.shareBlocks, ...this.#untilClosed(options) };
+    for (let attempt = 1; ; attempt += 1) {
+      await this.fill(this.#all(), options);
+      try {
+        return await this.#track(linkStoreFile(this.#deps, this.manifest, await this.describe(), linking));
+      } catch (error) {
+        if (errorCode(error) !== 'IMAGE_CHUNKS_ABSENT' || attempt === MAX_LINK_ATTEMPTS) throw error;
+      }
+    }
+  }
+
+  describe(ranges = this.#all(), options: AbortOptions = {}) {
+    return this.#track(this.#packs.prepare(ranges, this.#untilClosed(options)));
+  }
+
+  has(range: ImageRange): boolean {
+    return isAllPresent(this.#deps.store, this.manifest, range, (pack) => this.#packs.described.get(pack));
+  }
+
+  progress() {
+    return this.#fetches.progress();
+  }
+
+  recycle(bytes: Uint8Array): void {
+    this.#buffers.recycle(bytes);
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort(new Error('the image file is closed'));
+    await Promise.allSettled(this.#calls);
+    this.#reference.release();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async *#readBlocks(ranges: readonly ImageRange[], options: ReadOptions & Abortable): AsyncGenerator<VerifiedStep> {
+    const { isUrgent, isFilled = false, signal, ...listener } = options;
+    const { descriptorOf } = this.#packs;
+    const { allocate } = this.#buffers;
+    const reader = openBlockReader(this.#deps, this.manifest, { ranges, descriptorOf, allocate, signal });
+    const isMiss = !ranges.every((range) => this.has(range));
+    await this.#track<unknown>(isMiss ? this.#packs.describe(ranges, { signal }) : this.#packs.list({ signal }));
+    const priority = isUrgent ? 'urgent' : 'normal';
+    const deps = {
+      store: this.#deps.store,
+      packs: new Set(packsIn(this.manifest, ranges)),
+      readBlock: (range: ImageRange) => this.#track(reader(range)),
+      fetch: (rest: readonly ImageRange[], fetching: Abortable) =>
+        this.#track(this.#fetches.fetch(rest, priority, { ...listener, ...fetching })),
+    };
+    yield* readRanges(deps, ranges, { isMiss, isFilled, signal });
+  }
+
+  async *#readUrgently(ranges: readonly ImageRange[], options: ReadOptions & Abortable): AsyncGenerator<VerifiedStep> {
+    const { signal } = options;
+    for (const range of ranges) {
+      this.#readAheadOf(range);
+      let { from } = range;
+      try {
+        for await (const block of untilLoss(this.#readBlocks([range], options), this.#deps.storeLoss?.())) {
+          from += block.length;
+          yield block;
+        }
+      } catch (error) {
+        if (signal.aborted || errorCode(error) === 'IMAGE_CHUNKS_ABSENT') throw error;
+        this.#deps.logger.debug('a read passes the store by', { image: this.record.ref, error });
+        const known = { manifest: this.manifest, described: this.#packs.described };
+        const onNoSource = (): void => this.#deps.swarm.reportNoSource(this.record);
+        const bytes = await readUnstored(this.#deps, known, { from, to: range.to }, { signal, onNoSource });
+        yield { offset: from, length: bytes.length, bytes };
+      }
+    }
+  }
+
+  #readAheadOf(range: ImageRange): void {
+    const { runs, ahead } = predictReads(this.#runs, { ...range, isMiss: !this.has(range) });
+    this.#runs = runs;
+    const wanted = ahead && { from: ahead.from, to: Math.min(ahead.to, this.manifest.imageBytes) };
+    if (!wanted || this.has(wanted) || this.#readsAhead >= MAX_READS_AHEAD) return;
+    this.#readsAhead += 1;
+    this.#track(this.#fetches.fetch([wanted], 'readAhead', { signal: this.#closing.signal }))
+      .catch((error: unknown) => this.#deps.logger.debug('cannot read ahead', { image: this.record.ref, error }))
+      .finally(() => (this.#readsAhead -= 1));
+  }
+
+  #all(): readonly ImageRange[] {
+    return [rangeOf(this.manifest.imageBytes)];
+  }
+
+  #untilClosed({ signal }: AbortOptions): Abortable {
+    return { signal: signal ? AbortSignal.any([signal, this.#closing.signal]) : this.#closing.signal };
+  }
+
+  #track<T>(call: Promise<T>): Promise<T> {
+    this.#calls.add(call);
+    return call.finally(() => this.#calls.delete(call));
+  }
+}
+
+/**
+ * A new megabyte for each block costs more than reading and hashing it. So blocks come from the shared pool as soon as
+ * the caller has recycled one. A caller that never does would leave shared memory behind, which is freed late.
+ */
+function createBuffers({ compute }: ImageFileDeps) {
+  const pool = compute?.blocks.openPool();
+  const lent = new WeakSet<ArrayBufferLike>();
+  let isRecycling = false;
+  return {
+    allocate: (length: number): Uint8Array => {
+      const bytes = isRecycling && pool ? pool.take().subarray(0, length) : new Uint8Array(length);
+      lent.add(bytes.buffer);
+      return bytes;
+    },
+    recycle(bytes: Uint8Array): void {
+      if (!lent.delete(bytes.buffer)) return;
+      isRecycling = true;
+      pool?.give(bytes);
+      freeBytes(bytes); // at once, or each download that waits for the network would keep a megabyte
+    },
+  };
+}

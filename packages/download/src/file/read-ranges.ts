@@ -1,0 +1,111 @@
+/** One read of an `ImageFile`: it takes the next block from the store, or waits until that block has arrived. */
+import type { PackId, PackStore } from '@quarry/content';
+import { ImageError, imageDefaults } from '@quarry/image';
+import type { BlockReader, ImageRange, VerifiedStep } from '@quarry/image';
+import { errorCode, messageOf, unlessAborted, type Abortable } from '@quarry/runtime';
+
+export interface RangeReadDeps {
+  readonly store: Pick<PackStore, 'onPresent'>;
+  readonly packs: ReadonlySet<PackId>;
+  readonly readBlock: BlockReader;
+  /** Resolves when the chunks of the ranges are in the store. */
+  readonly fetch: (ranges: readonly ImageRange[], options: Abortable) => Promise<unknown>;
+}
+
+export interface RangeReadOptions extends Abortable {
+  /** Whether chunks are missing, so that the fetch should begin before the reader reaches them. */
+  readonly isMiss: boolean;
+  /** See `ReadOptions.isFilled`. */
+  readonly isFilled: boolean;
+}
+
+type FetchState = { readonly name: 'none' | 'running' } | { readonly name: 'failed'; readonly error: unknown };
+
+/** A second fetch for one block covers a chunk that was lost after the first one had been planned. */
+const MAX_FETCHES = 2;
+
+/** Yields the blocks of the ranges in order. When it ends, its fetch has ended too. */
+export async function* readRanges(
+  deps: RangeReadDeps,
+  ranges: readonly ImageRange[],
+  options: RangeReadOptions,
+): AsyncGenerator<VerifiedStep, void, undefined> {
+  const ending = new AbortController();
+  const signal = AbortSignal.any([options.signal, ending.signal]);
+  let wake = (): void => {};
+  let state: FetchState = { name: 'none' };
+  let fetching: Promise<void> = Promise.resolve();
+
+  const beginFetch = (rest: readonly ImageRange[]): void => {
+    const end = (next: FetchState): void => {
+      state = next;
+      wake();
+    };
+    state = { name: 'running' };
+    fetching = deps.fetch(rest, { signal }).then(
+      () => end({ name: 'none' }),
+      (error: unknown) => end({ name: 'failed', error }),
+    );
+  };
+  const nextBlock = async (range: ImageRange, index: number): Promise<VerifiedStep> => {
+    for (let fetches = 0; ; ) {
+      signal.throwIfAborted();
+      const changed = new Promise<void>((resolve) => (wake = resolve));
+      const stateBefore = state;
+      const block = await readOrRepair(deps, range, { signal });
+      if (block) return block;
+      if (stateBefore.name === 'failed') throw stateBefore.error;
+      if (stateBefore.name === 'none' && !options.isFilled) {
+        fetches += 1;
+        if (fetches > MAX_FETCHES) throw keepsLosing(range.from);
+        beginFetch([range, ...ranges.slice(index + 1)]);
+      }
+      await unlessAborted(changed, { signal });
+    }
+  };
+
+  const stopListening = deps.store.onPresent((pack) => deps.packs.has(pack) && wake());
+  try {
+    if (options.isMiss && !options.isFilled) beginFetch(ranges);
+    for (const [index, { from, to }] of ranges.entries())
+      for (let at = from; at < to; ) {
+        const block = await nextBlock({ from: at, to }, index);
+        at += block.length;
+        yield block;
+      }
+    // The fetch reports its last counts a moment after the last chunk is present.
+    await fetching;
+  } finally {
+    stopListening();
+    ending.abort(ENDED);
+    await fetching;
+  }
+}
+
+/** The reason for all aborts. The default reason would record a stack trace for each read. */
+const ENDED = new Error('the read has ended');
+
+/** Fetches damaged chunks again, once. A second bad copy means that this host is at fault. */
+async function readOrRepair(
+  { readBlock, fetch }: RangeReadDeps,
+  range: ImageRange,
+  { signal }: Abortable,
+): Promise<VerifiedStep | undefined> {
+  try {
+    return await readBlock(range);
+  } catch (error) {
+    if (errorCode(error) !== 'IMAGE_CHUNK_BAD') throw error;
+    const block = { from: range.from, to: Math.min(range.to, range.from + imageDefaults.stepBytes) };
+    await fetch([block], { signal }).catch((cause: unknown) => {
+      signal.throwIfAborted();
+      const message = `the store has damaged data, and its download has failed: ${messageOf(cause)}`;
+      throw new ImageError('IMAGE_CHUNK_BAD', message, { details: { offset: range.from }, cause, canRetry: true });
+    });
+    return await readBlock(block);
+  }
+}
+
+function keepsLosing(offset: number): ImageError {
+  const message = `the store loses byte ${offset} of the image after each download. Check its disk`;
+  return new ImageError('IMAGE_CHUNK_BAD', message, { details: { offset }, canRetry: true });
+}

@@ -1,0 +1,106 @@
+import type { BytesBySource, FetchProgress, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
+import { ImageError } from '@quarry/image';
+import { errorCode, messageOf, type Logger } from '@quarry/runtime';
+import { copyLocal } from './copy-local.ts';
+import { withWants, type FetchPlan } from './plan-fetch.ts';
+
+/** Plain bytes of chunks, each counted once, zeros never. At the end `wantedBytes` = `presentBytes` + all sources. */
+export interface ChunkCounts {
+  wantedBytes: number;
+  /** Bytes that were in the store before the fetch. */
+  presentBytes: number;
+  /** `local`: copied from other packs of this host. */
+  bytesBySource: BytesBySource;
+  /** The part that crossed a link, in bytes on the link (compressed, if the pieces were). */
+  wireBytesBySource: BytesBySource;
+  /** Number of streams that ended because their source sent wrong data. */
+  badChunks: number;
+}
+
+export const NO_BYTES: BytesBySource = { local: 0, peer: 0, seeder: 0, origin: 0 };
+
+/** Returns `a` + `sign` × `b`. */
+export function addBytes(a: BytesBySource, b: Partial<BytesBySource>, sign = 1): BytesBySource {
+  const sum = (kind: keyof BytesBySource): number => a[kind] + sign * (b[kind] ?? 0);
+  return { local: sum('local'), peer: sum('peer'), seeder: sum('seeder'), origin: sum('origin') };
+}
+
+export function totalOf({ local, peer, seeder, origin }: BytesBySource): number {
+  return local + peer + seeder + origin;
+}
+
+export interface RunFetchDeps {
+  readonly store: PackStore;
+  readonly swarm: Pick<Swarm, 'fetch'>;
+  readonly logger: Logger;
+}
+
+export interface RunFetchOptions extends Omit<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onProgress'> {
+  /** Called at the start, and when chunks were stored. */
+  readonly onCounts: (counts: ChunkCounts) => void;
+}
+
+/**
+ * Gets the planned chunks into the store: by copies on this host, then from the swarm.
+ * @throws ImageError IMAGE_CHUNKS_ABSENT, IMAGE_NO_SPACE, IMAGE_STORE_FAILED; the errors of `Swarm.fetch`
+ */
+export async function runFetch(
+  deps: RunFetchDeps,
+  plan: FetchPlan,
+  descriptorOf: (pack: PackId) => PackDescriptor,
+  { onCounts, ...options }: RunFetchOptions,
+): Promise<ChunkCounts> {
+  const { wantedBytes, presentBytes } = plan;
+  let copiedBytes = 0;
+  let fetched = { bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES, badChunks: 0 };
+  const report = (): ChunkCounts => {
+    const { wireBytesBySource, badChunks } = fetched;
+    const bytesBySource = addBytes(fetched.bytesBySource, { local: copiedBytes });
+    const counts = { wantedBytes, presentBytes, bytesBySource, wireBytesBySource, badChunks };
+    onCounts(counts);
+    return counts;
+  };
+  report();
+  const wants = await copyPlanned(deps, plan, descriptorOf, {
+    signal: options.signal,
+    onCopied(bytes) {
+      copiedBytes += bytes;
+      report();
+    },
+  });
+  if (wants.length === 0) return report();
+
+  const onProgress = (progress: FetchProgress): void => {
+    fetched = { ...progress, badChunks: 0 };
+    report();
+  };
+  fetched = await deps.swarm.fetch(wants, { ...options, onProgress }).catch((cause: unknown) => {
+    if (errorCode(cause) !== 'SWARM_NO_SOURCE') throw cause;
+    const details = { packs: wants.map(({ pack }) => pack) };
+    const message = `no peer or origin has the missing parts of the image: ${messageOf(cause)}`;
+    throw new ImageError('IMAGE_CHUNKS_ABSENT', message, { details, cause, canRetry: true });
+  });
+  return report();
+}
+
+/** Makes the copies of the plan. Resolves to its wants, with the chunks that could not be copied. */
+async function copyPlanned(
+  deps: RunFetchDeps,
+  plan: FetchPlan,
+  descriptorOf: (pack: PackId) => PackDescriptor,
+  options: Parameters<typeof copyLocal>[3],
+): Promise<FetchPlan['wants']> {
+  const sources = plan.copies.flatMap(({ copies }) => copies.map(({ from }) => from.pack));
+  const reference = deps.store.reference(new Set(sources));
+  try {
+    let { wants } = plan;
+    for (const copies of plan.copies) {
+      const descriptor = descriptorOf(copies.pack);
+      const failedChunks = await copyLocal(deps, descriptor, copies, options);
+      wants = withWants(wants, copies.pack, descriptor.chunkCount, failedChunks);
+    }
+    return wants;
+  } finally {
+    reference.release();
+  }
+}

@@ -1,0 +1,192 @@
+// The promise: a read returns the bytes of the image, each as soon as it has arrived, and fetches no chunk twice.
+import { chunksOf, countChunks, createChunkSet, addChunk, verifyPiece } from '@quarry/content';
+import type { FetchPriority, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
+import type { ImageRange } from '@quarry/image';
+import { CodedError } from '@quarry/runtime';
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
+import { anyImage, diskImage } from '../../image/test/support/any-image.ts';
+import { connect, createFetchNode, createKnowingPeer, type FetchNode } from '../../image/test/support/fetch-node.ts';
+import { plantRotten } from '../../image/test/support/rotten-pack.ts';
+import { collect } from '../../image/test/support/streams.ts';
+import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
+import { openImageFile } from '../src/index.ts';
+import { expectEnded, manualNode, MIB, settle, until } from './support/open-images.ts';
+
+const CHUNK = 65_536;
+const disk = diskImage(100, 1);
+const seeder = createTestNode();
+const found = await ingestBytes(seeder, disk);
+const pack = found.manifest.packs[0] as PackId;
+const descriptor = (await seeder.store.findPack(pack)) as PackDescriptor;
+const whole = [{ from: 0, to: disk.length }];
+const chunkRange = (first: number, count = 1): ImageRange => ({ from: first * CHUNK, to: (first + count) * CHUNK });
+
+/** Records the fetches of a node. */
+function watched(node: FetchNode) {
+  const fetches: { readonly priority: FetchPriority | undefined; readonly chunks: number[] }[] = [];
+  const fetch: Swarm['fetch'] = (wants, options) => {
+    fetches.push({ priority: options?.priority, chunks: wants.flatMap(({ chunks }) => [...chunksOf(chunks)]) });
+    return node.swarm.fetch(wants, options);
+  };
+  return { ...node, swarm: { ...node.swarm, fetch }, fetches };
+}
+
+test('reads that overlap return their ranges, whatever is damaged, dropped or evicted meanwhile', async () => {
+  const share = fc.double({ min: 0, max: 1, noNaN: true });
+  const read = fc.record({ shares: fc.array(fc.tuple(share, share), { maxLength: 3 }), isUrgent: fc.boolean() });
+  const round = fc.record({ reads: fc.array(read, { minLength: 1, maxLength: 3 }), dropped: fc.nat() });
+  const property = fc.asyncProperty(
+    anyImage,
+    fc.array(round, { minLength: 1, maxLength: 3 }),
+    async (image, rounds) => {
+      const source = createTestNode();
+      const published = await ingestBytes(source, image);
+      const node = createFetchNode(source, [source]);
+      const [first] = published.manifest.packs;
+      if (first) await plantRotten(source, published.manifest, node.store, { rottenChunk: 0 });
+      await using file = openImageFile(node, published);
+      const check = async ({ shares, isUrgent }: (typeof rounds)[number]['reads'][number]): Promise<void> => {
+        const ranges = shares.map((pair) => pair.map((part) => Math.floor(part * image.length)).sort((a, b) => a - b));
+        const wanted = ranges.map(([from = 0, to = 0]) => ({ from, to }));
+        const expected = Buffer.concat(wanted.map(({ from, to }) => image.subarray(from, to)));
+        expect((await collect(file.read(wanted, { isUrgent }))).equals(expected)).toBe(true);
+      };
+      for (const { reads, dropped } of rounds) {
+        await Promise.all(reads.map(check));
+        expect((await node.store.evict(0)).evictedPacks).toBe(0);
+        const chunks = createChunkSet((first && node.store.present(first)?.chunkCount) ?? 1);
+        for (let chunk = dropped % 3; chunk < chunks.chunkCount; chunk += 3) addChunk(chunks, chunk);
+        if (first) await node.store.dropChunks(first, chunks);
+      }
+    },
+  );
+  await fc.assert(property, { numRuns: propertyRuns(40) });
+});
+
+test('a read fetches only the chunks of its ranges, in one fetch', async () => {
+  const node = watched(createFetchNode(seeder, [seeder]));
+  await using file = openImageFile(node, found);
+  await collect(file.read([chunkRange(20), chunkRange(3, 3), { from: 41 * CHUNK - 1, to: 41 * CHUNK + 1 }]));
+  expect(node.fetches).toEqual([{ priority: 'normal', chunks: [3, 4, 5, 20, 40, 41] }]);
+  expect(file.progress()).toEqual({ local: 0, peer: 6 * CHUNK, seeder: 0, origin: 0 });
+  expect([file.has(chunkRange(3, 3)), file.has(chunkRange(3, 4))]).toEqual([true, false]);
+});
+
+test('a reader gets each chunk when it arrives, before the rest of its piece', async () => {
+  const node = manualNode(seeder);
+  await using file = openImageFile(node, found);
+  const blocks = file.read(whole);
+  for (let chunk = 0; chunk < 6; chunk += 1) {
+    const next = blocks.next();
+    await until(() => node.swarm.wanted.length === 1);
+    const bytes = disk.subarray(chunk * CHUNK, (chunk + 1) * CHUNK);
+    const { chunksPerPiece } = descriptor;
+    const piece = Math.floor(chunk / chunksPerPiece);
+    await node.store.writePiece(verifyPiece(descriptor, piece, 1 << (chunk % chunksPerPiece), bytes));
+    expect(bytes.equals((await next).value ?? Buffer.alloc(0))).toBe(true);
+  }
+  await blocks.return();
+  await file.close();
+  await expectEnded(node);
+});
+
+describe('urgent reads', () => {
+  test('fetch only their own chunks if they are scattered', async () => {
+    const node = watched(createFetchNode(seeder, [seeder]));
+    await using file = openImageFile(node, found);
+    const chunks = [90, 2, 70, 30, 50];
+    for (const chunk of [...chunks, ...chunks]) await collect(file.read([chunkRange(chunk)], { isUrgent: true }));
+    expect(node.fetches).toEqual(chunks.map((chunk) => ({ priority: 'urgent', chunks: [chunk] })));
+  });
+
+  test.for([CHUNK / 16, CHUNK, MIB])('of %d bytes in a row read ahead, and each byte counts once', async (length) => {
+    const node = watched(createFetchNode(seeder, [seeder]));
+    await using file = openImageFile(node, found);
+    for (let from = 0; from < disk.length; from += length) {
+      const to = Math.min(disk.length, from + length);
+      expect((await collect(file.read([{ from, to }], { isUrgent: true }))).equals(disk.subarray(from, to))).toBe(true);
+      if (to % CHUNK === 0) await settle();
+    }
+    const urgent = node.fetches.filter(({ priority }) => priority === 'urgent').flatMap(({ chunks }) => chunks);
+    expect(urgent.length * CHUNK).toBeLessThanOrEqual(2 * Math.max(CHUNK, length) + CHUNK);
+    expect(file.progress().peer).toBe(disk.length);
+  });
+
+  test.for(['addPack', 'writePiece', 'readChunks', 'findChunks', 'findPack'] as const)(
+    'go on while %s of the store fails, and other reads fail',
+    async (call) => {
+      const bare = createTestNode();
+      const fail = (): Promise<never> => Promise.reject(new CodedError('STORE_IO', 'the disk fails'));
+      const store: PackStore = { ...bare.store, [call]: fail };
+      const node = connect({ ...bare, store }, [seeder], [seeder]);
+      await using file = openImageFile(node, found);
+      const range = { from: 3 * CHUNK + 7, to: 9 * CHUNK + 1 };
+      const bytes = await collect(file.read([range], { isUrgent: true }));
+      expect(bytes.equals(disk.subarray(range.from, range.to))).toBe(true);
+      await expect(collect(file.read([range]))).rejects.toThrow('the disk fails');
+    },
+  );
+
+  test('that wait for a disk that hangs go on when the store reports its loss', async () => {
+    const bare = createTestNode();
+    const hanging = Promise.withResolvers<never>();
+    const loss = new AbortController();
+    const writePiece = (): Promise<never> => {
+      loss.abort(new CodedError('STORE_IO', 'the disk hangs'));
+      return hanging.promise;
+    };
+    const node = connect({ ...bare, store: { ...bare.store, writePiece } }, [seeder], [seeder]);
+    await using file = openImageFile({ ...node, storeLoss: () => loss.signal }, found);
+    const bytes = await collect(file.read([chunkRange(5)], { isUrgent: true }));
+    expect(bytes.equals(disk.subarray(5 * CHUNK, 6 * CHUNK))).toBe(true);
+    hanging.reject(loss.signal.reason);
+  });
+});
+
+describe('a damaged chunk', () => {
+  test('is fetched again while a long read runs, and no other chunk is', async () => {
+    const node = watched(createFetchNode(seeder, [seeder]));
+    await plantRotten(seeder, found.manifest, node.store, { rottenChunk: 6 });
+    await using file = openImageFile(node, found);
+    expect((await collect(file.read(whole))).equals(disk)).toBe(true);
+    expect(node.fetches.map(({ chunks }) => chunks)).toEqual([[6]]);
+    expect((await node.store.verify()).badChunks).toEqual([]);
+  });
+
+  test('is an error if no host has a good one, and is absent afterwards', async () => {
+    const node = createFetchNode(seeder, [await createKnowingPeer(seeder, found.manifest)]);
+    await plantRotten(seeder, found.manifest, node.store, { rottenChunk: 6 });
+    await using file = openImageFile(node, found);
+    await expect(collect(file.read(whole))).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
+    await expect(collect(file.read(whole))).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT' });
+  });
+
+  test('ends the read if this host damages each copy', async () => {
+    const node = createFetchNode(seeder, [seeder]);
+    await openImageFile(node, found).fill();
+    const readChunks: PackStore['readChunks'] = async (...args) => (await node.store.readChunks(...args)).fill(7, 0, 9);
+    await using file = openImageFile({ ...node, store: { ...node.store, readChunks } }, found);
+    await expect(collect(file.read(whole))).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
+  });
+});
+
+test('closing a file ends its reads, its fills and its reading ahead, and frees its packs', async () => {
+  const node = manualNode(seeder);
+  const file = openImageFile(node, found);
+  const urgent = [0, 1].map((i) => collect(file.read([chunkRange(16 * i, 16)], { isUrgent: true })));
+  const calls = Promise.allSettled([...urgent, collect(file.read(whole)), file.fill(whole, { isBackground: true })]);
+  await until(() => node.swarm.wanted.length === 5);
+  await file.close();
+  for (const call of await calls) expect(call).toMatchObject({ reason: { message: 'the image file is closed' } });
+  await expectEnded(node);
+});
+
+test.for([true, false])('the catalog lists the image only if the caller wants that (%s)', async (isListed) => {
+  const node = createFetchNode(seeder, [seeder]);
+  await using file = openImageFile(node, found, { isListed });
+  await file.fill();
+  expect(await node.catalog.findRecords(anyRef)).toHaveLength(Number(isListed));
+  expect(countChunks(node.store.present(pack) ?? createChunkSet(1))).toBe(100);
+});

@@ -1,0 +1,19 @@
+import type { ImageRecord, ImageRef, Origin } from '@quarry/content';
+import type { AbortOptions } from '@quarry/runtime';
+import type { FetchNode } from '../../../image/test/support/fetch-node.ts';
+import { findImage, limitedOrigin, openImageFile, type FetchListener } from '../../src/index.ts';
+
+/** Finds an image by its reference or record, and gets all its chunks into the store. */
+export async function fillImage(
+  node: FetchNode & { readonly origin?: Origin },
+  target: ImageRef | ImageRecord,
+  { searchMs = 0, ...options }: AbortOptions & FetchListener & { readonly searchMs?: number } = {},
+) {
+  const record = typeof target === 'string' ? undefined : target;
+  const ref = typeof target === 'string' ? target : target.ref;
+  const { found, described, reason, rivals } = await findImage(node, ref, { ...options, searchMs, record });
+  if (!found) throw reason;
+  const origin = node.origin && described && { reader: limitedOrigin(node.origin, node.reads), image: described };
+  await using file = openImageFile(node, found, { origin, searchMs });
+  return { ...found, rivals, report: await file.fill(undefined, options) };
+}

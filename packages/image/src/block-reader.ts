@@ -1,0 +1,126 @@
+// The only way from a manifest and the store to the bytes of an image.
+import { addChunk, chunkDigest, chunkOffset, createChunkSet, digestEquals, digestOf } from '@quarry/content';
+import { hasChunk, limits } from '@quarry/content';
+import type { ChunkSet, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import { errorCode, type AbortOptions, type Logger } from '@quarry/runtime';
+import { ImageError, storeFailure } from './image-error.ts';
+import { packsIn } from './image-layout.ts';
+import { imageSteps, type ImageRange, type StepPart, type VerifiedStep } from './image-steps.ts';
+import type { Compute } from './threads/compute.ts';
+
+export interface BlockReaderDeps {
+  readonly store: Pick<PackStore, 'present' | 'readChunks' | 'dropChunks'>;
+  readonly logger: Logger;
+  /** Threads that hash blocks in shared memory. Default: the calling thread. */
+  readonly compute?: Pick<Compute, 'digests' | 'blocks'> | undefined;
+}
+
+export interface BlockReaderOptions extends AbortOptions {
+  /** The ranges that will be read. */
+  readonly ranges: readonly ImageRange[];
+  readonly descriptorOf: (pack: PackId) => PackDescriptor | Promise<PackDescriptor>;
+  /** Returns memory for a block of this length. */
+  readonly allocate: (length: number) => Uint8Array;
+}
+
+/**
+ * Resolves to the start of the range, as far as the store has it: at most 1 MiB of data, or a run of zeros of any
+ * length. Undefined if the first chunk is absent. Each chunk was compared with its digest, by this call or on arrival.
+ * @throws ImageError IMAGE_CHUNK_BAD if chunks were damaged or lost, which are absent afterwards; IMAGE_STORE_FAILED,
+ * IMAGE_BAD_MANIFEST; the errors of `descriptorOf`; the signal's reason
+ */
+export type BlockReader = (range: ImageRange) => Promise<VerifiedStep | undefined>;
+
+/** Open a reader for each read: it does not hash chunks again that arrive after this call. */
+export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, options: BlockReaderOptions): BlockReader {
+  const { store } = deps;
+  const { ranges, descriptorOf, allocate, signal } = options;
+  const before = new Map(packsIn(manifest, ranges).map((pack) => [pack, store.present(pack)]));
+  const lastSeen = new Map(before);
+
+  // The store no longer lists a discarded pack, but a reader with a reference can still read it.
+  const presentOf = (pack: PackId): ChunkSet | undefined => {
+    lastSeen.set(pack, store.present(pack) ?? lastSeen.get(pack));
+    return lastSeen.get(pack);
+  };
+  const wasHere = ({ descriptor, firstChunk, count }: StepPart): boolean => {
+    const set = before.get(descriptor.id);
+    return set !== undefined && chunksFrom(firstChunk, count).some((chunk) => hasChunk(set, chunk));
+  };
+  const readPart = async (part: StepPart, block: Uint8Array): Promise<void> => {
+    const { descriptor, firstChunk, count, at, length } = part;
+    const into = block.subarray(at, at + length);
+    await store.readChunks(descriptor.id, firstChunk, count, { into, signal }).catch((cause: unknown) => {
+      if (errorCode(cause) !== 'STORE_CHUNK_ABSENT') throw storeFailure('an image was read', cause, signal);
+      lastSeen.delete(descriptor.id);
+      throw badChunks(descriptor, chunksFrom(firstChunk, count), cause);
+    });
+    if (wasHere(part)) await verify(deps, part, into, { signal });
+  };
+
+  return async (range) => {
+    const { value: step } = await imageSteps(manifest, descriptorOf, range).next();
+    if (!step) throw new TypeError(`image ${manifest.id} has no byte ${range.from}`);
+    if (step.parts.length === 0) return cutTo(range, { offset: step.offset, length: step.length, bytes: undefined });
+    const parts = presentStart(step.parts, presentOf);
+    const last = parts.at(-1);
+    if (!last) return undefined;
+    const bytes = allocate(last.at + last.length);
+    // All reads end before an error is passed on, so that none writes into memory that is used again.
+    for (const result of await Promise.allSettled(parts.map((part) => readPart(part, bytes))))
+      if (result.status === 'rejected') throw result.reason;
+    return cutTo(range, { offset: step.offset, length: bytes.length, bytes });
+  };
+}
+
+/** The parts before the first absent chunk. */
+function presentStart(parts: readonly StepPart[], presentOf: (pack: PackId) => ChunkSet | undefined): StepPart[] {
+  const start: StepPart[] = [];
+  for (const part of parts) {
+    const { descriptor, firstChunk } = part;
+    const present = presentOf(descriptor.id);
+    let count = 0;
+    while (present && count < part.count && hasChunk(present, firstChunk + count)) count += 1;
+    const length = chunkOffset(descriptor, firstChunk + count) - chunkOffset(descriptor, firstChunk);
+    if (count > 0) start.push({ ...part, count, length });
+    if (count < part.count) break;
+  }
+  return start;
+}
+
+/** Removes the bytes of whole chunks that lie outside of the range. */
+function cutTo(range: ImageRange, { offset, length, bytes }: VerifiedStep): VerifiedStep {
+  const to = Math.min(range.to, offset + length);
+  return { offset: range.from, length: to - range.from, bytes: bytes?.subarray(range.from - offset, to - offset) };
+}
+
+/** Deletes the chunks from the store that do not match their digests, and throws if there are any. */
+async function verify(deps: BlockReaderDeps, part: StepPart, bytes: Uint8Array, { signal }: AbortOptions) {
+  const { store, compute, logger } = deps;
+  const { descriptor, firstChunk, count } = part;
+  const numbers = chunksFrom(firstChunk, count);
+  const offsetOf = (chunk: number): number => chunkOffset(descriptor, chunk) - chunkOffset(descriptor, firstChunk);
+  const chunks = numbers.map((chunk) => bytes.subarray(offsetOf(chunk), offsetOf(chunk + 1)));
+  const isShared = bytes.buffer instanceof SharedArrayBuffer;
+  const digests = compute && isShared ? await compute.digests(chunks) : Buffer.concat(chunks.map(digestOf));
+  const digestAt = (i: number): Uint8Array => digests.subarray(i * limits.digestBytes, (i + 1) * limits.digestBytes);
+  const bad = numbers.filter((chunk, i) => !digestEquals(digestAt(i), chunkDigest(descriptor, chunk)));
+  if (bad.length === 0) return;
+
+  logger.warn('chunks in the store are damaged', { pack: descriptor.id, chunks: bad });
+  const dropped = createChunkSet(descriptor.chunkCount);
+  for (const chunk of bad) addChunk(dropped, chunk);
+  await store.dropChunks(descriptor.id, dropped, { signal }).catch((error: unknown) => {
+    throw storeFailure('damaged chunks were deleted', error, signal);
+  });
+  throw badChunks(descriptor, bad);
+}
+
+function chunksFrom(first: number, count: number): number[] {
+  return Array.from({ length: count }, (_, i) => first + i);
+}
+
+function badChunks({ id: pack }: PackDescriptor, chunks: readonly number[], cause?: unknown): ImageError {
+  const message = `chunk ${chunks[0]} of pack ${pack} is damaged in the store. Download the image again`;
+  return new ImageError('IMAGE_CHUNK_BAD', message, { details: { pack, chunks }, cause, canRetry: true });
+}

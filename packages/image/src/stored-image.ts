@@ -1,0 +1,100 @@
+// For a seeder, which has all chunks of its images. A host that may lack chunks uses `ImageFile`.
+import type { ImageHash, Manifest, PackStore } from '@quarry/content';
+import { createBufferAllocator, type AbortOptions, type Random } from '@quarry/runtime';
+import { openBlockReader, type BlockReaderDeps } from './block-reader.ts';
+import { createPartFile } from './file/part-file.ts';
+import { ImageError } from './image-error.ts';
+import { dataBytesOf } from './image-layout.ts';
+import { createDescriptorCache, rangeOf, type ImageRange, type VerifiedStep } from './image-steps.ts';
+import { imageDefaults } from './options.ts';
+import { createImageHasher } from './threads/image-hasher.ts';
+
+export interface StoredImageDeps extends BlockReaderDeps {
+  readonly store: BlockReaderDeps['store'] & Pick<PackStore, 'findPack' | 'reference'>;
+}
+
+/**
+ * Yields a range of an image in order. The bytes of a block are valid until the next block is requested.
+ * @throws ImageError IMAGE_CHUNKS_ABSENT, IMAGE_UNKNOWN_PARTS, and as `BlockReader`; the signal's reason
+ */
+export async function* readStoredImage(
+  deps: StoredImageDeps,
+  manifest: Manifest,
+  { range = rangeOf(manifest.imageBytes), signal }: AbortOptions & { readonly range?: ImageRange } = {},
+): AsyncGenerator<VerifiedStep, void, undefined> {
+  const { store, compute } = deps;
+  const isLong = range.to - range.from >= imageDefaults.stepBytes;
+  const pool = (compute?.blocks ?? createBufferAllocator({ bufferBytes: imageDefaults.stepBytes })).openPool();
+  const allocate = (length: number): Uint8Array => (isLong ? pool.take().subarray(0, length) : new Uint8Array(length));
+  const descriptorOf = createDescriptorCache(deps, manifest, { signal });
+  const readBlock = openBlockReader(deps, manifest, { ranges: [range], descriptorOf, allocate, signal });
+  const reference = store.reference(manifest.packs);
+  try {
+    for (let from = range.from; from < range.to; ) {
+      signal?.throwIfAborted();
+      const block = await readBlock({ from, to: range.to });
+      if (!block) throw absentAt(manifest, from);
+      yield block;
+      if (block.bytes) pool.give(block.bytes);
+      from += block.length;
+    }
+  } finally {
+    reference.release();
+  }
+}
+
+/**
+ * Compares an image with its hash. `onBytes` is called with the length of each block.
+ * @throws ImageError IMAGE_HASH_MISMATCH, and as `readStoredImage`
+ */
+export async function checkImageHash(
+  deps: StoredImageDeps,
+  manifest: Manifest,
+  options: AbortOptions & { readonly expectedHash: ImageHash; readonly onBytes?: (bytes: number) => void },
+): Promise<void> {
+  const { expectedHash, onBytes, signal } = options;
+  const { algorithm, value: expected } = expectedHash;
+  const hasher = createImageHasher(algorithm, manifest.imageBytes);
+  try {
+    for await (const { length, bytes } of readStoredImage(deps, manifest, { signal })) {
+      await (bytes ? hasher.update(bytes) : hasher.updateZeros(length));
+      onBytes?.(length);
+    }
+    const { value: actual } = await hasher.finish();
+    if (actual === expected) return;
+    const message = `the image from manifest ${manifest.id} has the ${algorithm} hash ${actual} instead of ${expected}`;
+    const details = { manifest: manifest.id, algorithm, expected, actual };
+    throw new ImageError('IMAGE_HASH_MISMATCH', message, { details });
+  } finally {
+    await hasher.discard();
+  }
+}
+
+/**
+ * Writes an image into a new sparse file, which gets its name only when it is complete.
+ * @throws as `readStoredImage` and `createPartFile`
+ */
+export async function writeStoredImage(
+  deps: StoredImageDeps & { readonly random: Random },
+  manifest: Manifest,
+  path: string,
+  { signal }: AbortOptions = {},
+): Promise<void> {
+  const { writeBytes } = imageDefaults;
+  const size = { fileBytes: manifest.imageBytes, dataBytes: dataBytesOf(manifest) };
+  const file = await createPartFile(deps, path, { ...size, mayOverwrite: false });
+  try {
+    for await (const { offset, bytes } of readStoredImage(deps, manifest, { signal }))
+      for (let at = 0; bytes && at < bytes.length; at += writeBytes)
+        await file.write(bytes.subarray(at, at + writeBytes), offset + at);
+    signal?.throwIfAborted();
+    await file.publish();
+  } finally {
+    await file.discard();
+  }
+}
+
+function absentAt({ id: manifest }: Manifest, offset: number): ImageError {
+  const message = `the store does not have byte ${offset} of the image with manifest ${manifest}. Download it again`;
+  return new ImageError('IMAGE_CHUNKS_ABSENT', message, { details: { manifest, offset }, canRetry: true });
+}
