@@ -1,8 +1,7 @@
-import { copyChunkSet, limits, packAccess, chunkOffset } from '@quarry/content';
+import { copyChunkSet, limits, packAccess } from '@quarry/content';
 import type { PackId, PackInventory, PackStore, PackDescriptor } from '@quarry/content';
 import { allocateBlock } from '@quarry/runtime';
 import { createCalls } from './calls.ts';
-import type { Calls } from './calls.ts';
 import { createChunkFiles } from './chunk-files.ts';
 import type { StoreSettings } from './store-settings.ts';
 import { dropUnused } from './drop-unused.ts';
@@ -18,7 +17,7 @@ import type { PackStoreParts } from './store-parts.ts';
 import { recallLoans, unknownPackError } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { startUpkeep } from './recover-packs.ts';
-import { packSource } from './pack-source.ts';
+import { bytesOfRun, packSource } from './pack-source.ts';
 import { findStrayFiles, verifyPacks } from './verify-packs.ts';
 import type { StrayFileUses } from './verify-packs.ts';
 import type { ChunkRun } from './pack-source.ts';
@@ -106,7 +105,8 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
       calls.run(signal, () => keepSource(parts, descriptor, packSource(source, descriptor, source.positions))),
     ...createImageFiles(parts, calls),
     stagePack: ({ signal } = {}) => calls.run(signal, () => stages.open()),
-    ...createStoreReads(parts, calls),
+    readChunks: (id, first, count, { into, signal } = {}) =>
+      calls.run(signal, () => readChunks(parts, id, { first, count }, into)),
     chunkFiles: createChunkFiles(parts, calls),
     sync: () => calls.run(undefined, () => batcher.sync()),
     ...createSpaceCalls(parts, calls),
@@ -149,46 +149,27 @@ function* inventoryOf(packs: Iterable<KnownPack>): Generator<PackInventory> {
   for (const { id, presence } of packs) yield { pack: id, present: copyChunkSet(presence.present) };
 }
 
-type StoreReads = Required<Pick<PackStore, 'readChunks' | 'lendChunks'>>;
-
-/** The methods of the pack store that read chunks. */
-function createStoreReads(
+async function readChunks(
   { known, lifecycle, reader }: Pick<PackStoreParts, 'known' | 'lifecycle' | 'reader'>,
-  calls: Calls,
-): StoreReads {
-  const reading = async <T>(
-    id: PackId,
-    { first, count }: ChunkRun,
-    work: (pack: KnownPack, descriptor: PackDescriptor) => Promise<T>,
-  ): Promise<T> => {
-    const pack = known.getAny(id);
-    return await lifecycle.using(pack, async () => {
-      const descriptor = await lifecycle.descriptorOf(pack);
-      if (!descriptor) throw unknownPackError(pack.id);
-      if (!isRun(descriptor, first, count))
-        throw new TypeError(`pack ${id} has no chunks ${first} to ${first + count - 1}`);
-      const result = await work(pack, descriptor);
-      known.touch(pack);
-      return result;
-    });
-  };
-  return {
-    readChunks: (id, first, count, { into, signal } = {}) =>
-      calls.run(signal, () =>
-        reading(id, { first, count }, async (pack, descriptor) => {
-          const bytes = chunkOffset(descriptor, first + count) - chunkOffset(descriptor, first);
-          if (into && into.length !== bytes)
-            throw new TypeError(`the chunks have ${bytes} bytes, but the buffer has ${into.length}`);
-          const out = into ?? allocateBlock(bytes);
-          await reader.read(pack, descriptor, { first, count }, out);
-          return out;
-        }),
-      ),
-    lendChunks: (id, first, count, read, { signal } = {}) =>
-      calls.run(signal, () =>
-        reading(id, { first, count }, (pack, descriptor) => reader.lend(pack, descriptor, { first, count }, read)),
-      ),
-  };
+  id: PackId,
+  run: ChunkRun,
+  into: Uint8Array | undefined,
+): Promise<Uint8Array> {
+  const { first, count } = run;
+  const pack = known.getAny(id);
+  return await lifecycle.using(pack, async () => {
+    const descriptor = await lifecycle.descriptorOf(pack);
+    if (!descriptor) throw unknownPackError(pack.id);
+    if (!isRun(descriptor, first, count))
+      throw new TypeError(`pack ${id} has no chunks ${first} to ${first + count - 1}`);
+    const bytes = bytesOfRun(descriptor, run);
+    if (into && into.length !== bytes)
+      throw new TypeError(`the chunks have ${bytes} bytes, but the buffer has ${into.length}`);
+    const out = into ?? allocateBlock(bytes);
+    await reader.read(pack, descriptor, run, out);
+    known.touch(pack);
+    return out;
+  });
 }
 
 function isRun(descriptor: PackDescriptor, first: number, count: number): boolean {

@@ -143,7 +143,6 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
     beginImage: async (...args) => observe(packs().beginImage(...args)),
     linkImage: async (...args) => observe(packs().linkImage(...args)),
     readChunks: async (...args) => observe(packs().readChunks(...args)),
-    lendChunks: async (...args) => observe(packs().lendChunks(...args)),
     async stagePack(abortOptions) {
       const stage = await observe(packs().stagePack(abortOptions));
       const appendBy = stage.appendBy?.bind(stage);

@@ -1,12 +1,10 @@
-import { chunkOffset, pieceChunks } from '@quarry/content';
-import type { LentChunks, PackDescriptor } from '@quarry/content';
+import type { PackDescriptor } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import { ioError } from './errors.ts';
 import { frameBytes } from './frame-table.ts';
 import type { HandlePool } from './handle-pool.ts';
 import { readFully } from './handle-pool.ts';
 import type { KnownPack } from './pack-table.ts';
-import { firstAbsent } from './present-chunks.ts';
 import type { ChunkRun, Place } from './pack-source.ts';
 import { bytesOfRun, isFilling, placesOf } from './pack-source.ts';
 import type { SourceFiles } from './source-files.ts';
@@ -14,13 +12,6 @@ import { packFile } from './store-directory.ts';
 
 /** Finds the chunks of packs in files. The bytes may be damaged, or belong to a frame. */
 export interface RawReader {
-  /** Calls `read` with the file and the places of the chunks. Does not call it if a chunk or the file is missing. */
-  lend<T>(
-    pack: KnownPack,
-    descriptor: PackDescriptor,
-    run: ChunkRun,
-    read: (lent: LentChunks) => Promise<T>,
-  ): Promise<T | undefined>;
   /**
    * Reads the stored bytes from the first chunk of the run on, even if they are not marked as present. Returns their
    * number.
@@ -57,38 +48,6 @@ export function createRawReader({
       } catch (error) {
         if (errorCode(error) === 'ENOENT') return done;
         throw ioError(error, `reading chunk ${first} of pack ${pack.id}`, { pack: pack.id, chunk: first });
-      }
-    },
-    async lend(pack, descriptor, run, read) {
-      if (pack.isRemoved || firstAbsent(pack.presence, run) !== undefined) return undefined;
-      const { source } = pack.presence;
-      const places = placesOf(source, descriptor, run);
-      if (source && places.some((place) => place.source)) {
-        if (places.some((place) => !place.source)) return undefined;
-        const lent = places.map(({ first, count, position }) => ({
-          firstChunk: first,
-          count,
-          position,
-          frameBytes: 0,
-        }));
-        const lend = ({ fd }: { readonly fd: number }) => read({ fd, parts: lent });
-        return await (isFilling(source) ? files.use(source.path, { create: false }, lend) : sources.use(source, lend));
-      }
-      const parts = partsOf(pack, descriptor, run).map(({ first, count, piece }) => ({
-        firstChunk: first,
-        count,
-        position: chunkOffset(descriptor, piece === undefined ? first : pieceChunks(descriptor, piece).first),
-        frameBytes: piece === undefined ? 0 : frameBytes(pack.presence.frames, piece),
-      }));
-      let isOpen = false;
-      try {
-        return await files.use(packFile(packs, pack.id), { create: false }, ({ fd }) => {
-          isOpen = true;
-          return read({ fd, parts });
-        });
-      } catch (error) {
-        if (!isOpen && errorCode(error) === 'ENOENT') return undefined;
-        throw isOpen ? error : ioError(error, `opening the file of pack ${pack.id}`, { pack: pack.id });
       }
     },
   };

@@ -97,19 +97,6 @@ export interface PackStore {
     count: number,
     options?: AbortOptions & { readonly into?: Uint8Array },
   ): Promise<Uint8Array>;
-  /**
-   * Lets another thread read chunks directly from their file. `read` gets an open file, which remains open until the
-   * result of `read` has settled. The chunks were present when the file was opened. The reader must check their
-   * digests, because the file can have changed. Returns undefined without calling `read` if a chunk is not present in a
-   * file. Missing in stores without files.
-   */
-  lendChunks?<T>(
-    pack: PackId,
-    firstChunk: number,
-    count: number,
-    read: (lent: LentChunks) => Promise<T>,
-    abortOptions?: AbortOptions,
-  ): Promise<T | undefined>;
   /** For the thread that sends and receives segments. Missing in stores without files. */
   readonly chunkFiles?: ChunkFiles;
   /** Makes all earlier writes durable. The store also does this regularly. */
@@ -142,8 +129,8 @@ export interface PackStore {
   /**
    * Removes packs of deleted images. Unknown and pinned packs are ignored.
    * A pack that is referenced, or being read or written, becomes unknown immediately. Its bytes are removed when the
-   * last reference is released. Until then `findPack`, `readChunks` and `lendChunks` still work for the holders of
-   * references. The bytes of all other packs are removed before the call resolves.
+   * last reference is released. Until then `findPack` and `readChunks` still work for the holders of references.
+   * The bytes of all other packs are removed before the call resolves.
    * Durable when resolved. `addPack` makes a pack known again, with the chunks that it still has.
    * The store also gives up the image files with these packs, and those of the images with the names `images`.
    */
@@ -247,23 +234,6 @@ export const NOWHERE = -1;
 export interface PackPlaces {
   readonly descriptor: PackDescriptor;
   readonly positions: readonly number[];
-}
-
-export interface LentChunks {
-  readonly fd: number;
-  /** The parts, in the order of their chunks. */
-  readonly parts: readonly LentPart[];
-}
-
-/**
- * Consecutive chunks: plain from `position` on, or within the frame of their whole piece, which begins at `position`.
- */
-export interface LentPart {
-  readonly firstChunk: number;
-  readonly count: number;
-  readonly position: number;
-  /** 0 if the chunks are plain. */
-  readonly frameBytes: number;
 }
 
 export interface PackInventory {

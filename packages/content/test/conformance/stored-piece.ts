@@ -2,7 +2,8 @@ import { readSync } from 'node:fs';
 import type { PackId } from '../../src/ids.ts';
 import { pieceChunks } from '../../src/pack-descriptor.ts';
 import type { Encoding } from '../../src/piece-encoding.ts';
-import type { LentChunks, PackStore } from '../../src/ports/pack-store.ts';
+import type { PieceRun } from '../../src/ports/chunk-file.ts';
+import type { PackStore } from '../../src/ports/pack-store.ts';
 
 export interface StoredPiece {
   readonly encoding: Encoding;
@@ -24,12 +25,16 @@ export async function readStored(
   if (!descriptor) throw new Error(`the store does not know pack ${pack}`);
   const { first, count } = pieceChunks(descriptor, piece);
   const plain = await store.readChunks(pack, first, count);
-  const frame = store.frameOf?.(pack, piece) ?? (await store.lendChunks?.(pack, first, count, readFrame));
+  const frame = store.frameOf?.(pack, piece) ?? (await readFrame(store, pack, { first, count }));
   return frame ? { encoding: 'zstd', bytes: frame } : { encoding: 'plain', bytes: plain };
 }
 
-async function readFrame({ fd, parts: [part] }: LentChunks): Promise<Uint8Array | undefined> {
-  if (!part?.frameBytes) return undefined;
-  const frame = new Uint8Array(part.frameBytes);
-  return frame.subarray(0, readSync(fd, frame, 0, frame.length, part.position));
+async function readFrame(store: PackStore, pack: PackId, piece: PieceRun): Promise<Uint8Array | undefined> {
+  let frame: Uint8Array | undefined;
+  await store.chunkFiles?.lend(pack, piece, async ({ fds, positions, frameBytes: [bytes = 0] }) => {
+    if (bytes <= 0) return;
+    const buffer = new Uint8Array(bytes);
+    frame = buffer.subarray(0, readSync(fds[0] ?? -1, buffer, 0, bytes, positions[0] ?? 0));
+  });
+  return frame;
 }

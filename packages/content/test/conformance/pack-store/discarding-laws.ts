@@ -75,7 +75,6 @@ export function discardingLaws({ open }: Laws): void {
     expect((await store.findPack(id))?.id).toBe(id);
     expectBytes(await store.readChunks(id, 0, 11), pack.bytes);
     expectBytes(await store.readChunks(id, 4, 4), pack.run(4, 4));
-    await store.lendChunks?.(id, 0, 11, async ({ parts }) => expect(parts).not.toEqual([]));
     second.release();
     await untilRemoved(store, id);
     expect(notified).toEqual([id]);

@@ -1,11 +1,11 @@
 /** Gathers the facts for a forecast: the chunks of the images, and which node has them. */
 import type { LimitsView } from '@quarry/console';
-import { chunkNeeds, chunkOffset, imageRef, isOfImage } from '@quarry/content';
+import { chunkNeeds, fullPieceMask, imageRef, isOfImage, maskedBytes } from '@quarry/content';
 import type {
+  ChunkFile,
   ChunkSet,
   ImageCatalog,
   ImageRecord,
-  LentChunks,
   Manifest,
   Origin,
   OriginImage,
@@ -92,16 +92,20 @@ async function sampleWireRatio(
   descriptors: readonly PackDescriptor[],
   signal: AbortSignal | undefined,
 ): Promise<number | undefined> {
-  let [wireBytes, plainBytes] = [0, 0];
+  let wireBytes = 0;
+  let plainBytes = 0;
   const step = Math.ceil(descriptors.length / SAMPLED_PACKS);
   for (const descriptor of descriptors.filter(({ id }, at) => at % step === 0 && store.present(id))) {
-    const add = async ({ parts }: LentChunks): Promise<void> => {
-      for (const { firstChunk, count, frameBytes } of parts) {
-        const bytes = chunkOffset(descriptor, firstChunk + count) - chunkOffset(descriptor, firstChunk);
-        [wireBytes, plainBytes] = [wireBytes + (frameBytes || bytes), plainBytes + bytes];
+    signal?.throwIfAborted();
+    const add = async ({ isWritten, frameBytes }: ChunkFile): Promise<void> => {
+      if (isWritten.includes(0)) return;
+      for (const [piece, inFrame] of frameBytes.entries()) {
+        const bytes = maskedBytes(descriptor, piece, fullPieceMask(descriptor, piece));
+        wireBytes += inFrame > 0 ? inFrame : bytes;
+        plainBytes += bytes;
       }
     };
-    await store.lendChunks?.(descriptor.id, 0, descriptor.chunkCount, add, { signal }).catch(() => {}); // evicted
+    await store.chunkFiles?.lend(descriptor.id, { first: 0, count: descriptor.chunkCount }, add).catch(() => {}); // evicted
   }
   return plainBytes > 0 ? Math.min(1, wireBytes / plainBytes) : undefined;
 }
