@@ -1,12 +1,12 @@
 // Lazy files with real daemons, read through their socket. The data of the seeder crosses a slow link.
-import { readFile, writeFile } from 'node:fs/promises';
+import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { drain, purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { openMounted } from '../../packages/daemon/src/features/mount/api.ts';
 import { lazyRawPath, type MountedFile } from '../../packages/files/src/protocol/lazy-protocol.ts';
-import { readLazy } from '../../packages/daemon/test/support/read-lazy.ts';
+import { readLazy } from '../../packages/files/test/lazy/read-lazy.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { createShapedLink } from '../../packages/storm/src/toolkit/shaped-link.ts';
 import type { ShapedLink } from '../../packages/storm/src/toolkit/shaped-link.ts';
@@ -58,6 +58,7 @@ test('reads overtake the download, and the file becomes complete after kills, a 
   // The seeder makes the view after it has seeded the image.
   await until(async () => !!(opened = await node.client.call(openMounted, request)));
   const file = opened as MountedFile;
+  expect((await stat(file.socket)).mode & 0o77, 'only the user of the daemon may read').toBe(0);
   const anywhere = (): number => Math.floor(random.next() * (disk.length - 70_000));
 
   for (const trouble of ['none', 'kill', 'purge', 'kill']) {

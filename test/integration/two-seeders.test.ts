@@ -9,7 +9,7 @@ import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 import { changeLimits, purgeImages } from '../../packages/daemon/src/control/control-api.ts';
 import { openMounted } from '../../packages/daemon/src/features/mount/api.ts';
 import { lazyRawPath, type MountedFile } from '../../packages/files/src/protocol/lazy-protocol.ts';
-import { readLazy } from '../../packages/daemon/test/support/read-lazy.ts';
+import { readLazy } from '../../packages/files/test/lazy/read-lazy.ts';
 import { query } from '../../packages/gateway/test/support/start-gateway.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { describeWith } from '../setup/describe-with.ts';

@@ -46,6 +46,7 @@ export { findInheritedSocket, parseListenFds } from './listen-fds.ts';
 export { createRateLimit, createTokenBucket } from './rate-limit.ts';
 export type { RateLimit, TokenBucket } from './rate-limit.ts';
 export { TurnQueue } from './turn-queue.ts';
+export { exists, readSaved, replaceFile } from './replace-file.ts';
 export { requestOverHttp, loadUndici } from './request-over-http.ts';
 export { readOverHttp } from './read-over-http.ts';
 export type { DataAnswer, DataRequest } from './read-over-http.ts';

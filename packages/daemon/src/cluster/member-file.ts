@@ -1,11 +1,11 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { replaceFile } from '@quarry/runtime';
 import type { Lifecycle, Logger } from '@quarry/runtime';
 import { tryJson } from '@quarry/runtime/schema';
 import { memberMessage } from '@quarry/tracker';
 import type { Member, TrackerDeps } from '@quarry/tracker';
 import * as v from 'valibot';
-import { replaceFile } from '../common/state-file.ts';
 import type { Config } from '../config/config.ts';
 
 /**

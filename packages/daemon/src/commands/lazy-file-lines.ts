@@ -1,6 +1,6 @@
+import type { LazyFileView } from '@quarry/files';
 import { counted } from '@quarry/runtime';
 import { progressBar } from '../cli/terminal.ts';
-import type { LazyFileView } from '../common/call-types.ts';
 
 /** Describes incomplete lazy files, for `status` and `drain`. */
 export function lazyFileLines(files: readonly LazyFileView[]): string[] {

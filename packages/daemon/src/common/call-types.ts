@@ -1,6 +1,7 @@
 /** What control calls of the core send and return. */
 import type { LimitsView, TransferView } from '@quarry/console';
 import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem, SourceKind } from '@quarry/content';
+import type { LazyFileView } from '@quarry/files';
 import type { Member, QuotaStatus, Role } from '@quarry/tracker';
 import type { LeaveStatus, SwarmRates } from './swarm-figures.ts';
 import type { VersionGroup } from './host-versions.ts';
@@ -254,21 +255,6 @@ export interface ControlView {
   readonly clusterBudget: { readonly bytesPerSecond: number | null; readonly reads: number | null } | null;
   /** Whether only hosts that were members when an operator locked the cluster may connect. Survives restarts. */
   readonly isLocked: boolean;
-}
-
-/** A file that guests read while its chunks still arrive. Bytes do not include zeros. */
-export interface LazyFileView {
-  /** The id of the file's manifest. */
-  readonly file: string;
-  readonly image: string;
-  readonly name: string;
-  readonly directory: string;
-  readonly doneBytes: number;
-  readonly totalBytes: number;
-  /** Ids of the instances that depend on the cluster until the file is complete. */
-  readonly instances: readonly string[];
-  /** Why the download does not continue. Null: no error. */
-  readonly problem: string | null;
 }
 
 /** Progress of a node that is being drained. */

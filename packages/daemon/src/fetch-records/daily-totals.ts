@@ -1,12 +1,13 @@
 /** The bytes that this host has downloaded and taken from the image store on each of the last seven days. */
 import type { BytesBySource, FetchSummary } from '@quarry/console';
+import { readSaved } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { sumSources } from '../common/call-types.ts';
 import type { DownloadTotals } from '../common/call-types.ts';
-import { createSaver, readSaved } from '../common/state-file.ts';
+import { createSaver } from '../common/state-file.ts';
 
 export interface DayTotals {
   /** See `dayOf`. */

@@ -1,11 +1,10 @@
 import { appendFile, readFile } from 'node:fs/promises';
 import type { FetchSummary } from '@quarry/console';
-import { printable } from '@quarry/runtime';
+import { printable, replaceFile } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { anyTable, tryJson } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { replaceFile } from '../common/state-file.ts';
 import type { Part, TimeByCause } from './attribute-time.ts';
 import { sourcesSchema } from './daily-totals.ts';
 

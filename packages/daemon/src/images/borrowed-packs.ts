@@ -9,11 +9,10 @@ import { rm } from 'node:fs/promises';
 import { addAll, chunkNeeds, createChunkSet, minus, plainBytesOf } from '@quarry/content';
 import type { ChunkSet, ImageCatalog, PackDescriptor, PackId, PackReference, PackStore } from '@quarry/content';
 import { punchHole } from '@quarry/runtime/linux';
-import { createSemaphore } from '@quarry/runtime';
+import { createSemaphore, readSaved, replaceFile } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { fromJson, textAs } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { readSaved, replaceFile } from '../common/state-file.ts';
 
 export interface BorrowedPacks {
   /** The store for the swarm and for rehearsals. Its references delay the removal, but keep nothing. */

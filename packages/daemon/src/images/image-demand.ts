@@ -1,13 +1,13 @@
 import { join } from 'node:path';
 import type { ImageRef } from '@quarry/content';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, readSaved } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
 import { amount, fromJson, tryParse } from '@quarry/runtime/schema';
 import type { Role } from '@quarry/tracker';
 import * as v from 'valibot';
 import type { MemberViews } from '../cluster/member-views.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
-import { createSaver, readSaved } from '../common/state-file.ts';
+import { createSaver } from '../common/state-file.ts';
 import { requestFromEach } from '../common/timeouts.ts';
 import type { Config } from '../config/config.ts';
 

@@ -4,14 +4,14 @@
 import { join } from 'node:path';
 import { asImage, imageRef, publicDomain, refuseViewName } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageRef, Origin } from '@quarry/content';
-import { errorCode, formatBytes, isSameName } from '@quarry/runtime';
+import { errorCode, formatBytes, isSameName, readSaved } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import type { MemberViews } from '../cluster/member-views.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
-import { createSaver, readSaved } from '../common/state-file.ts';
+import { createSaver } from '../common/state-file.ts';
 import { requestFromEach } from '../common/timeouts.ts';
 import type { Config } from '../config/config.ts';
 

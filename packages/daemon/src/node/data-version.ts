@@ -4,11 +4,10 @@
  */
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { printable, syncDirectory } from '@quarry/runtime';
+import { printable, replaceFile, syncDirectory } from '@quarry/runtime';
 import { tryJson } from '@quarry/runtime/schema';
 import type { findNewerFormat } from '@quarry/store';
 import * as v from 'valibot';
-import { replaceFile } from '../common/state-file.ts';
 import { version } from '../version.ts';
 
 /** Names the version of Quarry that used the directory last. */

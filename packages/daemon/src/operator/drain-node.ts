@@ -1,6 +1,7 @@
 import { imageKeyOf, isGuestView, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, Manifest, PackId, PackStore, PeerId } from '@quarry/content';
 import { isTrusted, type Trust } from '@quarry/download';
+import type { LazyFiles } from '@quarry/files';
 import type { Logger, AbortOptions } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import type { SolePack } from '../cluster/find-sole.ts';
@@ -8,7 +9,6 @@ import type { AffectedImages, DrainView } from '../common/call-types.ts';
 import { replicateToSeeder, rankSeeders } from '../images/choose-targets.ts';
 import { affectedImages } from '../images/purge-images.ts';
 import type { AffectedDeps } from '../images/purge-images.ts';
-import type { LazyFiles } from '../lazy/lazy-port.ts';
 import { HOST_PIN } from '../images/store-budget.ts';
 
 /** Maximum number of images per round. Short rounds notice earlier what other nodes have taken meanwhile. */

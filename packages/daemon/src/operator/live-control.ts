@@ -5,6 +5,7 @@
 import type { LimitsView } from '@quarry/console';
 import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
 import type { Trust } from '@quarry/download';
+import type { LazyFiles } from '@quarry/files';
 import { parsePeerId, peerOfPublicKey } from '@quarry/network';
 import type { Network } from '@quarry/network';
 import type { Clock, Logger } from '@quarry/runtime';
@@ -20,7 +21,6 @@ import type { AuditLog } from '../control/audit-log.ts';
 import type { ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 import type { ImageLabels } from '../images/image-names.ts';
-import type { LazyFiles } from '../lazy/lazy-port.ts';
 import { createNodeDrain } from './drain-node.ts';
 import { liveRoutes, othersAtSameHost } from './live-routes.ts';
 import { createMemberAnswerer, forwarding } from './member-routes.ts';

@@ -5,32 +5,21 @@
 import { link, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { listImage, openImageFile } from '@quarry/download';
-import type { ImageFile, ImageFileDeps } from '@quarry/download';
-import { lazyInfoPath, lazyRawPath } from '@quarry/files/protocol';
-import type { LazyFileInfo } from '@quarry/files/protocol';
+import type { ImageFile } from '@quarry/download';
 import type { ImageRange } from '@quarry/image';
-import { createSemaphore, messageOf, syncDirectory } from '@quarry/runtime';
+import { createSemaphore, exists, messageOf, replaceFile, syncDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
-import { exists, replaceFile } from '../common/state-file.ts';
-import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
-import type { ImageLifecycle } from '../images/image-lifecycle.ts';
-import type { SeederRef, SeederRefs } from '../images/seeder-refs.ts';
-import type { Metrics } from '../metrics/metrics.ts';
+import { lazyInfoPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
+import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
+import type { KeptView, LazyFilesDeps } from './lazy-deps.ts';
 import type { LinkService } from './lazy-port.ts';
 import { progressOf } from './lazy-progress.ts';
 import { lazyId, shortDigest } from './lazy-state.ts';
 import type { LazyState, LazyStates } from './lazy-state.ts';
 
-export interface LazyFileDeps extends ImageFileDeps {
-  readonly swarm: ImageFileDeps['swarm'] & Pick<QuarrySwarm, 'hasTombstone'>;
-  readonly seederRefs: SeederRefs;
-  readonly fetchLog?: FetchLog | undefined;
-  readonly metrics: Pick<Metrics, 'count'>;
+export interface LazyFileDeps extends LazyFilesDeps {
   readonly states: LazyStates;
-  readonly images: Pick<ImageLifecycle, 'forget'>;
   readonly linkServiceOf: (directory: string) => LinkService | undefined;
-  readonly isDraining: () => boolean;
   /** Called when the owner needs the file no more. */
   readonly onDone: (file: LazyFile, label: string, openedAtMs: number) => void;
 }
@@ -58,7 +47,7 @@ export class LazyFile {
   readonly #done = new Map<string, number>();
   /** Open while the file is incomplete. */
   #imageFile: ImageFile | undefined;
-  #seederRef: SeederRef | undefined;
+  #keptView: KeptView | undefined;
   #waking = new AbortController();
   #running: Promise<void> | undefined;
 
@@ -71,14 +60,13 @@ export class LazyFile {
 
   /** Resolves to the verified bytes of a short range. Rejects as `ImageFile.read`, also when the file is completed. */
   readonly read = async (range: ImageRange, { signal }: Abortable): Promise<Uint8Array> => {
-    const { clock, metrics } = this.#deps;
+    const { clock, observer } = this.#deps;
     const file = this.#open();
     const missedAtMs = file.has(range) ? undefined : clock.now();
     try {
       return Buffer.concat(await Array.fromAsync(file.read([range], { isUrgent: true, signal })));
     } finally {
-      if (missedAtMs !== undefined)
-        metrics.count('quarry_lazy_read_wait_seconds_total', (clock.now() - missedAtMs) / 1000);
+      if (missedAtMs !== undefined) observer.readWaited(clock.now() - missedAtMs);
     }
   };
 
@@ -189,28 +177,27 @@ export class LazyFile {
   }
 
   /** Keeps the chunks here and on the seeders, and makes them arrive in the file. Can be repeated. */
-  async #begin(options: Abortable): Promise<SeederRef> {
-    const { store, seederRefs } = this.#deps;
+  async #begin(options: Abortable): Promise<KeptView> {
+    const { store, images } = this.#deps;
     const { view } = this.state;
-    const seederRef = (this.#seederRef ??= seederRefs.keep(view));
+    const keptView = (this.#keptView ??= images.keep(view));
     await store.pin(view.manifest.packs, this.#pinReason());
     await this.#open().describe(undefined, options);
-    return seederRef;
+    return keptView;
   }
 
   /** Shows the file as a running download, and counts its data when it is complete. */
   async #fill({ signal }: Abortable): Promise<void> {
-    const { store, fetchLog } = this.#deps;
-    const progress = () => {
+    const { store, observer } = this.#deps;
+    using _running = observer.fillBegan(() => {
       const { doneBytes, totalBytes } = progressOf(store, this.state.view.manifest);
-      return { localBytes: 0, missingBytes: totalBytes - doneBytes };
-    };
-    using _running = fetchLog?.fetchBegan?.({ via: 'base', progress });
+      return totalBytes - doneBytes;
+    });
     const onBytes = (): void => void (this.problem = undefined);
     const counts = await this.#open().fill(undefined, { isBackground: true, onBytes, signal });
     const { wantedBytes, presentBytes, bytesBySource } = counts;
     if (this.#isNew || presentBytes < wantedBytes)
-      fetchLog?.lazyFileFilled?.({ ...bytesBySource, local: bytesBySource.local + presentBytes });
+      observer.filled({ ...bytesBySource, local: bytesBySource.local + presentBytes });
   }
 
   async #copyTo(path: string, options: Abortable): Promise<void> {
@@ -228,12 +215,12 @@ export class LazyFile {
     await file?.close();
     await this.#noteDeletion();
     await store.unpin(this.#pinReason());
-    this.#seederRef?.release();
-    this.#seederRef = undefined;
+    this.#keptView?.release();
+    this.#keptView = undefined;
     if (!this.state.isDeleted) return;
     // The pin has kept the chunks from the deletion. `forget` finds them by the record.
     await listImage(this.#deps, view, {});
-    await images.forget(view.record.ref, 'deleted', (record) => record.manifest === view.manifest.id);
+    await images.forget(view);
   }
 
   /** Each kind of deletion removes the record. */
@@ -241,7 +228,7 @@ export class LazyFile {
     const { record } = this.state.view;
     if (this.state.isDeleted) return;
     const records = await this.#deps.catalog.findRecords(record.ref);
-    if (this.#deps.swarm.hasTombstone(record) || records.length === 0) await this.#save({ isDeleted: true });
+    if (this.#deps.images.hasTombstone(record) || records.length === 0) await this.#save({ isDeleted: true });
   }
 
   #pinReason(): string {

@@ -1,6 +1,5 @@
 import type { ImageRecord, Manifest } from '@quarry/content';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
-import type { LazyFileView } from '../common/call-types.ts';
 
 /** A guest view that a trusted seeder has signed. For `quarry mount` it can also be a raw image itself. */
 export interface GuestView {
@@ -28,6 +27,21 @@ export interface CompleteFile extends LazyOwner {
   readonly path: string;
 }
 
+/** A file that guests read while its chunks still arrive. Bytes do not include zeros. */
+export interface LazyFileView {
+  /** The id of the file's manifest. */
+  readonly file: string;
+  readonly image: string;
+  readonly name: string;
+  readonly directory: string;
+  readonly doneBytes: number;
+  readonly totalBytes: number;
+  /** Ids of the instances that depend on the cluster until the file is complete. */
+  readonly instances: readonly string[];
+  /** Why the download does not continue. Null: no error. */
+  readonly problem: string | null;
+}
+
 /** Acts for all owners in one directory, and knows their symbolic links. */
 export interface LinkService {
   /**
@@ -48,7 +62,7 @@ export interface LinkService {
 export interface LazyFiles {
   /**
    * Resolves when the file can be read, and will survive a crash. `timeoutMs` goes into `NAME.json`. Idempotent.
-   * @throws DaemonError DAEMON_DRAINING, DAEMON_NO_ROOM, DAEMON_NO_PEERS, DAEMON_FILE_UNUSABLE; the errors
+   * @throws LazyError; the errors
    * of `ImageFile.describe`
    */
   open(view: GuestView, options: OpenOptions): Promise<{ name: string }>;

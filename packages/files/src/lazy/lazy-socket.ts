@@ -1,11 +1,11 @@
 /** The daemon's side of `lazy-protocol.ts`. */
 import type { RequestListener } from 'node:http';
 import type { ByteRange } from '@quarry/content';
-import { maxLazyRangeBytes } from '@quarry/files/protocol';
 import { answerError, serveRanges, type RangeBody, type RangeFile } from '@quarry/gateway/ranges';
 import type { ImageRange } from '@quarry/image';
 import { messageOf, type Abortable } from '@quarry/runtime';
-import { claimSocket, closeServer, http, listenOn } from '../control/sockets.ts';
+import { maxLazyRangeBytes } from '../protocol/lazy-protocol.ts';
+import type { LazyFilesHost } from './lazy-deps.ts';
 
 /** Each connection has one read of at most `maxLazyRangeBytes`. */
 const MAX_CONNECTIONS = 256;
@@ -18,12 +18,9 @@ export interface LazySource {
   readonly read: (range: ImageRange, options: Abortable) => Promise<Uint8Array>;
 }
 
-/**
- * `find` returns undefined if no incomplete file has this name. Resolves to a function that closes the socket.
- * @throws ControlError CONTROL_BAD_SOCKET
- */
-export async function serveLazyReads(
-  path: string,
+/** `find` returns undefined if no incomplete file has this name. Resolves to a function that closes the socket. */
+export function serveLazyReads(
+  host: Pick<LazyFilesHost, 'listen'>,
   find: (name: string) => LazySource | undefined,
 ): Promise<() => Promise<void>> {
   const answer: RequestListener = (request, response) => {
@@ -38,11 +35,7 @@ export async function serveLazyReads(
       response.headersSent ? response.destroy() : answerError(response, 503, messageOf(error)),
     );
   };
-  const server = http.createServer({ keepAliveTimeout: 0 }, answer);
-  server.maxConnections = MAX_CONNECTIONS;
-  await claimSocket(path);
-  await listenOn(server, path);
-  return () => closeServer(server);
+  return host.listen(answer, { maxConnections: MAX_CONNECTIONS });
 }
 
 async function openRange({ read }: LazySource, { offset, length }: ByteRange, options: Abortable): Promise<RangeBody> {

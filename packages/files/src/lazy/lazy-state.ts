@@ -6,10 +6,9 @@ import { readdir, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { decodeImageRecord, decodeManifest, digestHex, digestOf } from '@quarry/content';
 import { encodeImageRecord, encodeManifest } from '@quarry/content';
-import { errorCode, makeDirectory, syncDirectory } from '@quarry/runtime';
+import { errorCode, makeDirectory, readSaved, replaceFile, syncDirectory } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { readSaved, replaceFile } from '../common/state-file.ts';
 import type { GuestView } from './lazy-port.ts';
 
 export interface LazyState {
@@ -26,11 +25,18 @@ export const shortDigest = (text: string): string => digestHex(digestOf(Buffer.f
 /** One view can have a lazy file in several directories. */
 export const lazyId = (name: string, directory: string): string => `${name}-${shortDigest(directory)}`;
 
-export function createLazyStates(folder: string) {
+export interface LazyStates {
+  load(onDamaged: Parameters<typeof readSaved>[2]): Promise<LazyState[]>;
+  /** Resolves when the state is on the disk. */
+  save(state: LazyState): Promise<void>;
+  remove(state: LazyState): Promise<void>;
+}
+
+export function createLazyStates(folder: string): LazyStates {
   const pathOf = ({ view, directory }: LazyState): string =>
     join(folder, `${lazyId(view.manifest.id, directory)}.json`);
   return {
-    async load(onDamaged: Parameters<typeof readSaved>[2]): Promise<LazyState[]> {
+    async load(onDamaged) {
       const names = await readdir(folder).catch((error: unknown) => {
         if (errorCode(error) === 'ENOENT') return [];
         throw error;
@@ -40,8 +46,7 @@ export function createLazyStates(folder: string) {
         .map((name) => readSaved(join(folder, name), parse, onDamaged));
       return (await Promise.all(reads)).filter((state) => state !== undefined);
     },
-    /** Resolves when the state is on the disk. */
-    async save(state: LazyState): Promise<void> {
+    async save(state) {
       const { view, owners, ...rest } = state;
       const [record, manifest] = [encodeImageRecord(view.record), encodeManifest(view.manifest)].map((bytes) =>
         Buffer.from(bytes).toString('base64'),
@@ -52,11 +57,9 @@ export function createLazyStates(folder: string) {
         syncDirectory(dirname(folder)),
       ]);
     },
-    remove: (state: LazyState): Promise<void> => rm(pathOf(state), { force: true }),
+    remove: (state) => rm(pathOf(state), { force: true }),
   };
 }
-
-export type LazyStates = ReturnType<typeof createLazyStates>;
 
 const fileSchema = v.object({
   ...v.entriesFromList(['record', 'manifest', 'directory'], v.string()),

@@ -4,35 +4,22 @@
  *   lazy-file        reads and fills an `ImageFile`, and gives the complete file to its owners
  *   lazy-state       is what survives a restart
  */
-import { join } from 'node:path';
 import { imageOfGuestView } from '@quarry/content';
-import { lazySocketPath } from '@quarry/files/protocol';
 import { createKeyedSemaphore, createSemaphore, formatBytes, messageOf, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Lifecycle, AbortOptions } from '@quarry/runtime';
-import type { LazyFileView } from '../common/call-types.ts';
-import { DaemonError } from '../common/daemon-error.ts';
-import type { Warnings } from '../common/warnings.ts';
-import type { Config } from '../config/config.ts';
-import type { ImageLabels } from '../images/image-names.ts';
-import { readDiskRoom } from '../images/store-budget.ts';
-import type { Metrics } from '../metrics/metrics.ts';
+import type { LazyFilesDeps, LazyFilesHost } from './lazy-deps.ts';
+import { LazyError } from './lazy-error.ts';
 import { LazyFile } from './lazy-file.ts';
 import type { LazyFileDeps } from './lazy-file.ts';
-import type { GuestView, LazyFiles, LinkService } from './lazy-port.ts';
+import type { GuestView, LazyFiles, LazyFileView, LinkService } from './lazy-port.ts';
 import { progressOf } from './lazy-progress.ts';
 import { serveLazyReads, type LazySource } from './lazy-socket.ts';
 import { createLazyStates, lazyId } from './lazy-state.ts';
 
-export interface LazyFilesDeps extends Omit<LazyFileDeps, 'states' | 'linkServiceOf' | 'isDraining' | 'onDone'> {
-  readonly config: {
-    readonly node: Pick<Config['node'], 'dataDirectory'>;
-    readonly control: Pick<Config['control'], 'socket'>;
-    readonly store: Pick<Config['store'], 'minFree'>;
-  };
-  readonly operator: { view(): { readonly isDraining: boolean } };
-  readonly labels: Pick<ImageLabels, 'of'>;
-  readonly metrics: Pick<Metrics, 'count' | 'set' | 'onScrape'>;
-  readonly warnings: Warnings;
+export interface OpenLazyFiles extends LazyFiles {
+  /** Resumes the downloads of an earlier run. Call it after the link services have registered. */
+  start(): void;
+  countIncomplete(): number;
 }
 
 const MAX_FILES = 64;
@@ -40,12 +27,9 @@ const MAX_OWNERS = 64;
 /** `status` does not wait longer for the names of instances. */
 const INSTANCES_MS = 2000;
 
-/**
- * Resolves when the files of an earlier run can be read. Never rejects: the daemon also serves Nova without them.
- * `start` resumes their downloads. Call it after the link services have registered.
- */
-export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): Promise<LazyFiles & { start(): void }> {
-  const { config, logger, metrics } = deps;
+/** Resolves when the files of an earlier run can be read. Never rejects: the daemon also serves Nova without them. */
+export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): Promise<OpenLazyFiles> {
+  const { host, logger, observer } = deps;
   const files = new Map<string, LazyFile>();
   const linkServices = new Map<string, LinkService>();
   const exclusively = createKeyedSemaphore(1);
@@ -57,21 +41,18 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   };
   const fileDeps: LazyFileDeps = {
     ...deps,
-    states: createLazyStates(join(config.node.dataDirectory, 'lazy')),
+    states: createLazyStates(host.stateDirectory),
     linkServiceOf: (directory) => linkServices.get(directory),
-    isDraining: () => deps.operator.view().isDraining,
     onDone: (file, label, openedAtMs) =>
       void exclusively(idOf(file), async () => {
         if (file.state.owners.get(label) === openedAtMs) await drop(file, label);
       }).catch((error: unknown) => logger.warn('cannot remove a lazy file', { error })),
   };
-  const listen = createListener(files, lazySocketPath(config.control.socket), lifecycle);
+  const listen = createListener(files, host, lifecycle);
   lifecycle.onClose('lazy files', async () => {
     await Promise.all([...files].map(([id, file]) => file.stop().then(() => exclusively(id, async () => {}))));
   });
-  metrics.onScrape(() => metrics.set('quarry_lazy_incomplete_files', incomplete().length));
-  const warn = (error: unknown): void =>
-    deps.warnings.set('lazy', `a lazy file cannot be read, so its instances get I/O errors: ${messageOf(error)}`);
+  const warn = (error: unknown): void => observer.resumeFailed(error);
   try {
     for (const state of await fileDeps.states.load(({ error }) => warn(error))) {
       const file = new LazyFile(fileDeps, state);
@@ -85,6 +66,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
 
   return {
     start: () => files.forEach((file) => file.wake()),
+    countIncomplete: () => incomplete().length,
     async open(view, { directory, label, timeoutMs, signal, onUnkept }) {
       const name = view.manifest.id;
       const id = lazyId(name, directory);
@@ -92,7 +74,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       const add = async (): Promise<void> => {
         const known = files.get(id);
         const isKnown = known?.state.owners.has(label) === true;
-        if (!isKnown) checkLimits(fileDeps, files.size + Number(!known), known?.state.owners.size ?? 0);
+        if (!isKnown) checkLimits(host, files.size + Number(!known), known?.state.owners.size ?? 0);
         const file = known ?? new LazyFile(fileDeps, { view, directory, owners: new Map(), isDeleted: false });
         files.set(id, file);
         try {
@@ -122,7 +104,11 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
 }
 
 /** The socket exists only on hosts that have had a lazy file. */
-function createListener(files: ReadonlyMap<string, LazyFile>, path: string, lifecycle: Lifecycle): () => Promise<void> {
+function createListener(
+  files: ReadonlyMap<string, LazyFile>,
+  host: LazyFilesHost,
+  lifecycle: Lifecycle,
+): () => Promise<void> {
   const changing = createSemaphore(1);
   let close: (() => Promise<void>) | undefined;
   lifecycle.onClose('the socket of lazy files', () => changing.run(async () => await close?.()));
@@ -130,29 +116,28 @@ function createListener(files: ReadonlyMap<string, LazyFile>, path: string, life
     const file = files.values().find(({ state, isComplete }) => state.view.manifest.id === name && !isComplete);
     return file && { sizeBytes: file.state.view.manifest.imageBytes, read: file.read };
   };
-  return () => changing.run(async () => void (close ??= await serveLazyReads(path, find)), lifecycle);
+  return () => changing.run(async () => void (close ??= await serveLazyReads(host, find)), lifecycle);
 }
 
-function checkLimits({ isDraining }: LazyFileDeps, fileCount: number, ownerCount: number): void {
-  if (isDraining())
-    throw new DaemonError('DAEMON_DRAINING', 'this host takes no new images. To change that, run "quarry undrain"');
+function checkLimits(host: LazyFilesHost, fileCount: number, ownerCount: number): void {
+  if (host.isDraining())
+    throw new LazyError('LAZY_DRAINING', 'this host takes no new images. To change that, run "quarry undrain"');
   if (fileCount <= MAX_FILES && ownerCount < MAX_OWNERS) return;
   const message = `a host can have ${MAX_FILES} lazy files, with ${MAX_OWNERS} owners each. Try again later`;
-  throw new DaemonError('DAEMON_NO_ROOM', message, { canRetry: true });
+  throw new LazyError('LAZY_NO_ROOM', message, { canRetry: true });
 }
 
 /** All incomplete files must fit on the disk together. */
-async function checkRoom({ store, config }: LazyFilesDeps, directory: string, files: readonly LazyFile[]) {
-  const room = await readDiskRoom(directory).catch((cause: unknown) => {
+async function checkRoom({ store, host }: LazyFilesDeps, directory: string, files: readonly LazyFile[]) {
+  const freeBytes = await host.findFreeBytes(directory).catch((cause: unknown) => {
     const message = `cannot use the directory of lazy files: ${messageOf(cause)}`;
-    throw new DaemonError('DAEMON_FILE_UNUSABLE', message, { cause, details: { directory } });
+    throw new LazyError('LAZY_DIRECTORY_UNUSABLE', message, { cause, details: { directory } });
   });
   const progress = files.map(({ state }) => progressOf(store, state.view.manifest));
   const neededBytes = progress.reduce((sum, { doneBytes, totalBytes }) => sum + totalBytes - doneBytes, 0);
-  const freeBytes = Math.max(0, room.freeBytes - config.store.minFree * room.totalBytes);
   if (neededBytes <= freeBytes) return;
   const message = `lazy files need ${formatBytes(neededBytes)} in ${directory}, but only ${formatBytes(freeBytes)} may be used. Free some space, or lower store.minFree`;
-  throw new DaemonError('DAEMON_NO_ROOM', message, { details: { directory, neededBytes, freeBytes } });
+  throw new LazyError('LAZY_NO_ROOM', message, { details: { directory, neededBytes, freeBytes } });
 }
 
 /** Without a seeder's reference, a deletion of the image could take the missing chunks from all hosts. */
@@ -160,11 +145,11 @@ function checkIsHere({ store }: LazyFilesDeps, { record, manifest }: GuestView):
   const { doneBytes, totalBytes } = progressOf(store, manifest);
   if (doneBytes === totalBytes) return;
   const message = `no seeder keeps ${record.ref} for this host, so a lazy file might never become complete`;
-  throw new DaemonError('DAEMON_NO_PEERS', message, { details: { image: record.ref }, canRetry: true });
+  throw new LazyError('LAZY_NO_PEERS', message, { details: { image: record.ref }, canRetry: true });
 }
 
 async function describe(
-  { store, labels, clock }: LazyFilesDeps,
+  { store, images, clock }: LazyFilesDeps,
   { state: { view, directory, owners }, problem }: LazyFile,
   linkService: LinkService | undefined,
   options: AbortOptions,
@@ -178,5 +163,5 @@ async function describe(
     ).catch(() => []);
   const instances = [...new Set((await Promise.all([...owners.keys()].map(findInTime))).flat())];
   const progress = progressOf(store, view.manifest);
-  return { file, image, name: labels.of(image).name, directory, ...progress, instances, problem: problem ?? null };
+  return { file, image, name: images.nameOf(image), directory, ...progress, instances, problem: problem ?? null };
 }

@@ -74,8 +74,7 @@ test('zeros and chunks that were read need no source, also after a deletion, an 
   expect(await host.read(name, 21 * CHUNK, 100)).toEqual(Buffer.alloc(100));
   await expect(host.read(name, view.bytes.length, 2)).rejects.toThrow('416');
   const [state = ''] = await readdir(join(host.root, 'lazy'));
-  for (const path of [join('lazy', state), 'lazy.sock'])
-    expect((await stat(join(host.root, path))).mode & 0o77).toBe(0);
+  expect((await stat(join(host.root, 'lazy', state))).mode & 0o77).toBe(0);
   await until(async () => expect(host.world.isFilling).toBe(true));
   expect(await host.daemon.catalog.findRecords(view.record.ref)).toEqual([]);
 
@@ -112,9 +111,9 @@ test('the scattered reads of a boot fetch only their own chunks', async () => {
 });
 
 test.each([
-  ['DAEMON_DRAINING', { isDraining: true }],
-  ['DAEMON_NO_ROOM', { minFree: 1 }],
-  ['DAEMON_NO_PEERS', { isKept: false }],
+  ['LAZY_DRAINING', { isDraining: true }],
+  ['LAZY_NO_ROOM', { freeBytes: CHUNK }],
+  ['LAZY_NO_PEERS', { isKept: false }],
 ])('a file that is refused with %s leaves nothing behind', async (code, change) => {
   await using host = await createLazyHost(seeder);
   Object.assign(host.world, change);

@@ -5,15 +5,15 @@ import { join } from 'node:path';
 import { chunksOf } from '@quarry/content';
 import type { PackStore } from '@quarry/content';
 import { removeImage } from '@quarry/image';
-import { createLifecycle, silentLogger, systemClock } from '@quarry/runtime';
+import { createLifecycle, systemClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
 import { connect } from '../../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import type { TestNode } from '../../../image/test/support/test-node.ts';
-import { createWarnings } from '../../src/common/warnings.ts';
 import { openLazyFiles } from '../../src/lazy/open-lazy-files.ts';
-import { readLazy } from '../support/read-lazy.ts';
+import { listenAt } from './listen-at.ts';
+import { readLazy } from './read-lazy.ts';
 
 /** Only pauses are shorter. No test depends on their length. */
 const clock: Clock = {
@@ -35,7 +35,7 @@ export async function createLazyHost(seeder: TestNode) {
     isPlacerAway: false,
     isKept: true,
     isDraining: false,
-    minFree: 0,
+    freeBytes: Infinity,
     /** Whether this run of the daemon has asked for the rest of a file. */
     isFilling: false,
     references: 0,
@@ -77,19 +77,23 @@ export async function createLazyHost(seeder: TestNode) {
     const files = await openLazyFiles(
       {
         ...deps,
-        config: { node: { dataDirectory: root }, control: { socket: join(root, 'control.sock') }, store: world },
-        swarm: { ...deps.swarm, fetch, reportNoSource, hasTombstone: () => false },
-        seederRefs: {
+        swarm: { ...deps.swarm, fetch, reportNoSource },
+        host: {
+          stateDirectory: join(root, 'lazy'),
+          listen: listenAt(join(root, 'lazy.sock')),
+          findFreeBytes: async () => world.freeBytes,
+          isDraining: () => world.isDraining,
+        },
+        images: {
           keep() {
             world.references += 1;
             return { isKept: async () => world.isKept, release: () => void (world.references -= 1) };
           },
+          hasTombstone: () => false,
+          forget: ({ record }) => removeImage(deps, record.ref),
+          nameOf: (image) => image,
         },
-        images: { forget: (ref) => removeImage(deps, ref).then(({ bytes }) => ({ packs: 0, bytes })) },
-        operator: { view: () => world },
-        labels: { of: (name) => ({ name, tags: [] }) },
-        metrics: { count() {}, set() {}, onScrape() {} },
-        warnings: createWarnings({ logger: silentLogger }),
+        observer: { fillBegan: () => undefined, filled() {}, readWaited() {}, resumeFailed() {} },
       },
       lifecycle,
     );

@@ -1,6 +1,6 @@
 import { get } from 'node:http';
 import { buffer } from 'node:stream/consumers';
-import type { LazyRange } from '@quarry/files/protocol';
+import type { LazyRange } from '../../src/protocol/lazy-protocol.ts';
 
 /** Reads a range as `quarry files` does. Rejects with the status of any answer but 206. */
 export function readLazy(socketPath: string, range: LazyRange, signal?: AbortSignal): Promise<Buffer> {

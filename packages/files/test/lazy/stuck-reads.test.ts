@@ -2,8 +2,9 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test, vi } from 'vitest';
-import { createRangeClient } from '../../../files/src/mount/range-client.ts';
+import { createRangeClient } from '../../src/mount/range-client.ts';
 import { serveLazyReads } from '../../src/lazy/lazy-socket.ts';
+import { listenAt } from './listen-at.ts';
 import { CHUNK, numbers } from './sample-view.ts';
 
 const { signal } = new AbortController();
@@ -11,7 +12,7 @@ const { signal } = new AbortController();
 test('the idle connections of busy files do not lock out the next file', async () => {
   const root = await mkdtemp(join(tmpdir(), 'quarry-lazy-'));
   const socket = join(root, 'lazy.sock');
-  const close = await serveLazyReads(socket, () => ({
+  const close = await serveLazyReads({ listen: listenAt(socket) }, () => ({
     sizeBytes: 2 ** 30,
     read: async ({ from, to }) => new Uint8Array(to - from),
   }));

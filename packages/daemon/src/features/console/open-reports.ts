@@ -1,7 +1,8 @@
 /** Connects the reports of this host, and the table in which a tracker keeps those of all hosts. */
 import { join } from 'node:path';
+import { readSaved } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
-import { createSaver, readSaved } from '../../common/state-file.ts';
+import { createSaver } from '../../common/state-file.ts';
 import { notableFetches } from '../../fetch-records/open-fetch-records.ts';
 import type { Cluster } from '../../node/open-cluster.ts';
 import type { Base, Disk } from '../../node/open-disk.ts';

@@ -7,11 +7,10 @@ import { findGuestViewOf, findSignedImage, openImageFile } from '@quarry/downloa
 import type { FoundManifest } from '@quarry/download';
 import { lazySocketPath } from '@quarry/files/protocol';
 import type { MountedFile } from '@quarry/files/protocol';
-import { createSemaphore, makeDirectory } from '@quarry/runtime';
+import { createSemaphore, makeDirectory, replaceFile } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
-import { replaceFile } from '../../common/state-file.ts';
 import { explained } from '../../images/explained.ts';
 import { nameInOrigin } from '../../images/image-names.ts';
 import type { MountNode } from './index.ts';

@@ -1,12 +1,11 @@
 /** Stores each plan in a JSON file, so that it continues after a restart and an operator can read it. */
 import { mkdir, readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { messageOf } from '@quarry/runtime';
+import { messageOf, replaceFile } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { fromJson, textAs } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { DaemonError } from '../../common/daemon-error.ts';
-import { replaceFile } from '../../common/state-file.ts';
 import type { PlanTask } from '../../images/run-prefetch-plan.ts';
 import type { PlanState, PrefetchRequest } from './api.ts';
 

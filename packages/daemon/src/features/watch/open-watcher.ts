@@ -2,7 +2,7 @@ import { mkdir } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { GlanceOrigin } from '@quarry/origin';
-import { createRateLimit } from '@quarry/runtime';
+import { createRateLimit, readSaved, replaceFile } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import {
   createWatchTable,
@@ -17,7 +17,6 @@ import {
 import type { HourSpan, WatchState } from '@quarry/seeder';
 import { displaceImages, createSeedService, createWatcher, listGlance, listOrigin } from '@quarry/seeder/watch';
 import type { SeedServiceDeps, Watcher, WatcherDeps } from '@quarry/seeder/watch';
-import { readSaved, replaceFile } from '../../common/state-file.ts';
 import { readToml } from '../../config/config-files.ts';
 import { ConfigError } from '../../config/config.ts';
 import type { Config } from '../../config/config.ts';

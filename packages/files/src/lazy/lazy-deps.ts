@@ -1,0 +1,49 @@
+/** What lazy files need from the daemon, besides the store and the swarm. */
+import type { RequestListener } from 'node:http';
+import type { BytesBySource, ImageRecord, ImageRef } from '@quarry/content';
+import type { ImageFileDeps } from '@quarry/download';
+import type { AbortOptions } from '@quarry/runtime';
+import type { GuestView } from './lazy-port.ts';
+
+export interface LazyFilesDeps extends ImageFileDeps {
+  readonly host: LazyFilesHost;
+  readonly images: LazyImages;
+  readonly observer: LazyObserver;
+}
+
+export interface LazyFilesHost {
+  /** Where the state of each file is saved. It is created if it is missing. */
+  readonly stateDirectory: string;
+  /** Serves the socket of `lazy-protocol.ts` for the user of the daemon only. Resolves to a function that closes it. */
+  listen(answer: RequestListener, limits: { readonly maxConnections: number }): Promise<() => Promise<void>>;
+  /** Resolves to the number of bytes that Quarry may still write on the file system of a directory. */
+  findFreeBytes(directory: string): Promise<number>;
+  isDraining(): boolean;
+}
+
+export interface LazyImages {
+  /** Asks the seeders to keep the chunks of a view, also after its image is deleted. A restart ends the request. */
+  keep(view: GuestView): KeptView;
+  /** Whether a seeder has announced the deletion of the image. */
+  hasTombstone(record: ImageRecord): boolean;
+  /** Deletes the view of a deleted image on this host. */
+  forget(view: GuestView): Promise<unknown>;
+  nameOf(image: ImageRef): string;
+}
+
+export interface KeptView {
+  /** Resolves to true as soon as a seeder keeps the whole view, and to false if none did at the first request. */
+  isKept(options?: AbortOptions): Promise<boolean>;
+  release(): void;
+}
+
+/** Receives the events of lazy files. Must not throw. */
+export interface LazyObserver {
+  /** A file is being filled until the result is disposed. */
+  fillBegan(missingBytes: () => number): Disposable | undefined;
+  filled(bytesBySource: BytesBySource): void;
+  /** A read has waited for chunks that were not on this host. */
+  readWaited(durationMs: number): void;
+  /** A file of an earlier run cannot be served. */
+  resumeFailed(error: unknown): void;
+}
