@@ -131,10 +131,11 @@ describe.skipIf(!hostileAddress)('the tracker of a seeder', () => {
     const segment = (): number => pick([0, 1, 2, 63]);
     const stream = () => ({ pack: pick(packs), segment: segment(), source: pick(peers) as HostileHost['peer'] });
     const outcomes = ['failed', 'whole', 'partial', 'absent', 'corrupt', 'dropped'] as const;
+    const urgentNeed = () => ({ segment: segment(), position: pick([0, 7, 256]) });
     const update = () => ({
       ended: some(() => ({ ...stream(), outcome: pick(outcomes) })),
       holdings: some(() => ({ pack: pick(packs), whole: some(segment), partial: some(segment) })),
-      needs: some(() => ({ ...needOf(pick(packs), some(segment)), segmentBytes: pick([0, 1, 2 ** 26]) })),
+      needs: some(() => ({ ...needOf(pick(packs), some(segment)), segmentBytes: pick([0, 1, 2 ** 26]), urgent: some(urgentNeed) })),
       progress: some(() => ({ ...stream(), isWhole: pick([true, false]), permille: pick([0, 500, 1000]) })),
     });
     for (let round = 0; round < 400; round += 1) {

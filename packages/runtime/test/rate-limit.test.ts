@@ -116,3 +116,16 @@ test('what is no rate or no amount is refused', () => {
   for (const rate of [0, -1, Number.NaN]) expect(() => createRateLimit(clock, rate)).toThrow(TypeError);
   expect(() => createRateLimit(clock, 1).take(Number.NaN)).toThrow(TypeError);
 });
+
+test.for([1, 30])('%d urgent flows get three quarters of a limit, and ten others the rest', async (count) => {
+  const clock = createVirtualClock();
+  const limit = createRateLimit(clock, 1e6);
+  const urgentLimit: RateLimit = { ...limit, take: (bytes, options) => limit.take(bytes, { ...options, isUrgent: true }) };
+  const others = Array.from({ length: 10 }, () => run(limit, clock));
+  const urgent = Array.from({ length: count }, () => run(urgentLimit, clock, () => 1));
+  await clock.advance(2000);
+  const shareOf = (flows: readonly Flow[]): number => flows.reduce((sum, flow) => sum + flow.passedBytes, 0) / 2e6;
+  for (const { stop } of [...others, ...urgent]) stop();
+  expect(shareOf(urgent)).toBeCloseTo(0.75, 1);
+  expect(shareOf(others)).toBeCloseTo(0.25, 1);
+});

@@ -42,8 +42,12 @@ export interface TrackerContext<Notice> {
   readonly random: Random;
   readonly logger: Logger;
   readonly sessions: ReadonlyMap<PeerId, Session>;
-  /** All notices of one turn of the event loop leave as one message. Does nothing if the host has left. */
-  send(peer: PeerId, notice: Notice): void;
+  /**
+   * All notices of one turn of the event loop leave as one message. Does nothing if the host has left.
+   * `isPaced`: the notice waits for the next tick if the host's credit is low. That slows a host that sends an update
+   * after each such notice, so it does not lose its session.
+   */
+  send(peer: PeerId, notice: Notice, options?: { readonly isPaced: boolean }): void;
   /**
    * The connected members divided by all members that this host knows, from 0 to 1. The shares of the trackers of a
    * split cluster add up to at most 1.

@@ -24,3 +24,25 @@ test('a large host that has once spent its credit gets a lasting session again',
   await clock.advance(60_000);
   expect([joins, host.client.current()?.peer]).toEqual([0, 's']);
 });
+
+test('a host that sends an update after each paced notice is slowed, and keeps its session', async () => {
+  const { clock, add } = createLocalCluster();
+  const seeder = add('s', { role: 'seeder' });
+  const host = add('a');
+  const counts = { joins: 0, updates: 0 };
+  seeder.tracker.serve(channel, (context) => ({
+    join: ({ peer }) => void (counts.joins += Number(peer === host.peer)),
+    update({ peer }) {
+      counts.updates += 1;
+      context.send(peer, { bytes: new Uint8Array(0) }, { isPaced: true });
+    },
+  }));
+  // Each of these costs an eighth of a second of credit.
+  const request = (): void => send({ bytes: new Uint8Array(2 ** 17) }, { isUrgent: true });
+  const send = host.client.open(channel, { onNotice: request, onConnect: request });
+  seeder.start();
+  host.start();
+  await clock.advance(60_000);
+  expect(counts.joins).toBe(1);
+  expect(counts.updates).toBeGreaterThan(8 * 50);
+});

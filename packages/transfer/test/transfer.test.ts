@@ -33,11 +33,12 @@ const ALL = range(0, 8);
 const NO_LIMITS = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
 const PROJECT = domain('project:0123456789abcdef0123456789abcdef');
 
-/** The quota of host `a`. While it is limited, it admits only what the test has added. */
-const budget = { isLimited: false, bytes: 0, onChange: (): void => {} };
+/** The quota of host `a`. While it is limited, it admits only what the test has added. `takes`: which were urgent. */
+const budget = { isLimited: false, bytes: 0, takes: [] as boolean[], onChange: (): void => {} };
 const quota: SendQuota = {
   isLimited: () => budget.isLimited,
-  async take(maxBytes, { signal }) {
+  async take(maxBytes, { signal, isUrgent = false }) {
+    budget.takes.push(isUrgent);
     await until(() => (signal.throwIfAborted(), budget.bytes > 0));
     const bytes = Math.min(maxBytes, budget.bytes, 1777);
     budget.bytes -= bytes;
@@ -127,6 +128,14 @@ describe('segments', () => {
     await a.put(pack, [pack.piece(0, 0b0110), pack.piece(1, 0b0001)]);
     expect(await a.afterWaiting(fetchFrom(a, pack))).toMatchObject({ outcome: 'absent' });
     expect(await b.chunksOf(pack)).toEqual([1, 2, 4]);
+  });
+
+  test('a source does not wait for chunks that it lacks if the request skips them', async () => {
+    const pack = newPack();
+    await a.put(pack, [pack.piece(1)]);
+    const client = await rawClient(a);
+    client.socket.write(encodeRequest({ pack: pack.descriptor.id, skipsMissing: true }));
+    expect(await client.read(4)).toEqual(absentRecord(4));
   });
 
   test('a frame is sent, stored and passed on as it is', async () => {
@@ -459,7 +468,7 @@ describe('access', () => {
 });
 
 function limitQuota(bytes: number): void {
-  const set = (isLimited: boolean): void => Object.assign(budget, { isLimited, bytes }).onChange();
+  const set = (isLimited: boolean): void => Object.assign(budget, { isLimited, bytes, takes: [] }).onChange();
   set(true);
   onTestFinished(() => set(false));
 }
@@ -487,6 +496,32 @@ describe('limits', () => {
     await until(() => a.transfer.figures().sentBytes - before === 10_000);
     budget.bytes = 1e6;
     expect((await stream.done).wireBytes).toBe(10_000 + 1e6 - budget.bytes);
+  });
+
+  test('at most four answers to one peer are urgent in the quota', async () => {
+    const pack = newPack();
+    await a.put(pack);
+    limitQuota(0);
+    const credentials = newCredentials();
+    const clients = await Promise.all([...range(0, 6).map(() => rawClient(a, credentials)), rawClient(a)]);
+    for (const { socket } of clients) socket.write(encodeRequest({ pack: pack.descriptor.id, isUrgent: true }));
+    await until(() => budget.takes.length === clients.length);
+    expect(budget.takes.filter((isUrgent) => isUrgent).length).toBe(4 + 1);
+  });
+
+  test('a running stream becomes urgent at its source, and the next one on its connection does not', async () => {
+    const packs = [newPack({ chunkBytes: () => 100_000 }), newPack()] as const;
+    for (const pack of packs) await a.put(pack);
+    limitQuota(0);
+    const stream = await b.receive(a, packs[0]);
+    await until(() => budget.takes.length > 0);
+    stream.hurry?.();
+    await until(() => ((budget.bytes = 1), budget.takes.includes(true)));
+    budget.bytes = Infinity;
+    expect([budget.takes[0], (await stream.done).outcome]).toEqual([false, 'complete']);
+    budget.takes = [];
+    expect(await fetchFrom(a, packs[1])).toMatchObject({ outcome: 'complete' });
+    expect(budget.takes).not.toContain(true);
   });
 
   test.each(['uploadBytesPerSecond', 'downloadBytesPerSecond'])('%s limits all streams together', async (name) => {

@@ -30,8 +30,8 @@ export function choose(host: Host, origin: Host | undefined): Choice | undefined
   const rare: Need[] = [];
   let [shared, own] = [undefined as Choice | undefined, undefined as Choice | undefined];
   let [fromRoots, flowing, seen] = [0, 0, 0];
-  for (const { source, need } of host.receiving) {
-    if (source?.isRoot === true) fromRoots += 1;
+  for (const { source, need, isUrgent } of host.receiving) {
+    if (source?.isRoot === true && !isUrgent) fromRoots += 1;
     if (need.segment.fromRoot !== undefined && need.segment.isShared) flowing += 1;
   }
   // One slot stays free for other segments, because a root can be paused.

@@ -1,3 +1,4 @@
+import { refill } from './backlog.ts';
 import { choose, firstSource, otherSource, takesWhole } from './choose.ts';
 import { STREAMS, URGENT_STREAMS, canFeed, isFree } from './model.ts';
 import type { Choice, Host, Need, Pool } from './model.ts';
@@ -56,7 +57,7 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
 
   /** Assigns the urgent needs, and one other segment. The host then waits for its next turn. */
   function serve(host: Host): void {
-    table.refill(host);
+    refill(table, host);
     const lacksUrgentSource = !dispatchUrgent(table, host, isSettling, nowMs);
     // A host that passes little on takes less, so that the links of the others are enough for them.
     const maxStreams = host.isSetAside ? 1 : STREAMS - (host.leafUntilMs === 0 ? 0 : 1);

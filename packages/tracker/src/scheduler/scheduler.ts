@@ -13,6 +13,8 @@ import { Reputation } from './reputation.ts';
 import { applyUpdate } from './updates.ts';
 
 const SPREADING_MS = 1000;
+/** Idle segments are forgotten at this interval. */
+const FORGET_MS = 60_000;
 const allSegments = Array.from({ length: MAX_SEGMENTS_PER_PACK }, (_, segment) => segment);
 const idOf = ({ segment }: Need): SegmentId => ({ pack: segment.pack.id, segment: segment.index });
 type Notice = { cancelled: SegmentId[]; assigned: Assignment[]; unavailable: SegmentId[]; isSpreading: boolean };
@@ -30,6 +32,8 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
   const monitor = new Monitor(table, reputation);
   const counts = { originStreams: 0, repeatedOriginStreams: 0 };
   let [checkedAtMs, spreadAtMs, wasSettling] = [-Infinity, -Infinity, false];
+
+  let forgotAtMs = -Infinity;
 
   function leave(peer: PeerId): void {
     const host = hosts.get(peer);
@@ -55,6 +59,10 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
   function decide(nowMs: number, { isSettling }: { readonly isSettling: boolean }): Map<PeerId, Notice> {
     // The caller's timer may fire a little early.
     const isDue = nowMs - checkedAtMs >= 0.9 * REPORT_MS;
+    if (nowMs - forgotAtMs >= FORGET_MS) {
+      forgotAtMs = nowMs;
+      table.forgetIdle(0);
+    }
     if (isDue) reputation.expire(nowMs);
     if (isDue) monitor.check(Math.min(nowMs - checkedAtMs, 60_000), nowMs);
     if (isDue || isSettling !== wasSettling) for (const host of table.blocked) table.changed.add(host);

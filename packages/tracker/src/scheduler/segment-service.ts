@@ -53,8 +53,8 @@ export function serveSegments(
         while (context.isSettling() || mustWait()) await clock.sleep(TICK_MS, request);
         return credit.timed(session.machine, () => answer(request));
       });
-    const send = (notices: ReadonlyMap<PeerId, SegmentNotice>): void => {
-      for (const [peer, notice] of notices) context.send(peer, notice);
+    const send = (notices: ReadonlyMap<PeerId, SegmentNotice>, isPaced = false): void => {
+      for (const [peer, notice] of notices) context.send(peer, notice, { isPaced });
     };
     handle(HOLDINGS_CALL, holdings, () => true);
     handle(AT_RISK_CALL, atRisk, ({ role }) => role === 'seeder');
@@ -65,7 +65,7 @@ export function serveSegments(
         scheduler.update(peer, update, clock.now());
         const wasWrongGuess = update.ended.some(({ outcome }) => outcome === 'absent');
         if (wasWrongGuess || update.needs.some(({ urgent }) => urgent.length > 0))
-          send(scheduler.decideUrgent(peer, clock.now(), { isSettling: context.isSettling() }));
+          send(scheduler.decideUrgent(peer, clock.now(), { isSettling: context.isSettling() }), true);
       },
       leave: ({ peer }: Session) => scheduler.leave(peer, clock.now()),
       tick: (nowMs: number) => send(scheduler.decide(nowMs, { isSettling: context.isSettling() })),

@@ -28,7 +28,8 @@ function hasRoom(source: Host): boolean {
 }
 
 function countSole(streams: Set<Stream>): number {
-  return [...streams].filter(({ need, source }) => source?.isRoot === false && !need.segment.isShared).length;
+  const isSole = ({ need, source }: Stream): boolean => source?.isRoot === false && !need.segment.isShared;
+  return [...streams].filter((stream) => isSole(stream) && !stream.isUrgent).length;
 }
 
 function soleHolderOf(need: Need): Host | undefined {

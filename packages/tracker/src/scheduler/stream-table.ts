@@ -7,26 +7,13 @@ import type { Pack, Pool } from './model.ts';
 
 /** Maximum number of packs that one host can hold, and that it can need. A full pack has 256 MiB. */
 export const MAX_PACKS = 8192;
-/** Packs leave the backlog until the host has this many needs. Unavailable ones count only for the maximum. */
-const ACTIVE_NEEDS = 192;
-const MAX_ACTIVE_NEEDS = 1024;
+/** Packs stay in the backlog while the host has this many needs. */
+export const MAX_ACTIVE_NEEDS = 1024;
 /** A pack with an urgent need does not wait in the backlog, unless the host has this many needs. */
 const MAX_NEEDS_WITH_URGENT = 2 * MAX_ACTIVE_NEEDS;
 
-/** Nodes are the best source, then seeders, then the origin: the later ones wait for the limit or can be paused. */
-const BEST_GRADE = 2;
-const gradeOf = (nodes: number, seeders: number): number => (nodes > 0 ? BEST_GRADE : Math.min(seeders, 1));
-
-/** The number of waiting needs that can be met, and the grade of the best source that one of them has. */
-function surveyQueue({ queue }: Host): { readonly count: number; readonly grade: number } {
-  let [count, grade] = [0, 0];
-  for (const { isUnavailable, segment } of queue) {
-    if (isUnavailable) continue;
-    count += 1;
-    grade = Math.max(grade, gradeOf(segment.all.sources.size, segment.seeders.size));
-  }
-  return { count, grade };
-}
+/** Maximum size of `idleSegments`. A boot reads in about this many segments. */
+const MAX_IDLE_SEGMENTS = 256;
 
 /** Hosts, their holdings and needs, and the streams between them. It keeps the indexes right and decides nothing. */
 export class StreamTable {
@@ -45,6 +32,11 @@ export class StreamTable {
   readonly unannounced: Set<Need> = new Set();
   /** How many hosts have a part of each pack. Their holdings share the string `id`, which halves the memory. */
   readonly packCounts: Map<PackId, { readonly id: PackId; nodes: number; seeders: number }> = new Map();
+  /**
+   * Segments that no host needs, and whose last need was urgent, oldest first. The next read will probably follow, and
+   * listing a thousand holders again would take milliseconds.
+   */
+  readonly idleSegments: Set<Segment> = new Set();
   #nextRank = 0;
 
   remove(host: Host): void {
@@ -95,25 +87,6 @@ export class StreamTable {
     if (wanted !== undefined && host.needs.size < MAX_ACTIVE_NEEDS) this.#activate(host, wanted);
   }
 
-  /**
-   * Takes packs from the backlog until the host has enough to do. It also takes a later pack that has a better source
-   * than all waiting needs, so a download that waits for a paused seeder or for the origin does not block another one.
-   */
-  refill(host: Host): void {
-    let queue: { readonly count: number; readonly grade: number } | undefined;
-    for (const { pack } of host.backlog.values()) {
-      queue ??= surveyQueue(host);
-      const isBusy = queue.count >= ACTIVE_NEEDS;
-      if (host.needs.size >= MAX_ACTIVE_NEEDS || (isBusy && queue.grade === BEST_GRADE)) return;
-      const { nodes = 0, seeders = 0 } = this.packCounts.get(pack) ?? {};
-      const own = host.holdings.has(pack) ? 1 : 0;
-      const grade = host.isRoot ? gradeOf(nodes, seeders - own) : gradeOf(nodes - own, seeders);
-      if (isBusy && grade <= queue.grade) continue;
-      this.activate(host, pack);
-      queue = undefined;
-    }
-  }
-
   #activate(host: Host, { pack, segments, shares, storedShares, segmentBytes, hasOrigin, urgent }: PackNeed): void {
     host.backlog.delete(pack);
     for (const [position, index] of segments.entries()) {
@@ -121,6 +94,7 @@ export class StreamTable {
       const mask = host.holdings.get(pack) ?? 0n;
       if (holds(host, pack, index)) this.setHolding(host, pack, mask & ~(bitOf(WHOLE, index) | bitOf(SEEN, index)));
       const segment = this.#segment(pack, index);
+      this.idleSegments.delete(segment);
       const need = host.needs.get(segment) ?? new Need(host, segment, this.#nextRank++);
       if (!host.needs.has(segment)) {
         need.storedShare = (storedShares?.[position] ?? 0) / WHOLE_SHARE;
@@ -178,6 +152,21 @@ export class StreamTable {
     host.needs.delete(segment);
     host.urgentNeeds.delete(need);
     if (segment.all.waiting.size + segment.streams.size > 0) return;
+    if (need.urgentPosition === undefined) return this.#forget(segment);
+    this.idleSegments.add(segment);
+    this.forgetIdle(MAX_IDLE_SEGMENTS);
+  }
+
+  /** Keeps at most this many of the idle segments. */
+  forgetIdle(maxCount: number): void {
+    for (const segment of this.idleSegments) {
+      if (this.idleSegments.size <= maxCount) return;
+      this.idleSegments.delete(segment);
+      this.#forget(segment);
+    }
+  }
+
+  #forget(segment: Segment): void {
     for (const pool of [segment.all, ...segment.zones.values()])
       for (const source of pool.sources) source.parkedIn.delete(pool);
     segment.pack.segments.delete(segment.index);

@@ -1,5 +1,6 @@
 /** Applies what a host reports. Updates and notices cross on the wire, so a report may be about an earlier stream. */
 import type { SegmentId, SegmentUpdate, StreamEnd, StreamProgress } from '../segments/segment-messages.ts';
+import { refill } from './backlog.ts';
 import { MAX_TRIED } from './choose.ts';
 import { PARTIAL, SEEN, STREAMS, WHOLE, bitOf, holds, isUrgentPart } from './model.ts';
 import type { Host, Need, Stream } from './model.ts';
@@ -33,7 +34,7 @@ export function applyUpdate(parts: Parts, host: Host, update: SegmentUpdate, now
     table.setHolding(host, pack, mask | ((maskOf(partial) & ~mask) << BigInt(PARTIAL)) | seen);
   }
   for (const need of update.needs) table.setNeed(host, need);
-  if (update.needs.length > 0) table.refill(host);
+  if (update.needs.length > 0) refill(table, host);
   for (const progress of update.progress) applyProgress(parts, host, progress, nowMs);
 }
 

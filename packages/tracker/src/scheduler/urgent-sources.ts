@@ -60,6 +60,7 @@ function best(need: Need, hosts: Iterable<Host>, isSuitable: (host: Host) => boo
     const cost = LOAD_COST * host.sending.size + (need.segment.streams.get(host.peer)?.depth ?? 0);
     const isUsable = host !== need.stream?.source && !host.isSetAside && trusts(need, host);
     if (cost >= foundCost || !isUsable || !isSuitable(host) || !canFeed(host, need)) continue;
+    if (cost === 0) return host;
     found = host;
     foundCost = cost;
   }

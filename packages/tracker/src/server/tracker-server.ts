@@ -90,7 +90,7 @@ export class Server implements TrackerServer {
       logger,
       share,
       sessions: this.sessions,
-      send: (peer, notice) => this.#send(peer, { channel: channel.number, body: channel.notice.encode(notice) }),
+      send: (peer, notice, options) => this.#send(peer, { channel: channel.number, body: channel.notice.encode(notice) }, options?.isPaced),
       isSettling: () => clock.now() < this.#settledAtMs && share() < 1,
     });
     this.#services.set(channel.number, {
@@ -182,11 +182,12 @@ export class Server implements TrackerServer {
     this.#decideSoon();
   }
 
-  #send(peer: PeerId, part: Part): void {
+  #send(peer: PeerId, part: Part, isPaced = false): void {
     const link = this.#links.get(peer);
     if (!link?.joined || this.#isClosed) return;
     this.#addChanges(link);
     link.outbox.add(part);
+    if (isPaced && this.#credit.isLow(link.machine)) return;
     if (this.#unflushed.size === 0) queueMicrotask(() => this.#flush());
     this.#unflushed.add(link);
   }

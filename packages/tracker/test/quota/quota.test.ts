@@ -115,6 +115,22 @@ describe('the limit on bytes', () => {
     expect(sentBytes / (100 * MB)).toBeCloseTo(0.5, 1);
     expect(sum(reads) / (100 * MB)).toBeCloseTo(0.5, 1);
   });
+
+  test('goes to an urgent answer first, and for a quarter to the others', async () => {
+    const { clock, seeder } = await startCluster(rate(MB), 1);
+    const sent = { urgent: 0, others: 0 };
+    const send = async (kind: keyof typeof sent): Promise<void> => {
+      for (;;) {
+        const bytes = await seeder.quota.sendQuota.take(MB, { signal, isUrgent: kind === 'urgent' });
+        sent[kind] += bytes;
+      }
+    };
+    for (let stream = 0; stream < 20; stream += 1) void send('others');
+    void send('urgent');
+    await clock.advance(10_000);
+    expect(sent.urgent / (10 * MB)).toBeCloseTo(0.75, 1);
+    expect(sent.others / (10 * MB)).toBeCloseTo(0.25, 1);
+  });
 });
 
 test('both limits hold while hosts change trackers and split in any way', async () => {

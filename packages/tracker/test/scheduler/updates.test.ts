@@ -216,12 +216,28 @@ it('remembers a bounded number of holdings and needs for a host', () => {
   expect(host?.needs.size).toBeLessThan(1200);
 });
 
+it.each(['seeder', 'holder'])('a host that calls all its needs urgent takes no slot of a %s, and at most 12 streams', (source) => {
+  const { table, send, decide, hold } = setUp();
+  hold(source, range(64));
+  const urgent = range(48).map((segment) => ({ segment, position: 0 }));
+  // Its first streams begin as ordinary ones.
+  send('liar', { needs: [needOf(range(2))] });
+  decide();
+  send('liar', { needs: [needOf(range(48), { urgent })] });
+  decide();
+  send('honest', { needs: [needOf(range(2, 50))] });
+  expect(decide()).toEqual(expect.arrayContaining([`honest reads 50 from ${source}`, `honest reads 51 from ${source}`]));
+  expect(table.hosts.get(peer('liar'))?.receiving.size).toBeLessThanOrEqual(12);
+});
+
 describe('any sequence of updates', () => {
-  function expectConsistent({ hosts, packs, roots }: StreamTable): void {
+  function expectConsistent({ hosts, packs, roots, idleSegments }: StreamTable): void {
     const problems: string[] = [];
     const check = (isTrue: boolean, problem: string) => void (isTrue || problems.push(problem));
     for (const host of [...hosts.values(), ...roots]) {
       check(host.queue.length + host.receiving.size === host.needs.size, 'a need is lost');
+      check(host.urgentSending === [...host.sending].filter(({ isUrgent }) => isUrgent).length, 'a count is wrong');
+      for (const need of host.urgentNeeds) check(host.needs.get(need.segment) === need, 'an urgent need is stale');
       for (const stream of host.sending) check(stream.need.stream === stream, 'a slot is lost');
       for (const stream of host.receiving) {
         let depth = 0;
@@ -229,8 +245,9 @@ describe('any sequence of updates', () => {
         check(depth <= hosts.size && !stream.isBroken, 'a stream has no way to get bytes');
       }
     }
-    for (const { all, streams, seeders } of [...packs.values()].flatMap(({ segments }) => [...segments.values()])) {
-      check(all.waiting.size + streams.size > 0, 'no host needs a segment');
+    for (const segment of [...packs.values()].flatMap(({ segments }) => [...segments.values()])) {
+      const { all, streams, seeders } = segment;
+      check(all.waiting.size + streams.size > 0 !== idleSegments.has(segment), 'no host needs a segment');
       for (const source of [...all.sources, ...seeders]) check(hosts.get(source.peer) === source, 'a source has left');
       for (const source of all.sources) check(all.open.has(source) !== source.parkedIn.has(all), 'a source is lost');
     }
@@ -263,10 +280,12 @@ describe('any sequence of updates', () => {
           holdings: some(() => ({ pack: pick(packs), whole: some(segment), partial: some(segment) })),
           needs: some(() => {
             const lists = { shares: some(() => below(256)), segmentBytes: pick([0, MIB]), hasOrigin: below(2) > 0 };
-            return needOf([...some(segment), ...some(segment)], { pack: pick(packs), ...lists });
+            const urgent = some(() => ({ segment: segment(), position: pick([0, 7, 256]) }));
+            return needOf([...some(segment), ...some(segment)], { pack: pick(packs), urgent, ...lists });
           }),
-          progress: some(() => ({ ...known(), permille: below(1001) })),
+          progress: some(() => ({ ...known(), permille: below(1001), position: pick([0, 7, 256]) })),
         });
+      if (below(2) === 0) scheduler.decideUrgent(peer(name), 0, { isSettling: false });
       if (below(2) === 0) continue;
       decide(pick([0, 2, 250, 250, 3000]), below(10) === 0);
       expectConsistent(table);
