@@ -135,7 +135,11 @@ describe.skipIf(!hostileAddress)('the tracker of a seeder', () => {
     const update = () => ({
       ended: some(() => ({ ...stream(), outcome: pick(outcomes) })),
       holdings: some(() => ({ pack: pick(packs), whole: some(segment), partial: some(segment) })),
-      needs: some(() => ({ ...needOf(pick(packs), some(segment)), segmentBytes: pick([0, 1, 2 ** 26]), urgent: some(urgentNeed) })),
+      needs: some(() => ({
+        ...needOf(pick(packs), some(segment)),
+        segmentBytes: pick([0, 1, 2 ** 26]),
+        urgent: some(urgentNeed),
+      })),
       progress: some(() => ({ ...stream(), isWhole: pick([true, false]), permille: pick([0, 500, 1000]) })),
     });
     for (let round = 0; round < 400; round += 1) {

@@ -120,7 +120,10 @@ test('what is no rate or no amount is refused', () => {
 test.for([1, 30])('%d urgent flows get three quarters of a limit, and ten others the rest', async (count) => {
   const clock = createVirtualClock();
   const limit = createRateLimit(clock, 1e6);
-  const urgentLimit: RateLimit = { ...limit, take: (bytes, options) => limit.take(bytes, { ...options, isUrgent: true }) };
+  const urgentLimit: RateLimit = {
+    ...limit,
+    take: (bytes, options) => limit.take(bytes, { ...options, isUrgent: true }),
+  };
   const others = Array.from({ length: 10 }, () => run(limit, clock));
   const urgent = Array.from({ length: count }, () => run(urgentLimit, clock, () => 1));
   await clock.advance(2000);

@@ -99,9 +99,9 @@ export class FetchTable {
     return false;
   }
 
-  /** These chunks are present now. Returns the fetches that lacked them. */
+  /** These chunks are present now. Returns the fetches that lacked them. Unstored fetches still need the bytes. */
   arrived(pack: PackId, want: PieceWant, from: Provenance): RunningFetch[] {
-    const served = [...this.all].filter((fetch) => fetch.arrived(pack, want, from));
+    const served = [...this.all].filter((fetch) => !fetch.isUnstored && fetch.arrived(pack, want, from));
     for (const fetch of served) this.#advanced(fetch);
     return served;
   }

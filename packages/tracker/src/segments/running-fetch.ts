@@ -104,7 +104,7 @@ export class RunningFetch {
    */
   storeChanged(pack: PackId, present: ChunkSet): boolean {
     const entry = this.packs.get(pack);
-    if (!entry || this.isUnstored) return false;
+    if (!entry) return false;
     const { descriptor, wanted, missing } = entry;
     const newBytes = plainBytesOf(descriptor, intersect(missing, present));
     entry.missing = minus(wanted, present);

@@ -90,7 +90,8 @@ export class Server implements TrackerServer {
       logger,
       share,
       sessions: this.sessions,
-      send: (peer, notice, options) => this.#send(peer, { channel: channel.number, body: channel.notice.encode(notice) }, options?.isPaced),
+      send: (peer, notice, options) =>
+        this.#send(peer, { channel: channel.number, body: channel.notice.encode(notice) }, options?.isPaced),
       isSettling: () => clock.now() < this.#settledAtMs && share() < 1,
     });
     this.#services.set(channel.number, {

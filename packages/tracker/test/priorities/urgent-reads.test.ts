@@ -225,6 +225,21 @@ test.each(['full', 'failing', 'lost', 'hanging'] as const)(
   },
 );
 
+test('a chunk arrives in memory although a stream writes it into the store at that moment', async () => {
+  const { host, time } = await startLinkCluster([{}]);
+  const pieces: VerifiedPiece[] = [];
+  const fetch = Promise.withResolvers<unknown>();
+  // The fetch begins just before the fetcher hears of the chunk.
+  const listeners = [...host.listeners];
+  host.listeners.clear();
+  host.listeners.add((...event) => {
+    fetch.resolve(host.fetch(0, 1, { ...urgent, onUnstored: (piece) => pieces.push(piece) }));
+    for (const listener of listeners) listener(...event);
+  });
+  await time(Promise.all([host.fetch(0, 1), fetch.promise]));
+  expect(pieces.length).toBe(1);
+});
+
 test('any fetches of any hosts end, whichever of them are aborted, and nothing stays behind', async () => {
   const anyFetch = fc.record({
     host: fc.nat(2),

@@ -216,19 +216,24 @@ it('remembers a bounded number of holdings and needs for a host', () => {
   expect(host?.needs.size).toBeLessThan(1200);
 });
 
-it.each(['seeder', 'holder'])('a host that calls all its needs urgent takes no slot of a %s, and at most 12 streams', (source) => {
-  const { table, send, decide, hold } = setUp();
-  hold(source, range(64));
-  const urgent = range(48).map((segment) => ({ segment, position: 0 }));
-  // Its first streams begin as ordinary ones.
-  send('liar', { needs: [needOf(range(2))] });
-  decide();
-  send('liar', { needs: [needOf(range(48), { urgent })] });
-  decide();
-  send('honest', { needs: [needOf(range(2, 50))] });
-  expect(decide()).toEqual(expect.arrayContaining([`honest reads 50 from ${source}`, `honest reads 51 from ${source}`]));
-  expect(table.hosts.get(peer('liar'))?.receiving.size).toBeLessThanOrEqual(12);
-});
+it.each(['seeder', 'holder'])(
+  'a host that calls all its needs urgent takes no slot of a %s, and at most 12 streams',
+  (source) => {
+    const { table, send, decide, hold } = setUp();
+    hold(source, range(64));
+    const urgent = range(48).map((segment) => ({ segment, position: 0 }));
+    // Its first streams begin as ordinary ones.
+    send('liar', { needs: [needOf(range(2))] });
+    decide();
+    send('liar', { needs: [needOf(range(48), { urgent })] });
+    decide();
+    send('honest', { needs: [needOf(range(2, 50))] });
+    expect(decide()).toEqual(
+      expect.arrayContaining([`honest reads 50 from ${source}`, `honest reads 51 from ${source}`]),
+    );
+    expect(table.hosts.get(peer('liar'))?.receiving.size).toBeLessThanOrEqual(12);
+  },
+);
 
 describe('any sequence of updates', () => {
   function expectConsistent({ hosts, packs, roots, idleSegments }: StreamTable): void {
