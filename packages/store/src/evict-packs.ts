@@ -3,7 +3,7 @@ import { dirname } from 'node:path';
 import type { EvictionReport, PackId, DiscardReport, PackStore } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
-import { loseSource, rescuePack } from './leave-source.ts';
+import { loseSource, moveToOwnFile } from './leave-source.ts';
 import { stopWriters } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { chunksInOwnFile, dropPresent } from './present-chunks.ts';
@@ -200,7 +200,7 @@ async function discardPacks(
     if (others.some(({ id }) => pinnedPacks.includes(id))) continue; // the image itself is pinned
     for (const pack of others) {
       if (await lifecycle.remove(pack)) continue;
-      await rescuePack(parts, pack, path).catch(() => loseSource(parts, pack, path)); // the deletion matters more
+      await moveToOwnFile(parts, pack, path).catch(() => loseSource(parts, pack, path)); // the deletion matters more
     }
   }
   await sweeper.sweep();

@@ -16,7 +16,7 @@ import { ioError, StoreError } from './errors.ts';
 import { frameBytes, frameCheck } from './frame-table.ts';
 import type { FrameTable } from './frame-table.ts';
 import { readFully } from './handle-pool.ts';
-import { dropIfChanged, rescuePack } from './leave-source.ts';
+import { dropIfChanged, moveToOwnFile } from './leave-source.ts';
 import { removeStagedFile } from './staged-file.ts';
 import type { StagedFile } from './staged-file.ts';
 import type { PackStoreParts } from './store-parts.ts';
@@ -150,7 +150,7 @@ export function isInForeignFile({ known, directories }: PackStoreParts, id: Pack
 export async function copyFromForeignFile(parts: PackStoreParts, id: PackId): Promise<void> {
   const pack = parts.known.find(id);
   const path = pack?.presence.source?.path;
-  if (pack && path !== undefined && isInForeignFile(parts, id)) await rescuePack(parts, pack, path);
+  if (pack && path !== undefined && isInForeignFile(parts, id)) await moveToOwnFile(parts, pack, path);
 }
 
 function markSource(parts: PackStoreParts, pack: KnownPack, descriptor: PackDescriptor, source: PackSource): void {

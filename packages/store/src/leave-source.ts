@@ -42,7 +42,7 @@ export async function loseSource(
   await marks.settle(pack).catch(() => {}); // the next writer tries again
 }
 
-type RescueParts = Pick<
+type MoveParts = Pick<
   PackStoreParts,
   'batcher' | 'directory' | 'files' | 'freeSpace' | 'lifecycle' | 'marks' | 'onAbsent' | 'reader'
 >;
@@ -52,7 +52,7 @@ type RescueParts = Pick<
  * only way in which a present chunk changes its place. Readers can continue, and writers wait. Damaged chunks become
  * absent. Does nothing unless `path` is the source. Durable when resolved.
  */
-export async function rescuePack(parts: RescueParts, pack: KnownPack, path: string): Promise<void> {
+export async function moveToOwnFile(parts: MoveParts, pack: KnownPack, path: string): Promise<void> {
   await parts.lifecycle.using(pack, async () => {
     const descriptor = await parts.lifecycle.descriptorOf(pack);
     if (!descriptor) return;
@@ -60,7 +60,7 @@ export async function rescuePack(parts: RescueParts, pack: KnownPack, path: stri
     await parts.freeSpace.claim(pack.presence.presentBytes);
     const resume = await stopWriters(pack);
     try {
-      if (!pack.isRemoved && pack.presence.source?.path === path) await rescue(parts, pack, descriptor);
+      if (!pack.isRemoved && pack.presence.source?.path === path) await move(parts, pack, descriptor);
     } catch (error) {
       throw ioError(error, `copying pack ${pack.id} from ${path}`, { pack: pack.id, path });
     } finally {
@@ -69,7 +69,7 @@ export async function rescuePack(parts: RescueParts, pack: KnownPack, path: stri
   });
 }
 
-async function rescue(parts: RescueParts, pack: KnownPack, descriptor: PackDescriptor): Promise<void> {
+async function move(parts: MoveParts, pack: KnownPack, descriptor: PackDescriptor): Promise<void> {
   const { batcher, marks } = parts;
   const { presence } = pack;
   await marks.settle(pack);
@@ -85,7 +85,7 @@ async function rescue(parts: RescueParts, pack: KnownPack, descriptor: PackDescr
 }
 
 /** Syncs the file. Returns the chunks that could not be copied. */
-async function copyToOwnFile(parts: RescueParts, pack: KnownPack, descriptor: PackDescriptor): Promise<ChunkSet> {
+async function copyToOwnFile(parts: MoveParts, pack: KnownPack, descriptor: PackDescriptor): Promise<ChunkSet> {
   const damaged = createChunkSet(descriptor.chunkCount);
   const buffer = allocateBlock(limits.maxPieceBytes);
   const [target] = placesOf(undefined, descriptor, { first: 0, count: descriptor.chunkCount }) as [Place];

@@ -6,7 +6,7 @@ import type { Assignment, SegmentId } from '../segments/segment-messages.ts';
 import { isUnavailable } from './choose.ts';
 import { dispatch, dispatchUrgent } from './dispatch.ts';
 import { Host, PARTIAL, SEEN, WHOLE, holds, isUrgentPart } from './model.ts';
-import type { Need } from './model.ts';
+import type { Need, Stream } from './model.ts';
 import { Monitor } from './monitor.ts';
 import { StreamTable } from './stream-table.ts';
 import { Reputation } from './reputation.ts';
@@ -45,8 +45,7 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
     const notices = new Map<PeerId, Notice>();
     for (const need of table.unannounced) {
       const { host, stream, segment } = need;
-      if (stream !== undefined)
-        noticeOf(notices, host).assigned.push({ ...idOf(need), source: stream.from, isWhole: stream.isWhole });
+      if (stream !== undefined) noticeOf(notices, host).assigned.push(assignmentOf(stream));
       else if (host.needs.has(segment)) noticeOf(notices, host).cancelled.push(idOf(need));
       if (stream?.source?.isRoot !== true || isUrgentPart(stream)) continue;
       counts.originStreams += 1;
@@ -121,6 +120,13 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
       return { streams, waitingSegments, ...counts, setAside };
     },
   };
+}
+
+function assignmentOf({ need, from, source, parent, isWhole }: Stream): Assignment {
+  const assignment = { ...idOf(need), source: from, isWhole };
+  // Guests leave small parts of many segments on many hosts. A wait at each of them would delay the download.
+  const isFromPart = source && !parent?.isWhole && holds(source, assignment.pack, assignment.segment, PARTIAL);
+  return isFromPart ? { ...assignment, isFromPart } : assignment;
 }
 
 /** A host waits with good reason while other hosts receive the pack, or while a seeder is the next to send. */

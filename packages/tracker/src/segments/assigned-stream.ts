@@ -1,6 +1,6 @@
 import { chunkLength, hasChunk, segmentChunks } from '@quarry/content';
 import type { ChunkSet, PackDescriptor, SegmentResult, SegmentStream, SourceKind } from '@quarry/content';
-import type { Ask, StreamState } from './ask.ts';
+import type { StreamRequest, StreamState } from './stream-request.ts';
 import type { StreamEvent } from './fetcher-port.ts';
 import type { Provenance, RunningFetch } from './running-fetch.ts';
 import type { Assignment, StreamProgress } from './segment-messages.ts';
@@ -9,12 +9,10 @@ import type { Assignment, StreamProgress } from './segment-messages.ts';
 const RESTART_MS = 50;
 
 /** The chunks of a new stream, and their source. */
-export interface StreamPlan extends Omit<Ask, 'keepsStream'> {
+export interface StreamPlan extends Omit<StreamRequest, 'keepsStream'> {
   readonly assignment: Assignment;
   readonly descriptor: PackDescriptor;
   readonly source: SourceKind;
-  /** See `SegmentRequest.skipsMissing`. */
-  readonly skipsMissing: boolean;
 }
 
 /** One stream that the tracker has assigned, from the assignment until its last chunk is present. */

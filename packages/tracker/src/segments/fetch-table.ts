@@ -2,7 +2,7 @@
 import { addAll, createChunkSet, hasChunk, segmentCount } from '@quarry/content';
 import type { ChunkSet, FetchPriority, PackDescriptor, PackId, PieceWant, VerifiedPiece } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
-import type { SegmentLack } from './ask.ts';
+import type { SegmentLack } from './stream-request.ts';
 import type { Provenance, RunningFetch } from './running-fetch.ts';
 import type { SegmentId } from './segment-messages.ts';
 import { chunksIn } from './segment-sets.ts';

@@ -45,7 +45,7 @@ export function createStreamOpener(
   }
 
   return (stream) => {
-    const { assignment, descriptor, isInMemory, skipsMissing } = stream.plan;
+    const { assignment, descriptor, isInMemory } = stream.plan;
     const { pack, segment } = assignment;
     const { signal } = stream.abort;
     const chunks = chunkSetOf(descriptor.chunkCount, stream.left(store.present(pack)));
@@ -54,7 +54,7 @@ export function createStreamOpener(
     const source = client.members().get(assignment.source);
     if (!source) return undefined;
     const isUrgent = stream.plan.urgent.length > 0 || stream.isAwaited;
-    const request = { source, descriptor, segment, chunks, isUrgent, skipsMissing };
+    const request = { source, descriptor, segment, chunks, isUrgent, skipsMissing: assignment.isFromPart };
     if (!isInMemory) return transfer.receive(request, { signal });
     return receiveInMemory(request, { signal, onPiece: (piece) => onUnstored(stream, piece) });
   };

@@ -1,7 +1,7 @@
 /** Turns what this host asks for into what the tracker hears, and finds out whether that is news. Pure. */
 import { chunksPerSegment, packBytes, segmentChunks } from '@quarry/content';
 import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
-import type { Ask } from './ask.ts';
+import type { StreamRequest } from './stream-request.ts';
 import { WHOLE_SHARE } from './segment-messages.ts';
 import type { PackNeed } from './segment-messages.ts';
 import { countInSegment } from './segment-sets.ts';
@@ -28,7 +28,7 @@ export const NO_NEEDS: PackNeeds = { segments: [], segmentBytes: 0, hasOrigin: f
 export function sharesOf(
   { chunkCount }: PackDescriptor,
   segment: number,
-  { chunks, isInMemory }: Pick<Ask, 'chunks' | 'isInMemory'>,
+  { chunks, isInMemory }: Pick<StreamRequest, 'chunks' | 'isInMemory'>,
   present: ChunkSet | undefined,
 ): Pick<SegmentNeed, 'share' | 'storedShare'> {
   const { count } = segmentChunks(chunkCount, segment);
@@ -50,7 +50,7 @@ export function segmentBytesOf(descriptor: PackDescriptor): number {
 }
 
 /** The progress of a running stream is no news, because the tracker hears it in another way. */
-export function isNews(known: PackNeeds, needs: PackNeeds): boolean {
+export function needsUpdate(known: PackNeeds, needs: PackNeeds): boolean {
   if (known.segments.length !== needs.segments.length) return true;
   if (known.hasOrigin !== needs.hasOrigin && needs.segments.length > 0) return true;
   return needs.segments.some(({ segment, share, position, hasStream }, at) => {

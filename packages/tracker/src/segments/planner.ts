@@ -1,10 +1,10 @@
-/** Applies `nextTurn` and `decideAsk` to the fetches and streams of this host. */
+/** Applies `nextTurn` and `decideRequest` to the fetches and streams of this host. */
 import { fullChunkSet, minus, segmentCount } from '@quarry/content';
 import type { PackId, PackStore } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import type { TrackerClient } from '../service.ts';
-import { decideAsk, RETURN_MS } from './ask.ts';
-import type { Ask, SegmentLack } from './ask.ts';
+import { decideRequest, RETURN_MS } from './stream-request.ts';
+import type { StreamRequest, SegmentLack } from './stream-request.ts';
 import type { AssignedStream, StreamPlan } from './assigned-stream.ts';
 import type { FetchTable } from './fetch-table.ts';
 import { NO_NEEDS, positionOf, segmentBytesOf, sharesOf } from './pack-needs.ts';
@@ -58,8 +58,12 @@ export class Planner {
     let nextAtMs = turn.changesAtMs ?? Infinity;
     for (const stream of this.#streams.current()) {
       const { assignment } = stream.plan;
-      const ask = decideAsk(this.#lackOf(assignment), stream.state(store.present(assignment.pack), nowMs), turn);
-      if (ask.keepsStream) stream.setAwaited(ask.urgent.length > 0, nowMs);
+      const request = decideRequest(
+        this.#lackOf(assignment),
+        stream.state(store.present(assignment.pack), nowMs),
+        turn,
+      );
+      if (request.keepsStream) stream.setAwaited(request.urgent.length > 0, nowMs);
       else unwanted.push(stream);
       const returnsAtMs = (stream.waitedAtMs ?? -Infinity) + RETURN_MS;
       if (turn.isUrgentWaiting && !stream.isAwaited && returnsAtMs > nowMs) nextAtMs = Math.min(nextAtMs, returnsAtMs);
@@ -71,8 +75,8 @@ export class Planner {
   }
 
   /** What a new stream of the segment would request. */
-  askOf(id: SegmentId): Ask {
-    return decideAsk(this.#lackOf(id), undefined, this.#turn);
+  requestOf(id: SegmentId): StreamRequest {
+    return decideRequest(this.#lackOf(id), undefined, this.#turn);
   }
 
   /** Undefined: this host asks for nothing of the segment. */
@@ -83,14 +87,12 @@ export class Planner {
     if (!packLack) return undefined;
     const { descriptor } = packLack;
     const lack = packLack.inSegment(segment);
-    const { urgent, isInMemory, chunks: asked } = decideAsk(lack, undefined, this.#turn);
+    const { urgent, isInMemory, chunks: requested } = decideRequest(lack, undefined, this.#turn);
     const present = store.present(pack);
-    if (asked.length === 0 || (isInMemory && from === undefined)) return undefined;
+    if (requested.length === 0 || (isInMemory && from === undefined)) return undefined;
     const takesAll = isWhole && from !== undefined && urgent.length === 0 && present !== undefined;
-    const chunks = takesAll ? chunksIn(minus(fullChunkSet(descriptor.chunkCount), present), segment) : asked;
-    // Guests leave small parts of many segments on many hosts. Each of them would delay the stream.
-    const skipsMissing = !isWhole && (urgent.length > 0 || lack.normal.length === 0);
-    const plan = { assignment, descriptor, chunks, urgent, isInMemory, skipsMissing };
+    const chunks = takesAll ? chunksIn(minus(fullChunkSet(descriptor.chunkCount), present), segment) : requested;
+    const plan = { assignment, descriptor, chunks, urgent, isInMemory };
     if (from === undefined) return { ...plan, source: 'origin' };
     return { ...plan, source: client.isTrustedSeeder(from) ? 'seeder' : 'peer' };
   }
@@ -103,11 +105,11 @@ export class Planner {
     if (!descriptor) return NO_NEEDS;
     const present = this.#deps.store.present(pack);
     const segments: SegmentNeed[] = [];
-    const asked: number[] = [];
+    const requested: number[] = [];
     for (let segment = 0; segment < segmentCount(descriptor.chunkCount); segment += 1) {
-      const ask = decideAsk(lack?.inSegment(segment) ?? NO_LACK, undefined, this.#turn);
+      const request = decideRequest(lack?.inSegment(segment) ?? NO_LACK, undefined, this.#turn);
       const stream = this.#streams.get({ pack, segment });
-      asked.push(...ask.chunks);
+      requested.push(...request.chunks);
       if (stream) {
         const { urgent, isInMemory } = stream.plan;
         if (!isInMemory && present && isWholeIn(present, segment)) continue;
@@ -115,12 +117,12 @@ export class Planner {
         // A reader that rides on a stream waits for no other chunks.
         const position = stream.waitedAtMs === undefined ? undefined : (positionOf(descriptor, urgent) ?? 0);
         segments.push({ segment, ...shares, position, hasStream: true });
-      } else if (ask.chunks.length > 0) {
-        const position = positionOf(descriptor, ask.urgent);
-        segments.push({ segment, ...sharesOf(descriptor, segment, ask, present), position, hasStream: false });
+      } else if (request.chunks.length > 0) {
+        const position = positionOf(descriptor, request.urgent);
+        segments.push({ segment, ...sharesOf(descriptor, segment, request, present), position, hasStream: false });
       }
     }
-    const hasOrigin = asked.length > 0 && this.#fetches.haveOrigin(pack, asked);
+    const hasOrigin = requested.length > 0 && this.#fetches.haveOrigin(pack, requested);
     return { segments, segmentBytes: segmentBytesOf(descriptor), hasOrigin };
   }
 

@@ -150,8 +150,8 @@ export class Receiving {
   #reportEnd({ plan }: AssignedStream, result: SegmentResult['outcome']): void {
     const { assignment, isInMemory } = plan;
     const { pack, segment, source } = assignment;
-    const isAsked = this.planner.askOf(assignment).chunks.length > 0;
-    let outcome = outcomeOf(result, isAsked);
+    const isRequested = this.planner.requestOf(assignment).chunks.length > 0;
+    let outcome = outcomeOf(result, isRequested);
     if (isInMemory && outcome === 'partial') outcome = 'dropped';
     if (!isInMemory && this.#isWhole(assignment)) outcome = 'whole';
     this.#reporter.ended({ pack, segment, source, outcome });
@@ -164,10 +164,10 @@ export class Receiving {
 }
 
 /** The outcome of a stream after which the segment is not whole. */
-function outcomeOf(result: SegmentResult['outcome'], isAsked: boolean): StreamEnd['outcome'] {
+function outcomeOf(result: SegmentResult['outcome'], isRequested: boolean): StreamEnd['outcome'] {
   if (result === 'aborted') return 'dropped';
   // After `complete`, a fetch that began meanwhile may need more of the segment. That is not the fault of the source.
   if (result === 'complete') return 'partial';
-  if (isAsked) return result;
+  if (isRequested) return result;
   return result === 'absent' ? 'partial' : 'dropped';
 }

@@ -1,6 +1,6 @@
 import type { PackId, PackStore } from '@quarry/content';
 import type { SendUpdate } from '../service.ts';
-import { isNews, messageOfNeeds, NO_NEEDS } from './pack-needs.ts';
+import { needsUpdate, messageOfNeeds, NO_NEEDS } from './pack-needs.ts';
 import type { PackNeeds } from './pack-needs.ts';
 import { MAX_ITEMS } from './segment-messages.ts';
 import type { PackHolding, PackNeed, SegmentUpdate, StreamEnd, StreamProgress } from './segment-messages.ts';
@@ -57,7 +57,7 @@ export function createReporter(deps: ReporterDeps): Reporter {
   };
   const newNeeds = (pack: PackId): PackNeed[] => {
     const needs = deps.needsOf(pack);
-    const isSent = repeated.delete(pack) || isNews(knownNeeds.get(pack) ?? NO_NEEDS, needs);
+    const isSent = repeated.delete(pack) || needsUpdate(knownNeeds.get(pack) ?? NO_NEEDS, needs);
     if (needs.segments.length === 0) knownNeeds.delete(pack);
     else if (isSent) knownNeeds.set(pack, needs);
     return isSent ? [messageOfNeeds(pack, needs)] : [];

@@ -59,10 +59,12 @@ export interface Assignment extends SegmentId {
   readonly source: PeerId | undefined;
   /** Take all chunks of the segment, not only the needed ones, because other hosts will read them from here. */
   readonly isWhole: boolean;
+  /** The source has only a part of the segment, and will not get the rest. Do not wait for chunks that it lacks. */
+  readonly isFromPart?: boolean | undefined;
 }
 
 /** A stream that runs. A tracker that has not assigned it, because it has just taken over, adopts it. */
-export interface StreamProgress extends Assignment {
+export interface StreamProgress extends Omit<Assignment, 'isFromPart'> {
   /** How much of what the stream is to bring is here, including chunks from earlier streams: 0 to 1000. */
   readonly permille: number;
   /** The first chunk that the stream has yet to bring, counted from the start of the segment. Default: 0. */
@@ -137,6 +139,8 @@ const progress = pb.message<StreamProgress>('StreamProgress', {
   position: [6, pb.optional(pb.uint(MAX_POSITION))],
 });
 
+const assignment = pb.message<Assignment>('Assignment', { ...assignmentFields, isFromPart: [5, pb.optional(pb.bool)] });
+
 export const segmentChannel: Channel<SegmentUpdate, SegmentNotice> = {
   number: channelNumbers.segments,
   update: pb.message<SegmentUpdate>('SegmentUpdate', {
@@ -147,7 +151,7 @@ export const segmentChannel: Channel<SegmentUpdate, SegmentNotice> = {
   }),
   notice: pb.message<SegmentNotice>('SegmentNotice', {
     cancelled: [1, pb.repeated(segmentId, MAX_ITEMS)],
-    assigned: [2, pb.repeated(pb.message<Assignment>('Assignment', assignmentFields), MAX_ITEMS)],
+    assigned: [2, pb.repeated(assignment, MAX_ITEMS)],
     unavailable: [3, pb.repeated(segmentId, MAX_ITEMS)],
     isSpreading: [4, pb.bool],
   }),

@@ -1,8 +1,8 @@
 import type { FetchPriority } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { decideAsk, RETURN_MS } from '../../src/segments/ask.ts';
-import type { SegmentLack, StreamState } from '../../src/segments/ask.ts';
+import { decideRequest, RETURN_MS } from '../../src/segments/stream-request.ts';
+import type { SegmentLack, StreamState } from '../../src/segments/stream-request.ts';
 import {
   firstTurn,
   MAX_YIELD_MS,
@@ -43,11 +43,11 @@ const ordinary = (left: readonly number[]): StreamState => {
 
 describe('what a host asks for in a segment', () => {
   test('is all that running fetches lack, and nothing else, while no chunk is urgent', () => {
-    const check = (any: SegmentLack, turn: Parameters<typeof decideAsk>[2]): void => {
+    const check = (any: SegmentLack, turn: Parameters<typeof decideRequest>[2]): void => {
       const lack = { ...any, urgent: [], unstored: [] };
       const isRunning = (chunk: number) =>
         PRIORITIES.some((each) => mayRun(each, turn) && (lack[each] as number[]).includes(chunk));
-      expect(decideAsk(lack, undefined, turn).chunks).toEqual([0, 1, 2, 3, 4, 5, 6, 7].filter(isRunning));
+      expect(decideRequest(lack, undefined, turn).chunks).toEqual([0, 1, 2, 3, 4, 5, 6, 7].filter(isRunning));
     };
     fc.assert(fc.property(lacks, turns, check), RUNS);
   });
@@ -57,11 +57,11 @@ describe('what a host asks for in a segment', () => {
       fc.property(lacks, turns, (lack, turn) => {
         const urgent = lack.unstored.length > 0 ? lack.unstored : lack.urgent;
         fc.pre(urgent.length > 0);
-        const ask = decideAsk(lack, undefined, turn);
-        expect(ask.chunks).toEqual(ask.chunks.toSorted((a, b) => a - b));
-        expect(ask.chunks.slice(0, urgent.length)).toEqual(urgent);
-        for (const chunk of ask.chunks.slice(urgent.length))
-          expect(ask.isInMemory ? [] : lack.readAhead).toContain(chunk);
+        const request = decideRequest(lack, undefined, turn);
+        expect(request.chunks).toEqual(request.chunks.toSorted((a, b) => a - b));
+        expect(request.chunks.slice(0, urgent.length)).toEqual(urgent);
+        for (const chunk of request.chunks.slice(urgent.length))
+          expect(request.isInMemory ? [] : lack.readAhead).toContain(chunk);
       }),
       RUNS,
     );
@@ -70,8 +70,8 @@ describe('what a host asks for in a segment', () => {
   test('never stops the stream that it has just asked for', () => {
     fc.assert(
       fc.property(lacks, turns, (lack, turn) => {
-        const { chunks: left, urgent, isInMemory } = decideAsk(lack, undefined, turn);
-        return decideAsk(lack, { ...ordinary(left), urgent, isInMemory }, turn).keepsStream;
+        const { chunks: left, urgent, isInMemory } = decideRequest(lack, undefined, turn);
+        return decideRequest(lack, { ...ordinary(left), urgent, isInMemory }, turn).keepsStream;
       }),
       RUNS,
     );
@@ -82,7 +82,7 @@ describe('a running stream', () => {
   test('goes on if the urgent chunks are its next ones', () => {
     fc.assert(
       fc.property(lacks, chunks, fc.integer({ min: 1, max: 8 }), turns, (lack, left, count, turn) => {
-        return decideAsk({ ...lack, unstored: [], urgent: left.slice(0, count) }, ordinary(left), turn).keepsStream;
+        return decideRequest({ ...lack, unstored: [], urgent: left.slice(0, count) }, ordinary(left), turn).keepsStream;
       }),
       RUNS,
     );
@@ -92,7 +92,7 @@ describe('a running stream', () => {
     fc.assert(
       fc.property(lacks, streams, turns, (lack, any, turn) => {
         const stream = { ...any, urgent: [] };
-        const { urgent, keepsStream } = decideAsk(lack, stream, turn);
+        const { urgent, keepsStream } = decideRequest(lack, stream, turn);
         for (const chunk of keepsStream ? urgent : []) {
           const before = stream.left.includes(chunk) ? stream.left.filter((each) => each < chunk) : stream.left;
           expect(before.filter((each) => !urgent.includes(each)).length).toBeLessThanOrEqual(stream.soonCount);
@@ -110,7 +110,7 @@ describe('a running stream', () => {
         const lack = { ...any, urgent: [], unstored: [] };
         const isNormal = stream.relayedFor.includes('normal') || stream.left.some((each) => lack.normal.includes(each));
         const mayReturn = (stream.waitedAtMs ?? -Infinity) > NOW_MS - RETURN_MS;
-        if (isNormal || !mayReturn) expect(decideAsk(lack, stream, turn).keepsStream).toBe(isNormal);
+        if (isNormal || !mayReturn) expect(decideRequest(lack, stream, turn).keepsStream).toBe(isNormal);
       }),
       RUNS,
     );

@@ -269,6 +269,6 @@ test('any fetches of any hosts end, whichever of them are aborted, and nothing s
       for (const { fetcher, arriving } of nodes) expect([fetcher.figures().streams, arriving.size]).toEqual([0, 0]);
       expect(setAside()).toEqual([]);
     }),
-    { numRuns: 12 },
+    { numRuns: 12, endOnFailure: true },
   );
 });

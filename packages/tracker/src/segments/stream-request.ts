@@ -29,7 +29,7 @@ export interface StreamState {
   readonly relayedFor: readonly FetchPriority[];
 }
 
-export interface Ask {
+export interface StreamRequest {
   /** What a new stream requests. Empty: the segment is not needed, or it is paused. */
   readonly chunks: readonly number[];
   /** The first of `chunks`, for which a reader waits. */
@@ -41,7 +41,7 @@ export interface Ask {
 
 type Moment = Pick<Turn, 'lowest' | 'isUrgentWaiting' | 'nowMs'>;
 
-export function decideAsk(lack: SegmentLack, stream: StreamState | undefined, turn: Moment): Ask {
+export function decideRequest(lack: SegmentLack, stream: StreamState | undefined, turn: Moment): StreamRequest {
   const isInMemory = lack.unstored.length > 0;
   const urgent = isInMemory ? lack.unstored : lack.urgent;
   const last = urgent.at(-1);
