@@ -1,5 +1,5 @@
 /** The side of a download that has a manifest. The driver compares it with the origin. */
-import type { BytesBySource, OriginImage } from '@quarry/content';
+import type { BytesBySource, OriginImage, PackId } from '@quarry/content';
 import { createDescriptorCache, imageSteps, type ImageRange, type VerifiedStep } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
@@ -70,7 +70,8 @@ export class ClusterRead implements ClusterSource {
     if (!bytes) throw new TypeError(`byte ${at} is not in the range that is read`);
     reading.at += bytes.length;
     // The fill reports its last counts a moment after the last chunk is present.
-    if (reading.at === this.#options.range.to && !this.#hasReadOrigin) await this.#filling;
+    const { range } = this.#options;
+    if (reading.at === range.to && !this.#hasReadOrigin && this.#file.has(range)) await this.#filling;
     return { offset: at, length: bytes.length, bytes };
   }
 
@@ -143,7 +144,10 @@ export class ClusterRead implements ClusterSource {
       onQueued: () => void (this.waits += 1),
     };
     let onLoss = (): void => {};
-    const stopListening = store.onAbsent((pack) => this.#file.manifest.packs.includes(pack) && onLoss());
+    // The packs of a deleted image stay readable, and a fill would make the store keep them.
+    const isDamaged = (pack: PackId): boolean =>
+      this.#file.manifest.packs.includes(pack) && store.present(pack) !== undefined;
+    const stopListening = store.onAbsent((pack) => isDamaged(pack) && onLoss());
     try {
       for (let pauseMs = 4 * numbers.retryMs; ; ) {
         const loss = new Promise<void>((resolve) => (onLoss = resolve));

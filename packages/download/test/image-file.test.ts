@@ -129,6 +129,15 @@ describe('urgent reads', () => {
     },
   );
 
+  test('end well if the store is lost after their last block', async () => {
+    const loss = new AbortController();
+    await using file = openImageFile({ ...createFetchNode(seeder, [seeder]), storeLoss: () => loss.signal }, found);
+    const blocks = file.read([chunkRange(1)], { isUrgent: true });
+    await blocks.next();
+    loss.abort(new CodedError('STORE_IO', 'the disk hangs'));
+    expect((await blocks.next()).done).toBe(true);
+  });
+
   test('that wait for a disk that hangs go on when the store reports its loss', async () => {
     const bare = createTestNode();
     const hanging = Promise.withResolvers<never>();
@@ -153,6 +162,14 @@ describe('a damaged chunk', () => {
     expect((await collect(file.read(whole))).equals(disk)).toBe(true);
     expect(node.fetches.map(({ chunks }) => chunks)).toEqual([[6]]);
     expect((await node.store.verify()).badChunks).toEqual([]);
+  });
+
+  test('is found in a pack that was discarded while the file was open', async () => {
+    const node = createFetchNode(seeder, [seeder]);
+    await plantRotten(seeder, found.manifest, node.store, { rottenChunk: 3 });
+    await using file = openImageFile(node, found);
+    await node.store.discard([pack]);
+    expect((await collect(file.read(whole))).equals(disk)).toBe(true);
   });
 
   test('is an error if no host has a good one, and is absent afterwards', async () => {

@@ -1,5 +1,6 @@
-import { domain, imageRef } from '@quarry/content';
+import { domain, fullChunkSet, imageRef } from '@quarry/content';
 import type { Origin, PackStore } from '@quarry/content';
+import { removeImage } from '@quarry/image';
 import { CodedError, errorCode } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
@@ -145,6 +146,33 @@ describe('an image that is being fetched', () => {
     expect((await collect(stream.bytes)).equals(image)).toBe(true);
     expect(stream.bytesBySource()).toEqual({ local: 0, peer: image.length, seeder: 0, origin: 0 });
     expect(await node.catalog.findRecords(anyRef)).toEqual(await seeder.catalog.findRecords(anyRef));
+  });
+
+  test('ends although the store drops chunks that were read already', async () => {
+    const seeder = await seederOf(image);
+    const node = manualNode(seeder);
+    const { pack } = await deliverable(seeder);
+    const opening = opened(node, targetOf(image));
+    await until(() => node.swarm.wanted.length === 1);
+    await node.swarm.deliver(pack, 0);
+    const stream = await opening;
+    const first = node.store.present(pack) ?? fullChunkSet(1);
+    for (let piece = 1; piece < 25; piece += 1) await node.swarm.deliver(pack, piece);
+    await node.store.dropChunks(pack, first);
+    await until(() => node.swarm.wanted.length === 1);
+    expect((await collect(stream.bytes)).equals(image)).toBe(true);
+  });
+
+  test('comes whole if it is deleted after its last chunk has arrived, and leaves the host then', async () => {
+    const seeder = await seederOf(image);
+    const node = createFetchNode(seeder, [seeder]);
+    await collect((await opened(node, targetOf(image))).bytes);
+    const stream = await opened(node, targetOf(image));
+    await removeImage(node, anyRef);
+    await settle();
+    expect((await collect(stream.bytes)).equals(image)).toBe(true);
+    await settle();
+    expect([await node.catalog.findRecords(anyRef), [...node.store.inventory()]]).toEqual([[], []]);
   });
 
   test('is fetched once for two readers', async () => {

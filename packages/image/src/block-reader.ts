@@ -45,7 +45,8 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
   };
   const wasHere = ({ descriptor, firstChunk, count }: StepPart): boolean => {
     const set = before.get(descriptor.id);
-    return set !== undefined && chunksFrom(firstChunk, count).some((chunk) => hasChunk(set, chunk));
+    // A pack that the store did not list may have been discarded, and can return with its old chunks.
+    return set === undefined || chunksFrom(firstChunk, count).some((chunk) => hasChunk(set, chunk));
   };
   const readPart = async (part: StepPart, block: Uint8Array): Promise<void> => {
     const { descriptor, firstChunk, count, at, length } = part;

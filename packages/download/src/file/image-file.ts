@@ -106,9 +106,9 @@ class OpenFile implements ImageFile {
     const { isUrgent, isFilled = false, signal, ...listener } = options;
     const { descriptorOf } = this.#packs;
     const { allocate } = this.#buffers;
-    const reader = openBlockReader(this.#deps, this.manifest, { ranges, descriptorOf, allocate, signal });
     const isMiss = !ranges.every((range) => this.has(range));
     await this.#track<unknown>(isMiss ? this.#packs.describe(ranges, { signal }) : this.#packs.list({ signal }));
+    const reader = openBlockReader(this.#deps, this.manifest, { ranges, descriptorOf, allocate, signal });
     const priority = isUrgent ? 'urgent' : 'normal';
     const deps = {
       store: this.#deps.store,
@@ -132,6 +132,7 @@ class OpenFile implements ImageFile {
         }
       } catch (error) {
         if (signal.aborted || errorCode(error) === 'IMAGE_CHUNKS_ABSENT') throw error;
+        if (from === range.to) continue;
         this.#deps.logger.debug('a read passes the store by', { image: this.record.ref, error });
         const known = { manifest: this.manifest, described: this.#packs.described };
         const onNoSource = (): void => this.#deps.swarm.reportNoSource(this.record);

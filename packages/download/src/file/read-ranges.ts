@@ -65,6 +65,7 @@ export async function* readRanges(
   };
 
   const stopListening = deps.store.onPresent((pack) => deps.packs.has(pack) && wake());
+  signal.addEventListener('abort', stopListening);
   try {
     if (options.isMiss && !options.isFilled) beginFetch(ranges);
     for (const [index, { from, to }] of ranges.entries())

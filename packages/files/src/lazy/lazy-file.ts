@@ -48,6 +48,8 @@ export class LazyFile {
   /** Open while the file is incomplete. */
   #imageFile: ImageFile | undefined;
   #keptView: KeptView | undefined;
+  /** Whether the catalog has had the record. Only then a missing record means that the image was deleted. */
+  #wasListed: boolean;
   #waking = new AbortController();
   #running: Promise<void> | undefined;
 
@@ -56,11 +58,13 @@ export class LazyFile {
     this.state = state;
     this.#name = state.view.manifest.id;
     this.#isNew = state.owners.size === 0;
+    this.#wasListed = !this.#isNew;
   }
 
-  /** Resolves to the verified bytes of a short range. Rejects as `ImageFile.read`, also when the file is completed. */
+  /** Resolves to the verified bytes of a short range. Rejects as `ImageFile.read`, and when the file is complete. */
   readonly read = async (range: ImageRange, { signal }: Abortable): Promise<Uint8Array> => {
     const { clock, observer } = this.#deps;
+    if (this.isComplete) throw new Error('the lazy file is complete');
     const file = this.#open();
     const missedAtMs = file.has(range) ? undefined : clock.now();
     try {
@@ -183,6 +187,7 @@ export class LazyFile {
     const keptView = (this.#keptView ??= images.keep(view));
     await store.pin(view.manifest.packs, this.#pinReason());
     await this.#open().describe(undefined, options);
+    this.#wasListed = true;
     return keptView;
   }
 
@@ -226,7 +231,7 @@ export class LazyFile {
   /** Each kind of deletion removes the record. */
   async #noteDeletion(): Promise<void> {
     const { record } = this.state.view;
-    if (this.state.isDeleted) return;
+    if (this.state.isDeleted || !this.#wasListed) return;
     const records = await this.#deps.catalog.findRecords(record.ref);
     if (this.#deps.images.hasTombstone(record) || records.length === 0) await this.#save({ isDeleted: true });
   }

@@ -117,7 +117,10 @@ test.each([
 ])('a file that is refused with %s leaves nothing behind', async (code, change) => {
   await using host = await createLazyHost(seeder);
   Object.assign(host.world, change);
+  const onChange = vi.fn();
+  host.daemon.catalog.onChange(onChange);
   await expect(open(host, view)).rejects.toMatchObject({ code });
+  expect(onChange.mock.calls.filter(([, records]) => records.length === 0)).toEqual([]);
   await expectNothingHeld(host);
   await host.restart();
   await expectNothingHeld(host);

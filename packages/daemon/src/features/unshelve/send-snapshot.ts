@@ -98,7 +98,7 @@ async function openOriginal(
   const isListable = found !== undefined && found.manifest.imageBytes <= MAX_LISTED_BYTES;
   /** Undefined if the view cannot be used. The snapshot lists all chunks, too. */
   const openView = async (storeFile: SenderDeps['baseFile']): Promise<Original | undefined> => {
-    if (!isListable) return undefined;
+    if (!isListable || files.disposed) return undefined;
     const view = files.use(openImageFile(deps, found, { storeFile }));
     try {
       const descriptorOf = await view.describe(undefined, options);
