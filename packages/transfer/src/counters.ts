@@ -8,6 +8,9 @@ export const PLAIN_BYTES = 2;
 export const LIMIT_MS = 3;
 export const VERIFY_MS = 4;
 export const WRITE_MS = 5;
+/** The time that the receiver has waited for some of the bytes on the wire. See `createLinkMeter`. */
+export const LINK_MS = 6;
+export const LINK_BYTES = 7;
 
 /** The counters of the thread. The main thread writes the last one. */
 export const CONNECTIONS = 0;
@@ -15,7 +18,7 @@ export const REFUSED = 1;
 export const IS_QUOTA_LIMITED = 2;
 
 export function createCounters(): Counters {
-  return new Float64Array(new SharedArrayBuffer((WRITE_MS + 1) * Float64Array.BYTES_PER_ELEMENT));
+  return new Float64Array(new SharedArrayBuffer((LINK_BYTES + 1) * Float64Array.BYTES_PER_ELEMENT));
 }
 
 export function countOf(counters: Counters, index: number): number {

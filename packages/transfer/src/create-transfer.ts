@@ -25,11 +25,12 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   const self = identity.peerId;
   const seed = new Uint8Array(identity.privateKey.raw.subarray(0, SEED_BYTES));
   const keys = { peerId: self, seed, clusterSecret: new Uint8Array(deps.clusterKey.handshakeSecret) };
+  const host = { isSeeder: quota !== undefined, linkBytesPerSecond: options.linkBytesPerSecond ?? Infinity };
   const counters = createCounters();
   const thread = createTransferThread({
     clock,
     logger,
-    start: () => ({ keys, listen, rates, counters }),
+    start: () => ({ keys, listen, rates, host, counters }),
     onMessage: (message) =>
       message.kind === 'received' ? client.handleResult(message.id, message.result) : server.handle(message),
     onExit() {
@@ -58,7 +59,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
       removeListeners();
       throw error;
     });
-    listen = listen.map(({ host }, i) => ({ host, port: ports[i] ?? 0 }));
+    listen = listen.map((endpoint, i) => ({ ...endpoint, port: ports[i] ?? 0 }));
   }
   network.handleBytes(SEGMENT_PROTOCOL, (peer, stream) => {
     const port = portOf(stream);

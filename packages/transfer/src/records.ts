@@ -9,7 +9,7 @@ export const HEAD_BYTES = 4;
 
 /** The number counts chunks. Their bytes follow, at most `MAX_BODY_BYTES`. */
 export const PLAIN = 1;
-/** The number counts bytes. A zstd frame with the next piece follows. All chunks of the piece must be requested. */
+/** The number counts bytes. A zstd frame follows. It contains the next requested chunks, at most `BLOCK_BYTES`. */
 export const FRAME = 2;
 /** The number counts chunks that the source does not send. */
 export const ABSENT = 3;

@@ -4,10 +4,22 @@ import type { ChunkFiles, ChunkRoom, PeerId, SegmentRequest, SegmentResult, Segm
 import { messageOf, setRecent } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { Arrival, Arrivals } from './arrivals.ts';
-import { countOf, LIMIT_MS, PLAIN_BYTES, VERIFY_MS, WIRE_PLAIN, WIRE_ZSTD, WRITE_MS } from './counters.ts';
+import {
+  countOf,
+  LIMIT_MS,
+  LINK_BYTES,
+  LINK_MS,
+  PLAIN_BYTES,
+  VERIFY_MS,
+  WIRE_PLAIN,
+  WIRE_ZSTD,
+  WRITE_MS,
+} from './counters.ts';
 import type { Counters } from './counters.ts';
 import { endpointsOf } from './data-addresses.ts';
 import { memoryRoom } from './memory-room.ts';
+import { addSample, linkSpeedOf, NO_PACE } from './pace.ts';
+import type { Pace } from './pace.ts';
 import { portOf } from './port-stream.ts';
 import { layoutOf, segmentKey } from './segment-layout.ts';
 import { chunkRequest, maskOf, SEGMENT_PROTOCOL } from './segment-messages.ts';
@@ -61,6 +73,8 @@ interface ClientState {
   readonly jobs: Map<number, (result: JobResult) => void>;
   /** Peers that have sent a wrong chunk. */
   readonly suspects: Map<PeerId, true>;
+  /** The measured speed of the link from each source. */
+  readonly links: Map<PeerId, Pace>;
   lastId: number;
   badPieces: number;
   fallbacks: number;
@@ -73,7 +87,14 @@ const PROBE_OPEN_MS = 3000;
 
 export function createSegmentClient(deps: ClientDeps): SegmentClient {
   const { arrivals, clock } = deps;
-  const state: ClientState = { jobs: new Map(), suspects: new Map(), lastId: 0, badPieces: 0, fallbacks: 0 };
+  const state: ClientState = {
+    jobs: new Map(),
+    suspects: new Map(),
+    links: new Map(),
+    lastId: 0,
+    badPieces: 0,
+    fallbacks: 0,
+  };
   const running = new Map<Stream, Promise<unknown>>();
   const closing = new AbortController();
 
@@ -245,7 +266,8 @@ async function runJob(
   const { id: pack, secret } = descriptor;
   const proof = secret ? makePackProof(secret, { requester: deps.self, server: peer }) : new Uint8Array(0);
   const fields = { pack, segment, mask: maskOf(room.isWanted), proof, isChecked, isUrgent, skipsMissing };
-  const request = new Uint8Array(chunkRequest.encode(fields));
+  const linkBytesPerSecond = linkSpeedOf(state.links.get(peer) ?? NO_PACE);
+  const request = new Uint8Array(chunkRequest.encode({ ...fields, linkBytesPerSecond }));
   const layout = layoutOf(descriptor, segmentChunks(descriptor.chunkCount, segment));
   const counted = deps.traffic.begin({ peer, direction: 'receivedBytes', isLibp2p: port !== undefined });
   const { counters } = counted;
@@ -269,6 +291,8 @@ async function runJob(
   });
   signal.removeEventListener('abort', abort);
   counted.end();
+  const measured = { ms: countOf(counters, LINK_MS), bytes: countOf(counters, LINK_BYTES) };
+  setRecent(state.links, peer, addSample(state.links.get(peer) ?? NO_PACE, measured), MAX_PEERS);
   if (firstByteMs !== undefined) stream.firstByteMs ??= delayMs + firstByteMs;
   if (writeError) throw Object.assign(new Error(writeError.message), { code: writeError.code });
   return outcome;

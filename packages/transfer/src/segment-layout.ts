@@ -35,11 +35,6 @@ export function pieceOf(
   return { piece, first, count: Math.min(chunksPerPiece, offsets.length - 1 - first) };
 }
 
-/** Whether `chunks`, which ascend, continue at index `at` with all chunks of the piece. */
-export function continuesWith(chunks: readonly number[], at: number, { first, count }: PieceRun): boolean {
-  return chunks[at] === first && chunks[at + count - 1] === first + count - 1;
-}
-
 /** Whether the chunk is at `offset` of `bytes`. */
 export function matchesDigest(layout: SegmentLayout, chunk: number, bytes: Uint8Array, offset: number): boolean {
   const digest = digestOf(bytes.subarray(offset, offset + bytesOf(layout, chunk)));

@@ -1,6 +1,7 @@
 import type { PackId } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
+import { MAX_LINK_BYTES_PER_SECOND } from './pace.ts';
 
 /** The protocol of segments on a libp2p stream. A data connection carries the same bytes. */
 export const SEGMENT_PROTOCOL = '/quarry/segment/1';
@@ -18,6 +19,8 @@ export interface ChunkRequest {
   /** See `SegmentRequest`. */
   readonly isUrgent: boolean;
   readonly skipsMissing: boolean;
+  /** The speed at which earlier answers of this source have arrived. 0: unknown. The source compresses if it is low. */
+  readonly linkBytesPerSecond: number;
 }
 
 export const chunkRequest: Message<ChunkRequest> = pb.message<ChunkRequest>('ChunkRequest', {
@@ -28,6 +31,7 @@ export const chunkRequest: Message<ChunkRequest> = pb.message<ChunkRequest>('Chu
   isChecked: [5, pb.bool],
   isUrgent: [6, pb.bool],
   skipsMissing: [7, pb.bool],
+  linkBytesPerSecond: [8, pb.uint(MAX_LINK_BYTES_PER_SECOND)],
 });
 
 /** The mask for a list with 1 for each requested chunk. */

@@ -117,7 +117,8 @@ async function grant(deps: ServerDeps, answer: Answer, answered: number): Promis
         resolve();
       };
       const { counters } = answer.counted;
-      thread.send({ kind: 'grant', id, grant: { chunks, isUrgent: request.isUrgent, counters, segment } });
+      const { isUrgent, linkBytesPerSecond } = request;
+      thread.send({ kind: 'grant', id, grant: { chunks, isUrgent, linkBytesPerSecond, counters, segment } });
       if (recalled?.aborted) recall();
       else recalled?.addEventListener('abort', recall, { once: true });
     });

@@ -13,7 +13,14 @@ export interface ThreadStart {
   readonly keys: OwnKeys;
   readonly listen: readonly Endpoint[];
   readonly rates: TransferRates;
+  readonly host: SendingHost;
   readonly counters: Counters;
+}
+
+export interface SendingHost {
+  readonly isSeeder: boolean;
+  /** Speed of its own link. Infinity: unknown. */
+  readonly linkBytesPerSecond: number;
 }
 
 export interface OwnKeys {
@@ -60,6 +67,8 @@ export interface Grant {
   /** The requested chunks in ascending order, counted from the start of the segment. */
   readonly chunks: readonly number[];
   readonly isUrgent: boolean;
+  /** From the request. */
+  readonly linkBytesPerSecond: number;
   readonly counters: Counters;
   /** Undefined: the pack is unknown, or the peer may not read it. All remaining chunks are absent. */
   readonly segment: GrantedSegment | undefined;

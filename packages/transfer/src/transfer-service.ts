@@ -51,6 +51,8 @@ export interface TransferOptions {
   readonly isAnnounced?: boolean | undefined;
   /** The default is no limit. */
   readonly rates?: TransferRates | undefined;
+  /** Speed of this host's link, if it is known. It is no limit, but the sender compresses if it is low. */
+  readonly linkBytesPerSecond?: number | undefined;
 }
 
 /** Limits for all streams together, in bytes on the wire. Infinity means no limit. */

@@ -1,9 +1,11 @@
 // The script of the transfer thread. It owns the sockets, and reads and writes files with blocking calls.
+import { performance } from 'node:perf_hooks';
 import { parentPort, workerData } from 'node:worker_threads';
 import type { MessagePort } from 'node:worker_threads';
 import { createRateLimit, systemClock as clock } from '@quarry/runtime';
 import { portStream } from './port-stream.ts';
 import type { FromThread, ThreadStart, ToThread } from './thread-protocol.ts';
+import { createCompressor } from './thread/compressor.ts';
 import { listenForData } from './thread/data-port.ts';
 import { createDialer } from './thread/dialer.ts';
 import { createPairKeys } from './thread/pair-keys.ts';
@@ -11,7 +13,7 @@ import { probe } from './thread/probe.ts';
 import { createReceiver } from './thread/receiver.ts';
 import { createSender } from './thread/sender.ts';
 
-const { keys: ownKeys, listen, rates, counters } = workerData as ThreadStart;
+const { keys: ownKeys, listen, rates, host, counters } = workerData as ThreadStart;
 const main = parentPort as MessagePort;
 const post = (message: FromThread): void => main.postMessage(message);
 
@@ -19,8 +21,10 @@ const keys = createPairKeys(ownKeys);
 const upload = createRateLimit(clock, rates.uploadBytesPerSecond);
 const download = createRateLimit(clock, rates.downloadBytesPerSecond);
 const dialer = createDialer({ self: ownKeys.peerId, keys, counters, clock });
-const receiver = createReceiver({ dialer, download, clock, post });
-const sender = createSender({ rooms: receiver.rooms, upload, counters, clock, post });
+const idleMs = (): number => performance.nodeTiming.idleTime;
+const receiver = createReceiver({ dialer, download, clock, idleMs, post });
+const compressor = createCompressor(clock, host);
+const sender = createSender({ rooms: receiver.rooms, upload, compressor, counters, clock, post });
 
 main.on('message', (message: ToThread) => {
   switch (message.kind) {

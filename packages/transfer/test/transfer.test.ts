@@ -6,6 +6,8 @@ import type { AddressInfo, Socket } from 'node:net';
 import { join } from 'node:path';
 import type { Duplex } from 'node:stream';
 import { execFileSync } from 'node:child_process';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { zstdCompressSync, zstdDecompressSync } from 'node:zlib';
 import { chunkOffset, domain, makePackProof } from '@quarry/content';
 import type { SendQuota } from '@quarry/content';
 import type { SamplePack } from '@quarry/content/sample-pack';
@@ -26,7 +28,6 @@ import {
 import type { RawClient, RawServer } from './support/raw-peer.ts';
 import { newClusterKey, newCredentials, newPack, range, startHost, until } from './support/test-host.ts';
 import type { TestHost } from './support/test-host.ts';
-import { readStored } from '../../content/test/conformance/stored-piece.ts';
 import { sampleImage } from '../../store/test/sample-image.ts';
 
 const ALL = range(0, 8);
@@ -60,6 +61,7 @@ const fetchFrom = async (...call: Parameters<TestHost['receive']>) => (await b.r
 const framed = (pack: SamplePack) => range(0, pack.descriptor.pieceCount).map((piece) => pack.framed(piece));
 const chunks = (pack: SamplePack, first: number, end: number) =>
   plainRecord(...range(first, end).map((chunk) => pack.chunk(chunk)));
+const frameOf = (plain: Uint8Array) => frameRecord(zstdCompressSync(plain));
 const placesIn = ({ descriptor }: SamplePack, shift: (chunk: number) => number) =>
   range(0, descriptor.chunkCount).map((chunk) => chunkOffset(descriptor, chunk) + shift(chunk));
 
@@ -138,14 +140,55 @@ describe('segments', () => {
     expect(await client.read(4)).toEqual(absentRecord(4));
   });
 
-  test('a frame is sent, stored and passed on as it is', async () => {
-    const pack = newPack({ isCompressible: true, chunkBytes: () => 200_000 });
-    await a.put(pack, framed(pack));
-    const child = await c.receive(b, pack);
-    const wireBytes = framed(pack).reduce((sum, { frame }) => sum + 4 + frame.length, 0);
-    for (const result of [await fetchFrom(a, pack), await child.done])
-      expect(result).toMatchObject({ outcome: 'complete', wireBytes, plainBytes: pack.bytes.length });
-    expect((await readStored(c.store, pack.descriptor.id, 1)).encoding).toBe('zstd');
+  test('a client that reports a slow link gets frames of at most a block, and smaller ones if it is urgent', async () => {
+    const pack = newPack({ isCompressible: true, chunkBytes: () => 65_536 });
+    await c.put(pack);
+    const client = await rawClient(c);
+    for (const isUrgent of [false, true]) {
+      client.socket.write(encodeRequest({ pack: pack.descriptor.id, linkBytesPerSecond: 1000, isUrgent }));
+      const count = isUrgent ? 1 : 4;
+      for (let first = 0; first < 8; first += count) {
+        const head = await client.read(4);
+        expect(head[0]).toBe(FRAME);
+        expect(zstdDecompressSync(await client.read(head.readUIntBE(1, 3))).equals(pack.run(first, count))).toBe(true);
+      }
+    }
+  });
+
+  test('a host reports a slow link in its next request', async () => {
+    const packs = [1, 2].map(() => newPack({ chunkBytes: () => 16_384 }));
+    const source = await rawServer(async ({ pack: id }, socket) => {
+      const answer = chunks(packs.find(({ descriptor }) => descriptor.id === id) as SamplePack, 0, 8);
+      const before = b.transfer.figures().receivedBytes;
+      socket.write(answer.subarray(0, 100));
+      await until(() => b.transfer.figures().receivedBytes > before);
+      await sleep(50);
+      socket.write(answer.subarray(100));
+    });
+    for (const pack of packs) await fetchFrom(source, pack);
+    const [first, second] = source.requests.map(({ linkBytesPerSecond }) => linkBytesPerSecond);
+    expect(first).toBe(0);
+    expect(second).toBeGreaterThan(0);
+    expect(second).toBeLessThan(100e6);
+  });
+
+  test('hosts with an upload limit compress what they send and relay, and all count the bytes on the wire', async () => {
+    const [seeder, relay] = await Promise.all([startHost(), startHost()]);
+    onTestFinished(async () => void (await Promise.all([seeder.close(), relay.close()])));
+    for (const host of [seeder, relay]) host.transfer.setRates({ ...NO_LIMITS, uploadBytesPerSecond: 2e6 });
+    const pack = newPack({ isCompressible: true, chunkBytes: () => 131_072 });
+    await seeder.put(pack);
+    const streams = [await c.receive(relay, pack), await relay.receive(seeder, pack)];
+    for (const [i, host] of [relay, seeder].entries()) {
+      const result = await streams[i]?.done;
+      expect(result).toMatchObject({ outcome: 'complete', plainBytes: pack.bytes.length });
+      expect(result?.wireBytes).toBeLessThan(0.9 * pack.bytes.length);
+      expect(host.transfer.figures()).toMatchObject({
+        sentBytes: result?.wireBytes,
+        sentPlainBytes: pack.bytes.length,
+      });
+    }
+    expect(relay.transfer.figures().receivedByEncoding).toEqual(seeder.transfer.figures().sentByEncoding);
     expect(await c.chunksOf(pack)).toEqual(ALL);
   });
 
@@ -226,15 +269,15 @@ describe('streams that are still running', () => {
     expect(await c.chunksOf(pack)).toEqual([0, 1]);
   });
 
-  test('a download from the origin can write the same pieces, whichever encoding comes first', async () => {
+  test('a download from the origin can write the same pieces, while frames arrive', async () => {
     const pack = newPack({ isCompressible: true });
-    const source = await stalledSource(frameRecord(pack.framed(0).frame));
+    const source = await stalledSource(frameOf(pack.run(0, 4)));
     const stream = await b.receive(source, pack);
     await until(() => stream.receivedBytes() > 0);
     await b.store.writePiece(pack.piece(0, 0b0010));
     await b.store.writePiece(pack.piece(1, 0b0010));
     expect(await b.chunksOf(pack)).toEqual([0, 1, 2, 3, 5]);
-    (await source.socket).write(frameRecord(pack.framed(1).frame));
+    (await source.socket).write(frameOf(pack.run(4, 4)));
     expect(await stream.done).toMatchObject({ outcome: 'complete' });
     expect(await b.chunksOf(pack)).toEqual(ALL);
   });
@@ -343,8 +386,12 @@ describe('damage', () => {
     ['an empty record', () => record(PLAIN, 0)],
     ['more chunks than requested', () => record(PLAIN, 9)],
     ['a huge frame', () => record(FRAME, 0xffffff)],
-    ['a frame in the middle of a piece', (pack) => Buffer.concat([absentRecord(1), frameRecord(pack.framed(0).frame)])],
-    ['the frame of another piece', (pack) => frameRecord(pack.framed(1).frame)],
+    ['a bomb', () => frameOf(Buffer.alloc(2 ** 24))],
+    ['a frame of nothing', () => frameOf(Buffer.alloc(0))],
+    ['a frame that ends within a chunk', (pack) => frameOf(pack.run(0, 2).subarray(0, -1))],
+    ['a frame with more chunks than requested', (pack) => frameOf(Buffer.concat([pack.bytes, pack.chunk(0)]))],
+    ['a frame with bytes after it', (pack) => frameRecord(Buffer.concat([zstdCompressSync(pack.bytes), Buffer.of(0)]))],
+    ['a frame of other chunks', (pack) => frameOf(pack.run(4, 4))],
     ['a frame that is not zstd', () => frameRecord(Buffer.alloc(50, 1))],
     ['bytes after the end', () => Buffer.concat([absentRecord(8), absentRecord(1)])],
   ])('a source that sends %s is corrupt', async (_, answer) => {

@@ -44,6 +44,8 @@ export interface SwarmDeps {
   readonly catalog: ImageCatalog;
   /** The limits at the start. */
   readonly rates: SwarmRates;
+  /** Speed of this host's link, if it is known. */
+  readonly linkBytesPerSecond?: number | undefined;
   /** False for a banned peer, and for a new one while the cluster is locked. */
   readonly admits: (peer: PeerId) => boolean;
   readonly isBanned: (peer: PeerId) => boolean;
@@ -232,7 +234,7 @@ async function openParts(
       isOtherZone,
       quota: self.role === 'seeder' ? quota.sendQuota : undefined,
     },
-    { ...transferOptions(config.network), rates },
+    { ...transferOptions(config.network), rates, linkBytesPerSecond: deps.linkBytesPerSecond },
   );
   lifecycle.onClose('the transfer', () => transfer.close());
   const ban = (peer: PeerId, reason: string): void => {

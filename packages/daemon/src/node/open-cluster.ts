@@ -59,6 +59,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const swarm: QuarrySwarm = await openSwarm(
     {
       ...deps,
+      linkBytesPerSecond,
       network,
       isBusy: () => pressure.wasBusy(),
       rates: { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads },

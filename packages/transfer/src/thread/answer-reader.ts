@@ -1,7 +1,8 @@
+import { freeBytes } from '@quarry/content/chunk-bytes';
 import type { Clock } from '@quarry/runtime';
 import { increase, WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
-import { ABSENT, FRAME, HEAD_BYTES, MAX_BODY_BYTES, PLAIN } from '../records.ts';
-import { bytesOf, continuesWith, pieceOf } from '../segment-layout.ts';
+import { ABSENT, BLOCK_BYTES, FRAME, HEAD_BYTES, MAX_BODY_BYTES, PLAIN } from '../records.ts';
+import { bytesOf } from '../segment-layout.ts';
 import type { ReceiveJob } from '../thread-protocol.ts';
 import { returnBuffer, takeBuffer } from './buffers.ts';
 import type { RoomWriter } from './room-writer.ts';
@@ -12,6 +13,8 @@ export type AnswerEnd = 'complete' | 'absent' | 'mismatch' | 'broken';
 export interface AnswerReader {
   /** Takes the next bytes of the connection. Returns a value when the answer has ended. */
   read(bytes: Uint8Array, length: number): AnswerEnd | undefined;
+  /** Whether a record has begun whose last byte has not arrived. */
+  isWithinRecord(): boolean;
   /** Writes the verified chunks of an incomplete record. Call it once, at the end. */
   close(): void;
 }
@@ -48,25 +51,33 @@ export function createAnswerReader(
   const beginRecord = (kind: number, number: number): AnswerEnd | undefined => {
     isFrame = kind === FRAME;
     increase(counters, isFrame ? WIRE_ZSTD : WIRE_PLAIN, HEAD_BYTES);
-    const piece = pieceOf(layout, chunks[verified] ?? 0);
-    recordEnd = verified + (isFrame ? piece.count : number);
+    recordEnd = verified + (isFrame ? 0 : number);
     if (number === 0 || recordEnd > chunks.length) return 'broken';
     if (kind === ABSENT) {
       hasAbsent = true;
       return endRecord();
     }
     if (kind === PLAIN) for (let i = verified; i < recordEnd; i += 1) bodyBytes += bytesOf(layout, chunks[i] ?? 0);
-    else if (isFrame && continuesWith(chunks, verified, piece)) bodyBytes = number;
+    else if (isFrame && number <= BLOCK_BYTES) bodyBytes = number;
     else return 'broken';
     if (bodyBytes > MAX_BODY_BYTES) return 'broken';
     body = takeBuffer(bodyBytes);
     return undefined;
   };
+  /** Replaces the frame in the body with its chunks. Returns false unless it has the size of the next requested ones. */
+  const unpackFrame = (bytes: Buffer): boolean => {
+    const plain = writer.decode(bytes.subarray(0, filled));
+    if (!plain) return false;
+    bytes.set(plain);
+    filled = plain.length;
+    freeBytes(plain);
+    for (bodyBytes = 0; bodyBytes < filled && recordEnd < chunks.length; recordEnd += 1)
+      bodyBytes += bytesOf(layout, chunks[recordEnd] ?? 0);
+    return filled > 0 && bodyBytes === filled;
+  };
   const readBody = (bytes: Buffer): AnswerEnd | undefined => {
-    if (isFrame) {
-      if (filled < bodyBytes) return undefined;
-      return writer.writeFrame(chunks.slice(verified, recordEnd), bytes.subarray(0, filled)) ? endRecord() : 'mismatch';
-    }
+    if (isFrame && filled < bodyBytes) return undefined;
+    if (isFrame && !unpackFrame(bytes)) return 'broken';
     const before = verified;
     for (; verified < recordEnd; verified += 1) {
       const chunk = chunks[verified] ?? 0;
@@ -99,6 +110,7 @@ export function createAnswerReader(
       }
       return undefined;
     },
+    isWithinRecord: () => headBytes > 0,
     close() {
       flush();
       endRecord();

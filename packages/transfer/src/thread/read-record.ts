@@ -1,12 +1,12 @@
 import { fstatSync, readSync } from 'node:fs';
 import type { ChunkFile } from '@quarry/content';
 import { freeBytes } from '@quarry/content/chunk-bytes';
+import { decodePiece } from '@quarry/content/piece-encoding';
 import { fileState } from '@quarry/runtime';
-import { ABSENT, BLOCK_BYTES, FRAME, HEAD_BYTES, headOf, PLAIN } from '../records.ts';
-import { bytesOf, continuesWith, matchesDigest, pieceOf } from '../segment-layout.ts';
+import { ABSENT, BLOCK_BYTES, HEAD_BYTES, headOf, PLAIN } from '../records.ts';
+import { bytesOf, matchesDigest, pieceOf } from '../segment-layout.ts';
 import type { GrantedSegment } from '../thread-protocol.ts';
 import { returnBuffer, takeBuffer } from './buffers.ts';
-import { tryDecode } from './room-writer.ts';
 
 /** A record with its head, in a buffer from `takeBuffer`. */
 export interface OutgoingRecord {
@@ -21,22 +21,25 @@ export interface OutgoingRecord {
 
 type Segment = Pick<GrantedSegment, 'layout' | 'isChecked'>;
 
+/** The requested chunks from index `at` on. A record has at least one, and more while they fit into `maxBytes`. */
+interface Wanted {
+  readonly chunks: readonly number[];
+  readonly at: number;
+  /** At most `BLOCK_BYTES`. */
+  readonly maxBytes: number;
+}
+
 export function absentRecord(chunkCount: number): OutgoingRecord {
-  return recordIn(takeBuffer(HEAD_BYTES), ABSENT, { chunkCount, bodyBytes: 0, plainBytes: 0 });
+  return recordIn(takeBuffer(HEAD_BYTES), ABSENT, chunkCount, 0);
 }
 
 /** Reads the record that begins with `chunks[at]`, which is written in the file. */
-export function readRecord(segment: Segment, file: ChunkFile, chunks: readonly number[], at: number): OutgoingRecord {
-  const { piece } = pieceOf(segment.layout, chunks[at] ?? 0);
-  return ((file.frameBytes[piece] ?? 0) > 0 ? readFramed : readPlain)(segment, file, chunks, at);
+export function readRecord(segment: Segment, file: ChunkFile, wanted: Wanted): OutgoingRecord {
+  const { piece } = pieceOf(segment.layout, wanted.chunks[wanted.at] ?? 0);
+  return ((file.frameBytes[piece] ?? 0) > 0 ? readFramed : readPlain)(segment, file, wanted);
 }
 
-function readPlain(
-  { layout, isChecked }: Segment,
-  file: ChunkFile,
-  chunks: readonly number[],
-  at: number,
-): OutgoingRecord {
+function readPlain({ layout, isChecked }: Segment, file: ChunkFile, { chunks, at, maxBytes }: Wanted): OutgoingRecord {
   const first = chunks[at] ?? 0;
   const position = file.positions[first] ?? 0;
   let count = 1;
@@ -44,7 +47,7 @@ function readPlain(
     const isFramed = (file.frameBytes[Math.floor(next / layout.chunksPerPiece)] ?? 0) > 0;
     const isAdjacent =
       file.fds[next] === file.fds[first] && file.positions[next] === position + bytesOf(layout, first, count);
-    if (isFramed || !isAdjacent || bytesOf(layout, first, count + 1) > BLOCK_BYTES) break;
+    if (isFramed || !isAdjacent || bytesOf(layout, first, count + 1) > maxBytes) break;
     count += 1;
   }
   const buffer = takeBuffer(HEAD_BYTES + BLOCK_BYTES);
@@ -55,45 +58,28 @@ function readPlain(
   let good = 0;
   while (good < count && isGood(good)) good += 1;
   if (good === 0) return damagedRecord(buffer, 1);
-  const bodyBytes = bytesOf(layout, first, good);
-  return recordIn(buffer, PLAIN, { chunkCount: good, bodyBytes, plainBytes: bodyBytes });
+  return recordIn(buffer, PLAIN, good, bytesOf(layout, first, good));
 }
 
-/** A whole piece is sent as its frame, and a part of it as plain chunks. */
-function readFramed(
-  { layout, isChecked }: Segment,
-  file: ChunkFile,
-  chunks: readonly number[],
-  at: number,
-): OutgoingRecord {
-  const run = pieceOf(layout, chunks[at] ?? 0);
-  const { piece, first, count } = run;
-  const wanted = chunks.slice(at, at + count).filter((chunk) => chunk < first + count);
-  const isWhole = continuesWith(chunks, at, run);
-  const [frameBytes, plainBytes] = [file.frameBytes[piece] ?? 0, bytesOf(layout, first, count)];
-  const buffer = takeBuffer(HEAD_BYTES + (isWhole ? frameBytes : plainBytes));
-  const bytesRead = readBody(file, buffer, frameBytes, first);
-  if (bytesRead < frameBytes) return damagedRecord(buffer, wanted.length);
-  const asFrame = (): OutgoingRecord =>
-    recordIn(buffer, FRAME, { chunkCount: count, bodyBytes: frameBytes, plainBytes });
-  if (isWhole && !isChecked) return asFrame();
-
-  const plain = tryDecode(buffer.subarray(HEAD_BYTES, HEAD_BYTES + frameBytes), plainBytes);
-  if (!plain) return damagedRecord(buffer, wanted.length);
-  const offsetOf = (chunk: number): number => bytesOf(layout, first, chunk - first);
+/** Reads one chunk of a piece that the store keeps as a frame. */
+function readFramed({ layout }: Segment, file: ChunkFile, { chunks, at }: Wanted): OutgoingRecord {
+  const chunk = chunks[at] ?? 0;
+  const { piece, first, count } = pieceOf(layout, chunk);
+  const frameBytes = file.frameBytes[piece] ?? 0;
+  const buffer = takeBuffer(HEAD_BYTES + Math.max(frameBytes, BLOCK_BYTES));
+  const frame = buffer.subarray(HEAD_BYTES, HEAD_BYTES + readBody(file, buffer, frameBytes, first));
+  const offset = bytesOf(layout, first, chunk - first);
   try {
-    if (isChecked && !wanted.every((chunk) => matchesDigest(layout, chunk, plain, offsetOf(chunk))))
-      return damagedRecord(buffer, wanted.length);
-    if (isWhole) return asFrame();
-    let bodyBytes = 0;
-    for (const chunk of wanted) {
-      buffer.set(plain.subarray(offsetOf(chunk), offsetOf(chunk + 1)), HEAD_BYTES + bodyBytes);
-      bodyBytes += bytesOf(layout, chunk);
-    }
-    return recordIn(buffer, PLAIN, { chunkCount: wanted.length, bodyBytes, plainBytes: bodyBytes });
-  } finally {
+    const plain = decodePiece(frame, bytesOf(layout, first, count));
+    buffer.set(plain.subarray(offset, offset + bytesOf(layout, chunk)), HEAD_BYTES);
+    const isGood = (i: number): boolean => matchesDigest(layout, first + i, plain, bytesOf(layout, first, i));
+    const isIntact = Array.from({ length: count }, (_, i) => i).every(isGood);
     freeBytes(plain);
+    if (!isIntact) return damagedRecord(buffer, 1);
+  } catch {
+    return damagedRecord(buffer, 1);
   }
+  return recordIn(buffer, PLAIN, 1, bytesOf(layout, chunk));
 }
 
 /** Returns the number of bytes that it has read. Data that another program has written into the file never counts. */
@@ -115,12 +101,7 @@ function damagedRecord(buffer: Buffer, chunkCount: number): OutgoingRecord {
   return { ...absentRecord(chunkCount), isDamaged: true };
 }
 
-function recordIn(
-  buffer: Buffer,
-  kind: number,
-  { chunkCount, bodyBytes, plainBytes }: Record<'chunkCount' | 'bodyBytes' | 'plainBytes', number>,
-): OutgoingRecord {
-  const isFrame = kind === FRAME;
-  buffer.writeUInt32BE(headOf(kind, isFrame ? bodyBytes : chunkCount));
-  return { buffer, wireBytes: HEAD_BYTES + bodyBytes, plainBytes, chunkCount, isFrame };
+function recordIn(buffer: Buffer, kind: number, chunkCount: number, plainBytes: number): OutgoingRecord {
+  buffer.writeUInt32BE(headOf(kind, chunkCount));
+  return { buffer, wireBytes: HEAD_BYTES + plainBytes, plainBytes, chunkCount, isFrame: false };
 }

@@ -8,6 +8,7 @@ import type { AnswerEnd } from './answer-reader.ts';
 import { connectPort } from './connection.ts';
 import type { Connection } from './connection.ts';
 import type { Dialer } from './dialer.ts';
+import { createLinkMeter } from './link-meter.ts';
 import { createRoomWriter, wakeWaiters } from './room-writer.ts';
 import type { OpenRoom } from './room-writer.ts';
 
@@ -30,6 +31,8 @@ export interface ReceiverDeps {
   readonly dialer: Dialer;
   readonly download: RateLimit;
   readonly clock: Clock;
+  /** Returns the total time in which the thread has waited for events. */
+  readonly idleMs: () => number;
   readonly post: (message: FromThread) => void;
 }
 
@@ -62,6 +65,7 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (res
   const { dialer, download, clock } = deps;
   const { peer, route } = job;
   const reader = createAnswerReader(job, createRoomWriter(job, open, clock), clock);
+  const noteRead = createLinkMeter(job.counters, deps.idleMs);
   const startedMs = clock.now();
   let connection: Connection | undefined;
   let firstByteMs: number | undefined;
@@ -113,6 +117,7 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (res
       if (answerEnd || !open.isOpen) return void used.stream.destroy();
       firstByteMs ??= clock.now() - startedMs;
       used.receivedBytes += length;
+      noteRead(length, reader.isWithinRecord());
       answerEnd = writing(() => reader.read(bytes, length));
       if (owedBytes > 0) owedBytes += length;
       else if (download.bytesPerSecond < Infinity) {

@@ -1,12 +1,11 @@
 import { writeSync } from 'node:fs';
 import type { ChunkRoom } from '@quarry/content';
-import { digestOf, FRAME_PENDING, freeBytes } from '@quarry/content/chunk-bytes';
-import { decodePiece } from '@quarry/content/piece-encoding';
 import type { Clock } from '@quarry/runtime';
 import { increase, PLAIN_BYTES, VERIFY_MS, WRITE_MS } from '../counters.ts';
 import { BLOCK_BYTES } from '../records.ts';
-import { bytesOf, matchesDigest, pieceOf } from '../segment-layout.ts';
+import { bytesOf, matchesDigest } from '../segment-layout.ts';
 import type { ReceiveJob } from '../thread-protocol.ts';
+import { decodeFrame } from './frames.ts';
 
 /** Each announcement wakes the main thread. So chunks that follow each other closely are announced together. */
 const ANNOUNCE_GAP_MS = 20;
@@ -29,8 +28,8 @@ export interface RoomWriter {
   verify(chunk: number, bytes: Uint8Array, offset: number): boolean;
   /** Writes verified chunks, which follow each other in `bytes` from `offset` on. */
   write(chunks: readonly number[], bytes: Uint8Array, offset: number): void;
-  /** Verifies and writes the piece that begins with `chunks`. Returns false if the frame is not that piece. */
-  writeFrame(chunks: readonly number[], frame: Uint8Array): boolean;
+  /** Like `decodeFrame`. Its time counts as verification. */
+  decode(frame: Uint8Array): Uint8Array | undefined;
 }
 
 export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock): RoomWriter {
@@ -79,29 +78,13 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
     writeAt(bytes, from, to, first);
     report(chunks);
   };
-  const writeFrame: RoomWriter['writeFrame'] = (chunks, frame) => {
-    const { piece, first, count } = pieceOf(layout, chunks[0] ?? 0);
+  const decode: RoomWriter['decode'] = (frame) => {
     const startMs = clock.now();
-    const plain = tryDecode(frame, bytesOf(layout, first, count));
+    const plain = decodeFrame(frame);
     increase(counters, VERIFY_MS, clock.now() - startMs);
-    if (!plain) return false;
-    try {
-      if (!chunks.every((chunk) => verify(chunk, plain, bytesOf(layout, first, chunk - first)))) return false;
-      if (Atomics.compareExchange(room.frameBytes, piece, 0, FRAME_PENDING) !== 0) {
-        write(chunks, plain, 0);
-        return true;
-      }
-      writeAt(frame, 0, frame.length, first);
-      Atomics.store(room.frameChecks, piece, Buffer.from(digestOf(frame)).readUInt32LE());
-      Atomics.store(room.frameBytes, piece, frame.length);
-      report(chunks);
-      Atomics.notify(room.frameBytes, piece);
-      return true;
-    } finally {
-      freeBytes(plain);
-    }
+    return plain;
   };
-  return { verify, write, writeFrame };
+  return { verify, write, decode };
 }
 
 /** Returns a function that makes the written chunks present: at once, or at the end of the gap. */
@@ -121,13 +104,4 @@ function createAnnouncer({ announcements }: ChunkRoom, clock: Clock): () => void
     if (waitMs > 0) clock.after(waitMs, announce);
     else announce();
   };
-}
-
-/** Returns undefined unless the frame contains exactly `plainBytes`. */
-export function tryDecode(frame: Uint8Array, plainBytes: number): Uint8Array | undefined {
-  try {
-    return decodePiece(frame, plainBytes);
-  } catch {
-    return undefined;
-  }
 }

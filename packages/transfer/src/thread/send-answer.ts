@@ -1,9 +1,11 @@
 import type { Duplex } from 'node:stream';
-import type { RateLimit } from '@quarry/runtime';
+import type { Clock, RateLimit } from '@quarry/runtime';
 import { countOf, increase, IS_QUOTA_LIMITED, PLAIN_BYTES, WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
 import type { Counters } from '../counters.ts';
+import { BLOCK_BYTES } from '../records.ts';
 import type { FromThread, Grant, GrantRequest } from '../thread-protocol.ts';
 import { returnBuffer } from './buffers.ts';
+import type { Compressor, Link } from './compressor.ts';
 import { absentRecord, readRecord } from './read-record.ts';
 import type { OutgoingRecord } from './read-record.ts';
 import type { OpenRoom } from './room-writer.ts';
@@ -11,6 +13,10 @@ import type { OpenRoom } from './room-writer.ts';
 export interface AnswerDeps {
   readonly rooms: ReadonlyMap<string, OpenRoom>;
   readonly upload: RateLimit;
+  readonly compressor: Compressor;
+  /** The answers that send a record now. */
+  readonly sending: Set<Answer>;
+  readonly clock: Clock;
   /** The counters of the thread. */
   readonly counters: Counters;
   readonly post: (message: FromThread) => void;
@@ -20,6 +26,7 @@ export interface AnswerDeps {
 export interface Answer {
   readonly request: Omit<GrantRequest, 'answered'>;
   readonly stream: Duplex;
+  readonly link: Link;
   /** Aborts when the stream has closed. */
   readonly signal: AbortSignal;
   /** The answer reads files only while it has a grant. */
@@ -44,11 +51,13 @@ export async function sendAnswer(deps: AnswerDeps, answer: Answer): Promise<void
     if (!segment) return absentRecord(chunks.length - answered);
     const chunk = chunks[answered] ?? 0;
     const { file } = segment;
-    if (file?.isWritten[chunk]) return readRecord(segment, file, chunks, answered);
+    const maxBytes = answer.isUrgent ? deps.compressor.urgentRecordBytes(answer.link) : BLOCK_BYTES;
+    const wanted = { chunks, at: answered, maxBytes };
+    if (file?.isWritten[chunk]) return readRecord(segment, file, wanted);
     const open = deps.rooms.get(segment.key);
     if (open?.room.isWanted[chunk]) {
       followed = open;
-      if (open.room.isWritten[chunk]) return readRecord(segment, open.room, chunks, answered);
+      if (open.room.isWritten[chunk]) return readRecord(segment, open.room, wanted);
       open.waiters.add(wake);
     } else if (segment.isFinal && followed?.isOpen !== false) {
       const end = chunks.findIndex((each, i) => i > answered && (file?.isWritten[each] || open?.room.isWanted[each]));
@@ -63,7 +72,9 @@ export async function sendAnswer(deps: AnswerDeps, answer: Answer): Promise<void
     if (grant && record) {
       const chunks = record.isDamaged && grant.chunks.slice(answered, answered + record.chunkCount);
       if (chunks) deps.post({ kind: 'damaged', id: request.id, chunks });
-      await sendRecord(deps, answer, record, grant.counters);
+      deps.sending.add(answer);
+      await sendRecord(deps, answer, deps.compressor.compress(answer.link, record, deps.sending.size), grant.counters);
+      deps.sending.delete(answer);
       answered += record.chunkCount;
       if (answered === grant.chunks.length) break;
       continue;
@@ -85,14 +96,21 @@ function woken(answer: Answer): Promise<void> {
 
 /** Sends a record in the slices that the quota and the limit admit. */
 async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingRecord, counters: Counters): Promise<void> {
-  const { upload } = deps;
+  const { upload, clock } = deps;
   const { stream, signal } = answer;
+  let limitMs = 0;
+  const timed = async <T>(admission: Promise<T>): Promise<T> => {
+    const startMs = clock.now();
+    const result = await admission;
+    limitMs += clock.now() - startMs;
+    return result;
+  };
   for (let at = 0; at < record.wireBytes; ) {
     let bytes = upload.slice(record.wireBytes - at);
     const limited = upload.take(bytes, { signal, isUrgent: answer.isUrgent });
-    if (limited) await limited.catch(() => {}); // the stream has closed
+    if (limited) await timed(limited.catch(() => {})); // the stream has closed
     for (const end = at + bytes; at < end; at += bytes) {
-      bytes = countOf(deps.counters, IS_QUOTA_LIMITED) ? await takeQuota(deps, answer, end - at) : end - at;
+      bytes = countOf(deps.counters, IS_QUOTA_LIMITED) ? await timed(takeQuota(deps, answer, end - at)) : end - at;
       // The buffer of a closed stream is not used again, because a write may still refer to it.
       if (stream.destroyed) return;
       increase(counters, record.isFrame ? WIRE_ZSTD : WIRE_PLAIN, bytes);
@@ -106,6 +124,7 @@ async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingReco
       if (stream.destroyed) return;
     }
   }
+  deps.compressor.noteLimits({ ms: limitMs, bytes: record.wireBytes });
   returnBuffer(record.buffer);
 }
 

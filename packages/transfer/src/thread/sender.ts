@@ -1,10 +1,10 @@
 import type { Duplex } from 'node:stream';
 import type { PeerId } from '@quarry/content';
 import { createRequestLimit } from '@quarry/network/messages';
-import type { Clock } from '@quarry/runtime';
 import { increase, REFUSED } from '../counters.ts';
 import { LENGTH_BYTES, MAX_REQUEST_BYTES, probeAnswerBytes } from '../records.ts';
 import type { ToThread } from '../thread-protocol.ts';
+import { createLink } from './compressor.ts';
 import { addWithin } from './connection-table.ts';
 import { sendAnswer } from './send-answer.ts';
 import type { Answer, AnswerDeps } from './send-answer.ts';
@@ -31,7 +31,8 @@ const PROBES = { burst: 128, perSecond: 4 };
 /** Further answers to one peer are not urgent. So a peer gains little if it calls all its requests urgent. */
 const MAX_URGENT_PER_PEER = 4;
 
-export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Sender {
+export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
+  const deps = { ...shared, sending: new Set<Answer>() };
   const { clock, post } = deps;
   const connections = new Set<Client & { isBusy: boolean; close(): void }>();
   const answers = new Map<number, Answer>();
@@ -48,6 +49,7 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
     const connection = { ...client, isBusy: false, close: () => void stream.destroy() };
     const closed = new AbortController();
     const { signal } = closed;
+    const link = createLink();
     let unread = Buffer.alloc(0);
     let answer: Answer | undefined;
     let cancelIdle = clock.after(IDLE_MS, connection.close);
@@ -75,7 +77,7 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
           continue;
         }
         const state = { grant: undefined, isGrantRequested: false, isUrgent: false, quotaBytes: 0 };
-        answer = { request, stream, signal, ...state, wake: () => {} };
+        answer = { request, stream, signal, link, ...state, wake: () => {} };
         answers.set(id, answer);
         connection.isBusy = true;
         cancelIdle();
@@ -111,6 +113,7 @@ export function createSender(deps: AnswerDeps & { readonly clock: Clock }): Send
       if (message.kind === 'grant') {
         answer.grant = message.grant;
         answer.isGrantRequested = false;
+        deps.compressor.noteSpeed(answer.link, message.grant.linkBytesPerSecond);
         if (message.grant.isUrgent) hurry(answer);
       } else if (message.kind === 'quota') answer.quotaBytes = message.bytes;
       else if (message.kind === 'refuse') answer.stream.destroy();

@@ -9,6 +9,7 @@ import { ed25519, x25519 } from '@noble/curves/ed25519.js';
 import type { PackId, PeerId, SegmentSource } from '@quarry/content';
 import { publicKeyOfPeer } from '@quarry/network';
 import type { ClusterKey, Identity } from '@quarry/network';
+import { MAX_LINK_BYTES_PER_SECOND } from '../../src/pace.ts';
 import { ABSENT, FRAME, headOf, PLAIN, withLength } from '../../src/records.ts';
 import { chunkRequest } from '../../src/segment-messages.ts';
 import type { ChunkRequest } from '../../src/segment-messages.ts';
@@ -38,10 +39,18 @@ export const plainRecord = (...chunks: readonly Uint8Array[]): Buffer => record(
 export const frameRecord = (frame: Uint8Array): Buffer => record(FRAME, frame.length, frame);
 export const absentRecord = (count: number): Buffer => record(ABSENT, count);
 
-/** By default, a request for the first eight chunks of a public pack. */
+/** By default, a request for the first eight chunks of a public pack, on a fast link. */
 export function encodeRequest(request: Partial<ChunkRequest> & { readonly pack: PackId }): Uint8Array {
   const defaults = { segment: 0, mask: Uint8Array.of(0xff), proof: new Uint8Array(0), isChecked: false };
-  return withLength(chunkRequest.encode({ ...defaults, isUrgent: false, skipsMissing: false, ...request }));
+  return withLength(
+    chunkRequest.encode({
+      ...defaults,
+      isUrgent: false,
+      skipsMissing: false,
+      linkBytesPerSecond: MAX_LINK_BYTES_PER_SECOND,
+      ...request,
+    }),
+  );
 }
 
 export interface RawClient {
