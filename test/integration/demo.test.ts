@@ -19,15 +19,11 @@ test('the demo brings every image unchanged, reads less from the store, and remo
   const outcome = await runQuarry(['--size', '4MiB', '--link', '100Mbit/s', '--json', json], { script, env });
   expect(outcome.code, outcome.err).toBe(0);
   expect(outcome.out).toContain('wrong bytes');
-  const { imageBytes, withoutQuarry, sharingOnly, withQuarry, ...report } = JSON.parse(
-    await readFile(json, 'utf8'),
-  ) as DemoReport;
+  const { imageBytes, withoutQuarry, withQuarry, ...report } = JSON.parse(await readFile(json, 'utf8')) as DemoReport;
   expect(report).toMatchObject({ hosts: 3, images: 9, wrongBytes: 0 });
   expect(withoutQuarry.storeBytes).toBeGreaterThanOrEqual(imageBytes);
-  expect(sharingOnly.storeBytes).toBeLessThan(imageBytes / 2);
   // Each image has 4 MiB of data, so less than that can only be compressed.
-  expect(sharingOnly.storeBytes).toBeGreaterThan(4 * 2 ** 20);
-  expect(withQuarry.storeBytes).toBeLessThan(sharingOnly.storeBytes);
+  expect(withQuarry.storeBytes).toBeLessThan(4 * 2 ** 20);
   expect(withQuarry.hosts.every(({ peers, store }) => peers + store > 0)).toBe(true);
   expect(await readdir(directory)).toEqual(['results.json']);
 });

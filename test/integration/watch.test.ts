@@ -54,18 +54,7 @@ describeWithGlance('a seeder that watches a real Glance', () => {
   const startSeeder = (every = '1h'): Promise<Member> =>
     cluster.startSeeder(
       [],
-      [
-        '--origin',
-        'glance',
-        '--origin-url',
-        glance.url,
-        '--watch',
-        every,
-        '--watch-reads',
-        String(READS),
-        '--encoding',
-        'off',
-      ],
+      ['--origin', 'glance', '--origin-url', glance.url, '--watch', every, '--watch-reads', String(READS)],
     );
   const until = async (seeder: Member, isSo: (view: WatchView) => boolean): Promise<WatchView> => {
     const late = AbortSignal.timeout(WITHIN_MS);

@@ -3,10 +3,6 @@
  */
 export { digestOf } from './digest.ts';
 
-/** Values of `ChunkRoom.frameBytes`: the piece must be written as plain chunks, or its frame is being written. */
-export const FRAME_FORBIDDEN = -1;
-export const FRAME_PENDING = -2;
-
 const ZEROS = Buffer.alloc(64 * 1024);
 
 /**

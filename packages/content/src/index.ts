@@ -33,16 +33,6 @@ export * from './pack-descriptor.ts';
 export { checkPackProof, makePackProof, packLocator } from './pack-secret.ts';
 export { isSameOwnSalt, packSalt, provenSources, saltSeed } from './pack-salt.ts';
 export type { ProofPeers } from './pack-secret.ts';
-export {
-  chooseEncoding,
-  TYPICAL_RATIO,
-  TYPICAL_SPEEDS,
-  UNKNOWN_LINK_BYTES_PER_SECOND,
-  decodeFirstFrame,
-  decodePiece,
-  encodePiece,
-} from './piece-encoding.ts';
-export type { ChosenEncoding, EncodingChoice, EncodingConditions, Encoding } from './piece-encoding.ts';
 export * from './segment.ts';
 export { receivedPiece, sealPiece, verifyPiece } from './verified-piece.ts';
 export { isZero } from './chunk-bytes.ts';

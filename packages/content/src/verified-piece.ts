@@ -18,11 +18,6 @@ export interface VerifiedPiece {
   readonly plainBytes: number;
   /** The masked chunks, plain, in ascending order. */
   readonly bytes: Uint8Array;
-  /**
-   * The zstd frame that `bytes` was decoded from, if it contains the whole piece. A store may keep and send the frame
-   * instead.
-   */
-  readonly frame: Uint8Array | undefined;
   readonly [verified]: true;
 }
 
@@ -49,14 +44,14 @@ export function verifyPiece(descriptor: PackDescriptor, piece: number, mask: num
     }
     at += length;
   }
-  return { descriptor, piece, mask, plainBytes: bytes.length, bytes, frame: undefined } as VerifiedPiece;
+  return { descriptor, piece, mask, plainBytes: bytes.length, bytes } as VerifiedPiece;
 }
 
 /** Only for a whole piece that the ingest has just hashed. Checks the length, and does not hash again. */
 export function sealPiece(descriptor: PackDescriptor, piece: number, bytes: Uint8Array): VerifiedPiece {
   const mask = piece >= 0 && piece < descriptor.pieceCount ? fullPieceMask(descriptor, piece) : 0;
   checkShape(descriptor, piece, mask, bytes);
-  return { descriptor, piece, mask, plainBytes: bytes.length, bytes, frame: undefined } as VerifiedPiece;
+  return { descriptor, piece, mask, plainBytes: bytes.length, bytes } as VerifiedPiece;
 }
 
 /** Only for chunks that a `Transfer` has just verified into memory. Checks the length, and does not hash again. */
@@ -67,7 +62,7 @@ export function receivedPiece(
   bytes: Uint8Array,
 ): VerifiedPiece {
   checkShape(descriptor, piece, mask, bytes);
-  return { descriptor, piece, mask, plainBytes: bytes.length, bytes, frame: undefined } as VerifiedPiece;
+  return { descriptor, piece, mask, plainBytes: bytes.length, bytes } as VerifiedPiece;
 }
 
 function checkPiece(descriptor: PackDescriptor, piece: number): void {

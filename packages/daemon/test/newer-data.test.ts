@@ -25,7 +25,7 @@ async function createData(files: Readonly<Record<string, string>>) {
 }
 
 test.for([
-  ['store/FORMAT', 'quarry-store 4\n'],
+  ['store/FORMAT', 'quarry-store 99\n'],
   ['demand.json', '{"version":2}'],
   ['operator.json', '{"paused":[],"version":2}'],
   ['watch/state.json', '{"version":2}'],

@@ -13,7 +13,7 @@ export type ImageErrorCode =
   | 'IMAGE_NO_SPACE'
   /** The store failed. The cause has the details. */
   | 'IMAGE_STORE_FAILED'
-  /** A thread for hashing or compression ended. Nothing was published or written. */
+  /** A thread for hashing ended. Nothing was published or written. */
   | 'IMAGE_THREAD_FAILED'
   /** No host and no origin has the image. */
   | 'IMAGE_NOT_FOUND'

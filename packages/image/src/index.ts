@@ -3,7 +3,7 @@
  * - ingest/ cuts an image into chunks, stores them and publishes the image.
  * - file/ creates the files of images: in the store, and at a path that a user names.
  * - block-reader.ts reads the chunks of a range from the store, and verifies them.
- * - threads/ hashes, compresses and copies on other threads.
+ * - threads/ hashes and writes on other threads.
  */
 export { openBlockReader, type BlockReader, type BlockReaderDeps } from './block-reader.ts';
 export { checkRoom, findDestination, refuseForeignLinks } from './file/destination.ts';

@@ -13,13 +13,8 @@ export const imageDefaults = {
   maxReadAheadBytes: (4 * MIB) as number,
   /** How much an ingest may have handed to the store that is not written yet. */
   maxUnwrittenBytes: (12 * MIB) as number,
-  /** Threads that hash and encode, at most, however many cores there are: four keep up with any disk. */
+  /** Threads that hash and copy, at most, however many cores there are: four keep up with any disk. */
   maxThreads: 4,
-  /**
-   * Compressed chunks kept in memory until the size of a piece is known: about 650 chunks. If there are more and the
-   * pack stays small, the store compresses them again on its own thread.
-   */
-  maxBufferedBytes: (16 * MIB) as number,
   /**
    * Work that the calling thread does before it starts another thread. Starting one takes as long as hashing 100 MB.
    */

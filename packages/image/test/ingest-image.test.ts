@@ -370,10 +370,6 @@ function countingStages(
       check('append');
       await stage.append(buffers, options);
     },
-    async appendFrame(frame, plainBytes, options) {
-      check('append');
-      await stage.appendFrame(frame, plainBytes, options);
-    },
     async finish(descriptor, options) {
       check('finish');
       await stage.finish(descriptor, options);

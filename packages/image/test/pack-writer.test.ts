@@ -6,7 +6,7 @@ import { PackWriter } from '../src/ingest/pack-writer.ts';
 import { createCompute } from '../src/threads/compute.ts';
 
 const compute = createCompute({ maxThreads: 0 });
-const options = { domain: publicDomain, encoding: 'off' as const, maxChunksToCome: () => Infinity };
+const options = { domain: publicDomain };
 
 function chunk(number: number): { readonly key: string; readonly bytes: Buffer; readonly digest: Uint8Array } {
   const bytes = Buffer.alloc(8);
@@ -39,9 +39,9 @@ describe('a pack writer', () => {
     }
   });
 
-  test.each([1, 15, 16, 17, 4095, 4096, 4097])('stores all of %i compressed chunks', async (count) => {
+  test.each([1, 4095, 4096, 4097])('stores all of %i chunks', async (count) => {
     const store = createMemoryPackStore();
-    const writer = new PackWriter({ store, compute }, { ...options, encoding: 'zstd', onPack: () => {} });
+    const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < count; number += 1) {
       const { key, bytes, digest } = chunk(number);
       writer.add(key, digest, bytes, 0);

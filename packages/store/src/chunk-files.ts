@@ -1,19 +1,16 @@
-import { chunkOffset, hasChunk } from '@quarry/content';
+import { chunkOffset, hasChunk, maskedBytes } from '@quarry/content';
 import type { ChunkFile, ChunkFiles, ChunkSet, PackDescriptor, PieceRun } from '@quarry/content';
-import { FRAME_FORBIDDEN, FRAME_PENDING } from '@quarry/content/chunk-bytes';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
 import { ioError, StoreError } from './errors.ts';
-import { frameBytes } from './frame-table.ts';
 import type { PackStoreParts } from './store-parts.ts';
 import { asWriter, unknownPackError } from './pack-table.ts';
 import type { KnownPack, Loan } from './pack-table.ts';
-import { addFrame, addPresent } from './present-chunks.ts';
+import { addPresent } from './present-chunks.ts';
 import { chunksOfRun, isFilling, isFinished, placesOf } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
 import { createReports, onAnnouncement, writtenOf } from './room-reports.ts';
-import type { WrittenPiece } from './room-reports.ts';
 import { packFile } from './store-directory.ts';
 import { withWritableFiles } from './writable-files.ts';
 
@@ -83,13 +80,11 @@ async function asLoan<T>(
 
 function lend(parts: Parts, target: Target, read: Parameters<ChunkFiles['lend']>[2]): Promise<boolean> {
   const { pack, descriptor, first, count } = target;
-  const { source, present, frames } = pack.presence;
-  const firstPiece = first / descriptor.chunksPerPiece;
+  const { source, present } = pack.presence;
   const places = placesOf(source, descriptor, target);
   const hasOwnChunks = places.some((place) => !place.source && chunksOfRun(place).some((at) => hasChunk(present, at)));
   const file: Omit<ChunkFile, 'fds' | 'positions'> = {
     isWritten: new Uint8Array(count).map((_, i) => Number(hasChunk(present, first + i))),
-    frameBytes: new Int32Array(pieceCountOf(target)).map((_, i) => frameBytes(frames, firstPiece + i)),
     state: (!isFinished(source) && source?.state) || undefined,
   };
   return asLoan(pack, undefined, async (recall) => {
@@ -133,22 +128,12 @@ async function fill(
     room !== undefined && room.firstPiece < firstPiece + pieceCount && firstPiece < room.firstPiece + room.pieceCount;
   for (let other; (other = pack.loans?.values().find(overlaps)); ) await other.recall();
 
-  const reports = createReports(count, pieceCount);
-  let collect = (_piece: number): void => {};
-  const keepPlain = async (piece: number): Promise<void> => {
-    const at = piece - firstPiece;
-    if (Atomics.compareExchange(reports.frameBytes, at, 0, FRAME_FORBIDDEN) === FRAME_PENDING)
-      await Atomics.waitAsync(reports.frameBytes, at, FRAME_PENDING).value;
-    if (Atomics.load(reports.frameBytes, at) > 0) collect(piece);
-  };
+  const reports = createReports(count);
   const lendRoom = async (recall: Abortable): Promise<void> => {
     const isWanted = new Uint8Array(count).map((_, i) => Number(isMissing(i)));
     if (!isWanted.includes(1)) return;
     const { source } = pack.presence;
     const { failures } = pack;
-    // Image files contain plain chunks.
-    for (let i = 0; i < count; i += 1)
-      if (source || !isWanted[i]) reports.frameBytes[Math.floor(i / descriptor.chunksPerPiece)] = FRAME_FORBIDDEN;
     const places = placesOf(source, descriptor, target).filter((place) =>
       chunksOfRun(place).some((chunk) => isWanted[chunk - first]),
     );
@@ -156,14 +141,14 @@ async function fill(
     const isIntact = (): boolean => !pack.isRemoved && pack.failures === failures;
     /** A mask for each piece. A chunk is collected only once, because the store may drop it while the room is open. */
     const collected = new Uint16Array(pieceCount);
-    collect = (piece) => {
+    const collect = (piece: number): void => {
       const at = piece - firstPiece;
       const written = writtenOf(descriptor, reports, piece, at);
-      const mask = written.mask & ~(collected[at] ?? 0);
+      const mask = written & ~(collected[at] ?? 0);
       if (mask === 0 || !isIntact()) return;
-      collected[at] = written.mask;
+      collected[at] = written;
       markWritten();
-      addWritten(parts, target, piece, { ...written, mask });
+      addWritten(parts, target, piece, mask);
     };
     const collectAll = (): void => {
       for (let i = 0; i < pieceCount; i += 1) collect(firstPiece + i);
@@ -178,10 +163,6 @@ async function fill(
           await write({ ...layout, isWanted, ...reports }, recall);
         } finally {
           stopListening();
-          for (let i = 0; i < pieceCount; i += 1) {
-            Atomics.compareExchange(reports.frameBytes, i, FRAME_PENDING, FRAME_FORBIDDEN); // its write has failed
-            Atomics.notify(reports.frameBytes, i);
-          }
           collectAll();
         }
       });
@@ -194,7 +175,7 @@ async function fill(
       throw new StoreError('STORE_IO', `pack ${pack.id} could not be synced while it was written`, options);
     }
   };
-  await asLoan(pack, { firstPiece, pieceCount, keepPlain }, async (recall, end) => {
+  await asLoan(pack, { firstPiece, pieceCount }, async (recall, end) => {
     await writer.idle(pack, firstPiece, pieceCount);
     for (let waiting; (waiting = writer.unwritable(pack)); ) await waiting;
     await asWriter(pack, lendRoom(recall), end);
@@ -202,12 +183,11 @@ async function fill(
 }
 
 /** Makes the chunks of a piece present that the other thread has reported. */
-function addWritten(parts: Parts, { pack, descriptor }: Target, piece: number, { mask, frame }: WrittenPiece): void {
+function addWritten(parts: Parts, { pack, descriptor }: Target, piece: number, mask: number): void {
   const { presence } = pack;
-  const storedBefore = presence.storedBytes;
-  const added = frame ? addFrame(presence, descriptor, piece, frame) : addPresent(presence, descriptor, piece, mask);
+  const added = addPresent(presence, descriptor, piece, mask);
   parts.marks.noteWritten(pack);
-  parts.batcher.noteWritten(presence.storedBytes - storedBefore, isFilling(presence.source));
+  parts.batcher.noteWritten(maskedBytes(descriptor, piece, added), isFilling(presence.source));
   if (added !== 0 && !pack.isHidden) parts.onPresent.emit(pack.id, piece, added);
 }
 

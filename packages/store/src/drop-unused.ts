@@ -1,14 +1,13 @@
 /** Removes good chunks that are not needed any more from a pack that stays. */
-import { chunkOffset, copyChunkSet, hasChunk, pieceChunks, removeChunk } from '@quarry/content';
+import { chunkOffset, copyChunkSet, hasChunk } from '@quarry/content';
 import type { ChunkSet, PackDescriptor, PunchHole } from '@quarry/content';
-import { frameBytes } from './frame-table.ts';
 import type { PackStoreParts } from './store-parts.ts';
 import { recallLoans, stopWriters } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { isWhole } from './present-chunks.ts';
 import { packFile } from './store-directory.ts';
 
-/** Keeps each frame that contains another chunk. The caller is registered as a user of the pack. */
+/** The caller is registered as a user of the pack. */
 export async function dropUnused(
   { marks, files, directory }: Pick<PackStoreParts, 'marks' | 'files' | 'directory'>,
   pack: KnownPack,
@@ -16,15 +15,8 @@ export async function dropUnused(
   { chunks, punchHole }: { readonly chunks: ChunkSet; readonly punchHole: PunchHole },
 ): Promise<void> {
   const { presence } = pack;
-  const unused = copyChunkSet(chunks);
-  for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
-    const { first, count } = pieceChunks(descriptor, piece);
-    const all = Array.from({ length: count }, (_, i) => first + i);
-    if (frameBytes(presence.frames, piece) > 0 && !all.every((chunk) => hasChunk(chunks, chunk)))
-      for (const chunk of all) removeChunk(unused, chunk);
-  }
   // Another thread must not send zeros for chunks that were present when it got the file.
-  if ((await marks.drop(pack, descriptor, unused)) > 0) await recallLoans([pack]);
+  if ((await marks.drop(pack, descriptor, chunks)) > 0) await recallLoans([pack]);
   if (isWhole(presence)) return;
   const resume = await stopWriters(pack);
   try {

@@ -6,7 +6,7 @@ import type { Calls } from './calls.ts';
 import { loseSource, moveToOwnFile } from './leave-source.ts';
 import { stopWriters } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
-import { chunksInOwnFile, dropPresent } from './present-chunks.ts';
+import { chunksInOwnFile, dropPresent, storedBytesOf } from './present-chunks.ts';
 import { imageFilePrefix, packFile } from './store-directory.ts';
 import type { PackStoreParts } from './store-parts.ts';
 
@@ -187,7 +187,7 @@ async function discardPacks(
     check();
     const pack = known.find(id);
     if (!pack) continue;
-    const { storedBytes } = pack.presence;
+    const storedBytes = storedBytesOf(pack.presence);
     const fate = await lifecycle.discard(pack);
     if (fate === 'pinned') pinnedPacks.push(id);
     if (fate === 'removed') removedPacks.push(id);

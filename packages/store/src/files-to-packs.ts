@@ -1,7 +1,6 @@
 import { rename } from 'node:fs/promises';
 import {
   chunkOffset,
-  decodePiece,
   fullPieceMask,
   pieceChunks,
   sealPiece,
@@ -13,15 +12,13 @@ import {
 import type { PackDescriptor, PackId, VerifiedPiece } from '@quarry/content';
 import { allocateBlock } from '@quarry/runtime';
 import { ioError, StoreError } from './errors.ts';
-import { frameBytes, frameCheck } from './frame-table.ts';
-import type { FrameTable } from './frame-table.ts';
 import { readFully } from './handle-pool.ts';
 import { dropIfChanged, moveToOwnFile } from './leave-source.ts';
 import { removeStagedFile } from './staged-file.ts';
 import type { StagedFile } from './staged-file.ts';
 import type { PackStoreParts } from './store-parts.ts';
 import type { KnownPack } from './pack-table.ts';
-import { absentMask, addFrame, addPresent, addSource } from './present-chunks.ts';
+import { absentMask, addPresent, addSource } from './present-chunks.ts';
 import { bytesBetween, bytesOfRun, isFilling, placesOf } from './pack-source.ts';
 import type { PackSource } from './pack-source.ts';
 import { packFile } from './store-directory.ts';
@@ -29,8 +26,6 @@ import { packFile } from './store-directory.ts';
 export interface StagedPack {
   readonly file: StagedFile;
   readonly descriptor: PackDescriptor;
-  /** Frames in the file, by piece. */
-  readonly frames: FrameTable;
 }
 
 /**
@@ -85,18 +80,14 @@ async function moveStaged(parts: PackStoreParts, pack: KnownPack, staged: Staged
 }
 
 function markStaged({ marks, batcher, onPresent }: PackStoreParts, pack: KnownPack, staged: StagedPack): void {
-  const { descriptor, frames } = staged;
-  const storedBefore = pack.presence.storedBytes;
+  const { descriptor } = staged;
+  const presentBefore = pack.presence.presentBytes;
   for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
-    const [bytes, check] = [frameBytes(frames, piece), frameCheck(frames, piece)];
-    const added =
-      bytes > 0
-        ? addFrame(pack.presence, descriptor, piece, { bytes, check })
-        : addPresent(pack.presence, descriptor, piece, fullPieceMask(descriptor, piece));
+    const added = addPresent(pack.presence, descriptor, piece, fullPieceMask(descriptor, piece));
     if (added !== 0 && !pack.isHidden) onPresent.emit(pack.id, piece, added);
   }
   marks.noteWritten(pack);
-  batcher.noteWritten(pack.presence.storedBytes - storedBefore);
+  batcher.noteWritten(pack.presence.presentBytes - presentBefore);
 }
 
 async function copyStaged(parts: PackStoreParts, pack: KnownPack, staged: StagedPack): Promise<void> {
@@ -108,16 +99,13 @@ async function copyStaged(parts: PackStoreParts, pack: KnownPack, staged: Staged
   }
 }
 
-async function readStaged({ file, descriptor, frames }: StagedPack, piece: number): Promise<VerifiedPiece> {
+async function readStaged({ file, descriptor }: StagedPack, piece: number): Promise<VerifiedPiece> {
   const { first, count } = pieceChunks(descriptor, piece);
   const start = chunkOffset(descriptor, first);
-  const plainBytes = chunkOffset(descriptor, first + count) - start;
-  const inFrame = frameBytes(frames, piece);
-  const bytes = new Uint8Array(inFrame || plainBytes);
+  const bytes = new Uint8Array(chunkOffset(descriptor, first + count) - start);
   if ((await readFully(file.handle, bytes, start)) < bytes.length)
     throw new Error('a temporary file of the store became shorter');
-  if (inFrame === 0) return sealPiece(descriptor, piece, bytes);
-  return { ...sealPiece(descriptor, piece, decodePiece(bytes, plainBytes)), frame: bytes };
+  return sealPiece(descriptor, piece, bytes);
 }
 
 /**

@@ -13,8 +13,8 @@
  *   pins-and-references packs that must not be evicted
  * Writing
  *   pack-lifecycle      adds and removes packs
- *   piece-writer        writes pieces from peers. `frame-table`: which pieces are stored compressed
- *   pack-stage          collects the chunks of a new pack in a file. `staged-frames` fits its frames to the pieces
+ *   piece-writer        writes pieces from peers
+ *   pack-stage          collects the chunks of a new pack in a file
  *   files-to-packs      turns such a file, or a file of another program, into a pack
  *   image-files         files of whole images, in which chunks arrive. `complete-image` copies the other chunks
  *   pack-marks          the order of writes that survives a crash. `sync-batcher` decides when to sync

@@ -148,7 +148,6 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
       const appendBy = stage.appendBy?.bind(stage);
       return {
         append: (...args) => observe(stage.append(...args)),
-        appendFrame: (...args) => observe(stage.appendFrame(...args)),
         ...(appendBy && { appendBy: (...args) => observe(appendBy(...args)) }),
         finish: (...args) => observe(stage.finish(...args)),
         discard: () => stage.discard(),

@@ -14,7 +14,7 @@ import type { HandlePool } from './handle-pool.ts';
 import type { PackMarks } from './pack-marks.ts';
 import type { KnownPack, PackTable } from './pack-table.ts';
 import type { PinsAndReferences } from './pins-and-references.ts';
-import { confirmMark, createPresentChunks, durableMark } from './present-chunks.ts';
+import { confirmMark, createPresentChunks, durableMark, storedBytesOf } from './present-chunks.ts';
 import { packFile } from './store-directory.ts';
 
 /** Adds, finds and removes packs. Changes of the same pack run one after the other. */
@@ -83,7 +83,7 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
       known.publish(pack);
       known.touch(pack);
       marks.noteWritten(pack);
-      deps.onWritten(presence.storedBytes - presence.durableStoredBytes);
+      deps.onWritten(storedBytesOf(presence) > 0 ? presence.presentBytes - presence.durableBytes : 0);
       for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
         const mask = pieceMask(presence.present, piece, descriptor.chunksPerPiece);
         if (mask !== 0) deps.onPresent(pack.id, piece, mask);

@@ -1,19 +1,16 @@
-import { addChunk, addRun, chunkOffset, chunksOf, createChunkSet, pieceChunks } from '@quarry/content';
+import { addChunk, chunkOffset, chunksOf, createChunkSet } from '@quarry/content';
 import { chunkDigest, digestEquals, digestOf } from '@quarry/content';
 import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { StoreError } from './errors.ts';
-import { createFrameReader } from './frame-reader.ts';
-import type { FrameReader } from './frame-reader.ts';
-import { frameBytes } from './frame-table.ts';
 import type { HandlePool } from './handle-pool.ts';
 import type { PackMarks } from './pack-marks.ts';
 import type { KnownPack } from './pack-table.ts';
 import { firstAbsent } from './present-chunks.ts';
 import { bytesBetween, chunksOfRun, isInSource } from './pack-source.ts';
 import type { ChunkRun } from './pack-source.ts';
-import { createRawReader, partsOf } from './raw-reader.ts';
+import { createRawReader } from './raw-reader.ts';
 import type { RawReader } from './raw-reader.ts';
 import type { SourceFiles } from './source-files.ts';
 
@@ -27,7 +24,6 @@ export interface PackReader extends RawReader {
    * @throws StoreError STORE_CHUNK_ABSENT
    */
   read(pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun, into: Uint8Array): Promise<void>;
-  readonly frames: FrameReader;
 }
 
 export interface PackReaderDeps {
@@ -40,7 +36,6 @@ export interface PackReaderDeps {
 
 export function createPackReader({ packs, files, sources, marks, logger }: PackReaderDeps): PackReader {
   const raw = createRawReader({ packs, files, sources });
-  const frames = createFrameReader(raw);
   const drop = async (pack: KnownPack, descriptor: PackDescriptor, chunks: ChunkSet): Promise<void> => {
     await marks.drop(pack, descriptor, chunks).catch(() => {
       // The record is written before these chunks are overwritten.
@@ -65,16 +60,8 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
       });
     await drop(pack, descriptor, chunksBehind(pack, descriptor, endOfFile));
   };
-  const dropBadFrame = async (pack: KnownPack, descriptor: PackDescriptor, piece: number): Promise<void> => {
-    if (pack.isRemoved) return;
-    logger.error('deleted a damaged piece', { pack: pack.id, piece });
-    const { first, count } = pieceChunks(descriptor, piece);
-    const bad = createChunkSet(descriptor.chunkCount);
-    addRun(bad, first, count);
-    await drop(pack, descriptor, bad);
-  };
   /** Drops missing chunks and returns undefined, unless chunks were dropped since `lossCount`. */
-  const readPlain = async (
+  const readOnce = async (
     { pack, descriptor, lossCount }: Reading,
     run: ChunkRun,
     into: Uint8Array,
@@ -85,43 +72,11 @@ export function createPackReader({ packs, files, sources, marks, logger }: PackR
       await dropCut(pack, descriptor, chunkOffset(descriptor, run.first) + bytesRead);
     return undefined;
   };
-  /** Like `readPlain`, for a frame. */
-  const readFrame = async (
-    { pack, descriptor, lossCount }: Reading,
-    piece: number,
-  ): Promise<Uint8Array | undefined> => {
-    const plain = await frames.decode(pack, descriptor, piece);
-    if (plain === undefined && pack.presence.lossCount === lossCount) await dropBadFrame(pack, descriptor, piece);
-    return plain;
-  };
-
-  /** Like `readPlain`, for a run with plain pieces and frames. */
-  const readMixed = async (reading: Reading, run: ChunkRun, into: Uint8Array): Promise<Uint8Array | undefined> => {
-    const { pack, descriptor } = reading;
-    const start = chunkOffset(descriptor, run.first);
-    for (const { first, count, piece } of partsOf(pack, descriptor, run)) {
-      const [from, to] = [chunkOffset(descriptor, first), chunkOffset(descriptor, first + count)];
-      const room = into.subarray(from - start, to - start);
-      if (piece === undefined) {
-        if (!(await readPlain(reading, { first, count }, room))) return undefined;
-        continue;
-      }
-      const plain = await readFrame(reading, piece);
-      if (!plain) return undefined;
-      const pieceStart = chunkOffset(descriptor, pieceChunks(descriptor, piece).first);
-      room.set(plain.subarray(from - pieceStart, to - pieceStart));
-    }
-    return into;
-  };
 
   return {
     ...raw,
-    frames,
     async read(pack, descriptor, run, into) {
-      await whilePresent(pack, run, (lossCount) => {
-        const read = pack.presence.frames ? readMixed : readPlain;
-        return read({ pack, descriptor, lossCount }, run, into);
-      });
+      await whilePresent(pack, run, (lossCount) => readOnce({ pack, descriptor, lossCount }, run, into));
     },
   };
 }
@@ -157,10 +112,7 @@ interface Reading {
   readonly lossCount: number;
 }
 
-/**
- * Reads again if chunks were dropped meanwhile, because another call may have written their place in the other
- * encoding.
- */
+/** Reads again if chunks were dropped meanwhile, because their place may have been a hole during the read. */
 async function whilePresent<T>(
   pack: KnownPack,
   run: ChunkRun,
@@ -188,12 +140,7 @@ export function absentError(pack: PackId, chunk: number): StoreError {
 /** Chunks that do not fit into a file of this size. */
 function chunksBehind({ presence }: KnownPack, descriptor: PackDescriptor, endOfFile: number): ChunkSet {
   const cut = createChunkSet(descriptor.chunkCount);
-  for (const chunk of chunksOf(presence.present)) {
-    const piece = Math.floor(chunk / descriptor.chunksPerPiece);
-    const inFrame = frameBytes(presence.frames, piece);
-    const { first } = pieceChunks(descriptor, piece);
-    const end = inFrame > 0 ? chunkOffset(descriptor, first) + inFrame : chunkOffset(descriptor, chunk + 1);
-    if (end > endOfFile) addChunk(cut, chunk);
-  }
+  for (const chunk of chunksOf(presence.present))
+    if (chunkOffset(descriptor, chunk + 1) > endOfFile) addChunk(cut, chunk);
   return cut;
 }

@@ -1,18 +1,14 @@
 import {
   ByteReader,
   ByteWriter,
-  chunksPerPieceFor,
   digestEquals,
   digestOf,
   domain as checkedDomain,
   limits,
   NOWHERE,
-  pieceMask,
   publicDomain,
 } from '@quarry/content';
-import type { ChunkSet, Domain } from '@quarry/content';
-import { createLastingFrameTable, frameBytes, frameCheck, piecesOf, setFrame } from './frame-table.ts';
-import type { FrameTable } from './frame-table.ts';
+import type { Domain } from '@quarry/content';
 import type { PackSource } from './pack-source.ts';
 
 /** The durable state of a pack. Chunks are added after their data is on disk. */
@@ -23,16 +19,12 @@ export interface PackRecord {
   /** From the descriptor. Undefined if and only if the domain is public. */
   readonly secret: Uint8Array | undefined;
   readonly chunkCount: number;
-  /** Plain size of the chunks in `bits`. */
+  /** Size of the chunks in `bits`. */
   readonly presentBytes: number;
-  /** Their size in the file. */
-  readonly storedBytes: number;
-  /** End of the last chunk or frame in the pack's own file. If that is shorter, it was truncated. */
+  /** End of the last chunk in the pack's own file. If that is shorter, it was truncated. */
   readonly dataEnd: number;
   /** One bit per chunk, in the layout of ChunkSet. */
   readonly bits: Uint8Array;
-  /** Undefined if no piece is stored as a frame. */
-  readonly frames: FrameTable | undefined;
   /** Set if chunks have their places in another file. */
   readonly source?: PackSource | undefined;
 }
@@ -45,31 +37,24 @@ const MAX_PATH_BYTES = 4096;
 /** Position of chunks that the source does not contain. */
 const NO_PLACE = Number.MAX_SAFE_INTEGER;
 const CHECK_BYTES = 8;
-/** Piece, size and checksum of a frame. */
-const FRAME_BYTES = 8;
-const NO_FRAMES = new Uint8Array(0);
 
 /**
  * FORMAT.md, "The pack record", lists the fields.
  * @throws TypeError if a private pack has no secret, or a public pack has one. The decoder would read other fields
  */
 export function encodePackRecord(record: PackRecord): Uint8Array {
-  const { frames, secret, source } = record;
+  const { secret, source } = record;
   if ((secret === undefined) !== (record.domain === publicDomain))
     throw new TypeError('a pack has a secret if and only if it is private');
-  const writer = new ByteWriter(128 + record.bits.length + FRAME_BYTES * (frames ? piecesOf(frames) : 0));
+  const writer = new ByteWriter(128 + record.bits.length);
   writer.u8(kindOf(source));
   writer.varint(record.number);
   writer.text(record.domain);
   if (secret) writer.raw(secret);
   writer.u16(record.chunkCount);
   writer.varint(record.presentBytes);
-  writer.varint(record.storedBytes);
   writer.varint(record.dataEnd);
   writer.raw(record.bits);
-  const block = frames ? frameBlock(frames) : NO_FRAMES;
-  writer.u16(block.length / FRAME_BYTES);
-  writer.raw(block);
   if (source) writeSource(writer, source);
   const body = writer.finish();
   return Buffer.concat([body, digestOf(body).subarray(0, CHECK_BYTES)]);
@@ -78,19 +63,6 @@ export function encodePackRecord(record: PackRecord): Uint8Array {
 function kindOf(source: PackSource | undefined): number {
   if (!source) return NO_SOURCE;
   return source.placedBytes > 0 ? IMAGE_FILE : FOREIGN_FILE;
-}
-
-/** Number of each piece, followed by its entry in the table. */
-function frameBlock(frames: FrameTable): Uint8Array {
-  const block = new Uint8Array(FRAME_BYTES * piecesOf(frames));
-  let at = 0;
-  for (let piece = 0; piece < piecesOf(frames); piece += 1) {
-    if (frameBytes(frames, piece) === 0) continue;
-    block[at] = piece;
-    setFrame(block.subarray(at + 1), 0, frameBytes(frames, piece), frameCheck(frames, piece));
-    at += FRAME_BYTES;
-  }
-  return block.subarray(0, at);
 }
 
 /**
@@ -114,13 +86,11 @@ export function decodePackRecord(bytes: Uint8Array): PackRecord {
   const chunkCount = fields.u16();
   if (chunkCount < 1 || chunkCount > limits.maxChunksPerPack) throw fields.malformed(`declares ${chunkCount} chunks`);
   const presentBytes = fields.varint();
-  const storedBytes = fields.varint();
   const dataEnd = fields.varint();
   const bits = new Uint8Array(fields.view((chunkCount + 7) >> 3));
-  const frames = readFrames(fields, { chunkCount, bits });
   const source = kind === NO_SOURCE ? undefined : readSource(fields, kind, chunkCount);
   fields.end();
-  return { number, domain, secret, chunkCount, presentBytes, storedBytes, dataEnd, bits, frames, source };
+  return { number, domain, secret, chunkCount, presentBytes, dataEnd, bits, source };
 }
 
 function writeSource(writer: ByteWriter, { path, state, runs, placedBytes }: PackSource): void {
@@ -144,25 +114,4 @@ function readSource(fields: ByteReader, kind: number, chunkCount: number): PackS
   const isInOrder = runs.every(({ chunk }, i) => chunk < chunkCount && chunk > (runs[i - 1]?.chunk ?? -1));
   if (runs[0]?.chunk !== 0 || !isInOrder) throw fields.malformed('has a source that does not belong to this pack');
   return { path, state, runs, placedBytes: kind === IMAGE_FILE ? fields.varint() : 0 };
-}
-
-function readFrames(fields: ByteReader, present: ChunkSet): FrameTable | undefined {
-  const count = fields.u16();
-  if (count === 0) return undefined;
-  const frames = createLastingFrameTable(present.chunkCount);
-  const chunksPerPiece = chunksPerPieceFor(present.chunkCount);
-  const block = fields.view(count * FRAME_BYTES);
-  for (let at = 0, next = 0; at < block.length; at += FRAME_BYTES) {
-    const piece = block[at] ?? 0;
-    const frame = block.subarray(at + 1);
-    const bytes = frameBytes(frame, 0);
-    if (piece < next || piece >= piecesOf(frames) || bytes === 0)
-      throw fields.malformed(`has a frame of piece ${piece}`);
-    const whole = (1 << Math.min(chunksPerPiece, present.chunkCount - piece * chunksPerPiece)) - 1;
-    if ((pieceMask(present, piece, chunksPerPiece) & whole) !== whole)
-      throw fields.malformed(`has a frame of piece ${piece}, which is not present`);
-    setFrame(frames, piece, bytes, frameCheck(frame, 0));
-    next = piece + 1;
-  }
-  return frames;
 }

@@ -1,19 +1,15 @@
 import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
-import { ContentError, limits, packBytes } from '@quarry/content';
+import { packBytes } from '@quarry/content';
 import type { PackDescriptor, PackStage } from '@quarry/content';
 import type { Calls } from './calls.ts';
 import { StoreError, ioError } from './errors.ts';
 import { keepStaged } from './files-to-packs.ts';
-import { checkOfFrame } from './frame-table.ts';
-import type { FrameTable } from './frame-table.ts';
 import { writeAllFully } from './handle-pool.ts';
 import type { PackStoreParts } from './store-parts.ts';
 import { removeStagedFile } from './staged-file.ts';
 import type { StagedFile } from './staged-file.ts';
-import { fitFrames, refitFrames } from './staged-frames.ts';
-import type { StagedFrame } from './staged-frames.ts';
 import { PRIVATE_FILE } from './store-directory.ts';
 
 /** Creates the files of stages, and knows which are in use. */
@@ -38,9 +34,8 @@ async function openStage(
   files: StagedFiles,
   onEnd: () => void,
 ): Promise<DiskPackStage> {
-  let file = await files.open();
+  const file = await files.open();
   const appending = new Set<Promise<void>>();
-  const frames: StagedFrame[] = [];
   let stagedBytes = 0;
   let failure: unknown;
   let end: 'finished' | 'discarded' | undefined;
@@ -67,10 +62,9 @@ async function openStage(
       throw failure;
     }
   };
-  /** Writes `bytes`, which stand for `plainBytes` of the pack. */
-  const place = async (put: Put, bytes: number, plainBytes: number): Promise<void> => {
+  const place = async (put: Put, bytes: number): Promise<void> => {
     const position = stagedBytes;
-    stagedBytes += plainBytes;
+    stagedBytes += bytes;
     const writing = write(put, bytes, position);
     appending.add(writing);
     await writing.finally(() => appending.delete(writing));
@@ -84,41 +78,16 @@ async function openStage(
     })();
     return removing;
   };
-  /** Adapts the frames to the pieces of the pack. Usually they are equal already. */
-  const fit = async (descriptor: PackDescriptor): Promise<FrameTable> => {
-    const fitting = fitFrames(descriptor, frames);
-    if (fitting) return fitting;
-    const staged = file;
-    const refitted = await files.open();
-    try {
-      const table = await refitFrames(staged, refitted, descriptor, frames, (bytes) => parts.freeSpace.claim(bytes));
-      file = refitted;
-      return table;
-    } catch (error) {
-      throw ioError(error, `compressing pack ${descriptor.id}`, { pack: descriptor.id });
-    } finally {
-      const other = file === refitted ? staged : refitted;
-      await removeStagedFile(other);
-      files.forget(other);
-    }
-  };
 
   return {
     abandon: remove,
     append: (buffers, { signal } = {}) =>
       attempt(signal, async () => {
         const bytes = buffers.reduce((sum, buffer) => sum + buffer.length, 0);
-        await place((handle, position) => writeAllFully(handle, buffers, position), bytes, bytes);
-      }),
-    appendFrame: (frame, plainBytes, { signal } = {}) =>
-      attempt(signal, async () => {
-        checkFrame(frame, plainBytes);
-        const check = checkOfFrame(frame);
-        frames.push({ from: stagedBytes, to: stagedBytes + plainBytes, bytes: frame.length, check });
-        await place((handle, position) => writeAllFully(handle, [frame], position), frame.length, plainBytes);
+        await place((handle, position) => writeAllFully(handle, buffers, position), bytes);
       }),
     appendBy: (bytes, put, { signal } = {}) =>
-      attempt(signal, () => place(({ fd }, position) => put({ fd, position }), bytes, bytes)),
+      attempt(signal, () => place(({ fd }, position) => put({ fd, position }), bytes)),
     finish: (descriptor, { signal } = {}) =>
       attempt(signal, async () => {
         await Promise.allSettled(appending);
@@ -129,15 +98,13 @@ async function openStage(
         }
         if (end) throw new TypeError(`this stage was ${end} before it was finished`);
         end = 'finished';
-        let table: FrameTable;
         try {
-          table = await fit(descriptor);
           await parts.batcher.room(signal);
         } catch (error) {
           await remove();
           throw error;
         }
-        await keepStaged(parts, { file, descriptor, frames: table }).finally(() => {
+        await keepStaged(parts, { file, descriptor }).finally(() => {
           files.forget(file);
           onEnd();
         });
@@ -156,18 +123,6 @@ function mismatchError(descriptor: PackDescriptor, stagedBytes: number): StoreEr
     'STORE_STAGE_MISMATCH',
     `pack ${descriptor.id} has ${expectedBytes} bytes, but ${stagedBytes} were written`,
     { details: { pack: descriptor.id, expectedBytes, stagedBytes } },
-  );
-}
-
-/** `decodePiece` would reject a frame of this size. */
-function checkFrame(frame: Uint8Array, plainBytes: number): void {
-  if (Number.isInteger(plainBytes) && plainBytes <= limits.maxPieceBytes && frame.length < plainBytes) return;
-  throw new ContentError(
-    'CONTENT_MALFORMED',
-    `a compressed piece has an invalid size (${frame.length} bytes for ${plainBytes} bytes of data)`,
-    {
-      details: { plainBytes, frameBytes: frame.length },
-    },
   );
 }
 

@@ -4,6 +4,7 @@ import type { Clock, Logger } from '@quarry/runtime';
 import { lastUseKey } from './database-keys.ts';
 import type { Database } from './database.ts';
 import { StoreError } from './errors.ts';
+import { storedBytesOf } from './present-chunks.ts';
 import type { PresentChunks } from './present-chunks.ts';
 
 /** A pack in memory. Its descriptor is read from disk when needed. */
@@ -47,8 +48,6 @@ export interface Loan {
 interface LentRoom {
   readonly firstPiece: number;
   readonly pieceCount: number;
-  /** Forbids the thread to write a frame for the piece. If it has written one already, the piece becomes present. */
-  keepPlain(piece: number): Promise<void>;
 }
 
 /** The loan in which another thread writes this piece. */
@@ -151,8 +150,8 @@ export function createPackTable(deps: { readonly wallMs: () => number; readonly 
   let lastNumber = 0;
   const findAny = (id: PackId): KnownPack | undefined => byId.get(id) ?? hidden.get(id);
   const isLinked = ({ presence: { source } }: KnownPack): boolean => source !== undefined && linked.has(source.path);
-  const storedBytesOf = (pack: KnownPack): number =>
-    pack.presence.storedBytes - (isLinked(pack) ? (pack.presence.source?.placedBytes ?? 0) : 0);
+  const unlinkedBytesOf = (pack: KnownPack): number =>
+    storedBytesOf(pack.presence) - (isLinked(pack) ? (pack.presence.source?.placedBytes ?? 0) : 0);
   return {
     find: (id) => byId.get(id),
     findAny,
@@ -220,8 +219,8 @@ export function createPackTable(deps: { readonly wallMs: () => number; readonly 
     presentBytes: () => byId.values().reduce((sum, { presence }) => sum + presence.presentBytes, 0),
     linked,
     isLinked,
-    storedBytesOf,
-    storedBytes: () => byId.values().reduce((sum, pack) => sum + storedBytesOf(pack), 0),
+    storedBytesOf: unlinkedBytesOf,
+    storedBytes: () => byId.values().reduce((sum, pack) => sum + unlinkedBytesOf(pack), 0),
   };
 }
 

@@ -1,35 +1,24 @@
-import {
-  chunkDigest,
-  chunkOffset,
-  decodeFirstFrame,
-  digestEquals,
-  digestOf,
-  fullPieceMask,
-  limits,
-  maskedBytes,
-  pieceChunks,
-} from '@quarry/content';
+import { fullPieceMask, limits, maskedBytes, pieceChunks } from '@quarry/content';
 import type { PackDescriptor, VerifiedPiece } from '@quarry/content';
 import { createKeyedLock } from './calls.ts';
 import { StoreError, ioError } from './errors.ts';
-import { checkOfFrame } from './frame-table.ts';
 import type { FreeSpace } from './free-space.ts';
 import type { HandlePool } from './handle-pool.ts';
 import { writeFully } from './handle-pool.ts';
 import type { PackMarks } from './pack-marks.ts';
-import { absentError } from './pack-reader.ts';
+import { absentError, findDamaged } from './pack-reader.ts';
 import type { PackReader } from './pack-reader.ts';
 import { bytesOfRun, placesOf } from './pack-source.ts';
 import { asWriter, roomOf } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
-import { absentMask, addFrame, addPresent, maskRuns } from './present-chunks.ts';
+import { absentMask, addPresent, maskRuns } from './present-chunks.ts';
 import { packFile } from './store-directory.ts';
 import { withWritableFiles } from './writable-files.ts';
 import type { WritableFiles } from './writable-files.ts';
 
 /**
  * Writes chunks to pack files. The caller is registered as a user of the pack. Only one call at a time writes the place
- * of a piece. It decides at its start whether to write plain chunks or a frame, so no place contains parts of both.
+ * of a piece.
  */
 export interface PieceWriter {
   /** Writes the missing chunks of a piece, with one system call per run. Returns the chunks that are new. */
@@ -70,21 +59,17 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
   const writeSlot = async (pack: KnownPack, verified: VerifiedPiece): Promise<number> => {
     const { descriptor, piece, mask } = verified;
     const { presence } = pack;
-    // Two threads may write the same plain bytes, but a frame must not be mixed with them.
-    const room = roomOf(pack, piece);
-    if (room) await room.keepPlain(piece);
     const absent = absentMask(presence, descriptor, piece, mask);
-    await freeSpace.claim(frameFor(verified, absent)?.length ?? maskedBytes(descriptor, piece, absent));
+    await freeSpace.claim(maskedBytes(descriptor, piece, absent));
     for (let waiting; (waiting = unwritable(pack)); ) await waiting;
-    return await asWriter(pack, writeNow(pack, verified, room !== undefined));
+    return await asWriter(pack, writeNow(pack, verified));
   };
-  const writeNow = async (pack: KnownPack, verified: VerifiedPiece, isLent: boolean): Promise<number> => {
+  const writeNow = async (pack: KnownPack, verified: VerifiedPiece): Promise<number> => {
     const { descriptor, piece, mask } = verified;
     const { presence } = pack;
     const missing = absentMask(presence, descriptor, piece, mask);
     if (missing === 0) return 0;
     const { source } = presence;
-    const frame = source || isLent ? undefined : frameFor(verified, missing); // image files contain plain chunks
     const { failures } = pack;
     const { first } = pieceChunks(descriptor, piece);
     const places = maskRuns(first, missing).flatMap((run) => placesOf(source, descriptor, run));
@@ -93,7 +78,7 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
       marks.noteWritten(pack);
       for (const place of places) {
         const start = maskedBytes(descriptor, piece, mask & ((1 << (place.first - first)) - 1));
-        const bytes = frame ?? verified.bytes.subarray(start, start + bytesOfRun(descriptor, place));
+        const bytes = verified.bytes.subarray(start, start + bytesOfRun(descriptor, place));
         await writeFully(open.handleOf(place), bytes, place.position);
       }
       open.markWritten(); // a flush may have synced the files meanwhile
@@ -108,12 +93,9 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
         canRetry: true,
       });
     }
-    const storedBefore = presence.storedBytes;
-    const added = frame
-      ? addFrame(presence, descriptor, piece, { bytes: frame.length, check: checkOfFrame(frame) })
-      : addPresent(presence, descriptor, piece, missing);
+    const added = addPresent(presence, descriptor, piece, missing);
     marks.noteWritten(pack);
-    deps.onWritten(presence.storedBytes - storedBefore, source !== undefined); // the link of an image file syncs it
+    deps.onWritten(maskedBytes(descriptor, piece, added), source !== undefined); // the link of an image file syncs it
     return added;
   };
 
@@ -124,10 +106,9 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
     const { lossCount } = presence;
     const room = new Uint8Array(maskedBytes(descriptor, piece, whole));
     const bytes = room.subarray(0, await reader.readRaw(pack, descriptor, pieceChunks(descriptor, piece), room));
-    const { mask, frame } = findChunks(descriptor, piece, bytes);
+    const mask = findChunks(descriptor, piece, bytes);
     if (mask === 0 || pack.isRemoved || presence.source || presence.lossCount !== lossCount) return 0;
-    if (frame) addFrame(presence, descriptor, piece, { bytes: frame.length, check: checkOfFrame(frame) });
-    else addPresent(presence, descriptor, piece, mask);
+    addPresent(presence, descriptor, piece, mask);
     files.markWritten(packFile(packs, pack.id)); // the last process may not have synced it
     marks.noteWritten(pack);
     deps.onWritten(0);
@@ -147,37 +128,9 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
   };
 }
 
-/** Compares stored bytes with the digests of a piece. They are plain chunks, or a frame with all chunks. */
-function findChunks(
-  descriptor: PackDescriptor,
-  piece: number,
-  bytes: Uint8Array,
-): { readonly mask: number; readonly frame?: Uint8Array } {
-  const { first, count } = pieceChunks(descriptor, piece);
-  const start = chunkOffset(descriptor, first);
-  const goodChunks = (plain: Uint8Array): number => {
-    let mask = 0;
-    for (let i = 0; i < count; i += 1) {
-      const [from, to] = [chunkOffset(descriptor, first + i) - start, chunkOffset(descriptor, first + i + 1) - start];
-      const isGood =
-        to <= plain.length && digestEquals(digestOf(plain.subarray(from, to)), chunkDigest(descriptor, first + i));
-      if (isGood) mask |= 1 << i;
-    }
-    return mask;
-  };
-  const mask = goodChunks(bytes);
-  if (mask !== 0) return { mask };
-  try {
-    const { plain, frameBytes: length } = decodeFirstFrame(bytes, chunkOffset(descriptor, first + count) - start);
-    const whole = fullPieceMask(descriptor, piece);
-    return goodChunks(plain) === whole ? { mask: whole, frame: bytes.subarray(0, length) } : { mask: 0 };
-  } catch {
-    return { mask: 0 }; // no match
-  }
-}
-
-/** The frame of a piece, if it can be written: only if all chunks of the piece are absent. */
-function frameFor({ descriptor, piece, plainBytes, frame }: VerifiedPiece, absent: number): Uint8Array | undefined {
-  if (frame === undefined || frame.length >= plainBytes) return undefined;
-  return absent === fullPieceMask(descriptor, piece) ? frame : undefined;
+/** Returns the mask of the chunks of a piece that match their digests. `bytes` may end before the piece does. */
+function findChunks(descriptor: PackDescriptor, piece: number, bytes: Uint8Array): number {
+  const run = pieceChunks(descriptor, piece);
+  const damaged = findDamaged(descriptor, run, bytes);
+  return damaged.reduce((mask, chunk) => mask & ~(1 << (chunk - run.first)), fullPieceMask(descriptor, piece));
 }

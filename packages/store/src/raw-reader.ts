@@ -1,7 +1,6 @@
 import type { PackDescriptor } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import { ioError } from './errors.ts';
-import { frameBytes } from './frame-table.ts';
 import type { HandlePool } from './handle-pool.ts';
 import { readFully } from './handle-pool.ts';
 import type { KnownPack } from './pack-table.ts';
@@ -10,7 +9,7 @@ import { bytesOfRun, isFilling, placesOf } from './pack-source.ts';
 import type { SourceFiles } from './source-files.ts';
 import { packFile } from './store-directory.ts';
 
-/** Finds the chunks of packs in files. The bytes may be damaged, or belong to a frame. */
+/** Finds the chunks of packs in files. The bytes may be damaged. */
 export interface RawReader {
   /**
    * Reads the stored bytes from the first chunk of the run on, even if they are not marked as present. Returns their
@@ -51,27 +50,4 @@ export function createRawReader({
       }
     },
   };
-}
-
-interface Part extends ChunkRun {
-  /** The piece of these chunks, if it is stored as a frame. */
-  readonly piece: number | undefined;
-}
-
-/** Splits the run between plain pieces and frames, and between two frames. */
-export function partsOf(pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun): Part[] {
-  const { frames } = pack.presence;
-  const end = run.first + run.count;
-  const parts: Part[] = [];
-  for (let first = run.first; first < end; ) {
-    const piece = Math.floor(first / descriptor.chunksPerPiece);
-    const next = Math.min(end, (piece + 1) * descriptor.chunksPerPiece);
-    const before = parts.at(-1);
-    if (frameBytes(frames, piece) > 0) parts.push({ first, count: next - first, piece });
-    else if (before && before.piece === undefined)
-      parts[parts.length - 1] = { ...before, count: before.count + next - first };
-    else parts.push({ first, count: next - first, piece: undefined });
-    first = next;
-  }
-  return parts;
 }

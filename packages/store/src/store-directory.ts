@@ -8,12 +8,12 @@ import { StoreError, ioError, isDiskFull } from './errors.ts';
 
 /**
  * Files of a store:
- *   FORMAT          `quarry-store 3`
+ *   FORMAT          `quarry-store 4`
  *   holder          the process that uses the store, for an error message
  *   probe           exists for a moment, while the disk is tested
  *   index/          LevelDB with packs and images. Its lock protects the whole store
  *   index.damaged/  the last index that could not be repaired
- *   packs/ab/       <id>.pack (sparse: each chunk or frame at its offset) and <id>.descriptor
+ *   packs/ab/       <id>.pack (sparse: each chunk at its offset) and <id>.descriptor
  *   images/         files of whole images, with chunks of their packs
  *   directories     other directories with such images, one in each line
  *   stages/         unfinished packs, deleted at the next start
@@ -28,7 +28,7 @@ export interface StoreDirectory {
 
 const FORMAT = /^quarry-store (\d{1,9})\n$/;
 /** A store with a lower number is emptied, and one with a higher number is refused. */
-const VERSION = 3;
+const VERSION = 4;
 const OWN_NAMES = new Set(
   'FORMAT FORMAT.new holder probe index index.damaged packs images directories stages lost+found'.split(' '),
 );

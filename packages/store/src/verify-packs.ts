@@ -6,7 +6,6 @@ import {
   chunkOffset,
   chunksOf,
   createChunkSet,
-  decodePiece,
   digestEquals,
   digestOf,
   isEmpty,
@@ -18,7 +17,6 @@ import {
   packBytes,
 } from '@quarry/content';
 import type { ChunkLocation, ChunkSet, PackDescriptor, VerifyProgress, VerifyReport, PackId } from '@quarry/content';
-import { frameBytes } from './frame-table.ts';
 import type { PackLifecycle } from './pack-lifecycle.ts';
 import type { PackMarks } from './pack-marks.ts';
 import type { PackReader } from './pack-reader.ts';
@@ -80,22 +78,6 @@ export async function verifyPacks(
     }
     return bad;
   };
-  /** If one chunk of a frame is bad, all of them are. */
-  const verifyFrame = async (pack: KnownPack, descriptor: PackDescriptor, piece: number): Promise<number[]> => {
-    const { first, count } = pieceChunks(descriptor, piece);
-    const chunks = Array.from({ length: count }, (_, i) => first + i);
-    const start = chunkOffset(descriptor, first);
-    try {
-      const frame = await deps.reader.frames.read(pack, descriptor, piece, room);
-      if (!frame) return chunks;
-      const plain = decodePiece(frame, chunkOffset(descriptor, first + count) - start);
-      const bytesOf = (chunk: number): Uint8Array =>
-        plain.subarray(chunkOffset(descriptor, chunk) - start, chunkOffset(descriptor, chunk + 1) - start);
-      return chunks.every((chunk) => isGood(descriptor, chunk, bytesOf(chunk))) ? [] : chunks;
-    } catch {
-      return chunks; // a bad sector or a damaged frame
-    }
-  };
   const verifyPiece = async (
     pack: KnownPack,
     descriptor: PackDescriptor,
@@ -103,15 +85,12 @@ export async function verifyPacks(
     bad: ChunkSet,
   ): Promise<void> => {
     for (;;) {
-      const { lossCount, present, frames } = pack.presence;
+      const { lossCount, present } = pack.presence;
       const mask = pieceMask(present, piece, descriptor.chunksPerPiece);
       const found: number[] = [];
-      if (frameBytes(frames, piece) > 0) found.push(...(await verifyFrame(pack, descriptor, piece)));
-      else {
-        for (const run of maskRuns(pieceChunks(descriptor, piece).first, mask))
-          found.push(...(await verifyRun(pack, descriptor, run)));
-      }
-      // If chunks were dropped during the read, their place may contain new data in the other encoding.
+      for (const run of maskRuns(pieceChunks(descriptor, piece).first, mask))
+        found.push(...(await verifyRun(pack, descriptor, run)));
+      // If chunks were dropped during the read, their place may have been a hole.
       if (pack.presence.lossCount !== lossCount) continue;
       for (const chunk of found) addChunk(bad, chunk);
       if (mask === 0) return;

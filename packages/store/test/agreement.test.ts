@@ -139,7 +139,6 @@ const action = fc.oneof<fc.WeightedArbitrary<Action>[]>(
   { weight: 8, arbitrary: fc.record({ kind: kinds('begin', 'link', 'download', 'download'), image }) },
   { weight: 5, arbitrary: fc.record({ kind: kinds('write', 'receive'), pack: modelPack, bits: fc.nat(0xfff) }) },
   { weight: 1, arbitrary: fc.record({ kind: kinds('drop'), pack: modelPack, bits: fc.nat(0xfff) }) },
-  { weight: 1, arbitrary: fc.record({ kind: kinds('frame'), piece: fc.nat(2) }) },
   { weight: 1, arbitrary: fc.record({ kind: kinds('pin'), pack: modelPack }) },
   { weight: 3, arbitrary: fc.record({ kind: kinds('evict'), maxBytes: fc.constantFrom(0, 0, 1000, 4000) }) },
   { weight: 3, arbitrary: fc.record({ kind: kinds('nova-touches', 'nova-deletes'), file: fc.nat(3) }) },

@@ -4,17 +4,14 @@ import { open, readFile } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { addChunk, chunksOf, createChunkSet, fullChunkSet } from '@quarry/content';
 import type { ChunkFiles, ChunkRoom } from '@quarry/content';
-import { FRAME_PENDING } from '@quarry/content/chunk-bytes';
 import { samplePack } from '@quarry/content/conformance';
 import { untilAborted } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { checkOfFrame } from '../src/frame-table.ts';
 import { sampleImage } from './sample-image.ts';
 import { temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
-import { readStored } from '../../content/test/conformance/stored-piece.ts';
 
-const pack = samplePack({ seed: 1, chunkCount: 8, isCompressible: true, chunkBytes: () => 3000 });
+const pack = samplePack({ seed: 1, chunkCount: 8, chunkBytes: () => 3000 });
 const { descriptor } = pack;
 const { id } = descriptor;
 const whole = { first: 0, count: 8, chunks: fullChunkSet(8) };
@@ -37,15 +34,6 @@ function writeChunk(room: ChunkRoom, chunk: number): void {
   room.isWritten[chunk] = 1;
 }
 
-function writeFrame(room: ChunkRoom, piece: number): void {
-  const { frame } = pack.framed(piece);
-  writeSync(room.fds[4 * piece] ?? -1, frame, 0, undefined, room.positions[4 * piece]);
-  room.frameChecks[piece] = checkOfFrame(frame);
-  room.frameBytes[piece] = frame.length;
-  room.isWritten.fill(1, 4 * piece, 4 * piece + 4);
-  Atomics.notify(room.frameBytes, piece);
-}
-
 async function spyOnDatasync() {
   await using handle = await open(import.meta.filename);
   return vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, 'datasync');
@@ -54,8 +42,7 @@ async function spyOnDatasync() {
 test('written chunks are present at once, are synced later, and survive a restart', async () => {
   const datasync = await spyOnDatasync();
   await files().fill(id, whole, async (room) => {
-    writeFrame(room, 0);
-    writeChunk(room, 6);
+    for (const chunk of [0, 1, 2, 3, 6]) writeChunk(room, chunk);
   });
   expect([present(), datasync.mock.calls.length]).toEqual([[0, 1, 2, 3, 6], 0]);
   const { packs } = await subject.reopen();
@@ -73,8 +60,7 @@ test('announced chunks are present while the room is open, and a chunk that is d
     await isPresent.promise.finally(stop);
   };
   await files().fill(id, whole, async (room) => {
-    writeFrame(room, 0);
-    writeChunk(room, 4);
+    for (const chunk of [0, 1, 2, 3, 4]) writeChunk(room, chunk);
     await announce(room);
     expect(present()).toEqual([0, 1, 2, 3, 4]);
     const dropped = createChunkSet(8);
@@ -103,25 +89,19 @@ test('chunks that were written during a sync that failed do not become present',
   expect(present()).toEqual([]);
 });
 
-test.each([
-  ['succeeds', 'zstd'],
-  ['fails', 'plain'],
-])('writePiece waits for a frame that is being written, and the write %s', async (result, encoding) => {
-  let writing = Promise.resolve();
+test('writePiece does not wait for a room with the same chunks', async () => {
   await files().fill(id, whole, async (room) => {
-    room.frameBytes[0] = FRAME_PENDING;
-    writing = subject.store.packs.writePiece(pack.piece(0));
-    await subject.store.packs.writePiece(pack.piece(1));
-    expect(present()).toEqual([4, 5, 6, 7]);
-    if (result === 'succeeds') writeFrame(room, 0);
+    writeChunk(room, 0);
+    await subject.store.packs.writePiece(pack.piece(0));
+    expect(present()).toEqual([0, 1, 2, 3]);
+    writeChunk(room, 4);
   });
-  await writing;
-  expect(await readStored(subject.store.packs, id, 0)).toMatchObject({ encoding });
-  expect(await subject.store.packs.verify()).toMatchObject({ checkedChunks: 8, badChunks: [] });
+  expect(subject.store.packs.usage().presentBytes).toBe(pack.run(0, 5).length);
+  expect(await subject.store.packs.verify()).toMatchObject({ checkedChunks: 5, badChunks: [] });
 });
 
-test('a room does not include a frame that is being stored when it is lent', async () => {
-  const writing = subject.store.packs.writePiece(pack.framed(0));
+test('a room does not include a piece that is being stored when it is lent', async () => {
+  const writing = subject.store.packs.writePiece(pack.piece(0));
   let isWanted: number[] = [];
   await files().fill(id, whole, async (room) => void (isWanted = [...room.isWanted]));
   await writing;

@@ -10,7 +10,6 @@ const samples = Array.from({ length: 5 }, (_, i) =>
     seed: 700 + i,
     chunkCount: 50 + i,
     chunkBytes: (chunk) => 2000 + 13 * (chunk % 9),
-    isCompressible: true,
   }),
 );
 /** Errors that a call may cause while other calls evict and drop packs. */
@@ -35,7 +34,7 @@ async function actAtRandom(store: PackStore, below: (limit: number) => number): 
   let compared = 0;
   if (dice < 7) {
     await store.addPack(descriptor);
-    const written = below(2) === 0 ? pack.framed(piece) : mask === 0 ? pack.piece(piece) : pack.piece(piece, mask);
+    const written = below(2) === 0 || mask === 0 ? pack.piece(piece) : pack.piece(piece, mask);
     await unlessGone(() => store.writePiece(written));
   } else if (dice < 14) {
     await unlessGone(async () => {
@@ -46,12 +45,7 @@ async function actAtRandom(store: PackStore, below: (limit: number) => number): 
     });
   } else if (dice < 15) {
     const stage = await store.stagePack();
-    if (below(2) === 0)
-      await Promise.all([stage.append([pack.bytes.subarray(0, 999)]), stage.append([pack.bytes.subarray(999)])]);
-    else {
-      const pieces = Array.from({ length: descriptor.pieceCount }, (_, each) => pack.framed(each));
-      await Promise.all(pieces.map(({ frame, bytes }) => stage.appendFrame(frame, bytes.length)));
-    }
+    await Promise.all([stage.append([pack.bytes.subarray(0, 999)]), stage.append([pack.bytes.subarray(999)])]);
     await stage.finish(descriptor);
   } else if (dice < 16) {
     const chunks = createChunkSet(descriptor.chunkCount);

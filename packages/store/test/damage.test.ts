@@ -9,7 +9,6 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import type { Logger } from '@quarry/runtime';
 import { deps, packPath, temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
-import { readStored } from '../../content/test/conformance/stored-piece.ts';
 
 let temporary: TemporaryStore;
 beforeEach(async () => {
@@ -220,16 +219,15 @@ describe('a damaged index', () => {
     ['the index is gone', 'lost', () => rm(index(), { recursive: true })],
   ] as const)('does not stop the store when %s, and the chunks are found again', async ([, damage, harm]) => {
     await writeBoth();
-    const frames = samplePack({ seed: 4, isCompressible: true, chunkBytes: () => 8192 });
-    await temporary.store.packs.addPack(frames.descriptor);
-    for (const piece of [0, 1, 2]) await temporary.store.packs.writePiece(frames.framed(piece));
+    const large = samplePack({ seed: 4, chunkBytes: () => 8192 });
+    await temporary.store.packs.addPack(large.descriptor);
+    for (const piece of [0, 1, 2]) await temporary.store.packs.writePiece(large.piece(piece));
     await temporary.reopen(); // the first records are in a table now, later ones in the log
     await temporary.store.packs.pin([id], 'later');
     const store = await whileClosed(harm);
     expect(temporary.store.indexDamage).toBe(damage);
     expect((await store.verify()).badChunks).toEqual([]);
-    for (const each of [pack, other, frames]) await expectWhole(store, each);
-    expect((await readStored(store, frames.descriptor.id, 1)).encoding).toBe('zstd');
+    for (const each of [pack, other, large]) await expectWhole(store, each);
     await expectWhole((await temporary.reopen()).packs, pack);
     expect(temporary.store.indexDamage).toBeUndefined();
   });

@@ -16,7 +16,7 @@ import { sampleImage } from './sample-image.ts';
 import type { SampleImage } from './sample-image.ts';
 import { deps, parentDirectory } from './temporary-store.ts';
 
-const base = samplePack({ seed: 11, chunkCount: 12, isCompressible: true });
+const base = samplePack({ seed: 11, chunkCount: 12 });
 const tail = samplePack({ seed: 12, chunkCount: 5 });
 const update = samplePack({ seed: 13, chunkCount: 4 });
 const secret = samplePack({ seed: 14, chunkCount: 6, domain: domain('project:a') });
@@ -35,7 +35,6 @@ export const modelImages = [
 export type Action =
   | { readonly kind: 'begin' | 'link' | 'download'; readonly image: number }
   | { readonly kind: 'write' | 'receive' | 'drop'; readonly pack: number; readonly bits: number }
-  | { readonly kind: 'frame'; readonly piece: number }
   | { readonly kind: 'pin'; readonly pack: number }
   | { readonly kind: 'evict'; readonly maxBytes: number }
   | { readonly kind: 'nova-touches' | 'nova-deletes'; readonly file: number }
@@ -168,9 +167,6 @@ class Host {
       case 'write':
       case 'receive':
         return await this.#write(packAt(action.pack), (chunk) => ((action.bits >> chunk) & 1) === 1, action.kind);
-      case 'frame':
-        await packs.addPack(base.descriptor);
-        return await packs.writePiece(base.framed(action.piece));
       case 'drop':
         return await packs.dropChunks(
           packAt(action.pack).descriptor.id,
@@ -252,10 +248,10 @@ class Host {
     for (const id of this.#taken) if (!packs.present(id)) this.#taken.delete(id);
     if ((await packs.pins()).size > 0) return;
     expect(keptBytes).toBeLessThanOrEqual(maxBytes);
-    // The budget counts each present chunk in the file of a pack. A frame has at least half the size of its chunks.
+    // The budget counts each present chunk in the file of a pack.
     const inodes = new Set(this.#storeFiles(/\.pack$/).map((path) => statSync(path).ino));
     const inPackFiles = [...(await this.#readPlaces()).values()].filter(({ inode }) => inodes.has(inode));
-    expect((inPackFiles.length * base.chunk(0).length) / 2).toBeLessThanOrEqual(maxBytes);
+    expect(inPackFiles.length * base.chunk(0).length).toBeLessThanOrEqual(maxBytes);
   }
 
   async #actAsNova(kind: 'nova-touches' | 'nova-deletes', number: number): Promise<void> {
@@ -293,7 +289,6 @@ class Host {
           const fd = file.fds[chunk] ?? -1;
           const position = file.positions[chunk] ?? 0;
           places.set(keyOf(pack, chunk), { pack: id, inode: fstatSync(fd).ino, position });
-          if ((file.frameBytes[Math.floor(chunk / pack.descriptor.chunksPerPiece)] ?? 0) > 0) continue;
           const bytes = Buffer.alloc(pack.chunk(chunk).length);
           readSync(fd, bytes, 0, bytes.length, position);
           expect(bytes.equals(pack.chunk(chunk)), `${keyOf(pack, chunk)} is lent`).toBe(true);

@@ -7,7 +7,6 @@ import { openDatabase } from '../src/database.ts';
 import { storeSettings } from '../src/store-settings.ts';
 import { keepStaged } from '../src/files-to-packs.ts';
 import type { StagedPack } from '../src/files-to-packs.ts';
-import { createFrameTable } from '../src/frame-table.ts';
 import { openPackStoreParts } from '../src/open-store-parts.ts';
 import type { PackStoreParts } from '../src/store-parts.ts';
 import { openStoreDirectory } from '../src/store-directory.ts';
@@ -35,24 +34,24 @@ beforeEach(async () => {
 });
 afterEach(() => close());
 
-async function stagedPlain(seed: number) {
-  const pack = samplePack({ seed, chunkCount: 8, chunkBytes: () => 900, isCompressible: true });
+async function stagePack(seed: number) {
+  const pack = samplePack({ seed, chunkCount: 8, chunkBytes: () => 900 });
   const { descriptor } = pack;
   const path = join(parts.directory.stages, `${seed}.stage`);
   const handle = await open(path, 'wx+');
   await handle.writeFile(pack.bytes);
-  const staged: StagedPack = { file: { path, handle }, descriptor, frames: createFrameTable(descriptor.chunkCount) };
+  const staged: StagedPack = { file: { path, handle }, descriptor };
   return { pack, staged };
 }
 
-// If another call replaces the file at the same time, a frame could be lost, or overwrite present chunks.
+// If another call replaces the file at the same time, a piece could be lost, or overwrite present chunks.
 test.each(['before', 'after'])(
-  'a frame written up to 40 steps %s a staged file takes its pack’s place',
+  'a piece written up to 40 steps %s a staged file takes its pack’s place',
   async (order) => {
     for (let steps = 0; steps < STEPS; steps += 1) {
-      const { pack, staged } = await stagedPlain(steps);
+      const { pack, staged } = await stagePack(steps);
       const known = await parts.lifecycle.enter(pack.descriptor);
-      const calls = [() => keepStaged(parts, staged), () => parts.writer.write(known, pack.framed(0))];
+      const calls = [() => keepStaged(parts, staged), () => parts.writer.write(known, pack.piece(0))];
       if (order === 'before') calls.reverse();
       const begun = [calls[0]!()];
       for (let step = 0; step < steps; step += 1) await Promise.resolve();

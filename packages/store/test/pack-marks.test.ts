@@ -11,14 +11,13 @@ import { openDatabase } from '../src/database.ts';
 import type { Database } from '../src/database.ts';
 import { storeSettings } from '../src/store-settings.ts';
 import { keepStaged } from '../src/files-to-packs.ts';
-import { createFrameTable, frameBytes } from '../src/frame-table.ts';
 import { decodePackRecord } from '../src/pack-record.ts';
 import { openPackStoreParts } from '../src/open-store-parts.ts';
 import type { PackStoreParts } from '../src/store-parts.ts';
 import { loseAll } from '../src/present-chunks.ts';
 import { packFile, openStoreDirectory } from '../src/store-directory.ts';
 
-const pack = samplePack({ seed: 1, isCompressible: true });
+const pack = samplePack({ seed: 1 });
 const { id } = pack.descriptor;
 
 let path: string;
@@ -180,64 +179,15 @@ test('an evicted pack whose record could not be deleted is emptied durably befor
   expect(events).toEqual(['durably marked nothing']);
 });
 
-/** The frames that the record names, by piece. */
-async function recordedFrames(): Promise<number[]> {
-  const { frames, chunkCount } = decodePackRecord((await database.find(packKey(id))) ?? Buffer.of());
-  return Array.from({ length: Math.ceil(chunkCount / 4) }, (_, piece) => frameBytes(frames, piece));
-}
-
-async function writeFramed(piece: number): Promise<void> {
-  const known = await parts.lifecycle.enter(pack.descriptor);
-  try {
-    await parts.writer.write(known, pack.framed(piece));
-  } finally {
-    parts.lifecycle.leave(known);
-  }
-}
-
 function chunks(...which: number[]): ChunkSet {
   const set = createChunkSet(11);
   for (const chunk of which) addChunk(set, chunk);
   return set;
 }
 
-test('frames are in the record with their chunks, after their file was synced', async () => {
-  await writeFramed(0);
-  await write(1);
-  expect(await recordedFrames()).toEqual([0, 0, 0]);
-  await parts.batcher.sync();
-  expect(await recordedFrames()).toEqual([pack.framed(0).frame.length, 0, 0]);
-  await writeFramed(2);
-  await parts.batcher.sync();
-  expect(await recordedFrames()).toEqual([pack.framed(0).frame.length, 0, pack.framed(2).frame.length]);
-  expect(events).toEqual([
-    'marked nothing',
-    'synced',
-    'durably marked 0 1 2 3 4 5 6 7',
-    'synced',
-    'durably marked 0 1 2 3 4 5 6 7 8 9 10',
-  ]);
-});
-
-test('a file that cannot be synced loses the frames since the last time', async () => {
-  await writeFramed(0);
-  await parts.batcher.sync();
-  await writeFramed(1);
-  syncFailure = new Error('EIO');
-  await expect(parts.batcher.sync()).rejects.toMatchObject({ code: 'STORE_IO' });
-  expect(present()).toEqual([0, 1, 2, 3]);
-  syncFailure = undefined;
-  await write(1);
-  await parts.batcher.sync();
-  expect(await recordedFrames()).toEqual([pack.framed(0).frame.length, 0, 0]);
-  expect(await recorded()).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
-});
-
-test.for([
-  ['plain chunks are written over with a frame', () => write(0), () => writeFramed(0)],
-  ['a frame is written over with plain chunks', () => writeFramed(0), () => write(0, 0b0110)],
-] as const)('%s only when the record does not name them any more', async ([, first, second]) => {
-  await first();
+test('chunks are written over only when the record does not name them any more', async () => {
+  const second = () => write(0, 0b0110);
+  await write(0);
   await parts.batcher.sync();
   const known = parts.known.get(id);
   writeFailure = new Error('No space left on device');
@@ -269,11 +219,9 @@ test('a piece that is being dropped while another writer comes is not written be
     },
   });
   const dropping = parts.marks.drop(parts.known.get(id), pack.descriptor, chunks(2));
-  await Promise.all([dropping, writeFramed(0), write(0)]);
-  // One of three chunks stays, so it stays plain.
+  await Promise.all([dropping, write(0), write(0)]);
   expect(events).toEqual(['durably marked 0 1 3', 'written']);
   expect(present()).toEqual([0, 1, 2, 3]);
-  expect(frameBytes(parts.known.get(id).presence.frames, 0)).toBe(0);
 });
 
 test('a staged file takes the place of a lost one only when the record does not name what was in that', async () => {
@@ -289,33 +237,27 @@ test('a staged file takes the place of a lost one only when the record does not 
   const handle = await open(path, 'wx+');
   await handle.write(pack.bytes);
   events.length = 0;
-  await keepStaged(parts, { file: { path, handle }, descriptor: pack.descriptor, frames: createFrameTable(11) });
+  await keepStaged(parts, { file: { path, handle }, descriptor: pack.descriptor });
   expect(events).toEqual(['durably marked nothing']);
   expect(present()).toHaveLength(11);
 });
 
-test.for([
-  ['plain chunks', () => write(0), () => writeFramed(0)],
-  ['a frame', () => writeFramed(0), () => write(0)],
-] as const)(
-  'who reads %s while they are dropped and written in the other encoding gets the right bytes',
-  async ([, first, second]) => {
-    await first();
-    const known = parts.known.get(id);
-    const use = parts.files.use.bind(parts.files);
-    let isOvertaken = false;
-    Object.assign(parts.files, {
-      use: async (...args: Parameters<typeof use>) => {
-        Object.assign(parts.files, { use });
-        isOvertaken = true;
-        await parts.marks.drop(known, pack.descriptor, chunks(0, 1, 2, 3));
-        await second();
-        return await use(...args);
-      },
-    });
-    const into = new Uint8Array(pack.run(1, 2).length);
-    await parts.reader.read(known, pack.descriptor, { first: 1, count: 2 }, into);
-    expect(Buffer.compare(into, pack.run(1, 2))).toBe(0);
-    expect(isOvertaken).toBe(true);
-  },
-);
+test('a read of chunks that are dropped and written again meanwhile gets the right bytes', async () => {
+  await write(0);
+  const known = parts.known.get(id);
+  const use = parts.files.use.bind(parts.files);
+  let isOvertaken = false;
+  Object.assign(parts.files, {
+    use: async (...args: Parameters<typeof use>) => {
+      Object.assign(parts.files, { use });
+      isOvertaken = true;
+      await parts.marks.drop(known, pack.descriptor, chunks(0, 1, 2, 3));
+      await write(0);
+      return await use(...args);
+    },
+  });
+  const into = new Uint8Array(pack.run(1, 2).length);
+  await parts.reader.read(known, pack.descriptor, { first: 1, count: 2 }, into);
+  expect(Buffer.compare(into, pack.run(1, 2))).toBe(0);
+  expect(isOvertaken).toBe(true);
+});

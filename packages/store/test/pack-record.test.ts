@@ -1,17 +1,10 @@
-import { addRun, chunksPerPieceFor, ContentError, digestOf, domain, publicDomain } from '@quarry/content';
+import { ContentError, digestOf, domain, publicDomain } from '@quarry/content';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { checkOfFrame, createFrameTable, setFrame } from '../src/frame-table.ts';
-import type { FrameTable } from '../src/frame-table.ts';
 import { decodePackRecord, encodePackRecord } from '../src/pack-record.ts';
 import type { PackRecord } from '../src/pack-record.ts';
 import type { PackSource } from '../src/pack-source.ts';
 
-const frame = fc.record({
-  piece: fc.nat(255),
-  bytes: fc.integer({ min: 1, max: 2 ** 22 }),
-  check: fc.nat(0xffff_ffff),
-});
 const source = (chunkCount: number): fc.Arbitrary<PackSource> =>
   fc.record({
     path: fc.string({ unit: 'binary', maxLength: 900 }),
@@ -32,42 +25,12 @@ const record = fc.integer({ min: 1, max: 4096 }).chain((chunkCount) =>
       secret: fc.option(fc.uint8Array({ minLength: 32, maxLength: 32 }), { nil: undefined }),
       chunkCount: fc.constant(chunkCount),
       presentBytes: fc.nat(2 ** 30),
-      storedBytes: fc.nat(2 ** 30),
       dataEnd: fc.nat(2 ** 30),
       bits: fc.uint8Array({ minLength: (chunkCount + 7) >> 3, maxLength: (chunkCount + 7) >> 3 }),
-      frames: fc.array(frame, { maxLength: 300 }),
       source: fc.option(source(chunkCount), { nil: undefined }),
     })
-    .map((fields) =>
-      withFrames({ ...fields, domain: fields.secret ? domain('project:red') : publicDomain }, fields.frames),
-    ),
+    .map((fields): PackRecord => ({ ...fields, domain: fields.secret ? domain('project:red') : publicDomain })),
 );
-
-/** The record in which these pieces are frames, and therefore wholly present. */
-function withFrames(
-  fields: Omit<PackRecord, 'frames'>,
-  frames: readonly { readonly piece: number; readonly bytes: number; readonly check: number }[],
-): PackRecord {
-  const { chunkCount } = fields;
-  const chunksPerPiece = chunksPerPieceFor(chunkCount);
-  const table = createFrameTable(chunkCount);
-  const present = { chunkCount, bits: new Uint8Array(fields.bits) };
-  const fitting = frames.filter(({ piece }) => piece * chunksPerPiece < chunkCount);
-  for (const { piece, bytes, check } of fitting) {
-    const first = piece * chunksPerPiece;
-    setFrame(table, piece, bytes, check);
-    addRun(present, first, Math.min(chunksPerPiece, chunkCount - first));
-  }
-  return { ...fields, bits: present.bits, frames: fitting.length > 0 ? table : undefined };
-}
-
-/** Bytes and check of each piece's frame. */
-function tableOf(...frames: readonly number[]): FrameTable {
-  const table = createFrameTable(4 * (frames.length / 2)); // so few chunks are four to a piece
-  for (let piece = 0; 2 * piece < frames.length; piece += 1)
-    setFrame(table, piece, frames[2 * piece] ?? 0, frames[2 * piece + 1] ?? 0);
-  return table;
-}
 
 test('a record reads back as it was written', () => {
   fc.assert(
@@ -88,25 +51,6 @@ test('a record that was cut, or of which any bit is flipped, is refused', () => 
   );
 });
 
-test('a record that names a frame of a piece that is not wholly present, or that the pack does not have, is refused', () => {
-  const written: PackRecord = {
-    number: 1,
-    domain: publicDomain,
-    secret: undefined,
-    chunkCount: 6,
-    presentBytes: 5,
-    storedBytes: 3,
-    dataEnd: 9,
-    bits: Uint8Array.of(0b101111),
-    frames: tableOf(3, 77, 0, 0),
-  };
-  expect(decodePackRecord(encodePackRecord(written))).toEqual(written);
-  const partial = { ...written, frames: tableOf(0, 0, 3, 77) };
-  expect(() => decodePackRecord(encodePackRecord(partial))).toThrow(/frame of piece 1, which is not present/);
-  const beyond = { ...written, frames: tableOf(3, 77, 0, 0, 3, 77) };
-  expect(() => decodePackRecord(encodePackRecord(beyond))).toThrow(/frame of piece 2/);
-});
-
 test.for([
   ['a public pack', publicDomain, undefined, '00 01 067075626c6963'],
   [
@@ -122,12 +66,10 @@ test.for([
     secret,
     chunkCount: 6,
     presentBytes: 400,
-    storedBytes: 300,
     dataEnd: 500,
     bits: Uint8Array.of(0b101111),
-    frames: tableOf(0x0a0b0c, checkOfFrame(Uint8Array.of()), 0, 0),
   });
-  const body = `${head} 0600 9003 ac02 f403 2f 0100 00 0c0b0a af1349b9`.replaceAll(' ', '');
+  const body = `${head} 0600 9003 f403 2f`.replaceAll(' ', '');
   expect(Buffer.from(bytes).toString('hex')).toBe(
     body +
       Buffer.from(digestOf(Buffer.from(body, 'hex')))

@@ -11,7 +11,6 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { packSource, placesOf } from '../src/pack-source.ts';
 import { temporaryStore } from './temporary-store.ts';
 import type { TemporaryStore } from './temporary-store.ts';
-import { readStored } from '../../content/test/conformance/stored-piece.ts';
 
 const pack = samplePack({ seed: 5, chunkCount: 30 });
 const { descriptor } = pack;
@@ -61,8 +60,8 @@ describe('a pack in a file of others', () => {
     await refer(subject.store.packs);
     const { packs } = await subject.reopen();
     expect(Buffer.compare(await readAll(packs), plain)).toBe(0);
-    const stored = await readStored(packs, id, 3);
-    expect(Buffer.compare(stored.bytes, pack.pieces()[3]?.bytes ?? new Uint8Array())).toBe(0);
+    const stored = await packs.readChunks(id, 12, 4);
+    expect(Buffer.compare(stored, pack.pieces()[3]?.bytes ?? new Uint8Array())).toBe(0);
     let lent: number[] = [];
     await packs.chunkFiles.lend(id, { first: 8, count: 4 }, async (chunks) => void (lent = [...chunks.positions]));
     expect(lent).toEqual(positions.slice(8, 12));
@@ -100,7 +99,7 @@ describe('a pack in a file of others', () => {
     const gone: string[] = [];
     packs.onAbsent((absent) => gone.push(absent));
     await change();
-    await expect(readStored(packs, id, 0)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
+    await expect(packs.readChunks(id, 0, 4)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
     expect(gone).toEqual([id]);
     expect(packs.usage().presentBytes).toBe(0);
     for (const { piece, mask, bytes } of pack.pieces())

@@ -8,8 +8,10 @@
  *   segment-server      checks the access of a request, and lends the file. `arrivals` lets it wait for a stream
  *   transfer-thread     starts the thread. `thread-protocol` has their messages, `port-stream` carries libp2p streams
  * The transfer thread (`transfer-worker.ts`)
- *   receiving           dialer, connection, receiver, answer-reader, room-writer, probe
- *   sending             data-port, connection-table, sender, send-answer, read-record
+ *   receiving           dialer, connection, receiver, answer-reader, room-writer, link-meter, probe
+ *   sending             data-port, connection-table, sender, send-answer, read-record, compressor
+ * Compression
+ *   compression-choice  decides it from the speeds that `pace` averages. `thread/frames` calls zstd
  */
 export { createTransfer } from './create-transfer.ts';
 export type * from './transfer-service.ts';

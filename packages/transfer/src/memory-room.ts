@@ -1,11 +1,9 @@
 import { chunkLength, hasChunk, segmentChunks } from '@quarry/content';
 import type { ChunkRoom, SegmentRequest } from '@quarry/content';
-import { FRAME_FORBIDDEN } from '@quarry/content/chunk-bytes';
 
-/** The room for `SegmentRequest.into`. It has no file, and takes only plain chunks. */
+/** The room for `SegmentRequest.into`. It has no file. */
 export function memoryRoom({ descriptor, segment, chunks }: SegmentRequest): ChunkRoom {
   const { first, count } = segmentChunks(descriptor.chunkCount, segment);
-  const pieceCount = Math.ceil(count / descriptor.chunksPerPiece);
   const isWanted = new Uint8Array(count).map((_, i) => Number(hasChunk(chunks, first + i)));
   const positions = new Float64Array(count);
   for (let i = 0, at = 0; i < count; i += 1) {
@@ -17,8 +15,6 @@ export function memoryRoom({ descriptor, segment, chunks }: SegmentRequest): Chu
     positions,
     isWanted,
     isWritten: new Uint8Array(count),
-    frameBytes: new Int32Array(pieceCount).fill(FRAME_FORBIDDEN),
-    frameChecks: new Uint32Array(pieceCount),
     announcements: new Int32Array(1),
   };
 }

@@ -7,17 +7,15 @@ export const LENGTH_BYTES = 2;
 export const MAX_REQUEST_BYTES = 1024;
 export const HEAD_BYTES = 4;
 
-/** The number counts chunks. Their bytes follow, at most `MAX_BODY_BYTES`. */
+/** The number counts chunks. Their bytes follow, at most `BLOCK_BYTES`. */
 export const PLAIN = 1;
 /** The number counts bytes. A zstd frame follows. It contains the next requested chunks, at most `BLOCK_BYTES`. */
 export const FRAME = 2;
 /** The number counts chunks that the source does not send. */
 export const ABSENT = 3;
 
-/** The usual size of a record. It fits into the cache of a core, and no chunk is larger. */
+/** Maximum size of the chunks of a record. It fits into the cache of a core, and no chunk is larger. */
 export const BLOCK_BYTES: number = 256 * 1024;
-/** The size of the largest piece. */
-export const MAX_BODY_BYTES: number = 16 * BLOCK_BYTES;
 
 /** An empty request makes the running answer urgent. It has no answer of its own. */
 export const HURRY: Uint8Array = new Uint8Array(LENGTH_BYTES);

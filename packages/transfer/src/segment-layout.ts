@@ -5,7 +5,6 @@ const DIGEST_BYTES = 32;
 
 /** The part of a descriptor that the thread needs for a segment. Chunks are counted from the start of the segment. */
 export interface SegmentLayout {
-  readonly chunksPerPiece: number;
   /** One more than there are chunks. */
   readonly offsets: Uint32Array;
   readonly digests: Uint8Array;
@@ -14,7 +13,6 @@ export interface SegmentLayout {
 export function layoutOf(descriptor: PackDescriptor, { first, count }: PieceRun): SegmentLayout {
   // These are copies, because a message to a thread would copy the whole buffer of a view.
   return {
-    chunksPerPiece: descriptor.chunksPerPiece,
     offsets: descriptor.offsets.slice(first, first + count + 1),
     digests: new Uint8Array(descriptor.digests.subarray(first * DIGEST_BYTES, (first + count) * DIGEST_BYTES)),
   };
@@ -23,16 +21,6 @@ export function layoutOf(descriptor: PackDescriptor, { first, count }: PieceRun)
 /** The plain size of consecutive chunks. */
 export function bytesOf({ offsets }: SegmentLayout, first: number, count = 1): number {
   return (offsets[first + count] ?? 0) - (offsets[first] ?? 0);
-}
-
-/** The piece that contains a chunk. */
-export function pieceOf(
-  { chunksPerPiece, offsets }: SegmentLayout,
-  chunk: number,
-): PieceRun & { readonly piece: number } {
-  const piece = Math.floor(chunk / chunksPerPiece);
-  const first = piece * chunksPerPiece;
-  return { piece, first, count: Math.min(chunksPerPiece, offsets.length - 1 - first) };
 }
 
 /** Whether the chunk is at `offset` of `bytes`. */

@@ -1,4 +1,4 @@
-import type { Encoding, PackStore, PeerId, SegmentSource, SendQuota, Transfer } from '@quarry/content';
+import type { PackStore, PeerId, SegmentSource, SendQuota, Transfer } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 
@@ -60,6 +60,9 @@ export interface TransferRates {
   readonly uploadBytesPerSecond: number;
   readonly downloadBytesPerSecond: number;
 }
+
+/** How chunks are sent: plain, or in zstd frames. */
+type Encoding = 'plain' | 'zstd';
 
 export interface Traffic {
   readonly sentBytes: number;

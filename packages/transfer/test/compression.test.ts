@@ -19,7 +19,10 @@ const noise = blockOf(false);
 /** A compressor on a machine that needs `msPerBlock` for each attempt. */
 function startSender({ isSeeder = false, linkBytesPerSecond = Infinity } = {}) {
   const machine = { msPerBlock: 0.65, nowMs: 0 };
-  const compressor = createCompressor({ now: () => (machine.nowMs += machine.msPerBlock) }, { isSeeder, linkBytesPerSecond });
+  const compressor = createCompressor(
+    { now: () => (machine.nowMs += machine.msPerBlock) },
+    { isSeeder, linkBytesPerSecond },
+  );
   const buffer = Buffer.alloc(HEAD_BYTES + BLOCK_BYTES);
   const record = { buffer, wireBytes: buffer.length, plainBytes: BLOCK_BYTES, chunkCount: 1, isFrame: false };
   const connect = (bytesPerSecond: number) => {

@@ -58,7 +58,6 @@ beforeAll(async () => {
 afterAll(() => Promise.all([a, b, c].map((host) => host.close())));
 
 const fetchFrom = async (...call: Parameters<TestHost['receive']>) => (await b.receive(...call)).done;
-const framed = (pack: SamplePack) => range(0, pack.descriptor.pieceCount).map((piece) => pack.framed(piece));
 const chunks = (pack: SamplePack, first: number, end: number) =>
   plainRecord(...range(first, end).map((chunk) => pack.chunk(chunk)));
 const frameOf = (plain: Uint8Array) => frameRecord(zstdCompressSync(plain));
@@ -107,15 +106,12 @@ describe('segments', () => {
     expect(a.transfer.figures()).toMatchObject(sent);
   });
 
-  test('any mask delivers exactly its missing chunks, from any mix of frames and plain pieces', async () => {
+  test('any mask delivers exactly its missing chunks', async () => {
     const random = createSeededRandom(1);
     const some = (): number[] => ALL.filter(() => (random.bytes(1)[0] ?? 0) < 170);
     for (let round = 0; round < 24; round += 1) {
       const pack = newPack({ isCompressible: true, chunkBytes: () => (round % 8 === 3 ? 200_000 : 3000) });
-      await a.put(
-        pack,
-        [0, 1].map((piece) => ((round >> piece) & 1 ? pack.framed(piece) : pack.piece(piece))),
-      );
+      await a.put(pack);
       const [first, second] = [some(), round % 3 === 0 ? ALL : some()];
       await fetchFrom(a, pack, { chunks: first });
       const added = second.filter((chunk) => !first.includes(chunk));
@@ -192,11 +188,11 @@ describe('segments', () => {
     expect(await c.chunksOf(pack)).toEqual(ALL);
   });
 
-  test('frames become plain chunks at their places, in an image file or beside it', async () => {
+  test('chunks arrive at their places, in an image file or beside it', async () => {
     const pack = newPack({ isCompressible: true });
     // Chunks 3 and 7 lie in the pack's own file. Chunk 3 has the position there that would follow chunk 2 in the image.
     const image = sampleImage('with-a-gap', [[pack, 0, 3], 500, [pack, 4, 3]]);
-    await a.put(pack, framed(pack));
+    await a.put(pack);
     await b.store.beginImage?.(image);
     await fetchFrom(a, pack);
     await (await c.receive(b, pack)).done;
@@ -331,7 +327,6 @@ describe('damage', () => {
   };
   test.each<[string, (pack: SamplePack) => Promise<unknown>, number[]]>([
     ['a rotten chunk', (pack) => a.put(pack).then(() => a.damage(pack, 5)), [0, 1, 2, 3, 4, 6, 7]],
-    ['a rotten frame', (pack) => a.put(pack, framed(pack)).then(() => a.damage(pack, 0)), [4, 5, 6, 7]],
     ['a file that was cut', (pack) => a.put(pack).then(() => truncate(a.pathOf(pack), 7000)), [0, 1]],
     ['a foreign file that has changed', async (pack) => writeFile(await inForeignFile(pack), 'other data'), []],
     ['a foreign file that was deleted', async (pack) => rm(await inForeignFile(pack)), []],

@@ -9,18 +9,16 @@ export interface PieceRun {
 }
 
 /**
- * The open files with the chunks of a `PieceRun`. They can be sent to another thread. Chunks and pieces are counted from
- * the start of the run.
+ * The open files with the chunks of a `PieceRun`. They can be sent to another thread. Chunks are counted from the
+ * start of the run.
  */
 export interface ChunkFile {
   /** The descriptor of each chunk's file. It is valid only for chunks that are written or wanted. */
   readonly fds: Int32Array;
-  /** The place of each chunk in its file. A frame begins at the place of the first chunk of its piece. */
+  /** The place of each chunk in its file. */
   readonly positions: Float64Array;
   /** For each chunk: 1 if its bytes are in the file. */
   readonly isWritten: Uint8Array;
-  /** For each piece: the size of its frame. A piece with a value of 0 or less has plain chunks. */
-  readonly frameBytes: Int32Array;
   /** Set if another program can change the file. A read counts only if the file has this `fileState` after it. */
   readonly state?: string | undefined;
 }
@@ -28,15 +26,11 @@ export interface ChunkFile {
 /**
  * A file into which another thread writes verified chunks. It reports them in shared memory, with `Atomics`.
  * - After it has written a chunk, it sets `isWritten`.
- * - It may write a frame only after it has exchanged a 0 in `frameBytes` for `FRAME_PENDING`. After the write it sets
- *   `frameChecks`, `frameBytes` and `isWritten`, in this order, and notifies the waiters of `frameBytes`.
  * - It increases `announcements` and notifies its waiters when the written chunks should become present.
  */
 export interface ChunkRoom extends ChunkFile {
   /** For each chunk: 1 if it may be written. */
   readonly isWanted: Uint8Array;
-  /** For each frame: the first four bytes of its digest, little-endian. */
-  readonly frameChecks: Uint32Array;
   /** One counter. Each change wakes the thread of the store. */
   readonly announcements: Int32Array;
 }

@@ -24,8 +24,7 @@ export interface ForeignFile {
  * - A chunk is present only if its bytes were verified (VerifiedPiece). After a crash it is present only if its data
  *   was durable before the chunk was marked. Anything written since the last `sync` may be absent then.
  * - `writePiece` does nothing for chunks that are present. The store copies or writes the bytes before the call
- *   resolves, so the caller can use the buffer again. A piece with a frame is stored as a frame if none of its chunks
- *   is present. Otherwise the missing chunks are stored plain.
+ *   resolves, so the caller can use the buffer again.
  * - Reads reject with STORE_CHUNK_ABSENT if a chunk is absent, and with STORE_PACK_UNKNOWN if the pack was never added.
  *   They do not check digests: the code that sends or writes the bytes does.
  * - A pack with an open reference or a pin is never evicted.
@@ -113,7 +112,7 @@ export interface PackStore {
   pin(packs: Iterable<PackId>, reason: string): Promise<void>;
   unpin(reason: string): Promise<void>;
   pins(): Promise<ReadonlyMap<string, readonly PackId[]>>;
-  /** Evicts the least recently used packs until at most `maxBytes` are stored. Frames count with their encoded size. */
+  /** Evicts the least recently used packs until at most `maxBytes` are stored. */
   evict(
     maxBytes: number,
     options?: AbortOptions & {
@@ -139,10 +138,9 @@ export interface PackStore {
     options?: AbortOptions & { readonly images?: Iterable<string> },
   ): Promise<DiscardReport>;
   /**
-   * Marks chunks as absent that a reader found to be bad, so that they can be fetched again. If a chunk is part of a
-   * frame, its whole piece becomes absent. Durable when resolved. Ignores chunks that are absent already.
-   * With `punchHole` the chunks are good, but unused. A frame with other chunks stays then, and the disk space of all
-   * absent chunks of the pack is freed.
+   * Marks chunks as absent that a reader found to be bad, so that they can be fetched again. Durable when resolved.
+   * Ignores chunks that are absent already. With `punchHole` the chunks are good, but unused. Then the disk space of
+   * all absent chunks of the pack is freed.
    */
   dropChunks(
     pack: PackId,
@@ -168,8 +166,6 @@ export interface PackStore {
  * - `append` adds the bytes after all earlier ones. Calls may overlap: their order determines the order of the bytes.
  *   The caller must not change the buffers before the call resolves. After one call has failed, all later ones and
  *   `finish` reject.
- * - `appendFrame` adds `plainBytes` bytes as a zstd frame. The store may keep the frame if it turns out to contain
- *   exactly one piece. The frame may contain several pieces, but no part of a piece.
  * - `appendBy` lets the caller write the bytes into the file, at a given position and length, for example on another
  *   thread. `write` is called once. The file remains open until the result of `write` has settled. Missing in stores
  *   without files.
@@ -183,7 +179,6 @@ export interface PackStore {
  */
 export interface PackStage {
   append(buffers: readonly Uint8Array[], abortOptions?: AbortOptions): Promise<void>;
-  appendFrame(frame: Uint8Array, plainBytes: number, abortOptions?: AbortOptions): Promise<void>;
   appendBy?(bytes: number, write: (room: StageRoom) => Promise<void>, abortOptions?: AbortOptions): Promise<void>;
   finish(descriptor: PackDescriptor, abortOptions?: AbortOptions): Promise<void>;
   discard(): Promise<void>;
@@ -278,9 +273,9 @@ export interface VerifyReport {
 
 export interface StoreUsage {
   readonly packs: number;
-  /** Plain size of the present chunks. */
+  /** Size of the present chunks. */
   readonly presentBytes: number;
-  /** Disk space of the present chunks, as `evict` counts it. */
+  /** The part of `presentBytes` that `evict` counts: without files of other programs and linked image files. */
   readonly storedBytes: number;
   readonly pinnedPacks: number;
 }

@@ -166,7 +166,7 @@ export interface FetchProgress {
   readonly wantedBytes: number;
   readonly fetchedBytes: number;
   readonly bytesBySource: BytesBySource;
-  /** Bytes that crossed a link for the fetched pieces. Smaller than the plain size if pieces were encoded. */
+  /** Bytes that crossed a link for the fetched pieces. Smaller than the plain size if the source compressed them. */
   readonly wireBytes: number;
   readonly wireBytesBySource: BytesBySource;
 }

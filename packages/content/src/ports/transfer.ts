@@ -68,7 +68,7 @@ export interface SegmentResult {
   readonly outcome: 'complete' | 'absent' | 'failed' | 'corrupt' | 'aborted';
   /** Plain size of the chunks that this stream has added to the store. */
   readonly plainBytes: number;
-  /** Bytes that crossed the link. Fewer than `plainBytes` if pieces were compressed. */
+  /** Bytes that crossed the link. Fewer than `plainBytes` if the source compressed them. */
   readonly wireBytes: number;
   /** Milliseconds from the request to the first byte. Undefined: nothing arrived. */
   readonly firstByteMs: number | undefined;

@@ -6,7 +6,6 @@ import { limits } from '../../src/limits.ts';
 import { createPackDescriptor } from '../../src/pack-codec.ts';
 import { chunkOffset, pieceChunks } from '../../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../../src/pack-descriptor.ts';
-import { encodePiece } from '../../src/piece-encoding.ts';
 import { verifyPiece } from '../../src/verified-piece.ts';
 import type { VerifiedPiece } from '../../src/verified-piece.ts';
 
@@ -18,7 +17,7 @@ export interface SamplePackOptions {
   readonly domain?: Domain;
   /** Size of a chunk in plain bytes, by its number. Default: a few hundred bytes, with different sizes. */
   readonly chunkBytes?: (chunk: number) => number;
-  /** If true, a piece can be encoded to half its size. Default: false. */
+  /** If true, zstd compresses a chunk to half its size. Default: false. */
   readonly isCompressible?: boolean;
   /** The first chunks of the pack. `chunkCount` further chunks follow. */
   readonly shared?: readonly Uint8Array[];
@@ -34,11 +33,6 @@ export interface SamplePack {
   /** The masked chunks of a piece in a new buffer; all chunks if there is no mask. */
   piece(piece: number, mask?: number): VerifiedPiece;
   pieces(): VerifiedPiece[];
-  /**
-   * A whole piece with its frame.
-   * @throws TypeError if the pack is not compressible
-   */
-  framed(piece: number): VerifiedPiece & { readonly frame: Uint8Array };
 }
 
 export function samplePack(options: SamplePackOptions): SamplePack {
@@ -77,11 +71,6 @@ export function samplePack(options: SamplePackOptions): SamplePack {
     run,
     piece,
     pieces: () => Array.from({ length: descriptor.pieceCount }, (_, index) => piece(index)),
-    framed(index) {
-      const frame = encodePiece(piece(index).bytes);
-      if (!frame) throw new TypeError(`piece ${index} does not get smaller: make the pack compressible`);
-      return { ...piece(index), frame };
-    },
   };
 }
 

@@ -4,7 +4,6 @@ import { chunkOffset, packAccess } from '../../src/pack-descriptor.ts';
 import type { ChunkLocation, PackStore, VerifyReport } from '../../src/ports/pack-store.ts';
 import { createMemoryPackStage } from './memory-pack-stage.ts';
 import { MemoryPacks, sum } from './memory-packs.ts';
-import type { ShowsFrames } from '../conformance/stored-piece.ts';
 
 /** A PackStore in memory: for tests, and for nodes without a disk. */
 export function createMemoryPackStore(): PackStore {
@@ -69,9 +68,8 @@ function findCalls(
 }
 
 /** The calls that read chunks. */
-function readCalls(state: MemoryPacks): Pick<PackStore, 'readChunks'> & ShowsFrames {
+function readCalls(state: MemoryPacks): Pick<PackStore, 'readChunks'> {
   return {
-    frameOf: (pack, piece) => state.getPack(pack).frameOf(piece),
     async readChunks(pack, firstChunk, count, { into, signal } = {}) {
       state.enter(signal);
       const known = state.getAny(pack);
@@ -132,11 +130,11 @@ function keepCalls(
       state.enter(signal);
       const victims = state.findVictims(maxBytes, only);
       for (const victim of victims) state.forget(victim);
-      const evictedBytes = sum(victims.map((pack) => pack.storedBytes));
+      const evictedBytes = sum(victims.map((pack) => pack.presentBytes));
       return {
         evictedPacks: victims.length,
         evictedBytes,
-        keptBytes: state.storedBytes(),
+        keptBytes: state.presentBytes(),
         heldBytes: state.heldBytes(),
       };
     },
@@ -157,7 +155,7 @@ function keepCalls(
         removedPacks: ids.filter((id) => !state.packs.has(id) && !state.hidden.has(id)),
         referencedPacks: ids.filter((id) => state.hidden.has(id)),
         pinnedPacks: ids.filter((id) => state.packs.has(id)),
-        bytes: sum(unpinned.map((pack) => pack.storedBytes)),
+        bytes: sum(unpinned.map((pack) => pack.presentBytes)),
       };
     },
   };
@@ -198,7 +196,7 @@ function checkCalls(
       return {
         packs: state.packs.size,
         presentBytes: state.presentBytes(),
-        storedBytes: state.storedBytes(),
+        storedBytes: state.presentBytes(),
         pinnedPacks,
       };
     },

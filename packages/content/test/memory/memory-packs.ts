@@ -3,7 +3,6 @@ import type { Domain, PackId } from '../../src/ids.ts';
 import { chunkDigest, fullPieceMask } from '../../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../../src/pack-descriptor.ts';
 import type { ChunkLocation } from '../../src/ports/pack-store.ts';
-import type { StagedPiece } from './memory-pack-stage.ts';
 import { createMemoryPack } from './memory-pack.ts';
 import type { MemoryPack } from './memory-pack.ts';
 import { MemoryStoreError } from './memory-store-error.ts';
@@ -54,15 +53,11 @@ export class MemoryPacks {
   }
 
   heldBytes(): number {
-    return sum([...this.packs].filter(([id]) => this.isProtected(id)).map(([, pack]) => pack.storedBytes));
+    return sum([...this.packs].filter(([id]) => this.isProtected(id)).map(([, pack]) => pack.presentBytes));
   }
 
   presentBytes(): number {
     return sum([...this.packs.values()].map((pack) => pack.presentBytes));
-  }
-
-  storedBytes(): number {
-    return sum([...this.packs.values()].map((pack) => pack.storedBytes));
   }
 
   add(descriptor: PackDescriptor): void {
@@ -124,22 +119,22 @@ export class MemoryPacks {
 
   findVictims(maxBytes: number, only?: ReadonlySet<PackId>): readonly MemoryPack[] {
     const victims: MemoryPack[] = [];
-    let kept = this.storedBytes();
+    let kept = this.presentBytes();
     for (const pack of [...this.packs.values()].sort((a, b) => a.usedAt - b.usedAt)) {
       if (!only && kept <= maxBytes) break;
       const { id } = pack.descriptor;
       if (this.isProtected(id) || only?.has(id) === false) continue;
       victims.push(pack);
-      kept -= pack.storedBytes;
+      kept -= pack.presentBytes;
     }
     return victims;
   }
 
-  keepStaged(descriptor: PackDescriptor, pieces: readonly StagedPiece[]): void {
+  keepStaged(descriptor: PackDescriptor, pieces: readonly Uint8Array[]): void {
     this.add(descriptor);
     const pack = this.getPack(descriptor.id);
-    for (const [piece, { bytes, frame }] of pieces.entries())
-      this.write(pack, { piece, mask: fullPieceMask(descriptor, piece), bytes, frame });
+    for (const [piece, bytes] of pieces.entries())
+      this.write(pack, { piece, mask: fullPieceMask(descriptor, piece), bytes });
   }
 }
 

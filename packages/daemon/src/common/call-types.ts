@@ -81,7 +81,7 @@ export type LimitsChange = { readonly [Name in keyof LimitsView]?: LimitsView[Na
 export interface FetchCounts {
   /** Plain, without the zeros of a signed image. */
   readonly bytesBySource: BytesBySource;
-  /** Bytes that crossed a link, compressed where the pieces were. */
+  /** Bytes that crossed a link, after compression. */
   readonly wireBytesBySource: BytesBySource;
   readonly badChunks: number;
 }

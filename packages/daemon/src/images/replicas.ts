@@ -1,15 +1,6 @@
 /** Images that this node fetches and keeps because another node asks for it: for a prefetch plan, or a drain. */
 import { packBytes, publicDomain } from '@quarry/content';
-import type {
-  EncodingChoice,
-  ImageCatalog,
-  ImageRecord,
-  Manifest,
-  ManifestId,
-  PackStore,
-  Signer,
-  Swarm,
-} from '@quarry/content';
+import type { ImageCatalog, ImageRecord, Manifest, ManifestId, PackStore, Signer, Swarm } from '@quarry/content';
 import { findImage, openImageFile, type ChunkCounts, type Trust } from '@quarry/download';
 import { dataBytesOf } from '@quarry/image';
 import { createSemaphore, errorCode } from '@quarry/runtime';
@@ -45,7 +36,6 @@ interface ReplicasDeps {
   /** Bytes that the store can take without evicting anything. */
   readonly freeBytes: () => Promise<number>;
   readonly trust: Trust;
-  readonly encoding: EncodingChoice;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;

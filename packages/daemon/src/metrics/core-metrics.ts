@@ -38,8 +38,10 @@ export const coreMetrics = {
   quarry_time_seconds: gauge(
     'Clock of this host, in Unix seconds. Compare it with the clock of Prometheus to find clock skew.',
   ),
-  quarry_store_present_bytes: gauge('Uncompressed size of the chunks in the store.'),
-  quarry_store_stored_bytes: gauge('Size of the chunks on the disk. Some are compressed.'),
+  quarry_store_present_bytes: gauge('Size of the chunks in the store.'),
+  quarry_store_stored_bytes: gauge(
+    'Size of the chunks that count for store.maxBytes: without those in files of Glance or Nova.',
+  ),
   quarry_store_max_bytes: gauge('Limit for quarry_store_stored_bytes (store.maxBytes).'),
   quarry_store_packs: gauge('Packs in the store.'),
   quarry_store_pinned_packs: gauge('Packs that are pinned, so they are never evicted.'),
@@ -98,15 +100,12 @@ export const coreMetrics = {
     'Segments that other hosts must copy before this seeder stops. 0 if it is not stopping.',
   ),
   quarry_sent_bytes_total: counter(
-    'Bytes of pieces that were sent to other hosts, by encoding: plain, zstd.',
+    'Bytes of chunks that were sent to other hosts, by encoding: plain, zstd.',
     'encoding',
   ),
-  quarry_sent_plain_bytes_total: counter('Uncompressed size of complete pieces that were sent to other hosts.'),
-  quarry_received_bytes_total: counter(
-    'Bytes of correct pieces that were received from other hosts, by encoding.',
-    'encoding',
-  ),
-  quarry_received_plain_bytes_total: counter('Uncompressed size of these pieces.'),
+  quarry_sent_plain_bytes_total: counter('Uncompressed size of the chunks that were sent to other hosts.'),
+  quarry_received_bytes_total: counter('Bytes of chunks that were received from other hosts, by encoding.', 'encoding'),
+  quarry_received_plain_bytes_total: counter('Uncompressed size of the correct ones among these chunks.'),
   quarry_rate_limit_bytes_per_second: gauge(
     'Limit of this host, by direction: sending, receiving. +Inf without a limit.',
     'direction',
@@ -125,8 +124,8 @@ export const coreMetrics = {
     'Streams that used the slower control port because the data port was not reachable.',
   ),
   quarry_bulk_refused_connections_total: counter('Connections to the data port that failed to authenticate.'),
-  quarry_cross_zone_sent_bytes_total: counter('Bytes of pieces that were sent to hosts in other zones.'),
-  quarry_cross_zone_received_bytes_total: counter('Bytes of pieces that were received from hosts in other zones.'),
+  quarry_cross_zone_sent_bytes_total: counter('Bytes of chunks that were sent to hosts in other zones.'),
+  quarry_cross_zone_received_bytes_total: counter('Bytes of chunks that were received from hosts in other zones.'),
   quarry_origin_budget_bytes_per_second: gauge(
     'Limit on reads from the origin for the whole cluster, in bytes per second. +Inf without a limit.',
   ),

@@ -39,7 +39,7 @@ export interface Base {
 const MIN_HANG_MS = 3000;
 const SAVE_AGAIN_MS = 5000;
 
-/** The keys and the store in the data directory, and the threads that hash and compress. */
+/** The keys and the store in the data directory, and the threads that hash and copy. */
 export type Disk = Awaited<ReturnType<typeof openDisk>>;
 
 /** `isStoreOptional`: the daemon serves Nova, so it starts and continues if the disk is full or fails. */

@@ -10,18 +10,8 @@
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */
-import { availableParallelism } from 'node:os';
-import {
-  isOfImage,
-  chooseEncoding,
-  domain,
-  publicDomain,
-  TYPICAL_RATIO,
-  TYPICAL_SPEEDS,
-  UNKNOWN_LINK_BYTES_PER_SECOND,
-} from '@quarry/content';
-import type { EncodingChoice, ImageRecord, ImageRef, Origin } from '@quarry/content';
-import { formatRate } from '@quarry/runtime';
+import { isOfImage, domain, publicDomain } from '@quarry/content';
+import type { ImageRecord, ImageRef, Origin } from '@quarry/content';
 import { limitedOrigin } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
 import type { Lifecycle, AbortOptions } from '@quarry/runtime';
@@ -65,7 +55,6 @@ export async function openImages(
   const skipped = createSkippedItems((item, place) =>
     logger.warn('skipped a file or image that cannot be used', { ...item, place }),
   );
-  const encoding = selectEncoding(deps);
   const readRoom = (): Promise<DiskRoom> => readDiskRoom(deps.storeDirectory);
   const storeBudget = createStoreBudget({ ...deps, readRoom }, config.store);
   lifecycle.onClose('the store budget', () => storeBudget.close());
@@ -77,7 +66,6 @@ export async function openImages(
       ...deps,
       isSeeder: self.role === 'seeder',
       freeBytes: () => storeBudget.freeBytes(),
-      encoding,
       stayWithinBudget,
       fetchLog: history,
     },
@@ -96,7 +84,7 @@ export async function openImages(
   const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
   const originReads: RunningOriginReads = new Set();
   const hasPeers = createPeerCheck(deps);
-  const reading = { domain: domain(config.origin.domain), isInPlace: config.origin.inPlace, encoding, hasPeers };
+  const reading = { domain: domain(config.origin.domain), isInPlace: config.origin.inPlace, hasPeers };
   const seederDeps = { ...deps, ...reading, images, labels, freeBytes, originReads, seededImages };
   const seeder = isSeeder ? await openSeeder(seederDeps, lifecycle) : undefined;
   const demand = await openImageDemand(deps, lifecycle);
@@ -166,26 +154,4 @@ function explainIsolation({ network, config }: Base & Cluster) {
       return isAll && failed.every(({ code }) => code === 'SWARM_REFUSED');
     },
   };
-}
-
-/** Resolves `store.encoding = "auto"` by the link and the number of cores, and logs the choice. */
-function selectEncoding({ config, linkBytesPerSecond: link, ...deps }: Base & Cluster): EncodingChoice {
-  const { encoding: configured } = config.store;
-  if (configured !== 'auto') {
-    deps.logger.info('selected the compression of stored images', {
-      encoding: configured,
-      why: 'store.encoding is set',
-    });
-    return configured;
-  }
-  const linkBytesPerSecond = link ?? UNKNOWN_LINK_BYTES_PER_SECOND;
-  const cores = availableParallelism();
-  const { encoding, why } = chooseEncoding({ ...TYPICAL_SPEEDS, ratio: TYPICAL_RATIO, cores, linkBytesPerSecond });
-  deps.logger.info('selected the compression of stored images', {
-    encoding,
-    why,
-    link: `${formatRate(linkBytesPerSecond)}${link === undefined ? ', assumed: set network.linkBytesPerSecond' : ''}`,
-    cores,
-  });
-  return encoding;
 }

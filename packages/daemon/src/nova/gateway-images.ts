@@ -1,5 +1,5 @@
 /** The gateway's interface to a node: opens, ingests and forgets images, using fresh metadata from Glance. */
-import type { EncodingChoice, ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
+import type { ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
 import { createDownload, findManifest, findPublicView, limitedBytes, openImageFile } from '@quarry/download';
 import type { DownloadDeps } from '@quarry/download';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
@@ -9,7 +9,6 @@ import { findLocalManifest } from '../images/list-images.ts';
 
 interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps {
   readonly reads: ImageReads;
-  readonly encoding: EncodingChoice;
   /** Called when an image is asked for. */
   readonly onRequested: (image: GlanceImage) => void;
   /** Deletes an image on this host, and reports the deletion to the seeders. */
@@ -86,7 +85,6 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
           { ref, domain, bytes, hash: algorithm, ...(onDone && { pool: givingTo(onDone) }) },
           {
             signal,
-            encoding: deps.encoding,
             remotePacks,
             discardOnFailure: true,
             // Glance keeps the image. After a crash it is read from Glance again, so Nova need not wait for this disk.

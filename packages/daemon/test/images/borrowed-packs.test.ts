@@ -10,11 +10,11 @@ import { openBorrowedPacks } from '../../src/images/borrowed-packs.ts';
 import { createSigner } from '../support/signer.ts';
 
 const CHUNK = 64 * 1024;
-const sample = samplePack({ seed: 1, chunkCount: 15, isCompressible: true, chunkBytes: () => CHUNK });
+const sample = samplePack({ seed: 1, chunkCount: 15, chunkBytes: () => CHUNK });
 const { descriptor } = sample;
 const { id, domain } = descriptor;
 
-/** The host has the piece 2 of four, each with four chunks. A rehearsal adds the others as frames. */
+/** The host has the piece 2 of four, each with four chunks. A rehearsal adds the others. */
 async function rehearse() {
   const [temporary, lifecycle] = [await temporaryStore(), createLifecycle()];
   onTestFinished(async () => {
@@ -25,9 +25,9 @@ async function rehearse() {
   const journal = join(temporary.directory, 'rehearsal.json');
   const { store, borrowed } = await openBorrowedPacks({ ...deps, store: packs, catalog }, journal, lifecycle);
   await packs.addPack(descriptor);
-  await packs.writePiece(sample.framed(2));
+  await packs.writePiece(sample.piece(2));
   const reference = await borrowed.borrow([id], async () => {});
-  for (const piece of [0, 1, 3]) await packs.writePiece(sample.framed(piece));
+  for (const piece of [0, 1, 3]) await packs.writePiece(sample.piece(piece));
   await packs.sync();
   const end = async (): Promise<number[]> => {
     reference.release();
@@ -48,7 +48,7 @@ test('the file of a pack that the host had in part keeps no byte of a rehearsal'
   expect(added.equals(Buffer.alloc(added.length))).toBe(true);
 });
 
-test('a real download keeps a chunk that is compressed together with chunks of a rehearsal', async () => {
+test('a real download keeps a chunk that shares a piece with chunks of a rehearsal', async () => {
   const { store, catalog, end } = await rehearse();
   const builder = createManifestBuilder({ domain, cutter: fixed64k });
   builder.addChunk(id, 1, CHUNK);
@@ -58,5 +58,5 @@ test('a real download keeps a chunk that is compressed together with chunks of a
   await catalog.putManifest(manifest);
   await catalog.putRecord(await signImageRecord({ ...fields, publishedAtMs: 0 }, createSigner()));
   reference.release();
-  expect(await end()).toEqual([0, 1, 2, 3, 8, 9, 10, 11]);
+  expect(await end()).toEqual([1, 8, 9, 10, 11]);
 });

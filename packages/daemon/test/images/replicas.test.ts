@@ -74,7 +74,6 @@ function node(
     signer,
     swarm,
     trust: { publishers: [seederKey.publicKey] },
-    encoding: 'off' as const,
   };
   const peerReplicas = createReplicas(
     {

@@ -52,7 +52,6 @@ function service(
       compute: createCompute({ maxThreads: 0 }),
       signer: createSigner(),
       trust: { publishers },
-      encoding: 'off',
       onRequested: () => {},
       forget: async () => {},
       stayWithinBudget: async () => {},

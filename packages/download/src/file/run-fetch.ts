@@ -11,7 +11,7 @@ export interface ChunkCounts {
   presentBytes: number;
   /** `local`: copied from other packs of this host. */
   bytesBySource: BytesBySource;
-  /** The part that crossed a link, in bytes on the link (compressed, if the pieces were). */
+  /** The part that crossed a link, in bytes on the link (after compression). */
   wireBytesBySource: BytesBySource;
   /** Number of streams that ended because their source sent wrong data. */
   badChunks: number;

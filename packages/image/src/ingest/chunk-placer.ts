@@ -41,7 +41,6 @@ export class ChunkPlacer implements ChunkSink {
   readonly #log = new PlacementLog();
   readonly #sums = { zeroBytes: 0, knownBytes: 0, repeatedBytes: 0, newBytes: 0, chunks: 0 };
   readonly #pending: Batch[] = [];
-  #expected = { imageBytes: Infinity, minChunkBytes: 1 };
   /** Position of the next chunk in the image. */
   #position = 0;
   /** Where the last chunk lies, if in a pack that the store knows, and that pack. */
@@ -51,7 +50,7 @@ export class ChunkPlacer implements ChunkSink {
 
   constructor(
     deps: { readonly store: PackStore; readonly compute: Compute },
-    options: Omit<PackWriterOptions, 'onPack' | 'maxChunksToCome'> & {
+    options: Omit<PackWriterOptions, 'onPack'> & {
       /** Packs of earlier manifests of the same image. */
       readonly earlierPacks?: ReadonlySet<PackId> | undefined;
       /** As in IngestOptions. */
@@ -71,7 +70,6 @@ export class ChunkPlacer implements ChunkSink {
         this.#ownPacks.add(pack);
         this.#known.retain(pack);
       },
-      maxChunksToCome: () => Math.ceil((this.#expected.imageBytes - this.#position) / this.#expected.minChunkBytes) + 1,
     });
   }
 
@@ -81,10 +79,6 @@ export class ChunkPlacer implements ChunkSink {
 
   get newPacks(): readonly PackId[] {
     return this.#writer.newPacks;
-  }
-
-  expect(imageBytes: number, minChunkBytes: number): void {
-    this.#expected = { imageBytes, minChunkBytes };
   }
 
   add(chunks: readonly Uint8Array[]): void {
@@ -112,7 +106,7 @@ export class ChunkPlacer implements ChunkSink {
       const access = this.#deps.store.access(pack);
       if (access?.kind === 'secret') builder.addSecret(pack, access.secret);
     }
-    return { ...this.#sums, ...this.#writer.staged, newPacks: ids.length };
+    return { ...this.#sums, newPacks: ids.length };
   }
 
   /** Drops the pack that is not full; never rejects. */

@@ -10,8 +10,6 @@ import { sourceBlocks, type SourceBytes } from './source-blocks.ts';
 
 /** Receives the chunks of an image in order, in batches of about `batchBytes`. */
 export interface ChunkSink {
-  /** Called first, if the size of the image is known. */
-  expect?(imageBytes: number, minChunkBytes: number): void;
   add(chunks: readonly Uint8Array[]): void;
   /** `zeroBytes` follow the batch in the image. The sink calls `release` when it no longer needs the chunks. */
   endBatch(release: () => void, zeroBytes: number): Promise<void>;
@@ -36,7 +34,6 @@ export async function cutImage(
   const begin = (head: Uint8Array): Cutter => {
     // If the size is unknown, assume whole sectors, as in a disk image.
     cutter = source.viewOf ? fixed64k : chooseCutter(head, source.imageBytes ?? limits.maxImageBytes);
-    if (source.imageBytes !== undefined) sink.expect?.(source.imageBytes, cutter.minBytes);
     return createCutter(cutter);
   };
   const blockPool = pool.openPool();

@@ -37,7 +37,7 @@ export interface IngestDeps {
   readonly signer: Signer;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Where chunks are hashed and encoded. Default: one of its own, which ends with the ingest. */
+  /** Where chunks are hashed. Default: one of its own, which ends with the ingest. */
   readonly compute?: Compute | undefined;
 }
 
@@ -53,7 +53,7 @@ export interface ImageSource {
   /** Undefined if the size is not known in advance. A different size is IMAGE_SIZE_MISMATCH. */
   readonly imageBytes?: number | undefined;
   /**
-   * The file with these bytes, if it stays where it is. Then new chunks are neither copied nor compressed. Ignored by a
+   * The file with these bytes, if it stays where it is. Then new chunks are not copied. Ignored by a
    * store without files.
    */
   readonly file?: ForeignFile | undefined;
@@ -74,11 +74,6 @@ export interface IngestOptions {
   readonly onProgress?: ((progress: IngestProgress) => void) | undefined;
   /** Whether the data is synced to disk before the image is published. Default true. */
   readonly isDurable?: boolean;
-  /**
-   * Whether pieces of new packs are kept as zstd frames where that makes them smaller. Ids do not depend on it. Default
-   * 'off'.
-   */
-  readonly encoding?: 'off' | 'zstd' | undefined;
   /**
    * Called when the whole image is stored and hashed, before it is published. If it rejects, the ingest rejects with
    * the same error, and nothing of the image remains.
@@ -119,9 +114,6 @@ export interface IngestReport {
   /** Put into new packs. */
   readonly newBytes: number;
   readonly newPacks: number;
-  /** Size of the new chunks in the store. Less than `newBytes` if pieces are compressed. */
-  readonly storedBytes: number;
-  readonly encodedPieces: number;
   /** Chunks that are not zeros. */
   readonly chunks: number;
   readonly cutter: CutterSpec['name'];
@@ -148,7 +140,7 @@ export async function ingestImage(
   options: IngestOptions = {},
 ): Promise<IngestResult> {
   const { store, catalog, signer, clock, logger } = deps;
-  const { signal, onProgress, remotePacks, encoding = 'off' } = options;
+  const { signal, onProgress, remotePacks } = options;
   const startedAtMs = clock.now();
   using _counted = countIngest();
   const reading = beginLater(source.bytes);
@@ -156,9 +148,9 @@ export async function ingestImage(
   const algorithm = source.expectedHash?.algorithm ?? source.hash;
   const seed = source.domain === publicDomain ? undefined : await saltSeed(signer, source);
   const earlierPacks = seed && (await findEarlierPacks(catalog, source, { signal }));
-  const compute = deps.compute ?? createCompute({ maxThreads: threadsForIngest(encoding) });
+  const compute = deps.compute ?? createCompute({ maxThreads: threadsForIngest() });
   const file = store.referPack && source.file;
-  const packOptions = { domain: source.domain, seed, encoding, file, signal };
+  const packOptions = { domain: source.domain, seed, file, signal };
   // Lazy files need the chunks of a guest view also after the origin has deleted the file of its image.
   const needsOwnCopy = source.viewOf !== undefined;
   const placer = new ChunkPlacer({ store, compute }, { ...packOptions, earlierPacks, remotePacks, needsOwnCopy });

@@ -1,12 +1,10 @@
-import { chunksPerPieceFor, limits } from '@quarry/content';
+import { limits } from '@quarry/content';
 import type { Domain, ForeignFile, PackId, PackStage, PackStore } from '@quarry/content';
 import { storeFailure } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
 import { describePack } from './describe-pack.ts';
 import { shareOf } from './ingest-share.ts';
-import { appendView, createEncodedStage, createPieceEncoder } from './piece-encoder.ts';
-import type { PieceEncoder, StagedSums } from './piece-encoder.ts';
 
 export interface OwnLocation {
   readonly packNumber: number;
@@ -21,10 +19,6 @@ export interface NewPack {
   readonly chunks: Map<string, OwnLocation>;
   /** Added and not yet handed to the store. */
   readonly unsent: Uint8Array[];
-  /** Instead of `unsent`, where pieces are encoded. */
-  readonly encoder: PieceEncoder | undefined;
-  readonly groupChunks: number;
-  readonly isCertain: boolean;
   /** Where the chunks lie in the image. */
   readonly positions: number[];
   /** No chunk is added any more. */
@@ -33,7 +27,7 @@ export interface NewPack {
 
 export interface PackWriterDeps {
   readonly store: PackStore;
-  readonly compute: Pick<Compute, 'encode' | 'encodeAgain' | 'isThreaded' | 'write'>;
+  readonly compute: Pick<Compute, 'isThreaded' | 'write'>;
 }
 
 export interface PackWriterOptions {
@@ -45,10 +39,6 @@ export interface PackWriterOptions {
   readonly signal?: AbortSignal | undefined;
   /** Called before a pack becomes evictable, so that the ingest can reference it. */
   readonly onPack: (pack: PackId) => void;
-  /** Whether pieces are encoded where that makes them smaller. */
-  readonly encoding?: 'off' | 'zstd' | undefined;
-  /** How many chunks may still be added, at most. */
-  readonly maxChunksToCome: () => number;
 }
 
 /**
@@ -73,8 +63,6 @@ export class PackWriter {
   #packCount = 0;
   #addedBytes = 0;
   #writtenBytes = 0;
-  /** Number of compressed pieces, and all bytes passed to the store. */
-  readonly staged: StagedSums = { encodedPieces: 0, storedBytes: 0 };
   /** By number of the pack. */
   readonly #ids: PackId[] = [];
   /** The packs that were finished and not known before. */
@@ -110,10 +98,8 @@ export class PackWriter {
     if (this.#options.file) {
       pack.positions.push(position);
       this.#writtenBytes += bytes.length;
-    } else if (pack.encoder) pack.encoder.add(bytes);
-    else appendView(pack.unsent, bytes);
+    } else appendView(pack.unsent, bytes);
     pack.isFull = pack.lengths.length === limits.maxChunksPerPack;
-    if (pack.isFull) pack.encoder?.end();
     this.#wake?.();
     return location;
   }
@@ -126,7 +112,7 @@ export class PackWriter {
 
   /** Resolves when at most `maxUnwrittenBytes` wait. Rejects with the error of the loop. */
   async room(): Promise<void> {
-    const maxBytes = shareOf(imageDefaults.maxUnwrittenBytes, limits.maxPieceBytes); // the encoder needs a whole piece
+    const maxBytes = shareOf(imageDefaults.maxUnwrittenBytes, limits.maxPieceBytes);
     while (!this.#failure && this.#addedBytes - this.#writtenBytes > maxBytes)
       await new Promise<void>((resolve) => (this.#wakeCaller = resolve));
     if (this.#failure) throw this.#failure.error;
@@ -134,7 +120,6 @@ export class PackWriter {
 
   /** Finishes the last pack. Returns the ids of all packs, by number. */
   async finish(): Promise<readonly PackId[]> {
-    this.#packs.at(-1)?.encoder?.end();
     this.#isComplete = true;
     this.#wake?.();
     await this.#running;
@@ -153,17 +138,12 @@ export class PackWriter {
   }
 
   #start(): NewPack {
-    const { file, encoding, maxChunksToCome } = this.#options;
-    const groupChunks = chunksPerPieceFor(Math.min(maxChunksToCome(), limits.maxChunksPerPack));
     const pack: NewPack = {
       packNumber: this.#packCount,
       digests: new Uint8Array(limits.maxChunksPerPack * limits.digestBytes),
       lengths: [],
       chunks: new Map(),
       unsent: [],
-      encoder: file || encoding !== 'zstd' ? undefined : createPieceEncoder(this.#deps, { groupChunks }),
-      groupChunks,
-      isCertain: groupChunks === chunksPerPieceFor(1),
       positions: [],
       isFull: false,
     };
@@ -207,32 +187,12 @@ export class PackWriter {
       const stage = file ? undefined : await store.stagePack({ signal });
       if (stage) this.#stages.add(stage);
       if (!stage) while (!this.#failure && !pack.isFull && !this.#isComplete) await this.#more();
-      else if (pack.encoder)
-        await this.#encodeAll(pack, pack.encoder, stage).catch(this.#fail('new chunks were encoded and written'));
       else await this.#writeAll(pack, stage);
       await finishing; // one at a time, while the next pack is being written
       if (this.#failure) break;
       finishing = this.#finishPack(pack, stage).catch(this.#fail('a pack was finished'));
     }
     await finishing;
-  }
-
-  async #encodeAll(pack: NewPack, encoder: PieceEncoder, stage: PackStage): Promise<void> {
-    const { groupChunks, isCertain } = pack;
-    const { compute } = this.#deps;
-    const { signal } = this.#options;
-    const encoded = createEncodedStage({ stage, compute, sums: this.staged }, { groupChunks, isCertain, signal });
-    while (!this.#failure) {
-      const group = encoder.take();
-      if (!group) {
-        if (pack.isFull || this.#isComplete) break;
-        await this.#more();
-        continue;
-      }
-      await encoded.put({ ...group, frame: await group.frame });
-      this.#onWritten(group.lengths.reduce((sum, length) => sum + length, 0));
-    }
-    if (!this.#failure) await encoded.end();
   }
 
   async #writeAll(pack: NewPack, stage: PackStage): Promise<void> {
@@ -249,7 +209,6 @@ export class PackWriter {
         continue;
       }
       const bytes = buffers.reduce((sum, { length }) => sum + length, 0);
-      this.staged.storedBytes += bytes;
       const appending = isElsewhere
         ? stage.appendBy?.(bytes, ({ fd, position }) => compute.write({ fd, position, parts: buffers }), { signal })
         : stage.append(buffers, { signal });
@@ -277,6 +236,14 @@ export class PackWriter {
     } else if (file) await store.referPack?.(descriptor, { ...file, positions: pack.positions }, { signal });
     this.finishedPacks += 1;
   }
+}
+
+/** Adds a view, or extends the last one if they are adjacent, so that consecutive chunks need one write. */
+function appendView(views: Uint8Array[], view: Uint8Array): void {
+  const last = views.at(-1);
+  if (last && last.buffer === view.buffer && last.byteOffset + last.byteLength === view.byteOffset) {
+    views[views.length - 1] = new Uint8Array(last.buffer, last.byteOffset, last.byteLength + view.byteLength);
+  } else views.push(view);
 }
 
 function isShared(view: Uint8Array | undefined): boolean {

@@ -6,13 +6,13 @@ const port = parentPort;
 if (!port) throw new TypeError('compute-worker runs as a worker thread only');
 
 port.on('message', ({ id, task }: { readonly id: number; readonly task: ComputeTask }) => {
-  void answer(id, task);
+  answer(id, task);
 });
 port.postMessage('ready');
 
-async function answer(id: number, task: ComputeTask): Promise<void> {
+function answer(id: number, task: ComputeTask): void {
   try {
-    const reply = await perform(task);
+    const reply = perform(task);
     const buffer =
       reply instanceof Uint8Array && reply.byteLength === reply.buffer.byteLength ? reply.buffer : undefined;
     port?.postMessage({ id, reply }, buffer instanceof ArrayBuffer ? [buffer] : []);

@@ -11,10 +11,10 @@ import {
 import { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import { DIGEST_BYTES, perform } from './compute-tasks.ts';
-import type { ComputeReplies, ComputeTask, PieceBytes, WriteFailure, WriteTask } from './compute-tasks.ts';
+import type { ComputeReplies, ComputeTask, WriteFailure, WriteTask } from './compute-tasks.ts';
 
 /**
- * Hashing, compression and writing for ingests and reads: on other threads if the bytes are in shared memory and a
+ * Hashing and writing for ingests and reads: on other threads if the bytes are in shared memory and a
  * thread runs, otherwise on the calling one, with the same results. Bytes must not change before the call has ended.
  * @throws ImageError IMAGE_THREAD_FAILED
  */
@@ -23,10 +23,6 @@ export interface Compute {
   readonly blocks: BufferAllocator;
   /** The digests of the chunks one after another, 32 bytes each, all zero for a chunk of zeros. */
   digests(chunks: readonly Uint8Array[]): Promise<Uint8Array>;
-  /** Compresses the parts as one piece. Undefined if that saves too little. */
-  encode(parts: readonly Uint8Array[]): Promise<Uint8Array | undefined>;
-  /** Splits a frame into smaller pieces, and compresses each if that saves enough. */
-  encodeAgain(frame: Uint8Array, pieceBytes: readonly number[]): Promise<readonly PieceBytes[]>;
   /** Whether a thread runs. */
   readonly isThreaded: boolean;
   /** Writes shared memory to a file. Requires `isThreaded`, because it blocks. Rejects with the system's error. */
@@ -46,13 +42,10 @@ export interface ComputeOptions {
 
 /**
  * The number of threads for an ingest. One core is left to the calling thread, which has as much work as a thread that
- * hashes and writes: on two cores a second such thread cost 0.4 CPU s/GB and made nothing faster. Compression is
- * different.
+ * hashes and writes: on two cores a second such thread cost 0.4 CPU s/GB and made nothing faster.
  */
-export function threadsForIngest(encoding: 'off' | 'zstd'): number {
-  return encoding === 'off'
-    ? Math.max(1, Math.min(availableParallelism() - 1, imageDefaults.maxThreads))
-    : defaultThreads();
+export function threadsForIngest(): number {
+  return Math.max(1, Math.min(availableParallelism() - 1, imageDefaults.maxThreads));
 }
 
 export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeOptions = {}): Compute {
@@ -72,7 +65,7 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
   ): Promise<ComputeReplies[Kind]> {
     if (pool?.isReady && isForThreads(task)) return (await pool.run(task)) as ComputeReplies[Kind];
     if (made.add(bytesOf(task)) >= imageDefaults.threadsFromBytes) void pool?.warmUp();
-    return (await perform(task)) as ComputeReplies[Kind];
+    return perform(task) as ComputeReplies[Kind];
   }
   return {
     blocks: createBufferAllocator({ bufferBytes: imageDefaults.blockBytes, isShared: true, clock }),
@@ -88,8 +81,6 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
       }
       return digests;
     },
-    encode: (parts) => run({ kind: 'encode', parts: parts.map(sendable) }),
-    encodeAgain: (frame, pieceBytes) => run({ kind: 'encodeAgain', frame: sendable(frame), pieceBytes }),
     get isThreaded() {
       return pool?.isReady ?? false;
     },
@@ -117,24 +108,13 @@ function createRecentBytes(clock: Clock | undefined): { add(bytes: number): numb
   };
 }
 
-/**
- * Whether another thread pays off. Copying bytes that are not shared takes half as long as hashing them, but little
- * beside compression.
- */
+/** Whether another thread pays off. Copying bytes that are not shared takes half as long as hashing them. */
 function isForThreads(task: ComputeTask): boolean {
   return !('bytes' in task) || task.bytes.buffer instanceof SharedArrayBuffer;
 }
 
-/** A message clones the whole buffer of a view, unless it is shared. So a view is copied first. */
-function sendable(bytes: Uint8Array): Uint8Array {
-  const { buffer, byteLength } = bytes;
-  return buffer instanceof SharedArrayBuffer || buffer.byteLength === byteLength ? bytes : new Uint8Array(bytes);
-}
-
 function bytesOf(task: ComputeTask): number {
-  if ('bytes' in task) return task.bytes.length;
-  if ('fd' in task) return 0;
-  return 'frame' in task ? task.frame.length : task.parts.reduce((sum, part) => sum + part.length, 0);
+  return 'bytes' in task ? task.bytes.length : 0;
 }
 
 function defaultThreads(): number {
@@ -143,14 +123,10 @@ function defaultThreads(): number {
 
 export function diedError(cause: unknown): ImageError {
   const why = cause === undefined ? 'it was stopped' : messageOf(cause);
-  return new ImageError(
-    'IMAGE_THREAD_FAILED',
-    `a worker thread for hashing and compression stopped: ${why}. Try again`,
-    {
-      cause,
-      canRetry: true,
-    },
-  );
+  return new ImageError('IMAGE_THREAD_FAILED', `a worker thread for hashing stopped: ${why}. Try again`, {
+    cause,
+    canRetry: true,
+  });
 }
 
 /** Chunks that lie one after another in one buffer, put together. */

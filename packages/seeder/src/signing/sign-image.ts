@@ -129,7 +129,7 @@ async function cut(deps: SigningDeps, job: Job): Promise<SignedImage> {
   const { ref, domain, imageBytes, hash: expectedHash } = image;
   await deps.viewMaker?.awaitOriginal(image, { signal });
   const pool = deps.compute.blocks.openPool();
-  const options = { signal, encoding: deps.encoding, discardOnFailure, ...(confirm && { confirm }) };
+  const options = { signal, discardOnFailure, ...(confirm && { confirm }) };
   const { manifest, report } = await readOrigin(deps, job, pool, (source) =>
     ingestImage(deps, { ...source, ref, domain, imageBytes, expectedHash, pool, file }, options),
   );

@@ -1,4 +1,4 @@
-import type { Domain, EncodingChoice, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
+import type { Domain, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
 import type { PackReference, PeerId, Swarm } from '@quarry/content';
 import type { SeederCalls, Trust } from '@quarry/download';
 import type { Compute, IngestDeps } from '@quarry/image';
@@ -75,7 +75,6 @@ export interface AdoptDeps extends IngestDeps {
 export interface SigningDeps extends AdoptDeps {
   /** Domain of images for which the origin names no owner. */
   readonly domain: Domain;
-  readonly encoding: EncodingChoice;
   /** Whether images are served from the files of the origin, without a copy. */
   readonly isInPlace: boolean;
   readonly originReads: RunningOriginReads;

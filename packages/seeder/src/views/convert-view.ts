@@ -2,7 +2,7 @@
 import { mkdir, mkdtemp, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { guestViewKey, guestViewRef, imageRef, SIGNATURE_BYTES } from '@quarry/content';
-import type { Domain, EncodingChoice, ImageKey, Manifest, Origin } from '@quarry/content';
+import type { Domain, ImageKey, Manifest, Origin } from '@quarry/content';
 import { dataBytesOf, ingestImage, openSparse, writeStoredImage } from '@quarry/image';
 import type { Compute, IngestDeps } from '@quarry/image';
 import { formatBytes } from '@quarry/runtime';
@@ -15,7 +15,6 @@ import type { ViewSource } from './share-chunks.ts';
 export interface ConvertViewDeps extends IngestDeps {
   readonly compute: Compute;
   readonly random: Random;
-  readonly encoding: EncodingChoice;
   readonly warnOfQemuImg: WarnOfQemuImg;
   /** Absolute path for temporary files. Each conversion has a directory in it while it runs. */
   readonly directory: string;
@@ -101,7 +100,7 @@ async function ingestRaw(
     const pool = deps.compute.blocks.openPool();
     const view = { ref: guestViewRef(key.ref), viewOf: key, domain: manifest.domain, imageBytes: raw.imageBytes, pool };
     const source = { ...view, ...(await openSparse(files, raw, { signal, pool })) };
-    return (await ingestImage(deps, source, { signal, encoding: deps.encoding, discardOnFailure: true })).manifest;
+    return (await ingestImage(deps, source, { signal, discardOnFailure: true })).manifest;
   } finally {
     await files.close();
   }

@@ -62,7 +62,6 @@ export function createSeederWithViews(directory: string, more: Partial<ViewMaker
     signer: createSigner(),
     random: createSeededRandom(1),
     compute: createCompute({ maxThreads: 0 }),
-    encoding: 'off' as const,
     openDirectory: (path: string) => createDirectoryOrigin({ clock }, { directory: path }),
     warnOfQemuImg(message: string | undefined) {
       if (message && message !== warning) log(message);

@@ -14,7 +14,7 @@ const BASE = createSeededRandom(1).bytes(2 * MIB);
 const SNAPSHOT = Buffer.concat([BASE.subarray(0, MIB), createSeededRandom(2).bytes(MIB), BASE.subarray(MIB)]);
 
 async function start() {
-  const seeder = await openDiskSeeder({ isInPlace: true, encoding: 'zstd' });
+  const seeder = await openDiskSeeder({ isInPlace: true });
   onTestFinished(seeder.close);
   const { seedService } = seedServiceOf(seeder, seeder.origin, 1);
   onTestFinished(() => seedService.close());

@@ -6,10 +6,9 @@
 // Arguments: directory, seed.
 import { rmSync, writeSync } from 'node:fs';
 import { flushCompileCache } from 'node:module';
-import { addRun, createChunkSet, encodePiece } from '@quarry/content';
-import type { PackId, PackStage } from '@quarry/content';
+import { addRun, createChunkSet } from '@quarry/content';
+import type { PackId } from '@quarry/content';
 import { samplePack } from '@quarry/content/sample-pack';
-import type { SamplePack } from '@quarry/content/sample-pack';
 import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
 import { sampleImage } from '../sample-image.ts';
@@ -41,15 +40,6 @@ let reference = store.reference([]);
 flushCompileCache(); // the process is killed, so it cannot do this at its end
 say('open');
 
-/** Appends the whole pack in frames of `count` chunks: one piece each, or four. */
-async function appendFrames(stage: PackStage, pack: SamplePack, count: number): Promise<void> {
-  const { chunkCount } = pack.descriptor;
-  for (let first = 0; first < chunkCount; first += count) {
-    const plain = pack.run(first, Math.min(count, chunkCount - first));
-    await stage.appendFrame(encodePiece(plain) ?? plain, plain.length);
-  }
-}
-
 for (;;) {
   const pack = samples[below(samples.length)];
   if (!pack) continue;
@@ -79,7 +69,6 @@ for (;;) {
     const pieces = Array.from({ length: 4 }, () => below(pieceCount));
     await Promise.all(
       pieces.map((piece) => {
-        if (random.next() < 0.5) return store.writePiece(pack.framed(piece));
         const whole = pack.piece(piece).mask;
         const mask = random.next() < 0.5 ? whole : whole & (1 + below(15)) || whole;
         return store.writePiece(pack.piece(piece, mask));
@@ -94,8 +83,7 @@ for (;;) {
     say(`durable ${before.join(' ')}`);
   } else if (dice < 86) {
     const stage = await store.stagePack();
-    if (random.next() < 0.5) await stage.append([pack.bytes.subarray(0, 5000), pack.bytes.subarray(5000)]);
-    else await appendFrames(stage, pack, random.next() < 0.5 ? 4 : 16);
+    await stage.append([pack.bytes.subarray(0, 5000), pack.bytes.subarray(5000)]);
     reportAdding(id);
     if (random.next() < 0.8) await stage.finish(pack.descriptor);
     say('staged');

@@ -101,8 +101,8 @@ type Download = (image: MadeImage, host: number, onReceived: (received: HostView
 
 /**
  * Several hosts start virtual machines from different snapshots at the same time: first each host reads them from the
- * store, then Quarry brings them, once without and once with compression. Store and nodes are on this machine, with a
- * link of limited speed between them. Removes all its files.
+ * store, then Quarry brings them. Store and nodes are on this machine, with a link of limited speed between
+ * them. Removes all its files.
  * @throws StormError
  */
 async function runDemo(display: DemoDisplay, options: DemoOptions): Promise<DemoReport> {
@@ -129,17 +129,15 @@ async function runDemo(display: DemoDisplay, options: DemoOptions): Promise<Demo
 
     const withoutQuarry = await runStorm(stage, 'Without Quarry', directDownload(stage));
     await rm(join(root, 'images'), { recursive: true });
-    const sharing = await runWithQuarry(stage, 'off', ports.slice(1));
-    const both = await runWithQuarry(stage, 'zstd', ports.slice(1));
+    const { result: withQuarry, wrongBytes } = await runWithQuarry(stage, ports.slice(1));
     return {
       hosts: HOSTS,
       images: stage.images.length,
       imageBytes: stage.images.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0),
       linkBytesPerSecond,
       withoutQuarry,
-      sharingOnly: sharing.result,
-      withQuarry: both.result,
-      wrongBytes: sharing.wrongBytes + both.wrongBytes,
+      withQuarry,
+      wrongBytes,
     };
   } finally {
     await lifecycle.close();
@@ -149,7 +147,6 @@ async function runDemo(display: DemoDisplay, options: DemoOptions): Promise<Demo
 /** Plays the storm on new daemons with empty stores, compares the images with their originals, and removes both. */
 async function runWithQuarry(
   stage: Stage,
-  encoding: 'off' | 'zstd',
   seederPorts: readonly number[],
 ): Promise<{ readonly result: DemoResult; readonly wrongBytes: number }> {
   const { root, link, script, keyFile, note, signal } = stage;
@@ -157,7 +154,7 @@ async function runWithQuarry(
   const remove = (name: string) => () => rm(join(root, name), { recursive: true, force: true, maxRetries: 3 });
   lifecycle.onClose('the images', remove('images'));
   const start: StartDaemon = (name, words) => {
-    const own = [`--data=${join(root, name)}`, `--cluster-key-file=${keyFile}`, `--encoding=${encoding}`];
+    const own = [`--data=${join(root, name)}`, `--cluster-key-file=${keyFile}`];
     const common = ['--log-level=warn', '--json', '--store-size=100GiB', '--min-free=0'];
     lifecycle.onClose(`the store of ${name}`, remove(name));
     return startDaemon(name, nodeCommand(script, ...words, ...own, ...common), {
@@ -169,8 +166,7 @@ async function runWithQuarry(
     const sentBytes = link.stats().downstreamBytes;
     note('Starting Quarry with empty caches, next to the store and on each host …');
     const hosts = await startCluster(stage, start, seederPorts);
-    const title = encoding === 'off' ? 'With sharing' : 'With sharing and compression';
-    const result = await runStorm(stage, title, quarryDownload(stage, hosts));
+    const result = await runStorm(stage, 'With Quarry', quarryDownload(stage, hosts));
     const storeBytes = link.stats().downstreamBytes - sentBytes;
     let wrongBytes = 0;
     for (const image of stage.images) wrongBytes += await countWrongBytes(image.path, copyOf(stage, image), { signal });

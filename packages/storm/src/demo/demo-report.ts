@@ -32,9 +32,6 @@ export interface DemoReport {
   readonly imageBytes: number;
   readonly linkBytesPerSecond: number;
   readonly withoutQuarry: DemoResult;
-  /** Quarry without compression. */
-  readonly sharingOnly: DemoResult;
-  /** Quarry with compression. */
   readonly withQuarry: DemoResult;
   /** Bytes that differ from the original, in all images that Quarry brought. */
   readonly wrongBytes: number;
@@ -91,9 +88,9 @@ function tableLines({ title, seconds, hosts, hostBytes }: StormView): string[] {
 }
 
 export function demoText(report: DemoReport): string {
-  const { hosts, images, imageBytes, linkBytesPerSecond, withoutQuarry, sharingOnly, withQuarry } = report;
+  const { hosts, images, imageBytes, linkBytesPerSecond, withoutQuarry, withQuarry } = report;
   const row = (label: string, time: string, read: string, saved: string): string =>
-    `  ${label.padEnd(28)}${time.padStart(8)}${read.padStart(21)}${saved.padStart(18)}`.trimEnd();
+    `  ${label.padEnd(16)}${time.padStart(8)}${read.padStart(21)}${saved.padStart(18)}`.trimEnd();
   const step = (label: string, { seconds, storeBytes }: DemoResult, before?: DemoResult): string => {
     const saved = before ? formatBytes(Math.max(0, before.storeBytes - storeBytes)) : '';
     return row(label, `${seconds.toFixed(1)} s`, formatBytes(storeBytes), saved);
@@ -103,10 +100,9 @@ export function demoText(report: DemoReport): string {
     '',
     `${hosts} hosts read ${images} images, ${formatBytes(imageBytes)} in all. The link of the store carries ${link}.`,
     '',
-    row('', 'time', 'read from the store', 'this step saves'),
+    row('', 'time', 'read from the store', 'saved'),
     step('without Quarry', withoutQuarry),
-    step('with sharing', sharingOnly, withoutQuarry),
-    step('with sharing and compression', withQuarry, sharingOnly),
+    step('with Quarry', withQuarry, withoutQuarry),
     '',
     `${report.wrongBytes} wrong bytes: all images were compared with their originals.`,
   ].join('\n');

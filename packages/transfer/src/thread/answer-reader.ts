@@ -1,7 +1,7 @@
 import { freeBytes } from '@quarry/content/chunk-bytes';
 import type { Clock } from '@quarry/runtime';
 import { increase, WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
-import { ABSENT, BLOCK_BYTES, FRAME, HEAD_BYTES, MAX_BODY_BYTES, PLAIN } from '../records.ts';
+import { ABSENT, BLOCK_BYTES, FRAME, HEAD_BYTES, PLAIN } from '../records.ts';
 import { bytesOf } from '../segment-layout.ts';
 import type { ReceiveJob } from '../thread-protocol.ts';
 import { returnBuffer, takeBuffer } from './buffers.ts';
@@ -58,10 +58,10 @@ export function createAnswerReader(
       return endRecord();
     }
     if (kind === PLAIN) for (let i = verified; i < recordEnd; i += 1) bodyBytes += bytesOf(layout, chunks[i] ?? 0);
-    else if (isFrame && number <= BLOCK_BYTES) bodyBytes = number;
+    else if (isFrame) bodyBytes = number;
     else return 'broken';
-    if (bodyBytes > MAX_BODY_BYTES) return 'broken';
-    body = takeBuffer(bodyBytes);
+    if (bodyBytes > BLOCK_BYTES) return 'broken';
+    body = takeBuffer();
     return undefined;
   };
   /** Replaces the frame in the body with its chunks. Returns false unless it has the size of the next requested ones. */

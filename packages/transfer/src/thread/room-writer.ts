@@ -2,7 +2,6 @@ import { writeSync } from 'node:fs';
 import type { ChunkRoom } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { increase, PLAIN_BYTES, VERIFY_MS, WRITE_MS } from '../counters.ts';
-import { BLOCK_BYTES } from '../records.ts';
 import { bytesOf, matchesDigest } from '../segment-layout.ts';
 import type { ReceiveJob } from '../thread-protocol.ts';
 import { decodeFrame } from './frames.ts';
@@ -39,8 +38,7 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
     const position = room.positions[firstChunk] ?? 0;
     if (into) return into.set(bytes.subarray(from, to), position);
     const startMs = clock.now();
-    // Larger writes make the kernel use large folios, which are slow in virtual machines.
-    for (let at = from; at < to; ) at += writeSync(fd, bytes, at, Math.min(BLOCK_BYTES, to - at), position + at - from);
+    for (let at = from; at < to; ) at += writeSync(fd, bytes, at, to - at, position + at - from);
     increase(counters, WRITE_MS, clock.now() - startMs);
   };
   const announce = createAnnouncer(room, clock);

@@ -198,14 +198,11 @@ export function choosePins(
   return { pinned, tooLarge, usedBytes };
 }
 
-/** Estimated: the store knows its compression as a whole, not for each pack. */
 async function diskSizes(store: PackStore, selected: readonly Selected[]): Promise<ReadonlyMap<PackId, number>> {
-  const { presentBytes: present, storedBytes } = store.usage();
-  const compression = present > 0 ? storedBytes / present : 1;
   const sizes = new Map<PackId, number>();
   for (const pack of new Set(selected.flatMap(packsOf))) {
     const descriptor = await store.findPack(pack);
-    if (descriptor) sizes.set(pack, Math.ceil(packBytes(descriptor) * compression));
+    if (descriptor) sizes.set(pack, packBytes(descriptor));
   }
   return sizes;
 }

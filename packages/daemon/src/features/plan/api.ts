@@ -63,7 +63,7 @@ export interface PlanFacts {
   readonly packs: readonly PlanPack[];
   /** One entry per requested image. */
   readonly images: readonly PlanImage[];
-  /** Bytes on the link per byte of image, 0 to 1. Below 1 if pieces are compressed. */
+  /** Bytes on the link per byte of image, 0 to 1. Below 1 if this host has compressed what it sent. */
   readonly wireRatio: number;
 }
 

@@ -1,10 +1,12 @@
-import { UNKNOWN_LINK_BYTES_PER_SECOND } from '@quarry/content';
 import { formatRate, parseDuration } from '@quarry/runtime';
 import { tryJson, tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { hostNames, hostOfAddress, matchMembers } from '../../cluster/member-names.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { PlanFacts, PlanMember } from './api.ts';
+
+/** Assumed if the speed of a link is unknown: 10 Gbit/s. */
+const UNKNOWN_LINK_BYTES_PER_SECOND = 10e9 / 8;
 
 /** One unshelve as the operator typed it. */
 export interface NamedUnshelve {

@@ -1,8 +1,7 @@
 /** Gathers the facts for a forecast: the chunks of the images, and which node has them. */
 import type { LimitsView } from '@quarry/console';
-import { chunkNeeds, fullPieceMask, imageRef, isOfImage, maskedBytes } from '@quarry/content';
+import { chunkNeeds, imageRef, isOfImage } from '@quarry/content';
 import type {
-  ChunkFile,
   ChunkSet,
   ImageCatalog,
   ImageRecord,
@@ -53,8 +52,6 @@ export interface PlanningDeps {
 const CONCURRENT_REQUESTS = 16;
 /** Number of images to look up at once. */
 const FOUND_AT_ONCE = 4;
-/** Maximum number of packs whose compression is looked up. */
-const SAMPLED_PACKS = 512;
 
 /** Rejects with DAEMON_IMAGE_NOT_FOUND, naming the images that neither a node nor Glance knows. */
 export async function collectFacts(
@@ -82,32 +79,8 @@ export async function collectFacts(
     members: await Promise.all([deps.self, ...deps.members()].map(request)),
     packs: descriptors.map(planPackOf),
     images,
-    wireRatio: (await sampleWireRatio(deps.store, descriptors, signal)) ?? deps.wireRatio(),
+    wireRatio: deps.wireRatio(),
   };
-}
-
-/** Pieces are sent as they are stored. Undefined: this daemon has none of the sampled packs completely. */
-async function sampleWireRatio(
-  store: PackStore,
-  descriptors: readonly PackDescriptor[],
-  signal: AbortSignal | undefined,
-): Promise<number | undefined> {
-  let wireBytes = 0;
-  let plainBytes = 0;
-  const step = Math.ceil(descriptors.length / SAMPLED_PACKS);
-  for (const descriptor of descriptors.filter(({ id }, at) => at % step === 0 && store.present(id))) {
-    signal?.throwIfAborted();
-    const add = async ({ isWritten, frameBytes }: ChunkFile): Promise<void> => {
-      if (isWritten.includes(0)) return;
-      for (const [piece, inFrame] of frameBytes.entries()) {
-        const bytes = maskedBytes(descriptor, piece, fullPieceMask(descriptor, piece));
-        wireBytes += inFrame > 0 ? inFrame : bytes;
-        plainBytes += bytes;
-      }
-    };
-    await store.chunkFiles?.lend(descriptor.id, { first: 0, count: descriptor.chunkCount }, add).catch(() => {}); // evicted
-  }
-  return plainBytes > 0 ? Math.min(1, wireBytes / plainBytes) : undefined;
 }
 
 /** Null: the host refuses to report the speed of its link, or does not answer. */

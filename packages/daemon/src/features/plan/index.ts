@@ -2,7 +2,6 @@
  * `quarry plan` forecasts how long a batch of unshelves will take, and `quarry rehearse` also tries it. Documentation:
  * docs/planning.md.
  */
-import type { PackStore } from '@quarry/content';
 import { parseRate } from '@quarry/runtime';
 import { InvalidArgumentError } from 'commander';
 import { addBatchOptions } from '../../cli/batch-options.ts';
@@ -44,7 +43,7 @@ export const plan: Feature<{}, typeof metrics> = {
       ownLink,
       limits,
       findId: (image, abortOptions) => node.names.find(image, abortOptions),
-      wireRatio: () => wireRatioOf(swarm, store),
+      wireRatio: () => wireRatioOf(swarm),
     };
 
     node.serve(gatherFacts, async ({ args, signal }) => {
@@ -87,15 +86,10 @@ async function findShelved(
   throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', 'no image is called "*-shelved". Run the command on a seeder');
 }
 
-/**
- * Bytes on the link per byte of image, 0 to 1: measured while sending, or else estimated from the compression on this
- * disk.
- */
-function wireRatioOf(swarm: Node['swarm'], store: PackStore): number {
-  const { sentByEncoding, sentPlainBytes } = swarm.figures().transfer;
-  if (sentPlainBytes >= ENOUGH_BYTES) return Math.min(1, (sentByEncoding.plain + sentByEncoding.zstd) / sentPlainBytes);
-  const { presentBytes, storedBytes } = store.usage();
-  return presentBytes > 0 && storedBytes > 0 ? Math.min(1, storedBytes / presentBytes) : 1;
+/** Bytes on the link per byte of image, 0 to 1, in all that this host has sent. 1 if that is too little. */
+function wireRatioOf(swarm: Node['swarm']): number {
+  const { sentBytes, sentPlainBytes } = swarm.figures().transfer;
+  return sentPlainBytes >= ENOUGH_BYTES ? Math.min(1, sentBytes / sentPlainBytes) : 1;
 }
 
 /** Minimum number of sent bytes for a meaningful average. */
