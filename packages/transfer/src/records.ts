@@ -18,7 +18,7 @@ export const ABSENT = 3;
 export const BLOCK_BYTES: number = 256 * 1024;
 
 /** An empty request makes the running answer urgent. It has no answer of its own. */
-export const HURRY: Uint8Array = new Uint8Array(LENGTH_BYTES);
+export const PRIORITISE: Uint8Array = new Uint8Array(LENGTH_BYTES);
 
 /** A request of one byte is a probe. Its value is the size of the answer, in units that nearly fill a usual packet. */
 const PROBE_UNIT_BYTES = 1400;

@@ -139,11 +139,11 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
         stream,
         done.catch(() => {}),
       );
-      const hurry = (): void => {
+      const prioritise = (): void => {
         stream.isUrgent = true;
-        if (stream.jobId !== undefined) deps.thread.send({ kind: 'hurry', id: stream.jobId });
+        if (stream.jobId !== undefined) deps.thread.send({ kind: 'prioritise', id: stream.jobId });
       };
-      return { receivedBytes: () => sum(PLAIN_BYTES), soFar: () => resultOf('aborted'), hurry, done };
+      return { receivedBytes: () => sum(PLAIN_BYTES), soFar: () => resultOf('aborted'), prioritise, done };
     },
     probe: (source, { signal }) => probe(deps, state, source, AbortSignal.any([signal, closing.signal])),
     handleResult: (id, result) => state.jobs.get(id)?.(result),

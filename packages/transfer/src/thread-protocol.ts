@@ -88,7 +88,7 @@ export type ToThread =
   | { readonly kind: 'receive'; readonly job: ReceiveJob }
   | { readonly kind: 'probe'; readonly job: ProbeJob }
   | { readonly kind: 'abort'; readonly id: number }
-  | { readonly kind: 'hurry'; readonly id: number }
+  | { readonly kind: 'prioritise'; readonly id: number }
   /** A peer has opened a libp2p stream. */
   | { readonly kind: 'accept'; readonly peer: PeerId; readonly host: string; readonly port: MessagePort }
   | { readonly kind: 'grant'; readonly id: number; readonly grant: Grant }

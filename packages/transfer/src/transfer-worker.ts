@@ -36,8 +36,8 @@ main.on('message', (message: ToThread) => {
       );
     case 'abort':
       return receiver.abort(message.id);
-    case 'hurry':
-      return receiver.hurry(message.id);
+    case 'prioritise':
+      return receiver.prioritise(message.id);
     case 'accept':
       return sender.serve({ peer: message.peer, host: message.host, isLibp2p: true }, portStream(message.port));
     case 'rates':

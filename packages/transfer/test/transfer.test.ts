@@ -557,7 +557,7 @@ describe('limits', () => {
     limitQuota(0);
     const stream = await b.receive(a, packs[0]);
     await until(() => budget.takes.length > 0);
-    stream.hurry?.();
+    stream.prioritise?.();
     await until(() => ((budget.bytes = 1), budget.takes.includes(true)));
     budget.bytes = Infinity;
     expect([budget.takes[0], (await stream.done).outcome]).toEqual([false, 'complete']);

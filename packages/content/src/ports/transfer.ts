@@ -50,7 +50,7 @@ export interface SegmentStream {
   /** The result if the stream were aborted now. */
   soFar?(): SegmentResult;
   /** Makes the running stream urgent. See `SegmentRequest.isUrgent`. */
-  hurry?(): void;
+  prioritise?(): void;
   /**
    * Resolves when the stream has ended and its chunks are present in the store, also after an abort. Rejects only with
    * errors of this host's store, such as STORE_DISK_FULL.

@@ -67,7 +67,7 @@ export class AssignedStream {
 
   /** Notes whether a reader waits for the stream now. The first reader makes it urgent. */
   setAwaited(isAwaited: boolean, nowMs: number): void {
-    if (isAwaited && this.waitedAtMs === undefined) this.transfer?.hurry?.();
+    if (isAwaited && this.waitedAtMs === undefined) this.transfer?.prioritise?.();
     if (isAwaited || this.isAwaited) this.waitedAtMs = nowMs;
     this.isAwaited = isAwaited;
   }

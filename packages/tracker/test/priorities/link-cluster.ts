@@ -182,7 +182,7 @@ function receive(clock: Clock, host: LinkHost, source: LinkHost, request: Segmen
   const stream: SegmentStream = {
     receivedBytes: () => counts.plainBytes,
     soFar: () => ({ ...counts, outcome: 'aborted' }),
-    hurry: () => void (isUrgent = true),
+    prioritise: () => void (isUrgent = true),
     done: run().then((outcome) => ({ ...counts, outcome })),
   };
   return stream;

@@ -1,7 +1,7 @@
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, RateLimit } from '@quarry/runtime';
 import { increase, LIMIT_MS } from '../counters.ts';
-import { HURRY, withLength } from '../records.ts';
+import { PRIORITISE, withLength } from '../records.ts';
 import type { FromThread, JobResult, ReceiveJob } from '../thread-protocol.ts';
 import { createAnswerReader } from './answer-reader.ts';
 import type { AnswerEnd } from './answer-reader.ts';
@@ -19,12 +19,12 @@ export interface Receiver {
   receive(job: ReceiveJob): void;
   abort(id: number): void;
   /** Makes a job urgent, here and at its source. */
-  hurry(id: number): void;
+  prioritise(id: number): void;
 }
 
 interface RunningJob {
   abort(): void;
-  hurry(): void;
+  prioritise(): void;
 }
 
 export interface ReceiverDeps {
@@ -56,7 +56,7 @@ export function createReceiver(deps: ReceiverDeps): Receiver {
       jobs.set(job.id, running);
     },
     abort: (id) => jobs.get(id)?.abort(),
-    hurry: (id) => jobs.get(id)?.hurry(),
+    prioritise: (id) => jobs.get(id)?.prioritise(),
   };
 }
 
@@ -130,7 +130,7 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (res
       else if (owedBytes === 0) finish('failed');
     };
     used.stream.write(withLength(job.request));
-    if (isUrgent !== job.isUrgent) used.stream.write(HURRY);
+    if (isUrgent !== job.isUrgent) used.stream.write(PRIORITISE);
   };
   const fail = (): void => finish('failed');
 
@@ -149,8 +149,8 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (res
   }
   return {
     abort: () => finish('aborted'),
-    hurry() {
-      if (!isUrgent) connection?.stream.write(HURRY);
+    prioritise() {
+      if (!isUrgent) connection?.stream.write(PRIORITISE);
       isUrgent = true;
     },
   };

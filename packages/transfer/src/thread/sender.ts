@@ -39,7 +39,7 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
   const admitsProbe = createRequestLimit(clock, PROBES);
   let lastId = 0;
 
-  const hurry = (answer: Answer): void => {
+  const prioritise = (answer: Answer): void => {
     if (answer.isUrgent) return;
     const urgent = [...answers.values()].filter((each) => each.isUrgent && each.request.peer === answer.request.peer);
     answer.isUrgent = urgent.length < MAX_URGENT_PER_PEER;
@@ -54,11 +54,11 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
     let answer: Answer | undefined;
     let cancelIdle = clock.after(IDLE_MS, connection.close);
 
-    /** Removes empty requests from the start of the unread bytes. See `HURRY`. */
-    const takeHurry = (): void => {
+    /** Removes empty requests from the start of the unread bytes. See `PRIORITISE`. */
+    const takePrioritise = (): void => {
       while (unread.length >= LENGTH_BYTES && unread.readUInt16BE() === 0) {
         unread = unread.subarray(LENGTH_BYTES);
-        if (answer && connection.isBusy) hurry(answer);
+        if (answer && connection.isBusy) prioritise(answer);
       }
     };
     const answerRequests = async (): Promise<void> => {
@@ -73,7 +73,7 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
         if (bytes.length === 1) {
           if (stream.writableNeedDrain || !admitsProbe(client.host as PeerId)) return connection.close();
           stream.write(Buffer.alloc(probeAnswerBytes(bytes[0] ?? 0)));
-          takeHurry();
+          takePrioritise();
           continue;
         }
         const state = { grant: undefined, isGrantRequested: false, isUrgent: false, quotaBytes: 0 };
@@ -81,7 +81,7 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
         answers.set(id, answer);
         connection.isBusy = true;
         cancelIdle();
-        takeHurry();
+        takePrioritise();
         await sendAnswer(deps, answer);
         answers.delete(id);
         post({ kind: 'served', id });
@@ -92,7 +92,7 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
     stream.on('data', (bytes: Uint8Array) => {
       if (unread.length + bytes.length > LENGTH_BYTES + MAX_REQUEST_BYTES) return connection.close();
       unread = Buffer.concat([unread, bytes]);
-      takeHurry();
+      takePrioritise();
       if (!connection.isBusy) void answerRequests();
     });
     stream.on('error', () => {}).once('end', connection.close);
@@ -114,7 +114,7 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
         answer.grant = message.grant;
         answer.isGrantRequested = false;
         deps.compressor.noteSpeed(answer.link, message.grant.linkBytesPerSecond);
-        if (message.grant.isUrgent) hurry(answer);
+        if (message.grant.isUrgent) prioritise(answer);
       } else if (message.kind === 'quota') answer.quotaBytes = message.bytes;
       else if (message.kind === 'refuse') answer.stream.destroy();
       else if (answer.grant) {
