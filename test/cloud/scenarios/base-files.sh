@@ -113,6 +113,20 @@ kill_repeatedly() {
   echo "Killed quarry-$1 $kills times."
 }
 
+# On this link, 64 KiB need about one second. A read of a missing block must come before the background download.
+scenario lazy-slow-link-starves-reads
+lazy_slow_link_starves_reads() {
+  local image mib start
+  image=$(image_for_slow_hosts c1)
+  fetch_base c1 "$image"
+  check_lazy c1 "$image"
+  for mib in 1055 1050 1053 1048; do
+    start=$SECONDS
+    on c1 dd if="$(base_of "$image")" of=/dev/null bs=64k count=1 skip=$((mib * 16)) iflag=direct
+    [ $((SECONDS - start)) -le 5 ] || fail "a read of 64 KiB took $((SECONDS - start)) s"
+  done
+}
+
 # The image is deleted while its file is incomplete. The seeder is away at that time, and must still serve it later.
 scenario lazy-deleted-image
 lazy_deleted_image() {
