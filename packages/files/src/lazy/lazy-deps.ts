@@ -1,4 +1,4 @@
-/** What lazy files need from the daemon, besides the store and the swarm. */
+/** The parts of the daemon that lazy files need, besides the store and the swarm. */
 import type { RequestListener } from 'node:http';
 import type { BytesBySource, ImageRecord, ImageRef } from '@quarry/content';
 import type { ImageFileDeps } from '@quarry/download';
