@@ -114,6 +114,7 @@ export async function serveRaw(
     socket.on('error', () => {});
     socket.on('data', (bytes: Buffer) => {
       if (bytes.readUInt16BE() === 1) return void socket.destroy(); // a probe
+      if (bytes.readUInt16BE() === 0) return; // `PRIORITISE` has no answer
       const request = chunkRequest.decode(bytes.subarray(2));
       requests.push(request);
       answer(request, socket);
