@@ -23,9 +23,12 @@ export class Meter {
   ): Omit<Observations, 'remainingBytes'> {
     const fetchedBytes = sources.reduce((sum, each) => sum + each.progress(), 0);
     this.#localBytes = Math.max(this.#localBytes, this.storeBytes - fetchedBytes);
-    const [before, spreads] = [this.#seen, sources.at(-1)?.spreads ?? 0];
-    const now = (this.#seen = { swarmBytes: this.#localBytes + fetchedBytes, originBytes: this.originBytes, spreads });
-    const [swarmBytes, originBytes] = [now.swarmBytes - before.swarmBytes, now.originBytes - before.originBytes];
+    const before = this.#seen;
+    const spreads = sources.at(-1)?.spreads ?? 0;
+    const now = { swarmBytes: this.#localBytes + fetchedBytes, originBytes: this.originBytes, spreads };
+    this.#seen = now;
+    const swarmBytes = now.swarmBytes - before.swarmBytes;
+    const originBytes = now.originBytes - before.originBytes;
     const hasMoved = Math.floor(now.swarmBytes / MOVE_BYTES) > Math.floor(before.swarmBytes / MOVE_BYTES);
     if (!isQueued && source !== 'seeder') this.silentMs += waitedMs;
     this[isQueued ? 'queuedMs' : 'originMs'] += waitedMs;

@@ -12,7 +12,8 @@ const gradeOf = (nodes: number, seeders: number): number => (nodes > 0 ? BEST_GR
 
 /** The number of waiting needs that can be met, and the grade of the best source that one of them has. */
 function surveyQueue({ queue }: Host): { readonly count: number; readonly grade: number } {
-  let [count, grade] = [0, 0];
+  let count = 0;
+  let grade = 0;
   for (const { isUnavailable, segment } of queue) {
     if (isUnavailable) continue;
     count += 1;
