@@ -54,15 +54,16 @@ export class Monitor {
   readonly #table: StreamTable;
   readonly #reputation: Reputation;
   readonly #speeds = new Speeds();
-  /** Most sources are slow at the moment, so none of them is to blame. */
-  #isClusterSlow = false;
+  /** The last check at which most sources were slow, so that none of them was to blame. */
+  #clusterSlowAtMs = -Infinity;
   #overloadedUntilMs = -Infinity;
   #moveMs = Infinity;
   readonly #probes = new SeederProbes();
   #trialAtMs = -Infinity;
 
   constructor(table: StreamTable, reputation: Reputation) {
-    [this.#table, this.#reputation] = [table, reputation];
+    this.#table = table;
+    this.#reputation = reputation;
   }
 
   /** Records a report of the stream's host. */
@@ -121,13 +122,14 @@ export class Monitor {
     this.#moveMs = Math.max(MOVE_MS, (3 * BLOCK_BYTES * STREAMS * 1000) / this.#speeds.usual);
     const senders = hosts.filter((host) => host.sending.size > 0);
     const slow = senders.filter(({ sending }) => sending.values().some((s) => s.lag.ms > 0 || s.silentMs > REPORT_MS));
-    this.#isClusterSlow = slow.length >= 2 && slow.length > senders.length / 2;
+    const isClusterSlow = slow.length >= 2 && slow.length > senders.length / 2;
+    if (isClusterSlow) this.#clusterSlowAtMs = nowMs;
     if (isOverloaded(hosts)) this.#overloadedUntilMs = nowMs + OVERLOAD.lastsMs;
     const isInOverload = nowMs < this.#overloadedUntilMs;
     for (const host of hosts) {
       if (host.leafUntilMs > 0) this.#checkLeaf(host, nowMs);
       for (const stream of host.receiving) stream.silentMs += Math.min(elapsedMs, 2 * REPORT_MS);
-      if (host.leafUntilMs === 0 && !this.#isClusterSlow && !isInOverload && this.#isSlow(host))
+      if (host.leafUntilMs === 0 && !isClusterSlow && !isInOverload && this.#isSlow(host))
         this.#setLeaf(host, nowMs + LEAF_MS, nowMs);
     }
     for (const stream of hosts.flatMap((host) => [...host.receiving])) {
@@ -168,10 +170,12 @@ export class Monitor {
   #checkSource(stream: Stream, nowMs: number): void {
     const { need, source, lag, stall } = stream;
     const { host, segment } = need;
-    const mayBlame = !this.#isClusterSlow && host.leafUntilMs === 0;
+    const mayBlame = this.#clusterSlowAtMs < nowMs && host.leafUntilMs === 0;
+    // Time in which most sources were slow does not count, or a busy moment would send their readers to the seeder.
+    const ownLagMs = Math.min(lag.ms, nowMs - this.#clusterSlowAtMs);
     // A busy source divides its link among its streams. A reader that has never been faster may have a slow link.
     const sourceRate = rateOf(lag) * Math.max(STREAMS, source?.sending.size ?? 0);
-    const isTooSlow = lag.ms >= this.#moveMs + GIVE_UP_MS && SLOW_FACTOR * sourceRate < host.peakRate;
+    const isTooSlow = ownLagMs >= this.#moveMs + GIVE_UP_MS && SLOW_FACTOR * sourceRate < host.peakRate;
     const isHopeless = stall.ms >= STALL.ms || (mayBlame && isTooSlow);
     const other = isHopeless || (mayBlame && lag.ms >= this.#moveMs) ? otherSource(need) : undefined;
     if (other === undefined && !(isHopeless && (segment.seeders.size > 0 || need.hasOrigin || lastHolder(need))))

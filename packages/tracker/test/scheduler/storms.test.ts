@@ -112,6 +112,22 @@ describe('an honest cluster', () => {
     expect(seeder.sentBytes / (64 * MIB)).toBeLessThan(1.03);
   });
 
+  it.each([2500, 3500, 4500].flatMap((busyMs) => [250, 750].map((laterMs) => ({ busyMs, laterMs }))))(
+    'repeats nothing if all nodes are busy for $busyMs ms, and recover $laterMs ms after each other',
+    ({ busyMs, laterMs }) => {
+      const { cluster, hosts, copies } = storm(4);
+      cluster.run(hosts, 1500);
+      for (const host of hosts) host.up = GBIT / 50;
+      cluster.run(hosts, busyMs);
+      for (const host of hosts) {
+        host.up = GBIT;
+        cluster.run(hosts, laterMs);
+      }
+      cluster.run(hosts);
+      expect(copies()).toBeLessThan(1.03);
+    },
+  );
+
   it.each([0, 0.01])('waits for a seeder that sends at %f of its speed for a minute', (factor) => {
     const cluster = new ModelCluster();
     const seeder = cluster.add({ isSeeder: true, has: image });
