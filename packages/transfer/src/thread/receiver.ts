@@ -64,7 +64,8 @@ export function createReceiver(deps: ReceiverDeps): Receiver {
 function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (result: JobResult) => void): RunningJob {
   const { dialer, download, clock } = deps;
   const { peer, route } = job;
-  const reader = createAnswerReader(job, createRoomWriter(job, open, clock), clock);
+  const writer = createRoomWriter(job, open, clock);
+  const reader = createAnswerReader(job, writer, clock);
   const noteRead = createLinkMeter(job.counters, deps.idleMs);
   const startedMs = clock.now();
   let connection: Connection | undefined;
@@ -152,6 +153,7 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (res
     prioritise() {
       if (!isUrgent) connection?.stream.write(PRIORITISE);
       isUrgent = true;
+      writer.prioritise();
     },
   };
 }

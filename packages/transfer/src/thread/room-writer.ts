@@ -6,8 +6,12 @@ import { bytesOf, matchesDigest } from '../segment-layout.ts';
 import type { ReceiveJob } from '../thread-protocol.ts';
 import { decodeFrame } from './frames.ts';
 
-/** Each announcement wakes the main thread. So chunks that follow each other closely are announced together. */
-const ANNOUNCE_GAP_MS = 20;
+/**
+ * Each announcement makes the main thread update the index, and read and send a block. So chunks that follow each
+ * other within this time are announced together.
+ */
+const ANNOUNCE_GAP_MS = 500;
+const URGENT_ANNOUNCE_GAP_MS = 20;
 
 /** A segment that arrives. The thread may read its file while it is open. */
 export interface OpenRoom {
@@ -29,6 +33,8 @@ export interface RoomWriter {
   write(chunks: readonly number[], bytes: Uint8Array, offset: number): void;
   /** Like `decodeFrame`. Its time counts as verification. */
   decode(frame: Uint8Array): Uint8Array | undefined;
+  /** A reader waits from now on. Announces the written chunks at once, and later ones sooner. */
+  prioritise(): void;
 }
 
 export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock): RoomWriter {
@@ -41,7 +47,7 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
     for (let at = from; at < to; ) at += writeSync(fd, bytes, at, to - at, position + at - from);
     increase(counters, WRITE_MS, clock.now() - startMs);
   };
-  const announce = createAnnouncer(room, clock);
+  const announcer = createAnnouncer(job, clock);
   let unwritten = room.isWanted.reduce((sum, bit) => sum + bit, 0);
   const report = (chunks: readonly number[]): void => {
     for (const chunk of chunks) {
@@ -51,7 +57,7 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
     wakeWaiters(open);
     unwritten -= chunks.length;
     // The end of the stream announces its last chunks.
-    if (unwritten > 0 && !into) announce();
+    if (unwritten > 0 && !into) announcer.announce();
   };
   const verify: RoomWriter['verify'] = (chunk, bytes, offset) => {
     const startMs = clock.now();
@@ -82,24 +88,32 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
     increase(counters, VERIFY_MS, clock.now() - startMs);
     return plain;
   };
-  return { verify, write, decode };
+  return { verify, write, decode, prioritise: announcer.prioritise };
 }
 
-/** Returns a function that makes the written chunks present: at once, or at the end of the gap. */
-function createAnnouncer({ announcements }: ChunkRoom, clock: Clock): () => void {
+/** `announce` makes the written chunks present: at once, or at the end of the gap. */
+function createAnnouncer({ room, isUrgent }: ReceiveJob, clock: Clock) {
+  let gapMs = isUrgent ? URGENT_ANNOUNCE_GAP_MS : ANNOUNCE_GAP_MS;
   let announcedAtMs = -Infinity;
   let isDue = false;
-  const announce = (): void => {
+  const announceIfDue = (): void => {
+    if (!isDue) return;
     isDue = false;
     announcedAtMs = clock.now();
-    Atomics.add(announcements, 0, 1);
-    Atomics.notify(announcements, 0);
+    Atomics.add(room.announcements, 0, 1);
+    Atomics.notify(room.announcements, 0);
   };
-  return () => {
-    if (isDue) return;
-    isDue = true;
-    const waitMs = announcedAtMs + ANNOUNCE_GAP_MS - clock.now();
-    if (waitMs > 0) clock.after(waitMs, announce);
-    else announce();
+  return {
+    announce: (): void => {
+      if (isDue) return;
+      isDue = true;
+      const waitMs = announcedAtMs + gapMs - clock.now();
+      if (waitMs > 0) clock.after(waitMs, announceIfDue);
+      else announceIfDue();
+    },
+    prioritise: (): void => {
+      gapMs = URGENT_ANNOUNCE_GAP_MS;
+      announceIfDue();
+    },
   };
 }
